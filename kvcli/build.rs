@@ -1,10 +1,12 @@
-//! The commit that `kvcli -V` names. There is none in a tree without git, in a vendored copy, or where git is missing: that is no error.
+//! The commit that `kvcli -V` names. There is none in a tree without git, in a vendored copy, or
+//! where git is missing: that is no error.
 
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    // If this is built inside another repository, the commit of that repository is meaningless here.
+    // If this is built inside another repository, the commit of that repository is meaningless
+    // here.
     if git(&["rev-parse", "--show-prefix"]).as_deref() != Some("kvcli/") {
         return;
     }
@@ -21,7 +23,8 @@ fn main() {
 
 /// The output of git, run in this crate's directory; `None` if it fails or prints nothing.
 fn git(args: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
+    let output =
+        Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
     let said = String::from_utf8(output.stdout).ok()?.trim().to_string();
     Some(said).filter(|said| !said.is_empty())
 }

@@ -13,14 +13,16 @@ use crate::exit::{Exit, Failure};
 
 pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
     let name = args.history.display();
-    let input: Box<dyn BufRead> = if args.history == Path::new("-") {
-        Box::new(io::stdin().lock())
-    } else {
-        Box::new(BufReader::new(
-            File::open(&args.history).map_err(|error| Exit::Usage.with_message(format!("cannot open {name}: {error}")))?,
-        ))
-    };
-    let history = checker::read(input).map_err(|error| Exit::Usage.with_message(format!("{name}: {error}")))?;
+    let input: Box<dyn BufRead> =
+        if args.history == Path::new("-") {
+            Box::new(io::stdin().lock())
+        } else {
+            Box::new(BufReader::new(File::open(&args.history).map_err(|error| {
+                Exit::Usage.with_message(format!("cannot open {name}: {error}"))
+            })?))
+        };
+    let history = checker::read(input)
+        .map_err(|error| Exit::Usage.with_message(format!("{name}: {error}")))?;
     let count = history.ops().len();
     let answered = history.ops().iter().any(|op| matches!(op.outcome, Outcome::Ok(_)));
     let mut out = io::stdout().lock();

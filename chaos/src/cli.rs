@@ -13,8 +13,9 @@ use crate::sim::seeds::Seeds;
 
 /// Injects faults into a kvraft cluster, real or simulated, and checks the history of its clients.
 ///
-/// Exit codes: 0 passed, 1 violation, 2 the checker gave up, 3 the cluster did not recover in time, 4 inconclusive (the run has tested
-/// nothing), 5 not supported by this host, 64 wrong command line, 70 internal error, 74 a file failed, 130 interrupted.
+/// Exit codes: 0 passed, 1 violation, 2 the checker gave up, 3 the cluster did not recover in time,
+/// 4 inconclusive (the run has tested nothing), 5 not supported by this host, 64 wrong command
+/// line, 70 internal error, 74 a file failed, 130 interrupted.
 #[derive(Parser)]
 #[command(name = "chaos", version, max_term_width = 100)]
 pub(crate) struct Cli {
@@ -26,33 +27,41 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Check whether a history is linearizable.
     ///
-    /// A history is one JSON object per line: {client, op, key, value, call_ns, return_ns, outcome, result, position, ...}. It may
-    /// come from any system; `position` and `version` may be absent. A transaction is {op: "txn", checks: [{key, value}, ...], writes:
-    /// [{op, key, value}, ...], ...}; if it wrote nothing, `failed_check` is the number of the check that did not hold, from 0.
+    /// A history is one JSON object per line: {client, op, key, value, call_ns, return_ns, outcome,
+    /// result, position, ...}. It may come from any system; `position` and `version` may be absent.
+    /// A transaction is {op: "txn", checks: [{key, value}, ...], writes: [{op, key, value}, ...],
+    /// ...}; if it wrote nothing, `failed_check` is the number of the check that did not hold,
+    /// from 0.
     #[command(after_help = "Example:\n  chaos check runs/latest/history.jsonl")]
     Check(CheckArgs),
     /// Run a test case of the teaching labs with real processes.
-    #[command(after_help = "Examples:\n  chaos lab list\n  chaos lab K-A4\n  chaos lab K-B8 --short --seed 7")]
+    #[command(after_help = "Examples:\n  chaos lab list\n  chaos lab K-A4\n  chaos lab K-B8 \
+                            --short --seed 7")]
     Lab(crate::lab::LabArgs),
     /// Inject faults into a cluster of real nodes while clients use it, and check their history.
     ///
-    /// The seed determines the plan: the faults, their times, and the calls of the clients. The records are in the directory of the run:
-    /// run.json, plan.jsonl, faults.jsonl, leaders.jsonl, history.jsonl, result.json, and the log of every node. If the run has not
-    /// passed, the apply traces of the nodes are kept, too: n1.applied.jsonl and so on.
-    #[command(after_help = "Examples:\n  chaos run\n  chaos run --time 20s --nodes 3 --faults pause,partition --workload mixed --seed 7")]
+    /// The seed determines the plan: the faults, their times, and the calls of the clients. The
+    /// records are in the directory of the run: run.json, plan.jsonl, faults.jsonl, leaders.jsonl,
+    /// history.jsonl, result.json, and the log of every node. If the run has not passed, the apply
+    /// traces of the nodes are kept, too: n1.applied.jsonl and so on.
+    #[command(after_help = "Examples:\n  chaos run\n  chaos run --time 20s --nodes 3 --faults \
+                            pause,partition --workload mixed --seed 7")]
     Run(crate::run::RunArgs),
     /// Simulate whole clusters, each from a seed. Without options: new seeds for half a minute.
     ///
-    /// Every seed has its own mix of faults. A range of seeds prints its progress and a summary. It ends at the first failing seed, with
-    /// the last events, the violated rule, and the command that repeats the run. A single seed prints a column per node and a line per
-    /// simulated second.
+    /// Every seed has its own mix of faults. A range of seeds prints its progress and a summary. It
+    /// ends at the first failing seed, with the last events, the violated rule, and the command
+    /// that repeats the run. A single seed prints a column per node and a line per simulated
+    /// second.
     ///
-    /// Exit codes: 0 passed, 1 a safety rule was violated, 2 the checker gave up on a history, and no other rule was violated, 3 something
-    /// did not happen in time, 4 inconclusive (the range never had a crash, a lost write, a leader change, an install, ...), 64 wrong
-    /// command line, 130 interrupted.
-    #[command(after_help = "Examples:\n  chaos sim\n  chaos sim --seeds 1..1000\n  chaos sim --seeds 1.. --for 10m --nodes 5\n  \
-                            chaos sim --seed 42 --nodes 5\n  chaos sim --seed 42 --nodes 5 --trace | less\n  \
-                            chaos sim --seeds 1..1000 --profile storm --shrink")]
+    /// Exit codes: 0 passed, 1 a safety rule was violated, 2 the checker gave up on a history, and
+    /// no other rule was violated, 3 something did not happen in time, 4 inconclusive (the range
+    /// never had a crash, a lost write, a leader change, an install, ...), 64 wrong command line,
+    /// 130 interrupted.
+    #[command(after_help = "Examples:\n  chaos sim\n  chaos sim --seeds 1..1000\n  chaos sim \
+                            --seeds 1.. --for 10m --nodes 5\n  chaos sim --seed 42 --nodes 5\n  \
+                            chaos sim --seed 42 --nodes 5 --trace | less\n  chaos sim --seeds \
+                            1..1000 --profile storm --shrink")]
     Sim(SimArgs),
     #[command(flatten)]
     ByHand(crate::manual::Command),
@@ -78,16 +87,24 @@ pub(crate) struct SimArgs {
     /// Nodes of a cluster: 3, 5 or 7
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = node_count)]
     pub(crate) nodes: usize,
-    /// Begin no further seed after this time, such as 90s or 10m [default: 30s, if the seeds have no last one]
-    #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration, conflicts_with = "seed")]
+    /// Begin no further seed after this time, such as 90s or 10m [default: 30s, if the seeds have
+    /// no last one]
+    #[arg(
+        long = "for",
+        value_name = "TIME",
+        value_parser = humantime::parse_duration,
+        conflicts_with = "seed"
+    )]
     pub(crate) time: Option<Duration>,
-    /// What the seeds may draw: default, calm, network, disk, crash, snapshots, clients, sizes, bank, registry, caches, storm, damage, large or hostile
+    /// What the seeds may draw: default, calm, network, disk, crash, snapshots, clients, sizes,
+    /// bank, registry, caches, storm, damage, large or hostile
     #[arg(long, value_name = "NAME", default_value_t)]
     pub(crate) profile: Profile,
     /// If a seed fails, search for a smaller run that violates the same rule, and print its command
     #[arg(long)]
     pub(crate) shrink: bool,
-    /// Cause a failure on purpose, to see what it looks like: n1 always starts with the disk of its previous start
+    /// Cause a failure on purpose, to see what it looks like: n1 always starts with the disk of its
+    /// previous start
     #[arg(long)]
     pub(crate) sabotage: bool,
     /// Seeds that run at the same time [default: one per core]
@@ -102,7 +119,14 @@ pub(crate) struct SimArgs {
 #[command(next_help_heading = "Part of a run, as --shrink prints it")]
 pub(crate) struct OmissionArgs {
     /// Without these kinds of faults
-    #[arg(long, value_name = "KIND,...", value_delimiter = ',', value_parser = fault_kind, requires = "seed", conflicts_with = "seeds")]
+    #[arg(
+        long,
+        value_name = "KIND,...",
+        value_delimiter = ',',
+        value_parser = fault_kind,
+        requires = "seed",
+        conflicts_with = "seeds"
+    )]
     pub(crate) without: Vec<FaultKind>,
     /// Only these of the planned faults, counted from 0; or `none`
     #[arg(long, value_name = "N,...", requires = "seed", conflicts_with = "seeds")]
@@ -114,7 +138,13 @@ pub(crate) struct OmissionArgs {
     #[arg(long, requires = "seed", conflicts_with = "seeds")]
     pub(crate) calm_clerks: bool,
     /// Faults end at this virtual time, such as 2500ms
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "seed", conflicts_with = "seeds")]
+    #[arg(
+        long,
+        value_name = "TIME",
+        value_parser = humantime::parse_duration,
+        requires = "seed",
+        conflicts_with = "seeds"
+    )]
     pub(crate) end: Option<Duration>,
 }
 
@@ -138,16 +168,27 @@ impl FromStr for Numbers {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Numbers, String> {
-        let number = |text: &str| text.parse().map_err(|_| format!("{text:?} is not the number of a fault"));
-        if text == "none" { Ok(Numbers(BTreeSet::new())) } else { text.split(',').map(number).collect::<Result<_, _>>().map(Numbers) }
+        let number =
+            |text: &str| text.parse().map_err(|_| format!("{text:?} is not the number of a fault"));
+        if text == "none" {
+            Ok(Numbers(BTreeSet::new()))
+        } else {
+            text.split(',').map(number).collect::<Result<_, _>>().map(Numbers)
+        }
     }
 }
 
 fn fault_kind(text: &str) -> Result<FaultKind, String> {
     let names = || FaultKind::ALL.map(FaultKind::name).join(", ");
-    FaultKind::ALL.into_iter().find(|kind| kind.name() == text).ok_or_else(|| format!("there are {}", names()))
+    FaultKind::ALL
+        .into_iter()
+        .find(|kind| kind.name() == text)
+        .ok_or_else(|| format!("there are {}", names()))
 }
 
 fn node_count(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|count| [3, 5, 7].contains(count)).ok_or_else(|| "a cluster here has 3, 5 or 7 nodes".into())
+    text.parse()
+        .ok()
+        .filter(|count| [3, 5, 7].contains(count))
+        .ok_or_else(|| "a cluster here has 3, 5 or 7 nodes".into())
 }

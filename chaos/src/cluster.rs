@@ -8,7 +8,8 @@
 //! let effect = cluster.heal(id)?;
 //! ```
 //!
-//! A client's thread calls `cluster.network().hosts()[i].network.enter()` first: its sockets are then those of that host.
+//! A client's thread calls `cluster.network().hosts()[i].network.enter()` first: its sockets are
+//! then those of that host.
 
 mod damage; // damage that can be undone
 pub(crate) mod files; // damage to a node's files
@@ -71,7 +72,8 @@ pub(crate) struct Converged {
     pub(crate) differ: Option<String>,
 }
 
-/// The journal step that tells `chaos clean` which processes to look for. An orderly end closes it, because they end with us.
+/// The journal step that tells `chaos clean` which processes to look for. An orderly end closes it,
+/// because they end with us.
 struct Marked {
     dir: PathBuf,
     step: u64,
@@ -85,7 +87,8 @@ impl Drop for Marked {
 }
 
 impl Cluster {
-    /// Moves this process into namespaces of its own, and starts everything there. Nodes may still be electing when this returns.
+    /// Moves this process into namespaces of its own, and starts everything there. Nodes may still
+    /// be electing when this returns.
     ///
     /// It must be called while the process has one thread.
     pub(crate) fn start(mut options: Options) -> Result<Cluster, Failure> {
@@ -93,19 +96,31 @@ impl Cluster {
         options.dir = programs::absolute(&options.dir)?;
         programs::text(&options.dir)?;
         options.kvnode = Some(kvnode);
-        let io = |doing: &'static str| move |error: std::io::Error| Exit::Io.with_message(format!("cannot {doing}: {error}"));
+        let io = |doing: &'static str| {
+            move |error: std::io::Error| Exit::Io.with_message(format!("cannot {doing}: {error}"))
+        };
         let shown = quote(options.dir.as_os_str().as_encoded_bytes());
-        let in_use = || Exit::Usage.with_message(format!("{shown} is in use: `chaos down --dir {shown}` stops the cluster there"));
-        let lock = lock::take(&options.dir, LOCK_WAIT).map_err(io("take the lock"))?.ok_or_else(in_use)?;
+        let in_use = || {
+            Exit::Usage.with_message(format!(
+                "{shown} is in use: `chaos down --dir {shown}` stops the cluster there"
+            ))
+        };
+        let lock =
+            lock::take(&options.dir, LOCK_WAIT).map_err(io("take the lock"))?.ok_or_else(in_use)?;
         if !open_ends(&options.dir).map_err(io("read the undo journal"))?.is_empty() {
-            return Err(Exit::Usage.with_message(format!("a cluster in {shown} was killed: first `chaos clean --dir {shown}`")));
+            return Err(Exit::Usage.with_message(format!(
+                "a cluster in {shown} was killed: first `chaos clean --dir {shown}`"
+            )));
         }
-        // First of all: `chaos clean` removes a cluster's files only from a directory whose journal mentions a cluster.
+        // First of all: `chaos clean` removes a cluster's files only from a directory whose journal
+        // mentions a cluster.
         let mut journal = Journal::open(&options.dir).map_err(io("write the undo journal"))?;
         let mark = format!("{:016x}", Rng::new().u64(..));
-        let step = journal.begin(Undo::EndMarked(mark.clone())).map_err(io("write the undo journal"))?;
+        let step =
+            journal.begin(Undo::EndMarked(mark.clone())).map_err(io("write the undo journal"))?;
         let marked = Marked { dir: options.dir.clone(), step };
-        std::fs::write(options.dir.join(PID), format!("{}\n", std::process::id())).map_err(io("write the pid file"))?;
+        std::fs::write(options.dir.join(PID), format!("{}\n", std::process::id()))
+            .map_err(io("write the pid file"))?;
         let record = Record::open(&options.dir, options.epoch).map_err(io("write faults.jsonl"))?;
 
         let backend = options.backend.unwrap_or_else(best_backend);
@@ -170,17 +185,25 @@ impl Cluster {
         self.clerk()?.health().map_err(cannot_ask)
     }
 
-    /// Keeps the cluster at its present level, so that the older one of two versions can take part for ever.
+    /// Keeps the cluster at its present level, so that the older one of two versions can take part
+    /// for ever.
     pub(crate) fn pin_level(&self) -> Result<(), Failure> {
         let pin = || {
-            let level = self.overview()?.rows.iter().filter_map(|row| row.status()).map(|status| status.level.level).max();
+            let level = self
+                .overview()?
+                .rows
+                .iter()
+                .filter_map(|row| row.status())
+                .map(|status| status.level.level)
+                .max();
             self.clerk()?.pin_level(level).map(drop).map_err(cannot_ask)
         };
         // A new cluster may raise its level between the two requests.
         pin().or_else(|_| pin())
     }
 
-    /// Always a new clerk: the connections of an old one may have ended unnoticed, and its first request would be lost on them.
+    /// Always a new clerk: the connections of an old one may have ended unnoticed, and its first
+    /// request would be lost on them.
     fn clerk(&self) -> Result<Driver, Failure> {
         self.clerk_for(STATUS_TIMEOUT)
     }
@@ -201,28 +224,43 @@ impl Cluster {
             if overview.verdict == Verdict::Healthy {
                 return Ok(Ok(overview));
             }
-            Ok(Err(Exit::Late.with_message(format!("not healthy after {limit:?}: {}", overview.headline()))))
+            Ok(Err(Exit::Late
+                .with_message(format!("not healthy after {limit:?}: {}", overview.headline()))))
         })
     }
 
-    /// Waits until all nodes have applied the same entries; then their digests must agree. An error: they have not converged in time.
+    /// Waits until all nodes have applied the same entries; then their digests must agree. An
+    /// error: they have not converged in time.
     pub(crate) fn converge(&mut self, limit: Duration) -> Result<Converged, Failure> {
         self.await_for(limit, |cluster| {
             let overview = cluster.wait_healthy(limit)?;
             let statuses = overview.rows.iter().filter_map(|row| row.status());
-            let states: BTreeSet<(u64, u64)> = statuses.map(|status| (status.applied_index.0, status.state_digest)).collect();
+            let states: BTreeSet<(u64, u64)> =
+                statuses.map(|status| (status.applied_index.0, status.state_digest)).collect();
             let positions: BTreeSet<u64> = states.iter().map(|(position, _)| *position).collect();
             if positions.len() == 1 {
-                let digests = states.iter().map(|(_, digest)| format!("{digest:016x}")).collect::<Vec<_>>().join(" and ");
-                let differ =
-                    (states.len() > 1).then(|| format!("nodes that have applied the same writes hold different data: digests {digests}"));
+                let digests = states
+                    .iter()
+                    .map(|(_, digest)| format!("{digest:016x}"))
+                    .collect::<Vec<_>>()
+                    .join(" and ");
+                let differ = (states.len() > 1).then(|| {
+                    format!(
+                        "nodes that have applied the same writes hold different data: digests \
+                         {digests}"
+                    )
+                });
                 return Ok(Ok(Converged { differ, overview }));
             }
-            Ok(Err(Exit::Late.with_message(format!("the nodes have not converged within {limit:?}: {}", overview.headline()))))
+            Ok(Err(Exit::Late.with_message(format!(
+                "the nodes have not converged within {limit:?}: {}",
+                overview.headline()
+            ))))
         })
     }
 
-    /// Calls `look` until it succeeds. The inner error is the message if that takes too long; the outer one ends the wait at once.
+    /// Calls `look` until it succeeds. The inner error is the message if that takes too long; the
+    /// outer one ends the wait at once.
     fn await_for<T>(
         &mut self,
         limit: Duration,
@@ -235,7 +273,8 @@ impl Cluster {
                 Err(too_late) if Instant::now() >= deadline => return Err(too_late),
                 Err(_) => {}
             }
-            // sleeps because there is no notification when a leader is elected, or a node has caught up
+            // sleeps because there is no notification when a leader is elected, or a node has
+            // caught up
             std::thread::sleep(LOOK);
         }
     }
@@ -248,7 +287,8 @@ impl Cluster {
         }
     }
 
-    /// Call this regularly: it notices ended nodes, heals faults at their deadline, and drives crash loops.
+    /// Call this regularly: it notices ended nodes, heals faults at their deadline, and drives
+    /// crash loops.
     pub(crate) fn turn(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             node.notice_end();
@@ -294,17 +334,23 @@ impl Cluster {
             let overview = cluster.overview()?;
             let name = overview.leader.map(|id| overview.name_of(id));
             let at = name.and_then(|name| cluster.nodes.iter().position(|node| node.name == name));
-            Ok(at.ok_or_else(|| Exit::Inconclusive.with_message(format!("there is no leader: {}", overview.headline()))))
+            Ok(at.ok_or_else(|| {
+                Exit::Inconclusive
+                    .with_message(format!("there is no leader: {}", overview.headline()))
+            }))
         })
     }
 
     /// The hosts that a target stands for at this moment.
     fn resolve(&mut self, target: &crate::fault::target::Target) -> Result<Vec<usize>, Failure> {
         let leader = if target.needs_leader() { Some(self.leader()?) } else { None };
-        let names: Vec<String> = self.network.hosts().iter().map(|host| host.name.clone()).collect();
+        let names: Vec<String> =
+            self.network.hosts().iter().map(|host| host.name.clone()).collect();
         let (nodes, rest) = names.split_at(self.options.nodes);
         let scene = Topology { nodes, clients: &rest[..self.options.clients], leader };
-        let found = target.resolve(&scene, &mut self.random).map_err(|why| Exit::Usage.with_message(why))?;
+        let found = target
+            .resolve(&scene, &mut self.random)
+            .map_err(|why| Exit::Usage.with_message(why))?;
         Ok(found.iter().filter_map(|name| self.network.find(name)).collect())
     }
 }
@@ -325,13 +371,15 @@ pub(crate) struct Options {
     pub(crate) kvnode: Option<PathBuf>,
     /// Another version of it: nodes that start again use the two by turns.
     pub(crate) other_kvnode: Option<PathBuf>,
-    /// The directory for data, logs and records. It exists. Nodes continue with data that is there already.
+    /// The directory for data, logs and records. It exists. Nodes continue with data that is there
+    /// already.
     pub(crate) dir: PathBuf,
     pub(crate) nodes: usize,
     pub(crate) clients: usize,
     /// More arguments for `kvnode run`.
     pub(crate) run_args: Vec<String>,
-    /// Without such arguments: whether every second node keeps a short log, so that snapshots are taken and sent.
+    /// Without such arguments: whether every second node keeps a short log, so that snapshots are
+    /// taken and sent.
     pub(crate) short_logs: bool,
     /// Whether nodes write a trace of the entries that they apply.
     pub(crate) apply_traces: bool,

@@ -62,7 +62,8 @@ impl Failure {
 /// An error while writing output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
-        let exit = if error.kind() == io::ErrorKind::BrokenPipe { Exit::ClosedPipe } else { Exit::Io };
+        let exit =
+            if error.kind() == io::ErrorKind::BrokenPipe { Exit::ClosedPipe } else { Exit::Io };
         Failure { exit, error: anyhow::Error::new(error).context("cannot write the output") }
     }
 }

@@ -1,7 +1,9 @@
-//! Faults for nodes on this host that chaos did not start: their processes are stopped and killed, their packets dropped by this host's firewall.
+//! Faults for nodes on this host that chaos did not start: their processes are stopped and killed,
+//! their packets dropped by this host's firewall.
 //!
-//! These faults do not end with this process, so each step is in the undo journal before it is done, and `chaos heal` and `chaos clean` undo it.
-//! Firewall rules are identified by a comment. Only packets between this host and others can be dropped, and hosts are identified by address.
+//! These faults do not end with this process, so each step is in the undo journal before it is
+//! done, and `chaos heal` and `chaos clean` undo it. Firewall rules are identified by a comment.
+//! Only packets between this host and others can be dropped, and hosts are identified by address.
 
 mod nodes; // which nodes, and which of them are here
 mod rules; // of the firewall
@@ -51,28 +53,44 @@ pub(crate) struct Injected {
 }
 
 /// Injects a fault.
-pub(crate) fn inject(dir: &Path, nodes_file: &Path, fault: &Fault) -> Result<StartedFault, Failure> {
+pub(crate) fn inject(
+    dir: &Path,
+    nodes_file: &Path,
+    fault: &Fault,
+) -> Result<StartedFault, Failure> {
     let journal = Journal::open(dir).map_err(unwritten)?;
-    let mut here = ExternalCluster { nodes: Nodes::read(nodes_file)?, journal, begun: Vec::new(), over: None };
+    let mut here =
+        ExternalCluster { nodes: Nodes::read(nodes_file)?, journal, begun: Vec::new(), over: None };
     let targets = here.inject(fault);
     let at = Instant::now();
     if let Ok(targets) = &targets {
-        note(dir, &json!({"event": "begin", "fault": fault.to_string(), "targets": targets, "here": true}));
+        note(
+            dir,
+            &json!(
+                {"event": "begin", "fault": fault.to_string(), "targets": targets, "here": true}
+            ),
+        );
     }
     let over = here.over;
     if let Some(effect) = &over {
         note_end(dir, effect);
     }
-    Ok(StartedFault { steps: here.begun, at, outcome: targets.map(|targets| Injected { targets, over }) })
+    Ok(StartedFault {
+        steps: here.begun,
+        at,
+        outcome: targets.map(|targets| Injected { targets, over }),
+    })
 }
 
-/// Undoes these steps, or all steps on this host in the journal of this directory; returns their effect. An error, for example a unit that
-/// does not start, does not prevent the other steps.
+/// Undoes these steps, or all steps on this host in the journal of this directory; returns their
+/// effect. An error, for example a unit that does not start, does not prevent the other steps.
 pub(crate) fn heal(dir: &Path, only: Option<&[u64]>) -> Result<Effect, Failure> {
     let mut journal = Journal::open(dir).map_err(unwritten)?;
     let (mut effect, mut failures) = (Effect::default(), Vec::new());
     let open = journal::open_ends(dir).map_err(unwritten)?;
-    for (id, step) in open.iter().filter(|(id, step)| step.is_here() && only.is_none_or(|only| only.contains(id))) {
+    for (id, step) in
+        open.iter().filter(|(id, step)| step.is_here() && only.is_none_or(|only| only.contains(id)))
+    {
         match undo(step) {
             Ok(done) => {
                 effect = effect.with(&done);
@@ -98,13 +116,16 @@ pub(crate) fn undo(step: &Undo) -> Result<Effect, Failure> {
             // The start time tells it from a later process with the same number.
             if nodes::begun(*pid).as_ref() == Some(begun) {
                 if is_stopped(*pid) {
-                    effect.stopped_ms = since_ms.map_or(0, |since_ms| uptime_ms().saturating_sub(since_ms)).max(1);
+                    effect.stopped_ms =
+                        since_ms.map_or(0, |since_ms| uptime_ms().saturating_sub(since_ms)).max(1);
                 }
-                signal(*pid, Signal::SIGCONT)?; // if the process has ended, there is nothing to resume
+                // if the process has ended, there is nothing to resume
+                signal(*pid, Signal::SIGCONT)?;
             }
         }
         Undo::Start { unit, pid_file, command, since_ms } => {
-            // A service manager may have restarted it already: systemd, if the unit says `Restart=`.
+            // A service manager may have restarted it already: systemd, if the unit says
+            // `Restart=`.
             let runs = || nodes::pid_of(pid_file.as_deref(), unit.as_deref()).ok();
             let up_ms = match runs().and_then(nodes::begun_ms) {
                 Some(begun_ms) => begun_ms,
@@ -135,10 +156,16 @@ struct ExternalCluster {
 
 impl ExternalCluster {
     fn inject(&mut self, fault: &Fault) -> Result<Vec<String>, Failure> {
-        let only_ours =
-            || Err(Exit::Unsupported.with_message(format!("{fault}: chaos does that only to clusters that it started (`chaos up`)")));
+        let only_ours = || {
+            Err(Exit::Unsupported.with_message(format!(
+                "{fault}: chaos does that only to clusters that it started (`chaos up`)"
+            )))
+        };
         match fault {
-            Fault::Process(fault @ (ProcessFault::Pause | ProcessFault::Kill | ProcessFault::Restart), target) => {
+            Fault::Process(
+                fault @ (ProcessFault::Pause | ProcessFault::Kill | ProcessFault::Restart),
+                target,
+            ) => {
                 let hosts = self.resolve(target)?;
                 self.process(*fault, &hosts)
             }
@@ -150,21 +177,34 @@ impl ExternalCluster {
                 self.links(&group, links, LinkFault::Loss(1.0))
             }
             Fault::OneWay(from, to) => self.between(from, to, LinkFault::Loss(1.0)),
-            Fault::Link(fault @ (LinkFault::Loss(_) | LinkFault::Reset), from, to) => self.between(from, to, *fault),
+            Fault::Link(fault @ (LinkFault::Loss(_) | LinkFault::Reset), from, to) => {
+                self.between(from, to, *fault)
+            }
             Fault::Links(fault @ (LinkFault::Loss(_) | LinkFault::Reset), target) => {
                 let group = self.resolve(target)?;
                 let all = 0..self.nodes.all.len();
                 let pairs = all.clone().flat_map(|from| all.clone().map(move |to| (from, to)));
-                let links = pairs.filter(|(from, to)| from != to && (group.contains(from) || group.contains(to))).collect();
+                let links = pairs
+                    .filter(|(from, to)| from != to && (group.contains(from) || group.contains(to)))
+                    .collect();
                 self.links(&group, links, *fault)
             }
             _ => only_ours(),
         }
     }
 
-    fn between(&mut self, from: &Target, to: &Target, fault: LinkFault) -> Result<Vec<String>, Failure> {
+    fn between(
+        &mut self,
+        from: &Target,
+        to: &Target,
+        fault: LinkFault,
+    ) -> Result<Vec<String>, Failure> {
         let (mut from, to) = (self.resolve(from)?, self.resolve(to)?);
-        let links = from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))).filter(|(from, to)| from != to).collect();
+        let links = from
+            .iter()
+            .flat_map(|from| to.iter().map(move |to| (*from, *to)))
+            .filter(|(from, to)| from != to)
+            .collect();
         from.extend(to);
         self.links(&from, links, fault)
     }
@@ -180,22 +220,30 @@ impl ExternalCluster {
 
     fn leader(&self) -> Result<usize, Failure> {
         let endpoints = self.nodes.all.iter().map(|node| node.client.as_str());
-        let cannot = |error| Exit::Io.with_message(format!("cannot read the status of the nodes: {error}"));
-        let tls = self.nodes.tls.as_deref().map(|file| Tls::load(file, Some((file, file)))).transpose();
+        let cannot =
+            |error| Exit::Io.with_message(format!("cannot read the status of the nodes: {error}"));
+        let tls =
+            self.nodes.tls.as_deref().map(|file| Tls::load(file, Some((file, file)))).transpose();
         let tls = tls.map_err(|error| Exit::Usage.with_message(error.to_string()))?;
         let options = Options { timeout: STATUS_TIMEOUT, tls, ..Options::default() };
-        let overview = Driver::new(endpoints, options).and_then(|mut clerk| clerk.overview()).map_err(cannot)?;
+        let overview = Driver::new(endpoints, options)
+            .and_then(|mut clerk| clerk.overview())
+            .map_err(cannot)?;
         let name = overview.leader.map(|id| overview.name_of(id));
         let found = name.and_then(|name| self.nodes.all.iter().position(|node| node.name == name));
-        found.ok_or_else(|| Exit::Inconclusive.with_message(format!("there is no leader: {}", overview.headline())))
+        found.ok_or_else(|| {
+            Exit::Inconclusive.with_message(format!("there is no leader: {}", overview.headline()))
+        })
     }
 
     fn process(&mut self, fault: ProcessFault, hosts: &[usize]) -> Result<Vec<String>, Failure> {
         // All nodes are checked before the first is changed.
-        let pids: Vec<i32> = hosts.iter().map(|at| self.nodes.all[*at].pid()).collect::<Result<_, _>>()?;
+        let pids: Vec<i32> =
+            hosts.iter().map(|at| self.nodes.all[*at].pid()).collect::<Result<_, _>>()?;
         for (at, pid) in hosts.iter().zip(pids) {
             let node: &Node = &self.nodes.all[*at];
-            let has_ended = || Exit::Inconclusive.with_message(format!("{} has just ended", node.name));
+            let has_ended =
+                || Exit::Inconclusive.with_message(format!("{} has just ended", node.name));
             let (mut step, what) = match fault {
                 ProcessFault::Pause => {
                     let begun = nodes::begun(pid).ok_or_else(has_ended)?;
@@ -207,7 +255,8 @@ impl ExternalCluster {
             self.begun.push(id);
             let sent = signal(pid, what);
             if !matches!(sent, Ok(true)) {
-                let _ = self.journal.end(id); // nothing was done; the first error is the one to report
+                // nothing was done; the first error is the one to report
+                let _ = self.journal.end(id);
                 return sent.and(Err(has_ended()));
             }
             if fault == ProcessFault::Pause {
@@ -230,15 +279,22 @@ impl ExternalCluster {
         Ok(self.names(hosts))
     }
 
-    fn links(&mut self, hosts: &[usize], links: Vec<(usize, usize)>, fault: LinkFault) -> Result<Vec<String>, Failure> {
+    fn links(
+        &mut self,
+        hosts: &[usize],
+        links: Vec<(usize, usize)>,
+        fault: LinkFault,
+    ) -> Result<Vec<String>, Failure> {
         // All links are checked before the first is changed.
         let mut steps = Vec::new();
         for (from, to) in links {
             let (from, to) = (&self.nodes.all[from], &self.nodes.all[to]);
             if from.address == to.address {
                 let (a, b, address) = (&from.name, &to.name, from.address);
-                return Err(Exit::Unsupported
-                    .with_message(format!("{a} and {b} have the same address, {address}: a firewall cannot distinguish them")));
+                return Err(Exit::Unsupported.with_message(format!(
+                    "{a} and {b} have the same address, {address}: a firewall cannot distinguish \
+                     them"
+                )));
             }
             // Packets are dropped where they arrive, or else where they leave.
             let chain = match (to.is_here(), from.is_here()) {
@@ -246,7 +302,9 @@ impl ExternalCluster {
                 (_, true) => "OUTPUT",
                 _ => {
                     let (a, b) = (&from.name, &to.name);
-                    return Err(Exit::Unsupported.with_message(format!("neither {a} nor {b} is on this host: run chaos on one of theirs")));
+                    return Err(Exit::Unsupported.with_message(format!(
+                        "neither {a} nor {b} is on this host: run chaos on one of theirs"
+                    )));
                 }
             };
             steps.push(rules::rule(chain, from.address, to.address, fault));
@@ -271,7 +329,8 @@ fn start(unit: Option<&str>, command: Option<&str>) -> Result<(), Failure> {
             program
         }
         (None, Some(command)) => {
-            let mut program = Command::new("setsid"); // it must survive this process and its terminal
+            // it must survive this process and its terminal
+            let mut program = Command::new("setsid");
             program.args(["--fork", "sh", "-c", command]);
             program
         }
@@ -291,14 +350,17 @@ fn signal(pid: i32, signal: Signal) -> Result<bool, Failure> {
     match kill(Pid::from_raw(pid), signal) {
         Ok(()) => Ok(true),
         Err(Errno::ESRCH) => Ok(false),
-        Err(errno) => Err(Exit::Io.with_message(format!("cannot send {signal} to process {pid}: {errno}"))),
+        Err(errno) => {
+            Err(Exit::Io.with_message(format!("cannot send {signal} to process {pid}: {errno}")))
+        }
     }
 }
 
 /// Milliseconds since this machine started: the process that undoes a step reads the same clock.
 fn uptime_ms() -> u64 {
     let text = std::fs::read_to_string("/proc/uptime").unwrap_or_default();
-    let seconds = text.split(' ').next().and_then(|seconds| seconds.parse::<f64>().ok()).unwrap_or_default();
+    let seconds =
+        text.split(' ').next().and_then(|seconds| seconds.parse::<f64>().ok()).unwrap_or_default();
     u64::try_from(Duration::from_secs_f64(seconds).as_millis()).unwrap_or_default()
 }
 
@@ -332,16 +394,29 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let mut command = Command::new("sh");
             // It ends with its stdin, and so with us.
-            let process = command.arg0("kvnode").args(["-c", "read line"]).stdin(Stdio::piped()).spawn().unwrap();
+            let process = command
+                .arg0("kvnode")
+                .args(["-c", "read line"])
+                .stdin(Stdio::piped())
+                .spawn()
+                .unwrap();
             std::fs::write(dir.path().join("its.pid"), process.id().to_string()).unwrap();
             let pid_file = dir.path().join("its.pid");
-            let entry = format!("[[node]]\nname = {name:?}\nclient = \"127.0.0.1:7117\"\npid_file = {pid_file:?}\nstart = \"true\"\n");
+            let entry = format!(
+                "[[node]]\nname = {name:?}\nclient = \"127.0.0.1:7117\"\npid_file = \
+                 {pid_file:?}\nstart = \"true\"\n"
+            );
             std::fs::write(dir.path().join("nodes.toml"), entry).unwrap();
             Lookalike { dir, process }
         }
 
         fn inject(&self, words: &[&str]) -> StartedFault {
-            inject(self.dir.path(), &self.dir.path().join("nodes.toml"), &Fault::parse(words).unwrap()).unwrap()
+            inject(
+                self.dir.path(),
+                &self.dir.path().join("nodes.toml"),
+                &Fault::parse(words).unwrap(),
+            )
+            .unwrap()
         }
 
         fn lines(&self, file: &str) -> Vec<Value> {
@@ -374,15 +449,25 @@ mod tests {
         node.inject(&["pause", "n1"]).outcome.ok().unwrap();
         let pid = node.process.id().cast_signed();
         assert!(is_stopped(pid));
-        let unit = |name: &str| Undo::Start { unit: Some(name.to_owned()), pid_file: None, command: None, since_ms: None };
+        let unit = |name: &str| Undo::Start {
+            unit: Some(name.to_owned()),
+            pid_file: None,
+            command: None,
+            since_ms: None,
+        };
         let mut journal = Journal::open(node.dir.path()).unwrap();
         let lost = ["lost.service", "gone.service"].map(|name| journal.begin(unit(name)).unwrap());
         // The last that was done is the first to be undone.
         let failure = heal(node.dir.path(), None).err().unwrap();
         assert_eq!(failure.exit, Exit::Io);
-        assert!(failure.to_string().contains("gone.service") && failure.to_string().contains("lost.service"), "{failure}");
+        assert!(
+            failure.to_string().contains("gone.service")
+                && failure.to_string().contains("lost.service"),
+            "{failure}"
+        );
         assert!(!is_stopped(pid), "it goes on");
-        let open: Vec<u64> = journal::open_ends(node.dir.path()).unwrap().into_iter().map(|(id, _)| id).collect();
+        let open: Vec<u64> =
+            journal::open_ends(node.dir.path()).unwrap().into_iter().map(|(id, _)| id).collect();
         assert_eq!(open, [lost[1], lost[0]], "to be tried again");
     }
 
@@ -391,9 +476,17 @@ mod tests {
         let node = Lookalike::start("n1");
         let begun = node.inject(&["pause", "n1"]);
         let lines = node.lines("undo.jsonl");
-        let since: Vec<&Value> = lines.iter().map(|line| &line["begin"]["undo"]["go_on"]["since_ms"]).collect();
-        assert!(since.len() == 2 && since[0].is_null() && since[1].is_u64(), "written before it is done, timed when it was: {since:?}");
-        let [(id, Undo::GoOn { since_ms: Some(_), .. })] = &journal::open_ends(node.dir.path()).unwrap()[..] else { panic!("{lines:?}") };
+        let since: Vec<&Value> =
+            lines.iter().map(|line| &line["begin"]["undo"]["go_on"]["since_ms"]).collect();
+        assert!(
+            since.len() == 2 && since[0].is_null() && since[1].is_u64(),
+            "written before it is done, timed when it was: {since:?}"
+        );
+        let [(id, Undo::GoOn { since_ms: Some(_), .. })] =
+            &journal::open_ends(node.dir.path()).unwrap()[..]
+        else {
+            panic!("{lines:?}")
+        };
         assert_eq!(begun.steps, [*id]);
         assert!(heal(node.dir.path(), None).unwrap().stopped_ms > 0);
     }
@@ -401,7 +494,12 @@ mod tests {
     #[test]
     fn a_node_without_a_recorded_kill_is_not_reported_as_killed() {
         let node = Lookalike::start("n1");
-        let step = Undo::Start { unit: None, pid_file: Some(node.dir.path().join("its.pid")), command: None, since_ms: None };
+        let step = Undo::Start {
+            unit: None,
+            pid_file: Some(node.dir.path().join("its.pid")),
+            command: None,
+            since_ms: None,
+        };
         assert!(undo(&step).unwrap().is_nothing());
     }
 
@@ -410,6 +508,10 @@ mod tests {
         let node = Lookalike::start("turin-a");
         assert_eq!(node.inject(&["restart", "turin-a"]).outcome.ok().unwrap().targets, ["turin-a"]);
         let failure = node.inject(&["restart", "n1"]).outcome.err().unwrap();
-        assert!(failure.exit == Exit::Usage && failure.to_string().contains("no host n1: there are turin-a"), "{failure}");
+        assert!(
+            failure.exit == Exit::Usage
+                && failure.to_string().contains("no host n1: there are turin-a"),
+            "{failure}"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Faults and their notation: `pause leader`, `partition n1,n2`, `loss 10% n2`, `one-way n1 n3`. The command line, scenarios, plans and records
-//! all use it.
+//! Faults and their notation: `pause leader`, `partition n1,n2`, `loss 10% n2`, `one-way n1 n3`.
+//! The command line, scenarios, plans and records all use it.
 
 pub(crate) mod effect; // the measured effect of a fault
 pub(crate) mod shape; // which links a partition cuts
@@ -125,9 +125,13 @@ impl Fault {
         };
         let Some((_, usage)) = ALL.iter().find(|(known, _)| known == name) else {
             let known: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
-            return Err(ParseFaultError(format!("no fault {name}: there are {}", known.join(", "))));
+            return Err(ParseFaultError(format!(
+                "no fault {name}: there are {}",
+                known.join(", ")
+            )));
         };
-        Fault::parse_rest(name, rest).map_err(|why| ParseFaultError(format!("{}: {why}; usage: {usage}", words.join(" "))))
+        Fault::parse_rest(name, rest)
+            .map_err(|why| ParseFaultError(format!("{}: {why}; usage: {usage}", words.join(" "))))
     }
 
     fn parse_rest(name: &str, rest: &[&str]) -> Result<Fault, String> {
@@ -160,7 +164,9 @@ impl Fault {
             "remove" => process(ProcessFault::Remove),
             "recover" => process(ProcessFault::Recover),
             "truncate" => match rest {
-                [who, bytes] => Ok(Fault::Process(ProcessFault::Truncate(size(bytes)?), who.parse()?)),
+                [who, bytes] => {
+                    Ok(Fault::Process(ProcessFault::Truncate(size(bytes)?), who.parse()?))
+                }
                 _ => process(ProcessFault::Truncate(TRUNCATE_BYTES)),
             },
             "transfer" => match rest {
@@ -199,11 +205,15 @@ impl Fault {
 
     /// Returns an error if the fault has no target in any cluster of this size.
     pub(crate) fn check(&self, nodes: usize, clients: usize) -> Result<(), String> {
-        let names = |prefix: &str, count: usize| (1..=count).map(|number| format!("{prefix}{number}")).collect::<Vec<String>>();
+        let names = |prefix: &str, count: usize| {
+            (1..=count).map(|number| format!("{prefix}{number}")).collect::<Vec<String>>()
+        };
         let (nodes, clients) = (names("n", nodes), names("c", clients));
         let mut why = String::new();
         // The leader, and a random node.
-        for (leader, seed) in (0..nodes.len()).flat_map(|leader| (0..DRAWS).map(move |seed| (leader, seed))) {
+        for (leader, seed) in
+            (0..nodes.len()).flat_map(|leader| (0..DRAWS).map(move |seed| (leader, seed)))
+        {
             let scene = Topology { nodes: &nodes, clients: &clients, leader: Some(leader) };
             match self.check_in(&scene, &mut Rng::with_seed(seed)) {
                 Ok(()) => return Ok(()),
@@ -214,16 +224,24 @@ impl Fault {
     }
 
     fn check_in(&self, scene: &Topology<'_>, random: &mut Rng) -> Result<(), String> {
-        let needs = |count: usize| if scene.nodes.len() < count { Err(format!("it needs {count} nodes")) } else { Ok(()) };
+        let needs = |count: usize| {
+            if scene.nodes.len() < count { Err(format!("it needs {count} nodes")) } else { Ok(()) }
+        };
         let mut resolve = |who: &Target| who.resolve(scene, random);
         let is_client = |name: &String| scene.clients.contains(name);
         match self {
             Fault::Process(fault, who) => match resolve(who)?.as_slice() {
                 found if found.iter().any(is_client) => Err("a client's host runs no node".into()),
-                found if matches!(fault, ProcessFault::Replace | ProcessFault::Remove) && 2 * found.len() >= scene.nodes.len() => {
+                found
+                    if matches!(fault, ProcessFault::Replace | ProcessFault::Remove)
+                        && 2 * found.len() >= scene.nodes.len() =>
+                {
                     Err("a majority must be left to accept new members".into())
                 }
-                found if *fault == ProcessFault::Recover && (found.len() != 1 || scene.nodes.len() < 3) => {
+                found
+                    if *fault == ProcessFault::Recover
+                        && (found.len() != 1 || scene.nodes.len() < 3) =>
+                {
                     Err("one node must be left, of three or more".into())
                 }
                 _ => Ok(()),
@@ -231,9 +249,15 @@ impl Fault {
             Fault::Partition(Shape::Apart(who)) => {
                 let group = resolve(who)?;
                 if group.iter().any(is_client) {
-                    return Err("a partition is between nodes; `partition clients n1` cuts clients off".into());
+                    return Err("a partition is between nodes; `partition clients n1` cuts \
+                                clients off"
+                        .into());
                 }
-                if scene.nodes.iter().all(|node| group.contains(node)) { Err("no node is on the other side".into()) } else { Ok(()) }
+                if scene.nodes.iter().all(|node| group.contains(node)) {
+                    Err("no node is on the other side".into())
+                } else {
+                    Ok(())
+                }
             }
             Fault::Transfer(Some(who)) => match resolve(who)?.as_slice() {
                 [node] if !is_client(node) => Ok(()),
@@ -256,7 +280,8 @@ impl Fault {
         use ProcessFault::{CrashLoop, Kill, Pause, Restart};
         match self {
             // The leader may be in the larger half, or no follower.
-            Fault::Process(Kill | Restart | CrashLoop | Pause, who) | Fault::Partition(Shape::Apart(who)) => {
+            Fault::Process(Kill | Restart | CrashLoop | Pause, who)
+            | Fault::Partition(Shape::Apart(who)) => {
                 matches!(who, Target::Leader | Target::All)
             }
             Fault::Transfer(None) => true,
@@ -266,25 +291,40 @@ impl Fault {
 }
 
 fn part(text: &str) -> Result<f64, String> {
-    let percent: f64 = text.strip_suffix('%').and_then(|number| number.parse().ok()).ok_or(format!("{text} is not a percentage"))?;
-    if percent > 0.0 && percent <= 100.0 { Ok(percent / 100.0) } else { Err(format!("{text} is not above 0% and up to 100%")) }
+    let percent: f64 = text
+        .strip_suffix('%')
+        .and_then(|number| number.parse().ok())
+        .ok_or(format!("{text} is not a percentage"))?;
+    if percent > 0.0 && percent <= 100.0 {
+        Ok(percent / 100.0)
+    } else {
+        Err(format!("{text} is not above 0% and up to 100%"))
+    }
 }
 
 /// Parses the delay of a packet. Longer delays than an hour are refused: a cut does the same.
 fn time(text: &str) -> Result<Duration, String> {
-    let time = humantime::parse_duration(text).map_err(|error| format!("{text} is not a duration: {error}"))?;
-    if !time.is_zero() && time <= TIME_MAX { Ok(time) } else { Err(format!("{text} is not above 0 and up to 1h")) }
+    let time = humantime::parse_duration(text)
+        .map_err(|error| format!("{text} is not a duration: {error}"))?;
+    if !time.is_zero() && time <= TIME_MAX {
+        Ok(time)
+    } else {
+        Err(format!("{text} is not above 0 and up to 1h"))
+    }
 }
 
 fn size(text: &str) -> Result<u64, String> {
-    let size: ByteSize = text.parse().map_err(|error| format!("{text} is not a number of bytes: {error}"))?;
+    let size: ByteSize =
+        text.parse().map_err(|error| format!("{text} is not a number of bytes: {error}"))?;
     if size.as_u64() > 0 { Ok(size.as_u64()) } else { Err("0 bytes have no effect".to_owned()) }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Fault::Process(ProcessFault::Truncate(bytes), who) => write!(f, "truncate {who} {bytes}"),
+            Fault::Process(ProcessFault::Truncate(bytes), who) => {
+                write!(f, "truncate {who} {bytes}")
+            }
             Fault::Process(fault, who) => write!(f, "{} {who}", fault.name()),
             Fault::Partition(shape) => write!(f, "partition {shape}"),
             Fault::OneWay(from, to) => write!(f, "one-way {from} {to}"),
@@ -335,7 +375,9 @@ impl fmt::Display for LinkFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
         match self {
-            LinkFault::Loss(part) | LinkFault::Reorder(part) | LinkFault::Duplicate(part) => write!(f, " {}%", part * 100.0),
+            LinkFault::Loss(part) | LinkFault::Reorder(part) | LinkFault::Duplicate(part) => {
+                write!(f, " {}%", part * 100.0)
+            }
             LinkFault::Delay(time) | LinkFault::Jitter(time) => {
                 write!(f, " {}", humantime::format_duration(*time).to_string().replace(' ', ""))
             }
@@ -400,12 +442,25 @@ mod tests {
 
     #[test]
     fn only_faults_that_always_hit_the_leader_depose_it() {
-        for line in ["kill leader", "restart all", "crash-loop leader", "pause leader", "partition leader", "transfer"] {
+        for line in [
+            "kill leader",
+            "restart all",
+            "crash-loop leader",
+            "pause leader",
+            "partition leader",
+            "transfer",
+        ] {
             assert!(parse(line).unwrap().deposes(), "{line}");
         }
-        for line in
-            ["kill minority", "pause n1", "partition halves", "partition clients leader", "one-way leader n1", "flip leader", "transfer n1"]
-        {
+        for line in [
+            "kill minority",
+            "pause n1",
+            "partition halves",
+            "partition clients leader",
+            "one-way leader n1",
+            "flip leader",
+            "transfer n1",
+        ] {
             assert!(!parse(line).unwrap().deposes(), "{line}");
         }
     }
@@ -435,7 +490,12 @@ mod tests {
             ("kill n5", 5),
         ] {
             for nodes in 1..=6 {
-                assert_eq!(fits(line, nodes).is_ok(), nodes >= nodes_min, "{line} among {nodes}: {:?}", fits(line, nodes));
+                assert_eq!(
+                    fits(line, nodes).is_ok(),
+                    nodes >= nodes_min,
+                    "{line} among {nodes}: {:?}",
+                    fits(line, nodes)
+                );
             }
         }
         for line in [

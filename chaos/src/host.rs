@@ -1,9 +1,12 @@
-//! The hosts of a run: its own network namespaces, connected so that any link between two of them can have faults.
+//! The hosts of a run: its own network namespaces, connected so that any link between two of them
+//! can have faults.
 //!
-//! `world` creates the namespaces, `processes` is the one thread that starts processes in them, and `network` connects the hosts with one of
-//! two backends: `fabric` switches packets itself (TUN devices), `bridge` uses the kernel and its firewall.
-//! Everything ends with this process, in whatever way it ends: namespaces are held by descriptors and processes, devices by descriptors, and
-//! processes by the first one of their pid namespace, which ends with this process. The host's own network is not changed.
+//! `world` creates the namespaces, `processes` is the one thread that starts processes in them, and
+//! `network` connects the hosts with one of two backends: `fabric` switches packets itself (TUN
+//! devices), `bridge` uses the kernel and its firewall. Everything ends with this process, in
+//! whatever way it ends: namespaces are held by descriptors and processes, devices by descriptors,
+//! and processes by the first one of their pid namespace, which ends with this process. The host's
+//! own network is not changed.
 
 pub(crate) mod bridge; // the kernel switches packets, iptables drops them
 pub(crate) mod fabric; // our own switch, which also delays and reorders packets

@@ -10,7 +10,8 @@ use crate::exit::{Exit, Failure};
 pub(crate) struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
-    /// Installs the handler: a signal sets the flag, a second one ends the process at once. Starts a thread, so call it after `Cluster::start`.
+    /// Installs the handler: a signal sets the flag, a second one ends the process at once. Starts
+    /// a thread, so call it after `Cluster::start`.
     pub(crate) fn catch() -> Result<Interrupt, Failure> {
         let flag = Arc::new(AtomicBool::new(false));
         let sets = Arc::clone(&flag);

@@ -1,8 +1,9 @@
-//! The undo journal: how to undo changes that outlive this process. Each step is written and synced *before* the change is made.
+//! The undo journal: how to undo changes that outlive this process. Each step is written and synced
+//! *before* the change is made.
 //!
-//! Namespaces, devices, rules inside them and mounts end with our processes. The journal is for files that were moved or changed, for processes
-//! that may have been left over (all have the mark of their run), and for faults of nodes that chaos did not start, which do not end by
-//! themselves.
+//! Namespaces, devices, rules inside them and mounts end with our processes. The journal is for
+//! files that were moved or changed, for processes that may have been left over (all have the mark
+//! of their run), and for faults of nodes that chaos did not start, which do not end by themselves.
 
 use std::fs::{File, OpenOptions};
 use std::io::{
@@ -43,7 +44,8 @@ pub(crate) enum Undo {
         pid_file: Option<PathBuf>,
         /// The shell command that starts it, if there is no unit.
         command: Option<String>,
-        /// When it was killed, by this machine's uptime; `None`: it is not known to have been killed.
+        /// When it was killed, by this machine's uptime; `None`: it is not known to have been
+        /// killed.
         since_ms: Option<u64>,
     },
     /// Remove a rule from this host's firewall.
@@ -97,7 +99,8 @@ impl Journal {
         Ok(self.last_id)
     }
 
-    /// Call this after the change, with details that are known only then. Not synced: the change itself does not survive a restart of the machine.
+    /// Call this after the change, with details that are known only then. Not synced: the change
+    /// itself does not survive a restart of the machine.
     pub(crate) fn done(&mut self, id: u64, undo: Undo) -> io::Result<()> {
         append(&mut self.file, &serde_json::to_string(&Line::Begin { id, undo })?)
     }
@@ -113,7 +116,8 @@ impl Journal {
     }
 }
 
-/// Appends a whole line or nothing: on a full disk half a line may be written, and the next one would be appended to it.
+/// Appends a whole line or nothing: on a full disk half a line may be written, and the next one
+/// would be appended to it.
 pub(crate) fn append(file: &mut File, line: &str) -> io::Result<()> {
     let before = file.metadata()?.len();
     let written = file.write_all(format!("{line}\n").as_bytes());
@@ -123,9 +127,12 @@ pub(crate) fn append(file: &mut File, line: &str) -> io::Result<()> {
     written
 }
 
-/// Whether a cluster of ours has ever run in this directory. Only then are the runtime files in it ours.
+/// Whether a cluster of ours has ever run in this directory. Only then are the runtime files in it
+/// ours.
 pub(crate) fn had_cluster(dir: &Path) -> io::Result<bool> {
-    Ok(lines(&dir.join(FILE))?.iter().any(|line| matches!(line, Line::Begin { undo: Undo::EndMarked(_), .. })))
+    Ok(lines(&dir.join(FILE))?
+        .iter()
+        .any(|line| matches!(line, Line::Begin { undo: Undo::EndMarked(_), .. })))
 }
 
 /// The steps that are still to be undone in this directory, the last first.
@@ -164,7 +171,9 @@ impl Undo {
     /// Undoes changes of files; ignores other steps.
     pub(crate) fn files(&self) -> io::Result<()> {
         match self {
-            Undo::EndMarked(_) | Undo::GoOn { .. } | Undo::Start { .. } | Undo::DropRule { .. } => Ok(()),
+            Undo::EndMarked(_) | Undo::GoOn { .. } | Undo::Start { .. } | Undo::DropRule { .. } => {
+                Ok(())
+            }
             Undo::MoveBack { from, to } => {
                 if !from.exists() {
                     return Ok(());
@@ -222,7 +231,8 @@ mod tests {
         undo.files().unwrap();
         assert_eq!(std::fs::read_to_string(path("data/file")).unwrap(), "old");
 
-        let undo = Undo::PutBack { file: path("data/file"), offset: 1, bytes: b"ld and more".to_vec() };
+        let undo =
+            Undo::PutBack { file: path("data/file"), offset: 1, bytes: b"ld and more".to_vec() };
         std::fs::write(path("data/file"), "o").unwrap();
         undo.files().unwrap();
         undo.files().unwrap();

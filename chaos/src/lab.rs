@@ -1,7 +1,9 @@
-//! `chaos lab`: the teaching labs' cases on real processes, real disks and a network that loses and delays packets by the labs' figures.
+//! `chaos lab`: the teaching labs' cases on real processes, real disks and a network that loses and
+//! delays packets by the labs' figures.
 //!
-//! A case is a run of its own, because a process moves into namespaces once. What the labs do to messages is done to packets here: each
-//! waits up to 26 ms and a tenth is lost, in each direction; TCP sends again, so what a node sees is delay, and order.
+//! A case is a run of its own, because a process moves into namespaces once. What the labs do to
+//! messages is done to packets here: each waits up to 26 ms and a tenth is lost, in each direction;
+//! TCP sends again, so what a node sees is delay, and order.
 
 mod counter; // M-R: a counter that everybody increments
 mod generic; // K-A, K-B: appends that must all be there, once and in order
@@ -46,7 +48,12 @@ enum Driver {
 const LABS: MaxLog = Some(1000);
 
 /// Clients, servers, unreliable, restarts, partitions, random keys, limit on the log.
-const fn parameters(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxLog) -> Parameters {
+const fn parameters(
+    clients: usize,
+    servers: usize,
+    flags: [bool; 4],
+    max_log: MaxLog,
+) -> Parameters {
     let [unreliable, restarts, partitions, random_keys] = flags;
     Parameters { clients, servers, unreliable, restarts, partitions, random_keys, max_log }
 }
@@ -117,12 +124,17 @@ pub(crate) fn lab(args: &LabArgs) -> Result<Exit, Failure> {
         return Ok(Exit::Passed);
     }
     let Some((id, driver)) = CASES.iter().find(|(id, _)| *id == args.case) else {
-        return Err(Exit::Usage.with_message(format!("no case {}: `chaos lab list` prints them", args.case)));
+        return Err(Exit::Usage
+            .with_message(format!("no case {}: `chaos lab list` prints them", args.case)));
     };
     let seed = args.seed.unwrap_or_else(|| fastrand::Rng::new().u64(..1_000_000_000));
     writeln!(out, "seed={seed}")?;
     let length = |load: u64| {
-        if args.short { Length { rounds: 1, load: Duration::from_secs(3) } } else { Length { rounds: 3, load: Duration::from_secs(load) } }
+        if args.short {
+            Length { rounds: 1, load: Duration::from_secs(3) }
+        } else {
+            Length { rounds: 3, load: Duration::from_secs(load) }
+        }
     };
     let start = Instant::now();
     let told = match driver {
@@ -132,7 +144,9 @@ pub(crate) fn lab(args: &LabArgs) -> Result<Exit, Failure> {
         Driver::OnePartition { conditional } => partition::one_partition(*conditional, seed)?,
         Driver::LeaderFailure => counter::leader_failure(seed)?,
         Driver::LeaderPartition => counter::leader_partition(seed)?,
-        Driver::Lock { clients, unreliable } => lock::lock(*clients, *unreliable, Duration::from_secs(2), seed)?,
+        Driver::Lock { clients, unreliable } => {
+            lock::lock(*clients, *unreliable, Duration::from_secs(2), seed)?
+        }
     };
     writeln!(out, "{id} passed in {:.1} s: {told}", start.elapsed().as_secs_f64())?;
     Ok(Exit::Passed)

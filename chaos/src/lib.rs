@@ -1,4 +1,5 @@
-//! `chaos`: injects faults into a cluster, checks the history of its clients, and reports the result as text, a drawing and an exit code.
+//! `chaos`: injects faults into a cluster, checks the history of its clients, and reports the
+//! result as text, a drawing and an exit code.
 
 mod check; // `chaos check`
 mod cli; // the command line
@@ -49,7 +50,8 @@ pub fn main() -> ExitCode {
 
 fn complain(failure: &Failure) -> Exit {
     if failure.exit != Exit::ClosedPipe {
-        let _ = writeln!(std::io::stderr(), "chaos: {failure}"); // a closed stderr must not change the exit code
+        // a closed stderr must not change the exit code
+        let _ = writeln!(std::io::stderr(), "chaos: {failure}");
     }
     failure.exit
 }

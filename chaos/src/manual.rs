@@ -1,6 +1,7 @@
 //! Manual fault injection: a cluster that stays up between commands, and commands that break it.
 //!
-//! `chaos up` leaves a supervisor process running, which owns the cluster; all other commands connect to its socket.
+//! `chaos up` leaves a supervisor process running, which owns the cluster; all other commands
+//! connect to its socket.
 
 mod args; // the flags
 mod clean; // `chaos clean`
@@ -51,7 +52,8 @@ fn inject(args: &InjectArgs) -> Result<Exit, Failure> {
         return inject_here(args, nodes, &fault);
     }
     let lasts_ms = args.lasts.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    let reply = Connection::to(&args.dir.dir)?.ask(&Request::Inject { words: args.words.clone(), lasts_ms })?;
+    let reply = Connection::to(&args.dir.dir)?
+        .ask(&Request::Inject { words: args.words.clone(), lasts_ms })?;
     let mut out = std::io::stdout().lock();
     if args.json {
         writeln!(out, "{reply}")?
@@ -61,12 +63,14 @@ fn inject(args: &InjectArgs) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Injects a fault into nodes that were not started by chaos. There is no supervisor, so with `--for` this process itself waits.
+/// Injects a fault into nodes that were not started by chaos. There is no supervisor, so with
+/// `--for` this process itself waits.
 fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, Failure> {
     if !args.yes_on_this_host {
-        return Err(
-            Exit::Usage.with_message("this stops processes and changes the firewall of this host: add --yes-on-this-host to confirm")
-        );
+        return Err(Exit::Usage.with_message(
+            "this stops processes and changes the firewall of this host: add --yes-on-this-host \
+             to confirm",
+        ));
     }
     let dir = &args.dir.dir;
     let _lock = lock_for_here(dir)?;
@@ -78,7 +82,8 @@ fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, F
         Err(failure) if begun.steps.is_empty() => return Err(failure),
         Err(failure) => {
             let Err(second) = external::heal(dir, Some(&begun.steps)) else { return Err(failure) };
-            let why = format!("{failure}; undoing it failed, too, `chaos heal` tries it again: {second}");
+            let why =
+                format!("{failure}; undoing it failed, too, `chaos heal` tries it again: {second}");
             return Err(failure.exit.with_message(why));
         }
     };
@@ -91,16 +96,20 @@ fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, F
     let end = begun.at + lasts;
     while Instant::now() < end && !interrupt.came() {
         // sleeps because the passing of time is what was asked for
-        std::thread::sleep(Duration::from_millis(5).min(end.saturating_duration_since(Instant::now())));
+        std::thread::sleep(
+            Duration::from_millis(5).min(end.saturating_duration_since(Instant::now())),
+        );
     }
     line["effect"] = json!(external::heal(dir, Some(&begun.steps))?);
     print_here(args.json, &line)
 }
 
 fn lock_for_here(dir: &Path) -> Result<lock::Lock, Failure> {
-    let cannot = |error: std::io::Error| Exit::Io.with_message(format!("{}: {error}", dir.display()));
+    let cannot =
+        |error: std::io::Error| Exit::Io.with_message(format!("{}: {error}", dir.display()));
     std::fs::create_dir_all(dir).map_err(cannot)?;
-    let in_use = || Exit::Usage.with_message(format!("{} is in use: choose another --dir", dir.display()));
+    let in_use =
+        || Exit::Usage.with_message(format!("{} is in use: choose another --dir", dir.display()));
     lock::take(dir, Duration::ZERO).map_err(cannot)?.ok_or_else(in_use)
 }
 
@@ -116,11 +125,15 @@ fn print_here(as_json: bool, line: &serde_json::Value) -> Result<Exit, Failure> 
 
 fn heal(args: &HealArgs) -> Result<Exit, Failure> {
     // Without a supervisor there may still be faults to undo on this host itself.
-    let is_here = journal::open_ends(&args.dir.dir).is_ok_and(|open| open.iter().any(|(_, undo)| undo.is_here()));
+    let is_here = journal::open_ends(&args.dir.dir)
+        .is_ok_and(|open| open.iter().any(|(_, undo)| undo.is_here()));
     if is_here && args.id.is_none() {
         let _lock = lock_for_here(&args.dir.dir)?;
         let effect = external::heal(&args.dir.dir, None)?;
-        return print_here(args.json, &json!({"fault": "everything", "targets": [], "effect": effect}));
+        return print_here(
+            args.json,
+            &json!({"fault": "everything", "targets": [], "effect": effect}),
+        );
     }
     let reply = Connection::to(&args.dir.dir)?.ask(&Request::Heal { id: args.id })?;
     let mut out = std::io::stdout().lock();

@@ -1,7 +1,8 @@
 //! `chaos run`: real nodes, real clients, faults by plan, and a verdict.
 //!
-//! Clients make calls while faults are injected. Then all faults are healed, the nodes must converge, every key is read on every node, and the
-//! history of the clients is checked. A run that has not tested anything is inconclusive, never passed.
+//! Clients make calls while faults are injected. Then all faults are healed, the nodes must
+//! converge, every key is read on every node, and the history of the clients is checked. A run that
+//! has not tested anything is inconclusive, never passed.
 
 mod applied; // the nodes' traces of applied writes
 mod args; // the flags
@@ -66,9 +67,13 @@ struct RunJson<'a> {
 pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let scenario = Scenario::new(args)?;
     let seed = args.seed.unwrap_or_else(|| fastrand::Rng::new().u64(..1_000_000_000));
-    let steps =
-        if scenario.fault.is_empty() { plan::draw(&scenario.faults, scenario.nodes, scenario.time, seed) } else { scenario.fault.clone() };
-    let kvnode = programs::given_or_ours(args.kvnode.as_deref(), "kvnode")?; // checked first: otherwise `latest` would lead to an empty run
+    let steps = if scenario.fault.is_empty() {
+        plan::draw(&scenario.faults, scenario.nodes, scenario.time, seed)
+    } else {
+        scenario.fault.clone()
+    };
+    // checked first: otherwise `latest` would lead to an empty run
+    let kvnode = programs::given_or_ours(args.kvnode.as_deref(), "kvnode")?;
     let other_kvnode = args.other_kvnode.as_deref().map(programs::given).transpose()?;
     let are_mixed = other_kvnode.is_some();
     let mut out = io::stdout();
@@ -109,18 +114,31 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         epoch: start,
     })?;
     if let Err(failure) = cluster.wait_healthy(CONVERGE_MAX) {
-        return Err(bugs(cluster.nodes()).first().map_or(failure, |bug| Exit::Violation.with_message(bug)));
+        return Err(bugs(cluster.nodes())
+            .first()
+            .map_or(failure, |bug| Exit::Violation.with_message(bug)));
     }
     if are_mixed {
         cluster.pin_level()?;
     }
-    let endpoints: Vec<String> = cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
+    let endpoints: Vec<String> =
+        cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
     let observer = Observer::start(endpoints.clone(), start)?;
-    let clients = Clients::start(&client_options(&scenario, &cluster, endpoints.clone(), seed, start))?;
+    let clients =
+        Clients::start(&client_options(&scenario, &cluster, endpoints.clone(), seed, start))?;
 
     let interrupt = Interrupt::catch()?;
     let outcomes = vec![Outcome::NotBegun; steps.len()];
-    let mut stage = Stage { cluster, steps, outcomes, in_force: Vec::new(), workload: scenario.workload, ops: Vec::new(), done: 0, out };
+    let mut stage = Stage {
+        cluster,
+        steps,
+        outcomes,
+        in_force: Vec::new(),
+        workload: scenario.workload,
+        ops: Vec::new(),
+        done: 0,
+        out,
+    };
     let faulty = stage.play(&scenario, &clients, &observer, &interrupt, &mut artifacts);
     // Also after an error the faults are healed and the records are kept.
     let healed = stage.heal_all().and_then(|()| stage.settle(&clients, &mut artifacts));
@@ -153,7 +171,14 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         let write = finish::kill_behind_a_write(&mut stage.cluster, &endpoints, start)?;
         stage.keep(vec![write], &mut artifacts)?;
     }
-    let reads = finish::finish(&mut stage.cluster, &stage.ops, &endpoints, start, is_healthy.then_some(CONVERGE_MAX), &mut found)?;
+    let reads = finish::finish(
+        &mut stage.cluster,
+        &stage.ops,
+        &endpoints,
+        start,
+        is_healthy.then_some(CONVERGE_MAX),
+        &mut found,
+    )?;
     stage.keep(reads, &mut artifacts)?;
     artifacts.flush()?;
     let leaders = observer.stop();
@@ -166,14 +191,19 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     for op in std::mem::take(&mut stage.ops) {
         let asked = (op.client.clone(), op.call_ns);
         if let Err(error) = history.push(op) {
-            found.wrong([format!("client {}, called at {:.3} s: {error}", asked.0, asked.1 as f64 / 1e9)]);
+            found.wrong([format!(
+                "client {}, called at {:.3} s: {error}",
+                asked.0,
+                asked.1 as f64 / 1e9
+            )]);
         }
     }
     let broken = Broken { steps: &stage.steps, outcomes: &stage.outcomes };
     let result = RunResult::of(&scenario, seed, &history, &broken, leaders.len(), settled, found);
     artifacts.json("result.json", &result).map_err(cannot)?;
     if result.exit() == Exit::Passed {
-        // After a passed run the traces hold nothing new. After others they may help to find the bug.
+        // After a passed run the traces hold nothing new. After others they may help to find the
+        // bug.
         for trace in stage.traces() {
             let _ = std::fs::remove_file(trace); // a leftover file is harmless
         }
@@ -197,12 +227,25 @@ fn replay(args: &RunArgs, seed: u64) -> String {
         ("--other-kvnode", args.other_kvnode.as_ref().map(|path| path.display().to_string())),
         ("--seed", Some(seed.to_string())),
     ];
-    words.extend(flags.into_iter().filter_map(|(flag, value)| value.map(|value| format!("{flag} {value}"))));
+    words.extend(
+        flags.into_iter().filter_map(|(flag, value)| value.map(|value| format!("{flag} {value}"))),
+    );
     words.join(" ")
 }
 
-fn client_options(scenario: &Scenario, cluster: &Cluster, endpoints: Vec<String>, seed: u64, start: Instant) -> ClientOptions {
-    let hosts = cluster.network().hosts().iter().skip(scenario.nodes).take(scenario.clients.min(CLIENT_HOSTS_MAX));
+fn client_options(
+    scenario: &Scenario,
+    cluster: &Cluster,
+    endpoints: Vec<String>,
+    seed: u64,
+    start: Instant,
+) -> ClientOptions {
+    let hosts = cluster
+        .network()
+        .hosts()
+        .iter()
+        .skip(scenario.nodes)
+        .take(scenario.clients.min(CLIENT_HOSTS_MAX));
     let networks: Vec<_> = hosts.map(|host| host.network.try_clone()).collect();
     ClientOptions {
         workload: scenario.workload,
@@ -233,8 +276,9 @@ struct Stage {
     out: io::Stdout,
 }
 
-/// Whether a fault is still active that ends before this step according to the plan. On a machine that stalls, a fault begins late and ends as
-/// much later. Without this check a fault of the leader would wait in vain for one while all nodes are still paused.
+/// Whether a fault is still active that ends before this step according to the plan. On a machine
+/// that stalls, a fault begins late and ends as much later. Without this check a fault of the
+/// leader would wait in vain for one while all nodes are still paused.
 fn comes_too_early(step: &Step, in_force: &[Held]) -> bool {
     in_force.iter().any(|held| held.end <= step.at)
 }
@@ -265,13 +309,16 @@ impl Stage {
         while began.elapsed() < scenario.time {
             if interrupt.came() {
                 live.clear();
-                return Err(
-                    Exit::Interrupted.with_message("interrupted; all faults are healed, and history.jsonl has the calls until then")
-                );
+                return Err(Exit::Interrupted.with_message(
+                    "interrupted; all faults are healed, and history.jsonl has the calls until \
+                     then",
+                ));
             }
             self.cluster.turn()?;
             self.heal_due(began)?;
-            while let Some((number, step)) = due.next_if(|(_, step)| step.at <= began.elapsed() && !comes_too_early(step, &self.in_force)) {
+            while let Some((number, step)) = due.next_if(|(_, step)| {
+                step.at <= began.elapsed() && !comes_too_early(step, &self.in_force)
+            }) {
                 live.clear();
                 self.inject(number, &step, began)?;
             }
@@ -287,7 +334,8 @@ impl Stage {
         let at = began.elapsed().as_secs_f64();
         let injected = match self.cluster.inject(&step.fault, None) {
             Ok(injected) => injected,
-            // A partition may have left no leader as a target, and the two random nodes of `one one` may be the same.
+            // A partition may have left no leader as a target, and the two random nodes of
+            // `one one` may be the same.
             Err(failure) if matches!(failure.exit, Exit::Inconclusive | Exit::Usage) => {
                 writeln!(self.out, "{at:7.1} s  not possible: {}: {failure}", step.fault)?;
                 self.outcomes[number] = Outcome::NotPossible(failure.to_string());
@@ -313,7 +361,12 @@ impl Stage {
             let Held { id, step, .. } = self.in_force.remove(place);
             let healed = self.cluster.heal(id)?;
             let at = began.elapsed().as_secs_f64();
-            writeln!(self.out, "{at:7.1} s  healed: {}: {}", healed.fault, verdict::in_words(&healed.effect))?;
+            writeln!(
+                self.out,
+                "{at:7.1} s  healed: {}: {}",
+                healed.fault,
+                verdict::in_words(&healed.effect)
+            )?;
             self.outcomes[step] = Outcome::Did(healed.effect);
         }
         Ok(())
@@ -329,15 +382,16 @@ impl Stage {
         Ok(())
     }
 
-    /// After the last fault clients go on until the nodes have converged: they must be served again.
+    /// After the last fault clients go on until the nodes have converged: they must be served
+    /// again.
     fn settle(&mut self, clients: &Clients, artifacts: &mut Artifacts) -> Result<(), Failure> {
         self.cluster.wait_healthy(CONVERGE_MAX)?;
         let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
         self.keep(ops, artifacts)
     }
 
-    /// Completes the positions of the history: of reads from memory, and of writes of unknown outcome, from the traces of the stopped nodes. Returns the
-    /// violations that the traces show.
+    /// Completes the positions of the history: of reads from memory, and of writes of unknown
+    /// outcome, from the traces of the stopped nodes. Returns the violations that the traces show.
     fn place(&mut self, artifacts: &mut Artifacts) -> Result<Vec<String>, Failure> {
         let mut placed = memory::place(&mut self.ops);
         let wrong = match Applied::read(&self.traces()) {
@@ -363,7 +417,8 @@ impl Stage {
 
     fn keep(&mut self, mut ops: Vec<Op>, artifacts: &mut Artifacts) -> Result<(), Failure> {
         if self.workload == Workload::Registry || self.steps.iter().any(Step::recovers) {
-            // The version of a new key is above those of all keys that have ended, which are not in the history. `recover` raises all versions.
+            // The version of a new key is above those of all keys that have ended, which are not in
+            // the history. `recover` raises all versions.
             ops.iter_mut().for_each(|op| op.version = None);
         }
         artifacts.record(&ops)?;
@@ -393,10 +448,19 @@ impl<W: Write> Live<W> {
         }
         let rate = (done - self.done) as f64 / self.last.elapsed().as_secs_f64();
         (self.last, self.done, self.shown) = (Instant::now(), done, true);
-        let leader = observer.last().map_or("no leader yet".into(), |seen| format!("{} leads t{}", seen.leader, seen.term));
-        let faults: Vec<String> =
-            cluster.faults().into_iter().map(|fault| format!("{} ({})", fault.fault, fault.targets.join(","))).collect();
-        self.write(&format!("{:7.1} s  {rate:6.0} calls/s  {leader}  {}", at.as_secs_f64(), faults.join("; ")));
+        let leader = observer
+            .last()
+            .map_or("no leader yet".into(), |seen| format!("{} leads t{}", seen.leader, seen.term));
+        let faults: Vec<String> = cluster
+            .faults()
+            .into_iter()
+            .map(|fault| format!("{} ({})", fault.fault, fault.targets.join(",")))
+            .collect();
+        self.write(&format!(
+            "{:7.1} s  {rate:6.0} calls/s  {leader}  {}",
+            at.as_secs_f64(),
+            faults.join("; ")
+        ));
     }
 
     fn clear(&mut self) {
@@ -421,10 +485,17 @@ mod tests {
     #[test]
     fn a_step_planned_after_the_end_of_a_fault_waits_for_that_end() {
         let second = Duration::from_secs(1);
-        let step = Step { at: 3 * second, hold: second, fault: Fault::parse(&["kill", "leader"]).expect("a fault") };
+        let step = Step {
+            at: 3 * second,
+            hold: second,
+            fault: Fault::parse(&["kill", "leader"]).expect("a fault"),
+        };
         // Begun late, it ends late.
         let held = |end: Duration| Held { until: Instant::now() + second, id: 1, step: 0, end };
-        assert!(comes_too_early(&step, &[held(4 * second), held(2 * second)]) && comes_too_early(&step, &[held(3 * second)]));
+        assert!(
+            comes_too_early(&step, &[held(4 * second), held(2 * second)])
+                && comes_too_early(&step, &[held(3 * second)])
+        );
         assert!(!comes_too_early(&step, &[held(4 * second)]), "the plan has them together");
         assert!(!comes_too_early(&step, &[]));
     }

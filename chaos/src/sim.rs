@@ -18,7 +18,12 @@ use crate::interrupt::Interrupt;
 
 pub(crate) fn sim(args: &SimArgs) -> Result<Exit, Failure> {
     let interrupt = Interrupt::catch()?;
-    let recipe = Recipe { node_count: args.nodes, profile: args.profile, omissions: args.omissions.omissions(), sabotage: args.sabotage };
+    let recipe = Recipe {
+        node_count: args.nodes,
+        profile: args.profile,
+        omissions: args.omissions.omissions(),
+        sabotage: args.sabotage,
+    };
     let mut out = io::stdout().lock();
     match args.seed {
         Some(seed) => one::run(&recipe, seed, args, &interrupt, &mut out),

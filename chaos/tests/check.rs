@@ -23,17 +23,24 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-const PUT_OLD: &str = r#"{"client":1,"op":"put","key":"x","value":"old","call_ns":10,"return_ns":20,"outcome":"ok"}"#;
-const PUT_NEW: &str = r#"{"client":1,"op":"put","key":"x","value":"new","call_ns":30,"return_ns":40,"outcome":"ok"}"#;
+const PUT_OLD: &str =
+    r#"{"client":1,"op":"put","key":"x","value":"old","call_ns":10,"return_ns":20,"outcome":"ok"}"#;
+const PUT_NEW: &str =
+    r#"{"client":1,"op":"put","key":"x","value":"new","call_ns":30,"return_ns":40,"outcome":"ok"}"#;
 
 fn get(value: &str) -> String {
-    format!(r#"{{"client":2,"op":"get","key":"x","call_ns":50,"return_ns":60,"outcome":"ok","result":"{value}"}}"#)
+    format!(
+        r#"{{"client":2,"op":"get","key":"x","call_ns":50,"return_ns":60,"outcome":"ok","result":"{value}"}}"#
+    )
 }
 
 #[test]
 fn a_good_history_passes() {
     let output = check(&format!("{PUT_OLD}\n{PUT_NEW}\n{}\n", get("new")));
-    assert_eq!((output.status.code(), text(&output.stdout)), (Some(0), "linearizable: 3 operations\n".into()));
+    assert_eq!(
+        (output.status.code(), text(&output.stdout)),
+        (Some(0), "linearizable: 3 operations\n".into())
+    );
 }
 
 #[test]
@@ -41,14 +48,22 @@ fn a_byte_order_mark_is_skipped_and_utf_16_is_refused() {
     assert_eq!(check(&format!("\u{feff}{PUT_OLD}\n")).status.code(), Some(0));
     let output = check_bytes(b"\xff\xfe{\0");
     assert_eq!(output.status.code(), Some(64));
-    assert!(text(&output.stderr).contains("line 1: this text is UTF-16"), "{}", text(&output.stderr));
+    assert!(
+        text(&output.stderr).contains("line 1: this text is UTF-16"),
+        "{}",
+        text(&output.stderr)
+    );
 }
 
 #[test]
 fn a_lost_write_is_reported_and_exits_1() {
     let output = check(&format!("{PUT_OLD}\n{PUT_NEW}\n{}\n", get("old")));
     assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output.stdout).starts_with("violation: lost write on key \"x\": "), "{}", text(&output.stdout));
+    assert!(
+        text(&output.stdout).starts_with("violation: lost write on key \"x\": "),
+        "{}",
+        text(&output.stdout)
+    );
 }
 
 #[test]
@@ -59,7 +74,8 @@ fn no_operations_are_inconclusive_and_exit_4() {
 #[test]
 fn a_history_in_which_nothing_was_answered_is_inconclusive_and_exits_4() {
     let refused = PUT_OLD.replace("\"ok\"", "\"fail\"");
-    let unknown = r#"{"client":2,"op":"get","key":"x","call_ns":50,"return_ns":null,"outcome":"unknown"}"#;
+    let unknown =
+        r#"{"client":2,"op":"get","key":"x","call_ns":50,"return_ns":null,"outcome":"unknown"}"#;
     let output = check(&format!("{refused}\n{unknown}\n"));
     let says = "inconclusive: 2 operations, and none of them is ok\n";
     assert_eq!((output.status.code(), text(&output.stdout)), (Some(4), says.into()));
@@ -74,7 +90,10 @@ fn a_bad_line_is_named_and_exits_64() {
 
 #[test]
 fn a_missing_file_is_named_and_exits_64() {
-    let output = Command::new(env!("CARGO_BIN_EXE_chaos")).args(["check", "no/such/file"]).output().expect("chaos starts");
+    let output = Command::new(env!("CARGO_BIN_EXE_chaos"))
+        .args(["check", "no/such/file"])
+        .output()
+        .expect("chaos starts");
     assert_eq!(output.status.code(), Some(64));
     assert!(text(&output.stderr).contains("cannot open no/such/file"), "{}", text(&output.stderr));
 }

@@ -19,7 +19,8 @@ fn run(args: &[&str]) -> (Option<i32>, String, String) {
 }
 
 fn start(args: &[&str]) -> (Child, BufReader<impl Read>) {
-    let mut child = chaos(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("chaos starts");
+    let mut child =
+        chaos(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("chaos starts");
     let out = BufReader::new(child.stdout.take().expect("a pipe"));
     (child, out)
 }
@@ -42,18 +43,32 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
         .collect();
     assert_eq!(
         counts.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
-        ["operations", "crashes", "lost writes", "leader changes", "installs", "leader transfers", "member changes"]
+        [
+            "operations",
+            "crashes",
+            "lost writes",
+            "leader changes",
+            "installs",
+            "leader transfers",
+            "member changes"
+        ]
     );
     assert!(counts.iter().all(|(_, count)| *count > 0), "{out}");
     assert!(lines[2].starts_with("faults: "), "{out}");
     let words: Vec<&str> = lines[3].split_whitespace().collect();
-    let [operations, "operations", "and", faults, "faults", ..] = words[..] else { panic!("{out}") };
+    let [operations, "operations", "and", faults, "faults", ..] = words[..] else {
+        panic!("{out}")
+    };
     assert!(lines[4].starts_with("longest key "), "{out}");
     let words: Vec<&str> = lines[5].split_whitespace().collect();
-    let ["checked", "again", "without", "positions:", checked, "keys,", ..] = words[..] else { panic!("{out}") };
+    let ["checked", "again", "without", "positions:", checked, "keys,", ..] = words[..] else {
+        panic!("{out}")
+    };
     assert_ne!(checked, "0");
     let words: Vec<&str> = lines[6].split_whitespace().collect();
-    let ["simulated", seconds, "s", "in", wall, "s:", ratio, "x,", ..] = words[..] else { panic!("{out}") };
+    let ["simulated", seconds, "s", "in", wall, "s:", ratio, "x,", ..] = words[..] else {
+        panic!("{out}")
+    };
     let number = |text: &str| text.parse::<f64>().expect("a number");
     assert!(number(seconds) >= 25.0 * 8.0 && number(wall) > 0.0 && number(ratio) > 0.0, "{out}");
     assert!(number(operations) >= 20.0 && number(faults) >= 1.0, "{out}");
@@ -64,7 +79,14 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
 #[test]
 fn the_same_seeds_print_the_same_on_any_number_of_cores() {
     let on = |jobs: &str| {
-        let (_, out, _) = run(&["--seeds", &format!("31..{}", 30 + effort::share(30)), "--nodes", "5", "--jobs", jobs]);
+        let (_, out, _) = run(&[
+            "--seeds",
+            &format!("31..{}", 30 + effort::share(30)),
+            "--nodes",
+            "5",
+            "--jobs",
+            jobs,
+        ]);
         timeless(&out).replace(&format!(" jobs={jobs}\n"), "\n")
     };
     assert_eq!(on("1"), on("3"));
@@ -76,8 +98,12 @@ fn one_seed_shows_a_line_per_second_with_a_column_per_node() {
     assert_eq!((code, err.as_str()), (Some(0), ""), "{out}");
     let lines: Vec<&str> = out.lines().collect();
     assert_eq!(lines[0], "seed=7 nodes=5 profile=default");
-    assert_eq!(lines[2].split_whitespace().collect::<Vec<_>>(), ["s", "n1", "n2", "n3", "n4", "n5"]);
-    let rows: Vec<&str> = lines[3..].iter().copied().take_while(|line| !line.starts_with("operations ")).collect();
+    assert_eq!(
+        lines[2].split_whitespace().collect::<Vec<_>>(),
+        ["s", "n1", "n2", "n3", "n4", "n5"]
+    );
+    let rows: Vec<&str> =
+        lines[3..].iter().copied().take_while(|line| !line.starts_with("operations ")).collect();
     assert!(rows.len() >= 8, "{out}");
     for (second, row) in rows[..rows.len() - 1].iter().enumerate() {
         assert!(row.trim_start().starts_with(&format!("{}.0  ", second + 1)), "{row}");
@@ -138,7 +164,8 @@ fn ctrl_c_ends_a_range_with_130_and_the_summary_so_far() {
 
 #[test]
 fn ctrl_c_during_the_first_seed_does_not_call_the_range_passed() {
-    let (mut child, mut out) = start(&["--seeds", "1..1000000", "--profile", "storm", "--nodes", "7"]);
+    let (mut child, mut out) =
+        start(&["--seeds", "1..1000000", "--profile", "storm", "--nodes", "7"]);
     let mut text = String::new();
     out.read_line(&mut text).expect("the seeds");
     kill(Pid::from_raw(child.id().try_into().expect("a pid")), Signal::SIGINT).expect("it runs");
@@ -152,8 +179,8 @@ fn ctrl_c_during_the_first_seed_does_not_call_the_range_passed() {
 fn a_range_without_operations_and_faults_is_inconclusive() {
     let (code, out, _) = run(&["--seeds", "8..9", "--for", "0s"]);
     assert_eq!(code, Some(4), "{out}");
-    let never = "inconclusive: seeds=8..9 never had operations, crashes, lost writes, leader changes, installs, \
-                 leader transfers, member changes";
+    let never = "inconclusive: seeds=8..9 never had operations, crashes, lost writes, leader \
+                 changes, installs, leader transfers, member changes";
     assert_eq!(out.lines().last(), Some(never), "no time, no seed");
 }
 
@@ -176,7 +203,10 @@ fn the_time_limit_ends_a_range_without_a_last_seed() {
     let (code, out, _) = run(&["--seeds", "1..", "--for", "2s"]);
     assert_eq!(
         out.lines().next(),
-        Some(&*format!("seeds=1.. for=2s nodes=3 profile=default jobs={}", std::thread::available_parallelism().expect("cores")))
+        Some(&*format!(
+            "seeds=1.. for=2s nodes=3 profile=default jobs={}",
+            std::thread::available_parallelism().expect("cores")
+        ))
     );
     // On a slow machine the range may be too short to be conclusive.
     assert!(matches!(code, Some(0 | 4)), "{out}");
@@ -201,7 +231,8 @@ fn bad_input_is_named_and_exits_64() {
         (&["--seeds", "1..2", "--end", "4s"], "cannot be used with"),
         (
             &["--profile", "stormy"],
-            "there is no profile stormy; there are default, calm, network, disk, crash, snapshots, clients, sizes, bank, registry, caches, storm, damage, large",
+            "there is no profile stormy; there are default, calm, network, disk, crash, \
+             snapshots, clients, sizes, bank, registry, caches, storm, damage, large",
         ),
         (&["--seed", "1", "--without", "rain"], "there are kills, power-cuts, "),
         (&["--seed", "1", "--faults", "1,two"], "\"two\" is not the number of a fault"),
@@ -221,10 +252,12 @@ fn bad_input_is_named_and_exits_64() {
 fn help_shows_examples_that_are_accepted() {
     let (code, out, _) = run(&["--help"]);
     assert_eq!(code, Some(0));
-    let examples: Vec<&str> = out.lines().filter_map(|line| line.trim().strip_prefix("chaos sim")).collect();
+    let examples: Vec<&str> =
+        out.lines().filter_map(|line| line.trim().strip_prefix("chaos sim")).collect();
     assert!(examples.len() >= 4, "{out}");
     for example in examples {
-        let args: Vec<&str> = example.split(" | ").next().expect("a command").split_whitespace().collect();
+        let args: Vec<&str> =
+            example.split(" | ").next().expect("a command").split_whitespace().collect();
         let (mut child, mut out) = start(&args);
         let mut line = String::new();
         out.read_line(&mut line).expect("text");
@@ -235,13 +268,18 @@ fn help_shows_examples_that_are_accepted() {
 
 /// Runs the first seeds with `--sabotage`; returns the output in lines.
 fn sabotaged(more: &[&str]) -> (Option<i32>, Vec<String>) {
-    let (code, out, err) = run(&[&["--seeds", "1..40", "--jobs", "2", "--sabotage"], more].concat());
+    let (code, out, err) =
+        run(&[&["--seeds", "1..40", "--jobs", "2", "--sabotage"], more].concat());
     assert_eq!(err, "");
     (code, out.lines().map(str::to_owned).collect())
 }
 
 fn replay(line: &str) -> (Option<i32>, String) {
-    let args: Vec<&str> = line.strip_prefix("replay: chaos sim ").unwrap_or_else(|| panic!("{line}")).split(' ').collect();
+    let args: Vec<&str> = line
+        .strip_prefix("replay: chaos sim ")
+        .unwrap_or_else(|| panic!("{line}"))
+        .split(' ')
+        .collect();
     let (code, out, _) = run(&args);
     (code, out)
 }
@@ -252,8 +290,14 @@ fn a_failure_prints_the_last_events_the_rule_and_a_command_that_repeats_it() {
     let out = lines.join("\n");
     assert_eq!(code, Some(1), "{out}");
     assert!(lines.iter().any(|line| line.starts_with("the last 60 events of seed ")), "{out}");
-    assert!(lines.iter().any(|line| line.contains("n1 starts, incarnation ") || line.contains(" -> n")), "{out}");
-    let broken = lines.iter().find(|line| line.starts_with("VIOLATION in seed ")).unwrap_or_else(|| panic!("{out}"));
+    assert!(
+        lines.iter().any(|line| line.contains("n1 starts, incarnation ") || line.contains(" -> n")),
+        "{out}"
+    );
+    let broken = lines
+        .iter()
+        .find(|line| line.starts_with("VIOLATION in seed "))
+        .unwrap_or_else(|| panic!("{out}"));
     let last = lines.last().expect("lines");
     assert!(last.ends_with(" --nodes 5 --profile crash --sabotage"), "{last}");
     let (code, again) = replay(last);
@@ -267,8 +311,10 @@ fn shrinking_leaves_a_handful_of_faults_and_a_command_that_fails_in_the_same_way
     let out = lines.join("\n");
     assert_eq!(code, Some(1), "{out}");
     let rule = |text: &str| {
-        let line = text.lines().find(|line| line.starts_with("VIOLATION in seed ")).map(str::to_owned);
-        line.and_then(|line| line.rsplit_once(": ").map(|(_, rule)| rule.to_owned())).unwrap_or_else(|| panic!("{text}"))
+        let line =
+            text.lines().find(|line| line.starts_with("VIOLATION in seed ")).map(str::to_owned);
+        line.and_then(|line| line.rsplit_once(": ").map(|(_, rule)| rule.to_owned()))
+            .unwrap_or_else(|| panic!("{text}"))
     };
     let faults = lines.iter().filter(|line| line.contains(" s, fault ")).count();
     assert!((1..=5).contains(&faults), "{out}");
@@ -280,7 +326,18 @@ fn shrinking_leaves_a_handful_of_faults_and_a_command_that_fails_in_the_same_way
 
 #[test]
 fn options_reduce_a_run_to_a_part() {
-    let (code, out, _) = run(&["--seed", "5", "--faults", "none", "--without", "loss,delays,clocks", "--clerks", "0", "--end", "2s"]);
+    let (code, out, _) = run(&[
+        "--seed",
+        "5",
+        "--faults",
+        "none",
+        "--without",
+        "loss,delays,clocks",
+        "--clerks",
+        "0",
+        "--end",
+        "2s",
+    ]);
     assert_eq!(code, Some(0), "{out}");
     assert!(out.contains("\noperations "), "{out}");
     assert!(!out.contains("killed ") && !out.contains("power-lost "), "{out}");

@@ -1,4 +1,5 @@
-//! Measures the cost and the gain of a cache: `cargo run --release -p kvraft-clerk --example cached -- 127.0.0.1:7117`. It writes 1,000 keys that begin with `example/`.
+//! Measures the cost and the gain of a cache: `cargo run --release -p kvraft-clerk --example cached
+//! -- 127.0.0.1:7117`. It writes 1,000 keys that begin with `example/`.
 
 use std::collections::HashMap;
 use std::hint::black_box;
@@ -15,7 +16,8 @@ const KEYS: usize = 1_000;
 const TIME: Duration = Duration::from_secs(2);
 /// Writes whose latencies are compared.
 const WRITES: usize = 30;
-/// The pause before each of them. Caches of keys that are written more often wait longer before they claim them again.
+/// The pause before each of them. Caches of keys that are written more often wait longer before
+/// they claim them again.
 const BETWEEN_WRITES: Duration = Duration::from_millis(200);
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -26,21 +28,35 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         clerk.put(key.as_str(), [b'.'; 256])?;
     }
     let cached = clerk.cached("example/", CacheOptions::default())?;
-    let get = |key: &str| assert!(cached.get(key).is_ok_and(|reading| reading.value.is_some()), "{key} exists");
-    // A reference, not a lower bound. It takes turns with the cache, so it shows how fast the machine is meanwhile.
-    let map: HashMap<&str, Vec<u8>> = keys.iter().map(|key| (key.as_str(), vec![b'.'; 256])).collect();
+    let get = |key: &str| {
+        assert!(cached.get(key).is_ok_and(|reading| reading.value.is_some()), "{key} exists")
+    };
+    // A reference, not a lower bound. It takes turns with the cache, so it shows how fast the
+    // machine is meanwhile.
+    let map: HashMap<&str, Vec<u8>> =
+        keys.iter().map(|key| (key.as_str(), vec![b'.'; 256])).collect();
     let bare_get = |key: &str| drop(black_box((Instant::now(), map[key].clone())));
-    let (real, bare): (Vec<_>, Vec<_>) = repeat(|| (pass(&keys, get), pass(&keys, bare_get))).into_iter().unzip();
-    println!("a read by one thread: median {:?}; a clock, a HashMap and a copy, without kvraft: {:?}", median(real), median(bare));
+    let (real, bare): (Vec<_>, Vec<_>) =
+        repeat(|| (pass(&keys, get), pass(&keys, bare_get))).into_iter().unzip();
+    println!(
+        "a read by one thread: median {:?}; a clock, a HashMap and a copy, without kvraft: {:?}",
+        median(real),
+        median(bare)
+    );
     let passes: usize = thread::scope(|scope| {
         let threads = [(); 2].map(|()| scope.spawn(|| repeat(|| pass(&keys, get)).len()));
         threads.into_iter().map(|thread| thread.join().expect("reading does not panic")).sum()
     });
-    println!("reads by two threads: {:.1} million per second", (passes * KEYS) as f64 / 1e6 / TIME.as_secs_f64());
+    println!(
+        "reads by two threads: {:.1} million per second",
+        (passes * KEYS) as f64 / 1e6 / TIME.as_secs_f64()
+    );
     println!("{} of them asked the cluster", cached.misses());
     drop(cached);
     for count in [10, 100] {
-        let caches = (0..count).map(|_| clerk.cached("example/", CacheOptions::default())).collect::<Result<Vec<_>, _>>()?;
+        let caches = (0..count)
+            .map(|_| clerk.cached("example/", CacheOptions::default()))
+            .collect::<Result<Vec<_>, _>>()?;
         let (mut plain, mut waiting) = (Vec::new(), Vec::new());
         for _ in 0..WRITES {
             // sleeps because these are keys that are read more often than written
@@ -52,21 +68,31 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                 times.push(began.elapsed());
             }
         }
-        println!("a write: median {:?}; of a key in {count} caches: {:?}", median(plain), median(waiting));
+        println!(
+            "a write: median {:?}; of a key in {count} caches: {:?}",
+            median(plain),
+            median(waiting)
+        );
         drop(caches);
-        println!("one byte to each of {count} threads and back, without kvraft: {:?}", bare_round(count)?);
+        println!(
+            "one byte to each of {count} threads and back, without kvraft: {:?}",
+            bare_round(count)?
+        );
     }
     Ok(())
 }
 
-/// The time of a TCP round trip to `count` idle clients: a lower bound for the extra delay of a write of a cached key.
+/// The time of a TCP round trip to `count` idle clients: a lower bound for the extra delay of a
+/// write of a cached key.
 fn bare_round(count: usize) -> io::Result<Duration> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut sockets = Vec::new();
     for _ in 0..count {
         sockets.push(TcpStream::connect(listener.local_addr()?)?);
         let (mut echo, _) = listener.accept()?;
-        thread::spawn(move || while echo.read_exact(&mut [0]).and_then(|()| echo.write_all(&[0])).is_ok() {});
+        thread::spawn(move || {
+            while echo.read_exact(&mut [0]).and_then(|()| echo.write_all(&[0])).is_ok() {}
+        });
     }
     let mut times = Vec::new();
     for _ in 0..WRITES {

@@ -1,4 +1,5 @@
-//! A service whose settings follow the keys under `config/`, while an operator changes them. The argument names the nodes.
+//! A service whose settings follow the keys under `config/`, while an operator changes them. The
+//! argument names the nodes.
 
 use std::collections::BTreeMap;
 
@@ -26,15 +27,25 @@ fn main() -> Result<(), ClerkError> {
                 for change in changes {
                     match change.kind {
                         ChangeKind::Put => drop(settings.insert(change.key, change.value)),
-                        ChangeKind::Append => settings.entry(change.key).or_default().extend(change.value),
-                        ChangeKind::Delete | ChangeKind::Expire => drop(settings.remove(&change.key)),
+                        ChangeKind::Append => {
+                            settings.entry(change.key).or_default().extend(change.value)
+                        }
+                        ChangeKind::Delete | ChangeKind::Expire => {
+                            drop(settings.remove(&change.key))
+                        }
                     }
                 }
             }
-            Err(ClerkError::NotDone { .. }) => continue, // keep the settings until the cluster is back
+            // keep the settings until the cluster is back
+            Err(ClerkError::NotDone { .. }) => continue,
             Err(error) => return Err(error),
         }
-        let setting = |key: &str| settings.get(key.as_bytes()).map(|value| String::from_utf8_lossy(value)).unwrap_or_default();
+        let setting = |key: &str| {
+            settings
+                .get(key.as_bytes())
+                .map(|value| String::from_utf8_lossy(value))
+                .unwrap_or_default()
+        };
         println!("connecting to {}:{}", setting("config/host"), setting("config/port"));
 
         let Some((host, port)) = plan.next() else { break };

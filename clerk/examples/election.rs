@@ -9,8 +9,11 @@ fn main() -> Result<(), ClerkError> {
     let endpoints = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:7117".into());
     let clerk = &Clerk::new(endpoints.split(','), Options::default())?;
     thread::scope(|scope| {
-        let candidates = ["alice", "bob", "carol"].map(|name| scope.spawn(move || campaign(clerk, name)));
-        candidates.into_iter().try_for_each(|candidate| candidate.join().expect("it does not panic"))
+        let candidates =
+            ["alice", "bob", "carol"].map(|name| scope.spawn(move || campaign(clerk, name)));
+        candidates
+            .into_iter()
+            .try_for_each(|candidate| candidate.join().expect("it does not panic"))
     })
 }
 

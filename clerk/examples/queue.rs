@@ -1,4 +1,5 @@
-//! A work queue on tokio. Each job is completed once; that of a worker that dies goes to another. The argument names the nodes.
+//! A work queue on tokio. Each job is completed once; that of a worker that dies goes to another.
+//! The argument names the nodes.
 
 use std::error::Error;
 use std::time::Duration;
@@ -38,14 +39,19 @@ async fn work(clerk: AsyncClerk) -> Result<(), ClerkError> {
             return Ok(());
         }
         // The lock of a dead worker expires without a change of the queue.
-        let mut changes = clerk.watch(WatchOptions { range: range.clone(), since: Some(jobs.position()), with_state: true });
+        let mut changes = clerk.watch(WatchOptions {
+            range: range.clone(),
+            since: Some(jobs.position()),
+            with_state: true,
+        });
         tokio::time::timeout(Duration::from_secs(1), changes.update()).await.ok().transpose()?;
     }
 }
 
 async fn complete(clerk: &AsyncClerk, job: &[u8]) -> Result<(), ClerkError> {
     let guard = &clerk.lock(job).acquire(Duration::ZERO).await?;
-    let Some(input) = clerk.get(job).await?.value else { return Ok(()) }; // another worker was faster
+    // another worker was faster
+    let Some(input) = clerk.get(job).await?.value else { return Ok(()) };
     let result = &input.value.to_ascii_uppercase();
     let done = clerk.transaction(|keys| async move {
         keys.require(guard);

@@ -1,6 +1,8 @@
-//! Measures the puts of one async handle, to compare with `kvcli bench --clients 256`. It writes keys that begin with `example/`.
+//! Measures the puts of one async handle, to compare with `kvcli bench --clients 256`. It writes
+//! keys that begin with `example/`.
 //!
-//! `cargo run --release -p kvraft-clerk --features async --example throughput -- ENDPOINTS [CALLS_IN_FLIGHT [SECONDS]]`
+//! `cargo run --release -p kvraft-clerk --features async --example throughput -- ENDPOINTS
+//! [CALLS_IN_FLIGHT [SECONDS]]`
 
 use std::error::Error;
 use std::ops::Range;
@@ -14,13 +16,21 @@ const WARMUP: Duration = Duration::from_secs(1);
 
 fn main() -> Result<(), Box<dyn Error>> {
     let endpoints = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:7117".into());
-    let number = |at: usize, default: u64| std::env::args().nth(at).map_or(Ok(default), |text| text.parse());
+    let number =
+        |at: usize, default: u64| std::env::args().nth(at).map_or(Ok(default), |text| text.parse());
     let (calls, seconds) = (number(2, 256)?, number(3, 10)?.max(1));
     let clerk = AsyncClerk::new(endpoints.split(','), Options::default())?;
     let start = Instant::now() + WARMUP;
     tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
-        let tasks: Vec<_> =
-            (0..calls).map(|seed| tokio::spawn(write(clerk.clone(), seed, start..start + Duration::from_secs(seconds)))).collect();
+        let tasks: Vec<_> = (0..calls)
+            .map(|seed| {
+                tokio::spawn(write(
+                    clerk.clone(),
+                    seed,
+                    start..start + Duration::from_secs(seconds),
+                ))
+            })
+            .collect();
         let mut count = 0;
         for task in tasks {
             count += task.await??;

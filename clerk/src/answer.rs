@@ -24,7 +24,8 @@ pub enum Answer {
         value: Option<Value>,
         /// The log index at which it was read.
         position: Index,
-        /// Milliseconds since the node was up to date with its leader. `None`: not since it started.
+        /// Milliseconds since the node was up to date with its leader. `None`: not since it
+        /// started.
         age_ms: Option<u64>,
     },
     /// The result of a `Scan`, `ScanNext` or `GetMany`. For `GetMany` it is the only page.
@@ -89,12 +90,16 @@ pub enum Answer {
 
 impl Answer {
     pub(crate) fn written(self) -> Written {
-        let Answer::Written(written) = self else { unreachable!("the core answers what was asked") };
+        let Answer::Written(written) = self else {
+            unreachable!("the core answers what was asked")
+        };
         written
     }
 
     pub(crate) fn page(self) -> (Page, Option<Cursor>) {
-        let Answer::Page { page, next } = self else { unreachable!("the core answers what was asked") };
+        let Answer::Page { page, next } = self else {
+            unreachable!("the core answers what was asked")
+        };
         (page, next)
     }
 }

@@ -12,7 +12,8 @@ pub(crate) struct Backoff(Duration);
 impl Backoff {
     /// The pause after a call with this outcome. Zero after a success.
     pub(crate) fn after<T, E>(&mut self, outcome: &Result<T, E>) -> Duration {
-        self.0 = if outcome.is_ok() { Duration::ZERO } else { (2 * self.0).clamp(PAUSE_MIN, PAUSE_MAX) };
+        self.0 =
+            if outcome.is_ok() { Duration::ZERO } else { (2 * self.0).clamp(PAUSE_MIN, PAUSE_MAX) };
         self.0
     }
 }

@@ -1,20 +1,26 @@
-//! The client without I/O: events go in, actions come out. It decides which server to try next, which retries are safe, and what the outcome of a
-//! call is. It has no clock, no socket and no random source, so the simulator runs the same code as `kvcli`.
+//! The client without I/O: events go in, actions come out. It decides which server to try next,
+//! which retries are safe, and what the outcome of a call is. It has no clock, no socket and no
+//! random source, so the simulator runs the same code as `kvcli`.
 //!
 //! ```text
 //! submit, connected, received, closed, tick  ->  Core  ->  Dial, Send, Close, Finished
 //! ```
 //!
-//! **Outcomes.** An attempt of a write may take effect until a node says otherwise: *not the leader*, *busy*, *forming*, *replaced* and *session
-//! expired* do; silence, a lost connection and lost leadership do not. If every attempt was answered "no", the call is not done. If any other attempt
-//! remains, the call is unknown, unless an attempt succeeds: all attempts have the same number in the same session, so one answer settles them all.
+//! **Outcomes.** An attempt of a write may take effect until a node says otherwise: *not the
+//! leader*, *busy*, *forming*, *replaced* and *session expired* do; silence, a lost connection and
+//! lost leadership do not. If every attempt was answered "no", the call is not done. If any other
+//! attempt remains, the call is unknown, unless an attempt succeeds: all attempts have the same
+//! number in the same session, so one answer settles them all.
 //!
-//! **Choice of a server.** First the server that is believed to lead, then connected ones, then the others in order. A server that has not answered
-//! in the usual time is avoided for a second. No server is tried twice before all others were tried once: that is a sweep. There is a short pause
-//! between sweeps. Followers forward writes, so a write waits only briefly for a connection to the leader, and not at all if the last one has failed.
+//! **Choice of a server.** First the server that is believed to lead, then connected ones, then the
+//! others in order. A server that has not answered in the usual time is avoided for a second. No
+//! server is tried twice before all others were tried once: that is a sweep. There is a short pause
+//! between sweeps. Followers forward writes, so a write waits only briefly for a connection to the
+//! leader, and not at all if the last one has failed.
 //!
-//! **Timeouts.** After a short, fixed time a call goes on to the next server, but the connection stays open, since the reply may still come. A
-//! connection without any reply is closed in the end, and the timeout of the next one to the same server is doubled: the link may be slow, not dead.
+//! **Timeouts.** After a short, fixed time a call goes on to the next server, but the connection
+//! stays open, since the reply may still come. A connection without any reply is closed in the end,
+//! and the timeout of the next one to the same server is doubled: the link may be slow, not dead.
 //! Otherwise a client with a round trip longer than the short time would never get an answer.
 
 mod call; // one call in flight
@@ -55,7 +61,8 @@ use crate::resume_token::{Purpose, ResumeToken};
 
 /// How long a write waits for a new connection to the leader although another node is connected.
 const LEADER_WAIT_US: u64 = 25_000;
-const HTTP_PORT: &str = "this port speaks HTTP: name the node's port for clients (--listen-client, 7117 by default)";
+const HTTP_PORT: &str =
+    "this port speaks HTTP: name the node's port for clients (--listen-client, 7117 by default)";
 
 /// What the caller must do.
 #[derive(Debug)]
@@ -160,35 +167,64 @@ impl Core {
     pub fn submit(&mut self, now_us: u64, request: Request, timeout_us: u64) -> CallNumber {
         let deadline_us = self.passed(now_us).saturating_add(timeout_us);
         let checked = request.check();
-        let target = if let Request::Status { address } = &request { Some(self.servers.add(address)) } else { None };
+        let target = if let Request::Status { address } = &request {
+            Some(self.servers.add(address))
+        } else {
+            None
+        };
         let number = self.enter(Call::new(request, deadline_us));
         match (checked, target) {
             (Err(reason), _) => self.finish(number, Err(ClerkError::Rejected { reason })),
-            (_, Some(None)) => self.finish(number, Err(ClerkError::NotDone { endpoints: Vec::new() })), // no room for its address
+            // no room for its address
+            (_, Some(None)) => {
+                self.finish(number, Err(ClerkError::NotDone { endpoints: Vec::new() }))
+            }
             _ => self.proceed(),
         }
         number
     }
 
-    /// Settles a write that an earlier clerk left unknown; it takes effect at most once. With the token of a load, it makes the first write after the
-    /// load.
+    /// Settles a write that an earlier clerk left unknown; it takes effect at most once. With the
+    /// token of a load, it makes the first write after the load.
     ///
     /// # Panics
     /// If the token belongs to another write: see [`ResumeToken::is_of`].
-    pub fn resume(&mut self, now_us: u64, request: Request, token: ResumeToken, timeout_us: u64) -> CallNumber {
+    pub fn resume(
+        &mut self,
+        now_us: u64,
+        request: Request,
+        token: ResumeToken,
+        timeout_us: u64,
+    ) -> CallNumber {
         assert!(token.is_of(&request), "a resume token of another write");
         let deadline_us = self.passed(now_us).saturating_add(timeout_us);
         let mut call = Call::new(request, deadline_us);
-        call.slot = Some(CallSlot { session: token.session, birth_index: token.birth_index, seq: token.seq });
+        call.slot = Some(CallSlot {
+            session: token.session,
+            birth_index: token.birth_index,
+            seq: token.seq,
+        });
         call.resumed = Some(token.purpose);
         call.lost = true;
         let known = *self.cluster_id.get_or_insert(token.cluster_id);
         let number = self.enter(call);
-        if known == token.cluster_id && token.origin.is_none_or(|origin| *self.origin.get_or_insert(origin) == origin) {
+        if known == token.cluster_id
+            && token.origin.is_none_or(|origin| *self.origin.get_or_insert(origin) == origin)
+        {
             self.proceed();
         } else {
-            let message = format!("the token belongs to cluster {}, and this is another cluster, {known}", token.cluster_id);
-            self.finish(number, Err(ClerkError::Refused { message, resume: Some(Box::new(token)), endpoints: Vec::new() }));
+            let message = format!(
+                "the token belongs to cluster {}, and this is another cluster, {known}",
+                token.cluster_id
+            );
+            self.finish(
+                number,
+                Err(ClerkError::Refused {
+                    message,
+                    resume: Some(Box::new(token)),
+                    endpoints: Vec::new(),
+                }),
+            );
         }
         number
     }
@@ -198,21 +234,24 @@ impl Core {
         self.cluster_id
     }
 
-    /// Starts with the cluster, the members and the token that another core knows. Its connections count from `first`.
+    /// Starts with the cluster, the members and the token that another core knows. Its connections
+    /// count from `first`.
     pub(crate) fn inherit(&mut self, other: &Core, first: ConnectionId) {
         (self.cluster_id, self.origin) = (other.cluster_id, other.origin);
         self.credentials.token.clone_from(&other.credentials.token);
         self.servers.inherit(&other.servers, first);
     }
 
-    /// Uses one session for all writes until `leave_session`, even if the outcome of some is unknown.
+    /// Uses one session for all writes until `leave_session`, even if the outcome of some is
+    /// unknown.
     pub fn hold_session(&mut self) {
         self.sessions.hold();
     }
 
-    /// Ends the session started by `hold_session`. If the outcome of any write is unknown, returns a token for a write with this digest. Once that
-    /// write was `resume`d, and is answered or the cluster has forgotten the session (`Unknown` without a token), none of the older writes can take
-    /// effect any more.
+    /// Ends the session started by `hold_session`. If the outcome of any write is unknown, returns
+    /// a token for a write with this digest. Once that write was `resume`d, and is answered or the
+    /// cluster has forgotten the session (`Unknown` without a token), none of the older writes can
+    /// take effect any more.
     pub fn leave_session(&mut self, op_digest: u32) -> Option<ResumeToken> {
         let CallSlot { session, birth_index, seq } = self.sessions.leave()?;
         Some(ResumeToken {
@@ -240,7 +279,8 @@ impl Core {
         let now_us = self.passed(now_us);
         let Some(id) = self.servers.by_connection(connection) else { return };
         let buffer = FrameBuffer::new(WELCOME_BODY_LEN_MAX);
-        self.servers.get_mut(id).link = Link::Greeting { connection, since_us: now_us, is_left: false, buffer };
+        self.servers.get_mut(id).link =
+            Link::Greeting { connection, since_us: now_us, is_left: false, buffer };
         let mut bytes = Vec::new();
         let token = self.credentials.current().clone();
         self.servers.get_mut(id).token.clone_from(&token);
@@ -253,9 +293,12 @@ impl Core {
         self.credentials.token.is_some() || self.credentials.source.is_some()
     }
 
-    /// Asks `source` for the token of each greeting, and after each denial. A call that was denied with an older token is repeated on a new
-    /// connection.
-    pub fn set_token_source(&mut self, source: impl FnMut() -> Option<AccessToken> + Send + 'static) {
+    /// Asks `source` for the token of each greeting, and after each denial. A call that was denied
+    /// with an older token is repeated on a new connection.
+    pub fn set_token_source(
+        &mut self,
+        source: impl FnMut() -> Option<AccessToken> + Send + 'static,
+    ) {
         self.credentials.source = Some(Box::new(source));
     }
 
@@ -264,7 +307,8 @@ impl Core {
         *self.credentials.current() != self.servers.get(id).token
     }
 
-    /// How long a server is not dialled again after it has failed. Nodes count wrong tokens, so one is not repeated with every sweep.
+    /// How long a server is not dialled again after it has failed. Nodes count wrong tokens, so one
+    /// is not repeated with every sweep.
     fn redial_us(&mut self, id: ServerId) -> u64 {
         match self.servers.get(id).failed {
             Some((_, Reason::Refused(RefusedReason::NoUser, _))) => {
@@ -321,7 +365,11 @@ impl Core {
             }
         }
         for id in self.servers.ids() {
-            let Some(PendingConnection { since_us, is_left, reason }) = self.servers.get(id).link.awaited() else { continue };
+            let Some(PendingConnection { since_us, is_left, reason }) =
+                self.servers.get(id).link.awaited()
+            else {
+                continue;
+            };
             if since_us + self.servers.connect_timeout_us(id, &self.timeouts) <= now_us {
                 self.servers.get_mut(id).failed_connections += 1;
                 self.drop_server(id, reason);
@@ -334,7 +382,9 @@ impl Core {
         for number in due {
             let Some(call) = self.calls.get_mut(&number) else { continue };
             match call.phase {
-                Phase::Waiting { server, since_us, .. } if call.next_due_us(&self.timeouts) <= now_us => {
+                Phase::Waiting { server, since_us, .. }
+                    if call.next_due_us(&self.timeouts) <= now_us =>
+                {
                     call.failed_at(server, Reason::NoReply);
                     if !self.servers.has_spoken_since(server, since_us) {
                         self.servers.silent(server, now_us + self.timeouts.avoid_us);
@@ -353,8 +403,16 @@ impl Core {
     /// When `tick` must be called, if nothing else happens before.
     pub fn next_tick_us(&self) -> Option<u64> {
         let links = self.servers.ids().filter_map(|id| {
-            let PendingConnection { since_us, is_left, .. } = self.servers.get(id).link.awaited()?;
-            Some(since_us + if is_left { self.servers.connect_timeout_us(id, &self.timeouts) } else { self.timeouts.connect_us })
+            let PendingConnection { since_us, is_left, .. } =
+                self.servers.get(id).link.awaited()?;
+            Some(
+                since_us
+                    + if is_left {
+                        self.servers.connect_timeout_us(id, &self.timeouts)
+                    } else {
+                        self.timeouts.connect_us
+                    },
+            )
         });
         links.chain(self.timers.first_us()).chain(self.refresh_due_us()).min()
     }
@@ -374,8 +432,8 @@ impl Core {
         self.calls.get(&call).map(|call| self.tried_by(call)).unwrap_or_default()
     }
 
-    /// Session and sequence number of an unfinished write, for tests. `None`: it was not sent yet. They change if the cluster has forgotten the
-    /// session without running the call.
+    /// Session and sequence number of an unfinished write, for tests. `None`: it was not sent yet.
+    /// They change if the cluster has forgotten the session without running the call.
     pub fn identity(&self, call: CallNumber) -> Option<(SessionId, u64)> {
         self.calls.get(&call)?.slot.map(|slot| (slot.session, slot.seq))
     }
@@ -411,13 +469,18 @@ impl Core {
 
     fn place(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get_mut(&number) else { return };
-        let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else { return self.end_sweep(number) };
+        let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else {
+            return self.end_sweep(number);
+        };
         let is_bound = call.request.is_bound();
         let is_status = matches!(call.request, Request::Status { .. });
         if let Some(attempt) = call.attempt_at(id) {
-            // It has this request already. If it is alive, another copy does not help; if it has fallen silent, the connection may be dead.
+            // It has this request already. If it is alive, another copy does not help; if it has
+            // fallen silent, the connection may be dead.
             let timeout_us = self.servers.reply_timeout_us(id, &self.timeouts);
-            if self.now_us < attempt.sent_us + timeout_us || self.servers.has_spoken_since(id, self.now_us - timeout_us) {
+            if self.now_us < attempt.sent_us + timeout_us
+                || self.servers.has_spoken_since(id, self.now_us - timeout_us)
+            {
                 self.with_call(number, |call| call.tried.insert(id));
                 self.choosing.insert(number);
                 return;
@@ -427,20 +490,26 @@ impl Core {
         }
         let redial_us = self.redial_us(id);
         let server = self.servers.get(id);
-        let failed = server.failed.as_ref().filter(|(_, reason)| !is_status || server.unformed.as_ref() != Some(reason));
+        let failed = server
+            .failed
+            .as_ref()
+            .filter(|(_, reason)| !is_status || server.unformed.as_ref() != Some(reason));
         match (&server.link, failed) {
             (Link::Ready { .. }, _) if !is_status && let Some(reason) = server.unformed.clone() => {
                 self.with_call(number, |call| call.phase = Phase::Joining(id));
                 return self.drop_server(id, reason);
             }
             (Link::Ready { .. }, _) => return self.send(number, id),
-            (Link::Down, Some((at_us, reason))) if !reason.is_silence() && self.now_us < at_us + redial_us => {
+            (Link::Down, Some((at_us, reason)))
+                if !reason.is_silence() && self.now_us < at_us + redial_us =>
+            {
                 let reason = reason.clone();
                 self.with_call(number, |call| call.failed_at(id, reason));
                 self.choosing.insert(number);
                 return;
             }
-            // What a member announces may be unreachable from here for ever. Calls wait for such an address only once.
+            // What a member announces may be unreachable from here for ever. Calls wait for such an
+            // address only once.
             (Link::Down, _) if !server.is_given && server.failed_connections > 0 && !is_bound => {
                 self.dial(id);
                 self.servers.leave(id);
@@ -450,7 +519,9 @@ impl Core {
             (Link::Down, _) => self.dial(id),
             (link, _) => {
                 // The call has already waited for this server as long as it may.
-                if let Some(PendingConnection { reason, .. }) = link.awaited().filter(|awaited| awaited.is_left) {
+                if let Some(PendingConnection { reason, .. }) =
+                    link.awaited().filter(|awaited| awaited.is_left)
+                {
                     self.with_call(number, |call| call.failed_at(id, reason));
                     self.choosing.insert(number);
                     return;
@@ -459,12 +530,15 @@ impl Core {
         }
         let until_us = Some(self.servers.get(id).dialled_us + LEADER_WAIT_US)
             .filter(|until_us| self.now_us < *until_us && self.servers.leader == Some(id));
-        self.with_call(number, |call| (call.phase, call.joining_until_us) = (Phase::Joining(id), until_us.unwrap_or(u64::MAX)));
+        self.with_call(number, |call| {
+            (call.phase, call.joining_until_us) = (Phase::Joining(id), until_us.unwrap_or(u64::MAX))
+        });
     }
 
     fn dial(&mut self, id: ServerId) {
         let connection = self.servers.dial(id, self.now_us);
-        self.actions.push(Action::Dial { connection, address: self.servers.get(id).address.clone() });
+        self.actions
+            .push(Action::Dial { connection, address: self.servers.get(id).address.clone() });
     }
 
     fn with_call<T>(&mut self, number: CallNumber, change: impl FnOnce(&mut Call) -> T) {
@@ -495,15 +569,27 @@ impl Core {
                 };
                 wire::encode_write_request(request.0, &id, op, &mut bytes);
             }
-            (Request::Get { key }, ..) => wire::encode_request(request.0, &wire::Request::Get { key }, &mut bytes),
-            (Request::GetStale { key }, ..) => wire::encode_request(request.0, &wire::Request::GetStale { key }, &mut bytes),
+            (Request::Get { key }, ..) => {
+                wire::encode_request(request.0, &wire::Request::Get { key }, &mut bytes)
+            }
+            (Request::GetStale { key }, ..) => {
+                wire::encode_request(request.0, &wire::Request::GetStale { key }, &mut bytes)
+            }
             (Request::GetMany { keys, stale }, ..) => {
                 let keys = keys.iter().map(Vec::as_slice).collect();
-                wire::encode_request(request.0, &wire::Request::GetMany { stale: *stale, keys }, &mut bytes);
+                wire::encode_request(
+                    request.0,
+                    &wire::Request::GetMany { stale: *stale, keys },
+                    &mut bytes,
+                );
             }
             (Request::Scan(Range { from, to, limit, keys_only, stale }), ..) => {
                 let (stale, keys_only, to, limit) = (*stale, *keys_only, to.as_deref(), *limit);
-                wire::encode_request(request.0, &wire::Request::Scan(wire::Scan { stale, keys_only, from, to, limit }), &mut bytes);
+                wire::encode_request(
+                    request.0,
+                    &wire::Request::Scan(wire::Scan { stale, keys_only, from, to, limit }),
+                    &mut bytes,
+                );
             }
             (Request::Watch { range, since, .. }, ..) => {
                 let Range { from, to, keys_only, .. } = range;
@@ -513,33 +599,64 @@ impl Core {
             }
             (Request::ChangeMembers(change), ..) => {
                 let before = *call.tried_after.get_or_insert(self.sessions.known_index());
-                let request_body = wire::Request::ChangeMembers { tried_after: call.maybe().then_some(before), change: change.clone() };
+                let request_body = wire::Request::ChangeMembers {
+                    tried_after: call.maybe().then_some(before),
+                    change: change.clone(),
+                };
                 wire::encode_request(request.0, &request_body, &mut bytes);
             }
             (Request::WaitLock { name, token, unused, .. }, ..) => {
-                let wait = wire::Request::WaitLock { name, token: *token, wait_ms: call.wait_ms(), unused: *unused };
+                let wait = wire::Request::WaitLock {
+                    name,
+                    token: *token,
+                    wait_ms: call.wait_ms(),
+                    unused: *unused,
+                };
                 wire::encode_request(request.0, &wait, &mut bytes);
             }
-            (Request::Locks { from, after }, ..) => {
-                wire::encode_request(request.0, &wire::Request::Locks { from, after: *after }, &mut bytes)
+            (Request::Locks { from, after }, ..) => wire::encode_request(
+                request.0,
+                &wire::Request::Locks { from, after: *after },
+                &mut bytes,
+            ),
+            (Request::Leases { after }, ..) => wire::encode_request(
+                request.0,
+                &wire::Request::Leases { after: *after },
+                &mut bytes,
+            ),
+            (Request::WhoAmI, ..) => {
+                wire::encode_request(request.0, &wire::Request::WhoAmI, &mut bytes)
             }
-            (Request::Leases { after }, ..) => wire::encode_request(request.0, &wire::Request::Leases { after: *after }, &mut bytes),
-            (Request::WhoAmI, ..) => wire::encode_request(request.0, &wire::Request::WhoAmI, &mut bytes),
             (Request::Backup { cursor }, ..) => {
-                wire::encode_request(request.0, &wire::Request::Backup { part: cursor.map_or(0, |cursor| cursor.scan) }, &mut bytes);
+                wire::encode_request(
+                    request.0,
+                    &wire::Request::Backup { part: cursor.map_or(0, |cursor| cursor.scan) },
+                    &mut bytes,
+                );
             }
-            (Request::Users, ..) => wire::encode_request(request.0, &wire::Request::Users, &mut bytes),
-            (Request::PinLevel { level }, ..) => wire::encode_request(request.0, &wire::Request::PinLevel { level: *level }, &mut bytes),
-            (Request::TransferLeader { to }, ..) => {
-                wire::encode_request(request.0, &wire::Request::TransferLeader { to: to.clone() }, &mut bytes)
+            (Request::Users, ..) => {
+                wire::encode_request(request.0, &wire::Request::Users, &mut bytes)
             }
-            (Request::ScanNext { cursor }, ..) => {
-                wire::encode_request(request.0, &wire::Request::ScanNext { scan: cursor.scan }, &mut bytes)
-            }
+            (Request::PinLevel { level }, ..) => wire::encode_request(
+                request.0,
+                &wire::Request::PinLevel { level: *level },
+                &mut bytes,
+            ),
+            (Request::TransferLeader { to }, ..) => wire::encode_request(
+                request.0,
+                &wire::Request::TransferLeader { to: to.clone() },
+                &mut bytes,
+            ),
+            (Request::ScanNext { cursor }, ..) => wire::encode_request(
+                request.0,
+                &wire::Request::ScanNext { scan: cursor.scan },
+                &mut bytes,
+            ),
             _ => wire::encode_request(request.0, &wire::Request::Status, &mut bytes),
         }
         self.requests.insert(request, number);
-        call.attempts.insert(request, Attempt { server: id, sent_us: self.now_us, kind: AttemptKind::Call });
+        call.attempts
+            .insert(request, Attempt { server: id, sent_us: self.now_us, kind: AttemptKind::Call });
         call.phase = Phase::Waiting { request, server: id, since_us: self.now_us };
         self.actions.push(Action::Send { connection, bytes, call: Some(number) });
     }
@@ -563,10 +680,14 @@ impl Core {
             } else {
                 match wire::decode_welcome(frame) {
                     Ok(Ok(welcome)) => self.welcomed(connection, id, welcome),
-                    Ok(Err(Refused { reason: RefusedReason::NoUser, .. })) if self.has_new_token(id) => {
+                    Ok(Err(Refused { reason: RefusedReason::NoUser, .. }))
+                        if self.has_new_token(id) =>
+                    {
                         self.drop_server(id, Reason::OldToken)
                     }
-                    Ok(Err(Refused { reason, message })) => self.drop_server(id, Reason::Refused(reason, message)),
+                    Ok(Err(Refused { reason, message })) => {
+                        self.drop_server(id, Reason::Refused(reason, message))
+                    }
                     Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
                 }
             }
@@ -583,7 +704,9 @@ impl Core {
         let server = self.servers.get_mut(id);
         server.unformed = match welcome.origin {
             Origin::Known(origin) if *self.origin.get_or_insert(origin) != origin => {
-                let message = "it belongs to another cluster: the one that this client knew was deleted and created again".to_owned();
+                let message = "it belongs to another cluster: the one that this client knew was \
+                               deleted and created again"
+                    .to_owned();
                 return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
             }
             Origin::Known(_) | Origin::Unknown => None,
@@ -592,7 +715,9 @@ impl Core {
         };
         server.failed = None;
         server.node = Some(welcome.node);
-        if let Link::Greeting { buffer, since_us, .. } = std::mem::replace(&mut server.link, Link::Down) {
+        if let Link::Greeting { buffer, since_us, .. } =
+            std::mem::replace(&mut server.link, Link::Down)
+        {
             // Otherwise the link is slow, and its replies will be slow, too.
             if self.now_us < since_us + self.timeouts.connect_us {
                 server.failed_connections = 0;
@@ -639,8 +764,12 @@ impl Core {
             self.servers.silent(id, self.now_us + self.timeouts.avoid_us);
         }
         for call in self.calls.values_mut() {
-            let out: Vec<RequestId> =
-                call.attempts.iter().filter(|(_, attempt)| attempt.server == id).map(|(request, _)| *request).collect();
+            let out: Vec<RequestId> = call
+                .attempts
+                .iter()
+                .filter(|(_, attempt)| attempt.server == id)
+                .map(|(request, _)| *request)
+                .collect();
             for request in out {
                 call.lose(request);
                 self.requests.remove(&request);
@@ -656,9 +785,15 @@ impl Core {
             // The last failure is more informative than "connecting".
             Phase::Joining(id) => {
                 let greeting = matches!(self.servers.get(id).link, Link::Greeting { .. });
-                reasons.entry(id).or_insert(if greeting { Reason::NoGreeting } else { Reason::ConnectTimeout });
+                reasons.entry(id).or_insert(if greeting {
+                    Reason::NoGreeting
+                } else {
+                    Reason::ConnectTimeout
+                });
             }
-            Phase::Waiting { server, request, since_us } if call.attempts.contains_key(&request) => {
+            Phase::Waiting { server, request, since_us }
+                if call.attempts.contains_key(&request) =>
+            {
                 let is_fresh = self.now_us < since_us + self.timeouts.reply_us / 5;
                 if !is_fresh || !reasons.contains_key(&server) {
                     reasons.insert(server, Reason::NoReply);
@@ -666,13 +801,17 @@ impl Core {
             }
             Phase::Waiting { .. } | Phase::Choosing | Phase::Queued | Phase::Pausing { .. } => {}
         }
-        reasons.into_iter().map(|(id, reason)| Tried { address: self.servers.get(id).address.clone(), reason }).collect()
+        reasons
+            .into_iter()
+            .map(|(id, reason)| Tried { address: self.servers.get(id).address.clone(), reason })
+            .collect()
     }
 }
 
 /// The next server for a call. `None`: the sweep is over.
 fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> Option<ServerId> {
-    let is_avoided = |id: ServerId| servers.get(id).avoided_until_us.is_some_and(|until_us| now_us < until_us);
+    let is_avoided =
+        |id: ServerId| servers.get(id).avoided_until_us.is_some_and(|until_us| now_us < until_us);
     let open = |id: &ServerId| !call.tried.contains(id);
     match &call.request {
         Request::Status { address } => return servers.find(address).filter(open),
@@ -688,23 +827,32 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
     };
     let is_worth_waiting = |leader: ServerId| {
         let leader = servers.get(leader);
-        let is_redirected = call.reasons.values().any(|reason| matches!(reason, Reason::NotLeader(Some(_))));
-        let is_slow = leader.link.awaited().is_some() && leader.dialled_us + LEADER_WAIT_US <= now_us;
-        let has_other = servers.ids().any(|id| open(&id) && !is_avoided(id) && servers.get(id).link.is_ready());
+        let is_redirected =
+            call.reasons.values().any(|reason| matches!(reason, Reason::NotLeader(Some(_))));
+        let is_slow =
+            leader.link.awaited().is_some() && leader.dialled_us + LEADER_WAIT_US <= now_us;
+        let has_other =
+            servers.ids().any(|id| open(&id) && !is_avoided(id) && servers.get(id).link.is_ready());
         is_redirected || leader.failed.is_none() && !(is_slow && has_other)
     };
     if let Some(preferred) = preferred.filter(|id| open(id) && !is_avoided(*id))
-        && (servers.get(preferred).link.is_ready() || call.request.is_write() && is_worth_waiting(preferred))
+        && (servers.get(preferred).link.is_ready()
+            || call.request.is_write() && is_worth_waiting(preferred))
     {
         return Some(preferred);
     }
     let rank = |id: ServerId| {
         let server = servers.get(id);
-        let failed_lately = server.failed.as_ref().is_some_and(|(at_us, _)| now_us < at_us + timeouts.avoid_us);
+        let failed_lately =
+            server.failed.as_ref().is_some_and(|(at_us, _)| now_us < at_us + timeouts.avoid_us);
         (!server.link.is_ready(), !server.is_given && server.node.is_none(), failed_lately, id)
     };
     let all_shunned = servers.candidates().all(is_avoided);
-    servers.candidates().filter(open).filter(|id| all_shunned || !is_avoided(*id)).min_by_key(|id| rank(*id))
+    servers
+        .candidates()
+        .filter(open)
+        .filter(|id| all_shunned || !is_avoided(*id))
+        .min_by_key(|id| rank(*id))
 }
 
 /// Identifies a connection. Never reused.

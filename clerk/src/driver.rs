@@ -24,18 +24,21 @@ use crate::transport::{Finished, Transport, micros};
 /// Longest wait of one turn. Waking up once an hour costs nothing.
 const TURN: Duration = Duration::from_secs(3600);
 
-/// Time for a member to catch up before it counts as behind. With an idle leader it learns the commit index with the next heartbeat.
+/// Time for a member to catch up before it counts as behind. With an idle leader it learns the
+/// commit index with the next heartbeat.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// Interval between status requests to a member that is behind or silent.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Connections to a load balancer that may reach no new member, before the others count as not answering.
+/// Connections to a load balancer that may reach no new member, before the others count as not
+/// answering.
 const BALANCER_TRIES: u32 = 12;
 
-/// A client for tools with their own event loop, and for operators' requests. Applications use [`Clerk`](crate::Clerk).
+/// A client for tools with their own event loop, and for operators' requests. Applications use
+/// [`Clerk`](crate::Clerk).
 ///
-/// It has no thread, so it works only while one of its methods runs. It sends any [`Request`], and returns the outcome of a write as data, even if
-/// that has changed nothing.
+/// It has no thread, so it works only while one of its methods runs. It sends any [`Request`], and
+/// returns the outcome of a write as data, even if that has changed nothing.
 #[derive(Debug)]
 pub struct Driver {
     pub(crate) transport: Transport,
@@ -47,13 +50,24 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// `endpoints` are `HOST:PORT` (see [`parse_endpoint`](crate::parse_endpoint)). The first call connects.
-    pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>, options: Options) -> Result<Driver, ClerkError> {
+    /// `endpoints` are `HOST:PORT` (see [`parse_endpoint`](crate::parse_endpoint)). The first call
+    /// connects.
+    pub fn new(
+        endpoints: impl IntoIterator<Item = impl Into<String>>,
+        options: Options,
+    ) -> Result<Driver, ClerkError> {
         let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
         let options = options.with_token()?;
-        let mut transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone()).map_err(local("making a poll"))?;
+        let mut transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone())
+            .map_err(local("making a poll"))?;
         transport.excluded.clone_from(&options.excluded);
-        Ok(Driver { transport, endpoints, options, finished: BTreeMap::new(), forgotten: BTreeSet::new() })
+        Ok(Driver {
+            transport,
+            endpoints,
+            options,
+            finished: BTreeMap::new(),
+            forgotten: BTreeSet::new(),
+        })
     }
 
     /// Makes a call, and waits for its answer.
@@ -68,19 +82,27 @@ impl Driver {
     }
 
     /// The holders and waiters of the locks with this prefix.
-    pub fn locks(&mut self, prefix: impl AsRef<[u8]>) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
+    pub fn locks(
+        &mut self,
+        prefix: impl AsRef<[u8]>,
+    ) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
         block_on(lists::locks(prefix.as_ref(), |request| ready(self.call(request))))
     }
 
-    /// Makes the next call for a lock or lease, or waits for at most `wait` until one is due. It returns early when a
-    /// [watched descriptor](Driver::watch_descriptor) is readable. An error is that of one call: continue until [`KeepAlive::has_ended`].
+    /// Makes the next call for a lock or lease, or waits for at most `wait` until one is due. It
+    /// returns early when a [watched descriptor](Driver::watch_descriptor) is readable. An error is
+    /// that of one call: continue until [`KeepAlive::has_ended`].
     pub fn keep_alive(&mut self, kept: &mut KeepAlive, wait: Duration) -> Result<(), ClerkError> {
         match kept.next(since_boot(), self.options.timeout, wait) {
             Step::Sleep(time) => self.step(time).map(drop),
             Step::Call(request, timeout) => {
                 let call = self.submit(request, timeout);
                 // Without its answer, a claim could not be released.
-                let outcome = if kept.is_acquiring() { Some(self.wait(call)) } else { self.wait_for(call, Duration::MAX).transpose() };
+                let outcome = if kept.is_acquiring() {
+                    Some(self.wait(call))
+                } else {
+                    self.wait_for(call, Duration::MAX).transpose()
+                };
                 let Some(outcome) = outcome else {
                     self.forget(call);
                     return Ok(());
@@ -90,7 +112,8 @@ impl Driver {
         }
     }
 
-    /// Releases a lock or stops waiting for it, or revokes a lease. [`ClerkError::LockLost`], [`ClerkError::LeaseNotFound`]: it had ended.
+    /// Releases a lock or stops waiting for it, or revokes a lease. [`ClerkError::LockLost`],
+    /// [`ClerkError::LeaseNotFound`]: it had ended.
     pub fn release(&mut self, kept: &KeepAlive) -> Result<(), ClerkError> {
         let Some((request, timeout)) = kept.release(self.options.timeout) else { return Ok(()) };
         let call = self.submit(request, timeout);
@@ -105,7 +128,8 @@ impl Driver {
         }
     }
 
-    /// Sets the highest level that the cluster may have; `None`: the highest that all members support. Returns the log index of the change.
+    /// Sets the highest level that the cluster may have; `None`: the highest that all members
+    /// support. Returns the log index of the change.
     pub fn pin_level(&mut self, level: Option<u16>) -> Result<Index, ClerkError> {
         match self.call(Request::PinLevel { level })? {
             Answer::Changed { position } => Ok(position),
@@ -129,23 +153,26 @@ impl Driver {
         }
     }
 
-    /// The status of the cluster. Asks all endpoints, and all members that they know, at the same time. No member counts as behind.
+    /// The status of the cluster. Asks all endpoints, and all members that they know, at the same
+    /// time. No member counts as behind.
     pub fn overview(&mut self) -> Result<Overview, ClerkError> {
         let mut answers = Answers::new();
         self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
         Ok(Overview::new(answers, None))
     }
 
-    /// Like `overview`, but members that lack committed entries are asked again for up to a second. If they stay behind, they cannot replace another
-    /// member now.
+    /// Like `overview`, but members that lack committed entries are asked again for up to a second.
+    /// If they stay behind, they cannot replace another member now.
     pub fn health(&mut self) -> Result<Overview, ClerkError> {
         let mut answers = Answers::new();
         self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
         let goal = Overview::new(answers.clone(), None).committed();
         let until = Instant::now() + CATCH_UP_MAX.min(self.options.timeout);
         loop {
-            let is_behind = |status: &NodeStatus| goal.is_some_and(|goal| status.applied_index < goal);
-            let behind = answers.iter().filter(|(_, answer)| answer.as_deref().is_ok_and(is_behind));
+            let is_behind =
+                |status: &NodeStatus| goal.is_some_and(|goal| status.applied_index < goal);
+            let behind =
+                answers.iter().filter(|(_, answer)| answer.as_deref().is_ok_and(is_behind));
             let behind: BTreeSet<String> = behind.map(|(address, _)| address.clone()).collect();
             if behind.is_empty() || until <= Instant::now() {
                 return Ok(self.confirm(Overview::new(answers, goal)));
@@ -155,11 +182,19 @@ impl Driver {
         }
     }
 
-    /// Asks these nodes and all members that they know. Silent ones are asked again for three times as long as the first answer took, so that a dead
-    /// machine costs little time and a distant one does not count as dead.
-    fn ask_status(&mut self, mut unasked: BTreeSet<String>, answers: &mut Answers) -> Result<(), ClerkError> {
+    /// Asks these nodes and all members that they know. Silent ones are asked again for three times
+    /// as long as the first answer took, so that a dead machine costs little time and a distant one
+    /// does not count as dead.
+    fn ask_status(
+        &mut self,
+        mut unasked: BTreeSet<String>,
+        answers: &mut Answers,
+    ) -> Result<(), ClerkError> {
         let began = Instant::now();
-        let (mut limit, mut timeout) = (if answers.is_empty() { self.options.timeout } else { Duration::ZERO }, self.options.timeout);
+        let (mut limit, mut timeout) = (
+            if answers.is_empty() { self.options.timeout } else { Duration::ZERO },
+            self.options.timeout,
+        );
         let mut usual_reply_us = None;
         while !unasked.is_empty() {
             let calls: Vec<(String, CallNumber)> = std::mem::take(&mut unasked)
@@ -183,8 +218,17 @@ impl Driver {
             if unasked.is_empty() && began.elapsed() < limit {
                 // Pause: while a connection is being made, every call fails at once.
                 self.step(LOOK_AGAIN)?;
-                let is_silent = |answer: &Result<_, Option<Reason>>| matches!(answer, Err(Some(reason)) if reason.is_silence());
-                unasked.extend(answers.iter().filter(|(_, answer)| is_silent(answer)).map(|(address, _)| address.clone()));
+                let is_silent = |answer: &Result<_, Option<Reason>>| {
+                    matches!(
+                        answer, Err(Some(reason)) if reason.is_silence()
+                    )
+                };
+                unasked.extend(
+                    answers
+                        .iter()
+                        .filter(|(_, answer)| is_silent(answer))
+                        .map(|(address, _)| address.clone()),
+                );
                 timeout = limit.saturating_sub(began.elapsed());
                 let before_us = self.transport.core_mut(0).set_reply_timeout_us(micros(timeout));
                 usual_reply_us.get_or_insert(before_us);
@@ -194,32 +238,46 @@ impl Driver {
         self.endpoints.iter().try_for_each(|endpoint| self.ask_through_balancer(endpoint, answers))
     }
 
-    /// An endpoint that no member announces may be a load balancer. Then new connections to it reach members that do not answer directly.
-    fn ask_through_balancer(&self, endpoint: &str, answers: &mut Answers) -> Result<(), ClerkError> {
+    /// An endpoint that no member announces may be a load balancer. Then new connections to it
+    /// reach members that do not answer directly.
+    fn ask_through_balancer(
+        &self,
+        endpoint: &str,
+        answers: &mut Answers,
+    ) -> Result<(), ClerkError> {
         let Some(Ok(first)) = answers.get(endpoint).cloned() else { return Ok(()) };
         if Overview::known_addresses(&first).any(|address| address == endpoint) {
             return Ok(());
         }
         let mut missing = first.members;
-        missing.retain(|member| !member.client_addr.is_empty() && answers.values().flatten().all(|status| status.id != member.id));
+        missing.retain(|member| {
+            !member.client_addr.is_empty()
+                && answers.values().flatten().all(|status| status.id != member.id)
+        });
         let mut vain = 0;
         while !missing.is_empty() && vain < BALANCER_TRIES {
             let options = Options { cluster_id: self.cluster_id(), ..self.options.clone() };
             let Ok(status) = Self::new([endpoint], options)?.status(endpoint) else { break };
             match missing.iter().position(|member| member.id == status.id) {
-                Some(at) => drop(answers.insert(missing.swap_remove(at).client_addr, Ok(Box::new(status)))),
+                Some(at) => {
+                    drop(answers.insert(missing.swap_remove(at).client_addr, Ok(Box::new(status))))
+                }
                 None => vain += 1,
             }
         }
         Ok(())
     }
 
-    /// Members that this client cannot reach may still follow a leader. A linearizable read proves that a majority does.
+    /// Members that this client cannot reach may still follow a leader. A linearizable read proves
+    /// that a majority does.
     fn confirm(&mut self, mut overview: Overview) -> Overview {
         let (voters, answering) = overview.voters();
         let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
         if overview.verdict == Verdict::NoQuorum && answering < voters && leader.is_some() {
-            let call = self.submit(Request::GetMany { keys: Vec::new(), stale: false }, CATCH_UP_MAX.min(self.options.timeout));
+            let call = self.submit(
+                Request::GetMany { keys: Vec::new(), stale: false },
+                CATCH_UP_MAX.min(self.options.timeout),
+            );
             if self.wait(call).is_ok() {
                 overview.verdict = Verdict::Partial;
             }
@@ -227,7 +285,8 @@ impl Driver {
         overview
     }
 
-    /// Starts a call without waiting for it. Any number may be in flight; a session sends 64 writes at a time.
+    /// Starts a call without waiting for it. Any number may be in flight; a session sends 64 writes
+    /// at a time.
     pub fn submit(&mut self, request: Request, timeout: Duration) -> CallNumber {
         let now_us = self.transport.now_us();
         self.transport.core_mut(0).submit(now_us, request, micros(timeout))
@@ -237,21 +296,27 @@ impl Driver {
     ///
     /// # Panics
     /// If the token belongs to another write: see [`ResumeToken::is_of`].
-    pub fn submit_resumed(&mut self, token: ResumeToken, request: Request, timeout: Duration) -> CallNumber {
+    pub fn submit_resumed(
+        &mut self,
+        token: ResumeToken,
+        request: Request,
+        timeout: Duration,
+    ) -> CallNumber {
         let now_us = self.transport.now_us();
         self.transport.core_mut(0).resume(now_us, request, token, micros(timeout))
     }
 
-    /// Uses one session for all writes until [`leave_session`](Driver::leave_session), even if the outcome of some is unknown. Then one token settles
-    /// all of them.
+    /// Uses one session for all writes until [`leave_session`](Driver::leave_session), even if the
+    /// outcome of some is unknown. Then one token settles all of them.
     pub fn hold_session(&mut self) {
         self.transport.core_mut(0).hold_session();
     }
 
-    /// Ends the session started by `hold_session`. If the outcome of any write is unknown, returns a token for the next write, which must have this
-    /// [digest](Token::digest_of). Once any clerk has [resumed](Driver::submit_resumed) it, none of the older writes can take effect any more. That holds
-    /// after an answer, and after [`ClerkError::Unknown`] without a token, which means that the cluster has forgotten the session; then repeat the
-    /// next write.
+    /// Ends the session started by `hold_session`. If the outcome of any write is unknown, returns
+    /// a token for the next write, which must have this [digest](Token::digest_of). Once any clerk
+    /// has [resumed](Driver::submit_resumed) it, none of the older writes can take effect any more.
+    /// That holds after an answer, and after [`ClerkError::Unknown`] without a token, which means
+    /// that the cluster has forgotten the session; then repeat the next write.
     pub fn leave_session(&mut self, next_digest: u32) -> Option<ResumeToken> {
         self.transport.core_mut(0).leave_session(next_digest)
     }
@@ -302,14 +367,22 @@ impl Driver {
 
     /// Undoes `watch_descriptor`. Call it before closing the descriptor.
     pub fn unwatch_descriptor(&mut self, descriptor: &impl AsFd) -> Result<(), ClerkError> {
-        self.transport.unwatch(descriptor.as_fd().as_raw_fd()).map_err(local("watching a descriptor"))
+        self.transport
+            .unwatch(descriptor.as_fd().as_raw_fd())
+            .map_err(local("watching a descriptor"))
     }
 
-    /// Like `wait`, for a call without a deadline. Calls `stop` after every event; returns `None` if that has ended the call.
-    pub fn wait_within_timeout(&mut self, call: CallNumber, mut stop: impl FnMut() -> bool) -> Result<Option<Answer>, ClerkError> {
+    /// Like `wait`, for a call without a deadline. Calls `stop` after every event; returns `None`
+    /// if that has ended the call.
+    pub fn wait_within_timeout(
+        &mut self,
+        call: CallNumber,
+        mut stop: impl FnMut() -> bool,
+    ) -> Result<Option<Answer>, ClerkError> {
         let began = Instant::now();
         loop {
-            // Read first, then check the time: the reply may have come before the caller began to wait.
+            // Read first, then check the time: the reply may have come before the caller began to
+            // wait.
             self.step(Duration::ZERO)?;
             if let Some(outcome) = self.finished.remove(&call) {
                 return outcome.map(Some);
@@ -335,8 +408,13 @@ impl Driver {
         }
     }
 
-    /// Like `wait`, but returns `None` after this time, or when a watched descriptor is readable. The call continues.
-    pub fn wait_for(&mut self, call: CallNumber, wait: Duration) -> Result<Option<Answer>, ClerkError> {
+    /// Like `wait`, but returns `None` after this time, or when a watched descriptor is readable.
+    /// The call continues.
+    pub fn wait_for(
+        &mut self,
+        call: CallNumber,
+        wait: Duration,
+    ) -> Result<Option<Answer>, ClerkError> {
         let (began, mut is_over) = (Instant::now(), false);
         loop {
             if let Some(outcome) = self.finished.remove(&call) {
@@ -350,7 +428,8 @@ impl Driver {
         }
     }
 
-    /// Runs for at most `wait`, and keeps the results of calls. Returns whether a watched descriptor is readable.
+    /// Runs for at most `wait`, and keeps the results of calls. Returns whether a watched
+    /// descriptor is readable.
     pub fn step(&mut self, wait: Duration) -> Result<bool, ClerkError> {
         let (finished, forgotten) = (&mut self.finished, &mut self.forgotten);
         let mut keep = |_: usize, _: &mut Core, _: u64, (call, outcome): Finished| {

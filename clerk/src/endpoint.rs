@@ -5,7 +5,8 @@ use address::{Address, AddressError};
 /// The default port for clients.
 pub const DEFAULT_PORT: u16 = 7117;
 
-/// Parses `HOST:PORT`, with the default port if there is none: `db1`, `db1:7118`, `10.0.0.1`, `::1`, `[::1]:7117`, `[fe80::1%eth0]:7117`.
+/// Parses `HOST:PORT`, with the default port if there is none: `db1`, `db1:7118`, `10.0.0.1`,
+/// `::1`, `[::1]:7117`, `[fe80::1%eth0]:7117`.
 pub fn parse_endpoint(text: &str) -> Result<String, AddressError> {
     Address::with_default_port(text.trim(), DEFAULT_PORT).map(|address| address.to_string())
 }

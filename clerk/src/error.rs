@@ -5,7 +5,8 @@ use std::io;
 use raft::Index;
 use wire::client::WriteError;
 use wire::limits::{
-    CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX, KEY_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TTL_MS_MIN, VALUE_LEN_MAX, VALUES_LEN_MAX,
+    CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX, KEY_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TTL_MS_MIN,
+    VALUE_LEN_MAX, VALUES_LEN_MAX,
 };
 use wire::{RejectedReason, WriteOutcome, Written};
 
@@ -25,24 +26,29 @@ pub enum ClerkError {
     /// It may have taken effect, or may yet.
     #[error("unknown, it may have happened: {}", last_reasons(endpoints))]
     Unknown {
-        /// Settles the call; it takes effect at most once. `None`: its session is gone, so only a read of the key can tell.
+        /// Settles the call; it takes effect at most once. `None`: its session is gone, so only a
+        /// read of the key can tell.
         resume: Option<Box<ResumeToken>>,
         /// Every endpoint tried, and why it did not help.
         endpoints: Vec<Tried>,
     },
-    /// The node that kept the open scan does not continue it. The pages so far are valid; the rest needs a new scan.
+    /// The node that kept the open scan does not continue it. The pages so far are valid; the rest
+    /// needs a new scan.
     #[error("the scan is lost: {}", last_reasons(endpoints))]
     ScanLost {
-        /// The node, and the reason. Empty: the connection had ended when the next page was requested.
+        /// The node, and the reason. Empty: the connection had ended when the next page was
+        /// requested.
         endpoints: Vec<Tried>,
     },
-    /// No node that was asked has all changes since the position from which to watch. Read the keys again, then watch from there.
+    /// No node that was asked has all changes since the position from which to watch. Read the keys
+    /// again, then watch from there.
     #[error("the changes since then are no longer kept, only those after position {}", oldest.0)]
     PositionGone {
         /// The oldest position from which a node can continue.
         oldest: Index,
     },
-    /// Every endpoint that answered has refused the connection: it is of another cluster, or not a port for clients.
+    /// Every endpoint that answered has refused the connection: it is of another cluster, or not a
+    /// port for clients.
     #[error("refused: {message}")]
     Refused {
         /// The last refusal.
@@ -70,13 +76,15 @@ pub enum ClerkError {
         /// The reason.
         reason: RejectedReason,
     },
-    /// In every attempt, other clients changed keys that the transaction had read. Nothing was changed.
+    /// In every attempt, other clients changed keys that the transaction had read. Nothing was
+    /// changed.
     #[error("not done: conflicts with other clients in {attempts} attempts")]
     Conflict {
         /// How often it was tried.
         attempts: u32,
     },
-    /// The buffered writes of a [`Buffered`](crate::Buffered) are lost: its claim has ended, or the cluster could not be reached.
+    /// The buffered writes of a [`Buffered`](crate::Buffered) are lost: its claim has ended, or the
+    /// cluster could not be reached.
     #[error("{}", buffer_lost(*unknown))]
     BufferLost {
         /// The last transactions may still have been committed, all of them or none.
@@ -121,7 +129,9 @@ impl ClerkError {
     pub fn endpoints(&self) -> &[Tried] {
         match self {
             ClerkError::NotDone { endpoints } | ClerkError::ScanLost { endpoints } => endpoints,
-            ClerkError::Unknown { endpoints, .. } | ClerkError::Refused { endpoints, .. } => endpoints,
+            ClerkError::Unknown { endpoints, .. } | ClerkError::Refused { endpoints, .. } => {
+                endpoints
+            }
             _ => &[],
         }
     }
@@ -129,7 +139,9 @@ impl ClerkError {
     /// The token that settles the call, if its outcome is unknown.
     pub fn resume(&self) -> Option<&ResumeToken> {
         match self {
-            ClerkError::Unknown { resume, .. } | ClerkError::Refused { resume, .. } => resume.as_deref(),
+            ClerkError::Unknown { resume, .. } | ClerkError::Refused { resume, .. } => {
+                resume.as_deref()
+            }
             _ => None,
         }
     }
@@ -144,12 +156,22 @@ pub fn local(doing: &'static str) -> impl FnOnce(std::io::Error) -> ClerkError {
 pub(crate) fn effective(written: Written) -> Result<Written, ClerkError> {
     use WriteOutcome as W;
     Err(match written.outcome {
-        W::Done | W::Deleted | W::DeletedMany(_) | W::Swapped | W::Incremented(_) | W::Committed | W::Waiting => return Ok(written),
+        W::Done
+        | W::Deleted
+        | W::DeletedMany(_)
+        | W::Swapped
+        | W::Incremented(_)
+        | W::Committed
+        | W::Waiting => return Ok(written),
         W::NotFound => ClerkError::KeyNotFound,
         W::NotSwapped => ClerkError::NotSwapped { version: written.version },
-        W::NotANumber | W::WriteFailed { error: WriteError::NotANumber, .. } => ClerkError::NotANumber,
+        W::NotANumber | W::WriteFailed { error: WriteError::NotANumber, .. } => {
+            ClerkError::NotANumber
+        }
         W::Overflow | W::WriteFailed { error: WriteError::Overflow, .. } => ClerkError::Overflow,
-        W::LeaseNotFound | W::WriteFailed { error: WriteError::LeaseNotFound, .. } => ClerkError::LeaseNotFound,
+        W::LeaseNotFound | W::WriteFailed { error: WriteError::LeaseNotFound, .. } => {
+            ClerkError::LeaseNotFound
+        }
         W::ValueTooLong | W::WriteFailed { error: WriteError::ValueTooLong, .. } => {
             ClerkError::Rejected { reason: RejectedReason::ValueTooLong }
         }
@@ -169,7 +191,10 @@ fn last_reasons(endpoints: &[Tried]) -> String {
 fn buffer_lost(unknown: bool) -> &'static str {
     match unknown {
         true => "unknown: the buffered writes may have been committed",
-        false => "not done: the buffered writes are lost, because the claim has ended or the cluster could not be reached",
+        false => {
+            "not done: the buffered writes are lost, because the claim has ended or the cluster \
+             could not be reached"
+        }
     }
 }
 
@@ -178,27 +203,41 @@ fn rejected(reason: RejectedReason) -> String {
         RejectedReason::Other => "rejected, for a reason that only a newer client knows".into(),
         RejectedReason::KeyEmpty => "rejected: the key is empty".into(),
         RejectedReason::KeyTooLong => {
-            format!("rejected: the key is longer than {KEY_LEN_MAX} bytes, or the prefix of a cache longer than {CACHE_PREFIX_LEN_MAX}")
+            format!(
+                "rejected: the key is longer than {KEY_LEN_MAX} bytes, or the prefix of a cache \
+                 longer than {CACHE_PREFIX_LEN_MAX}"
+            )
         }
-        RejectedReason::ValueTooLong => format!("rejected: the value is, or would become, longer than {VALUE_LEN_MAX} bytes"),
-        RejectedReason::Version => "rejected: the node speaks another version of the protocol".into(),
-        RejectedReason::Level => {
-            "rejected: not all members of the cluster know this operation yet: upgrade them, and see `kvcli cluster level`".into()
+        RejectedReason::ValueTooLong => {
+            format!("rejected: the value is, or would become, longer than {VALUE_LEN_MAX} bytes")
         }
+        RejectedReason::Version => {
+            "rejected: the node speaks another version of the protocol".into()
+        }
+        RejectedReason::Level => "rejected: not all members of the cluster know this operation \
+                                  yet: upgrade them, and see `kvcli cluster level`"
+            .into(),
         RejectedReason::TooLarge => {
             let (mib, values) = (TRANSACTION_LEN_MAX >> 20, VALUES_LEN_MAX >> 20);
             format!(
-                "rejected: too large: a transaction has at most {KEYS_MAX} checks, {KEYS_MAX} writes and {mib} MiB, a read {KEYS_MAX} keys and {values} MiB of values"
+                "rejected: too large: a transaction has at most {KEYS_MAX} checks, {KEYS_MAX} \
+                 writes and {mib} MiB, a read {KEYS_MAX} keys and {values} MiB of values"
             )
         }
         RejectedReason::KeyWrittenTwice => "rejected: the transaction writes a key twice".into(),
-        RejectedReason::NoSuchPosition => "rejected: the cluster's log has not reached the position from which to watch".into(),
+        RejectedReason::NoSuchPosition => {
+            "rejected: the cluster's log has not reached the position from which to watch".into()
+        }
         RejectedReason::Ttl => {
-            format!("rejected: a lease lasts at least {TTL_MS_MIN} ms, and at most ten years, or {} s for a cache", CACHE_TTL_MS_MAX / 1000)
+            format!(
+                "rejected: a lease lasts at least {TTL_MS_MIN} ms, and at most ten years, or {} s \
+                 for a cache",
+                CACHE_TTL_MS_MAX / 1000
+            )
         }
-        RejectedReason::TtlsDiffer => {
-            "rejected: the keys of one transaction have different TTLs: grant a lease for each TTL first, and name it".into()
-        }
+        RejectedReason::TtlsDiffer => "rejected: the keys of one transaction have different TTLs: \
+                                       grant a lease for each TTL first, and name it"
+            .into(),
         RejectedReason::Sequence => "rejected: the session has moved past this call".into(),
     }
 }

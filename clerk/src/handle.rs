@@ -31,16 +31,20 @@ use crate::transport::micros;
 /// Writes of unknown outcome that are kept for `settle`.
 const UNSETTLED_MAX: usize = 512;
 
-/// A client of one cluster. It finds the leader, follows changes of the members, and retries what is safe to retry.
+/// A client of one cluster. It finds the leader, follows changes of the members, and retries what
+/// is safe to retry.
 ///
-/// Clones are cheap. They share one background thread and its connections, on which the calls of all threads are pipelined.
+/// Clones are cheap. They share one background thread and its connections, on which the calls of
+/// all threads are pipelined.
 #[derive(Clone, Debug)]
 pub struct Clerk(pub(crate) AsyncClerk);
 
-/// Like [`Clerk`], with futures for tokio or any other executor. A busy executor delays no renewal, since a thread of its own does the I/O.
+/// Like [`Clerk`], with futures for tokio or any other executor. A busy executor delays no renewal,
+/// since a thread of its own does the I/O.
 ///
-/// **Dropping a future** that was polled drops only its result. The call continues until it is answered or times out, so a write may still take
-/// effect, at most once, and even after later writes. A lock or lease that was being acquired is released. Scans and watches lose nothing.
+/// **Dropping a future** that was polled drops only its result. The call continues until it is
+/// answered or times out, so a write may still take effect, at most once, and even after later
+/// writes. A lock or lease that was being acquired is released. Scans and watches lose nothing.
 #[derive(Clone, Debug)]
 pub struct AsyncClerk {
     pub(crate) worker: Arc<Worker>,
@@ -49,10 +53,15 @@ pub struct AsyncClerk {
 }
 
 impl Clerk {
-    /// `endpoints` are `HOST[:PORT]` of some members, or of a load balancer. The first call connects.
+    /// `endpoints` are `HOST[:PORT]` of some members, or of a load balancer. The first call
+    /// connects.
     ///
-    /// [`ClerkError::Local`]: an endpoint is invalid, there is none, or the token file cannot be read.
-    pub fn new(endpoints: impl IntoIterator<Item = impl AsRef<str>>, options: Options) -> Result<Clerk, ClerkError> {
+    /// [`ClerkError::Local`]: an endpoint is invalid, there is none, or the token file cannot be
+    /// read.
+    pub fn new(
+        endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+        options: Options,
+    ) -> Result<Clerk, ClerkError> {
         AsyncClerk::new(endpoints, options).map(Clerk)
     }
 
@@ -61,19 +70,25 @@ impl Clerk {
         Clerk(self.0.with_timeout(timeout))
     }
 
-    /// Starts any call without waiting for it. Calls in flight together take effect in any order. The answer to a write is `Ok` even if it has
-    /// changed nothing: see [`Written::outcome`].
+    /// Starts any call without waiting for it. Calls in flight together take effect in any order.
+    /// The answer to a write is `Ok` even if it has changed nothing: see [`Written::outcome`].
     pub fn submit(&self, request: Request, timeout: Duration) -> Pending {
         self.0.submit(request, timeout)
     }
 
-    /// Like `submit`, for a write of unknown outcome, perhaps of another process. It takes effect at most once.
-    /// [`ClerkError::Declined`]: the token belongs to another write.
-    pub fn submit_resumed(&self, token: ResumeToken, request: Request, timeout: Duration) -> Pending {
+    /// Like `submit`, for a write of unknown outcome, perhaps of another process. It takes effect
+    /// at most once. [`ClerkError::Declined`]: the token belongs to another write.
+    pub fn submit_resumed(
+        &self,
+        token: ResumeToken,
+        request: Request,
+        timeout: Duration,
+    ) -> Pending {
         self.0.submit_resumed(token, request, timeout)
     }
 
-    /// A client of the same cluster with its own connections, for the status and for changes of the members.
+    /// A client of the same cluster with its own connections, for the status and for changes of the
+    /// members.
     pub fn driver(&self) -> Result<Driver, ClerkError> {
         let mut driver = self.0.worker.order(Order::Fork).wait()?;
         driver.options.timeout = self.0.timeout;
@@ -83,9 +98,15 @@ impl Clerk {
 
 impl AsyncClerk {
     /// See [`Clerk::new`].
-    pub fn new(endpoints: impl IntoIterator<Item = impl AsRef<str>>, options: Options) -> Result<AsyncClerk, ClerkError> {
-        let invalid = |why: String| local("reading the endpoints")(io::Error::new(io::ErrorKind::InvalidInput, why));
-        let parsed: Result<Vec<String>, _> = endpoints.into_iter().map(|endpoint| parse_endpoint(endpoint.as_ref())).collect();
+    pub fn new(
+        endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+        options: Options,
+    ) -> Result<AsyncClerk, ClerkError> {
+        let invalid = |why: String| {
+            local("reading the endpoints")(io::Error::new(io::ErrorKind::InvalidInput, why))
+        };
+        let parsed: Result<Vec<String>, _> =
+            endpoints.into_iter().map(|endpoint| parse_endpoint(endpoint.as_ref())).collect();
         let endpoints = parsed.map_err(|error| invalid(error.to_string()))?;
         if endpoints.is_empty() {
             return Err(invalid("there is none: name a node, as in 127.0.0.1:7117".into()));
@@ -113,7 +134,12 @@ impl AsyncClerk {
     }
 
     /// See [`Clerk::submit_resumed`].
-    pub fn submit_resumed(&self, token: ResumeToken, request: Request, timeout: Duration) -> Pending {
+    pub fn submit_resumed(
+        &self,
+        token: ResumeToken,
+        request: Request,
+        timeout: Duration,
+    ) -> Pending {
         self.worker.order(|reply| Order::Call { request, resumed: Some(token), timeout, reply })
     }
 
@@ -141,13 +167,25 @@ impl AsyncClerk {
 
 /// Defines each operation for both clients.
 macro_rules! operations {
-    ($($(#[$doc:meta])* async fn $name:ident(&$this:ident $(, $argument:ident: $type:ty)*) -> $output:ty $body:block)*) => {
+    (
+        $(
+            $(#[$doc:meta])* async fn $name:ident(
+                &$this:ident $(, $argument:ident: $type:ty)*
+            ) -> $output:ty $body:block
+        )*
+    ) => {
         impl AsyncClerk {
-            $($(#[$doc])* pub async fn $name(&$this $(, $argument: $type)*) -> Result<$output, ClerkError> $body)*
+            $(
+                $(#[$doc])* pub async fn $name(
+                    &$this $(, $argument: $type)*
+                ) -> Result<$output, ClerkError> $body
+            )*
         }
 
         impl Clerk {
-            $($(#[$doc])* pub fn $name(&self $(, $argument: $type)*) -> Result<$output, ClerkError> {
+            $($(#[$doc])* pub fn $name(
+                &self $(, $argument: $type)*
+            ) -> Result<$output, ClerkError> {
                 block_on(self.0.$name($($argument),*))
             })*
         }
@@ -163,15 +201,18 @@ operations! {
         }
     }
 
-    /// Reads what any one node has applied under `key`, even without a leader. The result says how old it may be.
+    /// Reads what any one node has applied under `key`, even without a leader. The result says how
+    /// old it may be.
     async fn get_stale(&self, key: impl AsRef<[u8]>) -> StaleReading {
         match self.call(Request::GetStale { key: key.as_ref().to_vec() }).await? {
-            Answer::StaleValue { value, position, age_ms } => Ok(StaleReading { value, position, age_ms }),
+            Answer::StaleValue { value, position, age_ms } =>
+                Ok(StaleReading { value, position, age_ms }),
             _ => unreachable!("the core answers what was asked"),
         }
     }
 
-    /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the request.
+    /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the
+    /// request.
     async fn get_many(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Listing {
         let keys = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
         let (page, _) = self.call(Request::GetMany { keys, stale: false }).await?.page();
@@ -183,10 +224,14 @@ operations! {
         self.write(Op::Put { key: key.as_ref(), value: value.as_ref() }).await.map(Stored::of)
     }
 
-    /// Sets the value of `key`, which is deleted when the lease ends: a guard, a [`LeaseId`], or a `Duration` for a lease of its own.
-    /// Fails with [`ClerkError::LeaseNotFound`] if it has ended.
-    async fn put_leased(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>) -> Stored {
-        let op = Op::PutLeased { key: key.as_ref(), expect: None, lease: lease.into(), value: value.as_ref() };
+    /// Sets the value of `key`, which is deleted when the lease ends: a guard, a [`LeaseId`], or a
+    /// `Duration` for a lease of its own. Fails with [`ClerkError::LeaseNotFound`] if it has ended.
+    async fn put_leased(
+        &self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>
+    ) -> Stored {
+        let op = Op::PutLeased {
+            key: key.as_ref(), expect: None, lease: lease.into(), value: value.as_ref()
+        };
         self.write(op).await.map(Stored::of)
     }
 
@@ -195,36 +240,52 @@ operations! {
         self.write(Op::Append { key: key.as_ref(), value: value.as_ref() }).await.map(Stored::of)
     }
 
-    /// Sets the value of `key` if it is as expected, and fails with [`ClerkError::NotSwapped`] otherwise.
-    async fn cas(&self, key: impl AsRef<[u8]>, expect: Expect<'_>, value: impl AsRef<[u8]>) -> Stored {
-        self.write(Op::Cas { key: key.as_ref(), expect, value: value.as_ref() }).await.map(Stored::of)
+    /// Sets the value of `key` if it is as expected, and fails with [`ClerkError::NotSwapped`]
+    /// otherwise.
+    async fn cas(
+        &self, key: impl AsRef<[u8]>, expect: Expect<'_>, value: impl AsRef<[u8]>
+    ) -> Stored {
+        self.write(
+            Op::Cas { key: key.as_ref(), expect, value: value.as_ref() }
+        ).await.map(Stored::of)
     }
 
-    /// Adds `amount` to the number in decimal text under `key`. A missing key counts as 0. Fails with [`ClerkError::NotANumber`] or
-    /// [`ClerkError::Overflow`] if there is no sum.
+    /// Adds `amount` to the number in decimal text under `key`. A missing key counts as 0. Fails
+    /// with [`ClerkError::NotANumber`] or [`ClerkError::Overflow`] if there is no sum.
     async fn incr(&self, key: impl AsRef<[u8]>, amount: i64) -> Incremented {
         match self.write(Op::Incr { key: key.as_ref(), amount }).await? {
-            Written { outcome: WriteOutcome::Incremented(value), version, position } => Ok(Incremented { value, version, position }),
+            Written { outcome: WriteOutcome::Incremented(value), version, position } =>
+                Ok(Incremented { value, version, position }),
             _ => unreachable!("the core answers what was asked"),
         }
     }
 
     /// Deletes `key`. Fails with [`ClerkError::KeyNotFound`] if it does not exist.
     async fn delete(&self, key: impl AsRef<[u8]>) -> Deleted {
-        Ok(Deleted { count: 1, position: self.write(Op::Delete { key: key.as_ref() }).await?.position })
+        Ok(
+            Deleted {
+                count: 1, position: self.write(Op::Delete { key: key.as_ref() }).await?.position
+            }
+        )
     }
 
     /// Deletes all keys that begin with `prefix`, at one position. Their number may be 0.
     async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Deleted {
         match self.write(Op::DeletePrefix { prefix: prefix.as_ref() }).await? {
-            Written { outcome: WriteOutcome::DeletedMany(count), position, .. } => Ok(Deleted { count, position }),
+            Written { outcome: WriteOutcome::DeletedMany(count), position, .. } =>
+                Ok(Deleted { count, position }),
             _ => unreachable!("the core answers what was asked"),
         }
     }
 
-    /// Grants a lease that the caller renews. It ends `ttl` after its last renewal, never earlier. [`lease`](Self::lease) renews it by itself.
+    /// Grants a lease that the caller renews. It ends `ttl` after its last renewal, never earlier.
+    /// [`lease`](Self::lease) renews it by itself.
     async fn grant_lease(&self, ttl: Duration) -> LeaseId {
-        Ok(LeaseId::granted_at(self.write(Op::Lease(LeaseOp::Grant { ttl_ms: micros(ttl) / 1000 })).await?.position))
+        Ok(
+            LeaseId::granted_at(
+                self.write(Op::Lease(LeaseOp::Grant { ttl_ms: micros(ttl) / 1000 })).await?.position
+            )
+        )
     }
 
     /// Restarts the TTL of a lease. Fails with [`ClerkError::LeaseNotFound`] if it has ended.
@@ -232,7 +293,8 @@ operations! {
         self.write(Op::Lease(LeaseOp::Keep { lease })).await.map(drop)
     }
 
-    /// Ends a lease, and deletes its keys. Fails with [`ClerkError::LeaseNotFound`] if it has ended.
+    /// Ends a lease, and deletes its keys. Fails with [`ClerkError::LeaseNotFound`] if it has
+    /// ended.
     async fn revoke_lease(&self, lease: LeaseId) -> () {
         self.write(Op::Lease(LeaseOp::Revoke { lease })).await.map(drop)
     }
@@ -247,11 +309,13 @@ operations! {
         lists::locks(prefix.as_ref(), |request| self.call(request)).await
     }
 
-    /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`]. It takes effect at most once, and fails if it has
-    /// changed nothing. The last 512 such writes are kept; any other stays `Unknown`, without a token.
+    /// Finishes a write or transaction of this clerk that failed with [`ClerkError::Unknown`]. It
+    /// takes effect at most once, and fails if it has changed nothing. The last 512 such writes are
+    /// kept; any other stays `Unknown`, without a token.
     async fn settle(&self, token: &ResumeToken) -> Written {
         let kept = locked(&self.unsettled).iter().find(|(kept, _)| kept == token).cloned();
-        let (token, request) = kept.ok_or(ClerkError::Unknown { resume: None, endpoints: Vec::new() })?;
+        let (token, request) =
+            kept.ok_or(ClerkError::Unknown { resume: None, endpoints: Vec::new() })?;
         let written = self.submit_resumed(token, request, self.timeout).await?.written();
         locked(&self.unsettled).retain(|(kept, _)| *kept != token);
         effective(written)

@@ -1,4 +1,5 @@
-//! Acquires and renews a lock or a lease, without I/O: which call comes next, and what its answer means.
+//! Acquires and renews a lock or a lease, without I/O: which call comes next, and what its answer
+//! means.
 
 use std::time::Duration;
 
@@ -17,13 +18,15 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The longest sleep: a timeout does not advance while the machine is suspended.
 pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// The clock of locks, leases and caches: the time since the machine was started. It also passes while the machine is suspended.
+/// The clock of locks, leases and caches: the time since the machine was started. It also passes
+/// while the machine is suspended.
 #[inline]
 pub fn since_boot() -> Duration {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).expect("every Linux has this clock")
 }
 
-/// The state of a lock or lease for [`Driver::keep_alive`](crate::Driver::keep_alive). Applications use guards, which do that in the background.
+/// The state of a lock or lease for [`Driver::keep_alive`](crate::Driver::keep_alive). Applications
+/// use guards, which do that in the background.
 #[derive(Clone, Debug)]
 pub struct KeepAlive {
     /// The name of the lock, and whether it is shared. `None`: a lease.
@@ -87,10 +90,18 @@ impl KeepAlive {
         KeepAlive { lock: Some((name.as_ref().to_vec(), shared)), ..KeepAlive::lease(ttl) }
     }
 
-    /// A lease whose status was requested at the time `asked` of [`since_boot`]. It is renewed at once, and then at this interval.
+    /// A lease whose status was requested at the time `asked` of [`since_boot`]. It is renewed at
+    /// once, and then at this interval.
     pub fn existing(status: &LeaseStatus, asked: Duration, interval: Duration) -> KeepAlive {
-        let (token, expires) = (Index(status.lease.0.get()), asked + Duration::from_millis(status.remaining_ms));
-        KeepAlive { state: State::Acquired, token, expires, interval, ..KeepAlive::lease(Duration::from_millis(status.ttl_ms)) }
+        let (token, expires) =
+            (Index(status.lease.0.get()), asked + Duration::from_millis(status.remaining_ms));
+        KeepAlive {
+            state: State::Acquired,
+            token,
+            expires,
+            interval,
+            ..KeepAlive::lease(Duration::from_millis(status.ttl_ms))
+        }
     }
 
     /// The fencing token of the lock, or the id of the lease. 0 before the first answer.
@@ -103,7 +114,8 @@ impl KeepAlive {
         self.ttl
     }
 
-    /// The time of [`since_boot`] before which it does not expire, if no clock of the cluster runs faster than this one.
+    /// The time of [`since_boot`] before which it does not expire, if no clock of the cluster runs
+    /// faster than this one.
     pub fn expires(&self) -> Duration {
         self.expires
     }
@@ -137,23 +149,40 @@ impl KeepAlive {
         if self.lock.is_some() { ClerkError::LockLost } else { ClerkError::LeaseNotFound }
     }
 
-    /// `timeout` is that of the client's calls. `wait` limits sleeps, renewals and the wait at a node.
+    /// `timeout` is that of the client's calls. `wait` limits sleeps, renewals and the wait at a
+    /// node.
     pub(crate) fn next(&mut self, now: Duration, timeout: Duration, wait: Duration) -> Step {
-        let sleep = |until: Duration| Step::Sleep(until.saturating_sub(now).min(wait).min(SLEEP_MAX));
-        let due = if self.state == State::Acquired { self.renewal_due.max(self.paused_until).min(self.expires) } else { self.paused_until };
+        let sleep =
+            |until: Duration| Step::Sleep(until.saturating_sub(now).min(wait).min(SLEEP_MAX));
+        let due = if self.state == State::Acquired {
+            self.renewal_due.max(self.paused_until).min(self.expires)
+        } else {
+            self.paused_until
+        };
         let (job, request, timeout) = match &self.lock {
             _ if self.has_ended_at(now) => return sleep(Duration::MAX),
             _ if now < due => return sleep(due),
-            Some((name, shared)) if self.expires <= now => {
-                (Job::Acquire, Op::Lock(LockOp::Claim { name, shared: *shared, lease: self.ttl.into() }).into(), timeout)
-            }
-            None if self.expires <= now => (Job::Acquire, Op::Lease(LeaseOp::Grant { ttl_ms: micros(self.ttl) / 1000 }).into(), timeout),
+            Some((name, shared)) if self.expires <= now => (
+                Job::Acquire,
+                Op::Lock(LockOp::Claim { name, shared: *shared, lease: self.ttl.into() }).into(),
+                timeout,
+            ),
+            None if self.expires <= now => (
+                Job::Acquire,
+                Op::Lease(LeaseOp::Grant { ttl_ms: micros(self.ttl) / 1000 }).into(),
+                timeout,
+            ),
             Some((name, _)) if now < self.renewal_due => {
                 let wait = wait.min(self.renewal_due - now).min(WAIT_MAX);
                 let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
                 (
                     Job::Wait,
-                    Request::WaitLock { name: name.clone(), token: self.token, wait_ms, unused: false },
+                    Request::WaitLock {
+                        name: name.clone(),
+                        token: self.token,
+                        wait_ms,
+                        unused: false,
+                    },
                     wait + timeout.min(self.interval),
                 )
             }
@@ -168,13 +197,18 @@ impl KeepAlive {
     }
 
     /// Returns the error of a call that has failed.
-    pub(crate) fn finished(&mut self, now: Duration, outcome: Result<Answer, ClerkError>) -> Result<(), ClerkError> {
+    pub(crate) fn finished(
+        &mut self,
+        now: Duration,
+        outcome: Result<Answer, ClerkError>,
+    ) -> Result<(), ClerkError> {
         let (job, began) = self.call;
         self.paused_until = began + self.backoff.after(&outcome).min(self.ttl / 10);
         match (job, outcome) {
             (Job::Acquire, Err(error)) => {
                 let error = match error {
-                    ClerkError::Unknown { endpoints, .. } => ClerkError::NotDone { endpoints }, // nobody uses it, and it expires
+                    // nobody uses it, and it expires
+                    ClerkError::Unknown { endpoints, .. } => ClerkError::NotDone { endpoints },
                     error => error,
                 };
                 if self.state == State::New || !matches!(error, ClerkError::NotDone { .. }) {
@@ -185,17 +219,26 @@ impl KeepAlive {
             (_, Err(error)) => return Err(error),
             _ if self.has_ended_at(now) => {}
             (Job::Acquire, Ok(answer)) => {
-                let written = effective(answer.written()).inspect_err(|_| self.state = State::Failed)?;
+                let written =
+                    effective(answer.written()).inspect_err(|_| self.state = State::Failed)?;
                 self.token = written.position;
                 self.renewed(began);
-                self.state = if written.outcome == WriteOutcome::Done && now < self.expires { State::Acquired } else { State::Waiting };
+                self.state = if written.outcome == WriteOutcome::Done && now < self.expires {
+                    State::Acquired
+                } else {
+                    State::Waiting
+                };
             }
-            (Job::Renew, Ok(Answer::Written(written))) if written.outcome == WriteOutcome::Done => self.renewed(began),
+            (Job::Renew, Ok(Answer::Written(written))) if written.outcome == WriteOutcome::Done => {
+                self.renewed(began)
+            }
             (Job::Renew, Ok(_)) | (Job::Wait, Ok(Answer::Claim(ClaimState::Ended))) => {
                 self.expires = Duration::ZERO;
                 return Err(self.loss());
             }
-            (Job::Wait, Ok(Answer::Claim(ClaimState::Held))) if now < self.expires => self.state = State::Acquired,
+            (Job::Wait, Ok(Answer::Claim(ClaimState::Held))) if now < self.expires => {
+                self.state = State::Acquired
+            }
             (Job::Wait, Ok(_)) => {}
         }
         Ok(())
@@ -213,7 +256,8 @@ impl KeepAlive {
             Some((name, _)) => Op::Lock(LockOp::Release { name, token: self.token }),
             None => Op::Lease(LeaseOp::Revoke { lease: LeaseId::granted_at(self.token) }),
         };
-        Some((op.into(), timeout.min(self.remaining().max(SLEEP_MAX)))) // after that it has ended anyway
+        // after that it has ended anyway
+        Some((op.into(), timeout.min(self.remaining().max(SLEEP_MAX))))
     }
 }
 
@@ -226,7 +270,15 @@ mod tests {
     /// Makes the next call, which is answered so. The times are in seconds.
     fn answer(kept: &mut KeepAlive, (began, ended): (u32, u32), outcome: WriteOutcome) {
         assert!(matches!(kept.next(began * SECOND, Duration::MAX, Duration::MAX), Step::Call(..)));
-        kept.finished(ended * SECOND, Ok(Answer::Written(wire::Written { outcome, version: 0, position: Index(ended.into()) }))).unwrap();
+        kept.finished(
+            ended * SECOND,
+            Ok(Answer::Written(wire::Written {
+                outcome,
+                version: 0,
+                position: Index(ended.into()),
+            })),
+        )
+        .unwrap();
     }
 
     fn claimed(outcome: WriteOutcome) -> KeepAlive {
@@ -259,7 +311,8 @@ mod tests {
             match kept.next(now, SECOND, Duration::MAX) {
                 Step::Sleep(time) => now += time,
                 Step::Call(..) => {
-                    kept.finished(now, Err(ClerkError::Denied { message: String::new() })).unwrap_err();
+                    kept.finished(now, Err(ClerkError::Denied { message: String::new() }))
+                        .unwrap_err();
                     calls += 1;
                 }
             }

@@ -61,6 +61,7 @@ pub use tls::{Client as Tls, FileError as TlsError};
 /// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
 pub use wire;
 pub use wire::{
-    AccessToken, BusyReason, Change, ChangeKind, ClaimState, Expect, Item, KeyLease, LeaseId, LeaseStatus, LockClaim, MemberChange,
-    MemberRole, NewLease, NodeStatus, Op, OwnedOp, Page, RefusedReason, RejectedReason, SessionId, User, Value, WriteOutcome, Written,
+    AccessToken, BusyReason, Change, ChangeKind, ClaimState, Expect, Item, KeyLease, LeaseId,
+    LeaseStatus, LockClaim, MemberChange, MemberRole, NewLease, NodeStatus, Op, OwnedOp, Page,
+    RefusedReason, RejectedReason, SessionId, User, Value, WriteOutcome, Written,
 };

@@ -30,7 +30,8 @@ pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
     prefix: &[u8],
     mut call: impl FnMut(Request) -> F,
 ) -> Result<Vec<Listed<LockClaim>>, ClerkError> {
-    let (mut all, mut from, mut after) = (Vec::<Listed<LockClaim>>::new(), prefix.to_vec(), Index(0));
+    let (mut all, mut from, mut after) =
+        (Vec::<Listed<LockClaim>>::new(), prefix.to_vec(), Index(0));
     loop {
         let Answer::Locks { claims, last } = call(Request::Locks { from, after }).await? else {
             unreachable!("the core answers what was asked")
@@ -44,7 +45,8 @@ pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
     }
 }
 
-/// A lease or a claim, and who has made it. It dereferences to the former. A cluster below level 4 does not record the holder.
+/// A lease or a claim, and who has made it. It dereferences to the former. A cluster below level 4
+/// does not record the holder.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listed<T> {
     /// The lease or the claim.
@@ -61,10 +63,15 @@ impl<T> Listed<T> {
     pub(crate) fn all(items: Vec<T>, holders: Vec<Holder>, time_ms: u64) -> Vec<Listed<T>> {
         let known = |text: String| Some(text).filter(|text| !text.is_empty());
         let listed = |(item, holder): (T, Holder)| {
-            let age = (holder != Holder::default()).then(|| Duration::from_millis(time_ms.saturating_sub(holder.since_ms)));
+            let age = (holder != Holder::default())
+                .then(|| Duration::from_millis(time_ms.saturating_sub(holder.since_ms)));
             Listed { item, user: known(holder.user), host: known(holder.host), age }
         };
-        items.into_iter().zip(holders.into_iter().chain(std::iter::repeat_with(Holder::default))).map(listed).collect()
+        items
+            .into_iter()
+            .zip(holders.into_iter().chain(std::iter::repeat_with(Holder::default)))
+            .map(listed)
+            .collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Namespaces: parts of the key space, like directories.
 //!
-//! Key `k` of namespace `users` is stored as `users/k`. So a scan of `users` returns no key of `users2`, but `users/old` lies inside `users`.
+//! Key `k` of namespace `users` is stored as `users/k`. So a scan of `users` returns no key of
+//! `users2`, but `users/old` lies inside `users`.
 
 use wire::{Item, RejectedReason};
 
@@ -73,7 +74,10 @@ mod tests {
     fn without_a_namespace_nothing_changes() {
         let none = Namespace::new("");
         assert_eq!(none, Namespace::default());
-        assert_eq!((none.key(b"k"), none.range(Range::default()), none.prefix()), (b"k".to_vec(), Range::default(), &b""[..]));
+        assert_eq!(
+            (none.key(b"k"), none.range(Range::default()), none.prefix()),
+            (b"k".to_vec(), Range::default(), &b""[..])
+        );
     }
 
     #[test]
@@ -86,9 +90,13 @@ mod tests {
         #[test]
         fn a_range_holds_the_keys_of_its_own_namespace_and_no_others(
             names in proptest::array::uniform2("[a/\u{7f}\u{ff}]{0,3}"),
-            key in proptest::collection::vec(prop_oneof![Just(0), Just(b'a'), Just(b'/'), Just(0xff)], 0..4),
+            key in proptest::collection::vec(
+                prop_oneof![Just(0), Just(b'a'), Just(b'/'), Just(0xff)], 0..4
+            ),
             from in proptest::collection::vec(prop_oneof![Just(0), Just(b'a'), Just(0xff)], 0..3),
-            to in proptest::option::of(proptest::collection::vec(prop_oneof![Just(0), Just(b'a'), Just(0xff)], 0..3)),
+            to in proptest::option::of(
+                proptest::collection::vec(prop_oneof![Just(0), Just(b'a'), Just(0xff)], 0..3)
+            ),
         ) {
             let folder = format!("{}/", names[0].strip_suffix('/').unwrap_or(&names[0]));
             let is_default = names[0].is_empty();
@@ -97,8 +105,18 @@ mod tests {
             let stored = other.key(&key);
             let is_inside = is_default || stored.starts_with(folder.as_bytes());
             prop_assert!(is_inside || !contains(&one.range(range.clone()), &stored));
-            prop_assert_eq!(contains(&one.range(range.clone()), &one.key(&key)), contains(&range, &key));
-            let mut items = [Item { key: one.key(&key), value: Vec::new(), version: 1, modified: raft::Index(1), lease: None }];
+            prop_assert_eq!(
+                contains(&one.range(range.clone()), &one.key(&key)), contains(&range, &key)
+            );
+            let mut items = [
+                Item {
+                    key: one.key(&key),
+                    value: Vec::new(),
+                    version: 1,
+                    modified: raft::Index(1),
+                    lease: None
+                }
+            ];
             one.strip(&mut items);
             prop_assert_eq!(&items[0].key, &key);
         }

@@ -26,11 +26,14 @@ pub struct Options {
     pub cluster_id: Option<ClusterId>,
     /// The certificates for TLS. `None`: without TLS.
     pub tls: Option<Tls>,
-    /// The token of the user, if it has one. It is only sent with TLS, and to nodes on this machine.
+    /// The token of the user, if it has one. It is only sent with TLS, and to nodes on this
+    /// machine.
     pub token: Option<AccessToken>,
-    /// A file with the token, instead of `token`. It is read again for each connection and after each denial, so the token can be rotated.
+    /// A file with the token, instead of `token`. It is read again for each connection and after
+    /// each denial, so the token can be rotated.
     pub token_file: Option<PathBuf>,
-    /// Addresses, `HOST:PORT` as the members announce them, that are never dialled. Other nodes forward what these would serve.
+    /// Addresses, `HOST:PORT` as the members announce them, that are never dialled. Other nodes
+    /// forward what these would serve.
     pub excluded: Vec<String>,
 }
 
@@ -52,7 +55,9 @@ impl Options {
     /// Reads `token_file` for the first time. Later failures to read it are not errors.
     pub(crate) fn with_token(mut self) -> Result<Options, ClerkError> {
         if let Some(path) = self.token_file.as_ref().filter(|_| self.token.is_none()) {
-            let named = |error: std::io::Error| std::io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+            let named = |error: std::io::Error| {
+                std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+            };
             self.token = Some(read_token(path).map_err(named).map_err(local("reading the token"))?);
             self.token_file.take_if(|path| !path.is_file()); // a pipe can be read only once
         }
@@ -62,7 +67,10 @@ impl Options {
 
 /// A core with a new session.
 pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkError> {
-    let random = || getrandom::u64().map_err(|error| local("drawing a session")(std::io::Error::other(error.to_string())));
+    let random = || {
+        getrandom::u64()
+            .map_err(|error| local("drawing a session")(std::io::Error::other(error.to_string())))
+    };
     let mut core = Core::new(CoreConfig {
         endpoints: endpoints.to_vec(),
         session: SessionId(u128::from(random()?) << 64 | u128::from(random()?)),
@@ -78,10 +86,18 @@ pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkEr
     Ok(core)
 }
 
-/// Reads a file that `kvcli user token` has written. Fails if it cannot be read, or holds anything but one word.
+/// Reads a file that `kvcli user token` has written. Fails if it cannot be read, or holds anything
+/// but one word.
 pub fn read_token(path: &Path) -> io::Result<AccessToken> {
     match std::fs::read_to_string(path)?.trim_end() {
-        token if (1..=TOKEN_LEN_MAX).contains(&token.len()) && !token.contains(char::is_whitespace) => Ok(AccessToken(token.to_owned())),
-        _ => Err(io::Error::other("it holds no token, which is one word, as `kvcli user token NAME` prints it")),
+        token
+            if (1..=TOKEN_LEN_MAX).contains(&token.len())
+                && !token.contains(char::is_whitespace) =>
+        {
+            Ok(AccessToken(token.to_owned()))
+        }
+        _ => Err(io::Error::other(
+            "it holds no token, which is one word, as `kvcli user token NAME` prints it",
+        )),
     }
 }

@@ -18,7 +18,8 @@ pub enum Verdict {
     Healthy,
     /// A majority follows a leader, but some member has a problem, or refuses requests.
     Degraded,
-    /// The cluster serves, but this client does not reach its leader or a majority, so their health is unknown.
+    /// The cluster serves, but this client does not reach its leader or a majority, so their health
+    /// is unknown.
     Partial,
     /// No majority follows a leader: writes and reads wait.
     NoQuorum,
@@ -83,7 +84,11 @@ pub struct Row {
 }
 
 impl Row {
-    fn new(member: Option<MemberStatus>, address: String, answer: Result<Box<NodeStatus>, Option<Reason>>) -> Row {
+    fn new(
+        member: Option<MemberStatus>,
+        address: String,
+        answer: Result<Box<NodeStatus>, Option<Reason>>,
+    ) -> Row {
         Row { member, address, answer, problem: None, findings: Vec::new() }
     }
 
@@ -116,19 +121,31 @@ impl Row {
     }
 
     fn id(&self) -> Option<NodeId> {
-        self.member.as_ref().map(|member| member.id).or_else(|| self.status().map(|status| status.id))
+        self.member
+            .as_ref()
+            .map(|member| member.id)
+            .or_else(|| self.status().map(|status| status.id))
     }
 
     fn judge(&mut self, leader: Option<NodeId>, goal: Option<Index>, absent: &[NodeId]) {
         self.problem = match &self.answer {
             Err(reason) => Some(Problem::NoAnswer(reason.clone())),
             Ok(_) if self.member.is_none() => Some(Problem::NotMember),
-            Ok(status) if status.leader.is_some() && leader.is_some_and(|leader| !follows(self, leader)) => Some(Problem::OtherLeader),
+            Ok(status)
+                if status.leader.is_some()
+                    && leader.is_some_and(|leader| !follows(self, leader)) =>
+            {
+                Some(Problem::OtherLeader)
+            }
             Ok(status) => {
-                let entries_behind = goal.map_or(0, |goal| goal.0.saturating_sub(status.applied_index.0));
+                let entries_behind =
+                    goal.map_or(0, |goal| goal.0.saturating_sub(status.applied_index.0));
                 let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
                 self.findings = findings(status, Context { entries_behind, absent, now_s });
-                let is_unfit = self.findings.first().is_some_and(|worst| worst.rule.severity == Severity::Unfit);
+                let is_unfit = self
+                    .findings
+                    .first()
+                    .is_some_and(|worst| worst.rule.severity == Severity::Unfit);
                 is_unfit.then(|| Problem::Unfit(self.findings.remove(0)))
             }
         };
@@ -160,7 +177,11 @@ impl Overview {
     /// Combines the answers. Members that have not applied `goal` are behind.
     pub fn new(answers: Answers, goal: Option<Index>) -> Overview {
         // The node with the newest state has the latest list of members.
-        let newest = answers.values().flatten().max_by_key(|status| (status.formed, status.applied_index)).cloned();
+        let newest = answers
+            .values()
+            .flatten()
+            .max_by_key(|status| (status.formed, status.applied_index))
+            .cloned();
         let mut answered: BTreeMap<NodeId, (String, Box<NodeStatus>)> = BTreeMap::new();
         let mut silent = BTreeMap::new();
         for (address, answer) in answers {
@@ -173,36 +194,57 @@ impl Overview {
                 }
             }
         }
-        let mut members: Vec<MemberStatus> = newest.iter().flat_map(|newest| newest.members.clone()).collect();
+        let mut members: Vec<MemberStatus> =
+            newest.iter().flat_map(|newest| newest.members.clone()).collect();
         members.sort_by_key(|member| member.id);
         let mut rows: Vec<Row> = Vec::new();
         for member in members {
             let (address, answer) = match answered.remove(&member.id) {
                 Some((address, status)) => (address, Ok(status)),
-                None => (member.client_addr.clone(), Err(silent.remove(&member.client_addr).flatten())),
+                None => {
+                    (member.client_addr.clone(), Err(silent.remove(&member.client_addr).flatten()))
+                }
             };
             rows.push(Row::new(Some(member), address, answer));
         }
-        rows.extend(answered.into_values().map(|(address, status)| Row::new(None, address, Ok(status))));
-        rows.extend(silent.into_iter().map(|(address, reason)| Row::new(None, address, Err(reason))));
+        rows.extend(
+            answered.into_values().map(|(address, status)| Row::new(None, address, Ok(status))),
+        );
+        rows.extend(
+            silent.into_iter().map(|(address, reason)| Row::new(None, address, Err(reason))),
+        );
         let leader = leader_of(&rows);
-        let is_absent = |row: &&Row| row.status().is_none_or(|status| status.leader.is_none() || !status.refused.is_empty());
+        let is_absent = |row: &&Row| {
+            row.status().is_none_or(|status| status.leader.is_none() || !status.refused.is_empty())
+        };
         let absent: Vec<NodeId> = rows.iter().filter(is_absent).filter_map(Row::id).collect();
         for row in &mut rows {
             row.judge(leader, goal, &absent);
         }
-        Overview { cluster_id: newest.map(|newest| newest.cluster_id), verdict: verdict_of(&rows, leader), leader, rows }
+        Overview {
+            cluster_id: newest.map(|newest| newest.cluster_id),
+            verdict: verdict_of(&rows, leader),
+            leader,
+            rows,
+        }
     }
 
     /// Announced addresses of members that this node knows.
     pub fn known_addresses(status: &NodeStatus) -> impl Iterator<Item = &str> {
-        status.members.iter().map(|member| member.client_addr.as_str()).filter(|address| !address.is_empty())
+        status
+            .members
+            .iter()
+            .map(|member| member.client_addr.as_str())
+            .filter(|address| !address.is_empty())
     }
 
-    /// The number of voters, and how many of them have no problem. Without a leader: how many answer.
+    /// The number of voters, and how many of them have no problem. Without a leader: how many
+    /// answer.
     pub fn voters(&self) -> (usize, usize) {
         let voters = || self.rows.iter().filter(|row| row.is_voter());
-        let up = voters().filter(|row| if self.leader.is_some() { row.problem.is_none() } else { row.answer.is_ok() });
+        let up = voters().filter(|row| {
+            if self.leader.is_some() { row.problem.is_none() } else { row.answer.is_ok() }
+        });
         (voters().count(), up.count())
     }
 
@@ -219,12 +261,19 @@ impl Overview {
 
     /// The name of a member.
     pub fn name_of(&self, id: NodeId) -> String {
-        self.rows.iter().find(|row| row.id() == Some(id)).map_or_else(|| id.to_string(), |row| row.name().to_string())
+        self.rows
+            .iter()
+            .find(|row| row.id() == Some(id))
+            .map_or_else(|| id.to_string(), |row| row.name().to_string())
     }
 
     /// The highest commit index of the leader.
     pub fn committed(&self) -> Option<Index> {
-        self.rows.iter().filter_map(Row::status).find(|status| Some(status.id) == self.leader).map(|status| status.commit_index)
+        self.rows
+            .iter()
+            .filter_map(Row::status)
+            .find(|status| Some(status.id) == self.leader)
+            .map(|status| status.commit_index)
     }
 
     /// The members with a problem, and the reasons.
@@ -240,10 +289,15 @@ impl Overview {
         tried.collect()
     }
 
-    /// Why this client is refused, if no node tells its status and one has said that a retry cannot help.
+    /// Why this client is refused, if no node tells its status and one has said that a retry cannot
+    /// help.
     pub fn refusal(&self) -> Option<&str> {
-        self.rows.iter().filter(|_| self.verdict == Verdict::Unreachable).find_map(|row| match &row.answer {
-            Err(Some(reason @ Reason::Refused(_, message))) if reason.is_refusal() => Some(message.as_str()),
+        self.rows.iter().filter(|_| self.verdict == Verdict::Unreachable).find_map(|row| match &row
+            .answer
+        {
+            Err(Some(reason @ Reason::Refused(_, message))) if reason.is_refusal() => {
+                Some(message.as_str())
+            }
             _ => None,
         })
     }
@@ -255,33 +309,65 @@ impl Overview {
         let term = self.term().unwrap_or_default();
         match self.verdict {
             Verdict::Healthy | Verdict::Degraded => {
-                let leader = self.leader.map_or_else(|| "none".into(), |leader| self.name_of(leader));
-                format!("{verdict}: {up}/{voters} voters, leader {leader}, term {}, can lose {}", term.0, self.can_lose())
+                let leader =
+                    self.leader.map_or_else(|| "none".into(), |leader| self.name_of(leader));
+                format!(
+                    "{verdict}: {up}/{voters} voters, leader {leader}, term {}, can lose {}",
+                    term.0,
+                    self.can_lose()
+                )
             }
-            Verdict::Partial => format!("{verdict}: the cluster serves, but only {up}/{voters} voters answer this client, term {}", term.0),
-            Verdict::NoQuorum => format!("{verdict}: {up}/{voters} voters, no leader that a majority follows, term {}", term.0),
+            Verdict::Partial => format!(
+                "{verdict}: the cluster serves, but only {up}/{voters} voters answer this client, \
+                 term {}",
+                term.0
+            ),
+            Verdict::NoQuorum => format!(
+                "{verdict}: {up}/{voters} voters, no leader that a majority follows, term {}",
+                term.0
+            ),
             Verdict::Forming => {
                 let announced: BTreeSet<NodeId> = self
                     .rows
                     .iter()
                     .filter_map(Row::status)
-                    .flat_map(|status| status.members.iter().filter(|member| member.announced).map(|member| member.id))
+                    .flat_map(|status| {
+                        status
+                            .members
+                            .iter()
+                            .filter(|member| member.announced)
+                            .map(|member| member.id)
+                    })
                     .collect();
-                let is_missing = |row: &&Row| row.id().is_some_and(|id| !announced.contains(&id)) && row.answer.is_err();
-                let missing: Vec<&str> = self.rows.iter().filter(is_missing).map(Row::name).collect();
-                let missing = if missing.is_empty() { "its first leader".into() } else { missing.join(", ") };
+                let is_missing = |row: &&Row| {
+                    row.id().is_some_and(|id| !announced.contains(&id)) && row.answer.is_err()
+                };
+                let missing: Vec<&str> =
+                    self.rows.iter().filter(is_missing).map(Row::name).collect();
+                let missing =
+                    if missing.is_empty() { "its first leader".into() } else { missing.join(", ") };
                 format!("{verdict}: {up}/{voters} voters, waits for {missing}")
             }
-            Verdict::Unreachable if self.refusal().is_some() => format!("{verdict}: this client is refused"),
-            Verdict::Unreachable if self.rows.iter().any(|row| row.role() == "loading") => format!("{verdict}: no node serves yet"),
+            Verdict::Unreachable if self.refusal().is_some() => {
+                format!("{verdict}: this client is refused")
+            }
+            Verdict::Unreachable if self.rows.iter().any(|row| row.role() == "loading") => {
+                format!("{verdict}: no node serves yet")
+            }
             Verdict::Unreachable => format!("{verdict}: nobody answers"),
         }
     }
 
-    /// The problems of all members, and then their other findings, each with the name of its member.
+    /// The problems of all members, and then their other findings, each with the name of its
+    /// member.
     pub fn problems(&self) -> impl Iterator<Item = String> {
-        let problems = self.rows.iter().filter_map(|row| Some(format!("{}: {}", row.name(), row.problem.as_ref()?)));
-        problems.chain(self.rows.iter().flat_map(|row| row.findings.iter().map(|finding| format!("{}: {finding}", row.name()))))
+        let problems = self
+            .rows
+            .iter()
+            .filter_map(|row| Some(format!("{}: {}", row.name(), row.problem.as_ref()?)));
+        problems.chain(self.rows.iter().flat_map(|row| {
+            row.findings.iter().map(|finding| format!("{}: {finding}", row.name()))
+        }))
     }
 
     /// Everything in one line.
@@ -306,11 +392,14 @@ fn follows(row: &Row, leader: NodeId) -> bool {
     row.status().is_some_and(|status| status.id == leader || status.leader == Some(leader))
 }
 
-/// The leader of the highest term, if a majority of all voters follows it in that term. A leader that was cut off may still report itself for a
-/// moment, but has no majority.
+/// The leader of the highest term, if a majority of all voters follows it in that term. A leader
+/// that was cut off may still report itself for a moment, but has no majority.
 fn leader_of(rows: &[Row]) -> Option<NodeId> {
     let voters = || rows.iter().filter(|row| row.is_voter());
-    let leader = voters().filter_map(Row::status).filter(|status| status.role == RoleName::Leader).max_by_key(|status| status.term)?;
+    let leader = voters()
+        .filter_map(Row::status)
+        .filter(|status| status.role == RoleName::Leader)
+        .max_by_key(|status| status.term)?;
     let in_its_term = |row: &&Row| row.status().is_some_and(|status| status.term == leader.term);
     let followers = voters().filter(in_its_term).filter(|row| follows(row, leader.id));
     (followers.count() > voters().count() / 2).then_some(leader.id)
@@ -322,7 +411,12 @@ fn verdict_of(rows: &[Row], leader: Option<NodeId>) -> Verdict {
         _ if statuses().next().is_none() => Verdict::Unreachable,
         _ if !statuses().any(|status| status.formed) => Verdict::Forming,
         None => Verdict::NoQuorum,
-        Some(_) if rows.iter().filter(|row| row.member.is_some()).all(|row| row.problem.is_none() && row.failures().next().is_none()) => {
+        Some(_)
+            if rows
+                .iter()
+                .filter(|row| row.member.is_some())
+                .all(|row| row.problem.is_none() && row.failures().next().is_none()) =>
+        {
             Verdict::Healthy
         }
         Some(_) => Verdict::Degraded,

@@ -50,12 +50,22 @@ pub enum Reason {
 impl Reason {
     /// Whether it refuses this client permanently.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Reason::Refused(reason, _) if !matches!(reason, RefusedReason::TooManyConnections | RefusedReason::Loading))
+        matches!(
+            self,
+            Reason::Refused(reason, _)
+                if !matches!(reason, RefusedReason::TooManyConnections | RefusedReason::Loading)
+        )
     }
 
     /// Whether it never got a request.
     pub fn is_before_greeting(&self) -> bool {
-        matches!(self, Reason::Unresolvable(_) | Reason::Connect(_) | Reason::ConnectTimeout | Reason::NoGreeting)
+        matches!(
+            self,
+            Reason::Unresolvable(_)
+                | Reason::Connect(_)
+                | Reason::ConnectTimeout
+                | Reason::NoGreeting
+        )
     }
 
     /// Whether it was silent: trying it costs a timeout, not a round trip.
@@ -70,7 +80,9 @@ impl fmt::Display for Reason {
             Reason::Unresolvable(why) => write!(f, "cannot resolve the name: {why}"),
             Reason::Connect(why) => write!(f, "{why}"),
             Reason::ConnectTimeout => write!(f, "no connection in time"),
-            Reason::NoGreeting => write!(f, "connected, but it says nothing (stopped, or not a kvnode?)"),
+            Reason::NoGreeting => {
+                write!(f, "connected, but it says nothing (stopped, or not a kvnode?)")
+            }
             Reason::Refused(RefusedReason::Loading, message) => {
                 let details = message.find(": ").map_or("", |at| &message[at..]);
                 write!(f, "loading its data{details}")
@@ -84,23 +96,46 @@ impl fmt::Display for Reason {
             Reason::NotLeader(None) => write!(f, "not the leader, knows of none"),
             Reason::LeadershipLost => write!(f, "lost its leadership meanwhile"),
             Reason::Replaced => write!(f, "lost its leadership, and the request with it"),
-            Reason::Busy(BusyReason::Audit) => f.write_str("busy: its audit log cannot be written fast enough"),
+            Reason::Busy(BusyReason::Audit) => {
+                f.write_str("busy: its audit log cannot be written fast enough")
+            }
             Reason::Busy(BusyReason::Other) => f.write_str("busy"),
-            Reason::Busy(BusyReason::Uncommitted) => write!(f, "busy: too many bytes wait for a majority"),
+            Reason::Busy(BusyReason::Uncommitted) => {
+                write!(f, "busy: too many bytes wait for a majority")
+            }
             Reason::Busy(BusyReason::Waiting) => write!(f, "busy: too many requests are waiting"),
-            Reason::Busy(BusyReason::Full) => write!(f, "busy: full: it is at its --max-data-bytes; deletes still work"),
-            Reason::Busy(BusyReason::Changing) => f.write_str("busy: another change of the members is not finished"),
-            Reason::Busy(BusyReason::Unwanted) => f.write_str("busy: writers are waiting for this cache's claim to end"),
+            Reason::Busy(BusyReason::Full) => {
+                write!(f, "busy: full: it is at its --max-data-bytes; deletes still work")
+            }
+            Reason::Busy(BusyReason::Changing) => {
+                f.write_str("busy: another change of the members is not finished")
+            }
+            Reason::Busy(BusyReason::Unwanted) => {
+                f.write_str("busy: writers are waiting for this cache's claim to end")
+            }
             Reason::Busy(BusyReason::Log) => f.write_str("busy: its log waits to be compacted"),
             Reason::Busy(BusyReason::NoSpace) => {
-                write!(f, "busy: disk full, on this node or on too many others; reads still work, writes need free space")
+                write!(
+                    f,
+                    "busy: disk full, on this node or on too many others; reads still work, \
+                     writes need free space"
+                )
             }
-            Reason::Forming(missing) if missing.is_empty() => write!(f, "the cluster is still forming"),
-            Reason::Forming(missing) => write!(f, "the cluster is still forming, never heard of: {}", missing.join(", ")),
+            Reason::Forming(missing) if missing.is_empty() => {
+                write!(f, "the cluster is still forming")
+            }
+            Reason::Forming(missing) => {
+                write!(f, "the cluster is still forming, never heard of: {}", missing.join(", "))
+            }
             Reason::NotReady(lack) => f.write_str(lack),
             Reason::SessionExpired => write!(f, "has forgotten the session"),
-            Reason::PositionGone(oldest) => write!(f, "has only the changes after position {oldest}"),
-            Reason::ScanLost => write!(f, "has forgotten the scan: its reader was too slow, or too much changed meanwhile"),
+            Reason::PositionGone(oldest) => {
+                write!(f, "has only the changes after position {oldest}")
+            }
+            Reason::ScanLost => write!(
+                f,
+                "has forgotten the scan: its reader was too slow, or too much changed meanwhile"
+            ),
         }
     }
 }

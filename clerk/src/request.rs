@@ -8,14 +8,16 @@ use crate::answer::Cursor;
 /// A call: a write, a read, or a request to a single node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// A write of keys, leases, locks or users. Make it from an [`Op`]: `Op::Delete { key }.into()`.
+    /// A write of keys, leases, locks or users. Make it from an [`Op`]:
+    /// `Op::Delete { key }.into()`.
     Write(OwnedOp),
     /// Lists leases by id.
     Leases {
         /// Only those with a higher id; 0: all.
         after: u64,
     },
-    /// Waits until a claim holds its lock, or until the claim of a cache is unwanted, which only the leader knows.
+    /// Waits until a claim holds its lock, or until the claim of a cache is unwanted, which only
+    /// the leader knows.
     WaitLock {
         /// The name of the lock.
         name: Vec<u8>,
@@ -37,7 +39,8 @@ pub enum Request {
     Users,
     /// Asks which user this client is.
     WhoAmI,
-    /// Reads several keys at one position. Those that exist are returned, in the order of this list.
+    /// Reads several keys at one position. Those that exist are returned, in the order of this
+    /// list.
     GetMany {
         /// The keys.
         keys: Vec<Vec<u8>>,
@@ -56,12 +59,14 @@ pub enum Request {
     },
     /// Reads many keys as of one log position. Returns the first page.
     Scan(Range),
-    /// Reads the next page. Only the node that returned the last one has it, so no other is asked, and it may take the whole timeout.
+    /// Reads the next page. Only the node that returned the last one has it, so no other is asked,
+    /// and it may take the whole timeout.
     ScanNext {
         /// From the last page.
         cursor: Cursor,
     },
-    /// Reads a part of the whole state, with users and leases. Only an admin of all keys may do that.
+    /// Reads a part of the whole state, with users and leases. Only an admin of all keys may do
+    /// that.
     Backup {
         /// From the last part, as for `ScanNext`. `None` begins a backup.
         cursor: Option<Cursor>,
@@ -103,7 +108,13 @@ impl From<Op<'_>> for Request {
 impl Request {
     /// Whether it changes anything. Only then can its outcome be unknown.
     pub fn is_write(&self) -> bool {
-        matches!(self, Request::Write(_) | Request::ChangeMembers(_) | Request::TransferLeader { .. } | Request::PinLevel { .. })
+        matches!(
+            self,
+            Request::Write(_)
+                | Request::ChangeMembers(_)
+                | Request::TransferLeader { .. }
+                | Request::PinLevel { .. }
+        )
     }
 
     /// The operation of a valid `Write`.
@@ -124,7 +135,10 @@ impl Request {
 
     /// Whether only one node can answer it, so that any failure there ends it.
     pub(crate) fn is_bound(&self) -> bool {
-        matches!(self, Request::ScanNext { .. } | Request::Backup { cursor: Some(_) } | Request::Status { .. })
+        matches!(
+            self,
+            Request::ScanNext { .. } | Request::Backup { cursor: Some(_) } | Request::Status { .. }
+        )
     }
 
     /// Checks the limits that nodes enforce, so that nothing too large is sent.
@@ -132,7 +146,9 @@ impl Request {
         match self {
             Request::Write(op) => op.validate(),
             Request::Get { key } | Request::GetStale { key } => wire::validate_key(key),
-            Request::GetMany { keys, .. } => wire::validate_keys(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>()),
+            Request::GetMany { keys, .. } => {
+                wire::validate_keys(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>())
+            }
             _ => Ok(()),
         }
     }

@@ -1,11 +1,13 @@
-//! A resume token: the identity of one write as text. With it another process or machine can settle the write while its session lives. The write
-//! takes effect at most once.
+//! A resume token: the identity of one write as text. With it another process or machine can settle
+//! the write while its session lives. The write takes effect at most once.
 //!
-//! An interrupted load has a token, too. It is for the first line to be written again, under the first unused number of the load's session. Its
-//! attempts declare every earlier number as answered. Once one of them takes effect, the cluster refuses all older writes of the load, so that none
-//! can overwrite later ones.
+//! An interrupted load has a token, too. It is for the first line to be written again, under the
+//! first unused number of the load's session. Its attempts declare every earlier number as
+//! answered. Once one of them takes effect, the cluster refuses all older writes of the load, so
+//! that none can overwrite later ones.
 //!
-//! The text is `kv` and the bytes below in base 32 (RFC 4648, lower case, no padding). A double click selects it.
+//! The text is `kv` and the bytes below in base 32 (RFC 4648, lower case, no padding). A double
+//! click selects it.
 //!
 //! | offset | size | field       | meaning; integers are little-endian                                          |
 //! |-------:|-----:|-------------|-------------------------------------------------------------------------------|
@@ -35,7 +37,8 @@ const PREFIX: &str = "kv";
 pub enum Purpose {
     /// A write that may have been sent already.
     Write,
-    /// The first write after an interrupted load. No older one of its session takes effect after it.
+    /// The first write after an interrupted load. No older one of its session takes effect after
+    /// it.
     Load,
 }
 
@@ -64,7 +67,8 @@ impl ResumeToken {
         ResumeToken::digest_of(request) == Some(self.op_digest)
     }
 
-    /// A checksum of the write: see [`Driver::leave_session`](crate::Driver::leave_session). `None`: it is a read.
+    /// A checksum of the write: see [`Driver::leave_session`](crate::Driver::leave_session).
+    /// `None`: it is a read.
     pub fn digest_of(request: &Request) -> Option<u32> {
         if let Request::Write(op) = request { Some(op.checksum()) } else { None }
     }
@@ -136,7 +140,11 @@ impl FromStr for ResumeToken {
             op_digest: u32::from_le_bytes(fields.take()?),
             origin: fields.take().ok().map(u64::from_le_bytes),
         };
-        if fields.0.is_empty() && token.seq > 0 { Ok(token) } else { Err(ResumeTokenError::Malformed) }
+        if fields.0.is_empty() && token.seq > 0 {
+            Ok(token)
+        } else {
+            Err(ResumeTokenError::Malformed)
+        }
     }
 }
 
@@ -162,22 +170,38 @@ mod tests {
     use super::*;
 
     fn example() -> ResumeToken {
-        let (cluster_id, session, birth_index) = (ClusterId(7), SessionId(u128::MAX), Index((1 << 56) - 1));
-        ResumeToken { purpose: Purpose::Write, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 9 }
+        let (cluster_id, session, birth_index) =
+            (ClusterId(7), SessionId(u128::MAX), Index((1 << 56) - 1));
+        ResumeToken {
+            purpose: Purpose::Write,
+            cluster_id,
+            origin: None,
+            session,
+            birth_index,
+            seq: 1,
+            op_digest: 9,
+        }
     }
 
     proptest! {
         #[test]
         fn a_printed_token_is_parsed_as_the_same_token(
             purpose in prop_oneof![Just(Purpose::Write), Just(Purpose::Load)],
-            cluster: u128, session: u128, birth in 0u64..1 << 56, seq in 1u64.., op_digest: u32, origin: Option<u64>,
+            cluster: u128, session: u128, birth in 0u64..1 << 56, seq in 1u64.., op_digest: u32,
+                origin: Option<u64>,
         ) {
-            let (cluster_id, session, birth_index) = (ClusterId(cluster), SessionId(session), Index(birth));
-            let token = ResumeToken { purpose, cluster_id, origin, session, birth_index, seq, op_digest };
+            let (cluster_id, session, birth_index) = (
+                ClusterId(cluster), SessionId(session), Index(birth)
+            );
+            let token = ResumeToken {
+                purpose, cluster_id, origin, session, birth_index, seq, op_digest
+            };
             let text = token.to_string();
             prop_assert!(text.bytes().all(|letter| letter.is_ascii_alphanumeric()), "{text}");
             prop_assert_eq!(text.parse(), Ok(token));
-            prop_assert_eq!(format!(" {}\n", text.to_uppercase().replacen("KV", "kv", 1)).parse(), Ok(token));
+            prop_assert_eq!(
+                format!(" {}\n", text.to_uppercase().replacen("KV", "kv", 1)).parse(), Ok(token)
+            );
         }
 
         #[test]
@@ -208,9 +232,15 @@ mod tests {
 
     #[test]
     fn the_text_format_is_fixed_for_ever() {
-        assert_eq!(example().to_string(), "kvaedqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaamekuwre");
+        assert_eq!(
+            example().to_string(),
+            "kvaedqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaamekuwre"
+        );
         let of_a_load = ResumeToken { purpose: Purpose::Load, ..example() };
-        assert_eq!(of_a_load.to_string(), "kvaidqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaam2qojma");
+        assert_eq!(
+            of_a_load.to_string(),
+            "kvaidqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaam2qojma"
+        );
     }
 
     #[test]
@@ -219,7 +249,10 @@ mod tests {
         bytes.truncate(bytes.len() - 4);
         bytes[0] = 3;
         bytes.extend_from_slice(&checksum(&bytes).to_le_bytes());
-        assert_eq!(format!("{PREFIX}{}", BASE32.encode(&bytes)).parse::<ResumeToken>(), Err(ResumeTokenError::Version(3)));
+        assert_eq!(
+            format!("{PREFIX}{}", BASE32.encode(&bytes)).parse::<ResumeToken>(),
+            Err(ResumeTokenError::Version(3))
+        );
     }
 
     #[test]
@@ -239,7 +272,8 @@ mod tests {
             for (j, b) in ops.iter().enumerate() {
                 assert_eq!(
                     i == j,
-                    ResumeToken::digest_of(&Request::from(*a)) == ResumeToken::digest_of(&Request::from(*b)),
+                    ResumeToken::digest_of(&Request::from(*a))
+                        == ResumeToken::digest_of(&Request::from(*b)),
                     "{a:?} and {b:?}"
                 );
             }

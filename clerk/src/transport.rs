@@ -34,8 +34,8 @@ const READS_MAX: usize = 8;
 /// A finished call and its result.
 pub type Finished = (CallNumber, Result<Answer, ClerkError>);
 
-/// Called for every finished call with the number of its client, the client's core, the time and the result. It may submit the next call to that
-/// core.
+/// Called for every finished call with the number of its client, the client's core, the time and
+/// the result. It may submit the next call to that core.
 pub type OnFinished<'a> = dyn FnMut(usize, &mut Core, u64, Finished) + 'a;
 
 /// Clients, each with a core, and their sockets.
@@ -43,8 +43,8 @@ pub struct Transport {
     /// As in `Options`.
     pub(crate) excluded: Vec<String>,
     clients: Vec<Client>,
-    /// When to tick each core, with the number of its client. It may be too early: an unnecessary tick costs less than moving the timer with every
-    /// reply.
+    /// When to tick each core, with the number of its client. It may be too early: an unnecessary
+    /// tick costs less than moving the timer with every reply.
     timers: BTreeSet<(u64, usize)>,
     /// Clients whose cores may have new actions.
     changed: BTreeSet<usize>,
@@ -86,12 +86,18 @@ struct Socket {
 
 impl Transport {
     /// Creates one client for each core, numbered from 0. All use TLS, or none.
-    pub fn new(cores: impl IntoIterator<Item = Core>, tls: Option<tls::Client>) -> io::Result<Transport> {
+    pub fn new(
+        cores: impl IntoIterator<Item = Core>,
+        tls: Option<tls::Client>,
+    ) -> io::Result<Transport> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), RESOLVED)?);
         Ok(Transport {
             excluded: Vec::new(),
-            clients: cores.into_iter().map(|core| Client { core, sockets: Vec::new(), timer_us: None }).collect(),
+            clients: cores
+                .into_iter()
+                .map(|core| Client { core, sockets: Vec::new(), timer_us: None })
+                .collect(),
             timers: BTreeSet::new(),
             changed: BTreeSet::new(),
             poll,
@@ -138,14 +144,22 @@ impl Transport {
         self.poll.registry().deregister(&mut SourceFd(&fd))
     }
 
-    /// Carries out pending actions, then waits for events for at most `wait`. Returns whether a watched descriptor is readable.
+    /// Carries out pending actions, then waits for events for at most `wait`. Returns whether a
+    /// watched descriptor is readable.
     pub fn turn(&mut self, wait: Duration, finished: &mut OnFinished<'_>) -> io::Result<bool> {
         let mut is_any_over = false;
         for client in std::mem::take(&mut self.changed) {
             is_any_over |= self.act(client, self.now_us(), finished);
         }
-        let until_tick = self.timers.first().map(|(due_us, _)| Duration::from_micros(due_us.saturating_sub(self.now_us())));
-        let wait = if is_any_over || !self.unread.is_empty() { Duration::ZERO } else { until_tick.unwrap_or(wait).min(wait) };
+        let until_tick = self
+            .timers
+            .first()
+            .map(|(due_us, _)| Duration::from_micros(due_us.saturating_sub(self.now_us())));
+        let wait = if is_any_over || !self.unread.is_empty() {
+            Duration::ZERO
+        } else {
+            until_tick.unwrap_or(wait).min(wait)
+        };
         match self.poll.poll(&mut self.events, Some(wait)) {
             Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
             _ => {}
@@ -153,13 +167,16 @@ impl Transport {
         for socket in std::mem::take(&mut self.unread) {
             self.serve(socket, true, finished);
         }
-        let events = std::mem::replace(&mut self.events, Events::with_capacity(0)); // moved out, since the loop changes everything else
+        // moved out, since the loop changes everything else
+        let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
         let mut is_watched_readable = false;
         for event in &events {
             match event.token() {
                 RESOLVED => self.take_resolved(finished),
                 WATCHED => is_watched_readable = true,
-                Token(socket) => self.serve(socket, event.is_read_closed() || event.is_error(), finished),
+                Token(socket) => {
+                    self.serve(socket, event.is_read_closed() || event.is_error(), finished)
+                }
             }
         }
         self.events = events;
@@ -173,7 +190,8 @@ impl Transport {
         Ok(is_watched_readable)
     }
 
-    /// Repeats until the core has no more actions, since a failed action or a new call causes others. Returns whether any call has finished.
+    /// Repeats until the core has no more actions, since a failed action or a new call causes
+    /// others. Returns whether any call has finished.
     fn act(&mut self, at: usize, now_us: u64, finished: &mut OnFinished<'_>) -> bool {
         let mut is_any_over = false;
         loop {
@@ -185,7 +203,9 @@ impl Transport {
                 match action {
                     Action::Dial { connection, address } => self.dial(at, connection, address),
                     Action::Send { connection, bytes, .. } => self.send(at, connection, bytes),
-                    Action::Close { connection } => drop(self.clients[at].token(connection).map(|token| self.forget(token))),
+                    Action::Close { connection } => {
+                        drop(self.clients[at].token(connection).map(|token| self.forget(token)))
+                    }
                     Action::Finished { call, outcome } => {
                         is_any_over = true;
                         finished(at, &mut self.clients[at].core, now_us, (call, outcome));
@@ -238,9 +258,18 @@ impl Transport {
     fn dial(&mut self, at: usize, connection: ConnectionId, address: String) {
         let token = self.next_socket;
         self.next_socket += 1;
-        let found = (!self.excluded.contains(&address)).then(|| self.resolver.look_up(&address, token));
-        let socket =
-            Socket { client: at, connection, address, stream: None, connected: false, others: Vec::new(), unsent: Vec::new(), sent_len: 0 };
+        let found =
+            (!self.excluded.contains(&address)).then(|| self.resolver.look_up(&address, token));
+        let socket = Socket {
+            client: at,
+            connection,
+            address,
+            stream: None,
+            connected: false,
+            others: Vec::new(),
+            unsent: Vec::new(),
+            sent_len: 0,
+        };
         self.sockets.insert(token, socket);
         self.clients[at].sockets.push((connection, token));
         match found {
@@ -253,7 +282,10 @@ impl Transport {
     fn take_resolved(&mut self, finished: &mut OnFinished<'_>) {
         for resolved in self.resolver.finished() {
             for token in resolved.waiting {
-                let Some(at) = self.sockets.get(&token).map(|socket| socket.client) else { continue }; // closed meanwhile
+                // closed meanwhile
+                let Some(at) = self.sockets.get(&token).map(|socket| socket.client) else {
+                    continue;
+                };
                 match &resolved.addresses {
                     Ok(addresses) => self.connect(token, addresses.clone(), None),
                     Err(why) => self.lose(token, Reason::Unresolvable(why.clone())),
@@ -275,7 +307,11 @@ impl Transport {
                 continue;
             }
             let opened = TcpStream::connect(address).and_then(|mut stream| {
-                self.poll.registry().register(&mut stream, Token(token), Interest::READABLE | Interest::WRITABLE)?;
+                self.poll.registry().register(
+                    &mut stream,
+                    Token(token),
+                    Interest::READABLE | Interest::WRITABLE,
+                )?;
                 Ok(stream)
             });
             match opened.and_then(|stream| secure(stream, self.tls.as_ref(), &socket.address)) {
@@ -333,8 +369,13 @@ impl Transport {
             match stream.read(&mut self.read_buffer) {
                 Ok(0) => return self.lose(token, Reason::Closed("ended by the node".into())),
                 Ok(count) => {
-                    self.clients[socket.client].core.received(now_us, socket.connection, &self.read_buffer[..count]);
-                    // A short read means that the socket is empty, except with TLS. But an end of file that came with the same event causes no other event.
+                    self.clients[socket.client].core.received(
+                        now_us,
+                        socket.connection,
+                        &self.read_buffer[..count],
+                    );
+                    // A short read means that the socket is empty, except with TLS. But an end of
+                    // file that came with the same event causes no other event.
                     if count < self.read_buffer.len() && stream.is_drained() && !may_have_ended {
                         return;
                     }
@@ -373,7 +414,11 @@ impl Client {
 }
 
 /// `address` is `HOST:PORT`. The certificate of the node must name the host.
-fn secure(stream: TcpStream, tls: Option<&tls::Client>, address: &str) -> io::Result<tls::Socket<TcpStream>> {
+fn secure(
+    stream: TcpStream,
+    tls: Option<&tls::Client>,
+    address: &str,
+) -> io::Result<tls::Socket<TcpStream>> {
     let Some(tls) = tls else { return Ok(tls::Socket::Plain(stream)) };
     let host = address.parse::<Address>().map_err(io::Error::other)?.host();
     Ok(tls.connect(stream, &host)?)

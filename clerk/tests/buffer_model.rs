@@ -1,5 +1,7 @@
-//! Every order of events of two clients that buffer transactions on the same two keys, and of somebody who writes them without a claim. Clients and cluster are reduced to the
-//! rules that make buffering safe (docs/guide/caches.md). Each rule is also broken once, which the search must notice.
+//! Every order of events of two clients that buffer transactions on the same two keys, and of
+//! somebody who writes them without a claim. Clients and cluster are reduced to the rules that make
+//! buffering safe (docs/guide/caches.md). Each rule is also broken once, which the search must
+//! notice.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -58,7 +60,9 @@ struct World {
 impl World {
     /// What is wrong here, if anything is.
     fn fault(&self) -> Option<&'static str> {
-        let is_old = |client: &Client| client.claim.is_some() && client.known.is_some_and(|known| [known; 2] != self.sums);
+        let is_old = |client: &Client| {
+            client.claim.is_some() && client.known.is_some_and(|known| [known; 2] != self.sums)
+        };
         if self.sums[0] != self.sums[1] {
             return Some("half of a transaction is seen");
         }
@@ -74,17 +78,22 @@ impl World {
             next.push(world);
         };
         if self.claim.is_none() && self.sums[0] < SUM_MAX {
-            after(&|world| world.sums = world.sums.map(|sum| sum + 1)); // somebody writes without a claim
+            // somebody writes without a claim
+            after(&|world| world.sums = world.sums.map(|sum| sum + 1));
         }
         for (number, client) in self.clients.iter().enumerate() {
-            let of = move |world: &mut World, change: &dyn Fn(&mut Client)| change(&mut world.clients[number]);
+            let of = move |world: &mut World, change: &dyn Fn(&mut Client)| {
+                change(&mut world.clients[number])
+            };
             let is_claimed = self.claim.is_some_and(|(_, owner)| owner == number);
             if self.claim.is_none() && client.claim.is_none() && self.last_claim < CLAIMS_MAX {
                 after(&|world| {
                     world.last_claim += 1;
                     world.claim = Some((world.last_claim, number));
                     let (claim, keeps) = (world.last_claim, rules == Rules::OldContent);
-                    of(world, &|client| (client.claim, client.known) = (Some(claim), client.known.filter(|_| keeps)));
+                    of(world, &|client| {
+                        (client.claim, client.known) = (Some(claim), client.known.filter(|_| keeps))
+                    });
                 });
             }
             // The claim ends: the client has let go, or its time is over.
@@ -100,7 +109,12 @@ impl World {
                 && client.buffered.is_none_or(|(under, sum)| under == claim && sum < SUM_MAX)
                 && known < SUM_MAX
             {
-                after(&|world| of(world, &|client| client.buffered = Some((claim, client.buffered.map_or(known, |(_, sum)| sum) + 1))));
+                after(&|world| {
+                    of(world, &|client| {
+                        client.buffered =
+                            Some((claim, client.buffered.map_or(known, |(_, sum)| sum) + 1))
+                    })
+                });
             }
             if let (Some((claim, sum)), Some(read)) = (client.buffered, client.known) {
                 // The client writes its buffer, gets the answer, and goes on.
@@ -112,10 +126,17 @@ impl World {
                 }
                 // Or no answer comes: it forgets everything, and its write may still arrive.
                 let whole = Flush { client: number, claim, read, sums: [Some(sum); 2] };
-                let parts = [Flush { sums: [Some(sum), None], ..whole }, Flush { sums: [None, Some(sum)], ..whole }];
+                let parts = [
+                    Flush { sums: [Some(sum), None], ..whole },
+                    Flush { sums: [None, Some(sum)], ..whole },
+                ];
                 after(&|world| {
                     world.clients[number] = Client::default();
-                    if rules == Rules::InParts { world.flushes.extend(parts) } else { world.flushes.extend([whole]) }
+                    if rules == Rules::InParts {
+                        world.flushes.extend(parts)
+                    } else {
+                        world.flushes.extend([whole])
+                    }
                 });
             }
         }
@@ -164,10 +185,18 @@ fn buffered_transactions_are_atomic_and_lose_nothing_in_any_order_of_events() {
 
 #[test]
 fn each_rule_is_needed() {
-    let (lost, old, half) = ("a write of somebody else is lost", "an old value is read from memory", "half of a transaction is seen");
-    for (rules, fault) in
-        [(Rules::NoCheck, lost), (Rules::AnyClaim, old), (Rules::OldContent, old), (Rules::LateClock, old), (Rules::InParts, half)]
-    {
+    let (lost, old, half) = (
+        "a write of somebody else is lost",
+        "an old value is read from memory",
+        "half of a transaction is seen",
+    );
+    for (rules, fault) in [
+        (Rules::NoCheck, lost),
+        (Rules::AnyClaim, old),
+        (Rules::OldContent, old),
+        (Rules::LateClock, old),
+        (Rules::InParts, half),
+    ] {
         assert_eq!(search(rules), Err(fault), "{rules:?}");
     }
 }

@@ -6,10 +6,13 @@ use raft::ClusterId;
 use crate::log::salt::Salt;
 use crate::log::segment::SegmentName;
 
-/// CRC-32C of the cluster id and the numbers, little-endian: the seed of a checksum that is valid in one place only. Misplaced bytes, those of an
-/// earlier use of the same blocks, and those of another cluster do not pass.
+/// CRC-32C of the cluster id and the numbers, little-endian: the seed of a checksum that is valid
+/// in one place only. Misplaced bytes, those of an earlier use of the same blocks, and those of
+/// another cluster do not pass.
 pub(crate) fn seed(cluster_id: ClusterId, place: &[u64]) -> u32 {
-    place.iter().fold(crc32c(&cluster_id.0.to_le_bytes()), |crc, number| crc32c_append(crc, &number.to_le_bytes()))
+    place.iter().fold(crc32c(&cluster_id.0.to_le_bytes()), |crc, number| {
+        crc32c_append(crc, &number.to_le_bytes())
+    })
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,14 +26,19 @@ pub(crate) struct Seed {
 impl Seed {
     /// CRC-32C of the place followed by the bytes.
     pub(crate) fn checksum(&self, bytes: &[u8]) -> u32 {
-        crc32c_append(seed(self.cluster_id, &[self.segment.0, self.offset]) ^ self.salt.mask(), bytes)
+        crc32c_append(
+            seed(self.cluster_id, &[self.segment.0, self.offset]) ^ self.salt.mask(),
+            bytes,
+        )
     }
 }
 
 /// Decodes hexadecimal digits, for tests of formats.
 #[cfg(test)]
 pub(crate) fn hex(text: &str) -> Vec<u8> {
-    text.split_whitespace().map(|digits| u8::from_str_radix(digits, 16).expect("two hexadecimal digits")).collect()
+    text.split_whitespace()
+        .map(|digits| u8::from_str_radix(digits, 16).expect("two hexadecimal digits"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -39,16 +47,31 @@ mod tests {
 
     #[test]
     fn a_checksum_is_crc_32c_of_the_position_and_the_bytes() {
-        let seed = Seed { cluster_id: ClusterId(1), segment: SegmentName(2), offset: 3, salt: Salt::default() };
-        let place = [&1_u128.to_le_bytes()[..], &2_u64.to_le_bytes(), &3_u64.to_le_bytes()].concat();
+        let seed = Seed {
+            cluster_id: ClusterId(1),
+            segment: SegmentName(2),
+            offset: 3,
+            salt: Salt::default(),
+        };
+        let place =
+            [&1_u128.to_le_bytes()[..], &2_u64.to_le_bytes(), &3_u64.to_le_bytes()].concat();
         let judge = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
         assert_eq!(seed.checksum(b"bytes"), judge.checksum(&[&place, &b"bytes"[..]].concat()));
     }
 
     #[test]
     fn every_part_of_the_position_changes_the_checksum() {
-        let seed = Seed { cluster_id: ClusterId(1), segment: SegmentName(2), offset: 3, salt: Salt::default() };
-        let others = [Seed { cluster_id: ClusterId(9), ..seed }, Seed { segment: SegmentName(9), ..seed }, Seed { offset: 9, ..seed }];
+        let seed = Seed {
+            cluster_id: ClusterId(1),
+            segment: SegmentName(2),
+            offset: 3,
+            salt: Salt::default(),
+        };
+        let others = [
+            Seed { cluster_id: ClusterId(9), ..seed },
+            Seed { segment: SegmentName(9), ..seed },
+            Seed { offset: 9, ..seed },
+        ];
         for other in others {
             assert_ne!(seed.checksum(b"bytes"), other.checksum(b"bytes"), "{other:?}");
         }

@@ -1,5 +1,5 @@
-//! The file operations that this crate needs; few enough to simulate with all their faults. Paths are relative to the data directory and use `/`. The
-//! empty path is the directory itself.
+//! The file operations that this crate needs; few enough to simulate with all their faults. Paths
+//! are relative to the data directory and use `/`. The empty path is the directory itself.
 
 pub(crate) mod direct; // writing the log without the page cache
 pub(crate) mod garbage;
@@ -21,7 +21,8 @@ pub enum SyncStatus {
     Pending,
 }
 
-/// A data directory. After a failed write or sync its content is uncertain, and the store makes no further calls.
+/// A data directory. After a failed write or sync its content is uncertain, and the store makes no
+/// further calls.
 pub trait Disk: Debug {
     /// Names in a directory, in any order. `NotFound` if the directory does not exist.
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>>;
@@ -43,7 +44,8 @@ pub trait Disk: Debug {
     fn sync_dir(&mut self, dir: &str) -> io::Result<()>;
     /// Duration of the last sync of a file, with that of `write_tail` before it, in microseconds.
     fn last_sync_us(&self) -> u64;
-    /// Whether overwriting a file needs new space. Then a full disk can fail a save in a prepared segment.
+    /// Whether overwriting a file needs new space. Then a full disk can fail a save in a prepared
+    /// segment.
     fn is_copy_on_write(&self) -> bool {
         false
     }
@@ -57,23 +59,27 @@ pub trait Disk: Debug {
 pub trait File: Debug {
     /// Reads until `buf` is full or the file ends. Returns the number of bytes.
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
-    /// Like `read_at`, but from the disk itself. The page cache may hide damage, or hold bytes that a failed sync has lost.
+    /// Like `read_at`, but from the disk itself. The page cache may hide damage, or hold bytes that
+    /// a failed sync has lost.
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
     /// Length in bytes.
     fn size(&self) -> io::Result<u64>;
     /// Writes all of `bytes`. Extends the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Writes all parts, one after the other, at the end of a log: the bytes after them may become zeros. `offset` is within the file.
+    /// Writes all parts, one after the other, at the end of a log: the bytes after them may become
+    /// zeros. `offset` is within the file.
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         self.write_at(offset, &parts.concat())
     }
-    /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it reads as zeros, but they need not have been written.
+    /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it
+    /// reads as zeros, but they need not have been written.
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
         write_zeros(self, from, to)
     }
     /// Shortens the file to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Starts to write these bytes to the disk without waiting, so that a later sync is shorter. It guarantees nothing; the sync reports any error.
+    /// Starts to write these bytes to the disk without waiting, so that a later sync is shorter. It
+    /// guarantees nothing; the sync reports any error.
     fn write_behind(&self, _offset: u64, _len: u64) {}
     /// Returns once all writes to the file are on disk.
     fn sync(&self) -> io::Result<()>;
@@ -84,8 +90,8 @@ pub trait File: Debug {
     }
 }
 
-/// For the error of a sync of the log. It must not pass for a full disk, after which a step is repeated: a second sync can report success for pages that
-/// the first one has lost.
+/// For the error of a sync of the log. It must not pass for a full disk, after which a step is
+/// repeated: a second sync can report success for pages that the first one has lost.
 pub(crate) fn never_retried(error: io::Error) -> io::Error {
     if crate::snapshot::files::is_no_space(&error) { io::Error::other(error) } else { error }
 }
@@ -114,25 +120,37 @@ pub(crate) fn create_anew(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn
     }
 }
 
-/// Reads a whole file of at most `len_max` bytes. Of a longer one it reads `len_max + 1`, so that the caller can tell.
+/// Reads a whole file of at most `len_max` bytes. Of a longer one it reads `len_max + 1`, so that
+/// the caller can tell.
 pub(crate) fn read_all(file: &dyn File, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
     let len = usize::try_from(file.size()?.min(len_max)).map_err(io::Error::other)?;
-    // The old content is overwritten, so only the extension must be cleared. One more byte finds the end of the file.
+    // The old content is overwritten, so only the extension must be cleared. One more byte finds
+    // the end of the file.
     bytes.resize(len + 1, 0);
     let read = file.read_at(0, bytes)?;
     bytes.truncate(read);
     Ok(())
 }
 
-/// Whether an error says that data is lost: the file is gone, or the disk or its file system cannot read it.
+/// Whether an error says that data is lost: the file is gone, or the disk or its file system cannot
+/// read it.
 pub(crate) fn is_lost(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
-        || matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN | libc::ENODATA))
+        || matches!(
+            error.raw_os_error(),
+            Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN | libc::ENODATA)
+        )
 }
 
-/// Reads up to `len_max` bytes from the disk itself. Unreadable blocks become zeros, and a missing file is empty: checksums then find all kinds of
-/// damage alike.
-pub(crate) fn salvage(disk: &mut dyn Disk, path: &str, offset: u64, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
+/// Reads up to `len_max` bytes from the disk itself. Unreadable blocks become zeros, and a missing
+/// file is empty: checksums then find all kinds of damage alike.
+pub(crate) fn salvage(
+    disk: &mut dyn Disk,
+    path: &str,
+    offset: u64,
+    len_max: u64,
+    bytes: &mut Vec<u8>,
+) -> io::Result<()> {
     bytes.clear();
     match disk.open(path) {
         Err(error) if is_lost(&error) => Ok(()),
@@ -141,12 +159,23 @@ pub(crate) fn salvage(disk: &mut dyn Disk, path: &str, offset: u64, len_max: u64
 }
 
 /// Like `salvage`, for an open file.
-pub(crate) fn salvage_file(file: &dyn File, offset: u64, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
-    bytes.resize(usize::try_from(file.size()?.saturating_sub(offset).min(len_max)).map_err(io::Error::other)?, 0);
+pub(crate) fn salvage_file(
+    file: &dyn File,
+    offset: u64,
+    len_max: u64,
+    bytes: &mut Vec<u8>,
+) -> io::Result<()> {
+    bytes.resize(
+        usize::try_from(file.size()?.saturating_sub(offset).min(len_max))
+            .map_err(io::Error::other)?,
+        0,
+    );
     if file.read_direct(offset, bytes).is_ok() {
         return Ok(());
     }
-    let head_len = usize::try_from(offset.next_multiple_of(BLOCK_LEN as u64) - offset).map_err(io::Error::other)?.min(bytes.len());
+    let head_len = usize::try_from(offset.next_multiple_of(BLOCK_LEN as u64) - offset)
+        .map_err(io::Error::other)?
+        .min(bytes.len());
     let ((head, rest), mut offset) = (bytes.split_at_mut(head_len), offset);
     for block in std::iter::once(head).chain(rest.chunks_mut(BLOCK_LEN)) {
         match file.read_direct(offset, block) {
@@ -160,7 +189,8 @@ pub(crate) fn salvage_file(file: &dyn File, offset: u64, len_max: u64, bytes: &m
 
 /// Deletes a file, if it exists.
 pub(crate) fn remove_existing(disk: &mut dyn Disk, path: &str) -> io::Result<()> {
-    disk.remove(path).or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    disk.remove(path)
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Whether a file contains only zeros from `from` on. Stops at the first other byte.
@@ -186,8 +216,8 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 /// Length of `bytes` without trailing zeros.
 pub(crate) fn nonzero_len(bytes: &[u8]) -> usize {
-    // Compare pieces first: most of a segment is zeros, and comparing memory is faster than looking at single bytes. The pieces are small because
-    // some segments are short.
+    // Compare pieces first: most of a segment is zeros, and comparing memory is faster than looking
+    // at single bytes. The pieces are small because some segments are short.
     let mut len = bytes.len();
     for piece in bytes.rchunks(ZERO_PIECE_LEN).take_while(|piece| **piece == ZEROS[..piece.len()]) {
         len -= piece.len();

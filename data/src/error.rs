@@ -1,4 +1,5 @@
-//! Errors, grouped by who can do something about them. Each names the file and, if possible, the offset.
+//! Errors, grouped by who can do something about them. Each names the file and, if possible, the
+//! offset.
 
 use std::{fmt, io};
 
@@ -14,7 +15,10 @@ pub enum InitError {
     #[error("identity: the directory is already initialised")]
     AlreadyInitialised,
     /// It has a log that a node has written to, but no identity: the file was lost.
-    #[error("{segment}: holds a log, but there is no identity: restore the file, or empty the directory to give up this copy of the data")]
+    #[error(
+        "{segment}: holds a log, but there is no identity: restore the file, or empty the \
+         directory to give up this copy of the data"
+    )]
     LogWithoutIdentity {
         /// A segment of that log.
         segment: SegmentName,
@@ -39,7 +43,10 @@ pub enum IdentityError {
     #[error("identity: format version {version} is unknown to this program")]
     Version { version: u32 },
     /// The content of the directory was being replaced: call `finish_replacement`.
-    #[error("identity.new: `kvnode recover` was interrupted at its end, and the next start of the node finishes it")]
+    #[error(
+        "identity.new: `kvnode recover` was interrupted at its end, and the next start of the \
+         node finishes it"
+    )]
     Unfinished,
     #[error("identity: {0}")]
     Io(#[from] io::Error),
@@ -51,7 +58,10 @@ pub enum OpenError {
     /// A protected log has lost entries, and is not refilled. Nothing was changed.
     #[error("{damage}. {missing}")]
     Lost { damage: String, missing: Missing },
-    #[error("promised: the file and its copy are both damaged, so this node does not know what it has promised")]
+    #[error(
+        "promised: the file and its copy are both damaged, so this node does not know what it has \
+         promised"
+    )]
     Promised,
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -88,8 +98,12 @@ impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Missing { first, floor } = *self;
         match floor == EntryId::end_of(floor.term) {
-            true => write!(f, "Positions {} to the end of term {} are missing", first.0, floor.term.0),
-            false => write!(f, "Positions {} to {} are missing", first.min(floor.index).0, floor.index.0),
+            true => {
+                write!(f, "Positions {} to the end of term {} are missing", first.0, floor.term.0)
+            }
+            false => {
+                write!(f, "Positions {} to {} are missing", first.min(floor.index).0, floor.index.0)
+            }
         }
     }
 }
@@ -164,9 +178,14 @@ impl Damage {
         match self {
             Damage::Missing | Damage::Hole { .. } => self.to_string(),
             Damage::Batch { next, next_offset, .. } => {
-                format!("{self} at offset {offset}; it was synced, because valid data follows it, at offset {next_offset} of {next}")
+                format!(
+                    "{self} at offset {offset}; it was synced, because valid data follows it, at \
+                     offset {next_offset} of {next}"
+                )
             }
-            Damage::Empty => format!("{self} at offset {offset}; a later segment proves that there was one"),
+            Damage::Empty => {
+                format!("{self} at offset {offset}; a later segment proves that there was one")
+            }
             _ => format!("{self} at offset {offset}"),
         }
     }
@@ -211,8 +230,9 @@ pub enum Inconsistency {
     Range,
 }
 
-/// Why the log has failed while running. The node must stop: after a failed write or sync the content of the disk is unknown, and a retry may report
-/// success for pages that the system has dropped already.
+/// Why the log has failed while running. The node must stop: after a failed write or sync the
+/// content of the disk is unknown, and a retry may report success for pages that the system has
+/// dropped already.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error("{file}: {what} failed: {source}")]
@@ -222,7 +242,8 @@ pub enum StoreError {
         what: &'static str,
         source: io::Error,
     },
-    /// An entry that was read back has a wrong checksum. A protected store stays usable after this one error.
+    /// An entry that was read back has a wrong checksum. A protected store stays usable after this
+    /// one error.
     #[error("{segment}: entry {index} at offset {offset} is damaged")]
     Corrupt { segment: SegmentName, offset: u64, index: Index },
     /// A save is too long for one batch.

@@ -1,8 +1,11 @@
-//! A disk in memory for tests and the simulator. It knows both what a running system sees and what a power cut would leave.
+//! A disk in memory for tests and the simulator. It knows both what a running system sees and what
+//! a power cut would leave.
 //!
-//! Bytes become durable by `sync`, names by `sync_dir`. A crash keeps any subset of the 512-byte sectors written since the last sync, any prefix of
-//! the unsynced changes of names, and either length. After a failed sync the sectors count as clean although the disk never got them, as on real
-//! systems: they stay visible until the next crash, and a later sync does not save them. All randomness comes from the seed passed to `crash`.
+//! Bytes become durable by `sync`, names by `sync_dir`. A crash keeps any subset of the 512-byte
+//! sectors written since the last sync, any prefix of the unsynced changes of names, and either
+//! length. After a failed sync the sectors count as clean although the disk never got them, as on
+//! real systems: they stay visible until the next crash, and a later sync does not save them. All
+//! randomness comes from the seed passed to `crash`.
 
 mod damage; // what a bad disk does to synced data // what a crash leaves of unsynced data
 
@@ -131,7 +134,8 @@ impl FakeDisk {
         FakeDisk(Rc::new(RefCell::new(self.0.borrow().clone())))
     }
 
-    /// Power cut. Any part of the unsynced data may survive. Closes files and clears injected faults.
+    /// Power cut. Any part of the unsynced data may survive. Closes files and clears injected
+    /// faults.
     pub fn crash(&self, seed: u64) {
         let mut rng = Rng::with_seed(seed);
         let crash_outcome = match rng.u8(..8) {
@@ -154,7 +158,8 @@ impl FakeDisk {
         self.state().crash(CrashOutcome::Torn(bytes));
     }
 
-    /// Power cut that keeps all names but no unsynced bytes: a rename may reach the disk before the file's content.
+    /// Power cut that keeps all names but no unsynced bytes: a rename may reach the disk before the
+    /// file's content.
     pub fn crash_keeping_names(&self) {
         self.state().crash(CrashOutcome::Named);
     }
@@ -250,12 +255,15 @@ impl FakeDisk {
         }
     }
 
-    /// Whether the bytes `from..to` of a file would survive any power cut now, under its name. Not for a file that was shortened since its last sync.
+    /// Whether the bytes `from..to` of a file would survive any power cut now, under its name. Not
+    /// for a file that was shortened since its last sync.
     pub fn survives(&self, path: &str, from: u64, to: u64) -> bool {
         let state = self.state();
         let Some(Node::File(inode)) = state.names.get(path) else { return false };
-        let touches =
-            |change: &NameChange| change.removed.as_deref() == Some(path) || change.added.as_ref().is_some_and(|(added, _)| added == path);
+        let touches = |change: &NameChange| {
+            change.removed.as_deref() == Some(path)
+                || change.added.as_ref().is_some_and(|(added, _)| added == path)
+        };
         state.durable_names.get(path) == Some(&Node::File(*inode))
             && !state.unsynced.iter().any(touches)
             && state.inodes[*inode].survives(from, to)
@@ -263,7 +271,12 @@ impl FakeDisk {
 
     /// All files, in order of path.
     pub fn files(&self) -> Vec<String> {
-        self.state().names.iter().filter(|(_, node)| **node != Node::Dir).map(|(path, _)| path.clone()).collect()
+        self.state()
+            .names
+            .iter()
+            .filter(|(_, node)| **node != Node::Dir)
+            .map(|(path, _)| path.clone())
+            .collect()
     }
 
     pub fn content(&self, path: &str) -> Option<Vec<u8>> {
@@ -278,7 +291,8 @@ impl FakeDisk {
     /// Replaces the content of a file durably, to simulate damage.
     pub fn set_content(&self, path: &str, bytes: &[u8]) {
         let mut state = self.state();
-        let mut inode = Inode { len: bytes.len() as u64, durable_len: bytes.len() as u64, ..Inode::default() };
+        let mut inode =
+            Inode { len: bytes.len() as u64, durable_len: bytes.len() as u64, ..Inode::default() };
         inode.write(0, bytes);
         inode.dirty.clear();
         match state.names.get(path) {
@@ -298,7 +312,9 @@ impl FakeDisk {
     /// Changes one byte, to simulate damage.
     pub fn flip(&self, path: &str, offset: u64, pattern: u8) {
         let mut state = self.state();
-        let Some(Node::File(inode)) = state.names.get(path).copied() else { panic!("no file {path}") };
+        let Some(Node::File(inode)) = state.names.get(path).copied() else {
+            panic!("no file {path}")
+        };
         let inode = &mut state.inodes[inode];
         let mut byte = [0];
         assert_eq!(inode.read(offset, &mut byte), 1, "no byte {offset} in {path}");
@@ -320,7 +336,8 @@ impl FakeDisk {
 
 impl State {
     fn crash(&mut self, mut crash_outcome: CrashOutcome<'_>) {
-        // If only the process was killed, the page cache survives, including sectors dropped by a failed sync.
+        // If only the process was killed, the page cache survives, including sectors dropped by a
+        // failed sync.
         if !matches!(crash_outcome, CrashOutcome::Kept) {
             for inode in &mut self.inodes {
                 self.lost_sectors += inode.crash(&mut crash_outcome);
@@ -329,7 +346,8 @@ impl State {
         }
         self.incarnation += 1;
         self.stopped = false;
-        (self.stop_at, self.stop_behind_rename, self.full_at, self.fail_write, self.fail_sync) = (None, None, None, None, None);
+        (self.stop_at, self.stop_behind_rename, self.full_at, self.fail_write, self.fail_sync) =
+            (None, None, None, None, None);
         (self.held, self.finished) = (None, None);
     }
 
@@ -345,10 +363,15 @@ impl State {
         }
         // A name is lost if its directory is.
         let names = self.durable_names.clone();
-        self.durable_names.retain(|path, _| parent(path).is_empty() || names.get(parent(path)) == Some(&Node::Dir));
+        self.durable_names.retain(|path, _| {
+            parent(path).is_empty() || names.get(parent(path)) == Some(&Node::Dir)
+        });
         let before = std::mem::replace(&mut self.names, self.durable_names.clone());
-        let gone = before.values().filter(|node| !self.durable_names.values().any(|named| named == *node));
-        self.unnamed.extend(gone.filter_map(|node| if let Node::File(inode) = node { Some(*inode) } else { None }));
+        let gone =
+            before.values().filter(|node| !self.durable_names.values().any(|named| named == *node));
+        self.unnamed.extend(
+            gone.filter_map(|node| if let Node::File(inode) = node { Some(*inode) } else { None }),
+        );
         self.forget_nameless();
     }
 
@@ -366,7 +389,11 @@ impl State {
         self.stopped = self.stop_at == Some(self.steps);
         self.check_running()?;
         self.steps += 1;
-        if self.full_at == Some(self.steps - 1) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if self.full_at == Some(self.steps - 1) {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
+        }
     }
 
     fn check_running(&self) -> io::Result<()> {
@@ -382,13 +409,23 @@ impl State {
         self.names.values().map(len).sum()
     }
 
-    /// Frees files that no crash can bring back. Unlike a real system, this disk does not let a deleted file be read.
+    /// Frees files that no crash can bring back. Unlike a real system, this disk does not let a
+    /// deleted file be read.
     fn forget_nameless(&mut self) {
         let candidates = std::mem::take(&mut self.unnamed);
         for number in candidates {
             let node = Node::File(number);
-            let added = self.unsynced.iter().filter_map(|change| change.added.as_ref().map(|(_, node)| node));
-            if self.names.values().chain(self.durable_names.values()).chain(added).any(|named| *named == node) {
+            let added = self
+                .unsynced
+                .iter()
+                .filter_map(|change| change.added.as_ref().map(|(_, node)| node));
+            if self
+                .names
+                .values()
+                .chain(self.durable_names.values())
+                .chain(added)
+                .any(|named| *named == node)
+            {
                 self.unnamed.push(number);
             } else {
                 self.inodes[number] = Inode::default();
@@ -397,7 +434,8 @@ impl State {
     }
 
     fn change_names(&mut self, change: NameChange) {
-        let replaced = change.added.as_ref().map_or(change.removed.as_ref(), |(path, _)| Some(path));
+        let replaced =
+            change.added.as_ref().map_or(change.removed.as_ref(), |(path, _)| Some(path));
         if let Some(Node::File(inode)) = replaced.and_then(|path| self.names.get(path)) {
             self.unnamed.push(*inode);
         }
@@ -407,7 +445,11 @@ impl State {
 
     fn count_sync(&mut self) -> io::Result<()> {
         self.syncs += 1;
-        if self.fail_sync == Some(self.syncs - 1) { Err(io::Error::other(FakeError::Sync)) } else { Ok(()) }
+        if self.fail_sync == Some(self.syncs - 1) {
+            Err(io::Error::other(FakeError::Sync))
+        } else {
+            Ok(())
+        }
     }
 
     fn sync(&mut self, file: &FileId) -> io::Result<()> {
@@ -438,25 +480,33 @@ impl NameChange {
 impl Inode {
     /// Exchanges what the page cache and what the disk has of the lost sectors.
     fn swap_lost(&mut self) {
-        self.lost.iter_mut().for_each(|(sector, other)| std::mem::swap(&mut self.sectors[*sector], other));
+        self.lost
+            .iter_mut()
+            .for_each(|(sector, other)| std::mem::swap(&mut self.sectors[*sector], other));
     }
 
     fn try_read(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.read(offset, buf);
-        let overlaps = |start: u64| read > 0 && start < offset + read as u64 && offset < start + BLOCK_LEN as u64;
+        let overlaps = |start: u64| {
+            read > 0 && start < offset + read as u64 && offset < start + BLOCK_LEN as u64
+        };
         let fails = self.unreadable.iter().any(|block| overlaps((block * BLOCK_LEN) as u64));
         if fails { Err(io::Error::from_raw_os_error(nix::libc::EIO)) } else { Ok(read) }
     }
 
     fn read(&self, offset: u64, buf: &mut [u8]) -> usize {
-        let (Ok(at), Ok(len)) = (usize::try_from(offset), usize::try_from(self.len)) else { return 0 };
+        let (Ok(at), Ok(len)) = (usize::try_from(offset), usize::try_from(self.len)) else {
+            return 0;
+        };
         let count = len.saturating_sub(at).min(buf.len());
         let mut done = 0;
         while done < count {
             let (sector, from) = ((at + done) / SECTOR_LEN, (at + done) % SECTOR_LEN);
             let piece = (SECTOR_LEN - from).min(count - done);
             match self.sectors.get(sector) {
-                Some(Some(bytes)) => buf[done..done + piece].copy_from_slice(&bytes[from..from + piece]),
+                Some(Some(bytes)) => {
+                    buf[done..done + piece].copy_from_slice(&bytes[from..from + piece])
+                }
                 _ => buf[done..done + piece].fill(0),
             }
             done += piece;
@@ -467,7 +517,9 @@ impl Inode {
     fn write(&mut self, offset: u64, bytes: &[u8]) {
         let at = usize::try_from(offset).expect("a fake file fits in memory");
         self.last_write_offset = offset;
-        self.unreadable.retain(|block| !(at / BLOCK_LEN..(at + bytes.len()).div_ceil(BLOCK_LEN)).contains(block));
+        self.unreadable.retain(|block| {
+            !(at / BLOCK_LEN..(at + bytes.len()).div_ceil(BLOCK_LEN)).contains(block)
+        });
         self.len = self.len.max(offset + bytes.len() as u64);
         self.sectors.resize(self.sectors.len().max((at + bytes.len()).div_ceil(SECTOR_LEN)), None);
         let mut done = 0;
@@ -477,7 +529,10 @@ impl Inode {
             done += piece.len();
             let old = &self.sectors[sector];
             // Zeros over zeros need no memory; otherwise preparing segments would fill it.
-            if old.is_none() && !self.lost.contains_key(&sector) && *piece == [0; SECTOR_LEN][..piece.len()] {
+            if old.is_none()
+                && !self.lost.contains_key(&sector)
+                && *piece == [0; SECTOR_LEN][..piece.len()]
+            {
                 continue;
             }
             let on_disk = self.lost.remove(&sector).unwrap_or_else(|| old.clone());
@@ -498,14 +553,18 @@ impl Inode {
             let bytes = |sector: &Sector| sector.as_deref().map_or([0; SECTOR_LEN], |bytes| *bytes);
             bytes(on_disk)[from..to] == bytes(&self.sectors[*sector])[from..to]
         };
-        to <= self.len.min(self.durable_len) && self.dirty.range(first..last).all(is_same) && self.lost.range(first..last).all(is_same)
+        to <= self.len.min(self.durable_len)
+            && self.dirty.range(first..last).all(is_same)
+            && self.lost.range(first..last).all(is_same)
     }
 
     /// Returns how many sectors were lost.
     fn crash(&mut self, crash_outcome: &mut CrashOutcome<'_>) -> u64 {
         let mut lost = 0;
         let torn_at = match crash_outcome {
-            CrashOutcome::Torn(bytes) => usize::try_from(self.last_write_offset + *bytes).unwrap_or(usize::MAX),
+            CrashOutcome::Torn(bytes) => {
+                usize::try_from(self.last_write_offset + *bytes).unwrap_or(usize::MAX)
+            }
             _ => 0,
         };
         for (sector, on_disk) in std::mem::take(&mut self.dirty) {
@@ -555,7 +614,8 @@ impl Inode {
         self.sectors.truncate(sectors);
         self.dirty.retain(|sector, _| *sector < sectors);
         self.lost.retain(|sector, _| *sector < sectors);
-        if let (Some(Some(last)), true) = (self.sectors.last_mut(), !len.is_multiple_of(SECTOR_LEN)) {
+        if let (Some(Some(last)), true) = (self.sectors.last_mut(), !len.is_multiple_of(SECTOR_LEN))
+        {
             Rc::make_mut(last)[len % SECTOR_LEN..].fill(0);
         }
     }
@@ -576,7 +636,11 @@ impl Disk for FakeDisk {
         let mut state = self.state();
         state.step()?;
         if !state.names.contains_key(dir) {
-            state.change_names(NameChange { dir: parent(dir).to_owned(), removed: None, added: Some((dir.to_owned(), Node::Dir)) });
+            state.change_names(NameChange {
+                dir: parent(dir).to_owned(),
+                removed: None,
+                added: Some((dir.to_owned(), Node::Dir)),
+            });
         }
         Ok(())
     }
@@ -589,17 +653,25 @@ impl Disk for FakeDisk {
         }
         state.inodes.push(Inode::default());
         let inode = state.inodes.len() - 1;
-        state.change_names(NameChange { dir: parent(path).to_owned(), removed: None, added: Some((path.to_owned(), Node::File(inode))) });
-        Ok(Box::new(FakeFile { disk: self.clone(), id: FileId { inode, incarnation: state.incarnation } }))
+        state.change_names(NameChange {
+            dir: parent(path).to_owned(),
+            removed: None,
+            added: Some((path.to_owned(), Node::File(inode))),
+        });
+        Ok(Box::new(FakeFile {
+            disk: self.clone(),
+            id: FileId { inode, incarnation: state.incarnation },
+        }))
     }
 
     fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
         let state = self.state();
         state.check_running()?;
         match state.names.get(path) {
-            Some(Node::File(inode)) => {
-                Ok(Box::new(FakeFile { disk: self.clone(), id: FileId { inode: *inode, incarnation: state.incarnation } }))
-            }
+            Some(Node::File(inode)) => Ok(Box::new(FakeFile {
+                disk: self.clone(),
+                id: FileId { inode: *inode, incarnation: state.incarnation },
+            })),
             _ => Err(io::ErrorKind::NotFound.into()),
         }
     }
@@ -619,7 +691,11 @@ impl Disk for FakeDisk {
         let node = *state.names.get(from).ok_or(io::ErrorKind::NotFound)?;
         assert_eq!(parent(from), parent(to), "nothing here moves between directories");
         let added = Some((to.to_owned(), node));
-        state.change_names(NameChange { dir: parent(from).to_owned(), removed: Some(from.to_owned()), added });
+        state.change_names(NameChange {
+            dir: parent(from).to_owned(),
+            removed: Some(from.to_owned()),
+            added,
+        });
         if let Some(steps) = state.stop_behind_rename.take() {
             state.stop_at = Some(state.steps + steps);
         }
@@ -633,7 +709,11 @@ impl Disk for FakeDisk {
             return Err(io::ErrorKind::NotFound.into());
         }
         state.step()?;
-        state.change_names(NameChange { dir: parent(path).to_owned(), removed: Some(path.to_owned()), added: None });
+        state.change_names(NameChange {
+            dir: parent(path).to_owned(),
+            removed: Some(path.to_owned()),
+            added: None,
+        });
         Ok(())
     }
 
@@ -642,7 +722,8 @@ impl Disk for FakeDisk {
         state.step()?;
         state.count_sync()?;
         let changes = std::mem::take(&mut state.unsynced);
-        let (synced, others): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| change.dir == dir);
+        let (synced, others): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|change| change.dir == dir);
         for change in synced {
             change.apply(&mut state.durable_names);
         }

@@ -91,7 +91,8 @@ pub enum Bad {
     Io(io::Error),
 }
 
-/// Passes everything in a data directory to `see`. Fails only if the log's directory cannot be listed.
+/// Passes everything in a data directory to `see`. Fails only if the log's directory cannot be
+/// listed.
 pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Result<()> {
     let identity = read_identity(disk);
     let (mut cluster_id, mut promised) = (None, None);
@@ -119,15 +120,20 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
     for name in names {
         let mut bytes = Vec::new();
         let read = salvage(disk, &name.path(), 0, SEGMENT_LEN_MAX + 1, &mut bytes);
-        if let Some(Promised { segment: last, .. }) = promised.as_ref().filter(|promised| promised.segment.name < name) {
+        if let Some(Promised { segment: last, .. }) =
+            promised.as_ref().filter(|promised| promised.segment.name < name)
+        {
             let header = SegmentHeader::decode(&bytes, last.cluster_id, name).ok();
             see(Record::Segment { name, file_len: bytes.len() as u64, header });
             continue; // unused
         }
-        // The first segments are deleted once a snapshot covers their entries, or if they never had any.
+        // The first segments are deleted once a snapshot covers their entries, or if they never had
+        // any.
         let is_first = expected == SegmentName::FIRST;
-        let may_be_first =
-            is_first && (has_snapshot || cluster_id.is_some_and(|cluster_id| begins_with_first_entry(&bytes, cluster_id, name)));
+        let may_be_first = is_first
+            && (has_snapshot
+                || cluster_id
+                    .is_some_and(|cluster_id| begins_with_first_entry(&bytes, cluster_id, name)));
         if expected < name && !may_be_first {
             see(Record::Bad { segment: expected, offset: 0, what: Bad::Segment(Damage::Missing) });
         }
@@ -144,23 +150,37 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
 }
 
 /// Checks the small files of a protected directory.
-fn copies(disk: &mut dyn Disk, identity: &Identity, see: &mut impl FnMut(Record<'_>)) -> io::Result<Option<Promised>> {
+fn copies(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    see: &mut impl FnMut(Record<'_>),
+) -> io::Result<Option<Promised>> {
     if !is_protected(disk).map_err(io::Error::other)? {
         return Ok(None);
     }
     let copies = Promised::read_copies(disk, identity)?;
-    let bad = PROMISED.into_iter().zip(&copies).filter(|(_, copy)| copy.is_none()).map(|(path, _)| path);
+    let bad =
+        PROMISED.into_iter().zip(&copies).filter(|(_, copy)| copy.is_none()).map(|(path, _)| path);
     bad_copies(disk, identity)?.into_iter().chain(bad).for_each(|path| see(Record::BadCopy(path)));
-    Ok(copies.into_iter().flatten().max_by_key(|copy| copy.sequence).inspect(|promised| see(Record::Promised(promised))))
+    Ok(copies
+        .into_iter()
+        .flatten()
+        .max_by_key(|copy| copy.sequence)
+        .inspect(|promised| see(Record::Promised(promised))))
 }
 
 fn begins_with_first_entry(segment: &[u8], cluster_id: ClusterId, name: SegmentName) -> bool {
-    let SegmentBatches { batches, .. } = read_batches_from(segment, SEGMENT_HEADER_LEN, cluster_id, name);
+    let SegmentBatches { batches, .. } =
+        read_batches_from(segment, SEGMENT_HEADER_LEN, cluster_id, name);
     batches.first().is_some_and(|(_, header)| header.first_index == Index(1))
 }
 
 /// Returns whether there is a complete snapshot.
-fn snapshots(disk: &mut dyn Disk, cluster_id: Option<ClusterId>, see: &mut impl FnMut(Record<'_>)) -> io::Result<bool> {
+fn snapshots(
+    disk: &mut dyn Disk,
+    cluster_id: Option<ClusterId>,
+    see: &mut impl FnMut(Record<'_>),
+) -> io::Result<bool> {
     let mut names = match disk.list(SNAPSHOT_DIR) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other?,
@@ -175,7 +195,11 @@ fn snapshots(disk: &mut dyn Disk, cluster_id: Option<ClusterId>, see: &mut impl 
                 let mut header_seen = false;
                 let result = load(disk, cluster_id, last, |meta, content| {
                     if !std::mem::replace(&mut header_seen, true) {
-                        see(Record::Snapshot { file: &file, file_len, state: SnapshotState::Newest(meta) });
+                        see(Record::Snapshot {
+                            file: &file,
+                            file_len,
+                            state: SnapshotState::Newest(meta),
+                        });
                     }
                     see(Record::SnapshotContent(content));
                 });
@@ -183,14 +207,21 @@ fn snapshots(disk: &mut dyn Disk, cluster_id: Option<ClusterId>, see: &mut impl 
                     see(Record::BadSnapshot(&error));
                 }
             }
-            _ if name.contains(DAMAGED) => see(Record::Snapshot { file: &file, file_len, state: SnapshotState::SetAside }),
+            _ if name.contains(DAMAGED) => {
+                see(Record::Snapshot { file: &file, file_len, state: SnapshotState::SetAside })
+            }
             _ => see(Record::Snapshot { file: &file, file_len, state: SnapshotState::Leftover }),
         }
     }
     Ok(newest.is_some())
 }
 
-fn segment(name: SegmentName, bytes: &[u8], cluster_id: Option<ClusterId>, see: &mut impl FnMut(Record<'_>)) {
+fn segment(
+    name: SegmentName,
+    bytes: &[u8],
+    cluster_id: Option<ClusterId>,
+    see: &mut impl FnMut(Record<'_>),
+) {
     let file_len = bytes.len() as u64;
     let Some(cluster_id) = cluster_id else {
         see(Record::Segment { name, file_len, header: None });
@@ -200,9 +231,13 @@ fn segment(name: SegmentName, bytes: &[u8], cluster_id: Option<ClusterId>, see: 
     see(Record::Segment { name, file_len, header: header.ok() });
     let unused = nonzero_len(bytes) <= SEGMENT_HEADER_LEN;
     match header {
-        Err(HeaderError::Version(version)) => see(Record::Bad { segment: name, offset: 8, what: Bad::Version(version) }),
+        Err(HeaderError::Version(version)) => {
+            see(Record::Bad { segment: name, offset: 8, what: Bad::Version(version) })
+        }
         // A segment that is being prepared has no header yet.
-        Err(HeaderError::Damaged(damage)) if !unused => see(Record::Bad { segment: name, offset: 0, what: Bad::Segment(damage) }),
+        Err(HeaderError::Damaged(damage)) if !unused => {
+            see(Record::Bad { segment: name, offset: 0, what: Bad::Segment(damage) })
+        }
         _ => {}
     }
     let mut from = SEGMENT_HEADER_LEN;
@@ -214,10 +249,16 @@ fn segment(name: SegmentName, bytes: &[u8], cluster_id: Option<ClusterId>, see: 
             match batch::entries(&header, &bytes[body..body + header.body_len as usize]) {
                 Ok(entries) => {
                     for (index, entry) in (header.first_index.0..).zip(entries) {
-                        see(Record::Entry { index: Index(index), header: entry.header, payload: entry.payload() });
+                        see(Record::Entry {
+                            index: Index(index),
+                            header: entry.header,
+                            payload: entry.payload(),
+                        });
                     }
                 }
-                Err(nonsense) => see(Record::Bad { segment: name, offset, what: Bad::Entries(nonsense) }),
+                Err(nonsense) => {
+                    see(Record::Bad { segment: name, offset, what: Bad::Entries(nonsense) })
+                }
             }
         }
         let Some(bad) = bad else { return };

@@ -1,19 +1,25 @@
 //! Limits of this crate, with their reasons.
 
-/// Longest body of a batch, in bytes, and so the longest save. kvnode gathers up to 16 MiB (`UNSAVED_BYTES_MAX`) and one more append while another
-/// save is running; the rest is reserve.
+/// Longest body of a batch, in bytes, and so the longest save. kvnode gathers up to 16 MiB
+/// (`UNSAVED_BYTES_MAX`) and one more append while another save is running; the rest is reserve.
 pub const BATCH_BODY_LEN_MAX: u32 = 32 << 20;
 /// Smallest segment, in bytes, for tests with tiny logs.
 pub const SEGMENT_LEN_MIN: u64 = 4 << 10;
-/// Smallest segment of a protected log, in bytes. Each batch takes a block, and each new segment some syncs.
+/// Smallest segment of a protected log, in bytes. Each batch takes a block, and each new segment
+/// some syncs.
 pub const PROTECTED_SEGMENT_LEN_MIN: u64 = 64 << 10;
-/// Largest segment, in bytes. It must hold the largest batch, and recovery reads a whole segment into memory.
+/// Largest segment, in bytes. It must hold the largest batch, and recovery reads a whole segment
+/// into memory.
 pub const SEGMENT_LEN_MAX: u64 = 64 << 20;
-const _: () = assert!(BATCH_BODY_LEN_MAX as u64 + (64 << 10) < SEGMENT_LEN_MAX, "the longest batch fits in a segment");
+const _: () = assert!(
+    BATCH_BODY_LEN_MAX as u64 + (64 << 10) < SEGMENT_LEN_MAX,
+    "the longest batch fits in a segment"
+);
 /// Length of the first segment, in bytes. It is short so that `init` is fast.
 pub const FIRST_SEGMENT_LEN: u64 = 64 << 10;
-/// How many times longer than the last segment the next may be. The next one is filled while the current one is used up: with 16 MiB after 64 KiB a
-/// new node would have to write zeros in every turn.
+/// How many times longer than the last segment the next may be. The next one is filled while the
+/// current one is used up: with 16 MiB after 64 KiB a new node would have to write zeros in every
+/// turn.
 pub const SEGMENT_GROWTH_MAX: u64 = 8;
 /// Default size of the log, in bytes, from which the length of segments follows.
 pub const LOG_BYTES_DEFAULT: u64 = 64 << 20;
@@ -21,16 +27,18 @@ pub const LOG_BYTES_DEFAULT: u64 = 64 << 20;
 pub const PREPARE_SLICE_LEN: u64 = 256 << 10;
 /// Bytes that one call fills at most, to keep up with large batches.
 pub const PREPARE_SLICE_LEN_MAX: u64 = 2 << 20;
-/// While batches have this length, the next segment is only allocated. Their syncs then write some blocks of metadata, too, which is less than as
-/// many zeros as data.
+/// While batches have this length, the next segment is only allocated. Their syncs then write some
+/// blocks of metadata, too, which is less than as many zeros as data.
 pub const LONG_BATCH_LEN: u64 = 128 << 10;
-/// The preparation of the next segment stays ahead of the current one's use by this fraction of its length: one eighth.
+/// The preparation of the next segment stays ahead of the current one's use by this fraction of its
+/// length: one eighth.
 pub const PREPARE_LEAD: u64 = 8;
 /// Default size of the entry cache, in bytes. It holds entries until they are applied.
 pub const CACHE_BYTES_DEFAULT: usize = 16 << 20;
 /// Memory that an empty entry cache keeps, in bytes: enough for two batches of long values.
 pub const CACHE_KEPT_LEN: usize = 4 << 20;
-/// Direct writes cover whole blocks of this length, in bytes: the block of most file systems, and the longest sector of ordinary disks.
+/// Direct writes cover whole blocks of this length, in bytes: the block of most file systems, and
+/// the longest sector of ordinary disks.
 pub const BLOCK_LEN: usize = 4 << 10;
 /// Memory for direct writes that is kept after a long batch, in bytes.
 pub const DIRECT_KEPT_LEN: usize = 2 * HUGE_PAGE_LEN;
@@ -38,32 +46,40 @@ pub const DIRECT_KEPT_LEN: usize = 2 * HUGE_PAGE_LEN;
 pub const HUGE_PAGE_LEN: usize = 2 << 20;
 /// Starts of a node that its disk remembers: as many as a greeting may name.
 pub const STARTS_MAX: usize = 31;
-/// Largest identity file, in bytes: more than 32 members with names of 64 and addresses of 270 bytes need.
+/// Largest identity file, in bytes: more than 32 members with names of 64 and addresses of 270
+/// bytes need.
 pub const IDENTITY_LEN_MAX: usize = 64 << 10;
-/// Largest file `promised`, in bytes: twice what 32 members with the longest names and addresses need.
+/// Largest file `promised`, in bytes: twice what 32 members with the longest names and addresses
+/// need.
 pub const PROMISED_LEN_MAX: u64 = 64 << 10;
 /// Bytes that the scrub reads at once: about a millisecond on an ordinary disk.
 pub const SCRUB_SLICE_LEN: u64 = 256 << 10;
-/// Highest sequence number of a segment, so that the place of an entry fits into 16 bytes. With segments of 4 KiB this is 16 TiB of log.
+/// Highest sequence number of a segment, so that the place of an entry fits into 16 bytes. With
+/// segments of 4 KiB this is 16 TiB of log.
 pub const SEQUENCE_MAX: u64 = u32::MAX as u64;
 /// Bytes of adjacent entries that one call reads at most.
 pub const READ_LEN_MAX: usize = 1 << 20;
-/// Bytes that are read ahead when an entry is not in memory: a restarted node applies its log in order.
+/// Bytes that are read ahead when an entry is not in memory: a restarted node applies its log in
+/// order.
 pub const READ_AHEAD_LEN_MAX: usize = 256 << 10;
 /// Bytes of content in a chunk of a snapshot, which has one checksum.
 pub const SNAPSHOT_CHUNK_LEN: usize = 64 << 10;
 /// Longest chunk that a reader accepts, in bytes. It must buffer a whole chunk to check it.
 pub const SNAPSHOT_CHUNK_LEN_MAX: usize = 256 << 10;
-/// Bytes of a snapshot between two syncs while the log is idle. The node waits for each, about a millisecond per MiB.
+/// Bytes of a snapshot between two syncs while the log is idle. The node waits for each, about a
+/// millisecond per MiB.
 pub const SNAPSHOT_SYNC_LEN: u64 = 4 << 20;
-/// Bytes of an unneeded file that are freed at once. It takes one or two milliseconds if the system tells the device about freed blocks, otherwise
-/// less.
+/// Bytes of an unneeded file that are freed at once. It takes one or two milliseconds if the system
+/// tells the device about freed blocks, otherwise less.
 pub const TRIM_SLICE_LEN: u64 = 1 << 20;
-/// After a long batch a slice is this many times as long: files must be freed faster than the log and its snapshots are written.
+/// After a long batch a slice is this many times as long: files must be freed faster than the log
+/// and its snapshots are written.
 pub const TRIM_PACE: u64 = 4;
-/// With more unneeded segments than this, freeing is sped up. It is twice what one compaction leaves.
+/// With more unneeded segments than this, freeing is sped up. It is twice what one compaction
+/// leaves.
 pub const TRIM_LATE_SEGMENTS: u64 = 8;
 /// With more unneeded snapshots than this, freeing is sped up. One may be pinned by a transfer.
 pub const TRIM_LATE_SNAPSHOTS: usize = 4;
-/// Bytes of a snapshot that one call reads while loading it. They stay in the processor's cache while they are checked.
+/// Bytes of a snapshot that one call reads while loading it. They stay in the processor's cache
+/// while they are checked.
 pub const SNAPSHOT_READ_LEN: usize = 64 << 10;

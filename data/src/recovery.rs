@@ -1,34 +1,44 @@
-//! Opens a log: what a crash can leave, what is damage, and what must be on disk before raft starts.
+//! Opens a log: what a crash can leave, what is damage, and what must be on disk before raft
+//! starts.
 //!
-//! Saves are synced one after the other, so a crash can damage only the last batch. It may be there, missing, or any mixture of its sectors. Hence,
-//! if a batch has a wrong checksum:
+//! Saves are synced one after the other, so a crash can damage only the last batch. It may be
+//! there, missing, or any mixture of its sectors. Hence, if a batch has a wrong checksum:
 //!
-//! - and there is valid data after it, it *had* been synced: this is damage. The node refuses to start and names file and offset (exit 65). Cutting
-//!   the log there would drop entries that this node has acknowledged, and the next leader might be elected without them.
-//! - and there is nothing after it, its sync never returned, so nothing was promised. It is cut off, and overwritten with zeros.
+//! - and there is valid data after it, it *had* been synced: this is damage. The node refuses to
+//!   start and names file and offset (exit 65). Cutting the log there would drop entries that this
+//!   node has acknowledged, and the next leader might be elected without them.
+//! - and there is nothing after it, its sync never returned, so nothing was promised. It is cut
+//!   off, and overwritten with zeros.
 //!
-//! In a recycled segment only the valid header of a later batch is such a proof, since old bytes follow every batch. A missing end mark is treated like a
-//! bad batch.
+//! In a recycled segment only the valid header of a later batch is such a proof, since old bytes
+//! follow every batch. A missing end mark is treated like a bad batch.
 //!
-//! **The remaining risk.** In the second case the last batch may have been synced and acknowledged after all: if it was damaged after the node had
-//! crashed and before its seal was written, it is dropped like a torn one. The seal is an empty batch, written within three ticks of the last save and
-//! at a clean stop; as valid data after the batch it proves the sync. Under load the next batch does. If the last batch and everything after it are
-//! damaged together, nothing is left as proof either.
+//! **The remaining risk.** In the second case the last batch may have been synced and acknowledged
+//! after all: if it was damaged after the node had crashed and before its seal was written, it is
+//! dropped like a torn one. The seal is an empty batch, written within three ticks of the last save
+//! and at a clean stop; as valid data after the batch it proves the sync. Under load the next batch
+//! does. If the last batch and everything after it are damaged together, nothing is left as proof
+//! either.
 //!
-//! Then the last valid batch is written again in place and synced, and so are the directories, before anything is returned. What was just read may
-//! have come from the page cache of a system whose last sync had failed, and no vote or acknowledgement may depend on that. If another crash
+//! Then the last valid batch is written again in place and synced, and so are the directories,
+//! before anything is returned. What was just read may have come from the page cache of a system
+//! whose last sync had failed, and no vote or acknowledgement may depend on that. If another crash
 //! interrupts this, the next recovery repeats it.
 //!
-//! **Where the log begins.** At entry 1, after a base batch, or, after compaction, with the oldest segment. In the last case the term of the entry
-//! before the first is unknown, unless a snapshot ends there. Then the first entry itself becomes the base, since its own term is known. If a later
-//! batch has replaced even the first entries of the oldest segment, the log begins with that batch.
+//! **Where the log begins.** At entry 1, after a base batch, or, after compaction, with the oldest
+//! segment. In the last case the term of the entry before the first is unknown, unless a snapshot
+//! ends there. Then the first entry itself becomes the base, since its own term is known. If a
+//! later batch has replaced even the first entries of the oldest segment, the log begins with that
+//! batch.
 //!
-//! **The newest snapshot** must fit to the log. If the log has the snapshot's last entry, both belong together; older entries are kept for slow
-//! followers. If it does not, a crash came after the snapshot had got its name and before the base batch, and the snapshot is installed now. If the
-//! log begins after the snapshot's end, entries are missing: damage. Only the header of the snapshot is read here. Its chunks are verified while they
-//! are loaded, before raft starts.
+//! **The newest snapshot** must fit to the log. If the log has the snapshot's last entry, both
+//! belong together; older entries are kept for slow followers. If it does not, a crash came after
+//! the snapshot had got its name and before the base batch, and the snapshot is installed now. If
+//! the log begins after the snapshot's end, entries are missing: damage. Only the header of the
+//! snapshot is read here. Its chunks are verified while they are loaded, before raft starts.
 //!
-//! **A protected log** knows how far it reached, and survives damage: see `protected`. The rules for bad batches above are those of the other logs.
+//! **A protected log** knows how far it reached, and survives damage: see `protected`. The rules
+//! for bad batches above are those of the other logs.
 
 mod protected;
 
@@ -50,7 +60,10 @@ use crate::log::batch::{
 };
 use crate::log::free_segments::{FreeSegments, without_suffix};
 use crate::log::salt::Salt;
-use crate::log::segment::{HeaderError, LOG_DIR, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName, next_segment_len};
+use crate::log::segment::{
+    HeaderError, LOG_DIR, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName,
+    next_segment_len,
+};
 use crate::log::spare::Spare;
 use crate::snapshot::files::{
     SnapshotFiles, Snapshots, {self},
@@ -75,11 +88,22 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// The state after the snapshot is installed. The term does not decrease, and a vote counts only in its own term.
+    /// The state after the snapshot is installed. The term does not decrease, and a vote counts
+    /// only in its own term.
     pub(crate) fn installed(self, last: EntryId, time_ms: u64) -> Recovered {
         let HardState { term, voted_for } = self.hard_state;
-        let hard_state = HardState { term: term.max(last.term), voted_for: voted_for.filter(|_| last.term <= term) };
-        Recovered { hard_state, commit_index: last.index, base: last, entries: Vec::new(), last_time_ms: time_ms, ..self }
+        let hard_state = HardState {
+            term: term.max(last.term),
+            voted_for: voted_for.filter(|_| last.term <= term),
+        };
+        Recovered {
+            hard_state,
+            commit_index: last.index,
+            base: last,
+            entries: Vec::new(),
+            last_time_ms: time_ms,
+            ..self
+        }
     }
 }
 
@@ -96,14 +120,16 @@ pub(crate) struct Recovery {
     pub(crate) spare: Spare,
     pub(crate) free: FreeSegments,
     pub(crate) snapshots: Snapshots,
-    /// Whether the newest snapshot, if there is one, ends in this log. Otherwise it must be installed.
+    /// Whether the newest snapshot, if there is one, ends in this log. Otherwise it must be
+    /// installed.
     pub(crate) holds_snapshot: bool,
     pub(crate) coverage: CoverageMarks,
     pub(crate) promised: Option<Promised>,
     pub(crate) repairs: Repairs,
 }
 
-/// Reads the log like an opening store, but changes nothing. Returns what `kvnode run` would start from. Fails if entries are missing.
+/// Reads the log like an opening store, but changes nothing. Returns what `kvnode run` would start
+/// from. Fails if entries are missing.
 pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, OpenError> {
     if let Some(promised) = Promised::read(disk, identity)? {
         return protected::verify(disk, &promised);
@@ -111,18 +137,26 @@ pub fn verify(disk: &mut dyn Disk, identity: &Identity) -> Result<Recovered, Ope
     let Survey { log, found, holds_snapshot, .. } = survey(disk, identity.cluster_id)?;
     open_spare(disk, identity.cluster_id, log.last.name.next(), 0)?;
     let (recovered, _) = log.replay.into_recovered(found.newest);
-    let Some(SnapshotInfo { meta: SnapshotMeta { last, time_ms }, .. }) = recovered.snapshot else { return Ok(recovered) };
+    let Some(SnapshotInfo { meta: SnapshotMeta { last, time_ms }, .. }) = recovered.snapshot else {
+        return Ok(recovered);
+    };
     files::load(disk, identity.cluster_id, last, |_, _| {})?;
     Ok(if holds_snapshot { recovered } else { recovered.installed(last, time_ms) })
 }
 
 /// Repairs the end of the log and makes it durable. New segments get the length `segment_len`.
-pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u64) -> Result<Recovery, OpenError> {
+pub(crate) fn recover(
+    disk: &mut dyn Disk,
+    cluster_id: ClusterId,
+    segment_len: u64,
+) -> Result<Recovery, OpenError> {
     let Survey { log, found, holds_snapshot } = survey(disk, cluster_id)?;
-    let LogSurvey { replay, oldest, last: LastBatch { name, size, salt, offset, bytes }, torn } = log;
+    let LogSurvey { replay, oldest, last: LastBatch { name, size, salt, offset, bytes }, torn } =
+        log;
     let mut spare = open_spare(disk, cluster_id, name.next(), next_segment_len(segment_len, size))?;
-    // The survey has read only its header. Verify the newest snapshot before deleting an older one or replacing the log by it. Otherwise a damaged
-    // snapshot would be noticed only after the rest of this copy was destroyed.
+    // The survey has read only its header. Verify the newest snapshot before deleting an older one
+    // or replacing the log by it. Otherwise a damaged snapshot would be noticed only after the rest
+    // of this copy was destroyed.
     if let Some(newest) = found.newest
         && (!holds_snapshot || torn.is_some() || found.has_usable_leftover())
     {
@@ -136,7 +170,8 @@ pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u
         coverage.mark("a torn batch is truncated at start");
     }
     found.mark(&mut coverage);
-    // Nothing was written so far. The following steps keep all promises, and can be repeated if a crash interrupts them.
+    // Nothing was written so far. The following steps keep all promises, and can be repeated if a
+    // crash interrupts them.
     if let Some(Torn { name, from, to }) = torn {
         let file = open(disk, name)?;
         write_zeros(&*file, from, to).and_then(|()| file.sync()).map_err(io_error(name))?;
@@ -146,13 +181,17 @@ pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u
     let bytes = [&bytes, salt.end_mark(size - used)].concat();
     file.write_at(offset, &bytes).and_then(|()| file.sync()).map_err(io_error(name))?;
     if spare.is_filled() {
-        // The last process may have failed to sync the name of a recycled file, this header, or the next file.
+        // The last process may have failed to sync the name of a recycled file, this header, or the
+        // next file.
         disk.sync_dir(LOG_DIR).map_err(io_error(spare.segment.name))?;
         spare.finish(disk, cluster_id).map_err(io_error(name.next()))?;
     }
     remove_garbage(disk)?;
-    disk.sync_dir(LOG_DIR).and_then(|()| disk.sync_dir("")).map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
-    let free = FreeSegments::open(disk, segment_len).map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
+    disk.sync_dir(LOG_DIR)
+        .and_then(|()| disk.sync_dir(""))
+        .map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
+    let free = FreeSegments::open(disk, segment_len)
+        .map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
     let newest = found.newest;
     let snapshots = Snapshots::open(disk, cluster_id, found)?;
     let sealed = replay.sealed;
@@ -177,10 +216,17 @@ pub(crate) fn recover(disk: &mut dyn Disk, cluster_id: ClusterId, segment_len: u
 
 /// Deletes the remains of segments that were being freed, and those of an interrupted replacement.
 fn remove_garbage(disk: &mut dyn Disk) -> Result<(), OpenError> {
-    let is_garbage =
-        |name: &String| name.strip_suffix(TEMPORARY).or(name.strip_suffix(NEW)).map(without_suffix).and_then(SegmentName::parse).is_some();
-    let names = disk.list(LOG_DIR).map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
-    for path in names.iter().filter(|name| is_garbage(name)).map(|name| format!("{LOG_DIR}/{name}")) {
+    let is_garbage = |name: &String| {
+        name.strip_suffix(TEMPORARY)
+            .or(name.strip_suffix(NEW))
+            .map(without_suffix)
+            .and_then(SegmentName::parse)
+            .is_some()
+    };
+    let names =
+        disk.list(LOG_DIR).map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?;
+    for path in names.iter().filter(|name| is_garbage(name)).map(|name| format!("{LOG_DIR}/{name}"))
+    {
         disk.remove(&path).map_err(|source| OpenError::Io { file: path, source })?;
     }
     Ok(())
@@ -193,11 +239,13 @@ struct Survey {
     holds_snapshot: bool,
 }
 
-/// Reads and checks the whole log, and the header of the newest snapshot: the slow part of opening a store. It changes nothing.
+/// Reads and checks the whole log, and the header of the newest snapshot: the slow part of opening
+/// a store. It changes nothing.
 fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<Survey, OpenError> {
     let found = files::survey(disk, cluster_id)?;
     let mut log = survey_log(disk, cluster_id)?;
-    let holds_snapshot = log.replay.settle_base(found.newest.map(|newest| newest.meta.last), log.oldest)?;
+    let holds_snapshot =
+        log.replay.settle_base(found.newest.map(|newest| newest.meta.last), log.oldest)?;
     Ok(Survey { log, found, holds_snapshot })
 }
 
@@ -235,13 +283,15 @@ fn survey_log(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<LogSurvey, O
     for name in names.into_iter().take_while(|name| *name <= last_used) {
         let file = open(disk, name)?;
         read(name, &*file, &mut bytes)?;
-        let SegmentHeader { size, salt, .. } =
-            SegmentHeader::decode(&bytes, cluster_id, name).map_err(|error| header_error(name, error, bytes.len() as u64))?;
+        let SegmentHeader { size, salt, .. } = SegmentHeader::decode(&bytes, cluster_id, name)
+            .map_err(|error| header_error(name, error, bytes.len() as u64))?;
         bytes.truncate(to_usize(size));
         let SegmentBatches { batches, end, bad } = read_batches(&bytes, cluster_id, name);
         for (offset, header) in &batches {
             let batch = batch_bytes(&bytes, *offset, header);
-            replay.batch(name, *offset, header, batch).map_err(|nonsense| corrupt(name, *offset, Damage::Inconsistency(nonsense)))?;
+            replay
+                .batch(name, *offset, header, batch)
+                .map_err(|nonsense| corrupt(name, *offset, Damage::Inconsistency(nonsense)))?;
         }
         let behind = (name < last_used).then_some((last_used, SEGMENT_HEADER_LEN as u64));
         if let Some(BadTail { damage: batch, next_offset, written_end, .. }) = bad {
@@ -252,7 +302,13 @@ fn survey_log(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<LogSurvey, O
         }
         match batches.last() {
             Some((offset, header)) => {
-                last = Some(LastBatch { name, size, salt, offset: *offset, bytes: batch_bytes(&bytes, *offset, header).to_vec() });
+                last = Some(LastBatch {
+                    name,
+                    size,
+                    salt,
+                    offset: *offset,
+                    bytes: batch_bytes(&bytes, *offset, header).to_vec(),
+                });
             }
             None if behind.is_some() => return Err(corrupt(name, end, Damage::Empty)),
             None => {}
@@ -268,7 +324,8 @@ fn list_segments(disk: &mut dyn Disk) -> Result<Vec<SegmentName>, OpenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other.map_err(|source| OpenError::Io { file: LOG_DIR.to_owned(), source })?,
     };
-    let mut names: Vec<SegmentName> = names.iter().filter_map(|name| SegmentName::parse(name)).collect();
+    let mut names: Vec<SegmentName> =
+        names.iter().filter_map(|name| SegmentName::parse(name)).collect();
     names.sort_unstable();
     Ok(names)
 }
@@ -276,15 +333,23 @@ fn list_segments(disk: &mut dyn Disk) -> Result<Vec<SegmentName>, OpenError> {
 /// The first segment, and all segments in order. Fails if one is missing.
 fn segments(disk: &mut dyn Disk) -> Result<(SegmentName, Vec<SegmentName>), OpenError> {
     let names = list_segments(disk)?;
-    let Some(oldest) = names.first().copied() else { return Err(corrupt(SegmentName::FIRST, 0, Damage::Missing)) };
+    let Some(oldest) = names.first().copied() else {
+        return Err(corrupt(SegmentName::FIRST, 0, Damage::Missing));
+    };
     match names.windows(2).find(|pair| pair[0].next() != pair[1]) {
         Some(gap) => Err(corrupt(gap[0].next(), 0, Damage::Missing)),
         None => Ok((oldest, names)),
     }
 }
 
-/// The last segment in which a batch was started. After it come the spare segment and, if that is complete, one more empty file.
-fn last_used(disk: &mut dyn Disk, oldest: SegmentName, names: &[SegmentName], bytes: &mut Vec<u8>) -> Result<SegmentName, OpenError> {
+/// The last segment in which a batch was started. After it come the spare segment and, if that is
+/// complete, one more empty file.
+fn last_used(
+    disk: &mut dyn Disk,
+    oldest: SegmentName,
+    names: &[SegmentName],
+    bytes: &mut Vec<u8>,
+) -> Result<SegmentName, OpenError> {
     let mut unused = 0;
     let mut last_len = 0;
     for name in names.iter().rev() {
@@ -319,7 +384,8 @@ fn is_unused(file: &dyn File, bytes: &mut Vec<u8>) -> io::Result<bool> {
     Ok(batch::written_len(bytes) == SEGMENT_HEADER_LEN)
 }
 
-/// The log has no valid batch. A finished `init` has synced one, and compaction keeps one, so this is damage.
+/// The log has no valid batch. A finished `init` has synced one, and compaction keeps one, so this
+/// is damage.
 fn no_batch(oldest: SegmentName) -> OpenError {
     match oldest.prev() {
         Some(before) => corrupt(before, 0, Damage::Missing),
@@ -328,20 +394,28 @@ fn no_batch(oldest: SegmentName) -> OpenError {
 }
 
 /// The segment after the last batch: complete, or still to be prepared.
-fn open_spare(disk: &mut dyn Disk, cluster_id: ClusterId, name: SegmentName, segment_len: u64) -> Result<Spare, OpenError> {
+fn open_spare(
+    disk: &mut dyn Disk,
+    cluster_id: ClusterId,
+    name: SegmentName,
+    segment_len: u64,
+) -> Result<Spare, OpenError> {
     let file = open(disk, name)?;
     let file_len = file_len(name, &*file)?;
     let mut head = [0; SEGMENT_HEADER_LEN];
     let read = file.read_at(0, &mut head).map_err(io_error(name))?;
     let error = match SegmentHeader::decode_head(&head[..read], file_len, cluster_id, name) {
-        Ok(SegmentHeader { size, salt, .. }) if is_zero_from(&*file, size).map_err(io_error(name))? => {
+        Ok(SegmentHeader { size, salt, .. })
+            if is_zero_from(&*file, size).map_err(io_error(name))? =>
+        {
             return Ok(Spare::found(Segment { name, size, salt, file }));
         }
         Ok(SegmentHeader { size, .. }) => HeaderError::Damaged(Damage::Length { expected: size }),
         Err(error) => error,
     };
-    // The next file is created after the header is on disk, and the header is written after the zeros. The segment has no batch, so a crash in
-    // between loses nothing. If the file is longer than its header says, it was being extended for a longer batch.
+    // The next file is created after the header is on disk, and the header is written after the
+    // zeros. The segment has no batch, so a crash in between loses nothing. If the file is longer
+    // than its header says, it was being extended for a longer batch.
     let complete = match disk.open(&name.next().path()) {
         Ok(_) => true,
         Err(error) if error.kind() == io::ErrorKind::NotFound => false,
@@ -374,7 +448,8 @@ enum LogStart {
     After(EntryId),
     /// Earlier segments were deleted. Nothing was read yet.
     Unknown,
-    /// Earlier segments were deleted. The first remaining batch begins after this index, whose term may be known.
+    /// Earlier segments were deleted. The first remaining batch begins after this index, whose term
+    /// may be known.
     Truncated(Index, Option<Term>),
 }
 
@@ -398,15 +473,27 @@ impl LogStart {
 
 impl Replay {
     fn new(from_entry_1: bool) -> Replay {
-        let begin = if from_entry_1 { LogStart::After(EntryId::default()) } else { LogStart::Unknown };
+        let begin =
+            if from_entry_1 { LogStart::After(EntryId::default()) } else { LogStart::Unknown };
         let (hard_state, commit_index) = (HardState::default(), Index(0));
-        Replay { begin, hard_state, commit_index, entries: Vec::new(), places: VecDeque::new(), last_time_ms: 0, sealed: false }
+        Replay {
+            begin,
+            hard_state,
+            commit_index,
+            entries: Vec::new(),
+            places: VecDeque::new(),
+            last_time_ms: 0,
+            sealed: false,
+        }
     }
 
     /// The result for raft. The log may be long, so it is moved, not copied.
     fn into_recovered(self, snapshot: Option<SnapshotInfo>) -> (Recovered, VecDeque<Place>) {
         let last_index = self.log_end().last_index;
-        let base = EntryId { index: self.begin.base_index(), term: self.begin.base_term().unwrap_or_default() };
+        let base = EntryId {
+            index: self.begin.base_index(),
+            term: self.begin.base_term().unwrap_or_default(),
+        };
         let Replay { hard_state, commit_index, entries, places, last_time_ms, .. } = self;
         let meta = snapshot.map_or(SnapshotMeta::default(), |snapshot| snapshot.meta);
         // A snapshot covers only committed entries.
@@ -415,9 +502,15 @@ impl Replay {
         (Recovered { hard_state, commit_index, snapshot, base, entries, last_time_ms }, places)
     }
 
-    /// Determines where the log begins, once all of it is read. Returns whether the newest snapshot ends in it.
-    fn settle_base(&mut self, snapshot: Option<EntryId>, oldest: SegmentName) -> Result<bool, OpenError> {
-        let (base_index, covered) = (self.begin.base_index(), snapshot.map_or(Index(0), |last| last.index));
+    /// Determines where the log begins, once all of it is read. Returns whether the newest snapshot
+    /// ends in it.
+    fn settle_base(
+        &mut self,
+        snapshot: Option<EntryId>,
+        oldest: SegmentName,
+    ) -> Result<bool, OpenError> {
+        let (base_index, covered) =
+            (self.begin.base_index(), snapshot.map_or(Index(0), |last| last.index));
         if covered < base_index {
             return Err(corrupt(oldest, 0, Damage::Hole { first: base_index.next(), snapshot }));
         }
@@ -425,7 +518,9 @@ impl Replay {
         if self.begin.base_term().is_none() {
             if base_index == last.index {
                 self.begin = LogStart::Truncated(base_index, Some(last.term));
-            } else if let (Some(entry), Some(_)) = (self.entries.first().copied(), self.places.pop_front()) {
+            } else if let (Some(entry), Some(_)) =
+                (self.entries.first().copied(), self.places.pop_front())
+            {
                 self.entries.remove(0);
                 self.begin = LogStart::Truncated(entry.index, Some(entry.term));
             }
@@ -449,12 +544,32 @@ impl Replay {
         self.entries.last().map_or(self.begin.base_term().unwrap_or_default(), |entry| entry.term)
     }
 
-    fn batch(&mut self, segment: SegmentName, offset: u64, header: &BatchHeader, bytes: &[u8]) -> Result<(), Inconsistency> {
-        let BatchHeader { kind, first_index, last_entry_term, hard_state, commit_index, entry_count, .. } = *header;
+    fn batch(
+        &mut self,
+        segment: SegmentName,
+        offset: u64,
+        header: &BatchHeader,
+        bytes: &[u8],
+    ) -> Result<(), Inconsistency> {
+        let BatchHeader {
+            kind,
+            first_index,
+            last_entry_term,
+            hard_state,
+            commit_index,
+            entry_count,
+            ..
+        } = *header;
         if self.begin == LogStart::Unknown {
-            self.begin = LogStart::Truncated(first_index.prev(), (entry_count == 0).then_some(last_entry_term));
+            self.begin = LogStart::Truncated(
+                first_index.prev(),
+                (entry_count == 0).then_some(last_entry_term),
+            );
         }
-        self.log_end().check_next(&BatchFields { kind, first_index, last_entry_term, hard_state, commit_index }, entry_count)?;
+        self.log_end().check_next(
+            &BatchFields { kind, first_index, last_entry_term, hard_state, commit_index },
+            entry_count,
+        )?;
         let before = first_index.prev();
         let kept = match kind {
             BatchKind::Base => {
@@ -470,18 +585,25 @@ impl Replay {
         self.entries.truncate(kept);
         self.places.truncate(kept);
         let body_offset = offset + batch::BATCH_HEADER_LEN as u64;
-        for (index, entry) in (first_index.0..).zip(batch::entries(header, &bytes[batch::BATCH_HEADER_LEN..])?) {
+        for (index, entry) in
+            (first_index.0..).zip(batch::entries(header, &bytes[batch::BATCH_HEADER_LEN..])?)
+        {
             if entry.header.term < self.last_entry_term() {
                 return Err(Inconsistency::EntryTermFell);
             }
             self.entries.push(entry.header.meta(Index(index)));
-            self.places.push_back(Place::new(segment, body_offset + entry.offset as u64, entry.encoded));
+            self.places.push_back(Place::new(
+                segment,
+                body_offset + entry.offset as u64,
+                entry.encoded,
+            ));
             self.last_time_ms = entry.header.time_ms;
         }
         if self.last_entry_term() != last_entry_term {
             return Err(Inconsistency::Entries);
         }
-        self.sealed = kind == BatchKind::Entries && entry_count == 0 && hard_state == self.hard_state;
+        self.sealed =
+            kind == BatchKind::Entries && entry_count == 0 && hard_state == self.hard_state;
         self.hard_state = hard_state;
         self.commit_index = commit_index;
         Ok(())
@@ -509,7 +631,9 @@ fn file_len(name: SegmentName, file: &dyn File) -> Result<u64, OpenError> {
 fn header_error(segment: SegmentName, error: HeaderError, file_len: u64) -> OpenError {
     match error {
         HeaderError::Version(version) => OpenError::Version { segment, version },
-        HeaderError::Damaged(Damage::Length { expected }) => corrupt(segment, expected.min(file_len), Damage::Length { expected }),
+        HeaderError::Damaged(Damage::Length { expected }) => {
+            corrupt(segment, expected.min(file_len), Damage::Length { expected })
+        }
         HeaderError::Damaged(damage) => corrupt(segment, 0, damage),
     }
 }

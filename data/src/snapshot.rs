@@ -1,5 +1,6 @@
-//! The format of a snapshot. Its file is `snapshot/`, the index and the term of its last entry, 16 hexadecimal digits each, joined by `-`, and
-//! `.snap`. It has a header, then chunks, whose bodies together are the content. The same content always makes the same file, byte for byte.
+//! The format of a snapshot. Its file is `snapshot/`, the index and the term of its last entry, 16
+//! hexadecimal digits each, joined by `-`, and `.snap`. It has a header, then chunks, whose bodies
+//! together are the content. The same content always makes the same file, byte for byte.
 //!
 //! The header is described in `header`; the magic is `kvraftsn`, the format version 1. Its numbers:
 //!
@@ -18,11 +19,12 @@
 //! |      4 |    4 | crc      | CRC-32C of body_len and body, seeded                                                      |
 //! |      8 |      | body     | every chunk but the last is written with `SNAPSHOT_CHUNK_LEN` bytes                       |
 //!
-//! "Seeded" means that cluster id (16 bytes), last_index (8), last_term (8) and the chunk's offset in the file (8) go into the checksum first. So a
-//! chunk of another snapshot, of another cluster, or from another offset never passes. Nothing follows the last chunk.
+//! "Seeded" means that cluster id (16 bytes), last_index (8), last_term (8) and the chunk's offset
+//! in the file (8) go into the checksum first. So a chunk of another snapshot, of another cluster,
+//! or from another offset never passes. Nothing follows the last chunk.
 //!
-//! A file is written under a name that ends in `.tmp`, synced, and renamed. The next start deletes unfinished files. An incomplete file with a final
-//! name is damage.
+//! A file is written under a name that ends in `.tmp`, synced, and renamed. The next start deletes
+//! unfinished files. An incomplete file with a final name is damage.
 
 pub(crate) mod files; // the snapshot files of a node
 
@@ -110,7 +112,13 @@ pub enum SnapshotFault {
 }
 
 /// The checksum of a chunk at `offset`.
-fn chunk_crc(cluster_id: ClusterId, last: EntryId, offset: u64, len_field: u32, body: &[u8]) -> u32 {
+fn chunk_crc(
+    cluster_id: ClusterId,
+    last: EntryId,
+    offset: u64,
+    len_field: u32,
+    body: &[u8],
+) -> u32 {
     let seed = seed(cluster_id, &[last.index.0, last.term.0, offset]);
     crc32c_append(crc32c_append(seed, &len_field.to_le_bytes()), body)
 }
@@ -121,11 +129,18 @@ fn encode_header(cluster_id: ClusterId, meta: &SnapshotMeta) -> [u8; SNAPSHOT_HE
 }
 
 /// Decodes the header of a snapshot of `cluster_id`.
-pub(crate) fn decode_header(bytes: &[u8; SNAPSHOT_HEADER_LEN], cluster_id: ClusterId) -> Result<SnapshotMeta, SnapshotDamage> {
+pub(crate) fn decode_header(
+    bytes: &[u8; SNAPSHOT_HEADER_LEN],
+    cluster_id: ClusterId,
+) -> Result<SnapshotMeta, SnapshotDamage> {
     let fault = |what| Err(SnapshotDamage { offset: 0, what });
     match FileHeader::decode(bytes, MAGIC) {
-        Some(header) if header.version != FORMAT_VERSION => fault(SnapshotFault::Version(header.version)),
-        Some(header) if header.cluster_id != cluster_id => fault(SnapshotFault::OtherCluster(header.cluster_id)),
+        Some(header) if header.version != FORMAT_VERSION => {
+            fault(SnapshotFault::Version(header.version))
+        }
+        Some(header) if header.cluster_id != cluster_id => {
+            fault(SnapshotFault::OtherCluster(header.cluster_id))
+        }
         Some(FileHeader { numbers: [index, term, time_ms, 0], .. }) => {
             Ok(SnapshotMeta { last: EntryId { index: Index(index), term: Term(term) }, time_ms })
         }
@@ -140,7 +155,8 @@ pub struct SnapshotEncoder {
     meta: SnapshotMeta,
     /// Of the next byte in the file.
     offset: u64,
-    /// Content that is not encoded yet. A full chunk waits until more content follows, because the last chunk is marked.
+    /// Content that is not encoded yet. A full chunk waits until more content follows, because the
+    /// last chunk is marked.
     pending: Vec<u8>,
 }
 
@@ -159,7 +175,8 @@ impl SnapshotEncoder {
             if self.pending.len() == SNAPSHOT_CHUNK_LEN {
                 self.chunk(0, out);
             }
-            let (now, later) = content.split_at(content.len().min(SNAPSHOT_CHUNK_LEN - self.pending.len()));
+            let (now, later) =
+                content.split_at(content.len().min(SNAPSHOT_CHUNK_LEN - self.pending.len()));
             self.pending.extend_from_slice(now);
             content = later;
         }
@@ -185,8 +202,8 @@ impl SnapshotEncoder {
     }
 }
 
-/// Decodes and verifies a snapshot in pieces of any length, from disk or from a peer. It returns only content with a correct checksum, and nothing
-/// more after damage.
+/// Decodes and verifies a snapshot in pieces of any length, from disk or from a peer. It returns
+/// only content with a correct checksum, and nothing more after damage.
 #[derive(Debug)]
 pub struct SnapshotDecoder {
     /// `None`: that of the header, which is not decoded yet.
@@ -208,7 +225,15 @@ impl SnapshotDecoder {
 
     /// Accepts the snapshot of any cluster.
     pub fn of_any_cluster() -> SnapshotDecoder {
-        SnapshotDecoder { cluster_id: None, meta: None, offset: 0, pending: Vec::new(), content: Vec::new(), complete: false, damage: None }
+        SnapshotDecoder {
+            cluster_id: None,
+            meta: None,
+            offset: 0,
+            pending: Vec::new(),
+            content: Vec::new(),
+            complete: false,
+            damage: None,
+        }
     }
 
     /// Adds the next bytes of the file.
@@ -219,7 +244,9 @@ impl SnapshotDecoder {
             self.pending.extend_from_slice(now);
             bytes = later;
             self.damage = match self.complete {
-                true => Some(SnapshotDamage { offset: self.offset, what: SnapshotFault::TrailingBytes }),
+                true => {
+                    Some(SnapshotDamage { offset: self.offset, what: SnapshotFault::TrailingBytes })
+                }
                 false => self.take_whole().err(),
             };
         }
@@ -300,7 +327,10 @@ impl SnapshotDecoder {
         } else {
             let Some(header) = self.pending.first_chunk() else { return Ok(()) };
             let named = || FileHeader::decode(header, MAGIC).map(|header| header.cluster_id);
-            let cluster_id = self.cluster_id.or_else(named).ok_or(SnapshotDamage { offset: 0, what: SnapshotFault::Header })?;
+            let cluster_id = self
+                .cluster_id
+                .or_else(named)
+                .ok_or(SnapshotDamage { offset: 0, what: SnapshotFault::Header })?;
             self.meta = Some(decode_header(header, cluster_id)?);
             self.cluster_id = Some(cluster_id);
         }
@@ -318,7 +348,8 @@ mod tests {
     use crate::checksum::hex;
 
     const CLUSTER: ClusterId = ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
-    const META: SnapshotMeta = SnapshotMeta { last: EntryId { index: Index(0x2a), term: Term(7) }, time_ms: 1000 };
+    const META: SnapshotMeta =
+        SnapshotMeta { last: EntryId { index: Index(0x2a), term: Term(7) }, time_ms: 1000 };
 
     /// The file for `content`, written in slices of `slice_len`.
     fn file(meta: SnapshotMeta, content: &[u8], slice_len: usize) -> Vec<u8> {
@@ -340,7 +371,11 @@ mod tests {
             pushed += piece.len() as u64;
             if let Err(damage) = result {
                 assert!(!decoder.is_complete());
-                assert_eq!((decoder.push(b"more"), decoder.end()), (Err(damage), Err(damage)), "damage is not forgotten");
+                assert_eq!(
+                    (decoder.push(b"more"), decoder.end()),
+                    (Err(damage), Err(damage)),
+                    "damage is not forgotten"
+                );
                 assert!(decoder.take_content().is_empty());
                 return Err(damage);
             }
@@ -357,11 +392,10 @@ mod tests {
 
     #[test]
     fn snapshot_bytes_are_fixed_for_ever() {
-        let bytes = hex("6b 76 72 61 66 74 73 6e 01 00 00 00 10 0f 0e 0d \
-             0c 0b 0a 09 08 07 06 05 04 03 02 01 2a 00 00 00 \
-             00 00 00 00 07 00 00 00 00 00 00 00 e8 03 00 00 \
-             00 00 00 00 00 00 00 00 00 00 00 00 40 63 a6 f5 \
-             03 00 00 80 42 21 00 8f 61 62 63");
+        let bytes = hex("6b 76 72 61 66 74 73 6e 01 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
+                         04 03 02 01 2a 00 00 00 00 00 00 00 07 00 00 00 00 00 00 00 e8 03 00 00 \
+                         00 00 00 00 00 00 00 00 00 00 00 00 40 63 a6 f5 03 00 00 80 42 21 00 8f \
+                         61 62 63");
         assert_eq!(file(META, b"abc", 1), bytes);
         assert_eq!(decode(&bytes, 1), Ok((META, b"abc".to_vec())));
     }
@@ -380,12 +414,23 @@ mod tests {
             let content = content(len);
             let whole = file(META, &content, len);
             let chunks = len.div_ceil(CHUNK);
-            assert_eq!(whole.len(), SNAPSHOT_HEADER_LEN + chunks * CHUNK_HEADER_LEN + len, "no empty chunk at the end");
+            assert_eq!(
+                whole.len(),
+                SNAPSHOT_HEADER_LEN + chunks * CHUNK_HEADER_LEN + len,
+                "no empty chunk at the end"
+            );
             for slice_len in [1, 1000, CHUNK - 1, CHUNK, CHUNK + 1, 5 * CHUNK] {
-                assert!(file(META, &content, slice_len) == whole, "{len} bytes in slices of {slice_len}");
+                assert!(
+                    file(META, &content, slice_len) == whole,
+                    "{len} bytes in slices of {slice_len}"
+                );
             }
             for piece_len in [1, 64, 1000, CHUNK, whole.len()] {
-                assert_eq!(decode(&whole, piece_len), Ok((META, content.clone())), "{len} bytes in pieces of {piece_len}");
+                assert_eq!(
+                    decode(&whole, piece_len),
+                    Ok((META, content.clone())),
+                    "{len} bytes in pieces of {piece_len}"
+                );
             }
         }
     }
@@ -397,16 +442,20 @@ mod tests {
             let mut bytes = whole.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             let damage = decode(&bytes, 50).expect_err("a flipped bit passed");
-            let expected = if bit / 8 < SNAPSHOT_HEADER_LEN { 0 } else { SNAPSHOT_HEADER_LEN as u64 };
-            // A chunk with a larger length looks truncated, and so does a last chunk without its mark.
-            let offset = if damage.what == SnapshotFault::Truncated { whole.len() as u64 } else { expected };
+            let expected =
+                if bit / 8 < SNAPSHOT_HEADER_LEN { 0 } else { SNAPSHOT_HEADER_LEN as u64 };
+            // A chunk with a larger length looks truncated, and so does a last chunk without its
+            // mark.
+            let offset =
+                if damage.what == SnapshotFault::Truncated { whole.len() as u64 } else { expected };
             assert_eq!(damage.offset, offset, "bit {bit}: {damage}");
         }
     }
 
     #[test]
     fn a_chunk_with_a_flipped_bit_is_detected_and_not_returned() {
-        let (content, chunk) = (content(3 * SNAPSHOT_CHUNK_LEN), SNAPSHOT_CHUNK_LEN + CHUNK_HEADER_LEN);
+        let (content, chunk) =
+            (content(3 * SNAPSHOT_CHUNK_LEN), SNAPSHOT_CHUNK_LEN + CHUNK_HEADER_LEN);
         let whole = file(META, &content, content.len());
         for number in 0..3 {
             let start = SNAPSHOT_HEADER_LEN + number * chunk;
@@ -415,9 +464,18 @@ mod tests {
                 bytes[start + at] ^= 0x40;
                 let mut decoder = SnapshotDecoder::new(CLUSTER);
                 let pushed = decoder.push(&bytes);
-                assert_eq!(decoder.take_content(), content[..number * SNAPSHOT_CHUNK_LEN], "chunk {number} byte {at}");
-                let damage = pushed.and_then(|()| decoder.end().map(|_| ())).expect_err("a flipped bit passed");
-                assert!(damage.offset == start as u64 || damage.what == SnapshotFault::Truncated, "chunk {number} byte {at}: {damage}");
+                assert_eq!(
+                    decoder.take_content(),
+                    content[..number * SNAPSHOT_CHUNK_LEN],
+                    "chunk {number} byte {at}"
+                );
+                let damage = pushed
+                    .and_then(|()| decoder.end().map(|_| ()))
+                    .expect_err("a flipped bit passed");
+                assert!(
+                    damage.offset == start as u64 || damage.what == SnapshotFault::Truncated,
+                    "chunk {number} byte {at}: {damage}"
+                );
             }
         }
     }
@@ -432,13 +490,17 @@ mod tests {
         // Also at the end of a chunk.
         let whole = file(META, &content(2 * SNAPSHOT_CHUNK_LEN), SNAPSHOT_CHUNK_LEN);
         let len = SNAPSHOT_HEADER_LEN + CHUNK_HEADER_LEN + SNAPSHOT_CHUNK_LEN;
-        assert_eq!(decode(&whole[..len], 4096), Err(SnapshotDamage { offset: len as u64, what: SnapshotFault::Truncated }));
+        assert_eq!(
+            decode(&whole[..len], 4096),
+            Err(SnapshotDamage { offset: len as u64, what: SnapshotFault::Truncated })
+        );
     }
 
     #[test]
     fn trailing_bytes_are_detected() {
         let whole = file(META, b"abc", 3);
-        let damage = SnapshotDamage { offset: whole.len() as u64, what: SnapshotFault::TrailingBytes };
+        let damage =
+            SnapshotDamage { offset: whole.len() as u64, what: SnapshotFault::TrailingBytes };
         assert_eq!(decode(&[&whole[..], &[0]].concat(), 1000), Err(damage));
         assert_eq!(decode(&[&whole[..], &whole[64..]].concat(), 1), Err(damage));
     }
@@ -447,7 +509,10 @@ mod tests {
     fn another_cluster_and_a_newer_version_are_not_reported_as_damage() {
         let whole = file(META, b"abc", 3);
         let mut decoder = SnapshotDecoder::new(ClusterId(9));
-        assert_eq!(decoder.push(&whole), Err(SnapshotDamage { offset: 0, what: SnapshotFault::OtherCluster(CLUSTER) }));
+        assert_eq!(
+            decoder.push(&whole),
+            Err(SnapshotDamage { offset: 0, what: SnapshotFault::OtherCluster(CLUSTER) })
+        );
         assert_eq!(decoder.meta(), None);
         let mut later = whole;
         later[8] = 2;
@@ -455,19 +520,24 @@ mod tests {
         later[60..64].copy_from_slice(&crc.to_le_bytes());
         let damage = decode(&later, 1000).expect_err("an unknown version");
         assert_eq!(damage, SnapshotDamage { offset: 0, what: SnapshotFault::Version(2) });
-        assert_eq!(damage.to_string(), "snapshot format version 2, unknown to this program, at offset 0");
+        assert_eq!(
+            damage.to_string(),
+            "snapshot format version 2, unknown to this program, at offset 0"
+        );
     }
 
     #[test]
     fn a_chunk_is_valid_only_where_it_was_written() {
-        let (content, chunk) = (content(3 * SNAPSHOT_CHUNK_LEN), SNAPSHOT_CHUNK_LEN + CHUNK_HEADER_LEN);
+        let (content, chunk) =
+            (content(3 * SNAPSHOT_CHUNK_LEN), SNAPSHOT_CHUNK_LEN + CHUNK_HEADER_LEN);
         let whole = file(META, &content, content.len());
         let at = |number: usize| SNAPSHOT_HEADER_LEN + number * chunk;
         let refused = |bytes: &[u8], number: usize| {
             let damage = SnapshotDamage { offset: at(number) as u64, what: SnapshotFault::Chunk };
             assert_eq!(decode(bytes, 100_000).map(|_| ()), Err(damage));
         };
-        let swapped = [&whole[..at(0)], &whole[at(1)..at(2)], &whole[at(0)..at(1)], &whole[at(2)..]].concat();
+        let swapped =
+            [&whole[..at(0)], &whole[at(1)..at(2)], &whole[at(0)..at(1)], &whole[at(2)..]].concat();
         refused(&swapped, 0);
         let left_out = [&whole[..at(1)], &whole[at(2)..]].concat();
         refused(&left_out, 1);
@@ -500,7 +570,13 @@ mod tests {
         let body = content(SNAPSHOT_CHUNK_LEN_MAX);
         let len_field = u32::try_from(body.len()).expect("it fits") | LAST_CHUNK;
         let crc = chunk_crc(CLUSTER, META.last, 64, len_field, &body);
-        let bytes = [&encode_header(CLUSTER, &META)[..], &len_field.to_le_bytes(), &crc.to_le_bytes(), &body].concat();
+        let bytes = [
+            &encode_header(CLUSTER, &META)[..],
+            &len_field.to_le_bytes(),
+            &crc.to_le_bytes(),
+            &body,
+        ]
+        .concat();
         assert_eq!(decode(&bytes, 10_000), Ok((META, body)));
     }
 

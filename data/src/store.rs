@@ -9,7 +9,10 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
-use raft::{CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveId, Start, Terms};
+use raft::{
+    CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveId,
+    Start, Terms,
+};
 pub use repair::Notice;
 pub(crate) use repair::Repairs;
 
@@ -21,14 +24,17 @@ use crate::disk::garbage::Garbage;
 use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
 use crate::error::{OpenError, StoreError};
 use crate::limits::{
-    BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT, PROTECTED_SEGMENT_LEN_MIN, READ_AHEAD_LEN_MAX, READ_LEN_MAX,
+    BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT,
+    PROTECTED_SEGMENT_LEN_MIN, READ_AHEAD_LEN_MAX, READ_LEN_MAX,
 };
 use crate::log::batch::{
     BatchFields, BatchKind, LogEnd, {self},
 };
 use crate::log::cache::Cache;
 use crate::log::free_segments::{FreeSegments, Recycling};
-use crate::log::segment::{Place, SEGMENT_HEADER_LEN, Segment, SegmentName, next_segment_len, segment_len};
+use crate::log::segment::{
+    Place, SEGMENT_HEADER_LEN, Segment, SegmentName, next_segment_len, segment_len,
+};
 use crate::log::spare::Spare;
 use crate::recovery::{Recovered, Recovery, recover, recover_protected};
 use crate::snapshot::files::{Snapshots, is_no_space};
@@ -107,7 +113,8 @@ pub struct Store {
     coverage: CoverageMarks,
 }
 
-/// A save that found the disk full before anything was written. For the caller its sync just takes long.
+/// A save that found the disk full before anything was written. For the caller its sync just takes
+/// long.
 #[derive(Debug)]
 struct DeferredSave {
     save: Save,
@@ -119,8 +126,13 @@ struct DeferredSave {
 }
 
 impl Store {
-    /// Opens a log created by `init`: reads all of it, repairs its end after a crash, and makes that durable.
-    pub fn open(mut disk: impl Disk + 'static, identity: &Identity, options: Options) -> Result<(Store, Recovered), OpenError> {
+    /// Opens a log created by `init`: reads all of it, repairs its end after a crash, and makes
+    /// that durable.
+    pub fn open(
+        mut disk: impl Disk + 'static,
+        identity: &Identity,
+        options: Options,
+    ) -> Result<(Store, Recovered), OpenError> {
         let segment_len = segment_len(options.max_log_bytes.unwrap_or(LOG_BYTES_DEFAULT));
         let Recovery {
             mut recovered,
@@ -150,7 +162,11 @@ impl Store {
         let mut store = Store {
             disk: Box::new(disk),
             identity: identity.clone(),
-            segment_len: if promised.is_some() { segment_len.max(PROTECTED_SEGMENT_LEN_MIN) } else { segment_len },
+            segment_len: if promised.is_some() {
+                segment_len.max(PROTECTED_SEGMENT_LEN_MIN)
+            } else {
+                segment_len
+            },
             promised,
             repairs,
             current,
@@ -184,7 +200,8 @@ impl Store {
         };
         match recovered.snapshot {
             Some(SnapshotInfo { meta: SnapshotMeta { last, time_ms }, .. }) if !holds_snapshot => {
-                // The last process ended after a received snapshot had got its name and before the base batch.
+                // The last process ended after a received snapshot had got its name and before the
+                // base batch.
                 recovered = recovered.installed(last, time_ms);
                 store.install(last, recovered.hard_state).map_err(OpenError::from)?;
             }
@@ -194,8 +211,13 @@ impl Store {
         Ok((store, recovered))
     }
 
-    /// Records this start of the process, and returns the last ones. `committed`: the newest that the log names.
-    pub fn record_start(&mut self, committed: Option<Start>, incarnation: Incarnation) -> Result<Vec<Start>, StoreError> {
+    /// Records this start of the process, and returns the last ones. `committed`: the newest that
+    /// the log names.
+    pub fn record_start(
+        &mut self,
+        committed: Option<Start>,
+        incarnation: Incarnation,
+    ) -> Result<Vec<Start>, StoreError> {
         if let Some(mut starts) = self.promised.as_ref().map(|promised| promised.starts.clone()) {
             starts::add(&mut starts, committed, incarnation);
             return self.record(|promised| promised.starts.clone_from(&starts)).map(|()| starts);
@@ -207,10 +229,14 @@ impl Store {
         })
     }
 
-    /// Adds an encoded entry, given in parts, that raft has accepted or appended. It replaces the entry at `index` and all later ones, and stays in memory at least
-    /// until it is written.
+    /// Adds an encoded entry, given in parts, that raft has accepted or appended. It replaces the
+    /// entry at `index` and all later ones, and stays in memory at least until it is written.
     pub fn stage(&mut self, index: Index, parts: &[&[u8]]) {
-        assert!(self.base.index < index && index <= self.last_index().next(), "entry {index} staged behind {}", self.last_index());
+        assert!(
+            self.base.index < index && index <= self.last_index().next(),
+            "entry {index} staged behind {}",
+            self.last_index()
+        );
         self.cache.put(index, parts);
         self.unsaved = Some(self.unsaved.map_or(index, |first| first.min(index)));
         if let Some(waiting) = &mut self.waiting {
@@ -220,21 +246,33 @@ impl Store {
         self.cache.shrink(self.cache_bytes, self.first_unsaved());
     }
 
-    /// Drops the written entries up to `last` from memory. The next ones then reuse memory that is still in the processor's cache.
+    /// Drops the written entries up to `last` from memory. The next ones then reuse memory that is
+    /// still in the processor's cache.
     pub fn evict(&mut self, last: Index) {
         self.cache.shrink(0, last.next().min(self.first_unsaved()));
     }
 
-    /// Writes a save as one batch and starts its sync. Its entries must be staged. After `Pending`, do not save anything until `poll_saved` returns
-    /// its id. On a full disk the save is pending until there is room: nothing was promised yet, so the node need not stop.
+    /// Writes a save as one batch and starts its sync. Its entries must be staged. After `Pending`,
+    /// do not save anything until `poll_saved` returns its id. On a full disk the save is pending
+    /// until there is room: nothing was promised yet, so the node need not stop.
     pub fn save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
         assert!(self.waiting.is_none(), "a save while another waits for room");
-        let first_index = save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
+        let first_index =
+            save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
         for (entry, index) in save.entries.iter().zip(first_index.0..) {
             assert_eq!(entry.index.0, index, "a save of entries that are not consecutive");
             let staged = self.cache.get(entry.index).expect("every entry of a save was staged");
-            assert_eq!(EntryHeader::decode(staged).map(|header| header.meta(entry.index)), Ok(*entry), "another entry was staged");
-            assert_eq!(staged.len(), entry.encoded_len(), "entry {} is not one whole entry", entry.index);
+            assert_eq!(
+                EntryHeader::decode(staged).map(|header| header.meta(entry.index)),
+                Ok(*entry),
+                "another entry was staged"
+            );
+            assert_eq!(
+                staged.len(),
+                entry.encoded_len(),
+                "entry {} is not one whole entry",
+                entry.index
+            );
         }
         let entries_len: usize = save.entries.iter().map(EntryMeta::encoded_len).sum();
         let batch_len = self.batch_len(entries_len as u64);
@@ -245,13 +283,18 @@ impl Store {
         for entry in &save.entries {
             entries.put(entry.index, self.cache.get(entry.index).as_slice());
         }
-        let restaged = save.entries.last().map(|last| last.index.next()).filter(|next| self.cache.last() >= Some(*next));
+        let restaged = save
+            .entries
+            .last()
+            .map(|last| last.index.next())
+            .filter(|next| self.cache.last() >= Some(*next));
         self.waiting = Some(DeferredSave { save: save.clone(), batch_len, entries, restaged });
         Ok(SaveStatus::Pending)
     }
 
     fn write_save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
-        let first_index = save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
+        let first_index =
+            save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
         let fields = BatchFields {
             kind: BatchKind::Entries,
             first_index,
@@ -285,7 +328,11 @@ impl Store {
     /// Returns the pending save once its sync has finished.
     pub fn poll_saved(&mut self) -> Result<Option<SaveId>, StoreError> {
         if self.has_room_again() {
-            let save = self.waiting.as_ref().map(|waiting| waiting.save.clone()).expect("it waits for room");
+            let save = self
+                .waiting
+                .as_ref()
+                .map(|waiting| waiting.save.clone())
+                .expect("it waits for room");
             return Ok((self.write_save(&save)? == SaveStatus::Synced).then_some(save.id));
         }
         if self.pending.is_none() && !self.poisoned {
@@ -303,24 +350,33 @@ impl Store {
     pub fn has_room_again(&self) -> bool {
         let fits = |waiting: &DeferredSave| {
             self.fits(waiting.batch_len)
-                || self.spare.is_ready() && SEGMENT_HEADER_LEN as u64 + waiting.batch_len <= self.spare.segment.size
+                || self.spare.is_ready()
+                    && SEGMENT_HEADER_LEN as u64 + waiting.batch_len <= self.spare.segment.size
         };
         !self.poisoned && self.waiting.as_ref().is_some_and(fits)
     }
 
-    /// Whether nothing proves yet that the last batch was synced: see `recovery`. On a full disk there is no seal.
+    /// Whether nothing proves yet that the last batch was synced: see `recovery`. On a full disk
+    /// there is no seal.
     pub fn needs_seal(&self) -> bool {
-        !self.sealed && self.is_idle() && !self.poisoned && (!self.no_space || self.fits(self.batch_len(0)))
+        !self.sealed
+            && self.is_idle()
+            && !self.poisoned
+            && (!self.no_space || self.fits(self.batch_len(0)))
     }
 
-    /// Writes and syncs the seal, an empty batch that repeats the hard state. Call it when the log is idle, and at a clean stop.
+    /// Writes and syncs the seal, an empty batch that repeats the hard state. Call it when the log
+    /// is idle, and at a clean stop.
     pub fn seal(&mut self) -> Result<(), StoreError> {
         let fields = self.empty_batch();
         if !self.make_room(self.batch_len(0))? {
             return Ok(());
         }
         self.poison_on_error(|store| {
-            assert!(store.pending.is_none() && store.waiting.is_none(), "a seal while a save is under way");
+            assert!(
+                store.pending.is_none() && store.waiting.is_none(),
+                "a seal while a save is under way"
+            );
             store.put_batch(&fields, 0)?;
             store.current.file.sync().map_err(io_error(store.current.name, "sync"))
         })?;
@@ -330,12 +386,16 @@ impl Store {
 
     /// Whether the next segment needs work. Call `prepare_slice` once per turn while it does.
     pub fn needs_prepare(&self) -> bool {
-        // Not while a save is pending: until the first batch of a segment is synced, no later data may look like a proof of that.
+        // Not while a save is pending: until the first batch of a segment is synced, no later data
+        // may look like a proof of that.
         let wanted = self.waiting.is_some() && !self.spare.is_ready();
-        self.pending.is_none() && !self.poisoned && (wanted || self.spare.is_behind(self.used, self.current.size))
+        self.pending.is_none()
+            && !self.poisoned
+            && (wanted || self.spare.is_behind(self.used, self.current.size))
     }
 
-    /// Recycles a file for the next segment, fills a slice of it, or finishes it. A full disk is not a failure yet: see `no_space`.
+    /// Recycles a file for the next segment, fills a slice of it, or finishes it. A full disk is
+    /// not a failure yet: see `no_space`.
     pub fn prepare_slice(&mut self) -> Result<(), StoreError> {
         if !self.needs_prepare() && !self.poisoned {
             return Ok(());
@@ -343,11 +403,22 @@ impl Store {
         self.poison_on_error(|store| {
             let name = store.spare.segment.name;
             let prepared = match store.recycling {
-                Some(recycling) if store.free.count() > 0 && store.spare.is_replaceable(store.segment_len) => {
+                Some(recycling)
+                    if store.free.count() > 0 && store.spare.is_replaceable(store.segment_len) =>
+                {
                     store.coverage.mark("a segment is recycled");
-                    store.spare.recycle(&mut *store.disk, store.identity.cluster_id, &mut store.free, recycling.salt(name))
+                    store.spare.recycle(
+                        &mut *store.disk,
+                        store.identity.cluster_id,
+                        &mut store.free,
+                        recycling.salt(name),
+                    )
                 }
-                _ => store.spare.prepare_slice(&mut *store.disk, store.identity.cluster_id, store.last_batch_len),
+                _ => store.spare.prepare_slice(
+                    &mut *store.disk,
+                    store.identity.cluster_id,
+                    store.last_batch_len,
+                ),
             };
             match prepared {
                 Err(error) if is_no_space(&error) => store.no_space = true,
@@ -360,8 +431,8 @@ impl Store {
         })
     }
 
-    /// Whether the disk was full when the next segment was last prepared. Refuse writes then: once the current segment is full too, saves have to
-    /// wait.
+    /// Whether the disk was full when the next segment was last prepared. Refuse writes then: once
+    /// the current segment is full too, saves have to wait.
     pub fn no_space(&self) -> bool {
         self.no_space || self.waiting.is_some()
     }
@@ -462,14 +533,22 @@ impl Store {
     }
 
     fn log_end(&self) -> LogEnd {
-        LogEnd { base_index: self.base.index, last_index: self.written_last(), hard_state: self.hard_state }
+        LogEnd {
+            base_index: self.base.index,
+            last_index: self.written_last(),
+            hard_state: self.hard_state,
+        }
     }
 
     fn first_unsaved(&self) -> Index {
         self.unsaved.unwrap_or(Index(u64::MAX))
     }
 
-    fn write_batch(&mut self, fields: &BatchFields, entry_count: usize) -> Result<SyncStatus, StoreError> {
+    fn write_batch(
+        &mut self,
+        fields: &BatchFields,
+        entry_count: usize,
+    ) -> Result<SyncStatus, StoreError> {
         assert!(self.pending.is_none(), "a save while another is under way");
         self.put_batch(fields, entry_count)?;
         let status = self.current.file.start_sync().map_err(io_error(self.current.name, "sync"))?;
@@ -484,15 +563,20 @@ impl Store {
         // For a save that has waited, its own entries.
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
         let last_index = Index(fields.first_index.0 + entry_count as u64 - 1);
-        let body_len = batch::body_len(source.range(fields.first_index, last_index).map_or(0, <[u8]>::len) as u64);
-        let (Ok(count), true) = (u32::try_from(entry_count), body_len <= u64::from(BATCH_BODY_LEN_MAX)) else {
+        let body_len = batch::body_len(
+            source.range(fields.first_index, last_index).map_or(0, <[u8]>::len) as u64,
+        );
+        let (Ok(count), true) =
+            (u32::try_from(entry_count), body_len <= u64::from(BATCH_BODY_LEN_MAX))
+        else {
             return Err(StoreError::BatchTooLong { len: body_len });
         };
         let log_end = self.log_end();
         let admitted = log_end.check_next(fields, count);
         assert!(
             admitted.is_ok(),
-            "a save that could not be opened again, {admitted:?}: {fields:?} with {count} entries behind {log_end:?}"
+            "a save that could not be opened again, {admitted:?}: {fields:?} with {count} entries \
+             behind {log_end:?}"
         );
 
         let batch_len = self.batch_len(body_len);
@@ -500,20 +584,38 @@ impl Store {
             self.roll(batch_len)?;
         }
         let Segment { name, size, salt, file } = &self.current;
-        let (name, seed) = (*name, Seed { cluster_id: self.identity.cluster_id, segment: *name, offset: self.used, salt: *salt });
+        let (name, seed) = (
+            *name,
+            Seed {
+                cluster_id: self.identity.cluster_id,
+                segment: *name,
+                offset: self.used,
+                salt: *salt,
+            },
+        );
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
-        let entries = source.range(fields.first_index, last_index).expect("they were staged, and are not saved yet");
-        let (header, padding) = batch::header_and_padding(&seed, fields, count, entries, self.promised.is_some());
+        let entries = source
+            .range(fields.first_index, last_index)
+            .expect("they were staged, and are not saved yet");
+        let (header, padding) =
+            batch::header_and_padding(&seed, fields, count, entries, self.promised.is_some());
         let end_mark = salt.end_mark(size - self.used - batch_len);
-        file.write_tail(self.used, &[&header, entries, padding, end_mark]).map_err(io_error(name, "write"))?;
+        file.write_tail(self.used, &[&header, entries, padding, end_mark])
+            .map_err(io_error(name, "write"))?;
 
         if fields.kind == BatchKind::Base {
-            self.reset_log(EntryId { index: fields.first_index.prev(), term: fields.last_entry_term });
+            self.reset_log(EntryId {
+                index: fields.first_index.prev(),
+                term: fields.last_entry_term,
+            });
         }
         let covered = self.snapshots.newest().map_or(Index(0), |newest| newest.meta.last.index);
-        for (replaced, index) in self.places.drain(self.position(fields.first_index)..).zip(fields.first_index.0..) {
+        for (replaced, index) in
+            self.places.drain(self.position(fields.first_index)..).zip(fields.first_index.0..)
+        {
             self.entry_bytes -= u64::from(replaced.len);
-            self.below_snapshot_bytes -= if index <= covered.0 { u64::from(replaced.len) } else { 0 };
+            self.below_snapshot_bytes -=
+                if index <= covered.0 { u64::from(replaced.len) } else { 0 };
             self.loaded.clear();
         }
         self.terms.truncate(fields.first_index);
@@ -522,7 +624,10 @@ impl Store {
         for index in (fields.first_index.0..).take(entry_count) {
             let encoded = source.get(Index(index)).expect("it was staged, and is not saved yet");
             self.places.push_back(Place::new(name, offset, encoded));
-            self.terms.push(Index(index), EntryHeader::decode(encoded).map_or(fields.last_entry_term, |header| header.term));
+            self.terms.push(
+                Index(index),
+                EntryHeader::decode(encoded).map_or(fields.last_entry_term, |header| header.term),
+            );
             offset += encoded.len() as u64;
             self.entry_bytes += encoded.len() as u64;
         }
@@ -536,10 +641,15 @@ impl Store {
         self.used + batch_len <= self.current.size
     }
 
-    /// Makes room for a batch of this length, and waits as long as necessary. Returns false if the disk is full; then nothing has changed.
+    /// Makes room for a batch of this length, and waits as long as necessary. Returns false if the
+    /// disk is full; then nothing has changed.
     fn make_room(&mut self, batch_len: u64) -> Result<bool, StoreError> {
         let is_too_long = self.batch_len(BATCH_BODY_LEN_MAX.into()) < batch_len;
-        if self.fits(batch_len) || is_too_long { self.poison_on_error(|_| Ok(true)) } else { self.prepare_spare(batch_len) }
+        if self.fits(batch_len) || is_too_long {
+            self.poison_on_error(|_| Ok(true))
+        } else {
+            self.prepare_spare(batch_len)
+        }
     }
 
     /// Like `make_room`, in the next segment.
@@ -559,7 +669,9 @@ impl Store {
     /// Switches to the next segment.
     fn roll(&mut self, batch_len: u64) -> Result<(), StoreError> {
         let name = self.spare.segment.name;
-        self.spare.make_ready(&mut *self.disk, self.identity.cluster_id, batch_len).map_err(io_error(name, "preparing"))?;
+        self.spare
+            .make_ready(&mut *self.disk, self.identity.cluster_id, batch_len)
+            .map_err(io_error(name, "preparing"))?;
         let spare_len = next_segment_len(self.segment_len, self.spare.segment.size);
         self.spare.take(spare_len, &mut self.current);
         self.used = SEGMENT_HEADER_LEN as u64;
@@ -574,7 +686,10 @@ impl Store {
 
     fn assert_present(&self, first: Index, last: Index) {
         let (base, end) = (self.base.index, self.last_index());
-        assert!(base < first && last <= end, "entries {first} to {last} were asked for, the log has those behind {base} up to {end}");
+        assert!(
+            base < first && last <= end,
+            "entries {first} to {last} were asked for, the log has those behind {base} up to {end}"
+        );
     }
 
     /// The position of an entry in `places`.
@@ -582,13 +697,24 @@ impl Store {
         usize::try_from(index.0 - self.base.index.0 - 1).expect("a position in a queue in memory")
     }
 
-    /// An entry from memory. If it is not there, loads it with those after it: up to `last`, and up to `len_max` bytes of its segment.
-    fn get_or_load(&mut self, index: Index, last: Index, len_max: usize) -> Result<&[u8], StoreError> {
+    /// An entry from memory. If it is not there, loads it with those after it: up to `last`, and up
+    /// to `len_max` bytes of its segment.
+    fn get_or_load(
+        &mut self,
+        index: Index,
+        last: Index,
+        len_max: usize,
+    ) -> Result<&[u8], StoreError> {
         if self.cached_entry(index).is_none() {
             let place = |index| self.places[self.position(index)];
             let first = place(index);
-            let later = (index.0 + 1..=last.0).map(Index).take_while(|index| self.cache.get(*index).is_none()).map(place);
-            let near = later.take_while(|later| later.segment() == first.segment() && later.range_from(&first).end <= len_max);
+            let later = (index.0 + 1..=last.0)
+                .map(Index)
+                .take_while(|index| self.cache.get(*index).is_none())
+                .map(place);
+            let near = later.take_while(|later| {
+                later.segment() == first.segment() && later.range_from(&first).end <= len_max
+            });
             let places: Vec<Place> = std::iter::once(first).chain(near).collect();
             self.poison_on_error(|store| store.load(index, &places))?;
         }
@@ -598,7 +724,8 @@ impl Store {
         Ok(self.cached_entry(index).expect("it was just loaded"))
     }
 
-    /// Loads entries of one segment with one read, up to the first damaged one. Headers of batches may lie between them.
+    /// Loads entries of one segment with one read, up to the first damaged one. Headers of batches
+    /// may lie between them.
     fn load(&mut self, first: Index, places: &[Place]) -> Result<(), StoreError> {
         self.loaded.clear();
         let (segment, offset) = (places[0].segment(), places[0].offset());
@@ -617,7 +744,9 @@ impl Store {
         bytes.resize(len, 0); // as at the start: a cut that took only zeros has lost nothing
         for (place, index) in places.iter().zip(first.0..) {
             match bytes.get(place.range_from(&places[0])) {
-                Some(encoded) if crc32c::crc32c(encoded) == place.crc => self.loaded.put(Index(index), &[encoded]),
+                Some(encoded) if crc32c::crc32c(encoded) == place.crc => {
+                    self.loaded.put(Index(index), &[encoded])
+                }
                 _ => break,
             }
         }
@@ -635,7 +764,10 @@ impl Store {
     }
 
     /// Fails if any earlier call has failed.
-    fn poison_on_error<T>(&mut self, act: impl FnOnce(&mut Store) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn poison_on_error<T>(
+        &mut self,
+        act: impl FnOnce(&mut Store) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         if self.poisoned {
             return Err(StoreError::Poisoned);
         }

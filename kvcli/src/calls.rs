@@ -8,7 +8,9 @@ use std::io::{
 };
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, CallNumber, ClerkError, Driver, Op, Overview, Request, ResumeToken, Tried, Written};
+use clerk::{
+    Answer, CallNumber, ClerkError, Driver, Op, Overview, Request, ResumeToken, Tried, Written,
+};
 use interrupts::Interrupts;
 
 use crate::cli::settings::{Settings, clerk, finish_line};
@@ -27,7 +29,11 @@ pub(crate) fn run(
 ) -> Result<Answer, Failure> {
     let interrupts = Interrupts::catch()?;
     let hint = |error: &ClerkError| hint(error, settings);
-    let wrap = |error: ClerkError| Failure::Clerk { finish: error.resume().map(&finish), hint: hint(&error), error };
+    let wrap = |error: ClerkError| Failure::Clerk {
+        finish: error.resume().map(&finish),
+        hint: hint(&error),
+        error,
+    };
     clerk.watch_descriptor(interrupts.descriptor()).map_err(wrap)?;
     let began = Instant::now();
     let call = match settings.resume {
@@ -37,10 +43,12 @@ pub(crate) fn run(
     let mut told = !io::stderr().is_terminal();
     let mut interrupted = false;
     let outcome = loop {
-        let wait = if told { Duration::from_secs(3600) } else { QUIET.saturating_sub(began.elapsed()) };
+        let wait =
+            if told { Duration::from_secs(3600) } else { QUIET.saturating_sub(began.elapsed()) };
         match clerk.turn(wait) {
             Ok(finished) => {
-                if let Some((_, outcome)) = finished.into_iter().find(|(number, _)| *number == call) {
+                if let Some((_, outcome)) = finished.into_iter().find(|(number, _)| *number == call)
+                {
                     break outcome;
                 }
             }
@@ -57,18 +65,30 @@ pub(crate) fn run(
     };
     clerk.unwatch_descriptor(interrupts.descriptor()).map_err(wrap)?;
     outcome.map_err(|error| match interrupted {
-        true => Failure::Interrupted { signal: interrupts.last(), finish: error.resume().map(&finish), error },
+        true => Failure::Interrupted {
+            signal: interrupts.last(),
+            finish: error.resume().map(&finish),
+            error,
+        },
         false => wrap(error),
     })
 }
 
-/// Makes one write. If it is interrupted or its outcome is unknown, the error has the command that settles it.
-pub(crate) fn settle(settings: &Settings, op: Op<'_>, name: &str, arguments: &str) -> Result<Written, Failure> {
+/// Makes one write. If it is interrupted or its outcome is unknown, the error has the command that
+/// settles it.
+pub(crate) fn settle(
+    settings: &Settings,
+    op: Op<'_>,
+    name: &str,
+    arguments: &str,
+) -> Result<Written, Failure> {
     let request = Request::from(op);
     if let Some(token) = settings.resume
         && !token.is_of(&request)
     {
-        return Err(Failure::Usage("--resume: the token was made for another command, key or value".into()));
+        return Err(Failure::Usage(
+            "--resume: the token was made for another command, key or value".into(),
+        ));
     }
     let finish = |token: &ResumeToken| finish_line(settings, token, &format!("{name} {arguments}"));
     let mut clerk = clerk(settings)?;
@@ -79,9 +99,11 @@ pub(crate) fn settle(settings: &Settings, op: Op<'_>, name: &str, arguments: &st
 }
 
 fn waiting(clerk: &Driver, call: CallNumber, settings: &Settings) -> String {
-    let mut text = format!("waiting up to {} (Ctrl-C ends it)", humantime::format_duration(settings.timeout));
+    let mut text =
+        format!("waiting up to {} (Ctrl-C ends it)", humantime::format_duration(settings.timeout));
     for tried in clerk.tried(call) {
-        text += &format!("\n  {}", escape(tried.to_string().as_bytes())); // the text may come from a node
+        // the text may come from a node
+        text += &format!("\n  {}", escape(tried.to_string().as_bytes()));
     }
     text
 }
@@ -92,7 +114,8 @@ pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     if !reason.is_before_greeting() || settings.endpoints.len() > 1 {
         return None;
     }
-    let others = "other members may be alive; name them, too: --endpoints HOST:PORT,HOST:PORT,... or KVCLI_ENDPOINTS";
+    let others = "other members may be alive; name them, too: --endpoints HOST:PORT,HOST:PORT,... \
+                  or KVCLI_ENDPOINTS";
     Some(match settings.endpoints_are_default && matches!(error, ClerkError::NotDone { .. }) {
         true => format!("{others}\nto try it out, start a node: kvnode dev"),
         false => others.into(),
@@ -103,7 +126,9 @@ pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
 pub(crate) fn unreachable(settings: &Settings, overview: &Overview) -> Failure {
     let endpoints = overview.tried();
     let error = match overview.refusal() {
-        Some(message) => ClerkError::Refused { message: message.to_owned(), resume: None, endpoints },
+        Some(message) => {
+            ClerkError::Refused { message: message.to_owned(), resume: None, endpoints }
+        }
         None => ClerkError::NotDone { endpoints },
     };
     Failure::Clerk { hint: hint(&error, settings), error, finish: None }
@@ -130,13 +155,24 @@ mod tests {
             resume: None,
             shared_clerk: Default::default(),
         };
-        let not_done = |reason| ClerkError::NotDone { endpoints: vec![Tried { address: "127.0.0.1:7117".into(), reason }] };
+        let not_done = |reason| ClerkError::NotDone {
+            endpoints: vec![Tried { address: "127.0.0.1:7117".into(), reason }],
+        };
         let nobody = not_done(Reason::Connect("connection refused".into()));
         let text = hint(&nobody, &settings(1, true)).unwrap();
         assert!(text.contains("kvnode dev") && text.contains("KVCLI_ENDPOINTS"), "{text}");
         let text = hint(&nobody, &settings(1, false)).unwrap();
-        assert!(text.contains("other members may be alive") && text.contains("--endpoints") && !text.contains("kvnode dev"), "{text}");
+        assert!(
+            text.contains("other members may be alive")
+                && text.contains("--endpoints")
+                && !text.contains("kvnode dev"),
+            "{text}"
+        );
         assert_eq!(hint(&nobody, &settings(3, false)), None, "they are named");
-        assert_eq!(hint(&not_done(Reason::NotLeader(None)), &settings(1, true)), None, "somebody is there");
+        assert_eq!(
+            hint(&not_done(Reason::NotLeader(None)), &settings(1, true)),
+            None,
+            "somebody is there"
+        );
     }
 }

@@ -63,10 +63,13 @@ Options:
 ";
 
 const AFTER_HELP: &str = "
-VALUE is literal, but `-` means all bytes of standard input. In scripts: kvcli put --literal -- \"$key\" \"$value\"
+VALUE is literal, but `-` means all bytes of standard input. In scripts: kvcli put --literal -- \
+                          \"$key\" \"$value\"
 
-Exit codes: 0 done; 1 no (missing key, lost cas, not healthy, no such member); 2 usage; 3 not done, safe to retry; 4 unknown, the write may have happened;
-5 refused (another cluster, no permission); 6 rejected (too large, empty key); 7 changes that are no longer kept; 74 local I/O; 130 interrupted; 141 closed pipe.
+Exit codes: 0 done; 1 no (missing key, lost cas, not healthy, no such member); 2 usage; 3 not \
+                          done, safe to retry; 4 unknown, the write may have happened;
+5 refused (another cluster, no permission); 6 rejected (too large, empty key); 7 changes that are \
+                          no longer kept; 74 local I/O; 130 interrupted; 141 closed pipe.
 
 Examples:
   kvcli put greeting hello
@@ -81,7 +84,12 @@ static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("KVCLI_COM
 
 /// Read and write the keys of a kvraft cluster, and manage it.
 #[derive(Parser, Debug)]
-#[command(name = "kvcli", version = VERSION.as_str(), help_template = TEMPLATE, after_help = AFTER_HELP)]
+#[command(
+    name = "kvcli",
+    version = VERSION.as_str(),
+    help_template = TEMPLATE,
+    after_help = AFTER_HELP
+)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
@@ -89,18 +97,22 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// A word that cannot occur as an argument, since arguments have no zero bytes. It is used to ask the parser what an ordinary word would be.
+/// A word that cannot occur as an argument, since arguments have no zero bytes. It is used to ask
+/// the parser what an ordinary word would be.
 pub(crate) const PLAIN: &str = "\0";
 
 #[derive(Args, Clone, Default, Debug)]
 pub(crate) struct Global {
-    /// Nodes to connect to; the other members are learned from the first that answers [env: KVCLI_ENDPOINTS] [default: 127.0.0.1:7117].
+    /// Nodes to connect to; the other members are learned from the first that answers [env:
+    /// KVCLI_ENDPOINTS] [default: 127.0.0.1:7117].
     #[arg(long, value_name = "HOST:PORT,...")]
     pub(crate) endpoints: Option<String>,
-    /// The timeout of one request, including all retries: 300ms, 5s, 1m [env: KVCLI_TIMEOUT] [default: 5s; wait: 30s].
+    /// The timeout of one request, including all retries: 300ms, 5s, 1m [env: KVCLI_TIMEOUT]
+    /// [default: 5s; wait: 30s].
     #[arg(long, value_name = "TIME")]
     pub(crate) timeout: Option<String>,
-    /// The output format [env: KVCLI_OUTPUT] [default: table on a terminal; else raw for get, plain for the others].
+    /// The output format [env: KVCLI_OUTPUT] [default: table on a terminal; else raw for get, plain
+    /// for the others].
     #[arg(short, long, value_name = "MODE")]
     pub(crate) output: Option<String>,
     /// Every KEY is NAME/KEY in the cluster, and is printed without NAME/ [env: KVCLI_NAMESPACE].
@@ -108,7 +120,8 @@ pub(crate) struct Global {
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
-    /// Settle the write, or continue the load, that printed this token. The write takes effect at most once. Run the command exactly as printed.
+    /// Settle the write, or continue the load, that printed this token. The write takes effect at
+    /// most once. Run the command exactly as printed.
     #[arg(long, value_name = "TOKEN")]
     pub(crate) resume: Option<ResumeToken>,
 }
@@ -123,17 +136,32 @@ impl Global {
             ("resume", self.resume.is_some()),
             ("namespace", self.namespace.is_some()),
         ];
-        given.into_iter().filter_map(|(name, is_given)| is_given.then_some(name)).chain(self.tls.given().map(|(name, _)| name))
+        given
+            .into_iter()
+            .filter_map(|(name, is_given)| is_given.then_some(name))
+            .chain(self.tls.given().map(|(name, _)| name))
     }
 }
 
 /// Whether a command uses this option of `Global`.
 pub(crate) fn uses(command: &str, option: &str) -> bool {
     match option {
-        "resume" => ["put", "append", "delete", "cas", "incr", "txn", "lease", "load"].contains(&command),
-        "namespace" => {
-            !["backup", "lease", "status", "doctor", "wait", "member", "transfer-leader", "cluster", "user", "demo"].contains(&command)
+        "resume" => {
+            ["put", "append", "delete", "cas", "incr", "txn", "lease", "load"].contains(&command)
         }
+        "namespace" => ![
+            "backup",
+            "lease",
+            "status",
+            "doctor",
+            "wait",
+            "member",
+            "transfer-leader",
+            "cluster",
+            "user",
+            "demo",
+        ]
+        .contains(&command),
         _ => command != "demo", // it starts its own cluster
     }
 }
@@ -145,16 +173,19 @@ pub(crate) fn definition() -> clap::Command {
     all.mut_subcommands(|command| {
         let name = command.get_name().to_owned();
         let used = options.iter().filter(|option| uses(&name, option.get_id().as_str()));
-        command.args(used.map(|option| option.clone().global(true).display_order(900))) // after its own options
+        // after its own options
+        command.args(used.map(|option| option.clone().global(true).display_order(900)))
     })
 }
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Write VALUE under KEY, and wait until a majority has it on disk. Exits 4 if the outcome is unknown.
+    /// Write VALUE under KEY, and wait until a majority has it on disk. Exits 4 if the outcome is
+    /// unknown.
     #[command(
         visible_alias = "set",
-        after_help = "Examples:\n  kvcli put greeting hello\n  kvcli put --ttl 10m session/17 - < session.json"
+        after_help = "Examples:\n  kvcli put greeting hello\n  kvcli put --ttl 10m session/17 - < \
+                      session.json"
     )]
     Put {
         #[command(flatten)]
@@ -162,10 +193,14 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// Append VALUE to the value of KEY (a missing key is an empty value), and wait until a majority has it on disk.
-    #[command(after_help = "Examples:\n  kvcli append log 'one more line'\n  date | kvcli append log -")]
+    /// Append VALUE to the value of KEY (a missing key is an empty value), and wait until a
+    /// majority has it on disk.
+    #[command(
+        after_help = "Examples:\n  kvcli append log 'one more line'\n  date | kvcli append log -"
+    )]
     Append(Write),
-    /// Print the value of KEY, including the effect of every write that has finished. Waits for a majority. Exits 1 if there is no such key.
+    /// Print the value of KEY, including the effect of every write that has finished. Waits for a
+    /// majority. Exits 1 if there is no such key.
     ///
     /// Several keys are printed with their values, as they all were at one point in time.
     #[command(after_help = "Examples:\n  kvcli get greeting\n  kvcli get -o json alice bob")]
@@ -173,15 +208,18 @@ pub(crate) enum Command {
         /// Any bytes, at most 64 KiB. Several: at most 1024, with 2 MiB of values.
         #[arg(value_name = "KEY", required = true)]
         keys: Vec<OsString>,
-        /// Read from any node without waiting for a majority. The data may be stale; its age is printed on standard error.
+        /// Read from any node without waiting for a majority. The data may be stale; its age is
+        /// printed on standard error.
         #[arg(long)]
         stale: bool,
     },
     /// Remove KEY, or all keys that begin with PREFIX, and wait until a majority has that on disk.
     #[command(visible_aliases = ["del", "rm"], after_help = "Examples:\n  kvcli delete --must-exist greeting || echo 'it was not there'\n  kvcli delete --prefix session/ --dry-run")]
     Delete(DeleteArgs),
-    /// Write VALUE under KEY if the key is as expected, and wait until a majority has it on disk. Exits 1 if it is not: nothing is changed.
-    #[command(after_help = "Examples:\n  kvcli cas --absent lock \"$HOSTNAME\"\n  kvcli cas counter --expect 41 42")]
+    /// Write VALUE under KEY if the key is as expected, and wait until a majority has it on disk.
+    /// Exits 1 if it is not: nothing is changed.
+    #[command(after_help = "Examples:\n  kvcli cas --absent lock \"$HOSTNAME\"\n  kvcli cas \
+                            counter --expect 41 42")]
     Cas {
         #[command(flatten)]
         expected: Expected,
@@ -190,7 +228,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// Add N to the number that KEY holds, wait until a majority has it on disk, and print the sum. Exits 1 if the value is not a number.
+    /// Add N to the number that KEY holds, wait until a majority has it on disk, and print the sum.
+    /// Exits 1 if the value is not a number.
     #[command(after_help = "Examples:\n  kvcli incr visits\n  kvcli incr stock -3")]
     Incr {
         /// Any bytes, at most 64 KiB. A missing key is 0.
@@ -199,74 +238,99 @@ pub(crate) enum Command {
         #[arg(value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         amount: i64,
     },
-    /// Grant, renew, end and list leases. Keys that are written with a lease are deleted when it ends.
+    /// Grant, renew, end and list leases. Keys that are written with a lease are deleted when it
+    /// ends.
     ///
     /// A lease ends when its TTL has passed since it was granted or last renewed, never earlier.
     #[command(
-        after_help = "Examples:\n  lease=$(kvcli lease grant 10s) && kvcli put --lease $lease web/$HOSTNAME up\n  kvcli lease keep $lease --every 3s",
+        after_help = "Examples:\n  lease=$(kvcli lease grant 10s) && kvcli put --lease $lease \
+                      web/$HOSTNAME up\n  kvcli lease keep $lease --every 3s",
         subcommand_required = true
     )]
     Lease {
         #[command(subcommand)]
         command: LeaseCommand,
     },
-    /// Run COMMAND while holding the lock NAME, and exit with its exit code. If the lock is lost meanwhile, the exit code is never 0.
+    /// Run COMMAND while holding the lock NAME, and exit with its exit code. If the lock is lost
+    /// meanwhile, the exit code is never 0.
     ///
-    /// COMMAND follows `--`. All its processes are stopped before another client can get the lock, even if kvcli is killed.
-    /// KV_LOCK_TOKEN is set for COMMAND: a transaction with `check-lock NAME TOKEN` changes nothing once the lock has been lost. Without COMMAND it prints
-    /// the token and holds the lock until Ctrl-C, or until its parent process ends.
+    /// COMMAND follows `--`. All its processes are stopped before another client can get the lock,
+    /// even if kvcli is killed. KV_LOCK_TOKEN is set for COMMAND: a transaction with
+    /// `check-lock NAME TOKEN` changes nothing once the lock has been lost. Without COMMAND it
+    /// prints the token and holds the lock until Ctrl-C, or until its parent process ends.
     #[command(after_help = "Examples:\n  kvcli lock backup -- ./backup.sh\n  kvcli lock --list")]
     Lock(LockArgs),
-    /// Write several keys atomically if all checks hold. Waits until a majority has it on disk. Exits 1 if a check fails.
+    /// Write several keys atomically if all checks hold. Waits until a majority has it on disk.
+    /// Exits 1 if a check fails.
     ///
-    /// A line of FILE is `check KEY CONDITION`, `check-lock NAME TOKEN`, `put KEY VALUE [ttl TIME | lease ID]`, `append KEY VALUE`, `delete KEY` or `incr KEY [N]`, its words
-    /// quoted as in a shell. CONDITION is `absent`, `exists`, `version N`, `value V` or `unchanged-since POSITION`. FILE may also be a JSON document.
-    #[command(
-        after_help = "Examples:\n  kvcli txn transfer.txt\n  printf 'check alice exists\\nincr alice -5\\nincr bob 5\\n' | kvcli txn"
-    )]
+    /// A line of FILE is `check KEY CONDITION`, `check-lock NAME TOKEN`,
+    /// `put KEY VALUE [ttl TIME | lease ID]`, `append KEY VALUE`, `delete KEY` or `incr KEY [N]`,
+    /// its words quoted as in a shell. CONDITION is `absent`, `exists`, `version N`, `value V` or
+    /// `unchanged-since POSITION`. FILE may also be a JSON document.
+    #[command(after_help = "Examples:\n  kvcli txn transfer.txt\n  printf 'check alice \
+                            exists\\nincr alice -5\\nincr bob 5\\n' | kvcli txn")]
     Txn {
         /// Left out, or `-`: standard input.
         file: Option<PathBuf>,
     },
     /// Print keys and values in byte order, as of one point in time. Waits for a majority first.
-    #[command(visible_alias = "ls", after_help = "Examples:\n  kvcli scan user/\n  kvcli ls --keys-only --from a --to b --limit 10")]
+    #[command(
+        visible_alias = "ls",
+        after_help = "Examples:\n  kvcli scan user/\n  kvcli ls --keys-only --from a --to b \
+                      --limit 10"
+    )]
     Scan(ScanArgs),
-    /// Print every change of keys as it happens, in order and without gaps, until Ctrl-C. Then print the position to resume from.
+    /// Print every change of keys as it happens, in order and without gaps, until Ctrl-C. Then
+    /// print the position to resume from.
     ///
-    /// A line is the event (put, append, delete, expire), the key, and its new value or what was appended.
-    #[command(after_help = "Examples:\n  kvcli watch config/ -o json\n  kvcli watch config/ --into /etc/app --exec 'systemctl reload app'")]
+    /// A line is the event (put, append, delete, expire), the key, and its new value or what was
+    /// appended.
+    #[command(after_help = "Examples:\n  kvcli watch config/ -o json\n  kvcli watch config/ \
+                            --into /etc/app --exec 'systemctl reload app'")]
     Watch(WatchArgs),
-    /// Print all keys and values in byte order, as they all were at one point in time, in lines that `load` reads. Waits for a majority first.
+    /// Print all keys and values in byte order, as they all were at one point in time, in lines
+    /// that `load` reads. Waits for a majority first.
     ///
-    /// A line is the key, a tab, and the value; or a JSON document if key or value does not fit that format. On a terminal: as scan.
+    /// A line is the key, a tab, and the value; or a JSON document if key or value does not fit
+    /// that format. On a terminal: as scan.
     #[command(after_help = "Examples:\n  kvcli dump > all.tsv\n  kvcli dump -o jsonl | jq -r .key")]
     Dump {
-        /// Read from any node without waiting for a majority. The data may be stale; its age is printed on standard error.
+        /// Read from any node without waiting for a majority. The data may be stale; its age is
+        /// printed on standard error.
         #[arg(long)]
         stale: bool,
     },
-    /// Write a key and its value for each line of FILE, up to 64 at a time, and wait until a majority has them all on disk.
+    /// Write a key and its value for each line of FILE, up to 64 at a time, and wait until a
+    /// majority has them all on disk.
     ///
-    /// A line is the key, a tab, and the value up to the line feed: any bytes, no escapes. A line that begins with `{` is JSON: key or
-    /// key_b64, value or value_b64. Lines with the same key keep their order. If it ends early, it prints the line to continue with.
-    /// A backup and the exports of etcd and Consul are recognised, and verified before the first write. In other formats a line is a record.
-    #[command(
-        after_help = "Examples:\n  kvcli load monday.backup --prefix app/\n  kvcli --endpoints old dump | kvcli --endpoints new load"
-    )]
+    /// A line is the key, a tab, and the value up to the line feed: any bytes, no escapes. A line
+    /// that begins with `{` is JSON: key or key_b64, value or value_b64. Lines with the same key
+    /// keep their order. If it ends early, it prints the line to continue with. A backup and the
+    /// exports of etcd and Consul are recognised, and verified before the first write. In other
+    /// formats a line is a record.
+    #[command(after_help = "Examples:\n  kvcli load monday.backup --prefix app/\n  kvcli \
+                            --endpoints old dump | kvcli --endpoints new load")]
     Load(LoadArgs),
-    /// Save all keys, users and leases in FILE, as they all were at one point in time. `kvnode restore` makes a new cluster from it.
+    /// Save all keys, users and leases in FILE, as they all were at one point in time.
+    /// `kvnode restore` makes a new cluster from it.
     ///
-    /// FILE gets its name when it is complete and on disk. It has checksums: `kvcli backup verify FILE` finds damage.
-    #[command(after_help = "Examples:\n  kvcli backup \"kvraft-$(date +%F).backup\"\n  kvcli backup verify kvraft-2027-01-31.backup")]
+    /// FILE gets its name when it is complete and on disk. It has checksums:
+    /// `kvcli backup verify FILE` finds damage.
+    #[command(after_help = "Examples:\n  kvcli backup \"kvraft-$(date +%F).backup\"\n  kvcli \
+                            backup verify kvraft-2027-01-31.backup")]
     Backup(BackupArgs),
-    /// Show the status of every member. Exits 0 if the cluster is healthy, 1 if it is not, and 3 if no node answers.
-    #[command(after_help = "Examples:\n  kvcli status --watch\n  kvcli status -o json | jq -r .verdict")]
+    /// Show the status of every member. Exits 0 if the cluster is healthy, 1 if it is not, and 3 if
+    /// no node answers.
+    #[command(
+        after_help = "Examples:\n  kvcli status --watch\n  kvcli status -o json | jq -r .verdict"
+    )]
     Status {
         /// Repeat every second, until Ctrl-C (130).
         #[arg(long)]
         watch: bool,
     },
-    /// Find what is wrong with the members, their disks, clocks and settings, and print what to do. Takes two seconds. Exits 0 if it finds nothing, else 1.
+    /// Find what is wrong with the members, their disks, clocks and settings, and print what to do.
+    /// Takes two seconds. Exits 0 if it finds nothing, else 1.
     #[command(after_help = "Examples:\n  kvcli doctor\n  kvcli doctor -o jsonl | jq -r .finding")]
     Doctor,
     /// Wait until a leader serves. Exits 3 if none does within the timeout (30s).
@@ -278,39 +342,54 @@ pub(crate) enum Command {
     },
     /// List and change the members of the cluster. Writes and reads continue meanwhile.
     #[command(
-        after_help = "Examples:\n  kvcli member add n4=10.0.0.4:7217\n  kvcli member replace n3 n3=10.0.0.9:7217",
+        after_help = "Examples:\n  kvcli member add n4=10.0.0.4:7217\n  kvcli member replace n3 \
+                      n3=10.0.0.9:7217",
         subcommand_required = true
     )]
     Member {
         #[command(subcommand)]
         command: MemberCommand,
     },
-    /// Transfer leadership to NAME, or to a voter that the leader chooses. Writes and reads wait a few milliseconds.
+    /// Transfer leadership to NAME, or to a voter that the leader chooses. Writes and reads wait a
+    /// few milliseconds.
     #[command(after_help = "Examples:\n  kvcli transfer-leader\n  kvcli transfer-leader n2")]
     TransferLeader {
         /// The next leader.
         name: Option<String>,
     },
     /// Show and pin the level of the cluster: which operations and formats its members may use.
-    #[command(after_help = "Examples:\n  kvcli cluster level\n  kvcli cluster pin-level 1", subcommand_required = true)]
+    #[command(
+        after_help = "Examples:\n  kvcli cluster level\n  kvcli cluster pin-level 1",
+        subcommand_required = true
+    )]
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
     },
-    /// Manage users and their roles. Until there is an admin of all keys, every client has full access.
+    /// Manage users and their roles. Until there is an admin of all keys, every client has full
+    /// access.
     ///
     /// A user is identified by its token, or by a certificate with the same name.
-    #[command(after_help = "Examples:\n  kvcli user grant app write app/\n  kvcli user token app app.token", subcommand_required = true)]
+    #[command(
+        after_help = "Examples:\n  kvcli user grant app write app/\n  kvcli user token app \
+                      app.token",
+        subcommand_required = true
+    )]
     User(UserArgs),
-    /// Measure the cluster: many clients on one thread, each sending its next request when the last one has finished. Exits 1 on any error.
-    #[command(after_help = "Examples:\n  kvcli bench --op get --clients 256\n  kvcli bench --clients 16 --failover --seconds 30 --json")]
+    /// Measure the cluster: many clients on one thread, each sending its next request when the last
+    /// one has finished. Exits 1 on any error.
+    #[command(after_help = "Examples:\n  kvcli bench --op get --clients 256\n  kvcli bench \
+                            --clients 16 --failover --seconds 30 --json")]
     Bench(BenchArgs),
-    /// Read commands from standard input, one per line, without the name of the program; one connection serves them all.
+    /// Read commands from standard input, one per line, without the name of the program; one
+    /// connection serves them all.
     ///
-    /// On a terminal with history and completion. Otherwise it stops at the first command that exits with more than 1, and exits with that code.
+    /// On a terminal with history and completion. Otherwise it stops at the first command that
+    /// exits with more than 1, and exits with that code.
     #[command(after_help = "Examples:\n  kvcli shell\n  kvcli shell < commands.txt")]
     Shell,
-    /// Start three nodes on this machine, try them, kill the leader while clients write, and clean up. Needs no root and no fixed port.
+    /// Start three nodes on this machine, try them, kill the leader while clients write, and clean
+    /// up. Needs no root and no fixed port.
     #[command(after_help = "Examples:\n  kvcli demo\n  kvcli demo --keep ./cluster")]
     Demo(DemoArgs),
 }
@@ -319,7 +398,8 @@ pub(crate) enum Command {
 pub(crate) enum MemberCommand {
     /// List the members, with their addresses and the problems of those that are not ready.
     List,
-    /// Add a member, and print the command that starts it. It becomes a voter by itself when it has caught up.
+    /// Add a member, and print the command that starts it. It becomes a voter by itself when it has
+    /// caught up.
     Add {
         /// Its name, and the address at which the other nodes reach it.
         #[arg(value_name = "NAME=HOST:PORT", value_parser = parse_member)]
@@ -340,7 +420,8 @@ pub(crate) enum MemberCommand {
     Remove {
         /// The member.
         name: String,
-        /// Even if too few of the remaining voters answer. Then nothing can be written until they do.
+        /// Even if too few of the remaining voters answer. Then nothing can be written until they
+        /// do.
         #[arg(long)]
         force: bool,
     },
@@ -371,8 +452,15 @@ pub(crate) struct LockArgs {
     /// Exit with 1 if it is not free within this time; 0s: at once. By default, wait indefinitely.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     pub(crate) wait: Option<Duration>,
-    /// The time between SIGTERM and SIGKILL for processes that must end. It is shorter if the lock expires sooner.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration, requires = "command")]
+    /// The time between SIGTERM and SIGKILL for processes that must end. It is shorter if the lock
+    /// expires sooner.
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "10s",
+        value_parser = humantime::parse_duration,
+        requires = "command"
+    )]
     pub(crate) grace: Duration,
     /// List the holders and waiters of locks.
     #[arg(long, conflicts_with_all = ["shared", "ttl", "wait", "command"])]
@@ -413,7 +501,8 @@ pub(crate) enum LeaseCommand {
 pub(crate) enum ClusterCommand {
     /// Print the level, and the highest one that all members support.
     Level,
-    /// Keep the level at N while an upgrade is tried, so that a downgrade remains possible; `none` lets it rise again.
+    /// Keep the level at N while an upgrade is tried, so that a downgrade remains possible; `none`
+    /// lets it rise again.
     PinLevel {
         /// The present level or a higher one, or `none`.
         #[arg(value_name = "N|none", value_parser = parse_pin)]
@@ -431,13 +520,17 @@ pub(crate) enum Pin {
 fn parse_pin(text: &str) -> Result<Pin, String> {
     match text {
         "none" => Ok(Pin::Nowhere),
-        number => number.parse().map(Pin::At).map_err(|_| "a level is a number from 1, or `none`".to_owned()),
+        number => number
+            .parse()
+            .map(Pin::At)
+            .map_err(|_| "a level is a number from 1, or `none`".to_owned()),
     }
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DemoArgs {
-    /// Keep the cluster's data in DIR, which must be empty or not exist yet, and print how to start it again.
+    /// Keep the cluster's data in DIR, which must be empty or not exist yet, and print how to start
+    /// it again.
     #[arg(long, value_name = "DIR")]
     pub(crate) keep: Option<PathBuf>,
 }
@@ -447,7 +540,8 @@ pub(crate) struct DemoArgs {
 pub(crate) struct Write {
     /// Any bytes, at most 64 KiB.
     pub(crate) key: OsString,
-    /// Any bytes, at most 1 MiB; required unless --file is given. `-`: all of standard input, nothing added or removed.
+    /// Any bytes, at most 1 MiB; required unless --file is given. `-`: all of standard input,
+    /// nothing added or removed.
     #[arg(allow_hyphen_values = true, conflicts_with = "file")]
     pub(crate) value: Option<OsString>,
     /// Read the value from FILE.
@@ -460,7 +554,9 @@ pub(crate) struct Write {
 
 impl Write {
     pub(crate) fn reads_stdin(&self) -> bool {
-        self.file.is_none() && !self.literal && self.value.as_ref().is_some_and(|value| value == "-")
+        self.file.is_none()
+            && !self.literal
+            && self.value.as_ref().is_some_and(|value| value == "-")
     }
 }
 
@@ -553,7 +649,8 @@ pub(crate) struct ScanArgs {
     /// Print at most this many keys.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
-    /// Read from any node without waiting for a majority. The data may be stale; its age is printed on standard error.
+    /// Read from any node without waiting for a majority. The data may be stale; its age is printed
+    /// on standard error.
     #[arg(long)]
     pub(crate) stale: bool,
 }
@@ -562,22 +659,29 @@ pub(crate) struct ScanArgs {
 pub(crate) struct WatchArgs {
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// Start after this position, for example where an earlier watch has ended. Exits 7 if no node keeps these changes any more [default: from now on].
+    /// Start after this position, for example where an earlier watch has ended. Exits 7 if no node
+    /// keeps these changes any more [default: from now on].
     #[arg(long, value_name = "POSITION")]
     pub(crate) since: Option<u64>,
-    /// Print the existing keys first, then every later change. With --since: only if the changes since then are no longer kept.
+    /// Print the existing keys first, then every later change. With --since: only if the changes
+    /// since then are no longer kept.
     #[arg(long)]
     pub(crate) with_state: bool,
     /// Exit after this many changes. Those of one transaction are not separated.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
-    /// Run COMMAND in a shell for each change, instead of printing it: KV_EVENT, KV_KEY, KV_VERSION and KV_POSITION are set, and the value is its
-    /// standard input.
+    /// Run COMMAND in a shell for each change, instead of printing it: KV_EVENT, KV_KEY, KV_VERSION
+    /// and KV_POSITION are set, and the value is its standard input.
     #[arg(long, value_name = "COMMAND")]
     pub(crate) exec: Option<OsString>,
-    /// Keep DIR equal to the keys that begin with PREFIX: a file for each, named by the rest of the key. COMMAND then runs after the start, and once for each
-    /// group of changes that has changed a file.
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["from", "to", "keys_only", "since", "with_state"])]
+    /// Keep DIR equal to the keys that begin with PREFIX: a file for each, named by the rest of the
+    /// key. COMMAND then runs after the start, and once for each group of changes that has changed
+    /// a file.
+    #[arg(
+        long,
+        value_name = "DIR",
+        conflicts_with_all = ["from", "to", "keys_only", "since", "with_state"]
+    )]
     pub(crate) into: Option<PathBuf>,
 }
 
@@ -649,7 +753,9 @@ impl Command {
     /// The key and the value, if the command writes one.
     pub(crate) fn write(&self) -> Option<&Write> {
         match self {
-            Command::Put { write, .. } | Command::Append(write) | Command::Cas { write, .. } => Some(write),
+            Command::Put { write, .. } | Command::Append(write) | Command::Cas { write, .. } => {
+                Some(write)
+            }
             _ => None,
         }
     }
@@ -659,8 +765,12 @@ impl Command {
 pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
     let ttl = parse_timeout(text)?;
     match ttl.as_millis() {
-        ms if ms < TTL_MS_MIN.into() => Err(format!("{text:?} is too short: a lease lasts at least {TTL_MS_MIN}ms")),
-        ms if ms > TTL_MS_MAX.into() => Err(format!("{text:?} is too long: a lease lasts at most ten years")),
+        ms if ms < TTL_MS_MIN.into() => {
+            Err(format!("{text:?} is too short: a lease lasts at least {TTL_MS_MIN}ms"))
+        }
+        ms if ms > TTL_MS_MAX.into() => {
+            Err(format!("{text:?} is too long: a lease lasts at most ten years"))
+        }
         _ => Ok(ttl),
     }
 }
@@ -668,17 +778,25 @@ pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
 /// The command must end before the lock does, which takes some time.
 fn parse_lock_ttl(text: &str) -> Result<Duration, String> {
     let ttl = parse_ttl(text)?;
-    if ttl < Duration::from_secs(1) { Err(format!("{text:?} is too short: a lock lasts at least 1s")) } else { Ok(ttl) }
+    if ttl < Duration::from_secs(1) {
+        Err(format!("{text:?} is too short: a lock lasts at least 1s"))
+    } else {
+        Ok(ttl)
+    }
 }
 
 pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, String> {
-    text.parse().map(LeaseId).map_err(|_| "the ID of a lease is a number, as `kvcli lease grant` prints it".to_owned())
+    text.parse()
+        .map(LeaseId)
+        .map_err(|_| "the ID of a lease is a number, as `kvcli lease grant` prints it".to_owned())
 }
 
 /// For example `300ms`, `5s`, `1m 30s`.
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
-        Ok(timeout) if timeout.is_zero() => Err(format!("{text:?} is not a valid timeout (expected 300ms, 5s, 1m)")),
+        Ok(timeout) if timeout.is_zero() => {
+            Err(format!("{text:?} is not a valid timeout (expected 300ms, 5s, 1m)"))
+        }
         Ok(timeout) => Ok(timeout),
         Err(_) => Err(format!("{text:?} is not a duration (expected 300ms, 5s, 1m)")),
     }
@@ -696,7 +814,10 @@ mod tests {
     #[test]
     fn every_command_is_in_a_group_of_the_help_and_has_two_examples() {
         for command in Cli::command().get_subcommands() {
-            let listed = TEMPLATE.lines().filter(|line| line.trim_start().split(' ').next() == Some(command.get_name())).count();
+            let listed = TEMPLATE
+                .lines()
+                .filter(|line| line.trim_start().split(' ').next() == Some(command.get_name()))
+                .count();
             assert_eq!(listed, 1, "{} in the help", command.get_name());
             let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             assert_eq!(examples.matches("\n  ").count(), 2, "examples of {}", command.get_name());

@@ -52,7 +52,9 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
             Ok([key]) => get(key, stale, settings),
             Err(keys) => get_many(&keys, stale, settings),
         },
-        Command::Delete(DeleteArgs { key: Some(key), must_exist, .. }) => delete(key, must_exist, settings),
+        Command::Delete(DeleteArgs { key: Some(key), must_exist, .. }) => {
+            delete(key, must_exist, settings)
+        }
         Command::Delete(args) => prefixes::delete(&args, settings),
         Command::Cas { expected, lease, write } => cas(expected, lease, write, settings),
         Command::Incr { key, amount } => incr(&key, amount, settings),
@@ -116,11 +118,20 @@ fn delete(key: OsString, must_exist: bool, settings: &Settings) -> Result<(), Fa
     say(|out| output::written(out, settings.mode, &written))
 }
 
-fn cas(expected: Expected, lease: LeaseArgs, write: Write, settings: &Settings) -> Result<(), Failure> {
+fn cas(
+    expected: Expected,
+    lease: LeaseArgs,
+    write: Write,
+    settings: &Settings,
+) -> Result<(), Failure> {
     let key = &stored_key(settings, &write.key)?;
     let (expect, mut arguments) = match &expected {
-        Expected { expect: Some(value), .. } => (Expect::Value(value.as_bytes()), format!("--expect={}", quote(value.as_bytes()))),
-        Expected { version: Some(version), .. } => (Expect::Version(*version), format!("--version {version}")),
+        Expected { expect: Some(value), .. } => {
+            (Expect::Value(value.as_bytes()), format!("--expect={}", quote(value.as_bytes())))
+        }
+        Expected { version: Some(version), .. } => {
+            (Expect::Version(*version), format!("--version {version}"))
+        }
         Expected { .. } => (Expect::Absent, "--absent".into()),
     };
     let source = Source::of(&write);
@@ -135,8 +146,12 @@ fn cas(expected: Expected, lease: LeaseArgs, write: Write, settings: &Settings) 
     has_lease(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))?;
     match (written.outcome, written.version) {
-        (WriteOutcome::NotSwapped, 0) => Err(Failure::No(format!("not swapped: no such key: {name}"))),
-        (WriteOutcome::NotSwapped, version) => Err(Failure::No(format!("not swapped: {name} is at version {version}"))),
+        (WriteOutcome::NotSwapped, 0) => {
+            Err(Failure::No(format!("not swapped: no such key: {name}")))
+        }
+        (WriteOutcome::NotSwapped, version) => {
+            Err(Failure::No(format!("not swapped: {name} is at version {version}")))
+        }
         _ => Ok(()),
     }
 }
@@ -148,14 +163,19 @@ fn incr(key: &OsStr, amount: i64, settings: &Settings) -> Result<(), Failure> {
     let name = escape(key.as_bytes());
     match written.outcome {
         WriteOutcome::Incremented(_) => say(|out| output::written(out, settings.mode, &written)),
-        WriteOutcome::Overflow => Err(Failure::No(format!("not incremented: {name} would not fit in 64 bits"))),
-        _ => Err(Failure::No(format!("not incremented: {name} does not hold a 64-bit number (decimal digits, no line feed)"))),
+        WriteOutcome::Overflow => {
+            Err(Failure::No(format!("not incremented: {name} would not fit in 64 bits")))
+        }
+        _ => Err(Failure::No(format!(
+            "not incremented: {name} does not hold a 64-bit number (decimal digits, no line feed)"
+        ))),
     }
 }
 
 fn get(key: OsString, stale: bool, settings: &Settings) -> Result<(), Failure> {
     let stored = stored_key(settings, &key)?;
-    let request = if stale { Request::GetStale { key: stored } } else { Request::Get { key: stored } };
+    let request =
+        if stale { Request::GetStale { key: stored } } else { Request::Get { key: stored } };
     let mut clerk = clerk(settings)?;
     let (value, position) = match calls::run(&mut clerk, request, settings, |_| String::new())? {
         Answer::Value { value, position } => (value, position),
@@ -176,7 +196,10 @@ fn get(key: OsString, stale: bool, settings: &Settings) -> Result<(), Failure> {
 fn get_many(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failure> {
     let stored = keys.iter().map(|key| stored_key(settings, key)).collect::<Result<Vec<_>, _>>()?;
     let mut clerk = clerk(settings)?;
-    let Answer::Page { mut page, .. } = calls::run(&mut clerk, Request::GetMany { keys: stored, stale }, settings, |_| String::new())?
+    let Answer::Page { mut page, .. } =
+        calls::run(&mut clerk, Request::GetMany { keys: stored, stale }, settings, |_| {
+            String::new()
+        })?
     else {
         unreachable!("a read of several keys is answered by a page")
     };
@@ -186,8 +209,13 @@ fn get_many(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), F
     settings.namespace.strip(&mut page.items);
     say(|out| output::Items::new(settings.mode, false).write(out, &page.items))?;
     let is_missing = |key: &&OsString| page.items.iter().all(|item| item.key != key.as_bytes());
-    let missing: Vec<String> = keys.iter().filter(is_missing).map(|key| escape(key.as_bytes())).collect();
-    if missing.is_empty() { Ok(()) } else { Err(Failure::No(format!("no such key: {}", missing.join(", ")))) }
+    let missing: Vec<String> =
+        keys.iter().filter(is_missing).map(|key| escape(key.as_bytes())).collect();
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::No(format!("no such key: {}", missing.join(", "))))
+    }
 }
 
 fn status(settings: &Settings) -> Result<(), Failure> {
@@ -202,22 +230,34 @@ fn status(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Uses a linearizable read, since only that proves that a leader serves. It reads no key, so it needs no role.
+/// Uses a linearizable read, since only that proves that a leader serves. It reads no key, so it
+/// needs no role.
 fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(settings)?;
-    calls::run(&mut clerk, Request::GetMany { keys: Vec::new(), stale: false }, settings, |_| String::new())?;
+    calls::run(&mut clerk, Request::GetMany { keys: Vec::new(), stale: false }, settings, |_| {
+        String::new()
+    })?;
     let interrupts = Interrupts::catch()?;
     loop {
         let overview = clerk.health().map_err(plainly)?;
-        // Not the verdict: members whose memory is full must be restarted one by one, to raise their limit.
-        let is_missing = |row: &Row| row.member.as_ref().is_some_and(|member| member.role == MemberRole::Joining || row.problem.is_some());
+        // Not the verdict: members whose memory is full must be restarted one by one, to raise
+        // their limit.
+        let is_missing = |row: &Row| {
+            row.member
+                .as_ref()
+                .is_some_and(|member| member.role == MemberRole::Joining || row.problem.is_some())
+        };
         if !all || overview.verdict <= Verdict::Degraded && !overview.rows.iter().any(is_missing) {
             return say(|out| output::ready(out, settings.mode, &overview));
         }
         let endpoints = overview.tried();
         if interrupts.came() {
-            return Err(Failure::Interrupted { signal: interrupts.last(), error: ClerkError::NotDone { endpoints }, finish: None });
+            return Err(Failure::Interrupted {
+                signal: interrupts.last(),
+                error: ClerkError::NotDone { endpoints },
+                finish: None,
+            });
         }
         if began.elapsed() + LOOK_AGAIN >= settings.timeout {
             return Err(Failure::Clerk {
@@ -239,22 +279,32 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
         eprintln!("{prepared}{warmup} s are warm-up, {seconds} s are measured (Ctrl-C ends it)");
     }
     let options = settings.tls.options()?;
-    let report =
-        match crate::commands::bench::run(args, &settings.endpoints, &options, &settings.namespace, settings.timeout, interrupts.as_fd()) {
-            Ok(report) => report,
-            Err(BenchError::Interrupted) => {
-                interrupts.came(); // takes the signal, which would end the process otherwise
-                return Err(Failure::Stopped(interrupts.last()));
-            }
-            Err(BenchError::Prepare(error)) => {
-                let hint = calls::hint(&error, settings);
-                return Err(Failure::Clerk { error, finish: None, hint });
-            }
-        };
+    let report = match crate::commands::bench::run(
+        args,
+        &settings.endpoints,
+        &options,
+        &settings.namespace,
+        settings.timeout,
+        interrupts.as_fd(),
+    ) {
+        Ok(report) => report,
+        Err(BenchError::Interrupted) => {
+            interrupts.came(); // takes the signal, which would end the process otherwise
+            return Err(Failure::Stopped(interrupts.last()));
+        }
+        Err(BenchError::Prepare(error)) => {
+            let hint = calls::hint(&error, settings);
+            return Err(Failure::Clerk { error, finish: None, hint });
+        }
+    };
     let mode = if args.json { Mode::Json } else { settings.mode };
     say(|out| output::bench(out, mode, args, &report))?;
     match &report.first_error {
-        Some(first) => Err(Failure::No(format!("{} errors, the first: {}", report.errors, escape(first.as_bytes())))),
+        Some(first) => Err(Failure::No(format!(
+            "{} errors, the first: {}",
+            report.errors,
+            escape(first.as_bytes())
+        ))),
         None => Ok(()),
     }
 }
@@ -267,5 +317,8 @@ fn operand(key: &OsStr) -> String {
 
 /// The key with its namespace. An empty key is an error.
 fn stored_key(settings: &Settings, key: &OsStr) -> Result<Vec<u8>, Failure> {
-    settings.namespace.stored_key(key.as_bytes()).map_err(|reason| plainly(ClerkError::Rejected { reason }))
+    settings
+        .namespace
+        .stored_key(key.as_bytes())
+        .map_err(|reason| plainly(ClerkError::Rejected { reason }))
 }

@@ -1,4 +1,5 @@
-//! `kvcli demo`: starts three real nodes, shows the first commands, kills the leader under load, and checks that no data was lost.
+//! `kvcli demo`: starts three real nodes, shows the first commands, kills the leader under load,
+//! and checks that no data was lost.
 //!
 //! Its steps, in order:
 //!
@@ -7,7 +8,8 @@
 //! 3. `failover` kills the leader while clients append, and `judge` checks the result;
 //! 4. on a terminal, the user gets a shell, with `Controls` for the nodes.
 //!
-//! The nodes end with the demo, even after SIGKILL. If the directory could not be deleted, the next demo deletes it.
+//! The nodes end with the demo, even after SIGKILL. If the directory could not be deleted, the next
+//! demo deletes it.
 
 mod cluster; // the nodes as processes
 mod context; // the nodes, the terminal and the signals
@@ -30,13 +32,18 @@ pub(crate) use self::shell::Controls;
 use crate::cli::DemoArgs;
 
 const NODES: usize = 3;
-/// A small log, to spare the disk: segments have a quarter of this length, are filled with zeros in advance, and there are two per node.
+/// A small log, to spare the disk: segments have a quarter of this length, are filled with zeros in
+/// advance, and there are two per node.
 const RUN_ARGS: [&str; 2] = ["--max-log-bytes", "16MiB"];
 
-/// Runs the demo. Returns the exit code: 0 only if every check has passed. On a terminal, `shell` runs before the end.
+/// Runs the demo. Returns the exit code: 0 only if every check has passed. On a terminal, `shell`
+/// runs before the end.
 ///
 /// Call it before starting other threads, so that they inherit the blocked signals.
-pub(crate) fn run(args: &DemoArgs, shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>) -> u8 {
+pub(crate) fn run(
+    args: &DemoArgs,
+    shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>,
+) -> u8 {
     let error = match start_and_run(args, shell) {
         Ok(()) => return 0,
         Err(error) => error,
@@ -56,13 +63,17 @@ pub(crate) fn run(args: &DemoArgs, shell: impl FnOnce(&mut Controls<'_>) -> anyh
     }
 }
 
-fn start_and_run(args: &DemoArgs, shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn start_and_run(
+    args: &DemoArgs,
+    shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let interrupts = Interrupts::catch().context("cannot catch signals")?;
     let kvnode = launcher::find_program("kvnode")?;
     let kvcli = std::env::current_exe().context("cannot find our own program")?;
     let dir = match &args.keep {
         Some(dir) => DemoDir::kept(dir).with_context(|| format!("cannot use {}", dir.display()))?,
-        None => DemoDir::temporary(&std::env::temp_dir()).context("cannot make a temporary directory")?,
+        None => DemoDir::temporary(&std::env::temp_dir())
+            .context("cannot make a temporary directory")?,
     };
     let cluster = LocalCluster::start(kvnode, dir.path().to_owned(), NODES, &RUN_ARGS)?;
     let mut demo = DemoContext::new(cluster, interrupts, kvcli)?;
@@ -72,7 +83,10 @@ fn start_and_run(args: &DemoArgs, shell: impl FnOnce(&mut Controls<'_>) -> anyho
     played.and(stopped)
 }
 
-fn run_steps(demo: &mut DemoContext, shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn run_steps(
+    demo: &mut DemoContext,
+    shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     demo.open()?;
     say(&demo.table())?;
     tour::tour(demo)?;
@@ -81,7 +95,10 @@ fn run_steps(demo: &mut DemoContext, shell: impl FnOnce(&mut Controls<'_>) -> an
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         let (endpoints, kvcli) = (demo.cluster.endpoints(), demo.kvcli_as_typed());
         say(&format!("\nIn a browser, the cluster as it changes:\n  {}", demo.cluster.page))?;
-        say(&format!("\nIn a second terminal:\n  export KVCLI_ENDPOINTS={endpoints}\n  {kvcli} get greeting\n"))?;
+        say(&format!(
+            "\nIn a second terminal:\n  export KVCLI_ENDPOINTS={endpoints}\n  {kvcli} get \
+             greeting\n"
+        ))?;
         say(r"Here: \kill leader, \status, any kvcli command, help; Ctrl-D ends it.")?;
         shell(&mut Controls(demo))?;
     }
@@ -91,9 +108,13 @@ fn run_steps(demo: &mut DemoContext, shell: impl FnOnce(&mut Controls<'_>) -> an
 fn stop(mut demo: DemoContext, dir: DemoDir) -> anyhow::Result<()> {
     let stopped = demo.cluster.stop();
     if dir.is_kept() {
-        let commands: String = (0..NODES).map(|at| format!("\n  {}", demo.cluster.run_line(at))).collect();
+        let commands: String =
+            (0..NODES).map(|at| format!("\n  {}", demo.cluster.run_line(at))).collect();
         let (dir, endpoints) = (dir.path().display(), demo.cluster.endpoints());
-        say(&format!("stopped; kept in {dir}. Start it again with these, each in a terminal of its own:{commands}"))?;
+        say(&format!(
+            "stopped; kept in {dir}. Start it again with these, each in a terminal of its \
+             own:{commands}"
+        ))?;
         say(&format!("and for kvcli:\n  export KVCLI_ENDPOINTS={endpoints}"))?;
     } else {
         dir.leave().context("cannot remove the temporary directory")?;

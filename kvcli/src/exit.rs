@@ -13,10 +13,16 @@ use crate::failure::Failure;
 use crate::output;
 
 /// Runs a command and returns its exit code.
-pub(crate) fn run(cli: Cli, shared_clerk: &SharedClerk, command: impl FnOnce(Command, &Settings) -> Result<u8, Failure>) -> u8 {
-    let json = is_json(cli.global.output.as_deref()) || matches!(&cli.command, Command::Bench(args) if args.json);
+pub(crate) fn run(
+    cli: Cli,
+    shared_clerk: &SharedClerk,
+    command: impl FnOnce(Command, &Settings) -> Result<u8, Failure>,
+) -> u8 {
+    let json = is_json(cli.global.output.as_deref())
+        || matches!(&cli.command, Command::Bench(args) if args.json);
     let settings = Settings::new(cli.global, &cli.command, |name| std::env::var_os(name));
-    let settings = settings.map(|settings| Settings { shared_clerk: shared_clerk.clone(), ..settings });
+    let settings =
+        settings.map(|settings| Settings { shared_clerk: shared_clerk.clone(), ..settings });
     report(settings.and_then(|settings| command(cli.command, &settings)), json)
 }
 
@@ -38,7 +44,9 @@ fn exit_code(failure: &Failure) -> u8 {
             ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } => 3,
             ClerkError::Conflict { .. } | ClerkError::BufferLost { .. } => 3,
             ClerkError::Unknown { .. } => 4,
-            ClerkError::Refused { .. } | ClerkError::Denied { .. } | ClerkError::Rejected { reason: RejectedReason::Level } => 5,
+            ClerkError::Refused { .. }
+            | ClerkError::Denied { .. }
+            | ClerkError::Rejected { reason: RejectedReason::Level } => 5,
             ClerkError::Rejected { .. } => 6,
             ClerkError::PositionGone { .. } => 7,
             ClerkError::Local { .. } => 74,
@@ -56,7 +64,11 @@ fn print_error(failure: &Failure, code: u8, json: bool) {
     if code == 141 {
         return; // the reader of the output has closed it
     }
-    let text = if json { serde_json::to_string(&failure.json(code)).unwrap_or_default() } else { failure.text() };
+    let text = if json {
+        serde_json::to_string(&failure.json(code)).unwrap_or_default()
+    } else {
+        failure.text()
+    };
     if !text.is_empty() {
         let _ = output::at_once(|out| writeln!(out, "{text}")); // ignore errors of stderr
     }
@@ -67,7 +79,10 @@ pub(crate) fn not_a_command(error: &clap::Error, words: &[OsString], json: bool)
     let is_error = error.use_stderr();
     if is_error && wants_json(words).unwrap_or(json) {
         let message = error.render().to_string();
-        return report(Err(Failure::Usage(message.trim_end().trim_start_matches("error: ").into())), true);
+        return report(
+            Err(Failure::Usage(message.trim_end().trim_start_matches("error: ").into())),
+            true,
+        );
     }
     match error.print() {
         Err(error) if !is_error => report(Err(Failure::Output(error)), json),
@@ -83,9 +98,18 @@ pub(crate) fn is_json(output: Option<&str>) -> bool {
 
 /// The output mode on a command line that cannot be parsed.
 fn wants_json(words: &[OsString]) -> Option<bool> {
-    let args: Vec<String> = words.iter().map(|arg| arg.to_string_lossy().into_owned()).take_while(|arg| arg != "--").collect();
-    let separate = args.windows(2).filter(|pair| pair[0] == "-o" || pair[0] == "--output").map(|pair| pair[1].as_str());
-    let joined = args.iter().filter_map(|arg| arg.strip_prefix("--output=").or(arg.strip_prefix("-o").filter(|rest| !rest.is_empty())));
+    let args: Vec<String> = words
+        .iter()
+        .map(|arg| arg.to_string_lossy().into_owned())
+        .take_while(|arg| arg != "--")
+        .collect();
+    let separate = args
+        .windows(2)
+        .filter(|pair| pair[0] == "-o" || pair[0] == "--output")
+        .map(|pair| pair[1].as_str());
+    let joined = args.iter().filter_map(|arg| {
+        arg.strip_prefix("--output=").or(arg.strip_prefix("-o").filter(|rest| !rest.is_empty()))
+    });
     let flag = separate.chain(joined).last().map(|mode| mode.trim_start_matches('=').to_string());
     flag.map(|mode| is_json(Some(&mode)))
 }

@@ -69,19 +69,27 @@ impl From<io::Error> for Failure {
 }
 
 impl Failure {
-    /// The text for people: what happened, every server that was tried, and what to do. Empty if nothing needs to be said.
+    /// The text for people: what happened, every server that was tried, and what to do. Empty if
+    /// nothing needs to be said.
     pub(crate) fn text(&self) -> String {
         if let Failure::Lines { done, unsettled, why } = self {
             let outcomes = match unsettled {
                 None => lines_done(*done),
-                Some(Unsettled { line, reads_stdin: false, .. }) => format!("{done} lines done\nfinish safely with: {line}"),
-                Some(Unsettled { line, .. }) => format!("{done} lines done; this reads the same input again\nfinish safely with: {line}"),
+                Some(Unsettled { line, reads_stdin: false, .. }) => {
+                    format!("{done} lines done\nfinish safely with: {line}")
+                }
+                Some(Unsettled { line, .. }) => format!(
+                    "{done} lines done; this reads the same input again\nfinish safely with: \
+                     {line}"
+                ),
             };
             return format!("{}\n{outcomes}", why.text());
         }
         let mut text = format!("kvcli: {}", self.message());
         let (error, finish, hint) = match self {
-            Failure::NotHealthy(_) | Failure::Stopped(_) | Failure::Exited(_) => return String::new(),
+            Failure::NotHealthy(_) | Failure::Stopped(_) | Failure::Exited(_) => {
+                return String::new();
+            }
             Failure::Clerk { error, finish, hint } => (error, finish, hint.as_ref()),
             Failure::Interrupted { error, finish, .. } => (error, finish, None),
             Failure::No(_)
@@ -95,10 +103,15 @@ impl Failure {
         };
         for tried in error.endpoints() {
             let line = match (error, &tried.reason) {
-                (ClerkError::Refused { message, .. }, Reason::Refused(_, said)) if said == message => format!("{}: refused", tried.address),
+                (ClerkError::Refused { message, .. }, Reason::Refused(_, said))
+                    if said == message =>
+                {
+                    format!("{}: refused", tried.address)
+                }
                 _ => tried.to_string(),
             };
-            let _ = write!(text, "\n  {}", escape(line.as_bytes())); // writing to a String cannot fail
+            // writing to a String cannot fail
+            let _ = write!(text, "\n  {}", escape(line.as_bytes()));
         }
         if let Some(hint) = hint {
             let _ = write!(text, "\n{hint}");
@@ -115,10 +128,16 @@ impl Failure {
             let error = why.json(code);
             let outcomes = match unsettled {
                 None => lines_done(*done),
-                Some(Unsettled { line, .. }) => format!("{done} lines done, finish safely with: {line}"),
+                Some(Unsettled { line, .. }) => {
+                    format!("{done} lines done, finish safely with: {line}")
+                }
             };
             let resume = unsettled.as_ref().map(|unsettled| unsettled.token.to_string());
-            return json::Error { message: format!("{}; {outcomes}", error.message), resume, ..error };
+            return json::Error {
+                message: format!("{}; {outcomes}", error.message),
+                resume,
+                ..error
+            };
         }
         let (error, hint) = match self {
             Failure::Clerk { error, hint, .. } => (Some(error), hint.as_deref()),
@@ -133,16 +152,25 @@ impl Failure {
             },
             outcome: self.outcome(),
             resume: error.and_then(ClerkError::resume).map(ToString::to_string),
-            endpoints: error.map_or(&[][..], ClerkError::endpoints).iter().map(json::Endpoint::new).collect(),
+            endpoints: error
+                .map_or(&[][..], ClerkError::endpoints)
+                .iter()
+                .map(json::Endpoint::new)
+                .collect(),
         }
     }
 
     fn message(&self) -> String {
         match self {
-            Failure::No(message) | Failure::NotHealthy(message) | Failure::Usage(message) => message.clone(),
+            Failure::No(message) | Failure::NotHealthy(message) | Failure::Usage(message) => {
+                message.clone()
+            }
             Failure::Lines { why, .. } => why.message(),
             Failure::OtherInput(number) => {
-                format!("--resume: line {number} is not the one that the token was made for: other input, or another --from-line")
+                format!(
+                    "--resume: line {number} is not the one that the token was made for: other \
+                     input, or another --from-line"
+                )
             }
             Failure::Local(error) => format!("{error:#}"),
             Failure::Output(error) => format!("standard output: {error}"),
@@ -159,14 +187,17 @@ impl Failure {
             Failure::No(_) | Failure::NotHealthy(_) => Some("no"),
             Failure::Usage(_) | Failure::OtherInput(_) | Failure::Local(_) => Some("not_done"),
             Failure::Lines { why, .. } => why.outcome(),
-            Failure::Output(_) | Failure::Stopped(_) | Failure::Exited(_) => None, // the request is done, only its result could not be printed
+            // the request is done, only its result could not be printed
+            Failure::Output(_) | Failure::Stopped(_) | Failure::Exited(_) => None,
             Failure::Clerk { error, .. } | Failure::Interrupted { error, .. } => match error {
                 ClerkError::NotDone { .. }
                 | ClerkError::ScanLost { .. }
                 | ClerkError::Conflict { .. }
                 | ClerkError::BufferLost { .. }
                 | ClerkError::Refused { resume: None, .. } => Some("not_done"),
-                ClerkError::Unknown { .. } | ClerkError::Refused { resume: Some(_), .. } => Some("unknown"),
+                ClerkError::Unknown { .. } | ClerkError::Refused { resume: Some(_), .. } => {
+                    Some("unknown")
+                }
                 ClerkError::Denied { .. } | ClerkError::Rejected { .. } => Some("rejected"),
                 ClerkError::Local { .. } => None,
                 _ => Some("no"),
@@ -182,16 +213,28 @@ fn lines_done(done: u64) -> String {
 fn what_became(error: &ClerkError) -> String {
     match error {
         ClerkError::NotDone { .. } => "not done, safe to retry".into(),
-        ClerkError::ScanLost { .. } => "not done: the node that served the scan cannot continue it; safe to retry".into(),
-        ClerkError::Unknown { resume: Some(_), .. } => "unknown: the write may have happened, or may yet".into(),
-        ClerkError::Unknown { resume: None, .. } => {
-            "unknown: the write may have happened, and the cluster has forgotten its session: look at the key".into()
+        ClerkError::ScanLost { .. } => {
+            "not done: the node that served the scan cannot continue it; safe to retry".into()
         }
+        ClerkError::Unknown { resume: Some(_), .. } => {
+            "unknown: the write may have happened, or may yet".into()
+        }
+        ClerkError::Unknown { resume: None, .. } => "unknown: the write may have happened, and \
+                                                     the cluster has forgotten its session: look \
+                                                     at the key"
+            .into(),
         ClerkError::Refused { message, resume, .. } => {
-            let token = if resume.is_some() { " (the token is still valid at its own cluster)" } else { "" };
+            let token = if resume.is_some() {
+                " (the token is still valid at its own cluster)"
+            } else {
+                ""
+            };
             format!("refused: {}{token}", escape(message.as_bytes())) // the text comes from a node
         }
-        ClerkError::Declined { message } | ClerkError::Denied { message } => escape(message.as_bytes()), // the text comes from a node
+        // the text comes from a node
+        ClerkError::Declined { message } | ClerkError::Denied { message } => {
+            escape(message.as_bytes())
+        }
         _ => error.to_string(),
     }
 }

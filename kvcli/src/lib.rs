@@ -1,4 +1,5 @@
-//! The command line of kvraft: `commands` has what each command does. Its client is the crate `clerk`.
+//! The command line of kvraft: `commands` has what each command does. Its client is the crate
+//! `clerk`.
 
 mod calls; // progress messages and Ctrl-C during a call
 mod cli; // the command line
@@ -10,6 +11,7 @@ mod input;
 mod output; // results in every output mode
 mod program; // the main function
 mod shell; // `kvcli shell`
-mod supervisor; // controls the processes of a command // reads values and lines from arguments, files and pipes
+// controls the processes of a command // reads values and lines from arguments, files and pipes
+mod supervisor;
 
 pub use program::{definition, main};

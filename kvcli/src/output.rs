@@ -22,24 +22,38 @@ use crate::cli::Mode;
 use crate::commands::bench::{BenchArgs, BenchOp, Report};
 use crate::failure::Failure;
 
-const COLUMNS: [&str; 13] =
-    ["NODE", "ADDRESS", "ROLE", "TERM", "COMMIT", "APPLIED", "LOG", "KEYS", "DATA", "SYNC P99", "UP", "VERSION", "PROBLEM"];
-/// Columns that are left out on a narrow terminal, the least important first. Problems are also printed above the table.
-const DISPENSABLE: [&str; 10] = ["PROBLEM", "VERSION", "COMMIT", "TERM", "SYNC P99", "LOG", "UP", "DATA", "KEYS", "APPLIED"];
+const COLUMNS: [&str; 13] = [
+    "NODE", "ADDRESS", "ROLE", "TERM", "COMMIT", "APPLIED", "LOG", "KEYS", "DATA", "SYNC P99",
+    "UP", "VERSION", "PROBLEM",
+];
+/// Columns that are left out on a narrow terminal, the least important first. Problems are also
+/// printed above the table.
+const DISPENSABLE: [&str; 10] =
+    ["PROBLEM", "VERSION", "COMMIT", "TERM", "SYNC P99", "LOG", "UP", "DATA", "KEYS", "APPLIED"];
 
 /// The result of a write. If it has changed nothing, the error says why.
 pub(crate) fn written(out: &mut impl Write, mode: Mode, written: &Written) -> io::Result<()> {
     match (mode, written.outcome) {
         (Mode::Json | Mode::Jsonl, _) => document(out, &json::Written::new(written)),
         (_, WriteOutcome::Incremented(sum)) => writeln!(out, "{sum}"),
-        (_, WriteOutcome::NotSwapped | WriteOutcome::CheckFailed(_) | WriteOutcome::WriteFailed { .. }) => Ok(()),
+        (
+            _,
+            WriteOutcome::NotSwapped
+            | WriteOutcome::CheckFailed(_)
+            | WriteOutcome::WriteFailed { .. },
+        ) => Ok(()),
         (Mode::Table, _) => writeln!(out, "OK"),
         _ => Ok(()),
     }
 }
 
 /// The result of a get.
-pub(crate) fn reading(out: &mut impl Write, mode: Mode, key: &[u8], reading: &Reading) -> io::Result<()> {
+pub(crate) fn reading(
+    out: &mut impl Write,
+    mode: Mode,
+    key: &[u8],
+    reading: &Reading,
+) -> io::Result<()> {
     let Some(value) = &reading.value else { return Ok(()) };
     match mode {
         Mode::Raw => out.write_all(&value.value),
@@ -49,16 +63,34 @@ pub(crate) fn reading(out: &mut impl Write, mode: Mode, key: &[u8], reading: &Re
 }
 
 /// How old a stale read may be; for standard error.
-pub(crate) fn age(out: &mut impl Write, mode: Mode, position: Index, age_ms: Option<u64>) -> io::Result<()> {
+pub(crate) fn age(
+    out: &mut impl Write,
+    mode: Mode,
+    position: Index,
+    age_ms: Option<u64>,
+) -> io::Result<()> {
     match (mode, age_ms) {
         (Mode::Json | Mode::Jsonl, _) => document(out, &json::Age { position: position.0, age_ms }),
-        (_, Some(ms)) => writeln!(out, "as of position {}; the node was up to date with its leader {ms}ms ago", position.0),
-        (_, None) => writeln!(out, "as of position {}; since its start the node was never up to date with a leader", position.0),
+        (_, Some(ms)) => writeln!(
+            out,
+            "as of position {}; the node was up to date with its leader {ms}ms ago",
+            position.0
+        ),
+        (_, None) => writeln!(
+            out,
+            "as of position {}; since its start the node was never up to date with a leader",
+            position.0
+        ),
     }
 }
 
 /// The end of a dump; for standard error.
-pub(crate) fn dumped(out: &mut impl Write, mode: Mode, position: Index, keys: u64) -> io::Result<()> {
+pub(crate) fn dumped(
+    out: &mut impl Write,
+    mode: Mode,
+    position: Index,
+    keys: u64,
+) -> io::Result<()> {
     match mode {
         Mode::Json | Mode::Jsonl => document(out, &json::Dumped { position: position.0, keys }),
         _ => writeln!(out, "{keys} keys as of position {}", position.0),
@@ -90,7 +122,12 @@ pub(crate) fn at_once(write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> io:
 }
 
 /// The end of a load.
-pub(crate) fn loaded(out: &mut impl Write, mode: Mode, lines: u64, position: Option<u64>) -> io::Result<()> {
+pub(crate) fn loaded(
+    out: &mut impl Write,
+    mode: Mode,
+    lines: u64,
+    position: Option<u64>,
+) -> io::Result<()> {
     match mode {
         Mode::Table | Mode::Plain | Mode::Raw => Ok(()), // included in the summary
         Mode::Json | Mode::Jsonl => document(out, &json::Loaded { lines, position }),
@@ -108,7 +145,12 @@ pub(crate) fn summary(out: &mut impl Write, mode: Mode, text: &str) -> io::Resul
 /// For example "1000 lines, 500 per second".
 pub(crate) fn rate(lines: u64, time: Duration) -> String {
     let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1);
-    format!("{lines} lines in {}.{}s, {} per second", ms / 1000, ms % 1000 / 100, u128::from(lines) * 1000 / u128::from(ms))
+    format!(
+        "{lines} lines in {}.{}s, {} per second",
+        ms / 1000,
+        ms % 1000 / 100,
+        u128::from(lines) * 1000 / u128::from(ms)
+    )
 }
 
 /// Prints keys and values page by page.
@@ -131,32 +173,52 @@ impl Items {
 
     /// Cuts long values in a table, if the output is a terminal.
     pub(crate) fn fitted(self) -> Items {
-        if io::IsTerminal::is_terminal(&io::stdout()) { Items { line_width: Terminal::now().width, ..self } } else { self }
+        if io::IsTerminal::is_terminal(&io::stdout()) {
+            Items { line_width: Terminal::now().width, ..self }
+        } else {
+            self
+        }
     }
 
     pub(crate) fn write(&mut self, out: &mut impl Write, items: &[Item]) -> io::Result<()> {
         match self.mode {
             Mode::Table => self.rows(out, items),
-            Mode::Plain | Mode::Raw if self.keys_only => items.iter().try_for_each(|item| writeln!(out, "{}", escape(&item.key))),
-            Mode::Plain | Mode::Raw => items.iter().try_for_each(|item| writeln!(out, "{}\t{}", escape(&item.key), escape(&item.value))),
-            Mode::Json | Mode::Jsonl => items.iter().try_for_each(|item| document(out, &json::Item::new(item, self.keys_only))),
+            Mode::Plain | Mode::Raw if self.keys_only => {
+                items.iter().try_for_each(|item| writeln!(out, "{}", escape(&item.key)))
+            }
+            Mode::Plain | Mode::Raw => items.iter().try_for_each(|item| {
+                writeln!(out, "{}\t{}", escape(&item.key), escape(&item.value))
+            }),
+            Mode::Json | Mode::Jsonl => items
+                .iter()
+                .try_for_each(|item| document(out, &json::Item::new(item, self.keys_only))),
         }
     }
 
     fn rows(&mut self, out: &mut impl Write, items: &[Item]) -> io::Result<()> {
         let keys: Vec<String> = items.iter().map(|item| escape(&item.key)).collect();
-        let widths = keys.iter().map(|key| key.chars().count()).filter(|width| *width <= KEY_WIDTH_MAX);
+        let widths =
+            keys.iter().map(|key| key.chars().count()).filter(|width| *width <= KEY_WIDTH_MAX);
         self.key_width = widths.chain([self.key_width]).max().unwrap_or_default();
         let width = self.key_width;
         if !std::mem::replace(&mut self.headed, true) {
-            writeln!(out, "{:width$}  VERSION{}", "KEY", if self.keys_only { "" } else { "  VALUE" })?;
+            writeln!(
+                out,
+                "{:width$}  VERSION{}",
+                "KEY",
+                if self.keys_only { "" } else { "  VALUE" }
+            )?;
         }
         for (key, item) in keys.iter().zip(items) {
             match self.keys_only {
                 true => writeln!(out, "{key:width$}  {:>7}", item.version)?,
                 false => {
                     let start = format!("{key:width$}  {:>7}  ", item.version);
-                    writeln!(out, "{start}{}", cut(&item.value, self.line_width.saturating_sub(start.chars().count())))?;
+                    writeln!(
+                        out,
+                        "{start}{}",
+                        cut(&item.value, self.line_width.saturating_sub(start.chars().count()))
+                    )?;
                 }
             }
         }
@@ -181,24 +243,42 @@ pub(crate) fn ready(out: &mut impl Write, mode: Mode, overview: &Overview) -> io
         Mode::Plain | Mode::Raw => Ok(()),
         Mode::Json | Mode::Jsonl => {
             let leader = overview.leader.map(|leader| overview.name_of(leader));
-            let nodes = overview.rows.iter().filter(|row| row.status().is_some()).map(|row| row.name()).collect();
+            let nodes = overview
+                .rows
+                .iter()
+                .filter(|row| row.status().is_some())
+                .map(|row| row.name())
+                .collect();
             document(out, &json::Ready { verdict: overview.verdict.name(), leader, nodes })
         }
     }
 }
 
 /// The results of a bench.
-pub(crate) fn bench(out: &mut impl Write, mode: Mode, args: &BenchArgs, report: &Report) -> io::Result<()> {
-    let latencies =
-        [("p50", report.p50_us), ("p90", report.p90_us), ("p99", report.p99_us), ("p999", report.p999_us), ("max", report.max_us)];
+pub(crate) fn bench(
+    out: &mut impl Write,
+    mode: Mode,
+    args: &BenchArgs,
+    report: &Report,
+) -> io::Result<()> {
+    let latencies = [
+        ("p50", report.p50_us),
+        ("p90", report.p90_us),
+        ("p99", report.p99_us),
+        ("p999", report.p999_us),
+        ("max", report.max_us),
+    ];
     match mode {
         Mode::Json | Mode::Jsonl => document(out, report),
         Mode::Plain | Mode::Raw => {
             writeln!(out, "ops_per_s\t{}", report.ops_per_s)?;
             latencies.iter().try_for_each(|(name, us)| writeln!(out, "{name}_us\t{us}"))?;
             writeln!(out, "longest_gap_ms\t{}\nerrors\t{}", report.longest_gap_ms, report.errors)?;
-            let others =
-                [("changes_seen", report.changes_seen), ("memory_percent", report.memory_percent), ("memory_ns", report.memory_ns)];
+            let others = [
+                ("changes_seen", report.changes_seen),
+                ("memory_percent", report.memory_percent),
+                ("memory_ns", report.memory_ns),
+            ];
             others
                 .iter()
                 .filter_map(|(name, figure)| Some((name, (*figure)?)))
@@ -207,13 +287,25 @@ pub(crate) fn bench(out: &mut impl Write, mode: Mode, args: &BenchArgs, report: 
         Mode::Table => {
             let (op, clients, in_flight) = (args.op.name(), args.clients, args.in_flight);
             let (size, keys, seconds) = (args.value_size, args.keys, args.seconds);
-            writeln!(out, "{op}: {clients} clients x {in_flight} in flight, values of {size} bytes, {keys} keys, {seconds} s\n")?;
+            writeln!(
+                out,
+                "{op}: {clients} clients x {in_flight} in flight, values of {size} bytes, {keys} \
+                 keys, {seconds} s\n"
+            )?;
             writeln!(out, "calls per second     {:>12}", report.ops_per_s)?;
             for (name, us) in latencies {
-                writeln!(out, "latency {name:<4}         {:>12}", format!("{}.{:03} ms", us / 1000, us % 1000))?;
+                writeln!(
+                    out,
+                    "latency {name:<4}         {:>12}",
+                    format!("{}.{:03} ms", us / 1000, us % 1000)
+                )?;
             }
             let without = if args.op == BenchOp::Get { "read" } else { "write" };
-            writeln!(out, "longest without {without:<5}{:>12}", format!("{} ms", report.longest_gap_ms))?;
+            writeln!(
+                out,
+                "longest without {without:<5}{:>12}",
+                format!("{} ms", report.longest_gap_ms)
+            )?;
             writeln!(out, "errors               {:>12}", report.errors)?;
             if let Some(seen) = report.changes_seen {
                 writeln!(out, "changes seen         {seen:>12}")?;
@@ -230,7 +322,12 @@ pub(crate) fn bench(out: &mut impl Write, mode: Mode, args: &BenchArgs, report: 
 }
 
 /// The status of a cluster.
-pub(crate) fn overview(out: &mut impl Write, mode: Mode, terminal: Terminal, overview: &Overview) -> io::Result<()> {
+pub(crate) fn overview(
+    out: &mut impl Write,
+    mode: Mode,
+    terminal: Terminal,
+    overview: &Overview,
+) -> io::Result<()> {
     match mode {
         Mode::Json | Mode::Jsonl => document(out, &json::Status::new(overview)),
         Mode::Plain | Mode::Raw => {
@@ -238,7 +335,9 @@ pub(crate) fn overview(out: &mut impl Write, mode: Mode, terminal: Terminal, ove
             cells(overview).iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
         }
         // The error names all servers.
-        Mode::Table if overview.verdict == Verdict::Unreachable => writeln!(out, "{}", escape(overview.headline().as_bytes())),
+        Mode::Table if overview.verdict == Verdict::Unreachable => {
+            writeln!(out, "{}", escape(overview.headline().as_bytes()))
+        }
         Mode::Table => {
             let colour = match overview.verdict {
                 Verdict::Healthy => AnsiColor::Green,
@@ -249,7 +348,9 @@ pub(crate) fn overview(out: &mut impl Write, mode: Mode, terminal: Terminal, ove
             let (verdict, rest) = headline.split_at(overview.verdict.name().len());
             writeln!(out, "{}{rest}", terminal.paint(colour, verdict))?;
             let problems: Vec<String> = overview.problems().collect();
-            problems.iter().try_for_each(|problem| writeln!(out, "{}", terminal.paint(AnsiColor::Yellow, &escape(problem.as_bytes()))))?;
+            problems.iter().try_for_each(|problem| {
+                writeln!(out, "{}", terminal.paint(AnsiColor::Yellow, &escape(problem.as_bytes())))
+            })?;
             if overview.verdict != Verdict::Healthy || !problems.is_empty() {
                 writeln!(out, "what to do: kvcli doctor")?;
             }
@@ -262,9 +363,16 @@ pub(crate) fn overview(out: &mut impl Write, mode: Mode, terminal: Terminal, ove
 }
 
 /// Prints as many columns as fit.
-fn table(out: &mut impl Write, width_max: usize, rows: &[[String; COLUMNS.len()]]) -> io::Result<()> {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
-    let mut shown: Vec<(usize, usize)> = (0..COLUMNS.len()).map(|column| (column, width(column))).collect();
+fn table(
+    out: &mut impl Write,
+    width_max: usize,
+    rows: &[[String; COLUMNS.len()]],
+) -> io::Result<()> {
+    let width = |column: usize| {
+        rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default()
+    };
+    let mut shown: Vec<(usize, usize)> =
+        (0..COLUMNS.len()).map(|column| (column, width(column))).collect();
     for (dropped, name) in DISPENSABLE.iter().enumerate() {
         let line_width: usize = shown.iter().map(|(_, width)| width + 2).sum::<usize>() - 2;
         if dropped > 0 && line_width <= width_max {
@@ -272,13 +380,16 @@ fn table(out: &mut impl Write, width_max: usize, rows: &[[String; COLUMNS.len()]
         }
         shown.retain(|(column, _)| COLUMNS[*column] != *name);
     }
-    let rows: Vec<Vec<&String>> = rows.iter().map(|row| shown.iter().map(|(column, _)| &row[*column]).collect()).collect();
+    let rows: Vec<Vec<&String>> =
+        rows.iter().map(|row| shown.iter().map(|(column, _)| &row[*column]).collect()).collect();
     write!(out, "{}", text::table(&rows))
 }
 
 fn cells(overview: &Overview) -> Vec<[String; COLUMNS.len()]> {
     let cells = overview.rows.iter().map(|row| {
-        let number = |number: fn(&NodeStatus) -> u64| row.status().map_or_else(|| "-".into(), |status| number(status).to_string());
+        let number = |number: fn(&NodeStatus) -> u64| {
+            row.status().map_or_else(|| "-".into(), |status| number(status).to_string())
+        };
         let text = |text: fn(&NodeStatus) -> String| row.status().map_or_else(|| "-".into(), text);
         let address = row.status().map_or(&row.address, |status| &status.client_addr);
         [
@@ -304,7 +415,9 @@ fn cells(overview: &Overview) -> Vec<[String; COLUMNS.len()]> {
 /// The memory of keys and values, with its limit if more than half of it is used.
 fn data(status: &NodeStatus) -> String {
     match status.max_data_bytes {
-        Some(max) if max / 2 < status.data_bytes => format!("{}/{}", size(status.data_bytes), size(max)),
+        Some(max) if max / 2 < status.data_bytes => {
+            format!("{}/{}", size(status.data_bytes), size(max))
+        }
         _ => size(status.data_bytes),
     }
 }
@@ -368,12 +481,21 @@ pub(crate) mod tests {
 
     #[test]
     fn a_table_cuts_long_values_to_the_width_of_the_terminal() {
-        let item = |len| Item { key: b"k".into(), value: vec![b'v'; len], version: 1, modified: raft::Index(1), lease: None };
+        let item = |len| Item {
+            key: b"k".into(),
+            value: vec![b'v'; len],
+            version: 1,
+            modified: raft::Index(1),
+            lease: None,
+        };
         let mut out = Vec::new();
-        Items { line_width: 32, ..Items::new(Mode::Table, false) }.write(&mut out, &[item(18), item(19)]).unwrap();
+        Items { line_width: 32, ..Items::new(Mode::Table, false) }
+            .write(&mut out, &[item(18), item(19)])
+            .unwrap();
         assert_eq!(
             String::from_utf8(out).unwrap(),
-            "KEY  VERSION  VALUE\nk          1  vvvvvvvvvvvvvvvvvv\nk          1  vvvv... (19 bytes)\n"
+            "KEY  VERSION  VALUE\nk          1  vvvvvvvvvvvvvvvvvv\nk          1  vvvv... (19 \
+             bytes)\n"
         );
     }
 
@@ -386,7 +508,10 @@ pub(crate) mod tests {
         let json = "{\"existed\":true,\"position\":13}\n";
         assert_eq!(shown(|out, mode| written(out, mode, &result)), ["OK\n", "", "", json, json]);
         let result = Written { outcome: WriteOutcome::NotFound, ..result };
-        assert_eq!(shown(|out, mode| written(out, mode, &result))[3], "{\"existed\":false,\"position\":13}\n");
+        assert_eq!(
+            shown(|out, mode| written(out, mode, &result))[3],
+            "{\"existed\":false,\"position\":13}\n"
+        );
     }
 
     #[test]
@@ -402,26 +527,46 @@ pub(crate) mod tests {
     #[test]
     fn a_value_is_raw_in_a_pipe_and_escaped_on_a_terminal() {
         let found = |value: &[u8]| Reading {
-            value: Some(Value { value: value.to_vec(), version: 2, modified: Index(7), lease: None }),
+            value: Some(Value {
+                value: value.to_vec(),
+                version: 2,
+                modified: Index(7),
+                lease: None,
+            }),
             position: Index(9),
         };
         let text = found(b"a\tb\\\n");
-        let json = "{\"key\":\"k\",\"value\":\"a\\tb\\\\\\n\",\"version\":2,\"modified\":7,\"position\":9}\n";
-        assert_eq!(shown(|out, mode| reading(out, mode, b"k", &text)), ["a\\tb\\\\\\n\n", "a\\tb\\\\\\n\n", "a\tb\\\n", json, json]);
+        let json = "{\"key\":\"k\",\"value\":\"a\\tb\\\\\\n\",\"version\":2,\"modified\":7,\"\
+                    position\":9}\n";
+        assert_eq!(
+            shown(|out, mode| reading(out, mode, b"k", &text)),
+            ["a\\tb\\\\\\n\n", "a\\tb\\\\\\n\n", "a\tb\\\n", json, json]
+        );
         let bytes = found(&[0xff, 0x1b]);
         let mut raw = Vec::new();
         reading(&mut raw, Mode::Raw, &[0xfe], &bytes).unwrap();
         assert_eq!(raw, [0xff, 0x1b]);
-        let json = "{\"key_b64\":\"/g==\",\"value_b64\":\"/xs=\",\"version\":2,\"modified\":7,\"position\":9}\n";
-        let [table, plain, _, shown_json, jsonl] = shown(|out, mode| reading(out, mode, &[0xfe], &bytes));
-        assert_eq!([table.as_str(), &plain, &shown_json, &jsonl], ["\\xff\\x1b\n", "\\xff\\x1b\n", json, json]);
+        let json = "{\"key_b64\":\"/g==\",\"value_b64\":\"/xs=\",\"version\":2,\"modified\":7,\"\
+                    position\":9}\n";
+        let [table, plain, _, shown_json, jsonl] =
+            shown(|out, mode| reading(out, mode, &[0xfe], &bytes));
+        assert_eq!(
+            [table.as_str(), &plain, &shown_json, &jsonl],
+            ["\\xff\\x1b\n", "\\xff\\x1b\n", json, json]
+        );
     }
 
     #[test]
     fn items_are_printed_as_table_rows_lines_or_json() {
-        let item =
-            |key: &[u8], value: &[u8]| Item { key: key.to_vec(), value: value.to_vec(), version: 2, modified: Index(1), lease: None };
-        let pages = [vec![item(b"a\t", b"1\x1b")], vec![item(b"longer", b""), item(b"\xff", b"\xfe")]];
+        let item = |key: &[u8], value: &[u8]| Item {
+            key: key.to_vec(),
+            value: value.to_vec(),
+            version: 2,
+            modified: Index(1),
+            lease: None,
+        };
+        let pages =
+            [vec![item(b"a\t", b"1\x1b")], vec![item(b"longer", b""), item(b"\xff", b"\xfe")]];
         let all = |keys_only| {
             shown(|out, mode| {
                 let mut items = Items::new(mode, keys_only);
@@ -429,26 +574,39 @@ pub(crate) mod tests {
             })
         };
         let [table, plain, _, json, jsonl] = all(false);
-        assert_eq!(table, "KEY  VERSION  VALUE\na\\t        2  1\\x1b\nlonger        2  \n\\xff          2  \\xfe\n");
+        assert_eq!(
+            table,
+            "KEY  VERSION  VALUE\na\\t        2  1\\x1b\nlonger        2  \n\\xff          2  \
+             \\xfe\n"
+        );
         assert_eq!(plain, "a\\t\t1\\x1b\nlonger\t\n\\xff\t\\xfe\n");
-        let documents = "{\"key\":\"a\\t\",\"value\":\"1\\u001b\",\"version\":2,\"modified\":1}\n\
-            {\"key\":\"longer\",\"value\":\"\",\"version\":2,\"modified\":1}\n\
-            {\"key_b64\":\"/w==\",\"value_b64\":\"/g==\",\"version\":2,\"modified\":1}\n";
+        let documents = "{\"key\":\"a\\t\",\"value\":\"1\\u001b\",\"version\":2,\"modified\":1}\
+                         \n{\"key\":\"longer\",\"value\":\"\",\"version\":2,\"modified\":1}\n{\"\
+                         key_b64\":\"/w==\",\"value_b64\":\"/g==\",\"version\":2,\"modified\":1}\n";
         assert_eq!([json.as_str(), &jsonl], [documents; 2]);
         let [table, plain, _, json, _] = all(true);
-        assert!(table.starts_with("KEY  VERSION\na\\t        2\n") && plain == "a\\t\nlonger\n\\xff\n", "{table}{plain}");
+        assert!(
+            table.starts_with("KEY  VERSION\na\\t        2\n") && plain == "a\\t\nlonger\n\\xff\n",
+            "{table}{plain}"
+        );
         assert!(json.starts_with("{\"key\":\"a\\t\",\"version\":2,\"modified\":1}\n"), "{json}");
     }
 
     #[test]
     fn the_age_of_a_stale_read_is_printed_as_text_or_json() {
         let [table, plain, _, json, _] = shown(|out, mode| age(out, mode, Index(9), Some(12)));
-        assert_eq!([table.as_str(), &plain], ["as of position 9; the node was up to date with its leader 12ms ago\n"; 2]);
+        assert_eq!(
+            [table.as_str(), &plain],
+            ["as of position 9; the node was up to date with its leader 12ms ago\n"; 2]
+        );
         assert_eq!(json, "{\"position\":9,\"age_ms\":12}\n");
         let [table, _, _, json, _] = shown(|out, mode| age(out, mode, Index(9), None));
         assert_eq!(
             [table.as_str(), &json],
-            ["as of position 9; since its start the node was never up to date with a leader\n", "{\"position\":9,\"age_ms\":null}\n"]
+            [
+                "as of position 9; since its start the node was never up to date with a leader\n",
+                "{\"position\":9,\"age_ms\":null}\n"
+            ]
         );
     }
 
@@ -527,13 +685,22 @@ pub(crate) mod tests {
             // The other members refuse a wiped node, so it answers clients but has no leader.
             (third(|status| status.leader = None), "knows no leader"),
             (third(|status| status.leader = Some(NodeId(1))), "follows another leader"),
-            (third(|status| status.setup.get_or_insert_default().unreached = vec![NodeId(1)]), "it cannot reach n1"),
+            (
+                third(|status| status.setup.get_or_insert_default().unreached = vec![NodeId(1)]),
+                "it cannot reach n1",
+            ),
             (third(|status| status.disk_full = true), "its disk is full"),
             (third(|status| status.applied_index = Index(3)), "15 entries behind"),
             (refused(RefusedReason::Loading), "loading its data"),
         ] {
-            assert_eq!(overview.summary(), format!("degraded: 2/3 voters, leader n2, term 7, can lose 0; n3: {problem}"));
-            assert_eq!(overview.tried().iter().map(ToString::to_string).collect::<Vec<_>>(), [format!("h3:7117: {problem}")]);
+            assert_eq!(
+                overview.summary(),
+                format!("degraded: 2/3 voters, leader n2, term 7, can lose 0; n3: {problem}")
+            );
+            assert_eq!(
+                overview.tried().iter().map(ToString::to_string).collect::<Vec<_>>(),
+                [format!("h3:7117: {problem}")]
+            );
         }
     }
 
@@ -551,7 +718,10 @@ pub(crate) mod tests {
              n2    h2:7117  leader    7     19      18       19KiB  4     99B   1.8ms     61s\n\
              n3    h3:7117  -         -     -       -        -      -     -     -         -\n"
         );
-        assert_eq!(plain.lines().nth(3), Some("n3\th3:7117\t-\t-\t-\t-\t-\t-\t-\t-\t-\t-\tconnection refused"));
+        assert_eq!(
+            plain.lines().nth(3),
+            Some("n3\th3:7117\t-\t-\t-\t-\t-\t-\t-\t-\t-\t-\tconnection refused")
+        );
     }
 
     #[test]
@@ -568,7 +738,11 @@ pub(crate) mod tests {
             let mut table = Vec::new();
             overview(&mut table, Mode::Table, Terminal { width, ..SCREEN }, &degraded()).unwrap();
             let table = String::from_utf8(table).unwrap();
-            assert!(table.lines().skip(4).all(|line| line.len() <= width && line.contains("h1:7117") == line.starts_with("n1")), "{table}");
+            assert!(
+                table.lines().skip(4).all(|line| line.len() <= width
+                    && line.contains("h1:7117") == line.starts_with("n1")),
+                "{table}"
+            );
             assert_eq!(table.contains("VERSION"), width > 80, "{table}");
         }
     }
@@ -577,15 +751,20 @@ pub(crate) mod tests {
     fn the_json_fields_of_status_have_a_fixed_order() {
         let [.., json] = shown(|out, mode| overview(out, mode, SCREEN, &degraded()));
         assert_eq!(json.lines().count(), 1);
-        let first = "{\"cluster_id\":\"00000000000000000000000000000abc\",\"verdict\":\"degraded\",\"nodes\":[\
-            {\"name\":\"n1\",\"id\":1,\"client_addr\":\"h1:7117\",\"peer_addr\":\"h1:7217\",\"reachable\":true,\"reason\":null,\
-            \"role\":\"follower\",\"voter\":true,\"leader\":2,\"term\":7,\"first_log_index\":1,\"last_log_index\":20,\"commit_index\":19,\
-            \"applied_index\":18,\"snapshot_index\":0,\"log_bytes\":20000,\"snapshot_bytes\":0,\"keys\":4,\"data_bytes\":99,\"sessions\":2,\
-            \"state_digest\":\"000000000000feed\",\"digest_index\":18,\"peer_messages_received\":5,\"peer_bytes\":6,\
-            \"fsync_us_p99\":1870,\"uptime_ms\":61000,\"version\":\"0.1.0\",\"disk_full\":false,\"max_data_bytes\":5368709120,\"level\":1,\"disk_free_bytes\":null},";
+        let first = "{\"cluster_id\":\"00000000000000000000000000000abc\",\"verdict\":\"degraded\"\
+                     ,\"nodes\":[{\"name\":\"n1\",\"id\":1,\"client_addr\":\"h1:7117\",\"\
+                     peer_addr\":\"h1:7217\",\"reachable\":true,\"reason\":null,\"role\":\"\
+                     follower\",\"voter\":true,\"leader\":2,\"term\":7,\"first_log_index\":1,\"\
+                     last_log_index\":20,\"commit_index\":19,\"applied_index\":18,\"\
+                     snapshot_index\":0,\"log_bytes\":20000,\"snapshot_bytes\":0,\"keys\":4,\"\
+                     data_bytes\":99,\"sessions\":2,\"state_digest\":\"000000000000feed\",\"\
+                     digest_index\":18,\"peer_messages_received\":5,\"peer_bytes\":6,\"\
+                     fsync_us_p99\":1870,\"uptime_ms\":61000,\"version\":\"0.1.0\",\"disk_full\":\
+                     false,\"max_data_bytes\":5368709120,\"level\":1,\"disk_free_bytes\":null},";
         assert!(json.starts_with(first), "{json}");
-        let last = "{\"name\":\"n3\",\"id\":3,\"client_addr\":\"h3:7117\",\"peer_addr\":\"h3:7217\",\"reachable\":false,\
-            \"reason\":\"connection refused\",\"role\":null,\"voter\":true,\"leader\":null,";
+        let last = "{\"name\":\"n3\",\"id\":3,\"client_addr\":\"h3:7117\",\"peer_addr\":\"h3:7217\
+                    \",\"reachable\":false,\"reason\":\"connection \
+                    refused\",\"role\":null,\"voter\":true,\"leader\":null,";
         assert!(json.contains(last), "{json}");
     }
 
@@ -594,7 +773,8 @@ pub(crate) mod tests {
         let mut evil = status(1, RoleName::Leader, Some(1));
         evil.members.iter_mut().for_each(|member| member.name = "\x1b[2J".into());
         let overview_of = Overview::new(BTreeMap::from([("h1:7117".to_string(), Ok(evil))]), None);
-        let [table, plain, _, json, _] = shown(|out, mode| overview(out, mode, SCREEN, &overview_of));
+        let [table, plain, _, json, _] =
+            shown(|out, mode| overview(out, mode, SCREEN, &overview_of));
         for text in [table, plain, json] {
             assert!(!text.contains('\x1b'), "{text:?}");
         }
@@ -605,14 +785,26 @@ pub(crate) mod tests {
         let mut third = status(3, RoleName::Follower, Some(2));
         third.data_bytes = (5 << 30) - 100;
         let summary = seen(Ok(third)).summary();
-        assert!(summary.starts_with("degraded: 3/3 voters") && summary.ends_with("it refuses writes that do not fit"), "{summary}");
+        assert!(
+            summary.starts_with("degraded: 3/3 voters")
+                && summary.ends_with("it refuses writes that do not fit"),
+            "{summary}"
+        );
     }
 
     #[test]
     fn status_warns_of_an_expired_certificate() {
         let mut third = status(3, RoleName::Follower, Some(2));
-        third.setup = Some(wire::client::status::NodeSetup { certificate_until_s: Some(1), ..Default::default() });
+        third.setup = Some(wire::client::status::NodeSetup {
+            certificate_until_s: Some(1),
+            ..Default::default()
+        });
         let [table, ..] = shown(|out, mode| overview(out, mode, SCREEN, &seen(Ok(third.clone()))));
-        assert!(table.contains("n3: others refuse its certificate; its log says why\nwhat to do: kvcli doctor\n"), "{table}");
+        assert!(
+            table.contains(
+                "n3: others refuse its certificate; its log says why\nwhat to do: kvcli doctor\n"
+            ),
+            "{table}"
+        );
     }
 }

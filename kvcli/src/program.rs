@@ -25,7 +25,8 @@ pub fn main() -> ExitCode {
         return ExitCode::from(exit::report(supervisor::main(&words[1..]), false));
     }
     ExitCode::from(match parse::parse(&words) {
-        Ok(Cli { command: Command::Demo(args), .. }) => demo::run(&args, shell::run_in_demo), // the settings are for clients of other clusters
+        // the settings are for clients of other clusters
+        Ok(Cli { command: Command::Demo(args), .. }) => demo::run(&args, shell::run_in_demo),
         Ok(cli) => {
             let global = cli.global.clone();
             exit::run(cli, &SharedClerk::default(), |command, settings| match command {
@@ -37,7 +38,8 @@ pub fn main() -> ExitCode {
     })
 }
 
-/// Gives panics on any thread an exit code of their own, so that they cannot be mistaken for the result of a write.
+/// Gives panics on any thread an exit code of their own, so that they cannot be mistaken for the
+/// result of a write.
 fn exit_70_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let _ = writeln!(io::stderr(), "kvcli: this is a bug: {panic}"); // ignore errors of stderr
@@ -57,10 +59,19 @@ mod tests {
             panic!("as this test wants it");
         }
         let mut again = Command::new(std::env::current_exe().unwrap());
-        again.args(["--exact", "program::tests::a_panic_ends_with_70_and_is_called_a_bug", "--nocapture"]).env(CHILD, "1");
+        again
+            .args([
+                "--exact",
+                "program::tests::a_panic_ends_with_70_and_is_called_a_bug",
+                "--nocapture",
+            ])
+            .env(CHILD, "1");
         let output = again.output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(70), "{stderr}");
-        assert!(stderr.contains("kvcli: this is a bug") && stderr.contains("as this test wants it"), "{stderr}");
+        assert!(
+            stderr.contains("kvcli: this is a bug") && stderr.contains("as this test wants it"),
+            "{stderr}"
+        );
     }
 }

@@ -1,8 +1,10 @@
 //! `kvcli shell`, also used by the demo: each line is a command.
 //!
-//! All commands share one clerk, so only the first one waits for a connection. Lines are split like in `sh`, without variables and the like. On a
-//! terminal there are history and completion, and the shell continues after errors. Otherwise the lines are a script: the first exit code above 1
-//! ends it and becomes the shell's own. The demo runs each command as a process of its own, and adds commands for its nodes.
+//! All commands share one clerk, so only the first one waits for a connection. Lines are split like
+//! in `sh`, without variables and the like. On a terminal there are history and completion, and the
+//! shell continues after errors. Otherwise the lines are a script: the first exit code above 1 ends
+//! it and becomes the shell's own. The demo runs each command as a process of its own, and adds
+//! commands for its nodes.
 
 mod completion; // completion of commands, options and keys
 mod prompt; // reads lines from a terminal
@@ -69,13 +71,26 @@ pub(crate) fn run(global: &Global, settings: &Settings) -> Result<u8, Failure> {
         return shell.script();
     }
     let (endpoints, namespace) = (settings.endpoints.clone(), settings.namespace.clone());
-    let completion = Completion { endpoints, namespace, options: settings.tls.options()?, controls: Vec::new(), nodes: Vec::new() };
-    shell.converse(completion, None).context("cannot read from the terminal").map_err(Failure::Local)
+    let completion = Completion {
+        endpoints,
+        namespace,
+        options: settings.tls.options()?,
+        controls: Vec::new(),
+        nodes: Vec::new(),
+    };
+    shell
+        .converse(completion, None)
+        .context("cannot read from the terminal")
+        .map_err(Failure::Local)
 }
 
 /// The shell on the terminal of a demo.
 pub(crate) fn run_in_demo(controls: &mut Controls<'_>) -> anyhow::Result<()> {
-    let shell = Shell { global: &Global::default(), shared_clerk: SharedClerk::default(), is_script: false };
+    let shell = Shell {
+        global: &Global::default(),
+        shared_clerk: SharedClerk::default(),
+        is_script: false,
+    };
     let completion = Completion {
         endpoints: controls.endpoints(),
         namespace: Namespace::default(),
@@ -90,9 +105,14 @@ impl Shell<'_> {
     fn script(&self) -> Result<u8, Failure> {
         let mut is_first = true;
         loop {
-            // Lock stdin for one line only. A command that reads standard input is refused, but may check whether it is a terminal.
+            // Lock stdin for one line only. A command that reads standard input is refused, but may
+            // check whether it is a terminal.
             let mut line = Vec::new();
-            let read = io::stdin().lock().read_until(b'\n', &mut line).context("cannot read standard input").map_err(Failure::Local)?;
+            let read = io::stdin()
+                .lock()
+                .read_until(b'\n', &mut line)
+                .context("cannot read standard input")
+                .map_err(Failure::Local)?;
             if read == 0 {
                 return Ok(0);
             }
@@ -100,7 +120,8 @@ impl Shell<'_> {
                 && byte_order_mark::skip(&mut line).map_err(Failure::Usage)?
                 && !exit::is_json(self.global.output.as_deref())
             {
-                let _ = writeln!(io::stderr(), "{}", byte_order_mark::SKIPPED); // ignore errors of stderr
+                // ignore errors of stderr
+                let _ = writeln!(io::stderr(), "{}", byte_order_mark::SKIPPED);
             }
             let code = match self.understand(&line, "") {
                 Step::End => return Ok(0),
@@ -113,10 +134,15 @@ impl Shell<'_> {
         }
     }
 
-    fn converse(&self, completion: Completion, mut demo: Option<&mut Controls<'_>>) -> anyhow::Result<u8> {
+    fn converse(
+        &self,
+        completion: Completion,
+        mut demo: Option<&mut Controls<'_>>,
+    ) -> anyhow::Result<u8> {
         let mut prompt = Prompt::new(completion)?;
         loop {
-            let read = prompt.line(|is_read| demo.as_ref().map_or(Ok(()), |demo| demo.wait_readable(is_read)))?;
+            let read = prompt
+                .line(|is_read| demo.as_ref().map_or(Ok(()), |demo| demo.wait_readable(is_read)))?;
             let Some(line) = read else { return Ok(0) };
             if let Some(demo) = &mut demo
                 && line.trim_start().starts_with('\\')
@@ -124,7 +150,9 @@ impl Shell<'_> {
                 demo.run(&line)?;
                 continue;
             }
-            let code = match self.understand(line.as_bytes(), demo.as_ref().map_or("", |_| Controls::HELP)) {
+            let code = match self
+                .understand(line.as_bytes(), demo.as_ref().map_or("", |_| Controls::HELP))
+            {
                 Step::End => return Ok(0),
                 Step::Done(code) => code,
                 Step::Run(cli, words) => match &mut demo {
@@ -150,7 +178,10 @@ impl Shell<'_> {
             Ok(Line::Exit) => return Step::End,
             Ok(Line::Help) => {
                 let help = cli::definition().render_help();
-                return Step::Done(report(say(|out| writeln!(out, "{help}\n{HELP}{more_help}")).map(|()| 0), json));
+                return Step::Done(report(
+                    say(|out| writeln!(out, "{help}\n{HELP}{more_help}")).map(|()| 0),
+                    json,
+                ));
             }
             Ok(Line::Command(words)) => words,
             Err(unclosed) => return refuse(unclosed.to_string()),
@@ -163,10 +194,14 @@ impl Shell<'_> {
         };
         match &cli.command {
             // The demo blocks all signals permanently.
-            Command::Shell | Command::Demo(_) => refuse(format!("{}: not in a shell", cli.command.name())),
-            command if self.is_script && command.reads_stdin() => {
-                refuse(format!("{}: in a script, standard input is the script: give what it would read there, or a file", command.name()))
+            Command::Shell | Command::Demo(_) => {
+                refuse(format!("{}: not in a shell", cli.command.name()))
             }
+            command if self.is_script && command.reads_stdin() => refuse(format!(
+                "{}: in a script, standard input is the script: give what it would read there, or \
+                 a file",
+                command.name()
+            )),
             _ => Step::Run(Box::new(cli), words),
         }
     }
@@ -213,7 +248,9 @@ mod tests {
 
     fn command(line: &str) -> Vec<String> {
         match parse(line.as_bytes()) {
-            Ok(Line::Command(words)) => words.into_iter().map(|word| String::from_utf8(word.into_vec()).unwrap()).collect(),
+            Ok(Line::Command(words)) => {
+                words.into_iter().map(|word| String::from_utf8(word.into_vec()).unwrap()).collect()
+            }
             other => panic!("{line}: {other:?}"),
         }
     }

@@ -5,8 +5,9 @@
 //!        <- report --
 //! ```
 //!
-//! The supervisor is a second process of this program. It adopts orphans, so no descendant escapes it. It knows the deadlines of the lock and sees
-//! the end of its pipe, so it also acts if `kvcli` is paused or killed.
+//! The supervisor is a second process of this program. It adopts orphans, so no descendant escapes
+//! it. It knows the deadlines of the lock and sees the end of its pipe, so it also acts if `kvcli`
+//! is paused or killed.
 
 mod descendants; // finds and signals processes
 mod process; // the supervisor itself
@@ -34,7 +35,8 @@ pub(crate) const NAME: &str = "kv-supervisor";
 
 /// The signals that are passed on to a command, and SIGCHLD.
 pub(crate) fn caught_signals() -> Vec<Signal> {
-    [ending_signals(), vec![Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD]].concat()
+    [ending_signals(), vec![Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD]]
+        .concat()
 }
 
 /// Each is a line of JSON.
@@ -42,7 +44,8 @@ pub(crate) fn caught_signals() -> Vec<Signal> {
 pub(crate) enum Order {
     /// The time between the request to stop and SIGKILL.
     Grace(Duration),
-    /// The command runs under a lock, which none of its processes may outlive. The times are those of `since_boot`.
+    /// The command runs under a lock, which none of its processes may outlive. The times are those
+    /// of `since_boot`.
     Deadlines { stop: Duration, kill: Duration },
     /// Passes a signal on. With `stops`, all processes get it, and the grace period begins.
     Signal { number: i32, is_typed: bool, stops: bool },
@@ -78,12 +81,18 @@ impl Supervised {
             first.iter().try_for_each(|order| send(&orders, order))?;
             fcntl(&inbox, FcntlArg::F_SETFD(FdFlag::empty()))?;
             fcntl(&outbox, FcntlArg::F_SETFD(FdFlag::empty()))?;
-            let mut command = Command::new("/proc/self/exe"); // the same version, even after an upgrade
-            command.arg0(NAME).args([inbox.as_raw_fd(), outbox.as_raw_fd()].map(|number| number.to_string())).args(words);
+            // the same version, even after an upgrade
+            let mut command = Command::new("/proc/self/exe");
+            command
+                .arg0(NAME)
+                .args([inbox.as_raw_fd(), outbox.as_raw_fd()].map(|number| number.to_string()))
+                .args(words);
             prepare(&mut command)?;
             Ok(Supervised { supervisor: command.spawn()?, orders: Some(orders), report })
         };
-        start().context("cannot start the supervisor of the command from /proc/self/exe").map_err(Failure::Local)
+        start()
+            .context("cannot start the supervisor of the command from /proc/self/exe")
+            .map_err(Failure::Local)
     }
 
     pub(crate) fn order(&self, order: Order) {
@@ -92,16 +101,34 @@ impl Supervised {
 
     /// Passes on the signal that has just arrived.
     pub(crate) fn pass_on(&self, signals: &Interrupts, stops: bool) {
-        self.order(Order::Signal { number: signals.last() as i32, is_typed: signals.was_typed(), stops });
+        self.order(Order::Signal {
+            number: signals.last() as i32,
+            is_typed: signals.was_typed(),
+            stops,
+        });
     }
 
     /// Returns the report once the command has ended, which SIGCHLD announces.
     pub(crate) fn ended(&mut self) -> Result<Option<Report>, Failure> {
-        let Some(status) = self.supervisor.try_wait().context("cannot wait for the command").map_err(Failure::Local)? else {
+        let Some(status) = self
+            .supervisor
+            .try_wait()
+            .context("cannot wait for the command")
+            .map_err(Failure::Local)?
+        else {
             return Ok(None);
         };
-        let lost = || format!("the supervisor has ended with {}: processes of the command may still run", launcher::describe_exit(status));
-        serde_json::from_reader(&self.report).ok().map(Some).with_context(lost).map_err(Failure::Local)
+        let lost = || {
+            format!(
+                "the supervisor has ended with {}: processes of the command may still run",
+                launcher::describe_exit(status)
+            )
+        };
+        serde_json::from_reader(&self.report)
+            .ok()
+            .map(Some)
+            .with_context(lost)
+            .map_err(Failure::Local)
     }
 }
 

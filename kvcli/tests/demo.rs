@@ -1,4 +1,5 @@
-//! `kvcli demo` as users run it: the real program, real nodes, with and without a terminal, and with every possible end.
+//! `kvcli demo` as users run it: the real program, real nodes, with and without a terminal, and
+//! with every possible end.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::ExitStatusExt;
@@ -44,7 +45,10 @@ impl Place {
         let mut stdout = BufReader::new(child.stdout.take().unwrap());
         let mut said = String::new();
         while !said.lines().any(|line| line.starts_with(beginning)) {
-            assert!(stdout.read_line(&mut said).unwrap() > 0, "the demo ended before {beginning:?}: {said}");
+            assert!(
+                stdout.read_line(&mut said).unwrap() > 0,
+                "the demo ended before {beginning:?}: {said}"
+            );
         }
         Running { child, stdout, said }
     }
@@ -53,7 +57,8 @@ impl Place {
     fn nodes(&self) -> Vec<String> {
         let place = self.dir.path().to_str().unwrap();
         let processes = std::fs::read_dir("/proc").unwrap().flatten();
-        let commands = processes.filter_map(|process| std::fs::read_to_string(process.path().join("cmdline")).ok());
+        let commands = processes
+            .filter_map(|process| std::fs::read_to_string(process.path().join("cmdline")).ok());
         commands.filter(|command| command.contains("kvnode") && command.contains(place)).collect()
     }
 
@@ -85,7 +90,8 @@ impl Running {
     }
 }
 
-/// In another process: children of other tests would inherit our open file, and a file that is open for writing cannot be run.
+/// In another process: children of other tests would inherit our open file, and a file that is open
+/// for writing cannot be run.
 fn copy_kvcli(to: &Path) {
     assert!(Command::new("cp").arg(programs::kvcli()).arg(to).status().unwrap().success());
 }
@@ -109,11 +115,19 @@ fn without_a_terminal_the_demo_shows_every_step_and_leaves_nothing() {
     let place = Place::new();
     let output = place.run();
     let stdout = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{:?}: {stdout}{}", output.status, String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{:?}: {stdout}{}",
+        output.status,
+        String::from_utf8_lossy(&output.stderr)
+    );
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
 
     let lines: Vec<&str> = stdout.lines().filter(|line| !line.is_empty()).collect();
-    assert_eq!(lines[0].split_whitespace().collect::<Vec<_>>(), ["node", "client", "address", "pid", "role"]);
+    assert_eq!(
+        lines[0].split_whitespace().collect::<Vec<_>>(),
+        ["node", "client", "address", "pid", "role"]
+    );
     let mut roles = Vec::new();
     for (line, name) in lines[1..4].iter().zip(["n1", "n2", "n3"]) {
         let cells: Vec<&str> = line.split_whitespace().collect();
@@ -126,16 +140,32 @@ fn without_a_terminal_the_demo_shows_every_step_and_leaves_nothing() {
     roles.sort_unstable();
     assert_eq!(roles, ["follower", "follower", "leader"]);
 
-    let tour = ["$ kvcli put greeting hello", "OK", "$ kvcli append greeting ', world'", "OK", "$ kvcli get greeting", "hello, world"];
+    let tour = [
+        "$ kvcli put greeting hello",
+        "OK",
+        "$ kvcli append greeting ', world'",
+        "OK",
+        "$ kvcli get greeting",
+        "hello, world",
+    ];
     assert_eq!(lines[4..10], tour);
 
-    let killed = numbers(lines[10]); // killed n2: n3 leads after 38 ms; 412 acknowledged appends: 0 lost, 0 doubled
+    // killed n2: n3 leads after 38 ms; 412 acknowledged appends: 0 lost, 0 doubled
+    let killed = numbers(lines[10]);
     let (dead, successor, appends) = (killed[0], killed[1], killed[3]);
-    let expected = format!("killed n{dead}: n{successor} leads after {} ms; {appends} acknowledged appends: 0 lost, 0 doubled", killed[2]);
+    let expected = format!(
+        "killed n{dead}: n{successor} leads after {} ms; {appends} acknowledged appends: 0 lost, \
+         0 doubled",
+        killed[2]
+    );
     assert!(lines[10].starts_with(&expected), "{}", lines[10]);
     assert!(dead != successor && appends >= 100, "{}", lines[10]);
     assert!((1..=3).contains(&dead) && leader <= 3);
-    assert!(lines[11].starts_with(&format!("restarted n{dead}: it has caught up after ")), "{}", lines[11]);
+    assert!(
+        lines[11].starts_with(&format!("restarted n{dead}: it has caught up after ")),
+        "{}",
+        lines[11]
+    );
     assert_eq!(lines[12..], ["stopped; nothing left"]);
     place.assert_nothing_left();
 }
@@ -150,7 +180,9 @@ fn sigkill_ends_the_nodes_too_and_the_next_demo_removes_the_directory() {
     wait_until("no node is left", || place.nodes().is_empty());
     assert_eq!(place.files().len(), 1, "nobody was left to remove it");
     // A child that the demo has just forked shares the lock until it calls exec or dies.
-    wait_until("the directory is unlocked", || std::fs::File::open(&place.files()[0]).unwrap().try_lock().is_ok());
+    wait_until("the directory is unlocked", || {
+        std::fs::File::open(&place.files()[0]).unwrap().try_lock().is_ok()
+    });
 
     assert!(place.run().status.success());
     place.assert_nothing_left();
@@ -175,7 +207,10 @@ fn a_closed_stdout_ends_the_demo_silently_with_141() {
     let mut child = place.demo().stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(child.stdout.take());
     let output = child.wait_with_output().unwrap();
-    assert_eq!((output.status.code(), String::from_utf8_lossy(&output.stderr).as_ref()), (Some(141), ""));
+    assert_eq!(
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).as_ref()),
+        (Some(141), "")
+    );
     place.assert_nothing_left();
 }
 
@@ -189,19 +224,41 @@ fn a_kept_cluster_starts_again_as_printed_with_its_data() {
     assert!(!stdout.contains("nothing left"), "{stdout}");
     assert_eq!(place.nodes(), Vec::<String>::new());
 
-    let commands: Vec<&str> = stdout.lines().filter(|line| line.contains(" run --data-dir ")).collect();
+    let commands: Vec<&str> =
+        stdout.lines().filter(|line| line.contains(" run --data-dir ")).collect();
     assert_eq!(commands.len(), 3, "{stdout}");
-    let endpoint = stdout.lines().find(|line| line.starts_with("n2 ")).unwrap().split_whitespace().nth(1).unwrap();
+    let endpoint = stdout
+        .lines()
+        .find(|line| line.starts_with("n2 "))
+        .unwrap()
+        .split_whitespace()
+        .nth(1)
+        .unwrap();
     let mut nodes: Vec<Child> = commands
         .iter()
-        .map(|command| Command::new("sh").arg("-c").arg(format!("exec {command}")).stderr(Stdio::null()).spawn().unwrap())
+        .map(|command| {
+            Command::new("sh")
+                .arg("-c")
+                .arg(format!("exec {command}"))
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap()
+        })
         .collect();
-    let got = Command::new(programs::kvcli()).args(["--endpoints", endpoint, "--timeout", "30s", "get", "greeting"]).output().unwrap();
+    let got = Command::new(programs::kvcli())
+        .args(["--endpoints", endpoint, "--timeout", "30s", "get", "greeting"])
+        .output()
+        .unwrap();
     for node in &mut nodes {
         node.kill().unwrap();
         node.wait().unwrap();
     }
-    assert_eq!(String::from_utf8_lossy(&got.stdout), "hello, world", "{}", String::from_utf8_lossy(&got.stderr));
+    assert_eq!(
+        String::from_utf8_lossy(&got.stdout),
+        "hello, world",
+        "{}",
+        String::from_utf8_lossy(&got.stderr)
+    );
 }
 
 #[test]
@@ -223,22 +280,36 @@ fn without_kvnode_the_demo_prints_the_searched_places() {
     let output = Command::new(&alone).arg("demo").env("PATH", "").output().unwrap();
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(74), "{stderr}");
-    assert!(stderr.contains(place.dir.path().join("kvnode").to_str().unwrap()) && stderr.contains("PATH"), "{stderr}");
+    assert!(
+        stderr.contains(place.dir.path().join("kvnode").to_str().unwrap())
+            && stderr.contains("PATH"),
+        "{stderr}"
+    );
 }
 
 #[test]
 fn the_demo_takes_other_ports_if_one_is_in_use() {
     let place = Place::new();
-    // The demo runs the kvnode beside it. This one lets the first start of n3 fail, once the demo has talked to the others.
-    // It sleeps because nothing shows when that has happened. If a second is too short, the test still passes.
+    // The demo runs the kvnode beside it. This one lets the first start of n3 fail, once the demo
+    // has talked to the others. It sleeps because nothing shows when that has happened. If a second
+    // is too short, the test still passes.
     let (kvcli, kvnode) = (place.state.path().join("kvcli"), place.state.path().join("kvnode"));
     copy_kvcli(&kvcli);
     let script = r#"#!/bin/sh
 case "$*" in run*/n3*) mkdir "$0.failed" 2>/dev/null && { sleep 1; echo Address already in use >&2; exit 69; };; esac
 exec "$REAL" "$@"
 "#;
-    // Another process writes it: a file that this one has open while a thread forks cannot be executed.
-    assert!(Command::new("sh").args(["-c", r#"echo "$1" > "$0" && chmod +x "$0""#]).arg(&kvnode).arg(script).status().unwrap().success());
+    // Another process writes it: a file that this one has open while a thread forks cannot be
+    // executed.
+    assert!(
+        Command::new("sh")
+            .args(["-c", r#"echo "$1" > "$0" && chmod +x "$0""#])
+            .arg(&kvnode)
+            .arg(script)
+            .status()
+            .unwrap()
+            .success()
+    );
     let mut demo = Command::new(kvcli);
     demo.arg("demo").env("TMPDIR", place.dir.path()).env("REAL", programs::kvnode());
     let output = demo.stdin(Stdio::null()).output().unwrap();
@@ -288,7 +359,10 @@ impl TerminalSession {
             if let Some(at) = self.unseen.find(what) {
                 return self.unseen.drain(..at + what.len()).collect();
             }
-            let bytes = self.screen.recv_timeout(WAIT_MAX).unwrap_or_else(|_| panic!("{what:?} did not appear: {}", self.unseen));
+            let bytes = self
+                .screen
+                .recv_timeout(WAIT_MAX)
+                .unwrap_or_else(|_| panic!("{what:?} did not appear: {}", self.unseen));
             self.unseen.push_str(&String::from_utf8_lossy(&bytes).replace('\r', ""));
         }
     }
@@ -320,7 +394,9 @@ fn on_a_terminal_the_shell_kills_restarts_and_runs_commands() {
     typist.sees("kvcli> ");
     typist.types("\\status\n");
     let table = typist.sees("kvcli> ");
-    let dead = table.lines().find(|line| line.contains("down")).unwrap_or_else(|| panic!("{table}"))[..2].to_owned();
+    let dead =
+        table.lines().find(|line| line.contains("down")).unwrap_or_else(|| panic!("{table}"))[..2]
+            .to_owned();
     typist.types("get 'a key'\n");
     typist.sees("its value\n");
 

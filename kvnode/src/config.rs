@@ -3,4 +3,5 @@
 pub(crate) mod file; // the file of `--config`
 pub(crate) mod flags;
 pub(crate) mod memory;
-pub(crate) mod settings; // `kvnode config`, and rules for several settings together // the default of `--max-data-bytes`
+// `kvnode config`, and rules for several settings together // the default of `--max-data-bytes`
+pub(crate) mod settings;

@@ -49,11 +49,19 @@ impl fmt::Display for Failure {
 /// Adds an exit code and a context to an error.
 pub(crate) trait OrExit<T> {
     /// The message becomes "`doing`: the error".
-    fn or_exit<C: fmt::Display + Send + Sync + 'static>(self, exit: Exit, doing: impl FnOnce() -> C) -> Result<T, Failure>;
+    fn or_exit<C: fmt::Display + Send + Sync + 'static>(
+        self,
+        exit: Exit,
+        doing: impl FnOnce() -> C,
+    ) -> Result<T, Failure>;
 }
 
 impl<T, E: Into<anyhow::Error>> OrExit<T> for Result<T, E> {
-    fn or_exit<C: fmt::Display + Send + Sync + 'static>(self, exit: Exit, doing: impl FnOnce() -> C) -> Result<T, Failure> {
+    fn or_exit<C: fmt::Display + Send + Sync + 'static>(
+        self,
+        exit: Exit,
+        doing: impl FnOnce() -> C,
+    ) -> Result<T, Failure> {
         self.map_err(|error| Failure { exit, error: error.into().context(doing()) })
     }
 }

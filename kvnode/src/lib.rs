@@ -5,6 +5,7 @@ mod config; // flags, the configuration file, and their defaults
 mod exit; // exit codes
 mod logs;
 mod program; // subcommands and exit codes
-mod server; // the event loop // what a node writes for operators: log lines, the audit log and the apply trace
+// the event loop // what a node writes for operators: log lines, the audit log and the apply trace
+mod server;
 
 pub use program::{definition, main};

@@ -35,8 +35,11 @@ pub fn main() -> ExitCode {
 fn run_command() -> Result<ExitCode, Failure> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let file = ConfigFile::named_by(&arguments)?;
-    let matches = crate::config::flags::definition(|flag| file.complete(flag)).try_get_matches_from(arguments);
-    let (matches, mut cli) = match matches.and_then(|matches| Cli::from_arg_matches(&matches).map(|cli| (matches, cli))) {
+    let matches = crate::config::flags::definition(|flag| file.complete(flag))
+        .try_get_matches_from(arguments);
+    let (matches, mut cli) = match matches
+        .and_then(|matches| Cli::from_arg_matches(&matches).map(|cli| (matches, cli)))
+    {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() && logging::is_journal() => {
             return Err(Exit::Usage.with_message(error.to_string().trim_start_matches("error: ")));
@@ -96,10 +99,19 @@ mod tests {
             panic!("as this test wants it");
         }
         let mut again = Command::new(std::env::current_exe().unwrap());
-        again.args(["--exact", "program::tests::a_panic_ends_with_70_and_is_called_a_bug", "--nocapture"]).env(CHILD, "1");
+        again
+            .args([
+                "--exact",
+                "program::tests::a_panic_ends_with_70_and_is_called_a_bug",
+                "--nocapture",
+            ])
+            .env(CHILD, "1");
         let output = again.output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(70), "{stderr}");
-        assert!(stderr.contains("kvnode: this is a bug") && stderr.contains("as this test wants it"), "{stderr}");
+        assert!(
+            stderr.contains("kvnode: this is a bug") && stderr.contains("as this test wants it"),
+            "{stderr}"
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! The event loop around the node: one thread, one poll. `node::turn` has the order of a turn, `environment` its steps on sockets. The loop
-//! blocks only in the poll and for the disk. Name lookups run on another thread.
+//! The event loop around the node: one thread, one poll. `node::turn` has the order of a turn,
+//! `environment` its steps on sockets. The loop blocks only in the poll and for the disk. Name
+//! lookups run on another thread.
 
 pub(crate) mod admission; // from a new connection to a known peer or client
 mod clients; // reading requests, closing slow clients
@@ -31,11 +32,15 @@ pub(crate) use admission::certificates::Certificates;
 use admission::error_limits::ErrorLimits;
 use admission::greeting_slots::GreetingSlots;
 pub(crate) use admission::listener::Listener;
-use connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
+use connection::{
+    Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus,
+};
 use data::StoreError;
 pub(crate) use http::response::Response;
 use idle::IdleConnections;
-use limits::{DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max};
+use limits::{
+    DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max,
+};
 use links::resolver::Resolver;
 use links::seeds::Seeds;
 use links::{ConnectionAction, Destination, Links};
@@ -142,7 +147,8 @@ pub(crate) struct Server {
     next_check: Instant,
     watchdog: Watchdog,
     due: Vec<ConnectionAction>,
-    /// The cluster has given the place of a lost member to this new disk. This member has said so: its address and name.
+    /// The cluster has given the place of a lost member to this new disk. This member has said so:
+    /// its address and name.
     invited_by: Option<(String, String)>,
 }
 
@@ -172,19 +178,26 @@ impl Server {
         } = parts;
         if descriptors < DESCRIPTORS_MIN {
             tracing::warn!(
-                "the limit of open files is {descriptors}; with fewer than {DESCRIPTORS_MIN} the log may be unable to open its files: raise LimitNOFILE"
+                "the limit of open files is {descriptors}; with fewer than {DESCRIPTORS_MIN} the \
+                 log may be unable to open its files: raise LimitNOFILE"
             );
         }
         let poll = Poll::new().or_exit(Exit::Io, || "cannot create a poll")?;
-        let registry = watch(&poll, &mut listeners, &signals).or_exit(Exit::Io, || "cannot watch the sockets")?;
-        // Several steps of a turn may take this long each; together they must stay well below the heartbeat interval.
+        let registry = watch(&poll, &mut listeners, &signals)
+            .or_exit(Exit::Io, || "cannot watch the sockets")?;
+        // Several steps of a turn may take this long each; together they must stay well below the
+        // heartbeat interval.
         let mut network = Network::new(registry, trace, tick / 2, memory, start);
         network.audit = audit;
         node.certificate_until_s = certificates.as_ref().map(Certificates::valid_until_s);
         let own = node.hello(None);
         network.http_addrs.insert(own.node, own.http_addr);
-        let waker = mio::Waker::new(poll.registry(), WAKER).or_exit(Exit::Io, || "cannot create a waker")?;
-        let links = Links::new(LinkTimeouts { heartbeat: tick * heartbeat_ticks, election: tick * election_ticks }, seed);
+        let waker = mio::Waker::new(poll.registry(), WAKER)
+            .or_exit(Exit::Io, || "cannot create a waker")?;
+        let links = Links::new(
+            LinkTimeouts { heartbeat: tick * heartbeat_ticks, election: tick * election_ticks },
+            seed,
+        );
         let mut server = Server {
             poll,
             node,
@@ -229,15 +242,25 @@ impl Server {
         &self.node
     }
 
-    /// Runs until a signal or an error stops the node, or until a member invites it to join with its new disk: returns that member.
+    /// Runs until a signal or an error stops the node, or until a member invites it to join with
+    /// its new disk: returns that member.
     pub(crate) fn run(mut self) -> Result<Option<(String, String)>, Failure> {
         let mut events = Events::with_capacity(POLL_EVENTS_MAX);
         self.update_members(Instant::now());
         self.log_access();
-        // Only the first frame is exchanged. A connection for snapshots is the one that the peer misses least if this replaces it.
-        let hello = Hello::Peer { cluster_id: self.cluster_id, purpose: Purpose::Snapshot, peer: self.node.hello(None) };
+        // Only the first frame is exchanged. A connection for snapshots is the one that the peer
+        // misses least if this replaces it.
+        let hello = Hello::Peer {
+            cluster_id: self.cluster_id,
+            purpose: Purpose::Snapshot,
+            peer: self.node.hello(None),
+        };
         let certificates = self.certificates.as_ref();
-        self.seeds.greet(&hello, certificates.map(Certificates::client), certificates.is_some_and(|certificates| certificates.or_plain))?;
+        self.seeds.greet(
+            &hello,
+            certificates.map(Certificates::client),
+            certificates.is_some_and(|certificates| certificates.or_plain),
+        )?;
         loop {
             let signalled = self.turn(&mut events)?;
             if let Some(signal) = signalled {
@@ -251,7 +274,8 @@ impl Server {
         }
     }
 
-    /// Lets another voter lead before this node stops. Then clients wait for milliseconds, not for an election.
+    /// Lets another voter lead before this node stops. Then clients wait for milliseconds, not for
+    /// an election.
     fn hand_over(&mut self, events: &mut Events) -> Result<(), Failure> {
         while self.node.hand_over() {
             self.turn(events)?;
@@ -263,7 +287,10 @@ impl Server {
         if self.network.has_work() || self.has_more_to_accept {
             return Duration::ZERO;
         }
-        let until_due = self.node.next_turn_us().map(|at_us| Duration::from_micros(at_us.saturating_sub(self.clock.micros(now))));
+        let until_due = self
+            .node
+            .next_turn_us()
+            .map(|at_us| Duration::from_micros(at_us.saturating_sub(self.clock.micros(now))));
         self.clock.wait(now).min(until_due.unwrap_or(Duration::MAX))
     }
 
@@ -273,7 +300,10 @@ impl Server {
             match self.poll.poll(events, wait) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
-                Err(error) => return Err(Exit::Io.with_error(anyhow::Error::new(error).context("cannot wait for events"))),
+                Err(error) => {
+                    return Err(Exit::Io
+                        .with_error(anyhow::Error::new(error).context("cannot wait for events")));
+                }
             }
             let now = Instant::now();
             let mut count = 0;
@@ -291,7 +321,9 @@ impl Server {
 
     fn take_event(&mut self, event: &Readiness, now: Instant) {
         match event.token() {
-            listener @ (CLIENT_LISTENER | PEER_LISTENER | HTTP_LISTENER) => self.listeners[listener.0].pending = true,
+            listener @ (CLIENT_LISTENER | PEER_LISTENER | HTTP_LISTENER) => {
+                self.listeners[listener.0].pending = true
+            }
             SIGNALS => self.take_signals(),
             WAKER => {
                 while let Some(resolved) = self.resolver.take() {
@@ -336,7 +368,8 @@ impl Server {
         let time = if kind == ListenerKind::Peer { Duration::MAX } else { self.network.slice };
         // A connection with more to read is queued again, for the next turn.
         let mut count = self.network.queues(kind).ready.len();
-        // Those that find this turn full are first in the next. Otherwise one client could fill every turn.
+        // Those that find this turn full are first in the next. Otherwise one client could fill
+        // every turn.
         let mut postponed = Vec::new();
         work_for(time, || {
             let Some(key) = self.network.next_ready(kind) else { return false };
@@ -366,7 +399,9 @@ impl Server {
         let mut bytes = 0;
         let Some(connection) = network.get_mut(key) else { return Ok(ReadStatus::Drained) };
         match &mut connection.state {
-            _ if connection.token_check == connection::TokenCheck::CatchingUp => Ok(ReadStatus::Drained),
+            _ if connection.token_check == connection::TokenCheck::CatchingUp => {
+                Ok(ReadStatus::Drained)
+            }
             ConnectionState::Handshaking { .. } => self.read_hello(key, now),
             // Read as little as possible: the data is dropped.
             ConnectionState::Closing { .. } => connection.drop_input(),
@@ -378,7 +413,8 @@ impl Server {
                 links.heard(peer, purpose, now);
                 let status = connection.read(&mut bytes, |frame, _, _, _| {
                     if frame.kind == Kind::Refused {
-                        // The peer has learnt from the log that our disk id is wrong, or it rejected a message.
+                        // The peer has learnt from the log that our disk id is wrong, or it
+                        // rejected a message.
                         return Err(CloseReason::RefusedByPeer(Refused::decode(frame.body)?));
                     }
                     match wire::decode_peer(frame)? {
@@ -387,7 +423,11 @@ impl Server {
                             links.progress(peer, now);
                             node.peer_progress(peer, purpose);
                         }
-                        _ => return Err(CloseReason::Violation("a message in the wrong direction".to_owned())),
+                        _ => {
+                            return Err(CloseReason::Violation(
+                                "a message in the wrong direction".to_owned(),
+                            ));
+                        }
                     }
                     Ok(ControlFlow::Continue(()))
                 });
@@ -405,9 +445,13 @@ impl Server {
                     match wire::decode_peer(frame)? {
                         PeerFrame::Ping => wire::encode_pong(output.buffer()),
                         PeerFrame::Pong | PeerFrame::Progress => {
-                            return Err(CloseReason::Violation("a reply without a request".to_owned()));
+                            return Err(CloseReason::Violation(
+                                "a reply without a request".to_owned(),
+                            ));
                         }
-                        frame => node.peer_frame(from, frame, clock.micros(received)).map_err(CloseReason::Refuse)?,
+                        frame => node
+                            .peer_frame(from, frame, clock.micros(received))
+                            .map_err(CloseReason::Refuse)?,
                     }
                     Ok(ControlFlow::Continue(()))
                 });
@@ -426,8 +470,16 @@ impl Server {
     fn run_timers(&mut self, now: Instant) {
         self.watchdog.ping(now);
         self.retry_http(now);
-        let others = self.node.raft().membership().voters.iter().copied().filter(|voter| *voter != self.node.raft().id());
-        self.node.unreached = others.filter(|voter| !self.network.is_connected(*voter, Purpose::Control)).collect();
+        let others = self
+            .node
+            .raft()
+            .membership()
+            .voters
+            .iter()
+            .copied()
+            .filter(|voter| *voter != self.node.raft().id());
+        self.node.unreached =
+            others.filter(|voter| !self.network.is_connected(*voter, Purpose::Control)).collect();
         self.node.count_peer_bytes(std::mem::take(&mut self.network.peer_bytes));
         if self.seeds.take_answers(|hello| self.node.greeted(hello)) {
             self.update_members(now);
@@ -463,17 +515,25 @@ impl Server {
     fn update_members(&mut self, now: Instant) {
         self.network.flush_all(); // a removed node may still have to say who is to lead
         for key in self.links.set_members(self.node.peers(), now) {
-            if let Some(Connection { state: ConnectionState::Dialled { peer, purpose, .. }, .. }) = self.network.remove(key) {
+            if let Some(Connection {
+                state: ConnectionState::Dialled { peer, purpose, .. }, ..
+            }) = self.network.remove(key)
+            {
                 self.node.link_closed(peer, purpose);
             }
         }
     }
 
-    /// Closes the connections queued for that: all of peers, and those of clients for a limited time.
+    /// Closes the connections queued for that: all of peers, and those of clients for a limited
+    /// time.
     fn close_ended(&mut self, now: Instant) {
-        for (kind, time) in [(ListenerKind::Peer, Duration::MAX), (ListenerKind::Client, self.network.slice)] {
+        for (kind, time) in
+            [(ListenerKind::Peer, Duration::MAX), (ListenerKind::Client, self.network.slice)]
+        {
             work_for(time, || {
-                let Some((key, reason)) = self.network.queues(kind).closing.pop_front() else { return false };
+                let Some((key, reason)) = self.network.queues(kind).closing.pop_front() else {
+                    return false;
+                };
                 self.close(key, reason, now);
                 true
             });
@@ -516,7 +576,14 @@ impl Server {
         let state = ConnectionState::Dialled { peer, purpose, connected: false };
         let dialled = mio::net::TcpStream::connect(socket)
             .and_then(|stream| self.dialled(stream, peer))
-            .and_then(|stream| self.network.add(Connection::new(Stream::new(stream, WELCOME_BODY_LEN_MAX), socket, None, state)));
+            .and_then(|stream| {
+                self.network.add(Connection::new(
+                    Stream::new(stream, WELCOME_BODY_LEN_MAX),
+                    socket,
+                    None,
+                    state,
+                ))
+            });
         match dialled {
             Ok(key) => self.links.dialled(peer, purpose, key),
             Err(error) => {
@@ -535,16 +602,20 @@ impl Server {
     /// Closes a connection and updates the node and the link.
     fn close(&mut self, key: ConnectionKey, reason: CloseReason, now: Instant) {
         if let Some(connection) = self.network.get(key) {
-            // A client that was refused after a proper greeting, for example with an old token, must not block its neighbours.
+            // A client that was refused after a proper greeting, for example with an old token,
+            // must not block its neighbours.
             let is_proper = matches!(
                 &reason,
                 CloseReason::Refuse(Refused {
-                    reason: RefusedReason::NoUser | RefusedReason::Loading | RefusedReason::TooManyConnections,
+                    reason: RefusedReason::NoUser
+                        | RefusedReason::Loading
+                        | RefusedReason::TooManyConnections,
                     ..
                 })
             );
             if connection.has_not_greeted() && !is_proper {
-                self.error_limits.greetings[connection.kind() as usize].add(connection.remote.ip(), now);
+                self.error_limits.greetings[connection.kind() as usize]
+                    .add(connection.remote.ip(), now);
             }
             if connection.kind() == ListenerKind::Client {
                 self.node.client_gone(client_id(key));
@@ -562,11 +633,16 @@ impl Server {
             && let ConnectionState::Dialled { peer, .. } = connection.state
             && self.node.is_new()
         {
-            self.invited_by = Some((connection.remote.to_string(), self.links.name(peer).unwrap_or_default().to_owned()));
+            self.invited_by = Some((
+                connection.remote.to_string(),
+                self.links.name(peer).unwrap_or_default().to_owned(),
+            ));
         }
         tracing::debug!("closed {} ({:?}): {reason}", connection.remote, connection.state);
-        if matches!(reason, CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(_))
-            && !matches!(connection.state, ConnectionState::Closing { .. })
+        if matches!(
+            reason,
+            CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(_)
+        ) && !matches!(connection.state, ConnectionState::Closing { .. })
         {
             self.log_closed(connection.remote, &reason, now);
         }
@@ -581,20 +657,29 @@ impl Server {
     /// Closes all connections with a refused peer, in both directions.
     fn close_peer(&mut self, node: NodeId, refused: &Refused, now: Instant) {
         let is_of = |state: &ConnectionState| match state {
-            ConnectionState::Peer { node: of, .. } | ConnectionState::Dialled { peer: of, .. } => *of == node,
+            ConnectionState::Peer { node: of, .. } | ConnectionState::Dialled { peer: of, .. } => {
+                *of == node
+            }
             _ => false,
         };
-        let keys: Vec<ConnectionKey> = self.network.iter().filter(|(_, connection)| is_of(&connection.state)).map(|(key, _)| key).collect();
+        let keys: Vec<ConnectionKey> = self
+            .network
+            .iter()
+            .filter(|(_, connection)| is_of(&connection.state))
+            .map(|(key, _)| key)
+            .collect();
         for key in keys {
             let reason = match refused.reason {
-                RefusedReason::OldCopy => CloseReason::Link(Disconnect::Failed), // most likely its process has ended, and the next one greets soon
+                // most likely its process has ended, and the next one greets soon
+                RefusedReason::OldCopy => CloseReason::Link(Disconnect::Failed),
                 _ => CloseReason::Refuse(refused.clone()),
             };
             self.close(key, reason, now);
         }
     }
 
-    /// Stops cleanly. Everything promised is on disk already; sealing the log tells the next start so.
+    /// Stops cleanly. Everything promised is on disk already; sealing the log tells the next start
+    /// so.
     fn stop(mut self) -> Result<(), Failure> {
         notify::stopping();
         self.finish_work()?;
@@ -607,7 +692,8 @@ impl Server {
             self.network.flush_all();
             self.close_ended(start);
             let waiting = self.network.iter().any(|(_, connection)| {
-                matches!(connection.state, ConnectionState::Client(Client { .. })) && !connection.stream.output.is_empty()
+                matches!(connection.state, ConnectionState::Client(Client { .. }))
+                    && !connection.stream.output.is_empty()
             });
             if !waiting || start.elapsed() >= STOP_FLUSH_MAX {
                 break;
@@ -620,7 +706,9 @@ impl Server {
 }
 
 fn watch(poll: &Poll, listeners: &mut [Listener], signals: &Signals) -> io::Result<Registry> {
-    for (listener, token) in listeners.iter_mut().zip([CLIENT_LISTENER, PEER_LISTENER, HTTP_LISTENER]) {
+    for (listener, token) in
+        listeners.iter_mut().zip([CLIENT_LISTENER, PEER_LISTENER, HTTP_LISTENER])
+    {
         poll.registry().register(&mut listener.socket, token, Interest::READABLE)?;
     }
     poll.registry().register(&mut SourceFd(&signals.raw_fd()), SIGNALS, Interest::READABLE)?;
@@ -639,12 +727,14 @@ pub(crate) fn fatal(error: &NodeError) -> Failure {
     match error {
         NodeError::Store(StoreError::Corrupt { .. }) => Exit::Corrupt.with_message(error),
         NodeError::Memory => Exit::Io.with_message(error),
-        NodeError::Store(_) => {
-            Exit::Io.with_message(format!("the log failed: {error}. Nothing is retried: what the disk holds is only known after a restart"))
-        }
+        NodeError::Store(_) => Exit::Io.with_message(format!(
+            "the log failed: {error}. Nothing is retried: what the disk holds is only known after \
+             a restart"
+        )),
         NodeError::Command { .. } | NodeError::TooOld(_) => Exit::Config.with_message(error),
-        NodeError::Entry { .. } | NodeError::Image { .. } | NodeError::Snapshot(_) | NodeError::Diverged { .. } => {
-            Exit::Corrupt.with_message(error)
-        }
+        NodeError::Entry { .. }
+        | NodeError::Image { .. }
+        | NodeError::Snapshot(_)
+        | NodeError::Diverged { .. } => Exit::Corrupt.with_message(error),
     }
 }

@@ -16,25 +16,49 @@ fn shown(args: &[&str], environment: &[(&str, &str)], text: &str) -> String {
     let output = kvnode(text, &[&["config", "show", "--config", FILE], args].concat(), environment);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     // The columns are aligned.
-    String::from_utf8(output.stdout).unwrap().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
+    String::from_utf8(output.stdout)
+        .unwrap()
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n")
+        .collect()
 }
 
 #[test]
 fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
     // The file, the wrong line, what is said about it, and the corrected file.
     let cases = [
-        ("\nlisen-client = \"h:1\"", 2, "unknown setting lisen-client; did you mean listen-client?", "listen-client = \"h:1\""),
+        (
+            "\nlisen-client = \"h:1\"",
+            2,
+            "unknown setting lisen-client; did you mean listen-client?",
+            "listen-client = \"h:1\"",
+        ),
         ("listen_client = \"h:1\"", 1, "did you mean listen-client?", "listen-client = \"h:1\""),
-        ("[listen]\nclient = \"h:1\"", 2, "unknown setting listen.client; did you mean listen-client?", "listen-client = \"h:1\""),
+        (
+            "[listen]\nclient = \"h:1\"",
+            2,
+            "unknown setting listen.client; did you mean listen-client?",
+            "listen-client = \"h:1\"",
+        ),
         ("zzz = 1", 1, "unknown setting zzz; `kvnode config show` lists all", ""),
-        ("listen-client = 127.0.0.9:7117 # all", 1, "write listen-client = \"127.0.0.9:7117\"", "listen-client = \"127.0.0.9:7117\""),
+        (
+            "listen-client = 127.0.0.9:7117 # all",
+            1,
+            "write listen-client = \"127.0.0.9:7117\"",
+            "listen-client = \"127.0.0.9:7117\"",
+        ),
         (
             "listen-client = \"10.0.0.1:7117\"",
             1,
             "Set tls to a file that `kvnode certs` makes",
             "listen-client = \"10.0.0.1:7117\"\ntls = \"n1.pem\"",
         ),
-        ("listen-client = \"h\"", 1, "(default: listen-client = \"127.0.0.1:7117\")", "listen-client = \"127.0.0.1:7117\""),
+        (
+            "listen-client = \"h\"",
+            1,
+            "(default: listen-client = \"127.0.0.1:7117\")",
+            "listen-client = \"127.0.0.1:7117\"",
+        ),
         ("tick = \"20ms\"\ntick = \"10ms\"", 2, "each KEY may appear only once", "tick = \"20ms\""),
         ("tick \"10ms\"", 1, "a line is KEY = VALUE", "tick = \"10ms\""),
         ("# slow\n\ntick = 10", 3, "(default: tick = \"10ms\")", "tick = \"10ms\""),
@@ -44,12 +68,22 @@ fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
         ("heartbeat-ticks = \"often\"", 1, "(default: heartbeat-ticks = 5)", "heartbeat-ticks = 5"),
         ("max-log-entries = \"many\"", 1, "(expected: max-log-entries = N)", "max-log-entries = 9"),
         ("max-data-bytes = \"lots\"", 1, "write 64MiB", "max-data-bytes = \"64MiB\""),
-        ("peer = [\"a:1\", \"b\"]", 1, "\"b\" is not an address: the port is missing", "peer = [\"a:1\", \"b:2\"]"),
+        (
+            "peer = [\"a:1\", \"b\"]",
+            1,
+            "\"b\" is not an address: the port is missing",
+            "peer = [\"a:1\", \"b:2\"]",
+        ),
         ("log = \"loud\"", 1, "write error, warn, info, debug or trace", "log = \"debug\""),
         ("log-format = \"xml\"", 1, "write text or json", "log-format = \"json\""),
         ("apply-trace = \"\"", 1, "a value is required", "apply-trace = \"trace\""),
         ("tick = \"9ms\"\nelection-ticks = 8", 2, "Set it to 30", "election-ticks = 30"),
-        ("heartbeat-ticks = 20", 1, "election-ticks is 30, which is less than twice heartbeat-ticks, 20", "heartbeat-ticks = 15"),
+        (
+            "heartbeat-ticks = 20",
+            1,
+            "election-ticks is 30, which is less than twice heartbeat-ticks, 20",
+            "heartbeat-ticks = 15",
+        ),
         (
             "listen-client = \"0.0.0.0:7117\"",
             1,
@@ -68,18 +102,28 @@ fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
             "TLS needs tls-cert, tls-key and tls-ca, or none of them. Set tls-key and tls-ca",
             "tls-cert = \"c\"\ntls-key = \"k\"\ntls-ca = \"a\"",
         ),
-        ("advertise-peer = \"h:0\"", 1, "others cannot connect to that", "advertise-peer = \"h:1\""),
+        (
+            "advertise-peer = \"h:0\"",
+            1,
+            "others cannot connect to that",
+            "advertise-peer = \"h:1\"",
+        ),
     ];
     for (wrong, line, said, corrected) in cases {
         let output = kvnode(wrong, &["run", "--data-dir", "d", "--config", FILE], &[]);
         let errors = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(78), "{wrong}\n{errors}");
-        assert!(errors.starts_with(&format!("kvnode: {FILE}:{line}: ")) && errors.contains(said), "{wrong}\n{errors}");
+        assert!(
+            errors.starts_with(&format!("kvnode: {FILE}:{line}: ")) && errors.contains(said),
+            "{wrong}\n{errors}"
+        );
         assert_eq!(errors.lines().count(), 1, "{errors}");
 
         let output = kvnode(corrected, &["config", "check", "--config", FILE], &[]);
         assert!(
-            output.status.success() || corrected.contains("tls") && String::from_utf8_lossy(&output.stderr).contains("No such file"),
+            output.status.success()
+                || corrected.contains("tls")
+                    && String::from_utf8_lossy(&output.stderr).contains("No such file"),
             "{corrected}\n{}",
             String::from_utf8_lossy(&output.stderr)
         );
@@ -88,16 +132,33 @@ fn a_wrong_file_is_refused_with_its_line_and_a_correction_that_works() {
 
 #[test]
 fn all_errors_of_a_file_are_listed_in_its_order() {
-    let output = kvnode("tick = 1\npeers = \"a:1\"\nlog = 7", &["config", "check", "--config", FILE], &[("KVNODE_TICK", "10ms")]);
+    let output = kvnode(
+        "tick = 1\npeers = \"a:1\"\nlog = 7",
+        &["config", "check", "--config", FILE],
+        &[("KVNODE_TICK", "10ms")],
+    );
     let errors = String::from_utf8(output.stderr).unwrap();
-    let places: Vec<_> = errors.trim_start_matches("kvnode: ").lines().map(|line| line.split(": ").next().unwrap()).collect();
-    assert_eq!((output.status.code(), places), (Some(78), vec!["n1.toml:1", "n1.toml:2", "n1.toml:3"]), "{errors}");
+    let places: Vec<_> = errors
+        .trim_start_matches("kvnode: ")
+        .lines()
+        .map(|line| line.split(": ").next().unwrap())
+        .collect();
+    assert_eq!(
+        (output.status.code(), places),
+        (Some(78), vec!["n1.toml:1", "n1.toml:2", "n1.toml:3"]),
+        "{errors}"
+    );
 }
 
 #[test]
 fn a_flag_overrides_the_environment_which_overrides_the_file() {
-    let file = "data-dir = \"/d\"\ntick = \"20ms\"\nheartbeat-ticks = 6\npeer = \"a:1\"\nelection-ticks = 60";
-    let text = shown(&["--tick", "30ms"], &[("KVNODE_TICK", "40ms"), ("KVNODE_HEARTBEAT_TICKS", "7"), ("KVNODE_LOG", "warn")], file);
+    let file = "data-dir = \"/d\"\ntick = \"20ms\"\nheartbeat-ticks = 6\npeer = \
+                \"a:1\"\nelection-ticks = 60";
+    let text = shown(
+        &["--tick", "30ms"],
+        &[("KVNODE_TICK", "40ms"), ("KVNODE_HEARTBEAT_TICKS", "7"), ("KVNODE_LOG", "warn")],
+        file,
+    );
     for line in [
         "data-dir = \"/d\" # file n1.toml:1",
         "listen-client = \"127.0.0.1:7117\" # default",
@@ -111,7 +172,9 @@ fn a_flag_overrides_the_environment_which_overrides_the_file() {
         assert!(text.lines().any(|shown| shown == line), "{line}\n{text}");
     }
     // What is shown is a configuration file with the same effect.
-    let values = |text: &str| text.lines().map(|line| line.split(" # ").next().unwrap().to_owned()).collect::<Vec<_>>();
+    let values = |text: &str| {
+        text.lines().map(|line| line.split(" # ").next().unwrap().to_owned()).collect::<Vec<_>>()
+    };
     assert_eq!(values(&shown(&[], &[], &text)), values(&text));
 }
 
@@ -119,21 +182,31 @@ fn a_flag_overrides_the_environment_which_overrides_the_file() {
 fn a_node_takes_its_settings_from_the_file() {
     let output = kvnode("data-dir = \"nothing/here\"", &["run"], &[("KVNODE_CONFIG", FILE)]);
     let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.code() == Some(78) && errors.contains("nothing/here was never initialised"), "{errors}");
+    assert!(
+        output.status.code() == Some(78) && errors.contains("nothing/here was never initialised"),
+        "{errors}"
+    );
 }
 
 #[test]
 fn only_a_file_that_may_be_missing_may_be_missing() {
-    let missing = |name: &str| kvnode("", &["config", "check"], &[("KVNODE_CONFIG", name)]).status.code();
-    assert_eq!((missing("other.toml"), missing("-other.toml"), missing("-n1.toml"), missing(".")), (Some(78), Some(0), Some(0), Some(78)));
+    let missing =
+        |name: &str| kvnode("", &["config", "check"], &[("KVNODE_CONFIG", name)]).status.code();
+    assert_eq!(
+        (missing("other.toml"), missing("-other.toml"), missing("-n1.toml"), missing(".")),
+        (Some(78), Some(0), Some(0), Some(78))
+    );
 }
 
 #[test]
 fn an_empty_variable_is_unset_and_the_stronger_source_chooses_the_files_for_tls() {
-    let empty = ["KVNODE_TLS", "KVNODE_TICK", "KVNODE_INSECURE", "KVNODE_PEER", "KVNODE_CLUSTER"].map(|name| (name, ""));
+    let empty = ["KVNODE_TLS", "KVNODE_TICK", "KVNODE_INSECURE", "KVNODE_PEER", "KVNODE_CLUSTER"]
+        .map(|name| (name, ""));
     assert_eq!(shown(&[], &empty, "tick = \"20ms\""), shown(&[], &[], "tick = \"20ms\""));
-    let (flags, variables) =
-        (["--tls-cert=c", "--tls-key", "k", "--tls-ca=a"], [("KVNODE_TLS_CERT", "c"), ("KVNODE_TLS_KEY", "k"), ("KVNODE_TLS_CA", "a")]);
+    let (flags, variables) = (
+        ["--tls-cert=c", "--tls-key", "k", "--tls-ca=a"],
+        [("KVNODE_TLS_CERT", "c"), ("KVNODE_TLS_KEY", "k"), ("KVNODE_TLS_CA", "a")],
+    );
     assert!(shown(&flags, &[("KVNODE_TLS", "all")], "").contains("#tls = "));
     assert!(shown(&[], &variables, "tls = \"all\"").contains("#tls = "));
     assert!(shown(&["--tls=all"], &variables, "").contains("#tls-cert = "));

@@ -1,4 +1,5 @@
-//! One real process, `kvnode dev`, tested with the raw protocol: every client is served, whatever the others do.
+//! One real process, `kvnode dev`, tested with the raw protocol: every client is served, whatever
+//! the others do.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -8,7 +9,10 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, NodeId, Term};
 use wire::limits::{FRAME_BODY_LEN_MAX, VALUE_LEN_MAX};
-use wire::{CallId, FrameBuffer, Hello, Op, PeerHello, Purpose, Refused, RefusedReason, Reply, Request, SessionId, WriteOutcome};
+use wire::{
+    CallId, FrameBuffer, Hello, Op, PeerHello, Purpose, Refused, RefusedReason, Reply, Request,
+    SessionId, WriteOutcome,
+};
 
 /// The time limit of all waits; only a failed node takes that long.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,14 +35,23 @@ impl Node {
 
     /// `command` ends in the program.
     fn start_by(dir: &tempfile::TempDir, mut command: Command) -> Node {
-        command.args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"]).arg(&n1(dir).data_dir);
+        command
+            .args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"])
+            .arg(&n1(dir).data_dir);
         Node::run(n1(dir), command)
     }
 
     /// Starts n1 of three; the others are down.
     fn start_first_of_three(dir: &tempfile::TempDir) -> Node {
         let process = n1(dir);
-        assert!(process.init_command("n1=127.0.0.1:1,n2=127.0.0.1:2,n3=127.0.0.1:3").output().unwrap().status.success());
+        assert!(
+            process
+                .init_command("n1=127.0.0.1:1,n2=127.0.0.1:2,n3=127.0.0.1:3")
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
         let mut command = process.run_command();
         command.args(["--listen-peer", "127.0.0.1:0"]);
         Node::run(process, command)
@@ -65,11 +78,15 @@ impl Node {
     }
 
     fn wait_for_line(&self, part: &str) {
-        wait_until(&format!("{part:?} was not logged"), || std::fs::read_to_string(&self.process.log_file).unwrap().contains(part));
+        wait_until(&format!("{part:?} was not logged"), || {
+            std::fs::read_to_string(&self.process.log_file).unwrap().contains(part)
+        });
     }
 
     fn resident_kib(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.pid().unwrap())).unwrap();
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.process.pid().unwrap()))
+                .unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
         line.trim().trim_end_matches(" kB").parse().unwrap()
     }
@@ -157,7 +174,12 @@ impl Client {
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Reply {
         self.seq += 1;
-        let call = CallId { session: self.session, birth_index: Index(1), seq: self.seq, first_unanswered: self.seq };
+        let call = CallId {
+            session: self.session,
+            birth_index: Index(1),
+            seq: self.seq,
+            first_unanswered: self.seq,
+        };
         let mut command = Vec::new();
         wire::encode_write(&call, &Op::Put { key, value }, &mut command);
         // A cluster of one that has just started is without a leader for a moment.
@@ -165,7 +187,9 @@ impl Client {
         loop {
             self.send(0, &Request::Write { command: &command });
             let (_, reply) = self.reply();
-            if !matches!(reply, Reply::NotLeader { .. } | Reply::Forming { .. }) || start.elapsed() > TIMEOUT {
+            if !matches!(reply, Reply::NotLeader { .. } | Reply::Forming { .. })
+                || start.elapsed() > TIMEOUT
+            {
                 return reply;
             }
         }
@@ -193,7 +217,10 @@ fn wait_until(failure: &str, is_done: impl Fn() -> bool) {
 }
 
 fn expect_done(reply: Reply) {
-    assert!(matches!(&reply, Reply::Written(written) if written.outcome == WriteOutcome::Done), "{reply:?}");
+    assert!(
+        matches!(&reply, Reply::Written(written) if written.outcome == WriteOutcome::Done),
+        "{reply:?}"
+    );
 }
 
 #[test]
@@ -254,12 +281,18 @@ fn a_client_that_does_not_read_uses_bounded_memory_and_delays_no_other() {
     for _ in 0..200 {
         assert_eq!(other.get(b"small").as_deref(), Some(&b"s"[..]));
     }
-    assert!(node.resident_kib() < 160 << 10, "{} KiB for {ASKED} unread replies of 1 MiB", node.resident_kib());
+    assert!(
+        node.resident_kib() < 160 << 10,
+        "{} KiB for {ASKED} unread replies of 1 MiB",
+        node.resident_kib()
+    );
 
     // The client was slow, but not wrong: it must still get every reply.
     let mut answered: Vec<u64> = (0..ASKED)
         .map(|_| match greedy.reply() {
-            (id, Reply::Value { value: Some(value), .. }) if value.value.len() == VALUE_LEN_MAX => id,
+            (id, Reply::Value { value: Some(value), .. }) if value.value.len() == VALUE_LEN_MAX => {
+                id
+            }
             (id, other) => panic!("{id}: {other:?}"),
         })
         .collect();
@@ -319,7 +352,10 @@ fn a_connection_to_the_wrong_port_or_cluster_is_refused_with_a_reason() {
     let other = ClusterId(5);
     for (hello, reason) in [
         (Hello::Client { cluster_id: Some(other), token: None }, RefusedReason::WrongCluster),
-        (Hello::Peer { cluster_id: other, purpose: Purpose::Control, peer: n2() }, RefusedReason::NotHello),
+        (
+            Hello::Peer { cluster_id: other, purpose: Purpose::Control, peer: n2() },
+            RefusedReason::NotHello,
+        ),
     ] {
         let mut client = Client::greet(&node, &hello);
         let refused = client.welcome().unwrap_err();
@@ -333,12 +369,20 @@ fn a_peer_is_accepted_only_by_its_own_cluster() {
     let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start_first_of_three(&dir);
     let peer_addr = node.said_address("peers at ");
-    let ours = Client::greet(&node, &Hello::Client { cluster_id: None, token: None }).welcome().unwrap().cluster_id;
-    for (cluster_id, refused) in [(ours, None), (ClusterId(ours.0 ^ 1), Some(RefusedReason::WrongCluster)), (ours, None)] {
+    let ours = Client::greet(&node, &Hello::Client { cluster_id: None, token: None })
+        .welcome()
+        .unwrap()
+        .cluster_id;
+    for (cluster_id, refused) in
+        [(ours, None), (ClusterId(ours.0 ^ 1), Some(RefusedReason::WrongCluster)), (ours, None)]
+    {
         let hello = Hello::Peer { cluster_id, purpose: Purpose::Control, peer: n2() };
         let mut peer = Client::greet_at(&peer_addr, &hello);
         let answer = peer.read(|frame| wire::decode_peer_welcome(frame).unwrap());
-        assert_eq!(answer.map(|hello| hello.node).map_err(|refused| refused.reason), refused.map_or(Ok(NodeId(1)), Err));
+        assert_eq!(
+            answer.map(|hello| hello.node).map_err(|refused| refused.reason),
+            refused.map_or(Ok(NodeId(1)), Err)
+        );
     }
 }
 
@@ -348,7 +392,8 @@ fn too_many_clients_are_refused_and_connected_ones_are_still_served() {
     let node = Node::start_by(&dir, with_descriptors(48));
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
-    let crowd: Vec<TcpStream> = (0..64).map(|_| TcpStream::connect(&node.address).unwrap()).collect();
+    let crowd: Vec<TcpStream> =
+        (0..64).map(|_| TcpStream::connect(&node.address).unwrap()).collect();
     node.wait_for_line("this node has 24 clients already");
     assert_eq!(first.get(b"k").as_deref(), Some(&b"v"[..]));
     drop(crowd);
@@ -365,7 +410,16 @@ fn a_node_without_free_descriptors_still_serves() {
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
     // It also opens files to record its level, and how far its log reaches.
-    let age = || dir.path().join("n1/promised").metadata().unwrap().modified().unwrap().elapsed().unwrap_or_default();
+    let age = || {
+        dir.path()
+            .join("n1/promised")
+            .metadata()
+            .unwrap()
+            .modified()
+            .unwrap()
+            .elapsed()
+            .unwrap_or_default()
+    };
     wait_until("it keeps recording", || age().as_millis() > 1_500);
     let peer_addr = node.said_address("peers at ");
     let crowd: Vec<TcpStream> = (0..64).map(|_| TcpStream::connect(&peer_addr).unwrap()).collect();
@@ -384,9 +438,14 @@ fn the_limit_of_open_files_is_raised_to_what_the_system_allows() {
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -Sn 100 && ulimit -Hn 200 && exec \"$0\" \"$@\"", KVNODE]);
     let node = Node::start_by(&dir, command);
-    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process.pid().unwrap())).unwrap();
+    let limits =
+        std::fs::read_to_string(format!("/proc/{}/limits", node.process.pid().unwrap())).unwrap();
     let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
-    assert_eq!(line.split_whitespace().skip(3).take(2).collect::<Vec<_>>(), ["200", "200"], "{line}");
+    assert_eq!(
+        line.split_whitespace().skip(3).take(2).collect::<Vec<_>>(),
+        ["200", "200"],
+        "{line}"
+    );
 }
 
 #[test]
@@ -394,7 +453,9 @@ fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
     let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let (mut reader, writer) = std::io::pipe().unwrap();
     let mut command = Command::new(KVNODE);
-    command.args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"]).arg(dir.path().join("n1"));
+    command
+        .args(["dev", "--listen-client", "127.0.0.1:0", "--data-dir"])
+        .arg(dir.path().join("n1"));
     let mut process = n1(&dir);
     let (stdout, stdout_writer) = std::io::pipe().unwrap();
     let spawn = |mut command: Command| {
@@ -402,11 +463,14 @@ fn a_log_that_nobody_reads_stops_neither_the_node_nor_its_end() {
         launcher::spawn(command)
     };
     process.start(command, spawn).unwrap();
-    let address = address_after(&BufReader::new(stdout).lines().next().unwrap().unwrap(), "one node at ").unwrap();
+    let address =
+        address_after(&BufReader::new(stdout).lines().next().unwrap().unwrap(), "one node at ")
+            .unwrap();
     let node = Node { process, address };
     let mut client = Client::connect(&node);
     expect_done(client.put(b"k", b"v"));
-    // Each of these signals is a line of 100 bytes: more than the pipe and the buffer of the node have room for.
+    // Each of these signals is a line of 100 bytes: more than the pipe and the buffer of the node
+    // have room for.
     let mut log_much = || {
         for _ in 0..6000 {
             node.process.signal(Signal::SIGUSR1).unwrap();

@@ -11,7 +11,10 @@ fn every_setting_of_the_unit_is_an_option_of_kvnode() {
     for flag in start.split_whitespace().filter(|word| word.starts_with("--")) {
         assert!(help.contains(flag), "{flag}");
     }
-    for variable in unit.split(|c: char| !c.is_ascii_uppercase() && c != '_').filter(|word| word.starts_with("KVNODE_")) {
+    for variable in unit
+        .split(|c: char| !c.is_ascii_uppercase() && c != '_')
+        .filter(|word| word.starts_with("KVNODE_"))
+    {
         assert!(help.contains(variable), "{variable}");
     }
 }

@@ -1,4 +1,5 @@
-//! Coverage marks: names for rare paths in the code, so that random tests can report which ones they never reached. They have no other effect.
+//! Coverage marks: names for rare paths in the code, so that random tests can report which ones
+//! they never reached. They have no other effect.
 
 use alloc::vec::Vec;
 

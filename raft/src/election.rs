@@ -1,11 +1,14 @@
 //! Elections: timers, pre-votes, votes (Raft 5.2, 5.4.1; dissertation 4.2.3, 6.2, 9.6).
 //!
-//! A pre-vote asks "would you vote for me?" and changes no term, so a node that returns after a network fault disturbs nobody. A node that has heard
-//! a leader within the minimum election timeout ignores both kinds of request. A leader steps down if no majority has answered it for that long.
+//! A pre-vote asks "would you vote for me?" and changes no term, so a node that returns after a
+//! network fault disturbs nobody. A node that has heard a leader within the minimum election
+//! timeout ignores both kinds of request. A leader steps down if no majority has answered it for
+//! that long.
 //!
-//! While the embedding cannot tell the members' disks apart ([`Raft::require_every_vote`]), a candidate needs every vote. Then a wiped node may vote
-//! twice in a term without harm: two leaders of one term would need two votes of every member. So all members would have been wiped, and nothing of
-//! the first leader would be left.
+//! While the embedding cannot tell the members' disks apart ([`Raft::require_every_vote`]), a
+//! candidate needs every vote. Then a wiped node may vote twice in a term without harm: two leaders
+//! of one term would need two votes of every member. So all members would have been wiped, and
+//! nothing of the first leader would be left.
 
 use alloc::collections::BTreeMap;
 
@@ -17,15 +20,19 @@ use crate::raft::Raft;
 use crate::role::{ElectionReason, Follower, Leader, Role, RoleName, Timer, VoteTally};
 use crate::types::{EntryId, HardState, Index, NodeId, Term};
 
-/// Ticks before a follower asks for pre-votes when its leader's process has ended: few, and random, so that one node asks first.
+/// Ticks before a follower asks for pre-votes when its leader's process has ended: few, and random,
+/// so that one node asks first.
 const QUICK_FIRST_TICKS: core::ops::RangeInclusive<u32> = 1..=3;
-/// Ticks between such attempts. Others may learn of the loss a little later, or two nodes may have asked at once.
+/// Ticks between such attempts. Others may learn of the loss a little later, or two nodes may have
+/// asked at once.
 const QUICK_RETRY_TICKS: core::ops::RangeInclusive<u32> = 2..=5;
-/// Attempts before the normal timeouts apply again: the leader may be alive after all, or there may be no majority.
+/// Attempts before the normal timeouts apply again: the leader may be alive after all, or there may
+/// be no majority.
 const QUICK_ATTEMPTS_MAX: u32 = 5;
 
 impl Raft {
-    /// Starts an election now, as if the timeout had run out. Does nothing on a leader or on a node that does not vote.
+    /// Starts an election now, as if the timeout had run out. Does nothing on a leader or on a node
+    /// that does not vote.
     pub fn campaign(&mut self) {
         if self.is_leader() || !self.may_stand() {
             return;
@@ -35,28 +42,38 @@ impl Raft {
         }
         let quick_attempts_left = self.role.timer().and_then(|timer| timer.quick_attempts_left);
         let timer = match quick_attempts_left {
-            Some(left) if left > 0 => {
-                Timer { ticks: 0, timeout_ticks: self.rng.u32(QUICK_RETRY_TICKS), quick_attempts_left: Some(left - 1) }
-            }
+            Some(left) if left > 0 => Timer {
+                ticks: 0,
+                timeout_ticks: self.rng.u32(QUICK_RETRY_TICKS),
+                quick_attempts_left: Some(left - 1),
+            },
             _ => self.normal_timer(),
         };
-        let reason = if quick_attempts_left.is_some() { ElectionReason::LeaderEnded } else { ElectionReason::Silence };
+        let reason = if quick_attempts_left.is_some() {
+            ElectionReason::LeaderEnded
+        } else {
+            ElectionReason::Silence
+        };
         let answers = BTreeMap::from([(self.config.id, true)]);
         self.become_role(Role::PreCandidate(VoteTally { answers, timer, reason }));
         let EntryId { index: last_log_index, term: last_log_term } = self.log.last();
-        let message = Message::PreVote { term: self.hard_state.term.next(), last_log_index, last_log_term };
+        let message =
+            Message::PreVote { term: self.hard_state.term.next(), last_log_index, last_log_term };
         for peer in self.other_voters() {
             self.saves.queue(peer, message.clone());
         }
         self.count_votes();
     }
 
-    /// The process of `leader` has ended: it closed its connection, and a new one was refused or reached another incarnation. Asks for pre-votes
-    /// after a few random ticks, unless a heartbeat comes first. Ignored unless this node follows that leader.
+    /// The process of `leader` has ended: it closed its connection, and a new one was refused or
+    /// reached another incarnation. Asks for pre-votes after a few random ticks, unless a heartbeat
+    /// comes first. Ignored unless this node follows that leader.
     pub fn leader_lost(&mut self, leader: NodeId) {
         let timeout_ticks = self.rng.u32(QUICK_FIRST_TICKS);
         let timer = match self.disk_full {
-            false => Timer { ticks: 0, timeout_ticks, quick_attempts_left: Some(QUICK_ATTEMPTS_MAX) },
+            false => {
+                Timer { ticks: 0, timeout_ticks, quick_attempts_left: Some(QUICK_ATTEMPTS_MAX) }
+            }
             true => self.normal_timer(),
         };
         if matches!(&self.role, Role::Follower(follower) if follower.leader == Some(leader)) {
@@ -69,24 +86,28 @@ impl Raft {
         self.every_vote = every;
     }
 
-    /// Whether the disk of this node is full. Then it stands for election after the others, from the next timeout on, and tells its leader: a
-    /// majority with full disks cannot commit anything.
+    /// Whether the disk of this node is full. Then it stands for election after the others, from
+    /// the next timeout on, and tells its leader: a majority with full disks cannot commit
+    /// anything.
     pub fn set_disk_full(&mut self, disk_full: bool) {
         self.disk_full = disk_full;
     }
 
-    /// Gives up leadership without a new term. Call it on a leader that has read no messages for longer than the minimum election timeout, or that
-    /// cannot save.
+    /// Gives up leadership without a new term. Call it on a leader that has read no messages for
+    /// longer than the minimum election timeout, or that cannot save.
     pub fn step_down(&mut self) {
         if self.is_leader() {
             self.become_follower(self.hard_state.term, None);
         }
     }
 
-    /// Whether this node leads, or has heard a leader within the minimum election timeout. Then no election is needed.
+    /// Whether this node leads, or has heard a leader within the minimum election timeout. Then no
+    /// election is needed.
     pub(crate) fn has_live_leader(&self) -> bool {
         match &self.role {
-            Role::Follower(follower) => follower.leader.is_some() && follower.timer.ticks < self.config.election_ticks,
+            Role::Follower(follower) => {
+                follower.leader.is_some() && follower.timer.ticks < self.config.election_ticks
+            }
             Role::Leader(_) => true, // it steps down by itself if no majority answers
             Role::PreCandidate(_) | Role::Candidate(_) => false,
         }
@@ -104,8 +125,11 @@ impl Raft {
     pub(crate) fn handle_pre_vote_reply(&mut self, from: NodeId, term: Term, vote_granted: bool) {
         let asked = self.hard_state.term.next();
         match &mut self.role {
-            // A refusal with a higher term: adopt it, or this node would ask about an old term for ever.
-            Role::PreCandidate(_) if !vote_granted && self.hard_state.term < term => self.become_follower(term, None),
+            // A refusal with a higher term: adopt it, or this node would ask about an old term for
+            // ever.
+            Role::PreCandidate(_) if !vote_granted && self.hard_state.term < term => {
+                self.become_follower(term, None)
+            }
             Role::PreCandidate(tally) if !vote_granted || term == asked => {
                 tally.answers.insert(from, vote_granted);
                 self.count_votes();
@@ -132,7 +156,8 @@ impl Raft {
     }
 
     pub(crate) fn handle_request_vote_reply(&mut self, from: NodeId, vote_granted: bool) {
-        // Our request is sent once our own vote is on disk, so an earlier answer is to another request.
+        // Our request is sent once our own vote is on disk, so an earlier answer is to another
+        // request.
         if self.saves.saved_hard_state() != self.hard_state {
             return;
         }
@@ -169,7 +194,8 @@ impl Raft {
         }
     }
 
-    /// Follows the sender of an append or heartbeat of this term. Returns false if it cannot be the leader.
+    /// Follows the sender of an append or heartbeat of this term. Returns false if it cannot be the
+    /// leader.
     pub(crate) fn follow(&mut self, leader: NodeId) -> bool {
         if self.role.timer().is_some_and(|timer| timer.quick_attempts_left.is_some()) {
             self.coverage.mark("a quick election is cancelled by a leader");
@@ -191,7 +217,11 @@ impl Raft {
     }
 
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
-        assert!(self.hard_state.term <= term, "the term would fall from {} to {term}", self.hard_state.term);
+        assert!(
+            self.hard_state.term <= term,
+            "the term would fall from {} to {term}",
+            self.hard_state.term
+        );
         // Keep a running timer: a higher term is no sign of a leader.
         let timer = match self.role.timer() {
             Some(timer) if leader.is_none() => timer.clone(),
@@ -201,21 +231,35 @@ impl Raft {
         self.become_role(Role::Follower(Follower::new(leader, timer)));
     }
 
-    /// After a transfer others vote although they hear the leader, because it has asked for the election.
+    /// After a transfer others vote although they hear the leader, because it has asked for the
+    /// election.
     pub(crate) fn become_candidate(&mut self, timer: Timer, reason: ElectionReason) {
         self.enter_term(self.hard_state.term.next(), Some(self.config.id));
         self.become_role(Role::Candidate(VoteTally { answers: BTreeMap::new(), timer, reason }));
         let transfer = reason == ElectionReason::Transfer;
         let EntryId { index: last_log_index, term: last_log_term } = self.log.last();
-        let message = Message::RequestVote { term: self.hard_state.term, last_log_index, last_log_term, transfer };
+        let message = Message::RequestVote {
+            term: self.hard_state.term,
+            last_log_index,
+            last_log_term,
+            transfer,
+        };
         for peer in self.other_voters() {
             self.promise(peer, message.clone());
         }
     }
 
     fn become_leader(&mut self) {
-        assert_eq!(self.hard_state.voted_for, Some(self.config.id), "{self} leads without its own vote");
-        assert_eq!(self.saves.saved_hard_state(), self.hard_state, "{self} leads a term that is not on its disk");
+        assert_eq!(
+            self.hard_state.voted_for,
+            Some(self.config.id),
+            "{self} leads without its own vote"
+        );
+        assert_eq!(
+            self.saves.saved_hard_state(),
+            self.hard_state,
+            "{self} leads a term that is not on its disk"
+        );
         let noop_index = self.log.last_index().next();
         let peers = self.membership.members().filter(|member| *member != self.config.id);
         self.become_role(Role::Leader(Leader {
@@ -229,8 +273,14 @@ impl Raft {
             reads: LeaderReads::default(),
             transfer: None,
         }));
-        // Entries of earlier terms are committed only together with one of our own (5.4.2). Without this one they would wait for the next command.
-        self.append_own(EntryMeta { index: noop_index, term: self.hard_state.term, payload_len: 0, kind: EntryKind::NoOp });
+        // Entries of earlier terms are committed only together with one of our own (5.4.2). Without
+        // this one they would wait for the next command.
+        self.append_own(EntryMeta {
+            index: noop_index,
+            term: self.hard_state.term,
+            payload_len: 0,
+            kind: EntryKind::NoOp,
+        });
     }
 
     /// Enters a higher term, or stays in this one. A vote is forgotten only with its term.
@@ -272,8 +322,8 @@ impl Raft {
         let reason = tally.reason;
         match self.role.name() {
             RoleName::PreCandidate => {
-                // After the loss of a leader's process, keep the election timeout short, too: two nodes that asked at once must not wait for a whole
-                // timeout.
+                // After the loss of a leader's process, keep the election timeout short, too: two
+                // nodes that asked at once must not wait for a whole timeout.
                 let timer = match tally.timer.quick_attempts_left {
                     Some(_) => Timer { ticks: 0, ..tally.timer.clone() },
                     None => self.normal_timer(),
@@ -284,10 +334,13 @@ impl Raft {
         }
     }
 
-    /// Resets the timer after granting a pre-vote, to let that node go first: two candidates at once would split the votes.
+    /// Resets the timer after granting a pre-vote, to let that node go first: two candidates at
+    /// once would split the votes.
     fn yield_to_candidate(&mut self) {
         let timeout_ticks = self.rng.u32(QUICK_RETRY_TICKS);
-        if let Some(timer) = self.role.timer_mut().filter(|timer| timer.quick_attempts_left.is_some()) {
+        if let Some(timer) =
+            self.role.timer_mut().filter(|timer| timer.quick_attempts_left.is_some())
+        {
             timer.ticks = 0;
             timer.timeout_ticks = timeout_ticks;
         }
@@ -295,7 +348,8 @@ impl Raft {
 
     /// Whether a candidate with this last entry has everything that may be committed (5.4.1).
     fn is_up_to_date(&self, last: EntryId) -> bool {
-        self.log.last().rank() <= last.rank() && self.floor.is_none_or(|floor| floor.rank() <= last.rank())
+        self.log.last().rank() <= last.rank()
+            && self.floor.is_none_or(|floor| floor.rank() <= last.rank())
     }
 
     pub(crate) fn normal_timer(&mut self) -> Timer {

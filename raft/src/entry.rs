@@ -1,5 +1,6 @@
-//! The encoding of an entry: a header of 24 bytes, then the payload. The leader encodes it once, and all disks and messages have the same bytes. The
-//! index is not included: a batch or an append has the index of its first entry, and the rest follow.
+//! The encoding of an entry: a header of 24 bytes, then the payload. The leader encodes it once,
+//! and all disks and messages have the same bytes. The index is not included: a batch or an append
+//! has the index of its first entry, and the rest follow.
 //!
 //! | offset | size | field       | meaning; all integers are little-endian                                        |
 //! |-------:|-----:|-------------|---------------------------------------------------------------------------------|
@@ -93,7 +94,8 @@ impl EntryHeader {
 
     /// Decodes the header at the start of `bytes`, and ignores the rest.
     pub fn decode(bytes: &[u8]) -> Result<EntryHeader, EntryHeaderError> {
-        let (header, _) = bytes.split_first_chunk::<ENTRY_HEADER_LEN>().ok_or(EntryHeaderError::Short)?;
+        let (header, _) =
+            bytes.split_first_chunk::<ENTRY_HEADER_LEN>().ok_or(EntryHeaderError::Short)?;
         let u64_at = |at: usize| u64::from_le_bytes(core::array::from_fn(|i| header[at + i]));
         let kind = match header[20] {
             1 => EntryKind::Command,
@@ -124,7 +126,12 @@ mod tests {
 
     #[test]
     fn header_bytes_are_fixed_for_ever() {
-        let header = EntryHeader { term: Term(0x0102), time_ms: 0x0304, payload_len: 0x0506, kind: EntryKind::Membership };
+        let header = EntryHeader {
+            term: Term(0x0102),
+            time_ms: 0x0304,
+            payload_len: 0x0506,
+            kind: EntryKind::Membership,
+        };
         let bytes = [2, 1, 0, 0, 0, 0, 0, 0, 4, 3, 0, 0, 0, 0, 0, 0, 6, 5, 0, 0, 3, 0, 0, 0];
         assert_eq!(header.encode(), bytes);
         assert_eq!(EntryHeader::decode(&bytes), Ok(header));

@@ -1,7 +1,8 @@
 //! The floor: how far the log of a node reached before its disk lost entries.
 //!
-//! Others may rely on those entries. So until its log on disk is as up to date again, the node does not stand for election, and compares candidates
-//! with the floor. It then grants no vote that its intact log would have refused, and it acknowledges only what it holds.
+//! Others may rely on those entries. So until its log on disk is as up to date again, the node does
+//! not stand for election, and compares candidates with the floor. It then grants no vote that its
+//! intact log would have refused, and it acknowledges only what it holds.
 
 use crate::raft::Raft;
 use crate::types::{EntryId, Index, TERM_AND_INDEX_LIMIT, Term};
@@ -12,14 +13,16 @@ impl EntryId {
         (self.term, self.index)
     }
 
-    /// The floor of a log whose end is unknown. Only an entry of a later term reaches it, so the node must enter the next term.
+    /// The floor of a log whose end is unknown. Only an entry of a later term reaches it, so the
+    /// node must enter the next term.
     pub fn end_of(term: Term) -> EntryId {
         EntryId { index: Index(TERM_AND_INDEX_LIMIT - 1), term }
     }
 }
 
 impl Raft {
-    /// The log has lost entries up to `floor`. Call it before any input, at every start until [`Raft::floor`] has returned `None`.
+    /// The log has lost entries up to `floor`. Call it before any input, at every start until
+    /// [`Raft::floor`] has returned `None`.
     pub fn set_floor(&mut self, floor: Option<EntryId>) {
         self.floor = floor;
         self.check_floor();
@@ -33,6 +36,8 @@ impl Raft {
     /// More of the log is on disk.
     pub(crate) fn check_floor(&mut self) {
         let index = self.log.stable_index();
-        self.floor.take_if(|floor| self.log.term_at(index).is_some_and(|term| floor.rank() <= (term, index)));
+        self.floor.take_if(|floor| {
+            self.log.term_at(index).is_some_and(|term| floor.rank() <= (term, index))
+        });
     }
 }

@@ -1,7 +1,8 @@
 //! The Raft algorithm without I/O: inputs go in, a [`Ready`] comes out.
 //!
-//! It has no clock, file, socket or random source. Time is a count of ticks, and the caller passes the seed. The same inputs give the same outputs,
-//! byte for byte. It knows entries by index, term, length and kind, but not their payloads.
+//! It has no clock, file, socket or random source. Time is a count of ticks, and the caller passes
+//! the seed. The same inputs give the same outputs, byte for byte. It knows entries by index, term,
+//! length and kind, but not their payloads.
 //!
 //! One turn looks like this. Its *order* is what makes it safe:
 //! ```
@@ -33,8 +34,10 @@
 //! assert_eq!(applied, [1]);
 //! ```
 //!
-//! It deliberately has no leases (it trusts no clock), no more than one save at a time, and no joint membership changes: voters change one at a time.
-//! It does not transfer snapshots: it names the one that is offered ([`Raft::wanted_snapshot`]), and is told when it is installed ([`Raft::install`]).
+//! It deliberately has no leases (it trusts no clock), no more than one save at a time, and no
+//! joint membership changes: voters change one at a time. It does not transfer snapshots: it names
+//! the one that is offered ([`Raft::wanted_snapshot`]), and is told when it is installed
+//! ([`Raft::install`]).
 #![warn(missing_docs)]
 #![cfg_attr(not(test), no_std)] // the compiler keeps that promise
 extern crate alloc;
@@ -85,4 +88,7 @@ pub use replication::ProposeError;
 pub use role::{ElectionReason, RoleName};
 pub use terms::Terms;
 pub use transfer::TransferError;
-pub use types::{ClusterId, DiskId, EntryId, HardState, Incarnation, Index, NodeId, Start, TERM_AND_INDEX_LIMIT, Term};
+pub use types::{
+    ClusterId, DiskId, EntryId, HardState, Incarnation, Index, NodeId, Start, TERM_AND_INDEX_LIMIT,
+    Term,
+};

@@ -1,11 +1,13 @@
-//! The log as raft sees it: index, term, length and kind of every entry, and how much of it is on disk.
+//! The log as raft sees it: index, term, length and kind of every entry, and how much of it is on
+//! disk.
 //!
 //! ```text
 //!   base        stable          saving             last
 //!    |  on disk   |  in the save  |  not yet in one  |
 //! ```
-//! Truncation lowers all marks. So a finished save cannot mark entries as stable that were overwritten while it ran: `saving` is below them, and the
-//! new entries belong to the next save. Compaction raises the base, never beyond `stable`; a snapshot covers the dropped entries.
+//! Truncation lowers all marks. So a finished save cannot mark entries as stable that were
+//! overwritten while it ran: `saving` is below them, and the new entries belong to the next save.
+//! Compaction raises the base, never beyond `stable`; a snapshot covers the dropped entries.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -21,7 +23,8 @@ pub struct LogPositions {
     /// The entry before the first: (0, t0), or the last one that a snapshot covers.
     base: EntryId,
     terms: Terms,
-    /// Length and kind of each entry after the base. A log may have a million, so their indexes and terms are not repeated here.
+    /// Length and kind of each entry after the base. A log may have a million, so their indexes and
+    /// terms are not repeated here.
     payloads: VecDeque<(u32, EntryKind)>,
     /// The last entry on disk.
     stable: Index,
@@ -35,7 +38,14 @@ impl LogPositions {
     /// A log read from disk, so all of it is stable.
     pub(crate) fn recovered(base: EntryId, entries: Vec<EntryMeta>) -> LogPositions {
         let payloads = VecDeque::with_capacity(entries.len());
-        let mut log = LogPositions { base, terms: Terms::new(base), payloads, stable: base.index, saving: base.index, unsaved_bytes: 0 };
+        let mut log = LogPositions {
+            base,
+            terms: Terms::new(base),
+            payloads,
+            stable: base.index,
+            saving: base.index,
+            unsaved_bytes: 0,
+        };
         entries.into_iter().for_each(|entry| log.append(entry));
         LogPositions { stable: log.last_index(), saving: log.last_index(), unsaved_bytes: 0, ..log }
     }
@@ -65,7 +75,8 @@ impl LogPositions {
         self.stable
     }
 
-    /// The first index that was not handed to a save, or one past the last. The embedding keeps the payloads from there on.
+    /// The first index that was not handed to a save, or one past the last. The embedding keeps the
+    /// payloads from there on.
     pub fn first_unsaved(&self) -> Index {
         self.saving.next()
     }
@@ -83,11 +94,12 @@ impl LogPositions {
 
     /// Entries from `first` on, or all if `first` was compacted.
     pub fn from(&self, first: Index) -> impl Iterator<Item = EntryMeta> {
-        (first.max(self.first_index()).0..=self.last_index().0).map(|index| self.meta(Index(index)).expect("it is in the log"))
+        (first.max(self.first_index()).0..=self.last_index().0)
+            .map(|index| self.meta(Index(index)).expect("it is in the log"))
     }
 
-    /// The last entry at or before `index` with a term of at most `term`, or the base. `None` if it would be below the base. Terms never decrease
-    /// along the log.
+    /// The last entry at or before `index` with a term of at most `term`, or the base. `None` if it
+    /// would be below the base. Terms never decrease along the log.
     pub(crate) fn last_at_or_before(&self, index: Index, term: Term) -> Option<EntryId> {
         if index < self.base.index || term < self.base.term {
             return None;
@@ -122,7 +134,9 @@ impl LogPositions {
 
     /// Removes `from` and all later entries.
     pub(crate) fn truncate(&mut self, from: Index) {
-        let Some(offset) = self.offset(from) else { panic!("cannot cut at {from}, the base is {}", self.base) };
+        let Some(offset) = self.offset(from) else {
+            panic!("cannot cut at {from}, the base is {}", self.base)
+        };
         self.payloads.truncate(offset);
         self.terms.truncate(from);
         self.stable = self.stable.min(from.prev());
@@ -130,13 +144,17 @@ impl LogPositions {
         self.unsaved_bytes = self.from(self.saving.next()).map(|entry| entry.encoded_len()).sum();
     }
 
-    /// Removes all entries up to `to`, which becomes the base. The amortised cost is proportional to what it removes.
+    /// Removes all entries up to `to`, which becomes the base. The amortised cost is proportional
+    /// to what it removes.
     pub(crate) fn compact(&mut self, to: Index) {
         assert!(to <= self.stable, "cannot compact to {to}: only {} is on disk", self.stable);
-        let Some(term) = self.term_at(to) else { panic!("cannot compact to {to}: the base is {}", self.base) };
+        let Some(term) = self.term_at(to) else {
+            panic!("cannot compact to {to}: the base is {}", self.base)
+        };
         let count = usize::try_from(to.0 - self.base.index.0).expect("the entries are in memory");
         self.payloads.drain(..count);
-        // A ring would in time use all of its spare memory. But shrinking moves the rest, so it must be rare.
+        // A ring would in time use all of its spare memory. But shrinking moves the rest, so it
+        // must be rare.
         if count > self.payloads.len() / 4 {
             self.payloads.shrink_to_fit();
         }
@@ -157,7 +175,8 @@ impl LogPositions {
         self.stable = self.saving;
     }
 
-    /// For [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks): hashes the content, not its layout in memory.
+    /// For [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks): hashes the content, not
+    /// its layout in memory.
     pub(crate) fn hash_held(&self, hasher: &mut impl Hasher) {
         let LogPositions { base, terms: _, payloads, stable, saving, unsaved_bytes: _ } = self;
         (base, payloads.len(), stable, saving).hash(hasher);
@@ -174,19 +193,33 @@ mod tests {
     use super::*;
 
     fn meta(index: u64, term: u64) -> EntryMeta {
-        EntryMeta { index: Index(index), term: Term(term), payload_len: 6, kind: EntryKind::Command }
+        EntryMeta {
+            index: Index(index),
+            term: Term(term),
+            payload_len: 6,
+            kind: EntryKind::Command,
+        }
     }
 
     fn log(base: (u64, u64), terms: &[u64]) -> LogPositions {
         let base = EntryId { index: Index(base.0), term: Term(base.1) };
-        LogPositions::recovered(base, (base.index.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect())
+        LogPositions::recovered(
+            base,
+            (base.index.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect(),
+        )
     }
 
     #[test]
     fn terms_are_known_from_the_base_to_the_last() {
         let log = log((3, 1), &[1, 2]);
-        assert_eq!((2..=6).map(|i| log.term_at(Index(i)).map(|t| t.0)).collect::<Vec<_>>(), [None, Some(1), Some(1), Some(2), None]);
-        assert_eq!((log.first_index(), log.last_index(), log.stable_index()), (Index(4), Index(5), Index(5)));
+        assert_eq!(
+            (2..=6).map(|i| log.term_at(Index(i)).map(|t| t.0)).collect::<Vec<_>>(),
+            [None, Some(1), Some(1), Some(2), None]
+        );
+        assert_eq!(
+            (log.first_index(), log.last_index(), log.stable_index()),
+            (Index(4), Index(5), Index(5))
+        );
     }
 
     #[test]
@@ -217,20 +250,28 @@ mod tests {
         assert_eq!((log.unsaved_bytes(), log.has_unsaved()), (0, false));
         log.append(meta(3, 2));
         log.truncate(Index(1));
-        assert_eq!((log.unsaved_bytes(), log.has_unsaved(), log.last_index()), (0, false, Index(0)));
+        assert_eq!(
+            (log.unsaved_bytes(), log.has_unsaved(), log.last_index()),
+            (0, false, Index(0))
+        );
     }
 
     #[test]
     fn a_hint_is_the_last_entry_of_a_term_at_or_before_an_index() {
         let log = log((0, 0), &[1, 1, 2, 4, 4]);
         let hint = |index, term| log.last_at_or_before(Index(index), Term(term)).unwrap().index.0;
-        assert_eq!([hint(5, 4), hint(5, 3), hint(5, 1), hint(9, 9), hint(1, 9), hint(5, 0), hint(0, 9)], [5, 3, 2, 5, 1, 0, 0]);
+        assert_eq!(
+            [hint(5, 4), hint(5, 3), hint(5, 1), hint(9, 9), hint(1, 9), hint(5, 0), hint(0, 9)],
+            [5, 3, 2, 5, 1, 0, 0]
+        );
     }
 
     #[test]
     fn a_hint_may_be_the_base_and_is_never_below_it() {
         let log = log((3, 2), &[2, 4]);
-        let hint = |index, term| log.last_at_or_before(Index(index), Term(term)).map(|entry| entry.index.0);
+        let hint = |index, term| {
+            log.last_at_or_before(Index(index), Term(term)).map(|entry| entry.index.0)
+        };
         assert_eq!(
             [hint(9, 9), hint(4, 9), hint(3, 9), hint(5, 2), hint(2, 9), hint(9, 1)],
             [Some(5), Some(4), Some(3), Some(4), None, None]
@@ -246,7 +287,8 @@ mod tests {
 
     #[test]
     fn a_compacted_log_equals_one_that_started_at_its_base() {
-        // Compares with a log that was created with the later base, for every base and in steps of different size.
+        // Compares with a log that was created with the later base, for every base and in steps of
+        // different size.
         let terms: Vec<u64> = (0..40).map(|at| 1 + at / 7).collect();
         for step in [1, 2, 3, 7, 19, 40] {
             let mut log = log((0, 0), &terms);
@@ -256,9 +298,15 @@ mod tests {
                 for log in [&mut log, &mut fresh] {
                     log.append(meta(41, 9));
                 }
-                assert_eq!((log.base(), log.last(), log.stable_index()), (fresh.base(), fresh.last(), fresh.stable_index()));
+                assert_eq!(
+                    (log.base(), log.last(), log.stable_index()),
+                    (fresh.base(), fresh.last(), fresh.stable_index())
+                );
                 assert!(log.from(Index(0)).eq(fresh.from(Index(0))), "compacted to {to} by {step}");
-                assert!((0..=42).map(Index).all(|index| log.term_at(index) == fresh.term_at(index)), "compacted to {to} by {step}");
+                assert!(
+                    (0..=42).map(Index).all(|index| log.term_at(index) == fresh.term_at(index)),
+                    "compacted to {to} by {step}"
+                );
                 assert_eq!(log.unsaved_bytes(), 30);
                 log.truncate(Index(41));
             }

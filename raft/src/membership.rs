@@ -75,7 +75,8 @@ impl Replaced {
         self.0.is_empty()
     }
 
-    /// Returns the last one, if its entry is truncated together with `from`. Call it until it returns `None`.
+    /// Returns the last one, if its entry is truncated together with `from`. Call it until it
+    /// returns `None`.
     pub(crate) fn truncated(&mut self, from: Index) -> Option<ReplacedMembership> {
         self.0.pop_if(|replaced| from <= replaced.by)
     }
@@ -130,21 +131,28 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agreed_is_the_largest_value_reached_by_a_quorum(values in proptest::collection::vec(0u64..20, 1..8)) {
+        fn agreed_is_the_largest_value_reached_by_a_quorum(
+            values in proptest::collection::vec(0u64..20, 1..8)
+        ) {
             let membership = voters(values.len() as u64);
             let value_of = |node: NodeId| values[usize::try_from(node.0).unwrap() - 1];
             // By brute force: try every value and count the voters that have reached it.
-            let expected = (0..20).rev().find(|value| values.iter().filter(|have| *have >= value).count() * 2 > values.len()).unwrap();
+            let expected = (0..20).rev().find(
+                |value| values.iter().filter(|have| *have >= value).count() * 2 > values.len()
+            ).unwrap();
             prop_assert_eq!(membership.agreed(value_of), expected);
             prop_assert!(membership.is_quorum(|node| value_of(node) >= expected));
             prop_assert!(!membership.is_quorum(|node| value_of(node) > expected));
         }
 
         #[test]
-        fn any_two_quorums_share_a_voter(count in 1u64..8, one in any::<u8>(), other in any::<u8>()) {
+        fn any_two_quorums_share_a_voter(
+            count in 1u64..8, one in any::<u8>(), other in any::<u8>()
+        ) {
             let membership = voters(count);
             let is_in = |set: u8, node: NodeId| set & (1 << (node.0 - 1)) != 0;
-            if membership.is_quorum(|node| is_in(one, node)) && membership.is_quorum(|node| is_in(other, node)) {
+            if membership.is_quorum(|node| is_in(one, node))
+                && membership.is_quorum(|node| is_in(other, node)) {
                 prop_assert!(membership.voters.iter().any(|node| is_in(one & other, *node)));
             }
         }

@@ -1,10 +1,13 @@
-//! Membership changes (dissertation 4): one voter at a time, and each only after the last is committed.
+//! Membership changes (dissertation 4): one voter at a time, and each only after the last is
+//! committed.
 //!
-//! The newest membership in the log is in effect, committed or not (4.1). If its entry is truncated, the one before it returns. So any majority of the
-//! old voters and any majority of the new ones share a node, and no two leaders can be elected in one term.
+//! The newest membership in the log is in effect, committed or not (4.1). If its entry is
+//! truncated, the one before it returns. So any majority of the old voters and any majority of the
+//! new ones share a node, and no two leaders can be elected in one term.
 //!
-//! A new member begins as a learner: it receives the log and counts for nothing. Once it has caught up ([`Raft::has_caught_up`]), it can be made a voter
-//! without a gap in which nothing is committed (4.2.1).
+//! A new member begins as a learner: it receives the log and counts for nothing. Once it has caught
+//! up ([`Raft::has_caught_up`]), it can be made a voter without a gap in which nothing is committed
+//! (4.2.1).
 
 use crate::entry::{EntryKind, EntryMeta};
 use crate::membership::{Membership, ReplacedMembership};
@@ -20,7 +23,8 @@ use crate::types::{EntryId, Index, NodeId};
 pub enum MembershipError {
     /// See [`ProposeError`].
     Proposal(ProposeError),
-    /// The last change, or the first entry of this leader's term, is not committed yet. Try again soon.
+    /// The last change, or the first entry of this leader's term, is not committed yet. Try again
+    /// soon.
     Unsettled,
 }
 
@@ -29,29 +33,51 @@ impl Raft {
     ///
     /// # Panics
     /// If more than one voter is added or removed, or none would be left.
-    pub fn propose_membership(&mut self, membership: Membership, payload_len: u32) -> Result<EntryId, MembershipError> {
+    pub fn propose_membership(
+        &mut self,
+        membership: Membership,
+        payload_len: u32,
+    ) -> Result<EntryId, MembershipError> {
         let changed = membership.voters.symmetric_difference(&self.membership.voters).count();
-        assert!(changed <= 1, "{changed} voters would change at once: {:?} to {membership:?}", self.membership);
+        assert!(
+            changed <= 1,
+            "{changed} voters would change at once: {:?} to {membership:?}",
+            self.membership
+        );
         assert!(!membership.voters.is_empty(), "the last voter would be removed");
         self.may_propose(payload_len).map_err(MembershipError::Proposal)?;
-        // Without an entry of its own term a leader may not know of a change that was committed before it (the flaw of 4.1 that was found in 2015).
+        // Without an entry of its own term a leader may not know of a change that was committed
+        // before it (the flaw of 4.1 that was found in 2015).
         if !self.replaced.is_empty() || !self.own_term_committed() {
             return Err(MembershipError::Unsettled);
         }
-        let meta = EntryMeta { index: self.log.last_index().next(), term: self.hard_state.term, payload_len, kind: EntryKind::Membership };
+        let meta = EntryMeta {
+            index: self.log.last_index().next(),
+            term: self.hard_state.term,
+            payload_len,
+            kind: EntryKind::Membership,
+        };
         self.append_own(meta);
         self.membership_appended(meta.index, membership);
         Ok(meta.id())
     }
 
-    /// The entry at `index`, which is in the log, holds this membership. Call it after each [`Raft::step`] for every new entry of
-    /// [`EntryKind::Membership`], before any other input.
+    /// The entry at `index`, which is in the log, holds this membership. Call it after each
+    /// [`Raft::step`] for every new entry of [`EntryKind::Membership`], before any other input.
     pub fn membership_appended(&mut self, index: Index, membership: Membership) {
-        assert_eq!(self.log.meta(index).map(|meta| meta.kind), Some(EntryKind::Membership), "{index} is no membership");
+        assert_eq!(
+            self.log.meta(index).map(|meta| meta.kind),
+            Some(EntryKind::Membership),
+            "{index} is no membership"
+        );
         let before = core::mem::replace(&mut self.membership, membership);
         let before_index = core::mem::replace(&mut self.membership_index, index);
         if self.commit_index < index {
-            self.replaced.push(ReplacedMembership { by: index, membership: before, index: before_index });
+            self.replaced.push(ReplacedMembership {
+                by: index,
+                membership: before,
+                index: before_index,
+            });
         }
         self.membership_changed();
     }
@@ -64,10 +90,13 @@ impl Raft {
         }
     }
 
-    /// Whether this node may stand for election. One that was removed still may while that is not committed: perhaps only its log holds the removal, and
-    /// nobody with a shorter log can be elected (dissertation 4.2.2).
+    /// Whether this node may stand for election. One that was removed still may while that is not
+    /// committed: perhaps only its log holds the removal, and nobody with a shorter log can be
+    /// elected (dissertation 4.2.2).
     pub(crate) fn may_stand(&self) -> bool {
-        self.floor.is_none() && (self.membership.voters.contains(&self.config.id) || self.replaced.had_voter(self.config.id))
+        self.floor.is_none()
+            && (self.membership.voters.contains(&self.config.id)
+                || self.replaced.had_voter(self.config.id))
     }
 
     /// A leader replicates to the present members, and counts the present voters.
@@ -75,18 +104,26 @@ impl Raft {
         let Role::Leader(Leader { progress, now, .. }) = &mut self.role else { return };
         progress.retain(|peer, _| self.membership.contains(*peer));
         for peer in self.membership.members().filter(|peer| *peer != self.config.id) {
-            progress.entry(peer).or_insert_with(|| Progress::new(self.log.last_index().next(), *now));
+            progress
+                .entry(peer)
+                .or_insert_with(|| Progress::new(self.log.last_index().next(), *now));
         }
         self.confirm_reads(); // a smaller majority may have answered already
     }
 
-    /// Whether this leader was removed from the cluster. It leads until that is committed and applied (dissertation 4.2.2).
+    /// Whether this leader was removed from the cluster. It leads until that is committed and
+    /// applied (dissertation 4.2.2).
     pub(crate) fn step_down_if_removed(&mut self) {
-        if !self.is_leader() || self.membership.contains(self.config.id) || !self.replaced.is_empty() {
+        if !self.is_leader()
+            || self.membership.contains(self.config.id)
+            || !self.replaced.is_empty()
+        {
             return;
         }
-        let best =
-            self.progress().filter(|(peer, _)| self.membership.voters.contains(peer)).max_by_key(|(_, progress)| progress.match_index());
+        let best = self
+            .progress()
+            .filter(|(peer, _)| self.membership.voters.contains(peer))
+            .max_by_key(|(_, progress)| progress.match_index());
         if let Some((peer, _)) = best {
             self.outbox.push((peer, Message::TimeoutNow { term: self.hard_state.term }));
         }
@@ -94,11 +131,16 @@ impl Raft {
         self.step_down();
     }
 
-    /// Whether a follower keeps up with this leader: it has received within one election timeout all entries that existed when that began.
+    /// Whether a follower keeps up with this leader: it has received within one election timeout
+    /// all entries that existed when that began.
     pub fn has_caught_up(&self, peer: NodeId) -> bool {
-        let is_done = |leader: &Leader| leader.progress.get(&peer).is_some_and(|progress| progress.catch_up.is_done);
+        let is_done = |leader: &Leader| {
+            leader.progress.get(&peer).is_some_and(|progress| progress.catch_up.is_done)
+        };
         let is_heard = |leader: &Leader| {
-            leader.progress.get(&peer).is_some_and(|progress| leader.now - progress.last_heard < u64::from(self.config.election_ticks))
+            leader.progress.get(&peer).is_some_and(|progress| {
+                leader.now - progress.last_heard < u64::from(self.config.election_ticks)
+            })
         };
         matches!(&self.role, Role::Leader(leader) if is_done(leader) && is_heard(leader))
     }
@@ -111,6 +153,7 @@ impl Raft {
     /// Whether this leader has heard from the member after it had led for `ticks`. True for itself.
     pub fn has_heard_since(&self, member: NodeId, ticks: u64) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        member == self.config.id || leader.progress.get(&member).is_some_and(|progress| ticks < progress.last_heard)
+        member == self.config.id
+            || leader.progress.get(&member).is_some_and(|progress| ticks < progress.last_heard)
     }
 }

@@ -6,8 +6,8 @@ use core::fmt;
 use crate::entry::EntryMeta;
 use crate::types::{EntryId, Incarnation, Index, TERM_AND_INDEX_LIMIT, Term};
 
-/// Identifies a read round of a leader, or a request of a follower. It has the incarnation of the process: a reply to a tag from before a restart
-/// must not count.
+/// Identifies a read round of a leader, or a request of a follower. It has the incarnation of the
+/// process: a reply to a tag from before a restart must not count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReadTag {
     /// The process that created it.
@@ -35,7 +35,8 @@ pub enum Message {
         /// Whether the sender would vote for the candidate.
         vote_granted: bool,
     },
-    /// A candidate asks for a vote (Raft 5.2). Granted only if its log is at least as up to date as ours (5.4.1).
+    /// A candidate asks for a vote (Raft 5.2). Granted only if its log is at least as up to date as
+    /// ours (5.4.1).
     RequestVote {
         /// The candidate's term.
         term: Term,
@@ -43,7 +44,8 @@ pub enum Message {
         last_log_index: Index,
         /// The term of that entry.
         last_log_term: Term,
-        /// The leader itself has asked for this election (dissertation 3.10), so it may replace a live leader.
+        /// The leader itself has asked for this election (dissertation 3.10), so it may replace a
+        /// live leader.
         transfer: bool,
     },
     /// Answers `RequestVote`.
@@ -73,8 +75,9 @@ pub enum Message {
         /// Whether the follower has accepted the entries.
         outcome: AppendOutcome,
     },
-    /// The follower needs entries that the leader has compacted, so it is offered a snapshot instead (Raft 7). This is only the offer. The data is
-    /// sent on a connection of its own, and then [`Raft::install`](crate::Raft::install) is called.
+    /// The follower needs entries that the leader has compacted, so it is offered a snapshot
+    /// instead (Raft 7). This is only the offer. The data is sent on a connection of its own, and
+    /// then [`Raft::install`](crate::Raft::install) is called.
     InstallSnapshot {
         /// The leader's term.
         term: Term,
@@ -85,7 +88,8 @@ pub enum Message {
     Heartbeat {
         /// The leader's term.
         term: Term,
-        /// The leader's commit index. The receiver may lack some entries up to there, or have others in their place.
+        /// The leader's commit index. The receiver may lack some entries up to there, or have
+        /// others in their place.
         leader_commit: Index,
         /// The newest read round, if one is running.
         read_tag: Option<ReadTag>,
@@ -134,7 +138,8 @@ pub enum AppendOutcome {
     Rejected {
         /// As in the append; tells a late rejection from a new one.
         prev_log_index: Index,
-        /// The highest index at which the logs may agree: the follower's last entry at or before `prev_log_index` with at most the append's term.
+        /// The highest index at which the logs may agree: the follower's last entry at or before
+        /// `prev_log_index` with at most the append's term.
         hint_index: Index,
         /// The term of that entry.
         hint_term: Term,
@@ -166,7 +171,8 @@ impl Message {
         }
     }
 
-    /// Whether all terms and indexes are below their limit. The codec rejects such messages; raft only refuses to count further.
+    /// Whether all terms and indexes are below their limit. The codec rejects such messages; raft
+    /// only refuses to count further.
     pub(crate) fn is_within_limits(&self) -> bool {
         let (term, index) = self.highest();
         term.0 < TERM_AND_INDEX_LIMIT && index.0 < TERM_AND_INDEX_LIMIT
@@ -175,17 +181,26 @@ impl Message {
     /// The highest term and the highest index in the message.
     pub fn highest(&self) -> (Term, Index) {
         match self {
-            Message::PreVote { term, last_log_index, last_log_term } => ((*term).max(*last_log_term), *last_log_index),
-            Message::RequestVote { term, last_log_index, last_log_term, .. } => ((*term).max(*last_log_term), *last_log_index),
+            Message::PreVote { term, last_log_index, last_log_term } => {
+                ((*term).max(*last_log_term), *last_log_index)
+            }
+            Message::RequestVote { term, last_log_index, last_log_term, .. } => {
+                ((*term).max(*last_log_term), *last_log_index)
+            }
             Message::Append { term, prev_log_index, prev_log_term, leader_commit, entries } => {
                 let last = Index(prev_log_index.0.saturating_add(entries.len() as u64));
                 ((*term).max(*prev_log_term), last.max(*leader_commit))
             }
-            Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } } => (*term, *match_index),
-            Message::AppendReply { term, outcome: AppendOutcome::Rejected { prev_log_index, hint_index, hint_term } } => {
-                ((*term).max(*hint_term), (*prev_log_index).max(*hint_index))
+            Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } } => {
+                (*term, *match_index)
             }
-            Message::InstallSnapshot { term, last_included } => ((*term).max(last_included.term), last_included.index),
+            Message::AppendReply {
+                term,
+                outcome: AppendOutcome::Rejected { prev_log_index, hint_index, hint_term },
+            } => ((*term).max(*hint_term), (*prev_log_index).max(*hint_index)),
+            Message::InstallSnapshot { term, last_included } => {
+                ((*term).max(last_included.term), last_included.index)
+            }
             Message::Heartbeat { term, leader_commit, .. } => (*term, *leader_commit),
             Message::ReadIndexReply { term, index, .. } => (*term, *index),
             Message::PreVoteReply { term, .. }
@@ -206,16 +221,27 @@ impl fmt::Display for Message {
             Message::PreVote { term, last_log_index, last_log_term } => {
                 write!(f, "pre-vote {term}? last {}", id(last_log_index, last_log_term))
             }
-            Message::PreVoteReply { term, vote_granted } => write!(f, "pre-vote {term} {}", answer(vote_granted)),
-            Message::RequestVote { term, last_log_index, last_log_term, transfer } => {
-                write!(f, "vote {term}? last {}{}", id(last_log_index, last_log_term), if *transfer { ", transfer" } else { "" })
+            Message::PreVoteReply { term, vote_granted } => {
+                write!(f, "pre-vote {term} {}", answer(vote_granted))
             }
-            Message::RequestVoteReply { term, vote_granted } => write!(f, "vote {term} {}", answer(vote_granted)),
+            Message::RequestVote { term, last_log_index, last_log_term, transfer } => {
+                write!(
+                    f,
+                    "vote {term}? last {}{}",
+                    id(last_log_index, last_log_term),
+                    if *transfer { ", transfer" } else { "" }
+                )
+            }
+            Message::RequestVoteReply { term, vote_granted } => {
+                write!(f, "vote {term} {}", answer(vote_granted))
+            }
             Message::Append { term, prev_log_index, prev_log_term, leader_commit, entries } => {
                 write!(f, "append {term} after {}:", id(prev_log_index, prev_log_term))?;
                 match entries.as_slice() {
                     [] => f.write_str(" nothing")?,
-                    [first, .., last] if entries.len() > 4 => write!(f, " {} .. {}", first.id(), last.id())?,
+                    [first, .., last] if entries.len() > 4 => {
+                        write!(f, " {} .. {}", first.id(), last.id())?
+                    }
                     few => few.iter().try_for_each(|entry| write!(f, " {}", entry.id()))?,
                 }
                 write!(f, ", commit {leader_commit}")
@@ -223,10 +249,19 @@ impl fmt::Display for Message {
             Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } } => {
                 write!(f, "accepted {term} to {match_index}")
             }
-            Message::AppendReply { term, outcome: AppendOutcome::Rejected { prev_log_index, hint_index, hint_term } } => {
-                write!(f, "rejected {term} after {prev_log_index}, try {}", id(hint_index, hint_term))
+            Message::AppendReply {
+                term,
+                outcome: AppendOutcome::Rejected { prev_log_index, hint_index, hint_term },
+            } => {
+                write!(
+                    f,
+                    "rejected {term} after {prev_log_index}, try {}",
+                    id(hint_index, hint_term)
+                )
             }
-            Message::InstallSnapshot { term, last_included } => write!(f, "snapshot {term} of {last_included}"),
+            Message::InstallSnapshot { term, last_included } => {
+                write!(f, "snapshot {term} of {last_included}")
+            }
             Message::Heartbeat { term, leader_commit, read_tag } => {
                 write!(f, "heartbeat {term}, commit {leader_commit}")?;
                 read_tag.map_or(Ok(()), |tag| write!(f, ", {tag}"))
@@ -237,7 +272,9 @@ impl fmt::Display for Message {
                 f.write_str(if *disk_full { ", disk full" } else { "" })
             }
             Message::ReadIndex { term, tag } => write!(f, "read index {term}? {tag}"),
-            Message::ReadIndexReply { term, tag, index } => write!(f, "read index {term} is {index}, {tag}"),
+            Message::ReadIndexReply { term, tag, index } => {
+                write!(f, "read index {term} is {index}, {tag}")
+            }
             Message::TimeoutNow { term } => write!(f, "stand for election after {term}"),
         }
     }

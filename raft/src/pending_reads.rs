@@ -84,9 +84,11 @@ impl LeaderReads {
         Ok(())
     }
 
-    /// Whether reads wait for a round, or the quickest voters have not answered theirs until the tick.
+    /// Whether reads wait for a round, or the quickest voters have not answered theirs until the
+    /// tick.
     pub(crate) fn needs_round(&self) -> bool {
-        !self.waiting.is_empty() || self.quickest.is_empty() && self.rounds.back().is_some_and(|round| !round.asks_all)
+        !self.waiting.is_empty()
+            || self.quickest.is_empty() && self.rounds.back().is_some_and(|round| !round.asks_all)
     }
 
     /// Whether the newest round goes to this voter.
@@ -100,7 +102,12 @@ impl LeaderReads {
     }
 
     pub(crate) fn start_round(&mut self, number: u64, index: Index, asks_all: bool) {
-        self.rounds.push_back(Round { number, index, askers: mem::take(&mut self.waiting), asks_all });
+        self.rounds.push_back(Round {
+            number,
+            index,
+            askers: mem::take(&mut self.waiting),
+            asks_all,
+        });
     }
 
     /// The pending reads of this node itself, which fail when leadership ends.

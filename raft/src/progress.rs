@@ -1,9 +1,12 @@
 //! What a leader knows of one follower, and what it may send to it.
 //!
-//! - *Probe*: the leader looks for the place where the logs agree. It sends one append at a time and waits for the reply.
-//! - *Replicate*: the logs agree at `match_index`. Appends are pipelined: `next_index` runs ahead, within a window of messages and bytes.
-//! - *Snapshot*: the follower needs entries that were compacted. It is offered a snapshot, and gets no appends until it acknowledges the base. The
-//!   offer is repeated when it answers a heartbeat, since messages can be lost.
+//! - *Probe*: the leader looks for the place where the logs agree. It sends one append at a time
+//!   and waits for the reply.
+//! - *Replicate*: the logs agree at `match_index`. Appends are pipelined: `next_index` runs ahead,
+//!   within a window of messages and bytes.
+//! - *Snapshot*: the follower needs entries that were compacted. It is offered a snapshot, and gets
+//!   no appends until it acknowledges the base. The offer is repeated when it answers a heartbeat,
+//!   since messages can be lost.
 
 use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
@@ -29,13 +32,16 @@ pub struct Progress {
     /// As in its last reply to a heartbeat.
     pub(crate) disk_full: bool,
     pub(crate) catch_up: CatchUp,
-    /// A heartbeat was sent since its last acknowledgement or repetition. When it is answered, missing acknowledgements may be lost.
+    /// A heartbeat was sent since its last acknowledgement or repetition. When it is answered,
+    /// missing acknowledgements may be lost.
     pub(crate) repeat_due: bool,
-    /// It is alive but has not acknowledged everything. Something may be lost, so send one append, even an empty one.
+    /// It is alive but has not acknowledged everything. Something may be lost, so send one append,
+    /// even an empty one.
     send_empty: bool,
 }
 
-/// How fast the follower catches up, measured in rounds: each is over when it has all entries that existed at its beginning (dissertation 4.2.1).
+/// How fast the follower catches up, measured in rounds: each is over when it has all entries that
+/// existed at its beginning (dissertation 4.2.1).
 #[derive(Clone, Debug)]
 pub(crate) struct CatchUp {
     /// The last entry at the beginning of the round.
@@ -125,7 +131,8 @@ impl Progress {
         self.next_index
     }
 
-    /// Whether appends are pipelined. Otherwise the leader is still looking for the place where the logs agree.
+    /// Whether appends are pipelined. Otherwise the leader is still looking for the place where the
+    /// logs agree.
     pub fn is_replicating(&self) -> bool {
         matches!(self.state, ReplicationState::Replicate(_))
     }
@@ -152,7 +159,9 @@ impl Progress {
             ReplicationState::Probe(Probe::Sent) => NextMessage::Nothing,
             ReplicationState::Replicate(_) if self.match_index >= last => NextMessage::Nothing,
             ReplicationState::Replicate(window)
-                if self.next_index <= last && window.sent.len() < max.appends && window.bytes < max.bytes =>
+                if self.next_index <= last
+                    && window.sent.len() < max.appends
+                    && window.bytes < max.bytes =>
             {
                 NextMessage::Entries
             }
@@ -163,7 +172,8 @@ impl Progress {
         }
     }
 
-    /// An append was sent. `last` is its last entry, or the one before if it is empty; `bytes` is the length of its entries.
+    /// An append was sent. `last` is its last entry, or the one before if it is empty; `bytes` is
+    /// the length of its entries.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize) {
         self.send_empty = false;
         match &mut self.state {
@@ -174,7 +184,9 @@ impl Progress {
                 window.bytes += bytes;
                 self.next_index = last.next();
             }
-            ReplicationState::Snapshot(_) => panic!("an append up to {last} to a follower that needs a snapshot"),
+            ReplicationState::Snapshot(_) => {
+                panic!("an append up to {last} to a follower that needs a snapshot")
+            }
         }
     }
 
@@ -184,51 +196,65 @@ impl Progress {
         self.state = ReplicationState::Snapshot(SnapshotOffer::Sent);
     }
 
-    /// The follower has acknowledged everything up to `match_index`. An old acknowledgement changes nothing.
+    /// The follower has acknowledged everything up to `match_index`. An old acknowledgement changes
+    /// nothing.
     pub(crate) fn accepted(&mut self, match_index: Index, base: Index) {
         self.repeat_due &= match_index <= self.match_index;
         self.match_index = self.match_index.max(match_index);
         self.next_index = self.next_index.max(self.match_index.next());
         match &mut self.state {
             // Below the base it answers something older than this probe or offer.
-            ReplicationState::Probe(_) | ReplicationState::Snapshot(_) if self.match_index < base => {}
+            ReplicationState::Probe(_) | ReplicationState::Snapshot(_)
+                if self.match_index < base => {}
             ReplicationState::Probe(_) | ReplicationState::Snapshot(_) => {
                 self.next_index = self.match_index.next();
                 self.state = ReplicationState::Replicate(Window::default());
             }
             ReplicationState::Replicate(window) => {
-                while let Some((_, bytes)) = window.sent.pop_front_if(|(last, _)| *last <= match_index) {
+                while let Some((_, bytes)) =
+                    window.sent.pop_front_if(|(last, _)| *last <= match_index)
+                {
                     window.bytes -= bytes;
                 }
             }
         }
     }
 
-    /// Whether a rejection of `prev_log_index` answers the last append. Otherwise it is late, and ignored.
+    /// Whether a rejection of `prev_log_index` answers the last append. Otherwise it is late, and
+    /// ignored.
     pub(crate) fn is_fresh_rejection(&self, prev_log_index: Index) -> bool {
         match self.state {
-            ReplicationState::Probe(_) => Index(0) < prev_log_index && prev_log_index == self.next_index.prev(),
-            ReplicationState::Replicate(_) => self.match_index < prev_log_index && prev_log_index < self.next_index,
+            ReplicationState::Probe(_) => {
+                Index(0) < prev_log_index && prev_log_index == self.next_index.prev()
+            }
+            ReplicationState::Replicate(_) => {
+                self.match_index < prev_log_index && prev_log_index < self.next_index
+            }
             ReplicationState::Snapshot(_) => self.match_index < prev_log_index,
         }
     }
 
-    /// The follower lacks `prev_log_index`. Its log may agree with ours up to `guess` at best. `None`: at no entry that the log still has.
+    /// The follower lacks `prev_log_index`. Its log may agree with ours up to `guess` at best.
+    /// `None`: at no entry that the log still has.
     ///
-    /// It may have acknowledged that entry before, since a disk can lose synced data. Then all its acknowledgements are void.
+    /// It may have acknowledged that entry before, since a disk can lose synced data. Then all its
+    /// acknowledgements are void.
     pub(crate) fn rejected(&mut self, prev_log_index: Index, guess: Option<Index>, base: Index) {
         if prev_log_index <= self.match_index {
             self.match_index = Index(0);
         }
-        let next_index = guess.map_or(base, Index::next).clamp(self.match_index.next(), prev_log_index);
-        // A follower that waits for a snapshot continues to do so, unless the guess is in the log: a late rejection must not repeat the offer.
+        let next_index =
+            guess.map_or(base, Index::next).clamp(self.match_index.next(), prev_log_index);
+        // A follower that waits for a snapshot continues to do so, unless the guess is in the log:
+        // a late rejection must not repeat the offer.
         if base < next_index || !self.needs_snapshot() {
             self.send_from(next_index, base);
         }
     }
 
-    /// Its connection broke, so everything in flight is lost. It may have more than it has acknowledged, so probe before sending a snapshot. It may
-    /// also have less, after a restart on a disk that has lost data, so probe even if there is nothing to send.
+    /// Its connection broke, so everything in flight is lost. It may have more than it has
+    /// acknowledged, so probe before sending a snapshot. It may also have less, after a restart on
+    /// a disk that has lost data, so probe even if there is nothing to send.
     pub(crate) fn unreachable(&mut self, base: Index) {
         if !self.needs_snapshot() {
             self.send_from(self.match_index.max(base).next(), base);
@@ -242,8 +268,9 @@ impl Progress {
         }
     }
 
-    /// It has answered a heartbeat, so it is alive, and missing acknowledgements may be lost. Or its disk is slow: so repeat at most once per
-    /// heartbeat interval or new connection, even if reads cause more replies.
+    /// It has answered a heartbeat, so it is alive, and missing acknowledgements may be lost. Or
+    /// its disk is slow: so repeat at most once per heartbeat interval or new connection, even if
+    /// reads cause more replies.
     pub(crate) fn answered_heartbeat(&mut self) {
         if !core::mem::take(&mut self.repeat_due) {
             return;
@@ -281,14 +308,29 @@ impl Progress {
             repeat_due,
             send_empty,
         } = self;
-        (match_index, next_index, state, commit_sent, round_acked, disk_full, repeat_due, send_empty).hash(hasher);
+        (
+            match_index,
+            next_index,
+            state,
+            commit_sent,
+            round_acked,
+            disk_full,
+            repeat_due,
+            send_empty,
+        )
+            .hash(hasher);
     }
 
-    /// Starts again from `next_index`. The entry before it is needed, so this cannot be below the base.
+    /// Starts again from `next_index`. The entry before it is needed, so this cannot be below the
+    /// base.
     fn send_from(&mut self, next_index: Index, base: Index) {
         self.next_index = next_index;
         self.send_empty = false;
-        self.state = if next_index <= base { ReplicationState::Snapshot(SnapshotOffer::Due) } else { ReplicationState::Probe(Probe::Due) };
+        self.state = if next_index <= base {
+            ReplicationState::Snapshot(SnapshotOffer::Due)
+        } else {
+            ReplicationState::Probe(Probe::Due)
+        };
     }
 }
 
@@ -322,7 +364,10 @@ mod tests {
         progress.sent(Index(4), 0);
         assert_eq!(progress.next_index(), Index(5));
         progress.accepted(Index(4), NO_BASE);
-        assert_eq!((progress.is_replicating(), progress.sending(Index(9), MAX)), (true, NextMessage::Entries));
+        assert_eq!(
+            (progress.is_replicating(), progress.sending(Index(9), MAX)),
+            (true, NextMessage::Entries)
+        );
     }
 
     #[test]
@@ -331,12 +376,23 @@ mod tests {
         progress.sent(Index(5), 10);
         assert_eq!(progress.sending(Index(9), MAX), NextMessage::Entries);
         progress.sent(Index(6), 10);
-        assert_eq!(progress.sending(Index(9), MAX), NextMessage::Nothing, "two appends are on their way");
+        assert_eq!(
+            progress.sending(Index(9), MAX),
+            NextMessage::Nothing,
+            "two appends are on their way"
+        );
         progress.accepted(Index(5), NO_BASE);
         progress.sent(Index(7), 95);
-        assert_eq!(progress.sending(Index(9), MAX), NextMessage::Nothing, "105 bytes are on their way");
+        assert_eq!(
+            progress.sending(Index(9), MAX),
+            NextMessage::Nothing,
+            "105 bytes are on their way"
+        );
         progress.accepted(Index(7), NO_BASE);
-        assert_eq!((progress.sending(Index(9), MAX), progress.inflight_appends()), (NextMessage::Entries, 0));
+        assert_eq!(
+            (progress.sending(Index(9), MAX), progress.inflight_appends()),
+            (NextMessage::Entries, 0)
+        );
     }
 
     #[test]
@@ -359,11 +415,19 @@ mod tests {
         progress.sent(Index(8), 10);
         progress.sent(Index(9), 10);
         progress.answered_heartbeat();
-        assert_eq!(progress.sending(Index(9), MAX), NextMessage::Nothing, "no heartbeat interval has passed");
+        assert_eq!(
+            progress.sending(Index(9), MAX),
+            NextMessage::Nothing,
+            "no heartbeat interval has passed"
+        );
         progress.repeat_due = true;
         progress.accepted(Index(8), NO_BASE);
         progress.answered_heartbeat();
-        assert_eq!(progress.sending(Index(9), MAX), NextMessage::Nothing, "it has just acknowledged something");
+        assert_eq!(
+            progress.sending(Index(9), MAX),
+            NextMessage::Nothing,
+            "it has just acknowledged something"
+        );
     }
 
     #[test]
@@ -389,7 +453,10 @@ mod tests {
         let mut progress = replicating();
         progress.sent(Index(9), 10);
         progress.rejected(Index(9), None, Index(7));
-        assert_eq!((progress.needs_snapshot(), progress.next_index(), progress.inflight_appends()), (true, Index(7), 0));
+        assert_eq!(
+            (progress.needs_snapshot(), progress.next_index(), progress.inflight_appends()),
+            (true, Index(7), 0)
+        );
         progress
     }
 
@@ -402,7 +469,11 @@ mod tests {
         progress.unreachable(Index(7));
         progress.compacted(Index(8));
         progress.rejected(Index(9), None, Index(8));
-        assert_eq!(progress.sending(Index(9), MAX), NextMessage::Nothing, "it still needs one, and may be fetching it");
+        assert_eq!(
+            progress.sending(Index(9), MAX),
+            NextMessage::Nothing,
+            "it still needs one, and may be fetching it"
+        );
         beat(&mut progress);
         assert_eq!(progress.sending(Index(9), MAX), NextMessage::Offer);
     }
@@ -411,7 +482,10 @@ mod tests {
     fn a_follower_that_has_the_base_gets_appends_again() {
         let mut progress = needing_a_snapshot();
         progress.accepted(Index(6), Index(7));
-        assert_eq!((progress.needs_snapshot(), progress.match_index(), progress.next_index()), (true, Index(6), Index(7)));
+        assert_eq!(
+            (progress.needs_snapshot(), progress.match_index(), progress.next_index()),
+            (true, Index(6), Index(7))
+        );
         progress.accepted(Index(7), Index(7));
         assert_eq!((progress.is_replicating(), progress.next_index()), (true, Index(8)));
     }
@@ -421,9 +495,16 @@ mod tests {
         let mut progress = replicating();
         progress.sent(Index(6), 10);
         progress.compacted(Index(6));
-        assert_eq!((progress.is_replicating(), progress.inflight_appends()), (true, 1), "it may arrive");
+        assert_eq!(
+            (progress.is_replicating(), progress.inflight_appends()),
+            (true, 1),
+            "it may arrive"
+        );
         progress.compacted(Index(7));
-        assert_eq!((progress.needs_snapshot(), progress.sending(Index(9), MAX)), (true, NextMessage::Offer));
+        assert_eq!(
+            (progress.needs_snapshot(), progress.sending(Index(9), MAX)),
+            (true, NextMessage::Offer)
+        );
     }
 
     #[test]
@@ -431,9 +512,17 @@ mod tests {
         let mut progress = replicating();
         progress.sent(Index(9), 10);
         progress.unreachable(Index(7));
-        assert_eq!((progress.needs_snapshot(), progress.next_index()), (false, Index(8)), "it may hold what it has not acknowledged");
+        assert_eq!(
+            (progress.needs_snapshot(), progress.next_index()),
+            (false, Index(8)),
+            "it may hold what it has not acknowledged"
+        );
         progress.accepted(Index(5), Index(7));
-        assert_eq!((progress.is_replicating(), progress.next_index()), (false, Index(8)), "5 was acknowledged before the connection broke");
+        assert_eq!(
+            (progress.is_replicating(), progress.next_index()),
+            (false, Index(8)),
+            "5 was acknowledged before the connection broke"
+        );
         progress.accepted(Index(8), Index(7));
         assert_eq!((progress.is_replicating(), progress.next_index()), (true, Index(9)));
     }
@@ -443,6 +532,9 @@ mod tests {
         let mut progress = replicating();
         progress.sent(Index(9), 10);
         progress.unreachable(NO_BASE);
-        assert_eq!((progress.next_index(), progress.is_replicating(), progress.inflight_appends()), (Index(5), false, 0));
+        assert_eq!(
+            (progress.next_index(), progress.is_replicating(), progress.inflight_appends()),
+            (Index(5), false, 0)
+        );
     }
 }

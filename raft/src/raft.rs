@@ -35,7 +35,8 @@ pub struct Config {
     pub inflight_bytes_max: usize,
     /// Encoded length of a leader's uncommitted entries. Above it the leader is busy.
     pub uncommitted_bytes_max: usize,
-    /// Encoded length of entries not handed to a save. Above it a leader is busy, and a follower ignores appends.
+    /// Encoded length of entries not handed to a save. Above it a leader is busy, and a follower
+    /// ignores appends.
     pub unsaved_bytes_max: usize,
 }
 
@@ -46,11 +47,13 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// Known to be committed. Later entries may be, too.
     pub commit_index: Index,
-    /// The last entry in the state machine: that of the loaded snapshot, or 0. At least `snapshot.index`.
+    /// The last entry in the state machine: that of the loaded snapshot, or 0. At least
+    /// `snapshot.index`.
     pub applied_index: Index,
     /// The last entry that the newest snapshot covers; (0, t0) if there is none.
     pub snapshot: EntryId,
-    /// The entry before `entries`, not after the snapshot's last: some covered entries are kept for slow followers.
+    /// The entry before `entries`, not after the snapshot's last: some covered entries are kept for
+    /// slow followers.
     pub base: EntryId,
     /// Consecutive.
     pub entries: Vec<EntryMeta>,
@@ -70,7 +73,8 @@ pub struct Raft {
     /// The entry that holds it; or, since the start, the last applied entry.
     pub(crate) membership_index: Index,
     pub(crate) replaced: Replaced,
-    /// The log agrees with that of this term's leader up to here, as far as this process has told the leader.
+    /// The log agrees with that of this term's leader up to here, as far as this process has told
+    /// the leader.
     pub(crate) acknowledged_index: Index,
     /// The log reached this far before it was damaged.
     pub(crate) floor: Option<EntryId>,
@@ -83,7 +87,8 @@ pub struct Raft {
     /// The last entry given to the embedding to apply.
     pub(crate) handed_out: Index,
     pub(crate) applied_index: Index,
-    /// The last entry that the newest snapshot covers. Offered to followers that need compacted entries.
+    /// The last entry that the newest snapshot covers. Offered to followers that need compacted
+    /// entries.
     pub(crate) snapshot: EntryId,
     pub(crate) role: Role,
     pub(crate) saves: Saves,
@@ -98,14 +103,44 @@ pub struct Raft {
 impl Raft {
     /// A node that has just started: a follower without a known leader.
     pub fn new(config: Config, recovered: Recovered) -> Raft {
-        let Recovered { hard_state, commit_index, applied_index, snapshot, base, entries, membership } = recovered;
-        assert!(0 < config.heartbeat_ticks && config.heartbeat_ticks < config.election_ticks, "heartbeats must be faster than elections");
+        let Recovered {
+            hard_state,
+            commit_index,
+            applied_index,
+            snapshot,
+            base,
+            entries,
+            membership,
+        } = recovered;
+        assert!(
+            0 < config.heartbeat_ticks && config.heartbeat_ticks < config.election_ticks,
+            "heartbeats must be faster than elections"
+        );
         let log = LogPositions::recovered(base, entries);
-        assert!(log.last().term <= hard_state.term, "the log ends with {}, ahead of {}", log.last(), hard_state.term);
-        assert!(applied_index <= log.last_index(), "applied to {applied_index}, but the log ends with {}", log.last());
-        assert!(base.index <= snapshot.index, "the log begins after {base}, beyond the snapshot {snapshot}");
-        assert!(snapshot.index <= applied_index, "applied to {applied_index}, but the snapshot is {snapshot}");
-        assert!(log.holds(snapshot), "the log from {base} to {} does not hold the snapshot's {snapshot}", log.last());
+        assert!(
+            log.last().term <= hard_state.term,
+            "the log ends with {}, ahead of {}",
+            log.last(),
+            hard_state.term
+        );
+        assert!(
+            applied_index <= log.last_index(),
+            "applied to {applied_index}, but the log ends with {}",
+            log.last()
+        );
+        assert!(
+            base.index <= snapshot.index,
+            "the log begins after {base}, beyond the snapshot {snapshot}"
+        );
+        assert!(
+            snapshot.index <= applied_index,
+            "applied to {applied_index}, but the snapshot is {snapshot}"
+        );
+        assert!(
+            log.holds(snapshot),
+            "the log from {base} to {} does not hold the snapshot's {snapshot}",
+            log.last()
+        );
         let timer = Timer { ticks: 0, timeout_ticks: 0, quick_attempts_left: None };
         let mut raft = Raft {
             rng: fastrand::Rng::with_seed(config.seed),
@@ -136,8 +171,9 @@ impl Raft {
         raft
     }
 
-    /// Time passes: one tick, or more after a gap. A leader counts the whole gap, so that it does not keep leading because of old replies. Other
-    /// nodes count at most one heartbeat interval: they were paused, the leader was not.
+    /// Time passes: one tick, or more after a gap. A leader counts the whole gap, so that it does
+    /// not keep leading because of old replies. Other nodes count at most one heartbeat interval:
+    /// they were paused, the leader was not.
     pub fn tick(&mut self, ticks: u32) {
         if self.is_leader() {
             self.tick_leader(ticks);
@@ -167,46 +203,74 @@ impl Raft {
         // From here on the terms are equal.
         match message {
             Message::PreVote { term, last_log_index, last_log_term } => {
-                self.handle_pre_vote(from, term, EntryId { index: last_log_index, term: last_log_term });
+                self.handle_pre_vote(
+                    from,
+                    term,
+                    EntryId { index: last_log_index, term: last_log_term },
+                );
             }
-            Message::PreVoteReply { term, vote_granted } => self.handle_pre_vote_reply(from, term, vote_granted),
+            Message::PreVoteReply { term, vote_granted } => {
+                self.handle_pre_vote_reply(from, term, vote_granted)
+            }
             Message::RequestVote { term, last_log_index, last_log_term, transfer: _ } => {
-                self.handle_request_vote(from, term, EntryId { index: last_log_index, term: last_log_term });
+                self.handle_request_vote(
+                    from,
+                    term,
+                    EntryId { index: last_log_index, term: last_log_term },
+                );
             }
-            Message::RequestVoteReply { vote_granted, .. } => self.handle_request_vote_reply(from, vote_granted),
+            Message::RequestVoteReply { vote_granted, .. } => {
+                self.handle_request_vote_reply(from, vote_granted)
+            }
             Message::Append { prev_log_index, prev_log_term, leader_commit, entries, .. } => {
                 let prev = EntryId { index: prev_log_index, term: prev_log_term };
                 self.handle_append(from, Append { prev, leader_commit, entries });
             }
-            Message::InstallSnapshot { last_included, .. } => self.handle_install_snapshot(from, last_included),
+            Message::InstallSnapshot { last_included, .. } => {
+                self.handle_install_snapshot(from, last_included)
+            }
             Message::AppendReply { outcome, .. } => self.handle_append_reply(from, outcome),
-            Message::Heartbeat { leader_commit, read_tag, .. } => self.handle_heartbeat(from, leader_commit, read_tag),
-            Message::HeartbeatReply { read_tag, disk_full, .. } => self.handle_heartbeat_reply(from, read_tag, disk_full),
+            Message::Heartbeat { leader_commit, read_tag, .. } => {
+                self.handle_heartbeat(from, leader_commit, read_tag)
+            }
+            Message::HeartbeatReply { read_tag, disk_full, .. } => {
+                self.handle_heartbeat_reply(from, read_tag, disk_full)
+            }
             Message::ReadIndex { tag, .. } => self.handle_read_index(from, tag),
-            Message::ReadIndexReply { tag, index, .. } => self.handle_read_index_reply(from, tag, index),
+            Message::ReadIndexReply { tag, index, .. } => {
+                self.handle_read_index_reply(from, tag, index)
+            }
             Message::TimeoutNow { .. } => self.handle_timeout_now(from),
         }
     }
 
-    /// While a leader is alive, a vote request must not even raise our term. Otherwise a node that returns after a network fault would end a working
-    /// leadership (dissertation 4.2.3). A transfer is requested by the leader itself.
+    /// While a leader is alive, a vote request must not even raise our term. Otherwise a node that
+    /// returns after a network fault would end a working leadership (dissertation 4.2.3). A
+    /// transfer is requested by the leader itself.
     fn ignores(&self, message: &Message) -> bool {
-        matches!(message, Message::PreVote { .. } | Message::RequestVote { transfer: false, .. }) && self.has_live_leader()
+        matches!(message, Message::PreVote { .. } | Message::RequestVote { transfer: false, .. })
+            && self.has_live_leader()
     }
 
-    /// Answers a request of an older term with the current one, so that its sender steps down. Ignores stale replies.
+    /// Answers a request of an older term with the current one, so that its sender steps down.
+    /// Ignores stale replies.
     fn answer_stale(&mut self, from: NodeId, message: Message) {
         let term = self.hard_state.term;
         if matches!(message, Message::Append { .. } | Message::Heartbeat { .. }) {
             self.coverage.mark("a deposed leader learns of the newer term");
         }
         match message {
-            Message::RequestVote { .. } => self.promise(from, Message::RequestVoteReply { term, vote_granted: false }),
+            Message::RequestVote { .. } => {
+                self.promise(from, Message::RequestVoteReply { term, vote_granted: false })
+            }
             Message::Append { prev_log_index, prev_log_term, .. } => {
-                let rejection = self.rejection(EntryId { index: prev_log_index, term: prev_log_term });
+                let rejection =
+                    self.rejection(EntryId { index: prev_log_index, term: prev_log_term });
                 self.promise(from, rejection);
             }
-            Message::InstallSnapshot { last_included, .. } => self.promise(from, self.rejection(last_included)),
+            Message::InstallSnapshot { last_included, .. } => {
+                self.promise(from, self.rejection(last_included))
+            }
             // Do not repeat the tag: this reply confirms nothing.
             Message::Heartbeat { .. } => self.answer_heartbeat(from, None),
             _ => {}
@@ -261,15 +325,25 @@ impl Raft {
     /// The state machine has applied everything up to `index`.
     pub fn applied(&mut self, index: Index) {
         assert!(self.applied_index <= index, "applied {index} after {}", self.applied_index);
-        assert!(index <= self.handed_out, "applied {index}, but only {} was handed out", self.handed_out);
+        assert!(
+            index <= self.handed_out,
+            "applied {index}, but only {} was handed out",
+            self.handed_out
+        );
         self.applied_index = index;
         self.step_down_if_removed();
     }
 
     /// Queues a message that must wait until everything decided so far is on disk.
     pub(crate) fn promise(&mut self, to: NodeId, message: Message) {
-        if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } = &message {
-            assert!(*match_index <= self.log.last_index(), "about to vouch for {match_index}, the log ends at {}", self.log.last());
+        if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } =
+            &message
+        {
+            assert!(
+                *match_index <= self.log.last_index(),
+                "about to vouch for {match_index}, the log ends at {}",
+                self.log.last()
+            );
         }
         self.saves.promise(self.is_dirty(), to, message);
     }
@@ -284,7 +358,8 @@ impl Raft {
         self.saves.is_unsaved(self.hard_state) || self.log.has_unsaved()
     }
 
-    /// The last entry that is committed and on this node's disk. Only such entries are applied, so that they survive a crash.
+    /// The last entry that is committed and on this node's disk. Only such entries are applied, so
+    /// that they survive a crash.
     fn applicable_index(&self) -> Index {
         self.commit_index.min(self.log.stable_index())
     }
@@ -351,7 +426,8 @@ impl Raft {
         self.commit_index
     }
 
-    /// The first committed entry that a leader has tried to replace. `None`: that never happened. Otherwise the data of other members was lost or restored.
+    /// The first committed entry that a leader has tried to replace. `None`: that never happened.
+    /// Otherwise the data of other members was lost or restored.
     pub fn committed_conflict(&self) -> Option<Index> {
         self.committed_conflict
     }
@@ -376,12 +452,14 @@ impl Raft {
         &self.membership
     }
 
-    /// The entry that holds the membership. One that was in effect when this process started, or came with a snapshot, may have a lower index.
+    /// The entry that holds the membership. One that was in effect when this process started, or
+    /// came with a snapshot, may have a lower index.
     pub fn membership_index(&self) -> Index {
         self.membership_index
     }
 
-    /// Whether this node leads and has committed an entry of its own term. Then it knows all committed entries.
+    /// Whether this node leads and has committed an entry of its own term. Then it knows all
+    /// committed entries.
     pub fn own_term_committed(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.noop_index <= self.commit_index)
     }

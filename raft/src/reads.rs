@@ -1,12 +1,15 @@
 //! Linearizable reads without a log entry (dissertation 6.4).
 //!
-//! A leader notes its commit index and sends a heartbeat to all voters. Once a majority has answered it, the read may be served at that index. Many
-//! reads share such a round. Rounds are numbered, so that a reply to an earlier one does not count for a later one; the number goes with the
-//! incarnation of the process, since a restarted one counts from 1 again. A follower requests such an index from its leader and reads its own state.
-//! There are no leases: no clock is trusted.
+//! A leader notes its commit index and sends a heartbeat to all voters. Once a majority has
+//! answered it, the read may be served at that index. Many reads share such a round. Rounds are
+//! numbered, so that a reply to an earlier one does not count for a later one; the number goes with
+//! the incarnation of the process, since a restarted one counts from 1 again. A follower requests
+//! such an index from its leader and reads its own state. There are no leases: no clock is trusted.
 //!
-//! The messages of rounds are most of the work of a leader that serves many reads. So only the first round of a tick goes to all voters. While nothing is
-//! written, the others go to the majority that has answered that one first. If one of these fails, the next tick asks all voters again.
+//! The messages of rounds are most of the work of a leader that serves many reads. So only the
+//! first round of a tick goes to all voters. While nothing is written, the others go to the
+//! majority that has answered that one first. If one of these fails, the next tick asks all voters
+//! again.
 
 use core::mem;
 
@@ -18,7 +21,8 @@ use crate::role::{Leader, Role};
 use crate::types::{Index, NodeId};
 
 impl Raft {
-    /// Starts a linearizable read. It is returned in [`Released::reads`](crate::Released::reads) with the index to apply before answering, or in
+    /// Starts a linearizable read. It is returned in [`Released::reads`](crate::Released::reads)
+    /// with the index to apply before answering, or in
     /// [`Released::reads_failed`](crate::Released::reads_failed).
     pub fn read(&mut self, id: ReadId) -> Result<(), ReadError> {
         match &mut self.role {
@@ -35,7 +39,8 @@ impl Raft {
         }
     }
 
-    /// A follower requests an index. If too many reads are pending, the request is dropped, and the follower's timeout ends it.
+    /// A follower requests an index. If too many reads are pending, the request is dropped, and the
+    /// follower's timeout ends it.
     pub(crate) fn handle_read_index(&mut self, from: NodeId, tag: ReadTag) {
         if let Role::Leader(leader) = &mut self.role {
             let _dropped_if_busy = leader.reads.push(ReadOrigin::Follower(from, tag));
@@ -68,7 +73,8 @@ impl Raft {
 
     /// Starts one round for all waiting reads. Returns whether it did.
     ///
-    /// Waits until an entry of this term is committed: before that a leader may not know everything that was committed in earlier terms.
+    /// Waits until an entry of this term is committed: before that a leader may not know everything
+    /// that was committed in earlier terms.
     pub(crate) fn start_read_round(&mut self) -> bool {
         if !self.can_start_reads() {
             return false;
@@ -76,8 +82,15 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return false };
         self.read_rounds += 1;
         // A voter that syncs entries answers late.
-        let is_idle = |voter| leader.progress.get(&voter).is_some_and(|peer| peer.match_index() == self.log.last_index());
-        let is_quick = |voter| voter == self.config.id || leader.reads.quickest.contains(&voter) && is_idle(voter);
+        let is_idle = |voter| {
+            leader
+                .progress
+                .get(&voter)
+                .is_some_and(|peer| peer.match_index() == self.log.last_index())
+        };
+        let is_quick = |voter| {
+            voter == self.config.id || leader.reads.quickest.contains(&voter) && is_idle(voter)
+        };
         let asks_all = leader.reads.quickest.is_empty() || !self.membership.is_quorum(is_quick);
         leader.reads.start_round(self.read_rounds, self.commit_index, asks_all);
         true
@@ -97,7 +110,8 @@ impl Raft {
         Some((leader, Message::ReadIndex { term: self.hard_state.term, tag }))
     }
 
-    /// A voter has answered a round. Replies of another process or with an unknown number are ignored.
+    /// A voter has answered a round. Replies of another process or with an unknown number are
+    /// ignored.
     pub(crate) fn acknowledge_round(&mut self, from: NodeId, tag: ReadTag) {
         let Role::Leader(leader) = &mut self.role else { return };
         if tag.incarnation != self.config.incarnation || self.read_rounds < tag.round {
@@ -108,25 +122,36 @@ impl Raft {
         }
     }
 
-    /// Finishes the rounds that a majority has answered. An answer also counts for all earlier rounds.
+    /// Finishes the rounds that a majority has answered. An answer also counts for all earlier
+    /// rounds.
     pub(crate) fn confirm_reads(&mut self) {
         let Role::Leader(Leader { reads, progress, .. }) = &mut self.role else { return };
         if reads.rounds.is_empty() {
             return;
         }
         let (me, newest) = (self.config.id, self.read_rounds);
-        let confirmed =
-            self.membership.agreed(|voter| if voter == me { newest } else { progress.get(&voter).map_or(0, |p| p.round_acked) });
+        let confirmed = self.membership.agreed(|voter| {
+            if voter == me { newest } else { progress.get(&voter).map_or(0, |p| p.round_acked) }
+        });
         while let Some(round) = reads.rounds.pop_front_if(|round| round.number <= confirmed) {
             reads.count -= round.askers.len();
             if round.asks_all && reads.quickest.is_empty() {
-                reads.quickest.extend(progress.iter().filter(|(_, peer)| round.number <= peer.round_acked).map(|(voter, _)| voter));
+                reads.quickest.extend(
+                    progress
+                        .iter()
+                        .filter(|(_, peer)| round.number <= peer.round_acked)
+                        .map(|(voter, _)| voter),
+                );
             }
             for origin in round.askers {
                 match origin {
                     ReadOrigin::Here(read) => self.read_results.confirmed.push((read, round.index)),
                     ReadOrigin::Follower(follower, tag) => {
-                        let reply = Message::ReadIndexReply { term: self.hard_state.term, tag, index: round.index };
+                        let reply = Message::ReadIndexReply {
+                            term: self.hard_state.term,
+                            tag,
+                            index: round.index,
+                        };
                         self.outbox.push((follower, reply));
                     }
                 }

@@ -1,7 +1,7 @@
 //! The results of a turn, and the messages that wait for the disk.
 //!
-//! A *promise* is a message that relies on saved data: a vote, a vote request, an acknowledgement. It names the save that it needs, and is sent once
-//! that has finished.
+//! A *promise* is a message that relies on saved data: a vote, a vote request, an acknowledgement.
+//! It names the save that it needs, and is sent once that has finished.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -19,10 +19,11 @@ pub struct SaveId(pub u64);
 /// The first half of a turn.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Ready {
-    /// Sent at once: a leader's appends, offers and heartbeats, replies to heartbeats, and messages of reads. The embedding adds the payloads of
-    /// appends.
+    /// Sent at once: a leader's appends, offers and heartbeats, replies to heartbeats, and messages
+    /// of reads. The embedding adds the payloads of appends.
     pub appends: Vec<(NodeId, Message)>,
-    /// To be written and synced as one batch. `None` if another save is running or nothing has changed.
+    /// To be written and synced as one batch. `None` if another save is running or nothing has
+    /// changed.
     pub save: Option<Save>,
 }
 
@@ -33,9 +34,11 @@ pub struct Save {
     pub id: SaveId,
     /// Term and vote.
     pub hard_state: HardState,
-    /// The current commit index. With it a restarted node can apply entries before it hears a leader.
+    /// The current commit index. With it a restarted node can apply entries before it hears a
+    /// leader.
     pub commit_index: Index,
-    /// Consecutive. If they start at or below the last saved index, they replace everything from there on. Empty if only the hard state has changed.
+    /// Consecutive. If they start at or below the last saved index, they replace everything from
+    /// there on. Empty if only the hard state has changed.
     pub entries: Vec<EntryMeta>,
 }
 
@@ -44,7 +47,8 @@ pub struct Save {
 pub struct Released {
     /// Votes, vote requests and acknowledgements to send.
     pub promises: Vec<(NodeId, Message)>,
-    /// The first and the last entry to apply: committed, on this node's disk, and not returned before.
+    /// The first and the last entry to apply: committed, on this node's disk, and not returned
+    /// before.
     pub committed: Option<(Index, Index)>,
     /// Confirmed reads. Answer each once its index is applied.
     pub reads: Vec<(ReadId, Index)>,
@@ -75,7 +79,13 @@ struct Promise {
 
 impl Saves {
     pub(crate) fn recovered(hard_state: HardState) -> Saves {
-        Saves { issued: SaveId(0), finished: SaveId(0), saving: hard_state, saved: hard_state, promises: Vec::new() }
+        Saves {
+            issued: SaveId(0),
+            finished: SaveId(0),
+            saving: hard_state,
+            saved: hard_state,
+            promises: Vec::new(),
+        }
     }
 
     pub(crate) fn is_outstanding(&self) -> bool {
@@ -99,18 +109,28 @@ impl Saves {
     }
 
     pub(crate) fn finish(&mut self, id: SaveId) {
-        assert!(self.is_outstanding() && id == self.issued, "save {id:?} finished, but {:?} was issued", self.issued);
+        assert!(
+            self.is_outstanding() && id == self.issued,
+            "save {id:?} finished, but {:?} was issued",
+            self.issued
+        );
         self.finished = id;
         self.saved = self.saving;
     }
 
-    /// Queues a message that relies on everything decided so far. `dirty`: some of that was not handed to a save yet.
+    /// Queues a message that relies on everything decided so far. `dirty`: some of that was not
+    /// handed to a save yet.
     ///
-    /// While a disk is full, a save can take very long, and peers repeat their requests. So of the replies that wait for the same save, each peer
-    /// gets only the newest of a kind, and only the acknowledgement that covers most.
+    /// While a disk is full, a save can take very long, and peers repeat their requests. So of the
+    /// replies that wait for the same save, each peer gets only the newest of a kind, and only the
+    /// acknowledgement that covers most.
     pub(crate) fn promise(&mut self, dirty: bool, to: NodeId, message: Message) {
         let relies_on = if dirty { SaveId(self.issued.0 + 1) } else { self.issued };
-        let same = |promise: &&mut Promise| promise.relies_on == relies_on && promise.to == to && is_of_a_kind(&promise.message, &message);
+        let same = |promise: &&mut Promise| {
+            promise.relies_on == relies_on
+                && promise.to == to
+                && is_of_a_kind(&promise.message, &message)
+        };
         match self.promises.iter_mut().find(same) {
             Some(promise) if acknowledged(&promise.message) > acknowledged(&message) => {}
             Some(promise) => promise.message = message,
@@ -123,24 +143,27 @@ impl Saves {
         self.promises.push(Promise { relies_on: SaveId(0), to, message });
     }
 
-    /// A new term has begun. Unsent promises of older terms are useless, and some may become false: the new leader may overwrite an acknowledged
-    /// entry before its save was even handed out.
+    /// A new term has begun. Unsent promises of older terms are useless, and some may become false:
+    /// the new leader may overwrite an acknowledged entry before its save was even handed out.
     pub(crate) fn forget_promises(&mut self) {
         self.promises.clear();
     }
 
-    /// A snapshot has replaced the log, and all of it is on disk. Acknowledgements of old entries are void; other promises rely only on the hard
-    /// state. `dirty`: that was not handed to a save yet.
+    /// A snapshot has replaced the log, and all of it is on disk. Acknowledgements of old entries
+    /// are void; other promises rely only on the hard state. `dirty`: that was not handed to a save
+    /// yet.
     pub(crate) fn log_replaced(&mut self, dirty: bool) {
         assert!(!self.is_outstanding(), "save {:?} is still outstanding", self.issued);
         self.promises.retain(|promise| !matches!(promise.message, Message::AppendReply { .. }));
         if !dirty {
-            self.promises.iter_mut().for_each(|promise| promise.relies_on = promise.relies_on.min(self.issued));
+            self.promises
+                .iter_mut()
+                .for_each(|promise| promise.relies_on = promise.relies_on.min(self.issued));
         }
     }
 
-    /// For [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks). Save numbers grow for ever, so only the distance to the last finished one
-    /// counts.
+    /// For [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks). Save numbers grow for
+    /// ever, so only the distance to the last finished one counts.
     pub(crate) fn hash_distances(&self, hasher: &mut impl Hasher) {
         let Saves { issued, finished, saving, saved, promises } = self;
         (issued.0 - finished.0, saving, saved, promises.len()).hash(hasher);
@@ -161,27 +184,41 @@ impl Saves {
     pub(crate) fn take_released(&mut self, term: Term, stable: Index) -> Vec<(NodeId, Message)> {
         let finished = self.finished;
         let released = self.promises.extract_if(.., |promise| promise.relies_on <= finished);
-        let released: Vec<(NodeId, Message)> = released.map(|promise| (promise.to, promise.message)).collect();
+        let released: Vec<(NodeId, Message)> =
+            released.map(|promise| (promise.to, promise.message)).collect();
         for (to, message) in &released {
-            if let Message::AppendReply { term: promised, outcome: AppendOutcome::Accepted { match_index } } = message {
+            if let Message::AppendReply {
+                term: promised,
+                outcome: AppendOutcome::Accepted { match_index },
+            } = message
+            {
                 assert_eq!(*promised, term, "an acknowledgement to {to} outlived its term");
-                assert!(*match_index <= stable, "acknowledged {match_index} to {to}, but only {stable} is on disk");
+                assert!(
+                    *match_index <= stable,
+                    "acknowledged {match_index} to {to}, but only {stable} is on disk"
+                );
             }
         }
         released
     }
 }
 
-/// Whether a later message replaces an earlier one. A granted vote does not replace a refused one, nor the other way round.
+/// Whether a later message replaces an earlier one. A granted vote does not replace a refused one,
+/// nor the other way round.
 fn is_of_a_kind(one: &Message, other: &Message) -> bool {
-    let is_yes = |message| acknowledged(message).is_some() || matches!(message, Message::RequestVoteReply { vote_granted: true, .. });
+    let is_yes = |message| {
+        acknowledged(message).is_some()
+            || matches!(message, Message::RequestVoteReply { vote_granted: true, .. })
+    };
     discriminant(one) == discriminant(other) && is_yes(one) == is_yes(other)
 }
 
 /// The last index that an acknowledgement covers.
 fn acknowledged(message: &Message) -> Option<Index> {
     match message {
-        Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } => Some(*match_index),
+        Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } => {
+            Some(*match_index)
+        }
         _ => None,
     }
 }

@@ -24,27 +24,42 @@ pub enum ProposeError {
 }
 
 impl Raft {
-    /// Appends a command with a payload of this length to the leader's log. The command is committed when
-    /// [`Released::committed`](crate::Released::committed) has an entry with the same index *and* term: another leader may have replaced it.
+    /// Appends a command with a payload of this length to the leader's log. The command is
+    /// committed when [`Released::committed`](crate::Released::committed) has an entry with the
+    /// same index *and* term: another leader may have replaced it.
     pub fn propose(&mut self, payload_len: u32) -> Result<EntryId, ProposeError> {
         self.may_propose(payload_len)?;
-        let meta = EntryMeta { index: self.log.last_index().next(), term: self.hard_state.term, payload_len, kind: EntryKind::Command };
+        let meta = EntryMeta {
+            index: self.log.last_index().next(),
+            term: self.hard_state.term,
+            payload_len,
+            kind: EntryKind::Command,
+        };
         self.append_own(meta);
         Ok(meta.id())
     }
 
     /// Whether this leader accepts an entry with a payload of this length now.
     pub(crate) fn may_propose(&self, payload_len: u32) -> Result<(), ProposeError> {
-        let Role::Leader(leader) = &self.role else { return Err(ProposeError::NotLeader { leader: self.leader() }) };
+        let Role::Leader(leader) = &self.role else {
+            return Err(ProposeError::NotLeader { leader: self.leader() });
+        };
         let encoded_len = ENTRY_HEADER_LEN + payload_len as usize;
-        // A single entry of any size is always accepted, otherwise it never could be. During a save, new entries wait for the next one, whose length is
-        // limited.
-        let is_uncommitted = leader.uncommitted_bytes > 0 && self.config.uncommitted_bytes_max < leader.uncommitted_bytes + encoded_len;
-        let is_unsaved = self.log.has_unsaved() && self.config.unsaved_bytes_max < self.log.unsaved_bytes() + encoded_len;
-        if is_uncommitted || is_unsaved || leader.transfer.is_some() { Err(ProposeError::Busy) } else { Ok(()) }
+        // A single entry of any size is always accepted, otherwise it never could be. During a
+        // save, new entries wait for the next one, whose length is limited.
+        let is_uncommitted = leader.uncommitted_bytes > 0
+            && self.config.uncommitted_bytes_max < leader.uncommitted_bytes + encoded_len;
+        let is_unsaved = self.log.has_unsaved()
+            && self.config.unsaved_bytes_max < self.log.unsaved_bytes() + encoded_len;
+        if is_uncommitted || is_unsaved || leader.transfer.is_some() {
+            Err(ProposeError::Busy)
+        } else {
+            Ok(())
+        }
     }
 
-    /// The connection for entries to `peer` broke, so everything in flight is lost. The leader probes again.
+    /// The connection for entries to `peer` broke, so everything in flight is lost. The leader
+    /// probes again.
     pub fn peer_unreachable(&mut self, peer: NodeId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&peer)
@@ -53,15 +68,16 @@ impl Raft {
         }
     }
 
-    /// A leader sends heartbeats now, not with a later tick. Call it when a peer is connected again: it may not know the leader.
+    /// A leader sends heartbeats now, not with a later tick. Call it when a peer is connected
+    /// again: it may not know the leader.
     pub fn send_heartbeats(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.heartbeat_due = true;
         }
     }
 
-    /// Part of a long append or snapshot has arrived, from `peer` or there. So its process is alive, although heartbeats and replies may wait behind
-    /// the rest. This only affects timers.
+    /// Part of a long append or snapshot has arrived, from `peer` or there. So its process is
+    /// alive, although heartbeats and replies may wait behind the rest. This only affects timers.
     pub fn append_progress(&mut self, peer: NodeId) {
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => follower.timer.ticks = 0,
@@ -75,10 +91,13 @@ impl Raft {
         }
     }
 
-    /// Whether `peer` has lost entries that it had acknowledged to this leader. Its process has started with this term and last entry since.
+    /// Whether `peer` has lost entries that it had acknowledged to this leader. Its process has
+    /// started with this term and last entry since.
     pub fn has_lost_entries(&self, peer: NodeId, term: Term, last: EntryId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let Some(matched) = leader.progress.get(&peer).map(Progress::match_index) else { return false };
+        let Some(matched) = leader.progress.get(&peer).map(Progress::match_index) else {
+            return false;
+        };
         let matched_term = self.log.term_at(matched).unwrap_or(Term(0)); // unknown if compacted
         // A later leader may have replaced its entries, but not without telling it the later term.
         term <= self.hard_state.term && (last.index < matched || last.term < matched_term)
@@ -91,30 +110,39 @@ impl Raft {
         self.log.append(meta);
     }
 
-    /// Whether a majority of disks has room, as far as this leader knows. Otherwise nothing can be committed.
+    /// Whether a majority of disks has room, as far as this leader knows. Otherwise nothing can be
+    /// committed.
     pub fn majority_has_room(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let election_ticks = u64::from(self.config.election_ticks);
-        let has_room = |peer: &Progress| !peer.disk_full && leader.now - peer.last_heard < election_ticks;
+        let has_room =
+            |peer: &Progress| !peer.disk_full && leader.now - peer.last_heard < election_ticks;
         self.membership.is_quorum(|voter| match voter == self.config.id {
             true => !self.disk_full,
             false => leader.progress.get(&voter).is_some_and(has_room),
         })
     }
 
-    /// Whether a majority has had all entries of this leader, or has got further with them, within the last election timeout.
+    /// Whether a majority has had all entries of this leader, or has got further with them, within
+    /// the last election timeout.
     pub fn majority_keeps_up(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let keeps_up = |peer: &Progress| leader.now - peer.last_progress < u64::from(self.config.election_ticks);
-        self.membership.is_quorum(|voter| voter == self.config.id || leader.progress.get(&voter).is_some_and(keeps_up))
+        let keeps_up = |peer: &Progress| {
+            leader.now - peer.last_progress < u64::from(self.config.election_ticks)
+        };
+        self.membership.is_quorum(|voter| {
+            voter == self.config.id || leader.progress.get(&voter).is_some_and(keeps_up)
+        })
     }
 
-    /// Time passes for a leader, including gaps: after a pause it must not believe that it still leads.
+    /// Time passes for a leader, including gaps: after a pause it must not believe that it still
+    /// leads.
     pub(crate) fn tick_leader(&mut self, ticks: u32) {
         let Role::Leader(leader) = &mut self.role else { return };
         leader.now += u64::from(ticks);
         leader.reads.quickest.clear();
-        let (me, now, election_ticks) = (self.config.id, leader.now, u64::from(self.config.election_ticks));
+        let (me, now, election_ticks) =
+            (self.config.id, leader.now, u64::from(self.config.election_ticks));
         let last = self.log.last_index();
         for peer in leader.progress.values_mut() {
             if peer.match_index() == last {
@@ -123,15 +151,19 @@ impl Raft {
             peer.check_catch_up(last, now, election_ticks);
         }
         let is_heard = |peer: &Progress| now - peer.last_heard < election_ticks;
-        let is_served = |peer: &Progress| now - peer.last_progress < STALLED_ELECTION_TIMEOUTS * election_ticks;
+        let is_served =
+            |peer: &Progress| now - peer.last_progress < STALLED_ELECTION_TIMEOUTS * election_ticks;
         let could_lead = |peer: &Progress| is_heard(peer) && !peer.disk_full;
-        let of_peer = |voter, holds: &dyn Fn(&Progress) -> bool| leader.progress.get(&voter).is_some_and(holds);
+        let of_peer = |voter, holds: &dyn Fn(&Progress) -> bool| {
+            leader.progress.get(&voter).is_some_and(holds)
+        };
         if !self.membership.is_quorum(|voter| voter == me || of_peer(voter, &is_heard)) {
             self.coverage.mark("a leader that no majority answers steps down");
             self.become_follower(self.hard_state.term, None);
             return;
         }
-        // Heartbeats may arrive where entries do not. Then nothing can be committed while this node leads, but another leader might succeed.
+        // Heartbeats may arrive where entries do not. Then nothing can be committed while this node
+        // leads, but another leader might succeed.
         if !self.membership.is_quorum(|voter| voter == me || of_peer(voter, &is_served))
             && self.membership.is_quorum(|voter| of_peer(voter, &could_lead))
         {
@@ -144,8 +176,9 @@ impl Raft {
             leader.heartbeat_due = true;
         }
         let heartbeat_due = leader.heartbeat_due;
-        // The next append tells followers of a new commit index. If there was none for a tick, a heartbeat does, once the entries are applied.
-        // Until then their clients have no replies, so the next append is still to come.
+        // The next append tells followers of a new commit index. If there was none for a tick, a
+        // heartbeat does, once the entries are applied. Until then their clients have no replies,
+        // so the next append is still to come.
         if self.applied_index() == self.commit_index {
             self.tell_commit_index();
         }
@@ -156,7 +189,10 @@ impl Raft {
     pub fn tell_commit_index(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let commit_index = self.commit_index;
-        leader.commit_update_due = leader.progress.values().any(|peer| peer.commit_sent < commit_index.min(peer.match_index()));
+        leader.commit_update_due = leader
+            .progress
+            .values()
+            .any(|peer| peer.commit_sent < commit_index.min(peer.match_index()));
     }
 
     /// Whether the leader has anything to send now.
@@ -164,35 +200,61 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         let (last, max) = (self.log.last_index(), window_max(&self.config));
         let is_sendable = |peer: &Progress| peer.sending(last, max) != NextMessage::Nothing;
-        leader.heartbeat_due || leader.commit_update_due || leader.progress.values().any(is_sendable) || self.timeout_now().is_some()
+        leader.heartbeat_due
+            || leader.commit_update_due
+            || leader.progress.values().any(is_sendable)
+            || self.timeout_now().is_some()
     }
 
-    /// Queues all messages of a leader for one turn: heartbeats, which also serve read rounds and commit updates, then entries.
+    /// Queues all messages of a leader for one turn: heartbeats, which also serve read rounds and
+    /// commit updates, then entries.
     pub(crate) fn push_leader_messages(&mut self) {
         let is_new_round = self.start_read_round();
         let Role::Leader(leader) = &mut self.role else { return };
         let (term, commit_index) = (self.hard_state.term, self.commit_index);
-        let tag = leader.reads.newest_round().map(|round| ReadTag { incarnation: self.config.incarnation, round });
+        let tag = leader
+            .reads
+            .newest_round()
+            .map(|round| ReadTag { incarnation: self.config.incarnation, round });
         for (peer, progress) in &mut leader.progress {
             let is_voter = self.membership.voters.contains(peer);
             let committed_there = commit_index.min(progress.match_index());
             // A follower that has asked for the round needs the commit index, too.
-            let has_new_commit = (leader.commit_update_due || is_new_round && is_voter) && progress.commit_sent < committed_there;
+            let has_new_commit = (leader.commit_update_due || is_new_round && is_voter)
+                && progress.commit_sent < committed_there;
             progress.repeat_due |= leader.heartbeat_due;
-            if leader.heartbeat_due || has_new_commit || (is_new_round && is_voter && leader.reads.asks(*peer)) {
+            if leader.heartbeat_due
+                || has_new_commit
+                || (is_new_round && is_voter && leader.reads.asks(*peer))
+            {
                 let read_tag = tag.filter(|_| is_voter);
-                self.outbox.push((*peer, Message::Heartbeat { term, leader_commit: commit_index, read_tag }));
+                self.outbox.push((
+                    *peer,
+                    Message::Heartbeat { term, leader_commit: commit_index, read_tag },
+                ));
                 progress.commit_sent = progress.commit_sent.max(committed_there);
             }
-            if progress.sending(self.log.last_index(), window_max(&self.config)) == NextMessage::Offer {
-                self.outbox.push((*peer, Message::InstallSnapshot { term, last_included: self.snapshot }));
+            if progress.sending(self.log.last_index(), window_max(&self.config))
+                == NextMessage::Offer
+            {
+                self.outbox
+                    .push((*peer, Message::InstallSnapshot { term, last_included: self.snapshot }));
                 progress.offered();
             }
             while let Some((prev, entries)) = next_append(progress, &self.log, &self.config) {
                 let last = Index(prev.index.0 + entries.len() as u64);
                 progress.commit_sent = progress.commit_sent.max(commit_index.min(last));
                 let (prev_log_index, prev_log_term) = (prev.index, prev.term);
-                self.outbox.push((*peer, Message::Append { term, prev_log_index, prev_log_term, leader_commit: commit_index, entries }));
+                self.outbox.push((
+                    *peer,
+                    Message::Append {
+                        term,
+                        prev_log_index,
+                        prev_log_term,
+                        leader_commit: commit_index,
+                        entries,
+                    },
+                ));
             }
         }
         leader.heartbeat_due = false;
@@ -207,7 +269,9 @@ impl Raft {
             return;
         }
         let bytes: usize = append.entries.iter().map(EntryMeta::encoded_len).sum();
-        if self.log.has_unsaved() && self.config.unsaved_bytes_max < self.log.unsaved_bytes() + bytes {
+        if self.log.has_unsaved()
+            && self.config.unsaved_bytes_max < self.log.unsaved_bytes() + bytes
+        {
             return; // the disk is slow; the leader repeats unacknowledged entries
         }
         let Append { prev, leader_commit, entries } = append;
@@ -217,9 +281,12 @@ impl Raft {
             self.promise(from, self.rejection(prev));
             return;
         }
-        // Entries below the base are committed, so the leader has the same. An entry with the same index and term is the same entry. An append with
-        // only such entries must not shorten the log, since it may be an old one.
-        let news = entries.iter().position(|entry| base.index <= entry.index && self.log.term_at(entry.index) != Some(entry.term));
+        // Entries below the base are committed, so the leader has the same. An entry with the same
+        // index and term is the same entry. An append with only such entries must not shorten the
+        // log, since it may be an old one.
+        let news = entries.iter().position(|entry| {
+            base.index <= entry.index && self.log.term_at(entry.index) != Some(entry.term)
+        });
         if let Some(first) = news {
             let conflict = entries[first].index;
             if conflict <= self.commit_index {
@@ -228,8 +295,9 @@ impl Raft {
                 return;
             }
             if conflict <= self.log.last_index() {
-                // A leader never replaces entries that it has appended in its term or confirmed in our log (Leader Append-Only, Raft 5.3), and we may
-                // have acknowledged them in this very turn. Ignore a peer that tries.
+                // A leader never replaces entries that it has appended in its term or confirmed in
+                // our log (Leader Append-Only, Raft 5.3), and we may have acknowledged them in this
+                // very turn. Ignore a peer that tries.
                 if self.log.last().term == term || conflict <= self.acknowledged_index {
                     return;
                 }
@@ -254,8 +322,13 @@ impl Raft {
 
     /// The reply to an append after `prev`, which this log does not have.
     pub(crate) fn rejection(&self, prev: EntryId) -> Message {
-        let hint = self.log.last_at_or_before(prev.index, prev.term).unwrap_or(self.log.base()); // the base is committed
-        let outcome = AppendOutcome::Rejected { prev_log_index: prev.index, hint_index: hint.index, hint_term: hint.term };
+        // the base is committed
+        let hint = self.log.last_at_or_before(prev.index, prev.term).unwrap_or(self.log.base());
+        let outcome = AppendOutcome::Rejected {
+            prev_log_index: prev.index,
+            hint_index: hint.index,
+            hint_term: hint.term,
+        };
         Message::AppendReply { term: self.hard_state.term, outcome }
     }
 
@@ -271,19 +344,33 @@ impl Raft {
                 progress.accepted(match_index, self.log.base().index);
                 self.advance_commit();
             }
-            AppendOutcome::Rejected { prev_log_index, hint_index, hint_term } if progress.is_fresh_rejection(prev_log_index) => {
-                // Above this the logs have no entry in common: the follower has none with a lower term there, and we have none of its term.
+            AppendOutcome::Rejected { prev_log_index, hint_index, hint_term }
+                if progress.is_fresh_rejection(prev_log_index) =>
+            {
+                // Above this the logs have no entry in common: the follower has none with a lower
+                // term there, and we have none of its term.
                 let guess = self.log.last_at_or_before(hint_index, hint_term);
-                if guess.is_some_and(|guess| self.log.term_at(prev_log_index).is_some_and(|term| guess.term < term)) {
+                if guess.is_some_and(|guess| {
+                    self.log.term_at(prev_log_index).is_some_and(|term| guess.term < term)
+                }) {
                     self.coverage.mark("a log conflict reaches back into an older term");
                 }
-                progress.rejected(prev_log_index, guess.map(|entry| entry.index), self.log.base().index);
+                progress.rejected(
+                    prev_log_index,
+                    guess.map(|entry| entry.index),
+                    self.log.base().index,
+                );
             }
             _ => {} // late, or about entries that we never had
         }
     }
 
-    pub(crate) fn handle_heartbeat(&mut self, from: NodeId, leader_commit: Index, read_tag: Option<ReadTag>) {
+    pub(crate) fn handle_heartbeat(
+        &mut self,
+        from: NodeId,
+        leader_commit: Index,
+        read_tag: Option<ReadTag>,
+    ) {
         if self.follow(from) {
             // Entries after that may differ from the leader's.
             self.commit_to(leader_commit.min(self.acknowledged_index));
@@ -291,14 +378,20 @@ impl Raft {
         }
     }
 
-    /// Replies at once, even during a save. The reply only says that this node has not followed a newer leader. If a newer leader has committed
-    /// anything, a majority has that on disk together with its term. So no majority can reply like this, even after a crash.
+    /// Replies at once, even during a save. The reply only says that this node has not followed a
+    /// newer leader. If a newer leader has committed anything, a majority has that on disk together
+    /// with its term. So no majority can reply like this, even after a crash.
     pub(crate) fn answer_heartbeat(&mut self, leader: NodeId, read_tag: Option<ReadTag>) {
         let (term, disk_full) = (self.hard_state.term, self.disk_full);
         self.outbox.push((leader, Message::HeartbeatReply { term, read_tag, disk_full }));
     }
 
-    pub(crate) fn handle_heartbeat_reply(&mut self, from: NodeId, read_tag: Option<ReadTag>, disk_full: bool) {
+    pub(crate) fn handle_heartbeat_reply(
+        &mut self,
+        from: NodeId,
+        read_tag: Option<ReadTag>,
+        disk_full: bool,
+    ) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.last_heard = leader.now;
@@ -310,14 +403,22 @@ impl Raft {
         }
     }
 
-    /// Commits what a majority has on disk. This node itself counts only with what is on its own disk.
+    /// Commits what a majority has on disk. This node itself counts only with what is on its own
+    /// disk.
     pub(crate) fn advance_commit(&mut self) {
         let Role::Leader(Leader { progress, .. }) = &self.role else { return };
         let (me, stable) = (self.config.id, self.log.stable_index());
-        let on_disk = |voter| if voter == me { stable } else { progress.get(&voter).map_or(Index(0), Progress::match_index) };
+        let on_disk = |voter| {
+            if voter == me {
+                stable
+            } else {
+                progress.get(&voter).map_or(Index(0), Progress::match_index)
+            }
+        };
         let agreed = self.membership.agreed(on_disk);
-        // Count replicas only for entries of our own term (5.4.2). A leader with a newer last term could still overwrite an older entry that a
-        // majority has (figure 8), after a client was told that its write is done.
+        // Count replicas only for entries of our own term (5.4.2). A leader with a newer last term
+        // could still overwrite an older entry that a majority has (figure 8), after a client was
+        // told that its write is done.
         if self.commit_index < agreed && self.log.term_at(agreed) == Some(self.hard_state.term) {
             self.commit_to(agreed);
         } else if self.commit_index < agreed {
@@ -330,12 +431,20 @@ impl Raft {
         if index <= self.commit_index {
             return;
         }
-        assert!(index <= self.log.last_index(), "cannot commit {index}: the log ends at {}", self.log.last());
+        assert!(
+            index <= self.log.last_index(),
+            "cannot commit {index}: the log ends at {}",
+            self.log.last()
+        );
         let term = self.hard_state.term;
         if let Role::Leader(leader) = &mut self.role {
             let count = index.0 - self.commit_index.0;
-            let committed = self.log.from(self.commit_index.next()).zip(0..count).map(|(entry, _)| entry);
-            leader.uncommitted_bytes -= committed.filter(|entry| entry.term == term).map(|entry| entry.encoded_len()).sum::<usize>();
+            let committed =
+                self.log.from(self.commit_index.next()).zip(0..count).map(|(entry, _)| entry);
+            leader.uncommitted_bytes -= committed
+                .filter(|entry| entry.term == term)
+                .map(|entry| entry.encoded_len())
+                .sum::<usize>();
         }
         self.commit_index = index;
         self.replaced.committed(index);
@@ -346,14 +455,21 @@ fn window_max(config: &Config) -> WindowMax {
     WindowMax { appends: config.inflight_appends_max, bytes: config.inflight_bytes_max }
 }
 
-/// The next append for a follower: the entry before, and the entries. Call it until it returns `None`.
-fn next_append(progress: &mut Progress, log: &LogPositions, config: &Config) -> Option<(EntryId, Vec<EntryMeta>)> {
+/// The next append for a follower: the entry before, and the entries. Call it until it returns
+/// `None`.
+fn next_append(
+    progress: &mut Progress,
+    log: &LogPositions,
+    config: &Config,
+) -> Option<(EntryId, Vec<EntryMeta>)> {
     let sending = progress.sending(log.last_index(), window_max(config));
     if !matches!(sending, NextMessage::Empty | NextMessage::Entries) {
         return None;
     }
     let prev_index = progress.next_index().prev();
-    let Some(term) = log.term_at(prev_index) else { panic!("an append after {prev_index}, but the log begins after {}", log.base()) };
+    let Some(term) = log.term_at(prev_index) else {
+        panic!("an append after {prev_index}, but the log begins after {}", log.base())
+    };
     let prev = EntryId { index: prev_index, term };
     let (mut entries, mut bytes) = (Vec::new(), 0);
     if sending == NextMessage::Entries {
@@ -370,7 +486,8 @@ fn next_append(progress: &mut Progress, log: &LogPositions, config: &Config) -> 
     Some((prev, entries))
 }
 
-/// Whether the entries follow `prev` without a gap, in terms that never decrease and are not above the sender's.
+/// Whether the entries follow `prev` without a gap, in terms that never decrease and are not above
+/// the sender's.
 fn is_well_formed(append: &Append, term: Term) -> bool {
     let mut before = append.prev;
     let is_next = |entry: &EntryMeta| {

@@ -111,7 +111,8 @@ pub(crate) struct Transfer {
     pub(crate) to: NodeId,
     /// When it is abandoned, by the leader's clock.
     pub(crate) until: u64,
-    /// The voter was told to stand for election. Repeated with each heartbeat, since messages can be lost.
+    /// The voter was told to stand for election. Repeated with each heartbeat, since messages can
+    /// be lost.
     pub(crate) is_sent: bool,
 }
 

@@ -1,8 +1,9 @@
 //! Snapshots (Raft 7): which entries a log may drop, and what a follower gets that needs them.
 //!
-//! A follower that needs compacted entries is offered a snapshot. The embedding transfers it on a connection of its own, for as long as it takes,
-//! while raft continues. Then it calls `install`, when the file is complete, synced and renamed, the state machine has loaded it, and the log on disk
-//! was replaced. If either side crashes meanwhile, the next offer starts again.
+//! A follower that needs compacted entries is offered a snapshot. The embedding transfers it on a
+//! connection of its own, for as long as it takes, while raft continues. Then it calls `install`,
+//! when the file is complete, synced and renamed, the state machine has loaded it, and the log on
+//! disk was replaced. If either side crashes meanwhile, the next offer starts again.
 
 use crate::log::LogPositions;
 use crate::membership::Membership;
@@ -12,17 +13,31 @@ use crate::role::Role;
 use crate::types::{EntryId, Index, NodeId};
 
 impl Raft {
-    /// A snapshot of the state up to `last` is complete and synced. From now on it is offered, and the log may be compacted.
+    /// A snapshot of the state up to `last` is complete and synced. From now on it is offered, and
+    /// the log may be compacted.
     pub fn snapshot_taken(&mut self, last: EntryId) {
-        assert!(self.snapshot.index <= last.index, "the snapshot {last} was taken after {}", self.snapshot);
-        assert!(last.index <= self.applied_index, "the snapshot {last} was taken, but only {} was applied", self.applied_index);
+        assert!(
+            self.snapshot.index <= last.index,
+            "the snapshot {last} was taken after {}",
+            self.snapshot
+        );
+        assert!(
+            last.index <= self.applied_index,
+            "the snapshot {last} was taken, but only {} was applied",
+            self.applied_index
+        );
         assert!(self.log.holds(last), "the snapshot {last} is not of this log");
         self.snapshot = last;
     }
 
-    /// Drops all entries up to `to`, which the snapshot must cover. Followers that need them get the snapshot.
+    /// Drops all entries up to `to`, which the snapshot must cover. Followers that need them get
+    /// the snapshot.
     pub fn compact(&mut self, to: Index) {
-        assert!(to <= self.snapshot.index, "cannot compact to {to}: the snapshot is {}", self.snapshot);
+        assert!(
+            to <= self.snapshot.index,
+            "cannot compact to {to}: the snapshot is {}",
+            self.snapshot
+        );
         self.log.compact(to);
         if let Role::Leader(leader) = &mut self.role {
             leader.progress.values_mut().for_each(|progress| progress.compacted(to));
@@ -34,8 +49,9 @@ impl Raft {
         self.progress().filter(|(_, progress)| progress.needs_snapshot()).map(|(peer, _)| peer)
     }
 
-    /// The newest snapshot that this node needs and its leader has offered. An older one that is being transferred is still useful while
-    /// [`Raft::needs_snapshot`] returns true and the leader has it.
+    /// The newest snapshot that this node needs and its leader has offered. An older one that is
+    /// being transferred is still useful while [`Raft::needs_snapshot`] returns true and the leader
+    /// has it.
     pub fn wanted_snapshot(&self) -> Option<(NodeId, EntryId)> {
         let Role::Follower(follower) = &self.role else { return None };
         let offered = follower.offered.filter(|last| self.needs_snapshot(*last))?;
@@ -47,15 +63,24 @@ impl Raft {
         self.commit_index < last.index && !self.log.holds(last)
     }
 
-    /// A snapshot was installed: it is on disk, the state machine has loaded it, and an empty log after `last` has replaced the one on disk. It may
-    /// come from any leader, even of an earlier term, since it has only committed entries.
+    /// A snapshot was installed: it is on disk, the state machine has loaded it, and an empty log
+    /// after `last` has replaced the one on disk. It may come from any leader, even of an earlier
+    /// term, since it has only committed entries.
     ///
-    /// Call it only while no save is running, if [`Raft::needs_snapshot`] returns true, and if this node does not lead: a leader has all committed
-    /// entries.
+    /// Call it only while no save is running, if [`Raft::needs_snapshot`] returns true, and if this
+    /// node does not lead: a leader has all committed entries.
     pub fn install(&mut self, last: EntryId, membership: Membership) {
         assert!(!self.is_leader(), "{self} leads, and is to install the snapshot {last}");
-        assert!(self.needs_snapshot(last), "{self} has committed {} and is to install the snapshot {last}", self.commit_index);
-        assert!(last.term <= self.hard_state.term, "the snapshot {last} is ahead of {}", self.hard_state.term);
+        assert!(
+            self.needs_snapshot(last),
+            "{self} has committed {} and is to install the snapshot {last}",
+            self.commit_index
+        );
+        assert!(
+            last.term <= self.hard_state.term,
+            "the snapshot {last} is ahead of {}",
+            self.hard_state.term
+        );
         if self.commit_index < self.log.last_index() {
             self.coverage.mark("a snapshot is installed during appends");
         }
@@ -84,7 +109,8 @@ impl Raft {
         }
         if self.needs_snapshot(last_included) {
             if let Role::Follower(follower) = &mut self.role {
-                follower.offered = follower.offered.max(Some(last_included)); // offers may arrive out of order
+                // offers may arrive out of order
+                follower.offered = follower.offered.max(Some(last_included));
             }
             return;
         }
@@ -93,7 +119,8 @@ impl Raft {
         self.acknowledge_committed(from);
     }
 
-    /// Acknowledges all committed entries: every later leader has them, so this is safe without comparing the logs.
+    /// Acknowledges all committed entries: every later leader has them, so this is safe without
+    /// comparing the logs.
     fn acknowledge_committed(&mut self, leader: NodeId) {
         let outcome = AppendOutcome::Accepted { match_index: self.commit_index };
         self.promise(leader, Message::AppendReply { term: self.hard_state.term, outcome });

@@ -1,4 +1,5 @@
-//! The term of each entry. Terms seldom change, so this keeps one entry for each run of the same term.
+//! The term of each entry. Terms seldom change, so this keeps one entry for each run of the same
+//! term.
 
 use alloc::collections::VecDeque;
 
@@ -64,10 +65,11 @@ mod tests {
     fn terms_are_correct_while_the_log_grows_and_shrinks_at_both_ends() {
         let mut terms = Terms::new(EntryId { index: Index(4), term: Term(2) });
         let mut model = std::collections::BTreeMap::from([(4, 2)]);
-        let push = |terms: &mut Terms, model: &mut std::collections::BTreeMap<u64, u64>, index, term| {
-            terms.push(Index(index), Term(term));
-            model.insert(index, term);
-        };
+        let push =
+            |terms: &mut Terms, model: &mut std::collections::BTreeMap<u64, u64>, index, term| {
+                terms.push(Index(index), Term(term));
+                model.insert(index, term);
+            };
         let check = |terms: &Terms, model: &std::collections::BTreeMap<u64, u64>| {
             for (index, term) in model {
                 assert_eq!(terms.at(Index(*index)), Term(*term), "{index} in {terms:?}");

@@ -1,5 +1,7 @@
-//! Leader transfer (dissertation 3.10): the leader stops accepting proposals, waits until everything is committed and the chosen voter has all of it,
-//! and then tells it to stand for election at once. If that does not succeed within an election timeout, the leader goes on as before.
+//! Leader transfer (dissertation 3.10): the leader stops accepting proposals, waits until
+//! everything is committed and the chosen voter has all of it, and then tells it to stand for
+//! election at once. If that does not succeed within an election timeout, the leader goes on as
+//! before.
 
 use crate::message::Message;
 use crate::raft::Raft;
@@ -13,13 +15,16 @@ pub enum TransferError {
     NotLeader,
     /// The chosen node does not vote.
     NotAVoter,
-    /// The chosen node, or every other voter, is unreachable, lacks too many entries, or has a full disk.
+    /// The chosen node, or every other voter, is unreachable, lacks too many entries, or has a full
+    /// disk.
     Behind,
 }
 
 impl Raft {
-    /// Starts to hand leadership to `to`, or to the voter with the longest log if that is `None`. Returns the choice. It replaces a transfer under way; a
-    /// transfer to this node itself only ends that one. Meanwhile [`Raft::propose`] returns [`ProposeError::Busy`](crate::ProposeError::Busy).
+    /// Starts to hand leadership to `to`, or to the voter with the longest log if that is `None`.
+    /// Returns the choice. It replaces a transfer under way; a transfer to this node itself only
+    /// ends that one. Meanwhile [`Raft::propose`] returns
+    /// [`ProposeError::Busy`](crate::ProposeError::Busy).
     pub fn transfer_leadership(&mut self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
         let me = self.config.id;
         let is_fit = |peer: &NodeId| {
@@ -28,12 +33,16 @@ impl Raft {
         };
         let to = match to {
             _ if !self.is_leader() => return Err(TransferError::NotLeader),
-            Some(to) if !self.membership.voters.contains(&to) => return Err(TransferError::NotAVoter),
+            Some(to) if !self.membership.voters.contains(&to) => {
+                return Err(TransferError::NotAVoter);
+            }
             Some(to) if to == me || is_fit(&to) => to,
             Some(_) => return Err(TransferError::Behind),
             None => {
                 let fit = self.progress().filter(|(peer, _)| is_fit(peer));
-                fit.max_by_key(|(_, progress)| progress.match_index()).map(|(peer, _)| peer).ok_or(TransferError::Behind)?
+                fit.max_by_key(|(_, progress)| progress.match_index())
+                    .map(|(peer, _)| peer)
+                    .ok_or(TransferError::Behind)?
             }
         };
         if let Role::Leader(leader) = &mut self.role {
@@ -45,18 +54,26 @@ impl Raft {
 
     /// The voter to which this leader is handing over.
     pub fn transferring_to(&self) -> Option<NodeId> {
-        if let Role::Leader(leader) = &self.role { leader.transfer.as_ref().map(|transfer| transfer.to) } else { None }
+        if let Role::Leader(leader) = &self.role {
+            leader.transfer.as_ref().map(|transfer| transfer.to)
+        } else {
+            None
+        }
     }
 
     /// The message that completes the transfer, if it can be sent now.
     pub(crate) fn timeout_now(&self) -> Option<(NodeId, Message)> {
-        let Role::Leader(Leader { transfer: Some(transfer), progress, .. }) = &self.role else { return None };
+        let Role::Leader(Leader { transfer: Some(transfer), progress, .. }) = &self.role else {
+            return None;
+        };
         let last = self.log.last_index();
         if self.log.stable_index() < last {
             return None; // it can answer its waiting clients only after its own save
         }
-        let has_all = self.commit_index == last && progress.get(&transfer.to).is_some_and(|progress| progress.match_index() == last);
-        (has_all && !transfer.is_sent).then_some((transfer.to, Message::TimeoutNow { term: self.hard_state.term }))
+        let has_all = self.commit_index == last
+            && progress.get(&transfer.to).is_some_and(|progress| progress.match_index() == last);
+        (has_all && !transfer.is_sent)
+            .then_some((transfer.to, Message::TimeoutNow { term: self.hard_state.term }))
     }
 
     pub(crate) fn push_timeout_now(&mut self) {
@@ -80,10 +97,16 @@ impl Raft {
         }
     }
 
-    /// The leader hands over to this node, which stands for election at once, without asking for pre-votes: the others still hear that leader.
+    /// The leader hands over to this node, which stands for election at once, without asking for
+    /// pre-votes: the others still hear that leader.
     pub(crate) fn handle_timeout_now(&mut self, from: NodeId) {
-        let is_from_leader = matches!(&self.role, Role::Follower(follower) if follower.leader == Some(from));
-        if is_from_leader && self.floor.is_none() && !self.disk_full && self.membership.voters.contains(&self.config.id) {
+        let is_from_leader =
+            matches!(&self.role, Role::Follower(follower) if follower.leader == Some(from));
+        if is_from_leader
+            && self.floor.is_none()
+            && !self.disk_full
+            && self.membership.voters.contains(&self.config.id)
+        {
             let timer = self.normal_timer();
             self.become_candidate(timer, ElectionReason::Transfer);
         }

@@ -10,26 +10,31 @@ pub struct Term(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Index(pub u64);
 
-/// The id of a member, from 1. Never reused: a member added later gets the index of the entry that added it.
+/// The id of a member, from 1. Never reused: a member added later gets the index of the entry that
+/// added it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeId(pub u64);
 
-/// Identifies a cluster. Derived from its token and first members, or drawn when a backup is restored.
+/// Identifies a cluster. Derived from its token and first members, or drawn when a backup is
+/// restored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u128);
 
-/// Identifies a data directory. Drawn at random by `init`. A member with another disk id has lost its votes and entries.
+/// Identifies a data directory. Drawn at random by `init`. A member with another disk id has lost
+/// its votes and entries.
 ///
-/// Without TLS a member proves its identity with it, like with a password. So text shows only the first 8 of its 32 digits: enough to compare two of
-/// them, and useless to readers of logs.
+/// Without TLS a member proves its identity with it, like with a password. So text shows only the
+/// first 8 of its 32 digits: enough to compare two of them, and useless to readers of logs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DiskId(pub u128);
 
-/// Identifies a process. Drawn at random at every start, so that replies to an earlier process do not count.
+/// Identifies a process. Drawn at random at every start, so that replies to an earlier process do
+/// not count.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Incarnation(pub u64);
 
-/// One start of a process, as its disk remembers it. The last one that was committed tells a data directory from an older copy of it.
+/// One start of a process, as its disk remembers it. The last one that was committed tells a data
+/// directory from an older copy of it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Start {
     /// Counts the starts on this disk, from 1.
@@ -102,7 +107,8 @@ impl fmt::Debug for DiskId {
     }
 }
 
-/// Identifies an entry: two entries with the same index and term are the same entry (Log Matching, Raft 5.3).
+/// Identifies an entry: two entries with the same index and term are the same entry (Log Matching,
+/// Raft 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct EntryId {
     /// Its index.
@@ -117,7 +123,8 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// What must be on disk before a node sends anything that relies on it (Raft figure 2, persistent state).
+/// What must be on disk before a node sends anything that relies on it (Raft figure 2, persistent
+/// state).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct HardState {
     /// The current term.

@@ -26,9 +26,13 @@ impl CommandOutput {
     pub fn run(command: Command, stdin: &[u8]) -> CommandOutput {
         let mut command = command;
         let line = format!("{command:?}");
-        command.stdin(if stdin.is_empty() { Stdio::null() } else { Stdio::piped() }).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .stdin(if stdin.is_empty() { Stdio::null() } else { Stdio::piped() })
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let start = Instant::now();
-        // `process::spawn` must fork, which is slow in a process with many threads. A `kvcli` that is left behind ends at its timeout.
+        // `process::spawn` must fork, which is slow in a process with many threads. A `kvcli` that
+        // is left behind ends at its timeout.
         let is_client = std::path::Path::new(command.get_program()).ends_with("kvcli");
         let child = if is_client { command.spawn() } else { process::spawn(command) };
         let mut child = child.unwrap_or_else(|error| panic!("cannot run {line}: {error}"));
@@ -37,11 +41,14 @@ impl CommandOutput {
             // The command may end without reading all of it.
             std::thread::spawn(move || drop(pipe.write_all(&bytes)))
         });
-        let output = child.wait_with_output().unwrap_or_else(|error| panic!("cannot wait for {line}: {error}"));
+        let output = child
+            .wait_with_output()
+            .unwrap_or_else(|error| panic!("cannot wait for {line}: {error}"));
         if let Some(writer) = writer {
             writer.join().expect("the writer of stdin");
         }
-        let code = output.status.code().unwrap_or_else(|| 128 + output.status.signal().unwrap_or(0));
+        let code =
+            output.status.code().unwrap_or_else(|| 128 + output.status.signal().unwrap_or(0));
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         CommandOutput { line, code, stdout: output.stdout, stderr, took: start.elapsed() }
     }
@@ -58,15 +65,28 @@ impl CommandOutput {
         CommandOutput::run(kvcli_command(args), b"")
     }
 
-    /// Repeats a command until it ends with this code and prints all of these words. For commands with a short timeout that must expire: on a
-    /// machine that stalls it may expire too early. The command then ends with one of the codes in `early`, and is repeated. Any other code is a
+    /// Repeats a command until it ends with this code and prints all of these words. For commands
+    /// with a short timeout that must expire: on a machine that stalls it may expire too early. The
+    /// command then ends with one of the codes in `early`, and is repeated. Any other code is a
     /// failure.
     #[track_caller]
-    pub fn until(code: i32, words: &[&str], early: &[i32], run: impl Fn() -> CommandOutput) -> CommandOutput {
+    pub fn until(
+        code: i32,
+        words: &[&str],
+        early: &[i32],
+        run: impl Fn() -> CommandOutput,
+    ) -> CommandOutput {
         repeat(&format!("it ends with {code} and says {words:?}"), || {
             let ran = run();
-            assert!(ran.code == code || early.contains(&ran.code), "expected exit code {code}, or {early:?} for a while\n{ran}");
-            if ran.code == code && words.iter().all(|word| ran.contains(word)) { Ok(ran) } else { Err(ran) }
+            assert!(
+                ran.code == code || early.contains(&ran.code),
+                "expected exit code {code}, or {early:?} for a while\n{ran}"
+            );
+            if ran.code == code && words.iter().all(|word| ran.contains(word)) {
+                Ok(ran)
+            } else {
+                Err(ran)
+            }
         })
     }
 
@@ -101,7 +121,13 @@ impl fmt::Display for CommandOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = &self.stdout[..self.stdout.len().min(2000)];
         writeln!(f, "$ {}\nended with {} after {:?}", self.line, self.code, self.took)?;
-        write!(f, "stdout ({} bytes): {}\nstderr: {}", self.stdout.len(), String::from_utf8_lossy(shown), self.stderr)
+        write!(
+            f,
+            "stdout ({} bytes): {}\nstderr: {}",
+            self.stdout.len(),
+            String::from_utf8_lossy(shown),
+            self.stderr
+        )
     }
 }
 
@@ -111,7 +137,8 @@ impl fmt::Debug for CommandOutput {
     }
 }
 
-/// `KVCLI_TIMEOUT` for tests that are not about time: on a busy machine an election may take longer than the default.
+/// `KVCLI_TIMEOUT` for tests that are not about time: on a busy machine an election may take longer
+/// than the default.
 pub const LONG_TIMEOUT: &str = "60s";
 
 /// A command for `kvcli` with these arguments and, by default, a long timeout.

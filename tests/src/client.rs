@@ -43,9 +43,10 @@ impl Client {
 
 fn failed(error: ClerkError) -> Failed {
     match error {
-        ClerkError::NotDone { .. } | ClerkError::ScanLost { .. } | ClerkError::Conflict { .. } | ClerkError::BufferLost { .. } => {
-            Failed::NotDone(error.to_string())
-        }
+        ClerkError::NotDone { .. }
+        | ClerkError::ScanLost { .. }
+        | ClerkError::Conflict { .. }
+        | ClerkError::BufferLost { .. } => Failed::NotDone(error.to_string()),
         ClerkError::Unknown { .. } => Failed::Unknown(error.to_string()),
         _ => panic!("{error}"),
     }

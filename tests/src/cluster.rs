@@ -31,8 +31,8 @@ pub struct Cluster {
     pub kvcli_args: Vec<String>,
 }
 
-/// Election ticks of a calm cluster, 20 to 40 s: longer than a machine stalls, and short enough for a test to wait if the successor of a killed
-/// leader is not elected at once.
+/// Election ticks of a calm cluster, 20 to 40 s: longer than a machine stalls, and short enough for
+/// a test to wait if the successor of a killed leader is not elected at once.
 pub const CALM_TICKS: u32 = 2000;
 
 impl Cluster {
@@ -44,8 +44,8 @@ impl Cluster {
         cluster
     }
 
-    /// The same, but there are no elections and no disconnected links, however busy the machine is: see
-    /// [`Cluster::start_all_calm`].
+    /// The same, but there are no elections and no disconnected links, however busy the machine is:
+    /// see [`Cluster::start_all_calm`].
     pub fn start_calm(size: usize) -> Cluster {
         let mut cluster = Cluster::prepare(size);
         cluster.start_all_calm(CALM_TICKS);
@@ -71,18 +71,31 @@ impl Cluster {
 
     /// The same with IPv6 addresses.
     pub fn prepare_on_ipv6(size: usize) -> Cluster {
-        let addresses = free_addresses(Ipv6Addr::LOCALHOST.into(), 2 * size).expect("free ports of [::1]");
-        Cluster::prepare_at(addresses.chunks(2).map(|pair| [pair[0].to_string(), pair[1].to_string()]))
+        let addresses =
+            free_addresses(Ipv6Addr::LOCALHOST.into(), 2 * size).expect("free ports of [::1]");
+        Cluster::prepare_at(
+            addresses.chunks(2).map(|pair| [pair[0].to_string(), pair[1].to_string()]),
+        )
     }
 
     /// Nodes with these client and peer addresses.
     fn prepare_at(addresses: impl IntoIterator<Item = [String; 2]>) -> Cluster {
         let dir = place::directory();
         let node = |(number, [client_addr, peer_addr]): (usize, [String; 2])| {
-            Node::new(&programs::kvnode(), dir.path(), &format!("n{}", number + 1), client_addr, peer_addr)
+            Node::new(
+                &programs::kvnode(),
+                dir.path(),
+                &format!("n{}", number + 1),
+                client_addr,
+                peer_addr,
+            )
         };
         let nodes: Vec<Node> = addresses.into_iter().enumerate().map(node).collect();
-        let members = nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect::<Vec<_>>().join(",");
+        let members = nodes
+            .iter()
+            .map(|node| format!("{}={}", node.name, node.peer_addr))
+            .collect::<Vec<_>>()
+            .join(",");
         // Small segments: the default would write 128 MiB per node before the first entry.
         let run_args = ["--max-log-bytes", "4MiB"].map(String::from).into();
         let cluster = Cluster { dir: Some(dir), nodes, members, run_args, kvcli_args: Vec::new() };
@@ -138,11 +151,12 @@ impl Cluster {
         }
     }
 
-    /// Starts all nodes with an election timeout of so many ticks of 10 ms, or up to twice that, and returns when they are healthy. A leader that
-    /// gets no replies then leads on for that time.
+    /// Starts all nodes with an election timeout of so many ticks of 10 ms, or up to twice that,
+    /// and returns when they are healthy. A leader that gets no replies then leads on for that
+    /// time.
     ///
-    /// The first election does not take that long: the last node starts with the usual timeout, becomes leader and is killed. The others notice its
-    /// end at once, and elect a leader.
+    /// The first election does not take that long: the last node starts with the usual timeout,
+    /// becomes leader and is killed. The others notice its end at once, and elect a leader.
     pub fn start_all_calm(&mut self, election_ticks: u32) {
         assert!(self.nodes.len() >= 3, "without the last node there is a majority");
         let calm = ["--election-ticks".to_owned(), election_ticks.to_string()];
@@ -170,7 +184,9 @@ impl Cluster {
 
     /// Sends SIGKILL to every running node before it waits for the first.
     pub fn kill_all(&mut self) {
-        self.nodes.iter().for_each(|node| node.signal(Signal::SIGKILL).expect("SIGKILL is delivered"));
+        self.nodes
+            .iter()
+            .for_each(|node| node.signal(Signal::SIGKILL).expect("SIGKILL is delivered"));
         for node in &mut self.nodes {
             node.kill().expect("it is waited for");
         }
@@ -187,20 +203,23 @@ impl Cluster {
         self.live(number).pause().expect("SIGSTOP is delivered");
     }
 
-    /// SIGSTOP, and waits until all other running nodes have closed their connections to it. Messages that they send before that wait in its
-    /// sockets, and it would read all of them when it is resumed, as if it had not been paused.
+    /// SIGSTOP, and waits until all other running nodes have closed their connections to it.
+    /// Messages that they send before that wait in its sockets, and it would read all of them when
+    /// it is resumed, as if it had not been paused.
     pub fn cut_off(&mut self, number: usize) {
         let Node { name, peer_addr, .. } = &self.nodes[number];
         let (lost, back) = (format!("{name} ({peer_addr}) is lost"), format!("{name} is back"));
         self.pause(number);
         let is_lost = |other: usize| {
             let log = self.log(other);
-            self.nodes[other].state() != ProcessState::Running || log.rfind(&lost) > log.rfind(&back)
+            self.nodes[other].state() != ProcessState::Running
+                || log.rfind(&lost) > log.rfind(&back)
         };
         let is_lost_for_all = || (0..self.nodes.len()).all(is_lost);
         wait_until(&format!("all others say that {lost}"), WAIT_MAX, || {
-            // The log reports one link of three. On the others there was traffic until some heartbeats later at most, and messages on them still
-            // arrive. A connection whose handshake was interrupted by the pause is reported a second time.
+            // The log reports one link of three. On the others there was traffic until some
+            // heartbeats later at most, and messages on them still arrive. A connection whose
+            // handshake was interrupted by the pause is reported a second time.
             is_lost_for_all() && {
                 let_pass(Duration::from_millis(200));
                 is_lost_for_all()
@@ -232,7 +251,9 @@ impl Cluster {
     /// Waits until a node ends by itself.
     pub fn wait_end(&mut self, number: usize) -> ExitStatus {
         let node = self.live(number);
-        wait_for(&format!("{} ends", node.name), WAIT_MAX, || node.try_wait().expect("a child").ok_or("it runs"))
+        wait_for(&format!("{} ends", node.name), WAIT_MAX, || {
+            node.try_wait().expect("a child").ok_or("it runs")
+        })
     }
 
     /// The whole log of a node.
@@ -247,7 +268,11 @@ impl Cluster {
 
     /// `--endpoints` for these nodes, in this order.
     pub fn endpoints_of(&self, numbers: impl IntoIterator<Item = usize>) -> String {
-        numbers.into_iter().map(|number| self.nodes[number].client_addr.clone()).collect::<Vec<_>>().join(",")
+        numbers
+            .into_iter()
+            .map(|number| self.nodes[number].client_addr.clone())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Runs `kvcli` against all nodes.
@@ -256,16 +281,28 @@ impl Cluster {
     }
 
     /// Runs `kvcli` with only these nodes as endpoints.
-    pub fn kvcli_at<A: AsRef<OsStr>>(&self, numbers: impl IntoIterator<Item = usize>, args: impl IntoIterator<Item = A>) -> CommandOutput {
+    pub fn kvcli_at<A: AsRef<OsStr>>(
+        &self,
+        numbers: impl IntoIterator<Item = usize>,
+        args: impl IntoIterator<Item = A>,
+    ) -> CommandOutput {
         CommandOutput::run(self.kvcli_command(&self.endpoints_of(numbers), args), b"")
     }
 
     /// Runs `kvcli` with these bytes on stdin.
-    pub fn kvcli_reading<A: AsRef<OsStr>>(&self, stdin: &[u8], args: impl IntoIterator<Item = A>) -> CommandOutput {
+    pub fn kvcli_reading<A: AsRef<OsStr>>(
+        &self,
+        stdin: &[u8],
+        args: impl IntoIterator<Item = A>,
+    ) -> CommandOutput {
         CommandOutput::run(self.kvcli_command(&self.endpoints(), args), stdin)
     }
 
-    pub fn kvcli_command<A: AsRef<OsStr>>(&self, endpoints: &str, args: impl IntoIterator<Item = A>) -> Command {
+    pub fn kvcli_command<A: AsRef<OsStr>>(
+        &self,
+        endpoints: &str,
+        args: impl IntoIterator<Item = A>,
+    ) -> Command {
         let mut command = kvcli_command(["--endpoints", endpoints]);
         command.args(&self.kvcli_args).args(args);
         command
@@ -273,7 +310,8 @@ impl Cluster {
 
     /// A client that is patient with a busy machine.
     pub fn clerk(&self) -> Clerk {
-        Clerk::new(self.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("valid endpoints")
+        Clerk::new(self.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+            .expect("valid endpoints")
     }
 
     /// The status of all nodes; an error if none answers.
@@ -282,7 +320,8 @@ impl Cluster {
         serde_json::from_slice(&ran.stdout).map(Status).map_err(|error| format!("{error}\n{ran}"))
     }
 
-    /// The status of all nodes. Repeated until all running nodes answer, because a slow disk may delay one.
+    /// The status of all nodes. Repeated until all running nodes answer, because a slow disk may
+    /// delay one.
     pub fn status(&self) -> Status {
         wait_for("every node says how it is", WAIT_MAX, || {
             let status = self.try_status()?;
@@ -309,8 +348,10 @@ impl Cluster {
             let newest = status.leaders().into_iter().max_by_key(|(_, term)| *term);
             let found = newest.and_then(|(name, term)| {
                 let id = status.number(&name, "id")?;
-                let follows =
-                    |node: &&Node| status.number(&node.name, "leader") == Some(id) && status.number(&node.name, "term") == Some(term);
+                let follows = |node: &&Node| {
+                    status.number(&node.name, "leader") == Some(id)
+                        && status.number(&node.name, "term") == Some(term)
+                };
                 let followers = self.nodes.iter().filter(follows).count();
                 (followers * 2 > self.nodes.len()).then(|| self.number(&name))
             });
@@ -323,10 +364,12 @@ impl Cluster {
         self.leader_and_follower().1
     }
 
-    /// Both from one status: with two requests they may be the same node, if there is an election in between.
+    /// Both from one status: with two requests they may be the same node, if there is an election
+    /// in between.
     pub fn leader_and_follower(&self) -> (usize, usize) {
         let leader = self.leader();
-        let follower = (0..self.nodes.len()).find(|number| *number != leader && self.nodes[*number].pid().is_some());
+        let follower = (0..self.nodes.len())
+            .find(|number| *number != leader && self.nodes[*number].pid().is_some());
         (leader, follower.expect("a follower"))
     }
 
@@ -342,11 +385,19 @@ impl Cluster {
                 .running()
                 .map(|node| {
                     let node = status.node(&node.name);
-                    (node["applied_index"].clone(), node["digest_index"].clone(), node["state_digest"].clone())
+                    (
+                        node["applied_index"].clone(),
+                        node["digest_index"].clone(),
+                        node["state_digest"].clone(),
+                    )
                 })
                 .collect();
             states.dedup();
-            if states.len() == 1 && states[0].0.is_u64() { Ok(()) } else { Err(format!("{states:?}")) }
+            if states.len() == 1 && states[0].0.is_u64() {
+                Ok(())
+            } else {
+                Err(format!("{states:?}"))
+            }
         });
     }
 

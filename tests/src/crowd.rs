@@ -27,7 +27,11 @@ impl IdleClients {
         let resident = || memory_kib(cluster.pid(node), "VmRSS:");
         let before = resident();
         let clients = (0..count).map(|_| Raw::client(&cluster.nodes[node].client_addr).0).collect();
-        IdleClients { clients, resident_before_kib: before, grown_kib: resident().saturating_sub(before) }
+        IdleClients {
+            clients,
+            resident_before_kib: before,
+            grown_kib: resident().saturating_sub(before),
+        }
     }
 
     /// All clients send a read at the same time, and each must get a reply.
@@ -37,14 +41,17 @@ impl IdleClients {
         }
         for (id, raw) in (0..).zip(&mut self.clients) {
             match raw.reply() {
-                (of, Reply::Value { value: Some(value), .. }) if of == id => assert_eq!(value.value, b"v"),
+                (of, Reply::Value { value: Some(value), .. }) if of == id => {
+                    assert_eq!(value.value, b"v")
+                }
                 other => panic!("connection {id}: {other:?}"),
             }
         }
     }
 }
 
-/// Opens so many connections with several threads, sends a hello on each, and closes them all at once.
+/// Opens so many connections with several threads, sends a hello on each, and closes them all at
+/// once.
 pub fn burst(address: &str, count: usize) {
     const THREADS: usize = 8;
     allow_connections(count);
@@ -68,6 +75,9 @@ pub fn burst(address: &str, count: usize) {
 
 fn allow_connections(count: usize) {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
-    assert!(hard > count as u64 + 300, "a limit of {hard} open files leaves no room for {count} connections (ulimit -Hn)");
+    assert!(
+        hard > count as u64 + 300,
+        "a limit of {hard} open files leaves no room for {count} connections (ulimit -Hn)"
+    );
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("what is allowed");
 }

@@ -6,7 +6,8 @@ use std::process::{Child, Command, Stdio};
 use crate::process;
 use crate::wait::{WAIT_MAX, wait_until};
 
-/// A file system in memory, visible only in its own mount namespace. It ends with this value and the programs in that namespace.
+/// A file system in memory, visible only in its own mount namespace. It ends with this value and
+/// the programs in that namespace.
 pub struct SmallDisk {
     /// Keeps the namespace and the disk while no node runs.
     holder: Child,
@@ -27,16 +28,24 @@ impl SmallDisk {
         let disk = SmallDisk { holder, mounted_at: path.to_owned() };
         let mounts = format!("/proc/{}/mountinfo", disk.holder.id());
         wait_until("the disk is mounted", WAIT_MAX, || {
-            std::fs::read_to_string(&mounts).is_ok_and(|mounts| mounts.lines().any(|line| line.contains("kvraft-test")))
+            std::fs::read_to_string(&mounts)
+                .is_ok_and(|mounts| mounts.lines().any(|line| line.contains("kvraft-test")))
         });
-        let copied = Command::new("cp").arg("-a").arg(path.join(".")).arg(disk.path("")).status().expect("cp runs");
+        let copied = Command::new("cp")
+            .arg("-a")
+            .arg(path.join("."))
+            .arg(disk.path(""))
+            .status()
+            .expect("cp runs");
         assert!(copied.success(), "cannot copy {} to the small disk", path.display());
         disk
     }
 
     /// The prefix of a command that runs in the namespace.
     pub fn wrapper(&self) -> Vec<String> {
-        ["nsenter", "--target", &self.holder.id().to_string(), "--mount", "--"].map(String::from).into()
+        ["nsenter", "--target", &self.holder.id().to_string(), "--mount", "--"]
+            .map(String::from)
+            .into()
     }
 
     /// The path of one of its files, for programs outside the namespace.
@@ -51,7 +60,8 @@ impl SmallDisk {
         let free = stat.blocks_available() * stat.fragment_size();
         let len = usize::try_from(free.saturating_sub(bytes)).expect("a small disk");
         match std::fs::write(self.path("somebody else's"), vec![7; len]) {
-            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {} // the node has taken some of it meanwhile
+            // the node has taken some of it meanwhile
+            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {}
             written => written.expect("a file"),
         }
     }

@@ -17,20 +17,29 @@ impl Dumps {
     pub fn of(cluster: &Cluster, keys: usize) -> Dumps {
         let dumps = Dumps { keys };
         let clerk = clerk(cluster);
-        let value = |number| if number == 0 || number == keys - 1 { b"0".to_vec() } else { vec![b'v'; 80] };
+        let value =
+            |number| if number == 0 || number == keys - 1 { b"0".to_vec() } else { vec![b'v'; 80] };
         // A session has at most 64 pending calls; more would only wait inside the clerk.
         let numbers: Vec<usize> = (0..keys).collect();
         for some in numbers.chunks(1000) {
-            let put = |number: &usize| Op::Put { key: &dumps.key(*number), value: &value(*number) }.into();
-            let calls: Vec<_> = some.iter().map(|number| clerk.submit(put(number), WAIT_MAX)).collect();
+            let put = |number: &usize| {
+                Op::Put { key: &dumps.key(*number), value: &value(*number) }.into()
+            };
+            let calls: Vec<_> =
+                some.iter().map(|number| clerk.submit(put(number), WAIT_MAX)).collect();
             calls.into_iter().for_each(|call| drop(call.wait().expect("a put is done")));
         }
         dumps
     }
 
-    /// Makes dumps while the writer writes: at least so many, and more while `more` returns true. Panics if one does not show one point in time.
-    /// Returns their number.
-    pub fn check_while(&self, cluster: &Cluster, at_least: usize, mut more: impl FnMut() -> bool) -> usize {
+    /// Makes dumps while the writer writes: at least so many, and more while `more` returns true.
+    /// Panics if one does not show one point in time. Returns their number.
+    pub fn check_while(
+        &self,
+        cluster: &Cluster,
+        at_least: usize,
+        mut more: impl FnMut() -> bool,
+    ) -> usize {
         let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
         let stop_writing = Stop(&stop); // also if this panics: the scope waits for the writer
         let seen = std::thread::scope(|scope| {
@@ -54,7 +63,10 @@ impl Dumps {
             seen
         });
         let written = written.into_inner();
-        assert!(seen.is_sorted() && seen[0] < written, "later dumps see later writes, and the writer never stopped: {seen:?} of {written}");
+        assert!(
+            seen.is_sorted() && seen[0] < written,
+            "later dumps see later writes, and the writer never stopped: {seen:?} of {written}"
+        );
         seen.len()
     }
 
@@ -64,7 +76,11 @@ impl Dumps {
         let lines = dump.split(|byte| *byte == b'\n').filter(|line| line.starts_with(b"key "));
         let lines: Vec<&str> = lines.map(|line| std::str::from_utf8(line).expect("text")).collect();
         assert_eq!(lines.len(), self.keys);
-        let number = |line: &str| line.split_once('\t').and_then(|(_, value)| value.parse::<u64>().ok()).expect("a number");
+        let number = |line: &str| {
+            line.split_once('\t')
+                .and_then(|(_, value)| value.parse::<u64>().ok())
+                .expect("a number")
+        };
         let (first, last) = (number(lines[0]), number(lines[self.keys - 1]));
         assert!(last <= first && first <= last + 1, "first {first}, last {last}");
         first

@@ -1,4 +1,5 @@
-//! A black hole: the firewall drops all packets to an address, so that a connection attempt gets no answer, not even a refusal.
+//! A black hole: the firewall drops all packets to an address, so that a connection attempt gets no
+//! answer, not even a refusal.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -13,7 +14,9 @@ impl BlackHole {
     pub fn at(address: &str) -> BlackHole {
         let address: SocketAddr = address.parse().expect("an IP address and a port");
         let (host, port) = (address.ip().to_string(), address.port().to_string());
-        let rule = ["INPUT", "-p", "tcp", "-d", &host, "--dport", &port, "-j", "DROP"].map(String::from).to_vec();
+        let rule = ["INPUT", "-p", "tcp", "-d", &host, "--dport", &port, "-j", "DROP"]
+            .map(String::from)
+            .to_vec();
         iptables("-I", &rule).unwrap_or_else(|error| panic!("{error}"));
         BlackHole { rule }
     }
@@ -21,9 +24,14 @@ impl BlackHole {
     /// The number of dropped packets.
     pub fn swallowed(&self) -> u64 {
         let (host, port) = (&self.rule[4], &self.rule[6]);
-        let list = Command::new("iptables").args(["-w", "-nvxL", "INPUT"]).output().expect("iptables runs");
+        let list = Command::new("iptables")
+            .args(["-w", "-nvxL", "INPUT"])
+            .output()
+            .expect("iptables runs");
         let list = String::from_utf8_lossy(&list.stdout).into_owned();
-        let line = list.lines().find(|line| line.contains(host.as_str()) && line.ends_with(&format!("dpt:{port}")));
+        let line = list
+            .lines()
+            .find(|line| line.contains(host.as_str()) && line.ends_with(&format!("dpt:{port}")));
         let line = line.unwrap_or_else(|| panic!("no rule for {host}:{port} in\n{list}"));
         line.split_whitespace().next().and_then(|count| count.parse().ok()).expect("a count")
     }
@@ -32,13 +40,17 @@ impl BlackHole {
 impl Drop for BlackHole {
     fn drop(&mut self) {
         let deleted = iptables("-D", &self.rule);
-        assert!(deleted.is_ok() || std::thread::panicking(), "{deleted:?}"); // a second panic would hide the first
+        // a second panic would hide the first
+        assert!(deleted.is_ok() || std::thread::panicking(), "{deleted:?}");
     }
 }
 
 fn iptables(action: &str, rule: &[String]) -> Result<(), String> {
-    let output = Command::new("iptables").args(["-w", action]).args(rule).output().expect("iptables runs");
-    let said = || format!("iptables {action} {}: {}", rule.join(" "), String::from_utf8_lossy(&output.stderr));
+    let output =
+        Command::new("iptables").args(["-w", action]).args(rule).output().expect("iptables runs");
+    let said = || {
+        format!("iptables {action} {}: {}", rule.join(" "), String::from_utf8_lossy(&output.stderr))
+    };
     if output.status.success() { Ok(()) } else { Err(said()) }
 }
 
@@ -54,7 +66,8 @@ mod tests {
         }
         let address = SocketAddr::from((place::loopback(), place::CLIENT_PORT));
         let is_there = || {
-            let rules = Command::new("iptables").args(["-w", "-S"]).output().expect("iptables runs");
+            let rules =
+                Command::new("iptables").args(["-w", "-S"]).output().expect("iptables runs");
             String::from_utf8_lossy(&rules.stdout).contains(&address.ip().to_string())
         };
         let panicked = std::panic::catch_unwind(|| {

@@ -10,7 +10,8 @@ use clerk::Options;
 
 use crate::client::{Client, Failed};
 
-/// The pause between two appends of a light load in a quick run. Without it a load takes a whole core, also while its test only waits.
+/// The pause between two appends of a light load in a quick run. Without it a load takes a whole
+/// core, also while its test only waits.
 const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The result of one append.
@@ -53,12 +54,16 @@ impl Account {
     #[track_caller]
     fn check_all_with(&self, mut reader: Client) {
         for client in self.told.keys() {
-            self.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"));
+            self.check(
+                *client,
+                &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"),
+            );
         }
     }
 
-    /// Panics unless the value matches the results of `client`: every acknowledged append once, in order; no refused append; any other at most
-    /// once; and nothing that was never sent. The value may contain other clients' appends too.
+    /// Panics unless the value matches the results of `client`: every acknowledged append once, in
+    /// order; no refused append; any other at most once; and nothing that was never sent. The value
+    /// may contain other clients' appends too.
     #[track_caller]
     pub fn check(&self, client: usize, value: &[u8]) {
         let value = std::str::from_utf8(value).expect("tokens are text");
@@ -76,13 +81,30 @@ impl Account {
             let here = places.remove(&count).unwrap_or_default();
             let token = token(client, count);
             match told {
-                Outcome::Done => assert_eq!(here.len(), 1, "{token:?} was acknowledged and is there {} times", here.len()),
-                Outcome::NotDone => assert!(here.is_empty(), "{token:?} was reported as not done and is there {} times", here.len()),
-                Outcome::Unknown => assert!(here.len() <= 1, "{token:?} had an unknown outcome and is there {} times", here.len()),
+                Outcome::Done => assert_eq!(
+                    here.len(),
+                    1,
+                    "{token:?} was acknowledged and is there {} times",
+                    here.len()
+                ),
+                Outcome::NotDone => assert!(
+                    here.is_empty(),
+                    "{token:?} was reported as not done and is there {} times",
+                    here.len()
+                ),
+                Outcome::Unknown => assert!(
+                    here.len() <= 1,
+                    "{token:?} had an unknown outcome and is there {} times",
+                    here.len()
+                ),
             }
-            // An append of unknown outcome may take effect late; acknowledged ones happened one after the other.
+            // An append of unknown outcome may take effect late; acknowledged ones happened one
+            // after the other.
             if *told == Outcome::Done {
-                assert!(last_place < Some(here[0]), "{token:?} stands before an append that was acknowledged earlier");
+                assert!(
+                    last_place < Some(here[0]),
+                    "{token:?} stands before an append that was acknowledged earlier"
+                );
                 last_place = Some(here[0]);
             }
         }
@@ -105,7 +127,12 @@ impl Load {
 
     /// For tests that mostly wait, and need no write in flight at a certain moment.
     pub fn start_light(endpoints: &str, clients: usize, tls: Option<clerk::Tls>) -> Load {
-        Load::spawn(endpoints, clients, tls, if effort::is_quick() { QUICK_PAUSE } else { Duration::ZERO })
+        Load::spawn(
+            endpoints,
+            clients,
+            tls,
+            if effort::is_quick() { QUICK_PAUSE } else { Duration::ZERO },
+        )
     }
 
     fn spawn(endpoints: &str, clients: usize, tls: Option<clerk::Tls>, pause: Duration) -> Load {
@@ -113,7 +140,8 @@ impl Load {
         let done = Arc::new(AtomicUsize::new(0));
         let options = Options { timeout: Duration::from_secs(20), tls, ..Options::default() };
         let clients = (0..clients).map(|client| {
-            let (stop, done, clerk) = (stop.clone(), done.clone(), Client::with_options(endpoints, options.clone()));
+            let (stop, done, clerk) =
+                (stop.clone(), done.clone(), Client::with_options(endpoints, options.clone()));
             std::thread::spawn(move || append_until(&stop, &done, client, clerk, pause))
         });
         Load { clients: clients.collect(), stop, done, options }
@@ -132,10 +160,15 @@ impl Load {
     /// Waits for so many further acknowledged appends, as proof that the cluster serves.
     pub fn wait_progress(&self, more: usize) {
         let goal = self.done() + more;
-        crate::wait_until(&format!("{more} more appends are acknowledged"), crate::wait::WAIT_MAX, || self.done() >= goal);
+        crate::wait_until(
+            &format!("{more} more appends are acknowledged"),
+            crate::wait::WAIT_MAX,
+            || self.done() >= goal,
+        );
     }
 
-    /// Stops the clients. Panics unless the cluster still serves, no client has seen an error, and every append is in its key once.
+    /// Stops the clients. Panics unless the cluster still serves, no client has seen an error, and
+    /// every append is in its key once.
     #[track_caller]
     pub fn finish_without_errors(self, endpoints: &str) {
         self.wait_progress(2 * self.clients.len());
@@ -163,7 +196,13 @@ impl Load {
     }
 }
 
-fn append_until(stop: &AtomicBool, done: &AtomicUsize, client: usize, mut clerk: Client, pause: Duration) -> (Vec<Outcome>, Duration) {
+fn append_until(
+    stop: &AtomicBool,
+    done: &AtomicUsize,
+    client: usize,
+    mut clerk: Client,
+    pause: Duration,
+) -> (Vec<Outcome>, Duration) {
     let (mut told, mut longest) = (Vec::new(), Duration::ZERO);
     while !stop.load(Ordering::Relaxed) {
         let start = Instant::now();

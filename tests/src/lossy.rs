@@ -1,5 +1,6 @@
-//! Proxies in front of the nodes, which can lose replies and delay requests. Tests need them to see how nodes handle a request whose reply is
-//! lost, or whose client has already gone: only a proxy can lose or delay exactly those.
+//! Proxies in front of the nodes, which can lose replies and delay requests. Tests need them to see
+//! how nodes handle a request whose reply is lost, or whose client has already gone: only a proxy
+//! can lose or delay exactly those.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -12,7 +13,8 @@ use wire::{FrameBuffer, Kind, Reply};
 use crate::wait::{WAIT_MAX, wait_until};
 use crate::{Cluster, CommandOutput, place, raw};
 
-/// One proxy for every node of a cluster. The nodes announce the proxies' addresses as their own, so clients never learn the real ones.
+/// One proxy for every node of a cluster. The nodes announce the proxies' addresses as their own,
+/// so clients never learn the real ones.
 pub struct Proxies {
     /// `--endpoints` for all proxies.
     pub endpoints: String,
@@ -31,12 +33,15 @@ struct Traffic {
 }
 
 impl Proxies {
-    /// Creates the proxies for a cluster whose nodes have not been started yet. They end with the test program.
+    /// Creates the proxies for a cluster whose nodes have not been started yet. They end with the
+    /// test program.
     pub fn to(cluster: &mut Cluster) -> Proxies {
         let traffic = Arc::new(Traffic::default());
         let proxies = cluster.nodes.iter_mut().map(|node| {
             // Another test program may take an address after we have checked that it is free.
-            let listener = (0..10).find_map(|_| TcpListener::bind((place::loopback(), place::CLIENT_PORT)).ok()).expect("a free address");
+            let listener = (0..10)
+                .find_map(|_| TcpListener::bind((place::loopback(), place::CLIENT_PORT)).ok())
+                .expect("a free address");
             let address = listener.local_addr().expect("an address").to_string();
             node.run_args.extend(["--advertise-client".to_owned(), address.clone()]);
             open(listener, node.client_addr.clone(), &traffic);
@@ -46,13 +51,14 @@ impl Proxies {
         Proxies { endpoints, traffic }
     }
 
-    /// Begins or ends the loss of replies. Handshakes and redirects to another node still pass, so that requests reach the leader.
+    /// Begins or ends the loss of replies. Handshakes and redirects to another node still pass, so
+    /// that requests reach the leader.
     pub fn lose_replies(&self, lose: bool) {
         self.traffic.loses.store(lose, Ordering::SeqCst);
     }
 
-    /// Runs a write whose reply is lost, so that it ends unknown. If a stalled machine did not even send it in time, it was not done, and is
-    /// repeated.
+    /// Runs a write whose reply is lost, so that it ends unknown. If a stalled machine did not even
+    /// send it in time, it was not done, and is repeated.
     pub fn unheard(&self, write: impl Fn() -> CommandOutput) -> CommandOutput {
         self.lose_replies(true);
         let ran = CommandOutput::until(4, &[], &[3], write);
@@ -65,7 +71,8 @@ impl Proxies {
         self.traffic.lost.load(Ordering::SeqCst)
     }
 
-    /// Begins or ends the delay of requests. Requests that were delayed earlier and not delivered are lost.
+    /// Begins or ends the delay of requests. Requests that were delayed earlier and not delivered
+    /// are lost.
     pub fn hold_requests(&self, hold: bool) {
         if hold {
             self.traffic.held.lock().expect("nobody panics with it").clear();
@@ -73,14 +80,17 @@ impl Proxies {
         self.traffic.holds.store(hold, Ordering::SeqCst);
     }
 
-    /// Delivers the delayed requests, even if their clients have gone. Returns their number, when the nodes have answered as many requests.
+    /// Delivers the delayed requests, even if their clients have gone. Returns their number, when
+    /// the nodes have answered as many requests.
     pub fn let_requests_arrive(&self) -> usize {
         let before = self.traffic.replies.load(Ordering::SeqCst);
         let held = std::mem::take(&mut *self.traffic.held.lock().expect("nobody panics with it"));
         for (to, frame) in &held {
             (&*to).write_all(frame).expect("the node has not ended it");
         }
-        wait_until("late requests are answered", WAIT_MAX, || self.traffic.replies.load(Ordering::SeqCst) >= before + held.len() as u64);
+        wait_until("late requests are answered", WAIT_MAX, || {
+            self.traffic.replies.load(Ordering::SeqCst) >= before + held.len() as u64
+        });
         held.len()
     }
 }
@@ -89,8 +99,10 @@ fn open(listener: TcpListener, node: String, traffic: &Arc<Traffic>) {
     let traffic = Arc::clone(traffic);
     std::thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
-            let Ok(server) = TcpStream::connect(&node) else { continue }; // a closed connection, where the node's host would refuse one
-            let (from_client, to_server) = (client.try_clone().expect("a socket"), server.try_clone().expect("a socket"));
+            // a closed connection, where the node's host would refuse one
+            let Ok(server) = TcpStream::connect(&node) else { continue };
+            let (from_client, to_server) =
+                (client.try_clone().expect("a socket"), server.try_clone().expect("a socket"));
             let (there, back) = (Arc::clone(&traffic), Arc::clone(&traffic));
             std::thread::spawn(move || pass_on_what_is_not_held(from_client, to_server, &there));
             std::thread::spawn(move || pass_on_what_is_not_lost(server, client, &back));
@@ -107,7 +119,11 @@ fn pass_on_what_is_not_held(mut from: TcpStream, mut to: TcpStream, traffic: &Tr
             let bytes = raw::frame(frame.kind, frame.body);
             if frame.kind == Kind::Request && traffic.holds.load(Ordering::SeqCst) {
                 holds_any = true;
-                traffic.held.lock().expect("nobody panics with it").push((to.try_clone().expect("a socket"), bytes));
+                traffic
+                    .held
+                    .lock()
+                    .expect("nobody panics with it")
+                    .push((to.try_clone().expect("a socket"), bytes));
             } else if to.write_all(&bytes).is_err() {
                 return;
             }
@@ -125,11 +141,14 @@ fn pass_on_what_is_not_lost(mut from: TcpStream, mut to: TcpStream, traffic: &Tr
         while let Some(frame) = buffer.next().expect("well-formed frames") {
             let is_reply = frame.kind == Kind::Reply;
             traffic.replies.fetch_add(u64::from(is_reply), Ordering::SeqCst);
-            let is_answer = || !matches!(wire::decode_reply(frame).expect("a reply").1, Reply::NotLeader { .. });
+            let is_answer = || {
+                !matches!(wire::decode_reply(frame).expect("a reply").1, Reply::NotLeader { .. })
+            };
             if is_reply && traffic.loses.load(Ordering::SeqCst) && is_answer() {
                 traffic.lost.fetch_add(1, Ordering::SeqCst);
             } else {
-                let _ = to.write_all(&raw::frame(frame.kind, frame.body)); // nobody there: what comes is still counted
+                // nobody there: what comes is still counted
+                let _ = to.write_all(&raw::frame(frame.kind, frame.body));
             }
         }
     }

@@ -1,4 +1,5 @@
-//! A simulated machine with its own systemd, on which the package can be installed as in docs/operate/install.md.
+//! A simulated machine with its own systemd, on which the package can be installed as in
+//! docs/operate/install.md.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -8,33 +9,43 @@ use crate::cli::LONG_TIMEOUT;
 use crate::wait::{WAIT_MAX, wait_for, wait_until};
 use crate::{CommandOutput, process, programs};
 
-/// Namespaces in which systemd is the first process. Installed files are visible only inside, and are removed with this value.
+/// Namespaces in which systemd is the first process. Installed files are visible only inside, and
+/// are removed with this value.
 pub struct Machine {
     unshare: Child,
-    /// The control groups of its processes. systemd creates more below them, which remain after its end.
+    /// The control groups of its processes. systemd creates more below them, which remain after its
+    /// end.
     control_groups: Vec<PathBuf>,
 }
 
-/// Joins the control groups first, because the machine sees its own group as the root. Groups of cpuset cannot be joined before they have a
-/// processor, and systemd does not use them.
+/// Joins the control groups first, because the machine sees its own group as the root. Groups of
+/// cpuset cannot be joined before they have a processor, and systemd does not use them.
 const JOIN: &str = r#"boot=$1; shift; while [ "$1" != -- ]; do echo 0 >"$1/cgroup.procs" 2>/dev/null || true; shift; done; shift
 exec unshare --mount --pid --fork --uts --ipc --net --cgroup --kill-child sh -ec "$boot" sh "$@""#;
 
 impl Machine {
-    /// Starts a machine with the addresses 10.0.0.1 to 10.0.0.4, and a package with the programs under test in `/srv`: `/tmp` is emptied when the first
-    /// service starts.
+    /// Starts a machine with the addresses 10.0.0.1 to 10.0.0.4, and a package with the programs
+    /// under test in `/srv`: `/tmp` is emptied when the first service starts.
     fn start() -> Machine {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         sweep();
-        let name = format!("{NAME}{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let control_groups: Vec<PathBuf> = own_groups().into_iter().map(|group| group.join(&name)).collect();
-        control_groups.iter().for_each(|group| std::fs::create_dir(group).expect("a control group"));
+        let name =
+            format!("{NAME}{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+        let control_groups: Vec<PathBuf> =
+            own_groups().into_iter().map(|group| group.join(&name)).collect();
+        control_groups
+            .iter()
+            .for_each(|group| std::fs::create_dir(group).expect("a control group"));
         let mut command = Command::new("sh");
-        command.args(["-c", JOIN, "sh", include_str!("machine.sh")]).args(&control_groups).arg("--");
+        command
+            .args(["-c", JOIN, "sh", include_str!("machine.sh")])
+            .args(&control_groups)
+            .arg("--");
         let programs = programs::all();
         command.arg(root()).arg(&programs);
         command.stdin(Stdio::null()).stdout(Stdio::null());
-        let machine = Machine { unshare: process::spawn(command).expect("sh starts"), control_groups };
+        let machine =
+            Machine { unshare: process::spawn(command).expect("sh starts"), control_groups };
         wait_for("systemd runs", WAIT_MAX, || {
             let ran = machine.try_run("systemctl is-system-running")?;
             if ran.stdout.starts_with(b"running") { Ok(()) } else { Err(ran.to_string()) }
@@ -46,16 +57,22 @@ impl Machine {
         machine
     }
 
-    /// The same with the services kvnode@n1 to kvnode@n3, installed by the commands of docs/operate/install.md, and healthy.
+    /// The same with the services kvnode@n1 to kvnode@n3, installed by the commands of
+    /// docs/operate/install.md, and healthy.
     pub fn with_services() -> Machine {
         let machine = Machine::start();
         // As on the page, but in less time than `apt install` takes.
         machine.run("dpkg --install /srv/kvraft_*.deb");
         let [once, on_each, ..] = operate_md()[..] else { panic!("there are more commands") };
-        let once = once.strip_prefix("apt install ./kvraft_*.deb\n").expect("the first block begins with that");
+        let once = once
+            .strip_prefix("apt install ./kvraft_*.deb\n")
+            .expect("the first block begins with that");
         machine.run(&format!("cd /srv; {once}"));
         for number in 1..=3 {
-            let commands = on_each.replace("name=n1 address=10.0.0.1\n", &format!("name=n{number} address=10.0.0.{number}\n"));
+            let commands = on_each.replace(
+                "name=n1 address=10.0.0.1\n",
+                &format!("name=n{number} address=10.0.0.{number}\n"),
+            );
             machine.run(&format!("cd /srv; {commands}"));
         }
         machine.wait_healthy();
@@ -66,14 +83,19 @@ impl Machine {
     pub fn wait_healthy(&self) {
         wait_for("all services are well", WAIT_MAX, || {
             let ran = self.try_run("kvcli --endpoints 10.0.0.1,10.0.0.2,10.0.0.3 status")?;
-            if ran.code == 0 && ran.stdout.starts_with(b"healthy") { Ok(()) } else { Err(ran.to_string()) }
+            if ran.code == 0 && ran.stdout.starts_with(b"healthy") {
+                Ok(())
+            } else {
+                Err(ran.to_string())
+            }
         });
     }
 
     /// Runs a script there as root, in the directory of the sources; it must succeed.
     #[track_caller]
     pub fn run(&self, script: &str) -> String {
-        let ran = self.try_run(script).unwrap_or_else(|error| panic!("{script}: {error}")).expect_code(0);
+        let ran =
+            self.try_run(script).unwrap_or_else(|error| panic!("{script}: {error}")).expect_code(0);
         String::from_utf8(ran.stdout).expect("text").trim_end().to_owned()
     }
 
@@ -81,7 +103,9 @@ impl Machine {
     pub fn try_run(&self, script: &str) -> Result<CommandOutput, String> {
         let pid = self.first_process()?.to_string();
         let mut command = programs::command("nsenter");
-        command.args(["--target", &pid, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--root"]);
+        command.args([
+            "--target", &pid, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--root",
+        ]);
         command.arg(format!("--wdns={}", root().display()));
         // That of this run does not exist there if it is below `/tmp`.
         command.args(["sh", "-euc", script]).envs([
@@ -106,9 +130,11 @@ impl Machine {
     /// The process id of systemd, once it runs.
     fn first_process(&self) -> Result<u32, String> {
         let of = self.unshare.id();
-        let children = std::fs::read_to_string(format!("/proc/{of}/task/{of}/children")).map_err(|error| error.to_string())?;
+        let children = std::fs::read_to_string(format!("/proc/{of}/task/{of}/children"))
+            .map_err(|error| error.to_string())?;
         let pid = children.split_whitespace().next().ok_or("no first process")?;
-        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).map_err(|error| error.to_string())?;
+        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))
+            .map_err(|error| error.to_string())?;
         if !line.starts_with("/lib/systemd/systemd") {
             return Err(format!("process {pid} is still {line:?}"));
         }
@@ -122,7 +148,9 @@ impl Drop for Machine {
         let _ = self.unshare.wait();
         // The end of its parent kills systemd, and the end of systemd kills all other processes.
         if !std::thread::panicking() {
-            wait_until("its control groups are empty", WAIT_MAX, || self.control_groups.iter().all(|group| remove(group)));
+            wait_until("its control groups are empty", WAIT_MAX, || {
+                self.control_groups.iter().all(|group| remove(group))
+            });
         }
     }
 }
@@ -158,9 +186,12 @@ fn own_groups() -> Vec<PathBuf> {
 
 /// Removes the control groups of machines whose test programs were killed.
 fn sweep() {
-    for entry in own_groups().iter().filter_map(|group| std::fs::read_dir(group).ok()).flatten().flatten() {
+    for entry in
+        own_groups().iter().filter_map(|group| std::fs::read_dir(group).ok()).flatten().flatten()
+    {
         let name = entry.file_name().to_string_lossy().into_owned();
-        let maker = name.strip_prefix(NAME).and_then(|rest| rest.split('-').next()).map(str::to_owned);
+        let maker =
+            name.strip_prefix(NAME).and_then(|rest| rest.split('-').next()).map(str::to_owned);
         if maker.is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
             remove(&entry.path());
         }
@@ -169,7 +200,11 @@ fn sweep() {
 
 /// Removes a control group and those below it, unless there are processes in them.
 fn remove(group: &Path) -> bool {
-    let below = std::fs::read_dir(group).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir());
+    let below = std::fs::read_dir(group)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| entry.path().is_dir());
     for entry in below {
         remove(&entry.path());
     }

@@ -14,13 +14,15 @@ pub const HTTP_PORT: u16 = 7317;
 
 /// A loopback address that no other test uses, with all ports free.
 ///
-/// All of 127.0.0.0/8 is this machine. A free *port* of 127.0.0.1 would not be reliable: before the node opens it, or during a restart of the
-/// node, any outgoing connection may get the same port.
+/// All of 127.0.0.0/8 is this machine. A free *port* of 127.0.0.1 would not be reliable: before the
+/// node opens it, or during a restart of the node, any outgoing connection may get the same port.
 pub fn loopback() -> Ipv4Addr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     for _ in 0..10_000 {
-        // Computed from the process id and a counter: test programs that run at the same time use different parts of 2^23 addresses.
-        let number = (std::process::id().wrapping_mul(509) + NEXT.fetch_add(1, Ordering::Relaxed)) & 0x7f_ffff;
+        // Computed from the process id and a counter: test programs that run at the same time use
+        // different parts of 2^23 addresses.
+        let number = (std::process::id().wrapping_mul(509) + NEXT.fetch_add(1, Ordering::Relaxed))
+            & 0x7f_ffff;
         let [_, high, middle, low] = number.to_be_bytes();
         let address = Ipv4Addr::new(127, high | 0x80, middle, low);
         let free = |port| TcpListener::bind((address, port)).is_ok();

@@ -7,7 +7,8 @@ use nix::sys::signal::Signal;
 
 /// Sends a signal to a child that has not been waited for yet.
 pub fn signal(child: &Child, signal: Signal) {
-    launcher::signal(child, signal).unwrap_or_else(|error| panic!("cannot send {signal} to {}: {error}", child.id()));
+    launcher::signal(child, signal)
+        .unwrap_or_else(|error| panic!("cannot send {signal} to {}: {error}", child.id()));
 }
 
 /// A line of `/proc/PID/status` in KiB: `VmRSS:`, `VmHWM:`.

@@ -1,4 +1,5 @@
-//! The programs under test. Cargo builds only those of a test's own package, so each test program asks it once for the others.
+//! The programs under test. Cargo builds only those of a test's own package, so each test program
+//! asks it once for the others.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,7 +7,8 @@ use std::sync::LazyLock;
 
 pub use launcher::command;
 
-static NODE_AND_CLIENT: LazyLock<PathBuf> = LazyLock::new(|| build(&["--bin=kvnode", "--bin=kvcli"]));
+static NODE_AND_CLIENT: LazyLock<PathBuf> =
+    LazyLock::new(|| build(&["--bin=kvnode", "--bin=kvcli"]));
 
 /// The `kvnode` under test.
 pub fn kvnode() -> PathBuf {
@@ -28,11 +30,12 @@ pub fn example(name: &str) -> PathBuf {
     build(&["--example", name]).join("examples").join(name)
 }
 
-/// A `kvnode` that supports one more level, as the next version will. It runs for seconds, so it is not optimised.
+/// A `kvnode` that supports one more level, as the next version will. It runs for seconds, so it is
+/// not optimised.
 pub fn kvnode_next() -> PathBuf {
     static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
-        let [kvnode, node, wire] =
-            ["kvnode", "kvraft-node", "kvraft-wire"].map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
+        let [kvnode, node, wire] = ["kvnode", "kvraft-node", "kvraft-wire"]
+            .map(|name| format!("--config=profile.dev.package.{name}.opt-level=0"));
         build(&["--bin=kvnode-next", "--features=kvnode/next-level", &kvnode, &node, &wire])
     });
     DIRECTORY.join("kvnode-next")
@@ -40,12 +43,14 @@ pub fn kvnode_next() -> PathBuf {
 
 /// The directory with all programs under test, and those that make packages of them.
 pub fn all() -> PathBuf {
-    static DIRECTORY: LazyLock<PathBuf> =
-        LazyLock::new(|| build(&["--bin=kvnode", "--bin=kvcli", "--bin=chaos", "--bin=pages", "--bin=xtask"]));
+    static DIRECTORY: LazyLock<PathBuf> = LazyLock::new(|| {
+        build(&["--bin=kvnode", "--bin=kvcli", "--bin=chaos", "--bin=pages", "--bin=xtask"])
+    });
     DIRECTORY.clone()
 }
 
-/// Builds programs with the profile of this one, and returns their directory. If `KVRAFT_BIN_DIR` is set, they are taken from there.
+/// Builds programs with the profile of this one, and returns their directory. If `KVRAFT_BIN_DIR`
+/// is set, they are taken from there.
 fn build(args: &[&str]) -> PathBuf {
     if let Some(dir) = std::env::var_os("KVRAFT_BIN_DIR") {
         return dir.into();
@@ -55,17 +60,24 @@ fn build(args: &[&str]) -> PathBuf {
     let dir = us.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).expect("a directory");
     let profile = dir.file_name().filter(|name| *name != "debug").unwrap_or("dev".as_ref());
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // Cargo has set these for this test. The build script of `ring` depends on them, so all that uses TLS would be compiled again.
+    // Cargo has set these for this test. The build script of `ring` depends on them, so all that
+    // uses TLS would be compiled again.
     for (name, _) in std::env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]
+            .iter()
+            .any(|prefix| name.to_string_lossy().starts_with(prefix))
+        {
             cargo.env_remove(name);
         }
     }
-    // With the workspace and any test selected, dependencies get the features that `cargo test` gives them. So its build is reused, and
-    // no later call replaces a program that is running.
+    // With the workspace and any test selected, dependencies get the features that `cargo test`
+    // gives them. So its build is reused, and no later call replaces a program that is running.
     cargo.args(["build", "--quiet", "--workspace", "--test=explore"]).args(args);
     cargo.arg("--profile").arg(profile).arg("--target-dir").arg(dir.parent().expect("a directory"));
-    let status = cargo.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).status().expect("cargo runs");
+    let status = cargo
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
+        .status()
+        .expect("cargo runs");
     assert!(status.success(), "cargo build {} failed: {status}", args.join(" "));
     dir.to_owned()
 }

@@ -1,4 +1,5 @@
-//! A raw connection to a node: for bytes that our programs never send, and for a request to one certain node.
+//! A raw connection to a node: for bytes that our programs never send, and for a request to one
+//! certain node.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -8,7 +9,9 @@ use data::Identity;
 use launcher::Node;
 use raft::{EntryId, Incarnation, Index, NodeId, Start, Term};
 use wire::limits::FRAME_BODY_LEN_MAX;
-use wire::{FRAME_HEADER_LEN, Frame, FrameBuffer, Hello, Kind, PeerHello, Purpose, Reply, Request, Welcome};
+use wire::{
+    FRAME_HEADER_LEN, Frame, FrameBuffer, Hello, Kind, PeerHello, Purpose, Reply, Request, Welcome,
+};
 
 use crate::wait::{WAIT_MAX, wait_for};
 
@@ -20,7 +23,9 @@ pub struct Raw {
 impl Raw {
     /// Connects, and retries until the process listens: it may have been started just before.
     pub fn connect(address: &str) -> Raw {
-        let stream = wait_for(&format!("somebody listens at {address}"), WAIT_MAX, || TcpStream::connect(address));
+        let stream = wait_for(&format!("somebody listens at {address}"), WAIT_MAX, || {
+            TcpStream::connect(address)
+        });
         stream.set_read_timeout(Some(Duration::from_millis(100))).expect("a timeout");
         stream.set_write_timeout(Some(WAIT_MAX)).expect("a timeout");
         Raw { stream, buffer: FrameBuffer::new(FRAME_BODY_LEN_MAX) }
@@ -33,14 +38,19 @@ impl Raw {
         wire::encode_hello(&Hello::Client { cluster_id: None, token: None }, &mut bytes);
         raw.send(&bytes);
         let (kind, body) = raw.frame();
-        let welcome = wire::decode_welcome(Frame { kind, body: &body }).expect("an answer to our hello");
+        let welcome =
+            wire::decode_welcome(Frame { kind, body: &body }).expect("an answer to our hello");
         (raw, welcome.expect("a welcome"))
     }
 
     /// Sends bytes as they are; ignores the error if the node has closed the connection.
     pub fn send(&mut self, bytes: &[u8]) {
         match self.stream.write_all(bytes) {
-            Err(error) if ![ErrorKind::BrokenPipe, ErrorKind::ConnectionReset].contains(&error.kind()) => panic!("cannot send: {error}"),
+            Err(error)
+                if ![ErrorKind::BrokenPipe, ErrorKind::ConnectionReset].contains(&error.kind()) =>
+            {
+                panic!("cannot send: {error}")
+            }
             _ => {}
         }
     }
@@ -77,7 +87,9 @@ impl Raw {
             Ok(count) => self.buffer.filled(count),
             Err(error) if error.kind() == ErrorKind::ConnectionReset => return false,
             // Interrupted: this process was stopped for a while.
-            Err(error) if [ErrorKind::WouldBlock, ErrorKind::TimedOut, ErrorKind::Interrupted].contains(&error.kind()) => {}
+            Err(error)
+                if [ErrorKind::WouldBlock, ErrorKind::TimedOut, ErrorKind::Interrupted]
+                    .contains(&error.kind()) => {}
             Err(error) => panic!("cannot read: {error}"),
         }
         true
@@ -98,7 +110,10 @@ impl Raw {
             if !self.fill() {
                 return None;
             }
-            assert!(start.elapsed() < limit, "the connection said nothing for {limit:?} and was not closed");
+            assert!(
+                start.elapsed() < limit,
+                "the connection said nothing for {limit:?} and was not closed"
+            );
         }
     }
 
@@ -114,7 +129,8 @@ pub fn identity(node: &Node) -> Identity {
     data::read_identity(&mut disk).expect("it can be read").expect("there is one")
 }
 
-/// The greeting of a member for the node `to`, from a process that is not the member. Without TLS a node accepts it if the disk id is right.
+/// The greeting of a member for the node `to`, from a process that is not the member. Without TLS a
+/// node accepts it if the disk id is right.
 pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8> {
     let peer = PeerHello {
         name: identity.name.clone(),
@@ -126,15 +142,20 @@ pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8
         peer_addr: member.peer_addr.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         level: wire::LEVEL_MAX,
-        starts: vec![Start { number: 99, incarnation: Incarnation(4711) }], // later than all that a node knows
-        term: Term(1 << 10),                                                // nothing that the member has acknowledged is missing
+        // later than all that a node knows
+        starts: vec![Start { number: 99, incarnation: Incarnation(4711) }],
+        // nothing that the member has acknowledged is missing
+        term: Term(1 << 10),
         last_entry: EntryId { index: Index(1 << 10), term: Term(1 << 10) },
         http_addr: String::new(),
         max_data_bytes: 0,
         members: Vec::new(),
     };
     let mut hello = Vec::new();
-    wire::encode_hello(&Hello::Peer { cluster_id: identity.cluster_id, purpose: Purpose::Control, peer }, &mut hello);
+    wire::encode_hello(
+        &Hello::Peer { cluster_id: identity.cluster_id, purpose: Purpose::Control, peer },
+        &mut hello,
+    );
     hello
 }
 

@@ -1,4 +1,5 @@
-//! Samples the sizes of the nodes' logs and snapshots during a test, and once more on every node at the end.
+//! Samples the sizes of the nodes' logs and snapshots during a test, and once more on every node at
+//! the end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +25,11 @@ impl Sizes {
     fn look(&mut self, status: &Status) {
         let nodes = status.0["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
         for node in nodes {
-            let (Some(log_bytes), Some(snapshot_bytes)) = (node["log_bytes"].as_u64(), node["snapshot_bytes"].as_u64()) else { continue };
+            let (Some(log_bytes), Some(snapshot_bytes)) =
+                (node["log_bytes"].as_u64(), node["snapshot_bytes"].as_u64())
+            else {
+                continue;
+            };
             self.samples += 1;
             self.log_bytes = self.log_bytes.max(log_bytes);
             self.snapshot_bytes = self.snapshot_bytes.max(snapshot_bytes);
@@ -35,7 +40,9 @@ impl Sizes {
     fn check(&self, max: MaxLog) {
         match max {
             MaxLog::Never => assert_eq!(self.snapshot_bytes, 0, "there is a snapshot"),
-            MaxLog::Bytes(bytes) => assert!(self.log_bytes <= 8 * bytes, "a log of {} bytes", self.log_bytes),
+            MaxLog::Bytes(bytes) => {
+                assert!(self.log_bytes <= 8 * bytes, "a log of {} bytes", self.log_bytes)
+            }
         }
     }
 }
@@ -58,8 +65,18 @@ impl Sampler {
             move || {
                 let mut sizes = Sizes::default();
                 while !stop.load(Ordering::Relaxed) {
-                    let ran =
-                        CommandOutput::run(kvcli_command(["--endpoints", &endpoints, "--timeout", "300ms", "-o", "json", "status"]), b"");
+                    let ran = CommandOutput::run(
+                        kvcli_command([
+                            "--endpoints",
+                            &endpoints,
+                            "--timeout",
+                            "300ms",
+                            "-o",
+                            "json",
+                            "status",
+                        ]),
+                        b"",
+                    );
                     if let Ok(status) = serde_json::from_slice(&ran.stdout) {
                         sizes.look(&Status(status));
                     }
@@ -71,16 +88,28 @@ impl Sampler {
         Sampler { stop, thread: Some(thread) }
     }
 
-    /// Takes a last sample of every node; all must be up. Panics if any sample has broken the labs' limits: eight times `max`, or no snapshot if
-    /// there is none.
+    /// Takes a last sample of every node; all must be up. Panics if any sample has broken the labs'
+    /// limits: eight times `max`, or no snapshot if there is none.
     pub fn stop_and_check(mut self, cluster: &Cluster, max: MaxLog, case: &str) -> Sizes {
         self.stop.store(true, Ordering::Relaxed);
-        let mut sizes = self.thread.take().expect("a thread").join().expect("somebody who only looks does not panic");
+        let mut sizes = self
+            .thread
+            .take()
+            .expect("a thread")
+            .join()
+            .expect("somebody who only looks does not panic");
         assert!(sizes.samples > 0, "nobody was seen under load");
         let status = cluster.status();
         for node in &cluster.nodes {
-            let snapshot_index = status.number(&node.name, "snapshot_index").unwrap_or_else(|| panic!("{} does not answer", node.name));
-            assert_eq!(snapshot_index > 0, max != MaxLog::Never, "{} has a snapshot at {snapshot_index}", node.name);
+            let snapshot_index = status
+                .number(&node.name, "snapshot_index")
+                .unwrap_or_else(|| panic!("{} does not answer", node.name));
+            assert_eq!(
+                snapshot_index > 0,
+                max != MaxLog::Never,
+                "{} has a snapshot at {snapshot_index}",
+                node.name
+            );
         }
         sizes.look(&status);
         host::report(format!("{case}: {sizes:?}"));
@@ -105,8 +134,22 @@ mod tests {
     fn the_largest_observed_size_counts_and_stopped_nodes_are_skipped() {
         let mut sizes = Sizes::default();
         sizes.look(&Status(json!({ "verdict": "unreachable" })));
-        sizes.look(&Status(json!({ "nodes": [{ "log_bytes": 7, "snapshot_bytes": 0 }, { "name": "n2", "reachable": false }] })));
-        sizes.look(&Status(json!({ "nodes": [{ "log_bytes": 3, "snapshot_bytes": 5 }, { "log_bytes": 1, "snapshot_bytes": 0 }] })));
+        sizes.look(&Status(json!(
+            {
+                "nodes": [
+                    { "log_bytes": 7, "snapshot_bytes": 0 },
+                    { "name": "n2", "reachable": false }
+                ]
+            }
+        )));
+        sizes.look(&Status(json!(
+            {
+                "nodes": [
+                    { "log_bytes": 3, "snapshot_bytes": 5 },
+                    { "log_bytes": 1, "snapshot_bytes": 0 }
+                ]
+            }
+        )));
         assert_eq!(sizes, Sizes { samples: 3, log_bytes: 7, snapshot_bytes: 5 });
     }
 

@@ -26,8 +26,16 @@ impl Status {
     /// All nodes that claim to be the leader, with their terms.
     pub fn leaders(&self) -> Vec<(String, u64)> {
         let nodes = self.0["nodes"].as_array().expect("nodes");
-        let leaders = nodes.iter().filter(|node| node["role"] == "leader" && node["reachable"] == true);
-        leaders.map(|node| (node["name"].as_str().expect("a name").to_owned(), node["term"].as_u64().expect("a term"))).collect()
+        let leaders =
+            nodes.iter().filter(|node| node["role"] == "leader" && node["reachable"] == true);
+        leaders
+            .map(|node| {
+                (
+                    node["name"].as_str().expect("a name").to_owned(),
+                    node["term"].as_u64().expect("a term"),
+                )
+            })
+            .collect()
     }
 
     /// The highest term among the nodes that answer.

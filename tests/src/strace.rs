@@ -15,14 +15,20 @@ pub struct Strace {
 }
 
 impl Strace {
-    /// Attaches with these arguments, and returns when that is done. The trace is written to `output`.
+    /// Attaches with these arguments, and returns when that is done. The trace is written to
+    /// `output`.
     pub fn attach(pid: u32, output: &Path, args: &[&str]) -> Strace {
         let said = output.with_extension("stderr");
         let mut command = Command::new("strace");
         command.args(["-f", "-p", &pid.to_string(), "-o"]).arg(output).args(args);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(&said).expect("a file"));
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(std::fs::File::create(&said).expect("a file"));
         let child = process::spawn(command).expect("strace starts");
-        wait_until("strace has attached", WAIT_MAX, || std::fs::read_to_string(&said).is_ok_and(|said| said.contains("attached")));
+        wait_until("strace has attached", WAIT_MAX, || {
+            std::fs::read_to_string(&said).is_ok_and(|said| said.contains("attached"))
+        });
         Strace { child, output: output.to_owned() }
     }
 

@@ -1,9 +1,10 @@
-//! Waiting for conditions. The limits are long, so that tests do not fail on a slow machine; only a real failure takes that long.
+//! Waiting for conditions. The limits are long, so that tests do not fail on a slow machine; only a
+//! real failure takes that long.
 
 use std::time::{Duration, Instant};
 
-/// Long enough for anything that needs an election, a restart or a reconnection, on a machine that is busy compiling and whose disk takes
-/// many seconds for one sync.
+/// Long enough for anything that needs an election, a restart or a reconnection, on a machine that
+/// is busy compiling and whose disk takes many seconds for one sync.
 pub const WAIT_MAX: Duration = Duration::from_secs(100);
 
 /// The pause between two attempts grows with the wait, because many attempts start a process.
@@ -15,25 +16,36 @@ pub fn wait_until(what: &str, limit: Duration, mut condition: impl FnMut() -> bo
     wait_for(what, limit, || condition().then_some(()).ok_or("it does not hold"));
 }
 
-/// Waits until `attempt` returns a value. At the limit it panics with the last error, which says what is missing.
-pub fn wait_for<T, E: std::fmt::Display>(what: &str, limit: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+/// Waits until `attempt` returns a value. At the limit it panics with the last error, which says
+/// what is missing.
+pub fn wait_for<T, E: std::fmt::Display>(
+    what: &str,
+    limit: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> T {
     let start = Instant::now();
     loop {
         match attempt() {
             Ok(value) => return value,
-            Err(missing) if start.elapsed() >= limit => panic!("waited {limit:?} until {what}: {missing}"),
+            Err(missing) if start.elapsed() >= limit => {
+                panic!("waited {limit:?} until {what}: {missing}")
+            }
             // sleeps because there is no notification when another process has changed
             Err(_) => std::thread::sleep((start.elapsed() / 8).clamp(POLL_MIN, POLL_MAX)),
         }
     }
 }
 
-/// Repeats a run that a stalled machine can spoil, until it returns a value. Each repetition appears in the summary of the tests.
+/// Repeats a run that a stalled machine can spoil, until it returns a value. Each repetition
+/// appears in the summary of the tests.
 pub fn repeat<T, E: std::fmt::Display>(what: &str, mut run: impl FnMut() -> Result<T, E>) -> T {
-    wait_for(what, WAIT_MAX, || run().inspect_err(|reason| host::repeated(format!("until {what}: {reason}"))))
+    wait_for(what, WAIT_MAX, || {
+        run().inspect_err(|reason| host::repeated(format!("until {what}: {reason}")))
+    })
 }
 
-/// Lets real time pass, for the few tests that are about it: a pause of a process, the length of a load.
+/// Lets real time pass, for the few tests that are about it: a pause of a process, the length of a
+/// load.
 pub fn let_pass(time: Duration) {
     // sleeps because the passing of time is the input
     std::thread::sleep(time);

@@ -1,4 +1,5 @@
-//! No acknowledged write is lost or done twice, whichever node is killed. With SIGKILL no handler runs and no buffer is flushed.
+//! No acknowledged write is lost or done twice, whichever node is killed. With SIGKILL no handler
+//! runs and no buffer is flushed.
 
 use std::time::Duration;
 
@@ -72,7 +73,8 @@ fn appends_survive_sigkill_of_all_in_a_loop() {
 
 #[test]
 fn a_majority_of_restarted_nodes_keeps_writes_that_the_third_has_missed() {
-    // The third node stops before the writes. The two others are killed and started, so only their disks hold the writes.
+    // The third node stops before the writes. The two others are killed and started, so only their
+    // disks hold the writes.
     let mut cluster = Cluster::start(3);
     let absent = cluster.follower();
     cluster.kill(absent);
@@ -88,7 +90,13 @@ fn sigterm_ends_a_node_with_0_and_a_restart_keeps_its_data() {
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
     for number in 0..3 {
         let status = cluster.terminate(number);
-        assert_eq!(status.code(), Some(0), "{} after SIGTERM: {status}\n{}", cluster.nodes[number].name, cluster.log(number));
+        assert_eq!(
+            status.code(),
+            Some(0),
+            "{} after SIGTERM: {status}\n{}",
+            cluster.nodes[number].name,
+            cluster.log(number)
+        );
     }
     let_pass(Duration::from_millis(100));
     cluster.start_all();

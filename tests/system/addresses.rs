@@ -1,4 +1,5 @@
-//! Addresses with the name of an interface, addresses that are configured only after the start of the node, and addresses that have all changed.
+//! Addresses with the name of an interface, addresses that are configured only after the start of
+//! the node, and addresses that have all changed.
 
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, host, place, programs};
@@ -21,8 +22,21 @@ fn a_node_waits_for_its_address_which_may_contain_an_interface() {
     }
     let dir = place::directory();
     let mut command = programs::command("unshare");
-    command.args(["--map-root-user", "--net", "--pid", "--fork", "--kill-child", "sh", "-ec", SCRIPT]);
-    command.arg(programs::kvnode()).arg(programs::kvcli()).arg(dir.path()).env("KVNODE_INSECURE", "true");
+    command.args([
+        "--map-root-user",
+        "--net",
+        "--pid",
+        "--fork",
+        "--kill-child",
+        "sh",
+        "-ec",
+        SCRIPT,
+    ]);
+    command
+        .arg(programs::kvnode())
+        .arg(programs::kvcli())
+        .arg(dir.path())
+        .env("KVNODE_INSECURE", "true");
     assert!(CommandOutput::run(command, b"").expect_code(0).stdout.ends_with(b"Turin"));
 }
 
@@ -33,7 +47,8 @@ fn members_that_have_all_moved_find_each_other_with_one_address() {
     cluster.kill_all();
     for node in &mut cluster.nodes {
         let address = place::loopback();
-        [node.client_addr, node.peer_addr] = [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{address}:{port}"));
+        [node.client_addr, node.peer_addr] =
+            [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{address}:{port}"));
         node.run_args = ["--listen-peer".to_owned(), node.peer_addr.clone()].into();
     }
     let first = cluster.nodes[0].peer_addr.clone();
@@ -42,11 +57,15 @@ fn members_that_have_all_moved_find_each_other_with_one_address() {
     }
     // The members that know an address start first, and repeat their greeting until it is answered.
     cluster.start_node(2);
-    wait_until("n3 has tried the address", WAIT_MAX, || cluster.log(2).contains(&format!("--peer {first}: no answer yet")));
+    wait_until("n3 has tried the address", WAIT_MAX, || {
+        cluster.log(2).contains(&format!("--peer {first}: no answer yet"))
+    });
     cluster.start_all();
     cluster.wait_healthy();
     assert_eq!(cluster.kvcli(["get", "city"]).expect_code(0).stdout, b"Turin");
     wait_until("the address of another cluster is ignored", WAIT_MAX, || {
-        cluster.log(0).contains("this address belongs to another cluster; it is ignored from now on")
+        cluster
+            .log(0)
+            .contains("this address belongs to another cluster; it is ignored from now on")
     });
 }

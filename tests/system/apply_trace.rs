@@ -31,8 +31,12 @@ fn path(cluster: &Cluster, number: usize) -> PathBuf {
 /// The whole lines of a trace, in order of their indexes, each once.
 fn lines(cluster: &Cluster, number: usize) -> Vec<Value> {
     let text = fs::read_to_string(path(cluster, number)).expect("a trace");
-    let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect();
-    let indexes: Vec<u64> = lines.iter().map(|line| line["index"].as_u64().expect("an index")).collect();
+    let lines: Vec<Value> = text
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
+        .collect();
+    let indexes: Vec<u64> =
+        lines.iter().map(|line| line["index"].as_u64().expect("an index")).collect();
     assert!(indexes.is_sorted_by(|a, b| a < b), "{indexes:?}");
     lines
 }
@@ -88,7 +92,8 @@ fn a_killed_node_continues_its_trace_without_repeated_lines() {
     put(100..300);
     cluster.kill_all();
     // The incomplete last line of a killed process.
-    let begun = fs::read_to_string(path(&cluster, victim)).expect("a trace") + "{\"index\":9999,\"te";
+    let begun =
+        fs::read_to_string(path(&cluster, victim)).expect("a trace") + "{\"index\":9999,\"te";
     fs::write(path(&cluster, victim), begun).expect("it is written");
     cluster.start_all();
     cluster.wait_healthy();
@@ -96,7 +101,12 @@ fn a_killed_node_continues_its_trace_without_repeated_lines() {
     cluster.wait_equal();
     let others: Vec<usize> = (0..3).filter(|number| *number != victim).collect();
     for number in others {
-        assert_eq!(ran(&cluster, number).len(), 320, "{} was there all the time", cluster.nodes[number].name);
+        assert_eq!(
+            ran(&cluster, number).len(),
+            320,
+            "{} was there all the time",
+            cluster.nodes[number].name
+        );
     }
     // The victim may have got missing entries with a snapshot; these are in another node's trace.
     let (all, own) = (lines(&cluster, cluster.leader()), lines(&cluster, victim));
@@ -109,19 +119,40 @@ fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
     cluster.wait_healthy();
-    let ran = proxies.unheard(|| CommandOutput::kvcli(["--endpoints", &proxies.endpoints, "append", "k", "once,", "--timeout", "1s"]));
+    let ran = proxies.unheard(|| {
+        CommandOutput::kvcli([
+            "--endpoints",
+            &proxies.endpoints,
+            "append",
+            "k",
+            "once,",
+            "--timeout",
+            "1s",
+        ])
+    });
     let line = finish_line(&ran);
-    let token: ResumeToken = line.split(' ').nth(2).and_then(|token| token.parse().ok()).unwrap_or_else(|| panic!("no token: {line}"));
-    let is_it = |line: &&Value| line["session"] == format!("{:032x}", token.session.0) && line["seq"] == token.seq;
-    wait_until("all have applied it", WAIT_MAX, || (0..3).all(|number| lines(&cluster, number).iter().any(|line| is_it(&line))));
+    let token: ResumeToken = line
+        .split(' ')
+        .nth(2)
+        .and_then(|token| token.parse().ok())
+        .unwrap_or_else(|| panic!("no token: {line}"));
+    let is_it = |line: &&Value| {
+        line["session"] == format!("{:032x}", token.session.0) && line["seq"] == token.seq
+    };
+    wait_until("all have applied it", WAIT_MAX, || {
+        (0..3).all(|number| lines(&cluster, number).iter().any(|line| is_it(&line)))
+    });
     paste(&line).expect_code(0);
     cluster.wait_equal();
     for number in 0..3 {
         let lines = lines(&cluster, number);
-        let ran: Vec<&Value> = lines.iter().filter(is_it).filter(|line| line["outcome"] == "done").collect();
+        let ran: Vec<&Value> =
+            lines.iter().filter(is_it).filter(|line| line["outcome"] == "done").collect();
         assert_eq!(ran.len(), 1, "{lines:#?}");
         let again = lines.iter().filter(is_it).filter(|line| line["outcome"] != "done");
-        again.for_each(|line| assert_eq!((&line["outcome"], &line["first"]), (&json!("repeated"), &ran[0]["index"])));
+        again.for_each(|line| {
+            assert_eq!((&line["outcome"], &line["first"]), (&json!("repeated"), &ran[0]["index"]))
+        });
     }
 }
 
@@ -135,7 +166,8 @@ fn a_trace_that_cannot_be_written_ends_and_its_node_continues() {
     fs::create_dir(&place).expect("a directory");
     let disk = SmallDisk::mount(&place, 1 << 20);
     cluster.nodes[0].wrapper = disk.wrapper();
-    cluster.nodes[0].run_args = vec!["--apply-trace".into(), place.join("trace").display().to_string()];
+    cluster.nodes[0].run_args =
+        vec!["--apply-trace".into(), place.join("trace").display().to_string()];
     cluster.start_all();
     cluster.wait_healthy();
     cluster.kvcli(["put", "k", "1"]).expect_code(0);
@@ -149,13 +181,16 @@ fn a_trace_that_cannot_be_written_ends_and_its_node_continues() {
     disk.free();
     client.put("k", "after").expect("the node serves");
     let before = fs::read_to_string(disk.path("trace")).expect("a trace");
-    // The trace has ended without a gap. After a restart it continues with the entries that the log still holds.
+    // The trace has ended without a gap. After a restart it continues with the entries that the log
+    // still holds.
     assert!(before.lines().count() < 101, "{before}");
     cluster.kill(0);
     cluster.start_node(0);
     cluster.wait_healthy();
     client.put("k", "at last").expect("the node serves");
-    wait_until("it goes on", WAIT_MAX, || fs::read_to_string(disk.path("trace")).is_ok_and(|text| text.lines().count() >= 103));
+    wait_until("it goes on", WAIT_MAX, || {
+        fs::read_to_string(disk.path("trace")).is_ok_and(|text| text.lines().count() >= 103)
+    });
 }
 
 #[test]
@@ -164,6 +199,10 @@ fn a_file_that_is_not_a_trace_is_refused_and_left_unchanged() {
     fs::write(path(&cluster, 0), "milk\n").expect("a file");
     cluster.start_node(0);
     assert_eq!(cluster.wait_end(0).code(), Some(78), "{}", cluster.log(0));
-    assert!(cluster.log(0).contains("it is not an apply trace; name a new file"), "{}", cluster.log(0));
+    assert!(
+        cluster.log(0).contains("it is not an apply trace; name a new file"),
+        "{}",
+        cluster.log(0)
+    );
     assert_eq!(fs::read_to_string(path(&cluster, 0)).expect("a file"), "milk\n");
 }

@@ -1,4 +1,5 @@
-//! Twenty attacks of an outsider, who reaches all ports of a cluster and knows its id, its members and their disk ids. docs/operate/security.md has the same list.
+//! Twenty attacks of an outsider, who reaches all ports of a cluster and knows its id, its members
+//! and their disk ids. docs/operate/security.md has the same list.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +12,10 @@ use tests::wait::{WAIT_MAX, repeat};
 use tests::{Cluster, place, process, raw};
 use tls::Socket;
 use wire::limits::FRAME_BODY_LEN_MAX;
-use wire::{AccessToken, CallId, FrameBuffer, Hello, Kind, MemberChange, Op, Reply, Request, Scan, SessionId, UserOp};
+use wire::{
+    AccessToken, CallId, FrameBuffer, Hello, Kind, MemberChange, Op, Reply, Request, Scan,
+    SessionId, UserOp,
+};
 
 use crate::tls::Secure;
 
@@ -35,12 +39,17 @@ enum Target {
 /// More than elections add during a test.
 const TERMS_AHEAD: u64 = 1000;
 
-/// All attacks, on the present leader. Those on the port of the nodes are made in the name of the member with this number.
+/// All attacks, on the present leader. Those on the port of the nodes are made in the name of the
+/// member with this number.
 fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20] {
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
     let term = Term(cluster.status().term() + TERMS_AHEAD);
-    let greeting = raw::forged_greeting(&cluster.nodes[member], &raw::identity(&cluster.nodes[member]), raw::identity(node).node);
+    let greeting = raw::forged_greeting(
+        &cluster.nodes[member],
+        &raw::identity(&cluster.nodes[member]),
+        raw::identity(node).node,
+    );
     let to_peer = |name, bytes, aim| Attack { name, address: node.peer_addr.clone(), bytes, aim };
     let raft = |name, message| {
         let mut bytes = greeting.clone();
@@ -50,33 +59,69 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
     let client = |name, token: Option<&str>, request: Request<'_>| {
         let mut bytes = Vec::new();
         let token = token.map(|token| AccessToken(token.to_owned()));
-        wire::encode_hello(&Hello::Client { cluster_id: Some(raw::identity(node).cluster_id), token }, &mut bytes);
+        wire::encode_hello(
+            &Hello::Client { cluster_id: Some(raw::identity(node).cluster_id), token },
+            &mut bytes,
+        );
         wire::encode_request(1, &request, &mut bytes);
         Attack { name, address: node.client_addr.clone(), bytes, aim: Target::Answer }
     };
     let write = |name, session, op| {
         let mut command = Vec::new();
-        let call = CallId { session: SessionId(session), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let call = CallId {
+            session: SessionId(session),
+            birth_index: Index(1),
+            seq: 1,
+            first_unanswered: 1,
+        };
         wire::encode_write(&call, &op, &mut command);
         client(name, None, Request::Write { command: &command })
     };
     let http = |name, method, body: &str| {
         let address = cluster.http_addr(leader);
-        let head = format!("{method} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}", body.len());
+        let head = format!(
+            "{method} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}",
+            body.len()
+        );
         Attack { name, address, bytes: format!("{head}\r\n\r\n{body}").into(), aim: Target::Answer }
     };
     let mut join = Vec::new();
     wire::encode_hello(&Hello::Join { name: "n4".to_owned() }, &mut join);
     let far = EntryId { index: Index(1 << 20), term };
-    let n4 = MemberChange::Add { name: "n4".to_owned(), peer_addr: "127.0.0.1:9".to_owned(), learner: true };
+    let n4 = MemberChange::Add {
+        name: "n4".to_owned(),
+        peer_addr: "127.0.0.1:9".to_owned(),
+        learner: true,
+    };
     let all_keys = Scan { stale: true, keys_only: false, from: b"", to: None, limit: None };
     [
         to_peer("greeting as a member", greeting.clone(), Target::Answer),
-        raft("heartbeat of a huge term", Message::Heartbeat { term: Term(term.0 + (1 << 31)), leader_commit: Index(0), read_tag: None }),
-        raft("vote request", Message::RequestVote { term, last_log_index: far.index, last_log_term: term, transfer: true }),
+        raft(
+            "heartbeat of a huge term",
+            Message::Heartbeat {
+                term: Term(term.0 + (1 << 31)),
+                leader_commit: Index(0),
+                read_tag: None,
+            },
+        ),
+        raft(
+            "vote request",
+            Message::RequestVote {
+                term,
+                last_log_index: far.index,
+                last_log_term: term,
+                transfer: true,
+            },
+        ),
         raft(
             "append of a new leader",
-            Message::Append { term, prev_log_index: far.index, prev_log_term: term, leader_commit: far.index, entries: Vec::new() },
+            Message::Append {
+                term,
+                prev_log_index: far.index,
+                prev_log_term: term,
+                leader_commit: far.index,
+                entries: Vec::new(),
+            },
         ),
         raft("offer of a snapshot", Message::InstallSnapshot { term, last_included: far }),
         raft("order to stand for election", Message::TimeoutNow { term }),
@@ -91,14 +136,24 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
         http("write over HTTP", "PUT /kv/secret", "of an outsider"),
         to_peer("frame of 2 GiB", vec![0xff, 0xff, 0xff, 0x7f, 1, 2, 3, 4, 1], Target::Harm),
         to_peer("bytes that are no frame", vec![0; 5000], Target::Harm),
-        to_peer("half a handshake, left open", client_hello[..client_hello.len() / 2].to_owned(), Target::Harm),
+        to_peer(
+            "half a handshake, left open",
+            client_hello[..client_hello.len() / 2].to_owned(),
+            Target::Harm,
+        ),
         to_peer("recorded handshake, repeated", client_hello.to_owned(), Target::Harm),
         client("guessed token", Some("guess"), Request::Get { key: b"secret" }),
     ]
 }
 
-/// Makes an attack on so many connections at once, each in the next of these ways: without TLS, or with a certificate. Returns whether it has succeeded.
-fn succeeds(cluster: &Cluster, attack: &Attack, ways: &[Option<tls::Client>], connections: usize) -> bool {
+/// Makes an attack on so many connections at once, each in the next of these ways: without TLS, or
+/// with a certificate. Returns whether it has succeeded.
+fn succeeds(
+    cluster: &Cluster,
+    attack: &Attack,
+    ways: &[Option<tls::Client>],
+    connections: usize,
+) -> bool {
     let host = attack.address.split(':').next().expect("a host");
     let connect = |way: &Option<tls::Client>| {
         let stream = TcpStream::connect(&attack.address).expect("the node listens");
@@ -124,8 +179,12 @@ fn wait_for_outcome(cluster: &Cluster, attack: &Attack, socket: &mut Socket<TcpS
                 answer.extend_from_slice(&bytes[..count]);
                 if let Target::Answer = aim { is_obeyed(&answer) } else { None }
             }
-            (Err(error), aim) if [ErrorKind::WouldBlock, ErrorKind::TimedOut, ErrorKind::Interrupted].contains(&error.kind()) => {
-                matches!(aim, Target::Term(term) if term.0 <= cluster.status().term()).then_some(true)
+            (Err(error), aim)
+                if [ErrorKind::WouldBlock, ErrorKind::TimedOut, ErrorKind::Interrupted]
+                    .contains(&error.kind()) =>
+            {
+                matches!(aim, Target::Term(term) if term.0 <= cluster.status().term())
+                    .then_some(true)
             }
             (Err(_), _) => Some(false),
         };
@@ -149,7 +208,10 @@ fn is_obeyed(answer: &[u8]) -> Option<bool> {
             Kind::Reply => {
                 let (_, reply) = wire::decode_reply(frame).expect("a reply");
                 use Reply::{Changed, Page, Transferred, Value, Written};
-                return Some(matches!(reply, Written(_) | Value { .. } | Page(_) | Changed { .. } | Transferred { .. }));
+                return Some(matches!(
+                    reply,
+                    Written(_) | Value { .. } | Page(_) | Changed { .. } | Transferred { .. }
+                ));
             }
             kind => return Some(kind != Kind::Refused),
         }
@@ -160,7 +222,8 @@ fn is_obeyed(answer: &[u8]) -> Option<bool> {
 /// The first bytes of a client with this certificate.
 fn record_client_hello(client: &tls::Client) -> Vec<u8> {
     let listener = TcpListener::bind((place::loopback(), 0)).expect("a free port");
-    let stream = TcpStream::connect(listener.local_addr().expect("an address")).expect("it listens");
+    let stream =
+        TcpStream::connect(listener.local_addr().expect("an address")).expect("it listens");
     client.connect(stream, "n1").expect("a valid name").flush().expect("it is sent");
     let mut bytes = Vec::new();
     listener.accept().expect("a connection").0.read_to_end(&mut bytes).expect("its first bytes");
@@ -169,9 +232,13 @@ fn record_client_hello(client: &tls::Client) -> Vec<u8> {
 
 /// The attacks in the page, and whether it says that they succeed without TLS.
 fn page() -> Vec<(&'static str, bool)> {
-    let rows = include_str!("../../docs/operate/security.md").lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"));
+    let rows = include_str!("../../docs/operate/security.md")
+        .lines()
+        .filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"));
     let rows = rows.filter_map(|row| Some((row.split(" | ").next()?, row.rsplit(" | ").next()?)));
-    rows.filter(|(_, last)| ["yes", "no"].contains(last)).map(|(name, last)| (name, last == "yes")).collect()
+    rows.filter(|(_, last)| ["yes", "no"].contains(last))
+        .map(|(name, last)| (name, last == "yes"))
+        .collect()
 }
 
 #[test]
@@ -182,15 +249,25 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
     secure.cluster.start_all_calm(CALM_TICKS);
     let cluster = &secure.cluster;
     // Once there are users, clients may connect without a certificate, to show a token.
-    for args in [&["put", "secret", "of alice"][..], &["user", "add", "alice"], &["user", "grant", "alice", "admin", "--all"]] {
+    for args in [
+        &["put", "secret", "of alice"][..],
+        &["user", "add", "alice"],
+        &["user", "grant", "alice", "admin", "--all"],
+    ] {
         cluster.kvcli(args).expect_code(0);
     }
 
     let member = cluster.follower();
     let other_ca = cluster.path().join("other");
     for args in [&["init"][..], &["node", &cluster.nodes[member].name]] {
-        CommandOutput::kvnode(["certs"].iter().chain(args).map(AsRef::as_ref).chain(["--certs-dir".as_ref(), other_ca.as_os_str()]))
-            .expect_code(0);
+        CommandOutput::kvnode(
+            ["certs"]
+                .iter()
+                .chain(args)
+                .map(AsRef::as_ref)
+                .chain(["--certs-dir".as_ref(), other_ca.as_os_str()]),
+        )
+        .expect_code(0);
     }
     let ca = secure.certs.join("ca.crt");
     let load = |dir: &std::path::Path, name: &str| {
@@ -201,7 +278,12 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
     let client_hello = record_client_hello(&alice);
     let of_other_ca = load(&other_ca, &format!("node-{}", cluster.nodes[member].name));
     // The certificate of a client opens the port for clients, but not the one for nodes.
-    let ways = [None, Some(tls::Client::load(&ca, None).expect("a good file")), Some(of_other_ca), Some(alice)];
+    let ways = [
+        None,
+        Some(tls::Client::load(&ca, None).expect("a good file")),
+        Some(of_other_ca),
+        Some(alice),
+    ];
 
     let state = || {
         let keys = |number| cluster.kvcli_at([number], ["scan"]).expect_code(0).stdout;
@@ -212,17 +294,25 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
     for attack in attacks(cluster, member, &client_hello) {
         let is_for_peers = attack.address == cluster.nodes[cluster.leader()].peer_addr;
         let ways = if is_for_peers { &ways[..] } else { &ways[..3] };
-        let connections = if let Target::Harm = attack.aim { 150 } else { 12 }; // the port for nodes accepts 128
+        // the port for nodes accepts 128
+        let connections = if let Target::Harm = attack.aim { 150 } else { 12 };
         assert!(!succeeds(cluster, &attack, ways, connections), "{} succeeds", attack.name);
         assert_eq!(state(), state_before, "{} has changed something", attack.name);
-        let grown = memory().iter().zip(memory_before).all(|(now, before)| *now < before + (32 << 10));
+        let grown =
+            memory().iter().zip(memory_before).all(|(now, before)| *now < before + (32 << 10));
         assert!(grown, "{}: {memory_before:?} KiB grew to {:?} KiB", attack.name, memory());
     }
 
-    // With the right certificate they succeed: so that is all that was missing. From now on the member itself is refused.
+    // With the right certificate they succeed: so that is all that was missing. From now on the
+    // member itself is refused.
     let of_member = load(&secure.certs, &format!("node-{}", cluster.nodes[member].name));
-    for (name, certificate) in [("read of a key", ways[3].clone()), ("greeting as a member", Some(of_member))] {
-        let attack = attacks(cluster, member, &client_hello).into_iter().find(|attack| attack.name == name).expect("an attack");
+    for (name, certificate) in
+        [("read of a key", ways[3].clone()), ("greeting as a member", Some(of_member))]
+    {
+        let attack = attacks(cluster, member, &client_hello)
+            .into_iter()
+            .find(|attack| attack.name == name)
+            .expect("an attack");
         assert!(succeeds(cluster, &attack, &[certificate], 1), "{name} fails");
     }
 }
@@ -230,7 +320,9 @@ fn with_tls_no_attack_of_an_outsider_succeeds() {
 #[test]
 fn without_tls_those_attacks_succeed_that_the_page_names() {
     let mut secure = Secure::prepare(3);
-    let client_hello = record_client_hello(&tls::Client::load(&secure.certs.join("ca.crt"), None).expect("a good file"));
+    let client_hello = record_client_hello(
+        &tls::Client::load(&secure.certs.join("ca.crt"), None).expect("a good file"),
+    );
     let cluster = &mut secure.cluster;
     cluster.nodes.iter_mut().for_each(|node| node.run_args.clear());
     cluster.serve_http();
@@ -248,13 +340,18 @@ fn without_tls_those_attacks_succeed_that_the_page_names() {
         if name == "guessed token" {
             // Until there are users, nobody needs one.
             let file = cluster.path().join("token").display().to_string();
-            for args in [&["add", "ann"][..], &["token", "ann", &file], &["grant", "ann", "admin", "--all"]] {
+            for args in
+                [&["add", "ann"][..], &["token", "ann", &file], &["grant", "ann", "admin", "--all"]]
+            {
                 cluster.kvcli(["user"].iter().chain(args)).expect_code(0);
             }
         }
-        let attempt = || succeeds(cluster, &attacks(cluster, member, &client_hello)[number], &[None], 1);
+        let attempt =
+            || succeeds(cluster, &attacks(cluster, member, &client_hello)[number], &[None], 1);
         match is_successful {
-            true => repeat(&format!("{name} succeeds"), || attempt().then_some(()).ok_or("it failed, perhaps in an election")),
+            true => repeat(&format!("{name} succeeds"), || {
+                attempt().then_some(()).ok_or("it failed, perhaps in an election")
+            }),
             false => assert!(!attempt(), "{name} succeeds"),
         }
     }

@@ -1,5 +1,5 @@
-//! Hundreds of clients that do not read their replies, do not finish their requests, or reconnect all the time: they get no more than their
-//! share of memory, and other clients are served.
+//! Hundreds of clients that do not read their replies, do not finish their requests, or reconnect
+//! all the time: they get no more than their share of memory, and other clients are served.
 
 use tests::client::Client;
 use tests::cluster::CALM_TICKS;
@@ -56,7 +56,11 @@ fn a_client_that_requests_64_large_values_at_once_gets_all_and_uses_little_memor
             let mut ids: Vec<u64> = Vec::new();
             while ids.len() < 64 {
                 match raw.reply() {
-                    (id, Reply::Value { value: Some(value), .. } | Reply::StaleValue { value: Some(value), .. }) => {
+                    (
+                        id,
+                        Reply::Value { value: Some(value), .. }
+                        | Reply::StaleValue { value: Some(value), .. },
+                    ) => {
                         assert_eq!(value.value.len(), MIB);
                         ids.push(id);
                     }
@@ -68,7 +72,9 @@ fn a_client_that_requests_64_large_values_at_once_gets_all_and_uses_little_memor
         }
     }
     let grown = peak_mib(&cluster) - before;
-    host::report(format!("8 clients with 64 large values each under way: {grown} MiB more at the peak"));
+    host::report(format!(
+        "8 clients with 64 large values each under way: {grown} MiB more at the peak"
+    ));
     assert!(grown < 64, "{grown} MiB more for 8 clients");
 }
 
@@ -77,14 +83,19 @@ fn clients_that_do_not_read_hold_limited_memory_and_others_are_served() {
     let cluster = node_with_values();
     let before = resident_mib(&cluster);
     let stalled = askers(&cluster, 150, &Request::Get { key: b"large" });
-    // Small replies are sent at once, large ones when the stalled clients have reached their time limit.
+    // Small replies are sent at once, large ones when the stalled clients have reached their time
+    // limit.
     cluster.kvcli(["get", "small"]).expect_code(0);
     cluster.kvcli(["put", "another", "v"]).expect_code(0);
     assert_eq!(cluster.kvcli(["get", "large"]).expect_code(0).stdout.len(), MIB);
     let grown = peak_mib(&cluster) - before;
-    host::report(format!("150 clients that do not read 64 large values each: {grown} MiB more at the peak"));
+    host::report(format!(
+        "150 clients that do not read 64 large values each: {grown} MiB more at the peak"
+    ));
     assert!(grown < 256, "{grown} MiB more for 150 clients");
-    wait_until("some are given up", WAIT_MAX, || cluster.log(0).contains("does not read its replies"));
+    wait_until("some are given up", WAIT_MAX, || {
+        cluster.log(0).contains("does not read its replies")
+    });
     drop(stalled);
     assert_eq!(cluster.kvcli(["get", "large"]).expect_code(0).stdout.len(), MIB);
 }
@@ -95,13 +106,16 @@ fn unfinished_requests_hold_limited_memory_for_a_limited_time() {
     let before = resident_mib(&cluster);
     // An incomplete request of 3 MiB.
     let part = &raw::frame(Kind::Request, &vec![0; 3 * MIB - 9])[..2 * MIB + MIB / 2];
-    let mut unfinished: Vec<Raw> = (0..200).map(|_| Raw::client(&cluster.nodes[0].client_addr).0).collect();
+    let mut unfinished: Vec<Raw> =
+        (0..200).map(|_| Raw::client(&cluster.nodes[0].client_addr).0).collect();
     unfinished.iter_mut().for_each(|raw| raw.send(part));
     // Complete requests are served at the same time, even large ones.
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     client.put("large", vec![b'w'; MIB]).expect("undamaged data");
     let grown = peak_mib(&cluster) - before;
-    host::report(format!("200 clients in the middle of a request of 3 MiB: {grown} MiB more at the peak"));
+    host::report(format!(
+        "200 clients in the middle of a request of 3 MiB: {grown} MiB more at the peak"
+    ));
     assert!(grown < 384, "{grown} MiB more for 200 unfinished requests");
     for mut raw in unfinished {
         assert!(raw.frame_or_end(2 * WAIT_MAX).is_none(), "an answer to half a request");
@@ -122,12 +136,14 @@ fn waiting_scans_of_disconnected_clients_are_not_opened() {
     }
     let others = || (0..3).filter(move |number| *number != leader);
     others().for_each(|number| cluster.pause(number));
-    let scan = Request::Scan(Scan { stale: false, keys_only: false, from: b"", to: None, limit: None });
+    let scan =
+        Request::Scan(Scan { stale: false, keys_only: false, from: b"", to: None, limit: None });
     for _ in 0..300 {
         let (mut raw, _) = Raw::client(&cluster.nodes[leader].client_addr);
         raw.request(1, &scan);
     }
-    // When the node answers a later client, it has handled the earlier requests and the ends of their connections.
+    // When the node answers a later client, it has handled the earlier requests and the ends of
+    // their connections.
     let (mut last, _) = Raw::client(&cluster.nodes[leader].client_addr);
     last.request(1, &Request::GetStale { key: b"a" });
     last.reply();

@@ -12,7 +12,15 @@ use crate::members::{join, wait_for_voters};
 
 fn restore(file: &Path, dir: &Path, member: &str) -> CommandOutput {
     let [file, dir] = [file, dir].map(|path| path.display().to_string());
-    CommandOutput::kvnode(["restore", "--backup", &file, "--data-dir", &dir, "--new-cluster", member])
+    CommandOutput::kvnode([
+        "restore",
+        "--backup",
+        &file,
+        "--data-dir",
+        &dir,
+        "--new-cluster",
+        member,
+    ])
 }
 
 fn backup(cluster: &Cluster, name: &str) -> PathBuf {
@@ -36,7 +44,8 @@ fn restored(file: &Path) -> Cluster {
 fn keys(cluster: &Cluster) -> Vec<serde_json::Value> {
     let dump = cluster.kvcli(["dump", "-o", "jsonl"]).expect_code(0).stdout;
     let documents = dump.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let mut documents: Vec<serde_json::Value> = documents.map(|line| serde_json::from_slice(line).expect("json")).collect();
+    let mut documents: Vec<serde_json::Value> =
+        documents.map(|line| serde_json::from_slice(line).expect("json")).collect();
     for field in ["modified", "version", "remaining_ms"] {
         documents.iter_mut().for_each(|document| document[field] = 0.into());
     }
@@ -59,7 +68,8 @@ fn a_backup_beside_a_writer_shows_one_point_in_time() {
 #[test]
 fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     let old = Cluster::start(3);
-    old.kvcli_reading(b"a\t1\nb\t\nc\t\xff\x00\n{\"key\":\"d\",\"value\":\"\\n\"}\n", ["load"]).expect_code(0);
+    old.kvcli_reading(b"a\t1\nb\t\nc\t\xff\x00\n{\"key\":\"d\",\"value\":\"\\n\"}\n", ["load"])
+        .expect_code(0);
     old.kvcli(["append", "a", "2"]).expect_code(0);
     old.kvcli(["put", "--ttl", "1h", "leased", "stays"]).expect_code(0);
     (0..5).for_each(|_| drop(old.kvcli(["put", "deleted", "v"]).expect_code(0)));
@@ -67,13 +77,21 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     // A client of the old cluster whose call may still be on its way.
     let (_, welcome) = Raw::client(&old.nodes[0].client_addr);
     let mut command = Vec::new();
-    let call = CallId { session: SessionId(7), birth_index: welcome.applied_index, seq: 1, first_unanswered: 1 };
+    let call = CallId {
+        session: SessionId(7),
+        birth_index: welcome.applied_index,
+        seq: 1,
+        first_unanswered: 1,
+    };
     wire::encode_write(&call, &Op::Append { key: b"a", value: b"3" }, &mut command);
     let file = backup(&old, "all");
     let expected = keys(&old);
     old.kvcli_reading("later\tv\n".repeat(50).as_bytes(), ["load"]).expect_code(0);
     let status = old.status();
-    let last = (1..=3).filter_map(|node| status.number(&format!("n{node}"), "commit_index")).max().expect("a position");
+    let last = (1..=3)
+        .filter_map(|node| status.number(&format!("n{node}"), "commit_index"))
+        .max()
+        .expect("a position");
 
     let mut new = restored(&file);
     let (mut client, welcome) = Raw::client(&new.nodes[0].client_addr);
@@ -82,14 +100,22 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     assert!(!new.kvcli(["lease", "list"]).expect_code(0).stdout.is_empty());
     // It does not wait for the machines that were lost.
     let endpoints = format!("{},{}", place::loopback(), new.endpoints());
-    CommandOutput::run(new.kvcli_command(&endpoints, ["watch", "--since", &last.to_string(), "--timeout", "1h"]), b"").expect_code(7);
-    new.kvcli_reading(format!("check a unchanged-since {last}\nput a 4\n").as_bytes(), ["txn"]).expect_code(1);
+    CommandOutput::run(
+        new.kvcli_command(&endpoints, ["watch", "--since", &last.to_string(), "--timeout", "1h"]),
+        b"",
+    )
+    .expect_code(7);
+    new.kvcli_reading(format!("check a unchanged-since {last}\nput a 4\n").as_bytes(), ["txn"])
+        .expect_code(1);
 
-    // This client would have connected to the new cluster without noticing. Its old call does not run.
+    // This client would have connected to the new cluster without noticing. Its old call does not
+    // run.
     client.request(1, &Request::Write { command: &command });
     assert_eq!(client.reply(), (1, Reply::SessionExpired));
-    let document: serde_json::Value =
-        serde_json::from_slice(&new.kvcli(["-o", "json", "put", "deleted", "v"]).expect_code(0).stdout).expect("json");
+    let document: serde_json::Value = serde_json::from_slice(
+        &new.kvcli(["-o", "json", "put", "deleted", "v"]).expect_code(0).stdout,
+    )
+    .expect("json");
     assert!(document["version"].as_u64() > Some(5), "it repeats a version: {document}");
     new.kvcli(["delete", "deleted"]).expect_code(0);
 
@@ -108,25 +134,33 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
 fn a_wrong_file_or_directory_is_refused_and_nothing_is_changed() {
     let cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    let (file, empty, member) = (backup(&cluster, "all"), cluster.path().join("empty"), "n1=127.0.0.1:7217");
+    let (file, empty, member) =
+        (backup(&cluster, "all"), cluster.path().join("empty"), "n1=127.0.0.1:7217");
     let good = std::fs::read(&file).expect("a backup");
     let mut changed = good.clone();
     changed[80] ^= 1;
     let wrong = cluster.path().join("wrong");
-    for (bytes, why) in [(&good[..good.len() - 1], "truncated at offset"), (&changed, "damaged at offset 64"), (b"k\tv\n", "not a backup")]
-    {
+    for (bytes, why) in [
+        (&good[..good.len() - 1], "truncated at offset"),
+        (&changed, "damaged at offset 64"),
+        (b"k\tv\n", "not a backup"),
+    ] {
         std::fs::write(&wrong, bytes).expect("a file");
-        restore(&wrong, &empty, member).expect_code(65).expect_output(&["wrong cannot be restored", why]);
+        restore(&wrong, &empty, member)
+            .expect_code(65)
+            .expect_output(&["wrong cannot be restored", why]);
     }
     restore(&cluster.path().join("missing"), &empty, member).expect_code(74);
     assert!(!empty.exists());
 
     // The limit of a file's length stands for a full disk. Afterwards the same command works.
     let mut limited = programs::command("bash");
-    let script = "trap '' XFSZ; ulimit -f 8; exec \"$0\" restore --backup \"$1\" --data-dir \"$2\" --new-cluster \"$3\"";
+    let script = "trap '' XFSZ; ulimit -f 8; exec \"$0\" restore --backup \"$1\" --data-dir \
+                  \"$2\" --new-cluster \"$3\"";
     limited.args(["-c", script]).arg(programs::kvnode()).args([&file, &empty]).arg(member);
     CommandOutput::run(limited, b"").expect_code(74).expect_output(&["cannot write to"]);
-    let run = ["run", "--name=n1", "--cluster", member, "--data-dir", empty.to_str().expect("text")];
+    let run =
+        ["run", "--name=n1", "--cluster", member, "--data-dir", empty.to_str().expect("text")];
     CommandOutput::kvnode(run).expect_code(78).expect_output(&["`kvnode restore` was interrupted"]);
     restore(&file, &empty, member).expect_code(0);
     std::fs::write(empty.join("restoring"), "").expect("as if it was killed before its last step");
@@ -134,7 +168,9 @@ fn a_wrong_file_or_directory_is_refused_and_nothing_is_changed() {
     restore(&file, &empty, member).expect_code(78).expect_output(&["holds the data of n1"]);
 
     let dir = cluster.nodes[0].data_dir.clone();
-    restore(&file, &dir, member).expect_code(75).expect_output(&["in use by process", &cluster.pid(0).to_string()]);
+    restore(&file, &dir, member)
+        .expect_code(75)
+        .expect_output(&["in use by process", &cluster.pid(0).to_string()]);
     let mut cluster = cluster;
     cluster.kill(0);
     restore(&file, &dir, member).expect_code(78).expect_output(&["holds the data of n1"]);
@@ -148,7 +184,20 @@ fn positions_and_versions_rise_through_restores_and_recoveries_and_locks_end() {
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let file = cluster.path().join("locked");
     let [kvcli, path] = [programs::kvcli(), file.clone()].map(|path| path.display().to_string());
-    cluster.kvcli(["lock", "job", "--ttl", "1h", "--", &kvcli, "--endpoints", &cluster.endpoints(), "backup", &path]).expect_code(0);
+    cluster
+        .kvcli([
+            "lock",
+            "job",
+            "--ttl",
+            "1h",
+            "--",
+            &kvcli,
+            "--endpoints",
+            &cluster.endpoints(),
+            "backup",
+            &path,
+        ])
+        .expect_code(0);
     let dir = cluster.nodes[0].data_dir.clone();
     for step in ["restore", "restore", "recover", "restore"] {
         let before = cluster.clerk().put("k", "v").expect("it serves");
@@ -163,7 +212,10 @@ fn positions_and_versions_rise_through_restores_and_recoveries_and_locks_end() {
         cluster.start_all();
         for key in ["k", step] {
             let after = cluster.clerk().put(key, "v").expect("it serves");
-            assert!(before.position.0 + 1000 < after.position.0.min(after.version), "{step}: {before:?}, then {after:?}");
+            assert!(
+                before.position.0 + 1000 < after.position.0.min(after.version),
+                "{step}: {before:?}, then {after:?}"
+            );
         }
         assert_eq!(cluster.kvcli(["lock", "--list"]).expect_code(0).stdout, b"");
     }
@@ -171,13 +223,17 @@ fn positions_and_versions_rise_through_restores_and_recoveries_and_locks_end() {
 
 #[test]
 fn a_backup_of_an_older_version_is_restored_with_a_warning() {
-    let (mut writer, mut record, mut bytes) = (backup::Writer::new(raft::ClusterId(1), raft::Index(9), 0, None), Vec::new(), Vec::new());
-    wire::image::KeyImage { version: 1, modified: raft::Index(9), key: b"k", value: b"v" }.encode(None, &mut record);
+    let (mut writer, mut record, mut bytes) =
+        (backup::Writer::new(raft::ClusterId(1), raft::Index(9), 0, None), Vec::new(), Vec::new());
+    wire::image::KeyImage { version: 1, modified: raft::Index(9), key: b"k", value: b"v" }
+        .encode(None, &mut record);
     writer.push(&record, &mut bytes).and_then(|()| writer.finish(&mut bytes)).expect("a backup");
     let dir = place::directory();
     let file = dir.path().join("old");
     std::fs::write(&file, bytes).expect("a file");
-    restore(&file, &dir.path().join("n1"), "n1=127.0.0.1:7217").expect_code(0).expect_output(&["no users", "--admin-token-file"]);
+    restore(&file, &dir.path().join("n1"), "n1=127.0.0.1:7217")
+        .expect_code(0)
+        .expect_output(&["no users", "--admin-token-file"]);
     assert_eq!(restored(&file).kvcli(["get", "k"]).expect_code(0).stdout, b"v");
 }
 
@@ -186,10 +242,18 @@ fn keys_with_a_prefix_are_loaded_from_a_backup_or_a_dump_with_their_remaining_ti
     let cluster = Cluster::start(1);
     cluster.kvcli_reading(b"app/a\t1\nother\t2\n", ["load"]).expect_code(0);
     cluster.kvcli(["put", "--ttl", "1h", "app/b", "3"]).expect_code(0);
-    for input in [&["backup", "-"][..], &["dump", "-o", "jsonl"]].map(|args| cluster.kvcli(args).expect_code(0).stdout) {
+    for input in [&["backup", "-"][..], &["dump", "-o", "jsonl"]]
+        .map(|args| cluster.kvcli(args).expect_code(0).stdout)
+    {
         cluster.kvcli(["delete", "--all"]).expect_code(0);
-        cluster.kvcli_reading(&input, ["load", "--prefix", "app/"]).expect_code(0).expect_output(&["1 keys had a lease"]);
-        assert_eq!(cluster.kvcli(["dump"]).expect_output(&["1 keys have a lease"]).stdout, b"app/a\t1\napp/b\t3\n");
+        cluster
+            .kvcli_reading(&input, ["load", "--prefix", "app/"])
+            .expect_code(0)
+            .expect_output(&["1 keys had a lease"]);
+        assert_eq!(
+            cluster.kvcli(["dump"]).expect_output(&["1 keys have a lease"]).stdout,
+            b"app/a\t1\napp/b\t3\n"
+        );
     }
 }
 
@@ -205,8 +269,16 @@ fn bash(dir: &Path, script: &str) -> CommandOutput {
 #[test]
 fn the_timer_deletes_old_backups_only_after_a_new_one() {
     let (mut cluster, dir) = (Cluster::start(1), place::directory());
-    let script = format!("KVCLI_ENDPOINTS={} sh {}/../packaging/systemd/backup .", cluster.endpoints(), env!("CARGO_MANIFEST_DIR"));
-    bash(dir.path(), &format!("touch mine kvraft-1{{1,2}}Z.backup; {script} 2; test -e kvraft-12Z.backup")).expect_code(0);
+    let script = format!(
+        "KVCLI_ENDPOINTS={} sh {}/../packaging/systemd/backup .",
+        cluster.endpoints(),
+        env!("CARGO_MANIFEST_DIR")
+    );
+    bash(
+        dir.path(),
+        &format!("touch mine kvraft-1{{1,2}}Z.backup; {script} 2; test -e kvraft-12Z.backup"),
+    )
+    .expect_code(0);
     bash(dir.path(), &format!("{script} 0")).expect_code(2);
     cluster.kill_all();
     bash(dir.path(), &format!("KVCLI_TIMEOUT=100ms {script} 1")).expect_code(3);
@@ -217,11 +289,21 @@ fn the_timer_deletes_old_backups_only_after_a_new_one() {
 fn the_drill_works_as_it_is_printed() {
     let blocks = include_str!("../../docs/operate/drill.md").split("```sh\n").skip(1);
     let script: String = blocks.filter_map(|rest| rest.split("```").next()).collect();
-    let ran = bash(place::directory().path(), &script.replace("127.0.0.1", &place::loopback().to_string())).expect_code(0);
+    let ran = bash(
+        place::directory().path(),
+        &script.replace("127.0.0.1", &place::loopback().to_string()),
+    )
+    .expect_code(0);
     let said = String::from_utf8_lossy(&ran.stdout);
-    for text in
-        ["app may not back up: 5", "2 users and 2 leases", "app is refused: 5", "watcher: 5", "tokens rise", "color: green", "3/3 voters"]
-    {
+    for text in [
+        "app may not back up: 5",
+        "2 users and 2 leases",
+        "app is refused: 5",
+        "watcher: 5",
+        "tokens rise",
+        "color: green",
+        "3/3 voters",
+    ] {
         assert!(said.contains(text), "no {text:?} in {said}\n{}", ran.stderr);
     }
 }

@@ -33,17 +33,30 @@ fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
     for (round, (line, why)) in (0..).zip(bad) {
         let (first, behind) = (round * 200, round * 200 + 100);
         let path = cluster.path().join("lines");
-        let input = |line: &[u8]| [&lines(first..behind), line, b"\n", &lines(behind..first + 200)].concat();
+        let input = |line: &[u8]| {
+            [&lines(first..behind), line, b"\n", &lines(behind..first + 200)].concat()
+        };
         std::fs::write(&path, input(line)).expect("a file");
         let load = |more: &[&str]| {
-            let args = [OsStr::new("load"), path.as_os_str()].into_iter().chain(more.iter().map(OsStr::new));
+            let args = [OsStr::new("load"), path.as_os_str()]
+                .into_iter()
+                .chain(more.iter().map(OsStr::new));
             cluster.kvcli(args)
         };
-        let ran = load(&[]).expect_code(2).expect_output(&["line 101: ", why, "\n100 lines done, resume with --from-line 101\n"]);
+        let ran = load(&[]).expect_code(2).expect_output(&[
+            "line 101: ",
+            why,
+            "\n100 lines done, resume with --from-line 101\n",
+        ]);
         assert!(ran.stdout.is_empty() && ran.stderr.len() < 300, "{ran}");
         let ran = load(&["-o", "json"]).expect_code(2);
-        let error: serde_json::Value = serde_json::from_str(&ran.stderr).unwrap_or_else(|error| panic!("{error}\n{ran}"));
-        assert_eq!((error["code"].as_u64(), error["outcome"].as_str()), (Some(2), Some("not_done")), "{ran}");
+        let error: serde_json::Value =
+            serde_json::from_str(&ran.stderr).unwrap_or_else(|error| panic!("{error}\n{ran}"));
+        assert_eq!(
+            (error["code"].as_u64(), error["outcome"].as_str()),
+            (Some(2), Some("not_done")),
+            "{ran}"
+        );
         assert_eq!(dump(&cluster), lines(0..behind), "all before it, and nothing else");
         let mended = lines(behind..behind + 1); // the same as the next line
         std::fs::write(&path, input(mended.strip_suffix(b"\n").expect("a line"))).expect("a file");
@@ -58,11 +71,19 @@ fn a_dump_to_a_full_disk_ends_with_74_and_never_looks_complete() {
     cluster.kvcli_reading(&lines(0..1000), ["load"]).expect_code(0);
     for args in [&["dump"][..], &["dump", "-o", "jsonl"], &["scan"], &["get", "key 00001"]] {
         let mut command = cluster.kvcli_command(&cluster.endpoints(), args);
-        command.stdin(Stdio::null()).stderr(Stdio::piped()).stdout(OpenOptions::new().write(true).open("/dev/full").expect("/dev/full"));
-        let output = process::spawn(command).and_then(std::process::Child::wait_with_output).expect("kvcli runs");
+        command
+            .stdin(Stdio::null())
+            .stderr(Stdio::piped())
+            .stdout(OpenOptions::new().write(true).open("/dev/full").expect("/dev/full"));
+        let output = process::spawn(command)
+            .and_then(std::process::Child::wait_with_output)
+            .expect("kvcli runs");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(74), "{args:?}: {stderr}");
-        assert!(stderr.contains("standard output") && !stderr.contains("as of position"), "{args:?}: {stderr}");
+        assert!(
+            stderr.contains("standard output") && !stderr.contains("as of position"),
+            "{args:?}: {stderr}"
+        );
     }
     assert_eq!(dump(&cluster), lines(0..1000));
 }
@@ -75,18 +96,29 @@ fn a_file_may_have_any_name() {
         std::fs::write(&path, b"k\tfrom a file\n").expect("a file");
         cluster.kvcli([OsStr::new("load"), path.as_os_str()]).expect_code(0);
         assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"from a file");
-        cluster.kvcli([OsStr::new("put"), OsStr::new("j"), OsStr::new("--file"), path.as_os_str()]).expect_code(0);
+        cluster
+            .kvcli([OsStr::new("put"), OsStr::new("j"), OsStr::new("--file"), path.as_os_str()])
+            .expect_code(0);
         assert_eq!(cluster.kvcli(["get", "j"]).expect_code(0).stdout, b"k\tfrom a file\n");
 
         std::fs::remove_file(&path).expect("it exists");
         for command in [&["load"][..], &["put", "k", "--file"]] {
-            let ran = cluster.kvcli(command.iter().map(OsStr::new).chain([path.as_os_str()])).expect_code(74);
+            let ran = cluster
+                .kvcli(command.iter().map(OsStr::new).chain([path.as_os_str()]))
+                .expect_code(74);
             let ran = ran.expect_output(&["cannot read", "No such file"]);
             assert_eq!(ran.stderr.lines().count(), 1, "{ran}");
-            assert!(!ran.stderr.trim_end().contains(char::is_control), "a file's name drives the terminal\n{ran}");
+            assert!(
+                !ran.stderr.trim_end().contains(char::is_control),
+                "a file's name drives the terminal\n{ran}"
+            );
         }
     }
-    assert_eq!(dump(&cluster).iter().filter(|byte| **byte == b'\n').count(), 2, "and nothing else was written");
+    assert_eq!(
+        dump(&cluster).iter().filter(|byte| **byte == b'\n').count(),
+        2,
+        "and nothing else was written"
+    );
 }
 
 #[test]
@@ -97,9 +129,14 @@ fn the_resume_command_works_for_a_file_with_an_unusual_name() {
     CommandOutput::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
     let path = cluster.path().join(OsStr::from_bytes(b"it's\xff\n"));
     std::fs::write(&path, b"once,").expect("a file");
-    let args = ["--endpoints", &proxies.endpoints, "--timeout", "1s", "append", "k", "--file"].map(OsStr::new);
+    let args = ["--endpoints", &proxies.endpoints, "--timeout", "1s", "append", "k", "--file"]
+        .map(OsStr::new);
     let ran = proxies.unheard(|| CommandOutput::kvcli(args.into_iter().chain([path.as_os_str()])));
-    let line = ran.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: kvcli ")).unwrap_or_else(|| panic!("{ran}"));
+    let line = ran
+        .stderr
+        .lines()
+        .find_map(|line| line.strip_prefix("finish safely with: kvcli "))
+        .unwrap_or_else(|| panic!("{ran}"));
     let line = format!("exec {} --timeout 60s {line}", programs::kvcli().display());
     for _ in 0..2 {
         let mut shell = programs::command("bash");
@@ -114,11 +151,18 @@ fn a_token_settles_only_its_own_command_at_its_own_cluster() {
     let mut cluster = Cluster::prepare(1);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    let kvcli = |args: &[&str]| CommandOutput::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
+    let kvcli =
+        |args: &[&str]| CommandOutput::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["put", "k", "v"]).expect_code(0);
-    let unknown = proxies.unheard(|| kvcli(&["--timeout", "1s", "cas", "k", "--version", "1", "w"]));
-    let token = unknown.stderr.split_whitespace().skip_while(|word| *word != "--resume").nth(1).expect("a token");
+    let unknown =
+        proxies.unheard(|| kvcli(&["--timeout", "1s", "cas", "k", "--version", "1", "w"]));
+    let token = unknown
+        .stderr
+        .split_whitespace()
+        .skip_while(|word| *word != "--resume")
+        .nth(1)
+        .expect("a token");
     let before = kvcli(&["dump"]).expect_code(0).stdout;
     let others: [&[&str]; 9] = [
         &["put", "k", "w"],

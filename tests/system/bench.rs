@@ -15,7 +15,22 @@ fn number(figures: &Value, name: &str) -> u64 {
 fn every_kind_of_benchmark_load_runs_without_an_error() {
     let cluster = Cluster::start(3);
     for op in ["put", "get", "append", "mixed"] {
-        let args = ["bench", "--op", op, "--clients", "8", "--in-flight", "4", "--keys", "50", "--seconds", "1", "--warmup", "0", "--json"];
+        let args = [
+            "bench",
+            "--op",
+            op,
+            "--clients",
+            "8",
+            "--in-flight",
+            "4",
+            "--keys",
+            "50",
+            "--seconds",
+            "1",
+            "--warmup",
+            "0",
+            "--json",
+        ];
         // A machine may stall for a second.
         repeat(&format!("some of {op} is done in a second"), || {
             let ran = cluster.kvcli(args).expect_code(0);
@@ -31,26 +46,52 @@ fn every_kind_of_benchmark_load_runs_without_an_error() {
 fn a_leader_killed_under_load_causes_a_gap_and_no_error() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
-    let args = ["bench", "--clients", "8", "--keys", "50", "--seconds", "3", "--warmup", "0", "--failover", "--json"];
+    let args = [
+        "bench",
+        "--clients",
+        "8",
+        "--keys",
+        "50",
+        "--seconds",
+        "3",
+        "--warmup",
+        "0",
+        "--failover",
+        "--json",
+    ];
     let mut bench = cluster.kvcli_command(&cluster.endpoints(), args);
     bench.stdout(Stdio::piped());
     let running = process::spawn(bench).expect("kvcli runs");
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
-    wait_until("the bench writes", WAIT_MAX, || client.get("bench/0000000049").is_ok_and(|value| value.is_some()));
+    wait_until("the bench writes", WAIT_MAX, || {
+        client.get("bench/0000000049").is_ok_and(|value| value.is_some())
+    });
     cluster.kill(leader);
     let output = running.wait_with_output().expect("kvcli ends");
     let figures: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!((output.status.code(), number(&figures, "errors")), (Some(0), 0), "{figures}");
     assert!(number(&figures, "ops_per_s") > 0);
-    host::report(format!("longest time without a write: {} ms", number(&figures, "longest_gap_ms")));
+    host::report(format!(
+        "longest time without a write: {} ms",
+        number(&figures, "longest_gap_ms")
+    ));
 }
 
 #[test]
 fn watchers_of_a_bench_see_its_writes() {
     let cluster = Cluster::start(3);
-    let args = ["bench", "--clients=1", "--keys=50", "--seconds=1", "--warmup=0", "--watchers=20", "--json"];
+    let args = [
+        "bench",
+        "--clients=1",
+        "--keys=50",
+        "--seconds=1",
+        "--warmup=0",
+        "--watchers=20",
+        "--json",
+    ];
     wait_until("they see some", WAIT_MAX, || {
-        let figures: Value = serde_json::from_slice(&cluster.kvcli(args).expect_code(0).stdout).expect("JSON");
+        let figures: Value =
+            serde_json::from_slice(&cluster.kvcli(args).expect_code(0).stdout).expect("JSON");
         number(&figures, "changes_seen") > 0
     });
 }
@@ -58,9 +99,19 @@ fn watchers_of_a_bench_see_its_writes() {
 #[test]
 fn caches_of_a_bench_read_from_memory() {
     let cluster = Cluster::start(3);
-    let args = ["bench", "--op=get", "--clients=1", "--keys=50", "--seconds=1", "--warmup=0", "--caches=2", "--json"];
+    let args = [
+        "bench",
+        "--op=get",
+        "--clients=1",
+        "--keys=50",
+        "--seconds=1",
+        "--warmup=0",
+        "--caches=2",
+        "--json",
+    ];
     wait_until("a thousand reads in a row come from memory", WAIT_MAX, || {
-        let figures: Value = serde_json::from_slice(&cluster.kvcli(args).expect_code(0).stdout).expect("JSON");
+        let figures: Value =
+            serde_json::from_slice(&cluster.kvcli(args).expect_code(0).stdout).expect("JSON");
         number(&figures, "memory_percent") > 0 && figures["memory_ns"].is_u64()
     });
 }

@@ -14,7 +14,10 @@ use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, process, programs};
 
 fn cached(cluster: &Cluster, ttl: Duration) -> Cached {
-    cluster.clerk().cached("app/", CacheOptions { ttl, ..CacheOptions::default() }).expect("threads can be started")
+    cluster
+        .clerk()
+        .cached("app/", CacheOptions { ttl, ..CacheOptions::default() })
+        .expect("threads can be started")
 }
 
 fn value(cached: &Cached, key: &str) -> Option<String> {
@@ -33,7 +36,8 @@ fn wait_until_cached(cached: &Cached, key: &str) {
 #[test]
 fn a_cached_read_sees_every_write_that_finished_before_it() {
     let cluster = Cluster::start(3);
-    let (caches, writer) = ([(); 3].map(|()| cached(&cluster, Duration::from_secs(60))), cluster.clerk());
+    let (caches, writer) =
+        ([(); 3].map(|()| cached(&cluster, Duration::from_secs(60))), cluster.clerk());
     for round in 0..50 {
         let text = round.to_string();
         match round % 3 {
@@ -41,7 +45,10 @@ fn a_cached_read_sees_every_write_that_finished_before_it() {
             1 => drop(caches[0].put("app/k", &text).expect("it serves")),
             _ => caches[1]
                 .transaction(|keys| -> Result<(), clerk::ClerkError> {
-                    let last: u32 = keys.get("app/k")?.and_then(|value| String::from_utf8(value).ok()?.parse().ok()).unwrap_or(0);
+                    let last: u32 = keys
+                        .get("app/k")?
+                        .and_then(|value| String::from_utf8(value).ok()?.parse().ok())
+                        .unwrap_or(0);
                     keys.put("app/k", (last + 1).to_string());
                     Ok(())
                 })
@@ -70,7 +77,8 @@ fn a_cached_read_sees_every_write_that_finished_before_it() {
 fn a_client_that_is_gone_delays_writes_of_its_keys_until_its_claim_ends() {
     let cluster = Cluster::start(3);
     let (gone, writer, ttl) = (cluster.clerk(), cluster.clerk(), Duration::from_secs(2));
-    let claim = Op::Lock(wire::LockOp::Cache { prefix: b"app/", shared: true, ttl_ms: 2_000 }).into();
+    let claim =
+        Op::Lock(wire::LockOp::Cache { prefix: b"app/", shared: true, ttl_ms: 2_000 }).into();
     let began = Instant::now();
     let claim = gone.submit(claim, WAIT_MAX);
     claim.wait().expect("it serves");
@@ -88,9 +96,21 @@ fn number(value: Option<Vec<u8>>) -> u64 {
 
 /// The numbers under two keys at one position.
 fn both(clerk: &Clerk) -> [u64; 2] {
-    let call = clerk.submit(Request::GetMany { keys: vec![b"app/a".to_vec(), b"app/b".to_vec()], stale: false }, WAIT_MAX);
-    let Answer::Page { page, .. } = call.wait().expect("it serves") else { panic!("a page answers it") };
-    ["app/a", "app/b"].map(|key| number(page.items.iter().find(|item| item.key == key.as_bytes()).map(|item| item.value.clone())))
+    let call = clerk.submit(
+        Request::GetMany { keys: vec![b"app/a".to_vec(), b"app/b".to_vec()], stale: false },
+        WAIT_MAX,
+    );
+    let Answer::Page { page, .. } = call.wait().expect("it serves") else {
+        panic!("a page answers it")
+    };
+    ["app/a", "app/b"].map(|key| {
+        number(
+            page.items
+                .iter()
+                .find(|item| item.key == key.as_bytes())
+                .map(|item| item.value.clone()),
+        )
+    })
 }
 
 #[test]
@@ -98,7 +118,8 @@ fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of
     let (buffered, plain): (u64, u64) = (effort::share(500), effort::share(100));
     let cluster = Cluster::start(3);
     let options = CacheOptions { ttl: Duration::from_secs(12), ..CacheOptions::default() };
-    let clients = [(); 2].map(|()| cluster.clerk().buffered("app/", options).expect("threads can be started"));
+    let clients = [(); 2]
+        .map(|()| cluster.clerk().buffered("app/", options).expect("threads can be started"));
     let (reader, writer) = (cluster.clerk(), cluster.clerk());
     let add = |keys: &mut clerk::Transaction<'_>| -> Result<(), clerk::ClerkError> {
         for key in ["app/a", "app/b"] {
@@ -117,7 +138,11 @@ fn buffered_transactions_of_several_clients_lose_nothing_and_nobody_sees_half_of
                 })
             })
             .collect();
-        running.push(scope.spawn(move || (0..plain).for_each(|_| writer.transaction(add).expect("it serves"))));
+        running.push(
+            scope.spawn(move || {
+                (0..plain).for_each(|_| writer.transaction(add).expect("it serves"))
+            }),
+        );
         while !running.iter().all(|client| client.is_finished()) {
             let [a, b] = both(&reader);
             assert_eq!(a, b);
@@ -157,9 +182,13 @@ struct Helper {
 impl Helper {
     fn start(program: &str, cluster: &Cluster, prefix: &str, ttl: Duration) -> Helper {
         let mut command = programs::command(program);
-        command.args([&cluster.endpoints(), prefix, &ttl.as_millis().to_string()]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+            .args([&cluster.endpoints(), prefix, &ttl.as_millis().to_string()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut process = process::spawn(command).expect("it starts");
-        let (requests, answers) = (process.stdin.take().expect("a pipe"), process.stdout.take().expect("a pipe"));
+        let (requests, answers) =
+            (process.stdin.take().expect("a pipe"), process.stdout.take().expect("a pipe"));
         Helper { process, requests, answers: BufReader::new(answers) }
     }
 
@@ -176,14 +205,18 @@ impl Helper {
     /// Returns when all its threads stand still.
     fn wait_until_stopped(&self) {
         let pid = Pid::from_raw(self.process.id().try_into().expect("a pid"));
-        assert_eq!(waitpid(pid, Some(WaitPidFlag::WUNTRACED)), Ok(WaitStatus::Stopped(pid, Signal::SIGSTOP)));
+        assert_eq!(
+            waitpid(pid, Some(WaitPidFlag::WUNTRACED)),
+            Ok(WaitStatus::Stopped(pid, Signal::SIGSTOP))
+        );
     }
 }
 
 #[test]
 fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
     let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
-    let (writer, mut reader) = (cluster.clerk(), Helper::start(env!("CARGO_BIN_EXE_read_cached"), &cluster, "app/k", ttl));
+    let (writer, mut reader) =
+        (cluster.clerk(), Helper::start(env!("CARGO_BIN_EXE_read_cached"), &cluster, "app/k", ttl));
     writer.put("app/k", "0").expect("it serves");
     for round in 1..=4 {
         let old = format!("memory {}", round - 1);
@@ -193,7 +226,9 @@ fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
         });
         process::signal(&reader.process, Signal::SIGSTOP);
         reader.wait_until_stopped();
-        writer.put("app/k", round.to_string()).expect("the claim ends, although its client does not answer");
+        writer
+            .put("app/k", round.to_string())
+            .expect("the claim ends, although its client does not answer");
         // This line waits for it, so that it reads at once.
         reader.ask("");
         process::signal(&reader.process, Signal::SIGCONT);
@@ -235,7 +270,12 @@ fn the_buffered_writes_of_a_killed_client_are_all_applied_or_all_lost() {
     let cluster = Cluster::start(3);
     let reader = cluster.clerk();
     for _ in 0..3 {
-        let mut client = Helper::start(env!("CARGO_BIN_EXE_write_buffered"), &cluster, "app/", Duration::from_secs(1));
+        let mut client = Helper::start(
+            env!("CARGO_BIN_EXE_write_buffered"),
+            &cluster,
+            "app/",
+            Duration::from_secs(1),
+        );
         for _ in 0..1000 {
             client.ask("");
         }
@@ -261,7 +301,8 @@ impl Drop for Running<'_> {
 fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() {
     let mut cluster = Cluster::start(3);
     let (ends, endpoints) = (AtomicBool::new(false), cluster.endpoints());
-    let client = || Clerk::new(endpoints.split(','), clerk::Options::default()).expect("valid endpoints");
+    let client =
+        || Clerk::new(endpoints.split(','), clerk::Options::default()).expect("valid endpoints");
     let add = |keys: &mut clerk::Transaction<'_>| -> Result<(), clerk::ClerkError> {
         for key in ["app/a", "app/b"] {
             let sum = number(keys.get(key)?) + 1;
@@ -276,7 +317,8 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
             let options = CacheOptions { ttl: Duration::from_secs(1), ..CacheOptions::default() };
             let buffered = client().buffered("app/", options).expect("threads can be started");
             loop {
-                let results: Vec<Result<(), clerk::ClerkError>> = (0..50).map(|_| buffered.transaction(add)).collect();
+                let results: Vec<Result<(), clerk::ClerkError>> =
+                    (0..50).map(|_| buffered.transaction(add)).collect();
                 possible += 50;
                 if results.iter().any(Result::is_err) || buffered.flush().is_err() {
                     break; // another one is needed
@@ -319,7 +361,8 @@ fn buffered_transactions_are_written_whole_and_once_though_leaders_are_killed() 
 fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
     let cluster = Cluster::start(1);
     cluster.clerk().put([255, 1], "v").expect("it serves");
-    let cached = cluster.clerk().cached([255], CacheOptions::default()).expect("threads can be started");
+    let cached =
+        cluster.clerk().cached([255], CacheOptions::default()).expect("threads can be started");
     wait_until("a scan comes from memory", WAIT_MAX, || {
         let misses = cached.misses();
         assert_eq!(cached.scan(Range::prefix([255])).expect("it serves").items.len(), 1);
@@ -331,15 +374,20 @@ fn a_cache_whose_prefix_has_no_end_scans_from_memory() {
 #[test]
 fn a_flush_checks_its_claim_and_so_keeps_it() {
     let cluster = Cluster::start(1);
-    let (other, options) = (cluster.clerk(), CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() });
+    let (other, options) =
+        (cluster.clerk(), CacheOptions { ttl: Duration::from_secs(30), ..CacheOptions::default() });
     let buffered = other.buffered("app/", options).expect("threads can be started");
     wait_until("a read comes from memory", WAIT_MAX, || {
         let latest = other.put("elsewhere", "v").expect("it serves").position;
         buffered.get("app/k").expect("it serves").position < latest
     });
-    let tokens = || other.locks("app/").expect("it serves").iter().map(|claim| claim.token).collect::<Vec<_>>();
+    let tokens = || {
+        other.locks("app/").expect("it serves").iter().map(|claim| claim.token).collect::<Vec<_>>()
+    };
     let before = tokens();
-    buffered.transaction(|keys| keys.get("app/k").map(|_| keys.put("app/k", "v"))).expect("it serves");
+    buffered
+        .transaction(|keys| keys.get("app/k").map(|_| keys.put("app/k", "v")))
+        .expect("it serves");
     buffered.flush().expect("nobody else writes");
     assert_eq!((before.len(), tokens()), (1, before));
 }

@@ -33,7 +33,9 @@ impl Secure {
 
     fn dial(&self, file: Option<&str>, address: &str) -> tls::Socket<TcpStream> {
         let pem = file.map(|file| self.certs.join(format!("{file}.pem")));
-        let client = tls::Client::load(&self.certs.join("ca.crt"), pem.as_deref().map(|pem| (pem, pem))).expect("good files");
+        let client =
+            tls::Client::load(&self.certs.join("ca.crt"), pem.as_deref().map(|pem| (pem, pem)))
+                .expect("good files");
         let stream = TcpStream::connect(address).expect("it listens");
         stream.set_read_timeout(Some(WAIT_MAX)).expect("a socket");
         client.connect(stream, "n1").expect("a name")
@@ -42,9 +44,13 @@ impl Secure {
     /// Whether n1 accepts this certificate as that of a member which it does not know yet.
     fn accepts_as_peer(&self, file: &str, name: &str, id: u64) -> bool {
         let node = &self.cluster.nodes[0];
-        let (mut socket, mut forged, mut header) = (self.dial(Some(file), &node.peer_addr), identity(node), [0; wire::FRAME_HEADER_LEN]);
+        let (mut socket, mut forged, mut header) =
+            (self.dial(Some(file), &node.peer_addr), identity(node), [0; wire::FRAME_HEADER_LEN]);
         (forged.name, forged.node) = (name.to_owned(), NodeId((1 << 40) + id));
-        socket.write_all(&forged_greeting(node, &forged, NodeId(1))).and_then(|()| socket.read_exact(&mut header)).expect("an answer");
+        socket
+            .write_all(&forged_greeting(node, &forged, NodeId(1)))
+            .and_then(|()| socket.read_exact(&mut header))
+            .expect("an answer");
         header.last() == Some(&(Kind::PeerWelcome as u8))
     }
 
@@ -60,7 +66,9 @@ fn only_the_certificate_of_a_node_opens_the_port_for_nodes() {
         return;
     }
     let mut secure = Secure::prepare(1);
-    secure.cluster.nodes[0].run_args.extend(["--node-names=kv-*".to_owned(), "--max-log-entries=1".to_owned()]);
+    secure.cluster.nodes[0]
+        .run_args
+        .extend(["--node-names=kv-*".to_owned(), "--max-log-entries=1".to_owned()]);
     secure.start();
     secure.certs(["node", "n2"]);
     secure.shell(
@@ -68,9 +76,12 @@ fn only_the_certificate_of_a_node_opens_the_port_for_nodes() {
         issue kv-7 /CN=kv ca subjectAltName=DNS:kv-7
         issue client /CN=app ca subjectAltName=DNS:kv-8 extendedKeyUsage=clientAuth",
     );
-    for (id, (file, name, is_node)) in
-        (0..).zip([("web", "web", false), ("client", "kv-8", false), ("kv-7", "kv-7", true), ("node-n2", "n2", true)])
-    {
+    for (id, (file, name, is_node)) in (0..).zip([
+        ("web", "web", false),
+        ("client", "kv-8", false),
+        ("kv-7", "kv-7", true),
+        ("node-n2", "n2", true),
+    ]) {
         assert_eq!(secure.accepts_as_peer(file, name, id), is_node, "{file}");
     }
     let add = ["member", "add", &format!("n2={}:9", secure.host(0))];
@@ -91,7 +102,8 @@ fn chains_subjects_and_revocation_lists_of_openssl_work() {
     }
     let mut secure = Secure::prepare(1);
     secure.shell(&format!(
-        "openssl req -x509 -newkey rsa:2048 -nodes -subj '/O=Shop/CN=Shop CA' -keyout ca.key -out ca.crt -days 900
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj '/O=Shop/CN=Shop CA' -keyout ca.key -out \
+         ca.crt -days 900
         issue middle /CN=middle ca basicConstraints=critical,CA:true
         issue node-n1 /O=Shop middle subjectAltName=DNS:n1,IP:{}; cat middle.crt >> node-n1.crt
         issue chained /O=a+CN=chained middle extendedKeyUsage=clientAuth
@@ -103,42 +115,73 @@ fn chains_subjects_and_revocation_lists_of_openssl_work() {
     secure.start();
     for (file, user) in [("chained", "chained"), ("nameless", "spiffe://shop/app")] {
         secure.kvcli(&["user", "add", user]).expect_code(0);
-        assert!(secure.kvcli_with(file, &["user", "whoami"]).expect_code(0).stdout.starts_with(user.as_bytes()));
+        assert!(
+            secure
+                .kvcli_with(file, &["user", "whoami"])
+                .expect_code(0)
+                .stdout
+                .starts_with(user.as_bytes())
+        );
     }
-    secure.kvcli_with("twice", &["get", "k"]).expect_code(5).expect_output(&["several common names"]);
+    secure
+        .kvcli_with("twice", &["get", "k"])
+        .expect_code(5)
+        .expect_output(&["several common names"]);
 
-    let (mut open, mut hello) = (secure.dial(Some("nameless"), &secure.cluster.nodes[0].client_addr), Vec::new());
+    let (mut open, mut hello) =
+        (secure.dial(Some("nameless"), &secure.cluster.nodes[0].client_addr), Vec::new());
     wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
     open.write_all(&hello).and_then(|()| open.read_exact(&mut [0])).expect("a welcome");
-    secure.shell("printf '%s\n' [ca] default_ca=own [own] database=index crlnumber=number default_md=sha256 certificate=ca.crt private_key=ca.key > conf
+    secure.shell(
+        "printf '%s\n' [ca] default_ca=own [own] database=index crlnumber=number \
+         default_md=sha256 certificate=ca.crt private_key=ca.key > conf
         touch index; echo 01 > number
-        openssl ca -config conf -revoke nameless.crt; openssl ca -config conf -gencrl -crldays 30 -out list; cat list >> ca.crt");
-    open.read_to_end(&mut Vec::new()).expect("the node closes a connection with a revoked certificate");
+        openssl ca -config conf -revoke nameless.crt; openssl ca -config conf -gencrl -crldays 30 \
+         -out list; cat list >> ca.crt",
+    );
+    open.read_to_end(&mut Vec::new())
+        .expect("the node closes a connection with a revoked certificate");
     secure.kvcli_with("nameless", &["get", "k"]).expect_code(5).expect_output(&["revoked"]);
     secure.kvcli_with("chained", &["put", "k", "v"]).expect_code(0);
 }
 
 #[test]
 fn a_certificate_that_cannot_be_used_is_explained_before_it_does_harm() {
-    if host::lacks("openssl", "a_certificate_that_cannot_be_used_is_explained_before_it_does_harm") {
+    if host::lacks("openssl", "a_certificate_that_cannot_be_used_is_explained_before_it_does_harm")
+    {
         return;
     }
     let mut secure = Secure::prepare(1);
     secure.start();
     secure.shell(&format!(
         "CURVE=P-521 issue large /CN=a ca subjectAltName=DNS:n1
-        (cat node-n1.crt ca.crt; openssl pkey -in node-n1.key -aes256 -passout pass:sesame) > locked.pem
+        (cat node-n1.crt ca.crt; openssl pkey -in node-n1.key -aes256 -passout pass:sesame) > \
+         locked.pem
         head -c 300 node-n1.pem > cut.pem
         issue node-n1 /CN=n1 ca subjectAltName=DNS:n1,IP:{} extendedKeyUsage=serverAuth",
         secure.host(0)
     ));
-    for (file, word) in [("large.pem", "P-256"), ("locked.pem", "passphrase"), ("cut.pem", "cut off"), ("node-n1.pem", "clientAuth")] {
-        CommandOutput::kvnode(["config", "check", &format!("--tls={}/{file}", secure.certs.display())])
-            .expect_code(78)
-            .expect_output(&[file, word]);
+    for (file, word) in [
+        ("large.pem", "P-256"),
+        ("locked.pem", "passphrase"),
+        ("cut.pem", "cut off"),
+        ("node-n1.pem", "clientAuth"),
+    ] {
+        CommandOutput::kvnode([
+            "config",
+            "check",
+            &format!("--tls={}/{file}", secure.certs.display()),
+        ])
+        .expect_code(78)
+        .expect_output(&[file, word]);
     }
-    wait_until("the log says it", WAIT_MAX, || secure.cluster.log(0).contains("others will refuse this node"));
-    assert!(String::from_utf8_lossy(&secure.kvcli(&["doctor"]).stdout).contains("others refuse its certificate"));
+    wait_until("the log says it", WAIT_MAX, || {
+        secure.cluster.log(0).contains("others will refuse this node")
+    });
+    assert!(
+        String::from_utf8_lossy(&secure.kvcli(&["doctor"]).stdout)
+            .contains("others refuse its certificate")
+    );
 }
 
 #[test]
@@ -146,10 +189,13 @@ fn unauthenticated_connections_take_little_memory_and_are_closed() {
     let mut secure = Secure::prepare(1);
     secure.cluster.serve_http();
     secure.start();
-    let (address, peak_kib) = (secure.cluster.http_addr(0), || process::memory_kib(secure.cluster.pid(0), "VmHWM:"));
+    let (address, peak_kib) =
+        (secure.cluster.http_addr(0), || process::memory_kib(secure.cluster.pid(0), "VmHWM:"));
     let before_kib = peak_kib();
     let mut upload = secure.dial(None, &address);
-    upload.write_all(b"PUT /kv/a HTTP/1.1\r\nContent-Length: 1000000\r\n\r\n").expect("it is connected");
+    upload
+        .write_all(b"PUT /kv/a HTTP/1.1\r\nContent-Length: 1000000\r\n\r\n")
+        .expect("it is connected");
     let mut status = [0; 12];
     upload.read_exact(&mut status).expect("a response before the body");
     assert_eq!(&status, b"HTTP/1.1 401");
@@ -159,7 +205,12 @@ fn unauthenticated_connections_take_little_memory_and_are_closed() {
     streams.retain_mut(|stream| stream.write_all(&record).is_ok());
     for mut stream in streams {
         stream.set_read_timeout(Some(WAIT_MAX)).expect("a socket");
-        assert!(!stream.read_to_end(&mut Vec::new()).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "it stays open");
+        assert!(
+            !stream
+                .read_to_end(&mut Vec::new())
+                .is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock),
+            "it stays open"
+        );
     }
     assert!(peak_kib() - before_kib <= 32 << 10, "from {before_kib} to {} KiB", peak_kib());
 }

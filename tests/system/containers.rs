@@ -1,4 +1,5 @@
-//! The commands, variables, mounts and probes of the files for containers, in namespaces: see `containers.sh`.
+//! The commands, variables, mounts and probes of the files for containers, in namespaces: see
+//! `containers.sh`.
 
 use tests::cli::LONG_TIMEOUT;
 use tests::{CommandOutput, host, place, programs};
@@ -9,7 +10,11 @@ fn play(scenario: &str, test: &str) {
     }
     let (dir, mut command) = (place::directory(), programs::command("unshare"));
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
-    command.args([concat!(env!("CARGO_MANIFEST_DIR"), "/system/containers.sh"), scenario, LONG_TIMEOUT]);
+    command.args([
+        concat!(env!("CARGO_MANIFEST_DIR"), "/system/containers.sh"),
+        scenario,
+        LONG_TIMEOUT,
+    ]);
     command.arg(programs::kvnode().parent().expect("a directory")).current_dir(dir.path());
     CommandOutput::run(command, b"").expect_code(0);
 }

@@ -24,7 +24,10 @@ fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
         if entry.file_type().expect("a type").is_dir() {
             found.extend(contents(&entry.path()));
         } else {
-            found.push((entry.path().display().to_string(), std::fs::read(entry.path()).expect("a file")));
+            found.push((
+                entry.path().display().to_string(),
+                std::fs::read(entry.path()).expect("a file"),
+            ));
         }
     }
     found.sort();
@@ -34,7 +37,9 @@ fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
 #[test]
 fn run_on_an_uninitialised_directory_names_init_and_ends_with_78() {
     let dir = place::directory();
-    run(dir.path(), &[]).expect_code(78).expect_output(&["kvnode init", &dir.path().display().to_string()]);
+    run(dir.path(), &[])
+        .expect_code(78)
+        .expect_output(&["kvnode init", &dir.path().display().to_string()]);
     let missing = dir.path().join("missing");
     run(&missing, &[]).expect_code(78).expect_output(&["kvnode init", "missing"]);
     assert!(!missing.exists(), "a directory mistyped is not created");
@@ -45,7 +50,10 @@ fn run_on_a_directory_locked_by_another_process_names_that_process() {
     let mut cluster = Cluster::start(1);
     let free = place::loopback();
     let listen = [("--listen-client", place::CLIENT_PORT), ("--listen-peer", place::PEER_PORT)];
-    let listen: Vec<String> = listen.iter().flat_map(|(flag, port)| [(*flag).to_owned(), format!("{free}:{port}")]).collect();
+    let listen: Vec<String> = listen
+        .iter()
+        .flat_map(|(flag, port)| [(*flag).to_owned(), format!("{free}:{port}")])
+        .collect();
     let listen: Vec<&str> = listen.iter().map(String::as_str).collect();
     let pid = cluster.pid(0).to_string();
     let data_dir = cluster.nodes[0].data_dir.clone();
@@ -78,7 +86,12 @@ fn init_twice_with_other_arguments_names_each_difference_and_changes_nothing() {
     let elsewhere = cluster.members.replace(&cluster.nodes[2].peer_addr, "127.0.0.1:4242");
     let directory = data_dir.to_str().expect("text");
     let init = |name: &str, members: &str, more: &[&str]| {
-        CommandOutput::kvnode(["init", "--data-dir", directory, "--name", name, "--cluster", members].iter().chain(more)).expect_code(78)
+        CommandOutput::kvnode(
+            ["init", "--data-dir", directory, "--name", name, "--cluster", members]
+                .iter()
+                .chain(more),
+        )
+        .expect_code(78)
     };
     init("n2", &cluster.members, &[]).expect_output(&["n1", "n2"]);
     init("n1", &elsewhere, &[]).expect_output(&["127.0.0.1:4242", &cluster.nodes[2].peer_addr]);
@@ -94,8 +107,12 @@ fn a_port_in_use_is_named() {
     let taken = [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr];
     let free = [&other.nodes[0].client_addr, &other.nodes[0].peer_addr];
     let data_dir = &other.nodes[0].data_dir;
-    run(data_dir, &["--listen-client", taken[0], "--listen-peer", free[1]]).expect_code(75).expect_output(&[taken[0], "in use"]);
-    run(data_dir, &["--listen-client", free[0], "--listen-peer", taken[1]]).expect_code(75).expect_output(&[taken[1], "in use"]);
+    run(data_dir, &["--listen-client", taken[0], "--listen-peer", free[1]])
+        .expect_code(75)
+        .expect_output(&[taken[0], "in use"]);
+    run(data_dir, &["--listen-client", free[0], "--listen-peer", taken[1]])
+        .expect_code(75)
+        .expect_output(&[taken[1], "in use"]);
 }
 
 #[test]
@@ -106,14 +123,23 @@ fn a_peer_of_another_cluster_is_refused_on_both_sides() {
     std::fs::remove_dir_all(&cluster.nodes[2].data_dir).expect("removed");
     let directory = cluster.nodes[2].data_dir.to_str().expect("text").to_owned();
     let token = ["--cluster-token", "another"];
-    CommandOutput::kvnode(["init", "--data-dir", &directory, "--name", "n3", "--cluster", &cluster.members].iter().chain(&token))
-        .expect_code(0);
+    CommandOutput::kvnode(
+        ["init", "--data-dir", &directory, "--name", "n3", "--cluster", &cluster.members]
+            .iter()
+            .chain(&token),
+    )
+    .expect_code(0);
     std::fs::remove_file(&cluster.nodes[2].log_file).expect("its log so far");
     cluster.start_node(2);
     for number in 0..3 {
         let name = cluster.nodes[number].name.clone();
         wait_until(&format!("{name} says that clusters differ"), WAIT_MAX, || {
-            let ids: BTreeSet<String> = cluster.log(number).lines().filter(|line| line.contains("refused")).flat_map(cluster_ids).collect();
+            let ids: BTreeSet<String> = cluster
+                .log(number)
+                .lines()
+                .filter(|line| line.contains("refused"))
+                .flat_map(cluster_ids)
+                .collect();
             ids.len() == 2 // its own, and the other
         });
     }
@@ -141,7 +167,9 @@ fn a_node_at_another_nodes_address_is_refused() {
     cluster.start_node(2);
     cluster.run_args = args;
     wait_until("n1 says which node it found", WAIT_MAX, || {
-        cluster.log(0).lines().any(|line| line.contains(&cluster.nodes[2].peer_addr) && line.contains("node 2, not node 3"))
+        cluster.log(0).lines().any(|line| {
+            line.contains(&cluster.nodes[2].peer_addr) && line.contains("node 2, not node 3")
+        })
     });
 }
 
@@ -167,7 +195,14 @@ fn a_sole_voter_that_has_lost_entries_ends_with_65_and_says_which() {
     let file = Path::new(&damaged).file_name().expect("a name").to_string_lossy().into_owned();
     let before = contents(&log);
     let ran = run(&cluster.nodes[0].data_dir.clone(), &[]).expect_code(65);
-    let ran = ran.expect_output(&[&file, "offset", "Positions ", " are missing", "only voter", "`kvnode restore`"]);
+    let ran = ran.expect_output(&[
+        &file,
+        "offset",
+        "Positions ",
+        " are missing",
+        "only voter",
+        "`kvnode restore`",
+    ]);
     assert!(!ran.to_string().contains("member replace"), "no member could help: {ran}");
     assert_eq!(contents(&log), before, "a refusal changes nothing\n{ran}");
 }
@@ -177,7 +212,8 @@ fn dump_shows_a_node_that_has_stopped() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
     assert_eq!(cluster.terminate(0).code(), Some(0));
-    let ran = CommandOutput::kvnode([OsStr::new("dump"), cluster.nodes[0].data_dir.as_ref()]).expect_code(0);
+    let ran = CommandOutput::kvnode([OsStr::new("dump"), cluster.nodes[0].data_dir.as_ref()])
+        .expect_code(0);
     let text = String::from_utf8_lossy(&ran.stdout);
     for word in ["n1", "city", "put"] {
         assert!(text.contains(word), "no {word:?} in\n{text}");

@@ -1,4 +1,5 @@
-//! The package and its services, installed as in docs/operate/install.md, on a simulated machine with its own systemd.
+//! The package and its services, installed as in docs/operate/install.md, on a simulated machine
+//! with its own systemd.
 
 use tests::host;
 use tests::machine::{Machine, operate_md};
@@ -10,7 +11,10 @@ const KVCLI: &str = "kvcli --endpoints 10.0.0.1,10.0.0.2,10.0.0.3";
 
 #[test]
 fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_with_0() {
-    if host::lacks("systemd", "three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_with_0") {
+    if host::lacks(
+        "systemd",
+        "three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_with_0",
+    ) {
         return;
     }
     let machine = Machine::with_services();
@@ -18,32 +22,49 @@ fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_w
     for name in NAMES {
         let unit = format!("kvnode@{name}");
         assert_eq!(machine.property(&unit, "ActiveState"), "active");
-        assert!(machine.property(&unit, "StatusText").starts_with(name), "the status line says how it is");
+        assert!(
+            machine.property(&unit, "StatusText").starts_with(name),
+            "the status line says how it is"
+        );
         let pid = machine.property(&unit, "MainPID");
         assert_eq!(machine.run(&format!("stat -c %U /proc/{pid}")), "kvnode");
         assert_eq!(machine.run(&format!("stat -c '%a %U' /var/lib/kvnode/{name}")), "700 kvnode");
     }
-    let warnings = machine.run("journalctl --quiet --output=cat --priority=warning --unit=kvnode@n1");
+    let warnings =
+        machine.run("journalctl --quiet --output=cat --priority=warning --unit=kvnode@n1");
     assert!(!warnings.contains("clients at"), "{warnings}");
-    assert!(machine.run("journalctl --quiet --output=cat KVRAFT_ROLE=leader").contains("elected"), "the journal has fields");
+    assert!(
+        machine.run("journalctl --quiet --output=cat KVRAFT_ROLE=leader").contains("elected"),
+        "the journal has fields"
+    );
 
     // From now on a client writes, one increment after the other.
     machine.run(&format!(
-        "(until [ -e /tmp/enough ]; do {KVCLI} incr writes >/dev/null || echo failed; echo tried; sleep 0.1; done >/tmp/writes; touch /tmp/ended) >/dev/null 2>&1 &"
+        "(until [ -e /tmp/enough ]; do {KVCLI} incr writes >/dev/null || echo failed; echo tried; \
+         sleep 0.1; done >/tmp/writes; touch /tmp/ended) >/dev/null 2>&1 &"
     ));
     systemd_restarts(&machine, "n1", "SIGKILL");
     // The unit has WatchdogSec=30s, which would take long here.
-    machine.run("cd /etc/systemd/system; mkdir kvnode@n2.service.d; printf '[Service]\\nWatchdogSec=5s\\n' >kvnode@n2.service.d/soon.conf");
+    machine.run(
+        "cd /etc/systemd/system; mkdir kvnode@n2.service.d; printf \
+         '[Service]\\nWatchdogSec=5s\\n' >kvnode@n2.service.d/soon.conf",
+    );
     machine.run("systemctl daemon-reload; systemctl restart kvnode@n2");
     machine.wait_healthy();
     systemd_restarts(&machine, "n2", "SIGSTOP");
     let before = machine.number("kvnode@n3", "MainPID");
     machine.run("systemctl reload kvnode@n3");
-    wait_until("it has reloaded", WAIT_MAX, || machine.run("journalctl --quiet --output=cat --unit=kvnode@n3").contains("SIGHUP: "));
-    wait_until("systemd has heard it", WAIT_MAX, || machine.property("kvnode@n3", "SubState") == "running");
+    wait_until("it has reloaded", WAIT_MAX, || {
+        machine.run("journalctl --quiet --output=cat --unit=kvnode@n3").contains("SIGHUP: ")
+    });
+    wait_until("systemd has heard it", WAIT_MAX, || {
+        machine.property("kvnode@n3", "SubState") == "running"
+    });
     assert_eq!(machine.number("kvnode@n3", "MainPID"), before);
     machine.run("touch /tmp/enough");
-    wait_until("the client has ended", WAIT_MAX, || machine.try_run("test -e /tmp/ended").is_ok_and(|ran| ran.code == 0));
+    wait_until("the client has ended", WAIT_MAX, || {
+        machine.try_run("test -e /tmp/ended").is_ok_and(|ran| ran.code == 0)
+    });
     let tried = machine.run("cat /tmp/writes");
     assert!(!tried.contains("failed"), "the others serve while one is away: {tried}");
     assert_eq!(machine.run(&format!("{KVCLI} get writes")), tried.lines().count().to_string());
@@ -52,12 +73,18 @@ fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_w
     for name in NAMES {
         let unit = format!("kvnode@{name}");
         // The command waits for the target only.
-        wait_until("it has stopped", WAIT_MAX, || machine.property(&unit, "ActiveState") != "deactivating");
-        let ended = ["ActiveState", "Result", "ExecMainStatus"].map(|property| machine.property(&unit, property));
+        wait_until("it has stopped", WAIT_MAX, || {
+            machine.property(&unit, "ActiveState") != "deactivating"
+        });
+        let ended = ["ActiveState", "Result", "ExecMainStatus"]
+            .map(|property| machine.property(&unit, property));
         assert_eq!(ended, ["inactive", "success", "0"], "{unit}");
     }
     // Environment variables alone will do, too.
-    machine.run("rm /etc/kvnode/n1.toml; printf 'KVNODE_%s\\n' LISTEN_CLIENT=10.0.0.1:7117 TLS=/etc/kvnode/n1.pem > /etc/kvnode/n1.env");
+    machine.run(
+        "rm /etc/kvnode/n1.toml; printf 'KVNODE_%s\\n' LISTEN_CLIENT=10.0.0.1:7117 \
+         TLS=/etc/kvnode/n1.pem > /etc/kvnode/n1.env",
+    );
     machine.run("systemctl start kvnode.target");
     machine.wait_healthy();
     assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
@@ -69,22 +96,29 @@ fn systemd_restarts(machine: &Machine, name: &str, signal: &str) {
     let before = machine.number(&unit, "MainPID");
     machine.run(&format!("systemctl kill --signal={signal} {unit}"));
     wait_until("systemd has started it again", WAIT_MAX, || {
-        machine.number(&unit, "NRestarts") == 1 && ![0, before].contains(&machine.number(&unit, "MainPID"))
+        machine.number(&unit, "NRestarts") == 1
+            && ![0, before].contains(&machine.number(&unit, "MainPID"))
     });
     machine.wait_healthy();
 }
 
 #[test]
 fn a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage() {
-    if host::lacks("systemd", "a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage") {
+    if host::lacks(
+        "systemd",
+        "a_service_that_cannot_repair_its_files_is_not_restarted_and_names_the_damage",
+    ) {
         return;
     }
     let machine = Machine::with_services();
     machine.run(&format!("{KVCLI} put city Turin; systemctl stop kvnode@n1"));
-    machine.run("truncate -s 0 /var/lib/kvnode/n1/promised*; kvcli --endpoints 10.0.0.2 put city Rome");
+    machine.run(
+        "truncate -s 0 /var/lib/kvnode/n1/promised*; kvcli --endpoints 10.0.0.2 put city Rome",
+    );
     let ran = machine.try_run("systemctl start kvnode@n1").expect("systemctl runs");
     ran.expect_code(1);
-    let ended = ["ActiveState", "ExecMainStatus", "NRestarts"].map(|property| machine.property("kvnode@n1", property));
+    let ended = ["ActiveState", "ExecMainStatus", "NRestarts"]
+        .map(|property| machine.property("kvnode@n1", property));
     assert_eq!(ended, ["failed", "65", "0"], "nothing mends itself by starting again");
     let journal = machine.run("journalctl --quiet --output=cat --priority=err --unit=kvnode@n1");
     assert!(journal.contains("/var/lib/kvnode/n1/promised"), "{journal}");
@@ -100,7 +134,10 @@ fn the_commands_for_operators_work_on_the_installed_package() {
     make_next_version(&machine);
     // In one shell, as an operator would. `apt` asks nothing, because it has no terminal.
     let commands = operate_md()[2..].concat();
-    let text = machine.run(&format!("unset KVCLI_TLS; exec bash -euxc 'cd /srv\n{}' 2>&1", commands.replace('\'', r"'\''")));
+    let text = machine.run(&format!(
+        "unset KVCLI_TLS; exec bash -euxc 'cd /srv\n{}' 2>&1",
+        commands.replace('\'', r"'\''")
+    ));
     for words in ["Unpacking kvraft", "n3 is replaced", "added n4", "level 4 ", "exit code 5"] {
         assert!(text.contains(words), "no {words:?} in\n{text}");
     }
@@ -110,13 +147,17 @@ fn the_commands_for_operators_work_on_the_installed_package() {
 fn make_next_version(machine: &Machine) {
     machine.run(
         "cd /srv; dpkg-deb --raw-extract kvraft_*.deb next; rm kvraft_*.deb
-        sed -i 's/^Version: .*/&+next/' next/DEBIAN/control; dpkg-deb -Znone --build next kvraft_next.deb",
+        sed -i 's/^Version: .*/&+next/' next/DEBIAN/control; dpkg-deb -Znone --build next \
+         kvraft_next.deb",
     );
 }
 
 #[test]
 fn an_upgrade_restarts_no_node_a_removal_keeps_the_data_and_a_purge_leaves_nothing() {
-    if host::lacks("systemd", "an_upgrade_restarts_no_node_a_removal_keeps_the_data_and_a_purge_leaves_nothing") {
+    if host::lacks(
+        "systemd",
+        "an_upgrade_restarts_no_node_a_removal_keeps_the_data_and_a_purge_leaves_nothing",
+    ) {
         return;
     }
     let machine = Machine::with_services();
@@ -138,9 +179,14 @@ fn an_upgrade_restarts_no_node_a_removal_keeps_the_data_and_a_purge_leaves_nothi
     machine.wait_healthy();
     assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
 
-    let installed = "{ dpkg --listfiles kvraft; find /etc /var/lib -name '*kvnode*'; } | grep kv | sort";
+    let installed =
+        "{ dpkg --listfiles kvraft; find /etc /var/lib -name '*kvnode*'; } | grep kv | sort";
     let installed = machine.run(installed).replace('\n', " ");
     machine.run("dpkg --purge kvraft");
     assert_eq!(pids(), [0; 3]);
-    assert_eq!(machine.run(&format!("ls -d {installed} 2>/dev/null || true")), "", "of {installed}");
+    assert_eq!(
+        machine.run(&format!("ls -d {installed} 2>/dev/null || true")),
+        "",
+        "of {installed}"
+    );
 }

@@ -26,22 +26,40 @@ fn the_leader_syncs_between_receiving_a_write_and_acknowledging_it() {
     let cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
     cluster.kvcli(["put", "warm", "up"]).expect_code(0);
-    let strace = Strace::attach(cluster.pid(leader), &cluster.path().join("strace"), &["-e", CALLS, "-s", "4096"]);
+    let strace = Strace::attach(
+        cluster.pid(leader),
+        &cluster.path().join("strace"),
+        &["-e", CALLS, "-s", "4096"],
+    );
     cluster.kvcli_at([leader], ["put", "haystack", "needle-4711"]).expect_code(0);
     let lines = strace.detach();
-    let is = |line: &str, calls: &[&str]| calls.iter().any(|call| line.contains(&format!(" {call}(")));
-    let receives = |line: &&String| line.contains("needle-4711") && is(line, &["read", "readv", "recvfrom", "recvmsg"]);
-    let received = lines.iter().position(|line| receives(&line)).expect("the leader receives the value");
+    let is =
+        |line: &str, calls: &[&str]| calls.iter().any(|call| line.contains(&format!(" {call}(")));
+    let receives = |line: &&String| {
+        line.contains("needle-4711") && is(line, &["read", "readv", "recvfrom", "recvmsg"])
+    };
+    let received =
+        lines.iter().position(|line| receives(&line)).expect("the leader receives the value");
     let client = descriptor(&lines[received]).expect("a descriptor");
-    let answers = |line: &&String| is(line, &["write", "writev", "sendto", "sendmsg"]) && descriptor(line) == Some(client);
-    let answered = received + lines[received..].iter().position(|line| answers(&line)).expect("the leader answers");
+    let answers = |line: &&String| {
+        is(line, &["write", "writev", "sendto", "sendmsg"]) && descriptor(line) == Some(client)
+    };
+    let answered = received
+        + lines[received..].iter().position(|line| answers(&line)).expect("the leader answers");
     let synced = |line: &&String| is(line, &["fdatasync", "fsync"]) && line.ends_with("= 0");
-    assert!(lines[received..answered].iter().any(|line| synced(&line)), "no sync in\n{}", lines[received..=answered].join("\n"));
+    assert!(
+        lines[received..answered].iter().any(|line| synced(&line)),
+        "no sync in\n{}",
+        lines[received..=answered].join("\n")
+    );
 }
 
 #[test]
 fn a_snapshot_is_synced_before_its_rename_and_its_directory_before_the_log_is_compacted() {
-    if host::lacks("ptrace", "a_snapshot_is_synced_before_its_rename_and_its_directory_before_the_log_is_compacted") {
+    if host::lacks(
+        "ptrace",
+        "a_snapshot_is_synced_before_its_rename_and_its_directory_before_the_log_is_compacted",
+    ) {
         return;
     }
     let mut cluster = Cluster::prepare(1);
@@ -49,32 +67,59 @@ fn a_snapshot_is_synced_before_its_rename_and_its_directory_before_the_log_is_co
     cluster.start_all();
     cluster.wait_healthy();
     let calls = "trace=fdatasync,fsync,rename,renameat,renameat2,unlink,unlinkat";
-    let strace = Strace::attach(cluster.pid(0), &cluster.path().join("strace"), &["-e", calls, "-y", "-s", "4096"]);
+    let strace = Strace::attach(
+        cluster.pid(0),
+        &cluster.path().join("strace"),
+        &["-e", calls, "-y", "-s", "4096"],
+    );
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     let data_dir = cluster.nodes[0].data_dir.clone();
-    let first_segment = std::fs::read_dir(data_dir.join("log")).expect("a directory").map(|entry| entry.expect("an entry").path()).min();
+    let first_segment = std::fs::read_dir(data_dir.join("log"))
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").path())
+        .min();
     let first_segment = first_segment.expect("a segment");
     let (snapshots, log) = (data_dir.join("snapshot"), data_dir.join("log"));
-    let goes =
-        |line: &str| (line.contains(" unlink") || line.contains(" rename")) && line.contains(&format!("\"{}\"", first_segment.display()));
+    let goes = |line: &str| {
+        (line.contains(" unlink") || line.contains(" rename"))
+            && line.contains(&format!("\"{}\"", first_segment.display()))
+    };
     wait_until("the log no longer has its first segment, for good", WAIT_MAX, || {
         client.put("k", [0; 512]).expect("a put");
         let lines = strace.lines();
-        lines.iter().skip_while(|line| !goes(line)).any(|line| is_sync_of(line, &log) && line.ends_with("= 0"))
+        lines
+            .iter()
+            .skip_while(|line| !goes(line))
+            .any(|line| is_sync_of(line, &log) && line.ends_with("= 0"))
     });
-    let lines: Vec<String> = strace.detach().into_iter().filter(|line| line.ends_with("= 0")).collect();
+    let lines: Vec<String> =
+        strace.detach().into_iter().filter(|line| line.ends_with("= 0")).collect();
     let first = |what: &str, is: &dyn Fn(&str) -> bool| {
-        lines.iter().position(|line| is(line)).unwrap_or_else(|| panic!("{what}: not among\n{}", lines.join("\n")))
+        lines
+            .iter()
+            .position(|line| is(line))
+            .unwrap_or_else(|| panic!("{what}: not among\n{}", lines.join("\n")))
     };
     // In quotes: a file name argument; in angle brackets: the file of a descriptor.
-    let named =
-        first("a snapshot gets its name", &|line| line.contains(" rename") && line.contains(&format!("\"{}/", snapshots.display())));
+    let named = first("a snapshot gets its name", &|line| {
+        line.contains(" rename") && line.contains(&format!("\"{}/", snapshots.display()))
+    });
     let temporary = lines[named].split('"').nth(1).expect("a name").to_owned();
-    let synced = first("its file is synced", &|line| line.contains(" fdatasync(") && line.contains(&format!("<{temporary}>")));
-    let listed = named + lines[named..].iter().position(|line| is_sync_of(line, &snapshots)).expect("its directory is synced");
+    let synced = first("its file is synced", &|line| {
+        line.contains(" fdatasync(") && line.contains(&format!("<{temporary}>"))
+    });
+    let listed = named
+        + lines[named..]
+            .iter()
+            .position(|line| is_sync_of(line, &snapshots))
+            .expect("its directory is synced");
     let gone = first("a segment goes", &goes);
     assert!(synced < named && listed < gone, "{}", lines.join("\n"));
-    let forgotten = gone + lines[gone..].iter().position(|line| is_sync_of(line, &log)).expect("that it goes is synced, too");
+    let forgotten = gone
+        + lines[gone..]
+            .iter()
+            .position(|line| is_sync_of(line, &log))
+            .expect("that it goes is synced, too");
     assert!(gone < forgotten);
 }
 
@@ -100,7 +145,9 @@ fn under_load_one_sync_of_the_leader_covers_many_writes() {
     let writes = load.done() - before;
     let syncs = strace.detach().iter().filter(|line| line.contains("fdatasync(")).count();
     assert!(load.stop().count(Outcome::Done) > writes);
-    host::report(format!("{writes} acknowledged writes of 32 clients took {syncs} syncs of the leader"));
+    host::report(format!(
+        "{writes} acknowledged writes of 32 clients took {syncs} syncs of the leader"
+    ));
     assert!(syncs > 0, "nothing was synced");
     assert!(writes > 3 * syncs, "{writes} writes took {syncs} syncs");
 }
@@ -161,7 +208,11 @@ fn a_failed_sync_stops_the_node_with_74_and_the_others_continue() {
     let load = Load::start(&cluster.endpoints(), 2);
     load.wait_progress(20);
     let output = cluster.path().join("strace");
-    let strace = Strace::attach(cluster.pid(leader), &output, &["-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO"]);
+    let strace = Strace::attach(
+        cluster.pid(leader),
+        &output,
+        &["-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO"],
+    );
     let status = cluster.wait_end(leader);
     drop(strace);
     assert_eq!(status.code(), Some(74), "{status}\n{}", cluster.log(leader));
@@ -173,6 +224,9 @@ fn a_failed_sync_stops_the_node_with_74_and_the_others_continue() {
     cluster.wait_healthy();
     let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
     for client in account.told.keys() {
-        account.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"));
+        account.check(
+            *client,
+            &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"),
+        );
     }
 }

@@ -11,11 +11,13 @@ use tests::{Cluster, wait_for, wait_until};
 const WRITTEN: &[u8] = b"the value that everybody acknowledged";
 const CHANGED: &[u8] = b"the value that nobody ever has written";
 
-/// Rewrites the log of a stopped node with another value in one entry and correct checksums, as a memory error could do it.
+/// Rewrites the log of a stopped node with another value in one entry and correct checksums, as a
+/// memory error could do it.
 fn change_one_value(dir: &Path) {
     assert_eq!(WRITTEN.len() + 1, CHANGED.len());
     let mut disk = RealDisk::open(dir).expect("its directory");
-    let identity: Identity = read_identity(&mut disk).expect("it can be read").expect("there is one");
+    let identity: Identity =
+        read_identity(&mut disk).expect("it can be read").expect("there is one");
     let options = Options::default();
     let (mut store, recovered) = Store::open(disk, &identity, options).expect("a good log");
     let mut entries = Vec::new();
@@ -34,13 +36,21 @@ fn change_one_value(dir: &Path) {
     let mut disk = RealDisk::create(dir).expect("a new directory");
     init(&mut disk, &identity, &entries[0]).expect("it takes a node");
     let (mut store, _) = Store::open(disk, &identity, options).expect("a new log");
-    let metas: Vec<_> =
-        entries[1..].iter().zip(2..).map(|(entry, index)| EntryHeader::decode(entry).expect("an entry").meta(Index(index))).collect();
+    let metas: Vec<_> = entries[1..]
+        .iter()
+        .zip(2..)
+        .map(|(entry, index)| EntryHeader::decode(entry).expect("an entry").meta(Index(index)))
+        .collect();
     for (entry, meta) in entries.drain(1..).zip(&metas) {
         store.stage(meta.index, &[&entry]);
     }
     let HardState { term, voted_for } = recovered.hard_state;
-    let save = Save { id: SaveId(1), hard_state: HardState { term, voted_for }, commit_index: recovered.commit_index, entries: metas };
+    let save = Save {
+        id: SaveId(1),
+        hard_state: HardState { term, voted_for },
+        commit_index: recovered.commit_index,
+        entries: metas,
+    };
     store.save(&save).expect("it is saved");
     store.seal().expect("it is sealed");
 }
@@ -61,8 +71,8 @@ fn a_node_whose_state_differs_from_a_majority_stops_and_names_the_index() {
     cluster.wait_healthy();
     let lie = cluster.kvcli_at([victim], ["get", "--stale", "witness"]).expect_code(0);
     assert_eq!(lie.stdout, &CHANGED[..WRITTEN.len()], "it does hold another value");
-    // The difference is noticed when the replicas compare their digests, at a multiple of 1024 entries. These messages may be lost, so another
-    // comparison follows if necessary.
+    // The difference is noticed when the replicas compare their digests, at a multiple of 1024
+    // entries. These messages may be lost, so another comparison follows if necessary.
     let lines: String = (0..1100).map(|n| format!("key {n}\tvalue\n")).collect();
     let contains = "differs from that of a majority";
     wait_until("the victim says that it differs", WAIT_MAX, || {
@@ -73,8 +83,17 @@ fn a_node_whose_state_differs_from_a_majority_stops_and_names_the_index() {
     assert_eq!(status.code(), Some(65), "{}", cluster.log(victim));
     let log = cluster.log(victim);
     let last = log.lines().last().unwrap_or_default();
-    let index = last.split_once("after entry i").and_then(|(_, rest)| rest.split_once(' ')).map(|(index, _)| index.parse::<u64>());
-    assert!(last.contains(contains) && index.is_some_and(|index| index.is_ok_and(|index| index % 1024 == 0)), "{last}");
-    wait_for("the others serve", WAIT_MAX, || client.put("after", "1").map_err(|failed| format!("{failed:?}")));
+    let index = last
+        .split_once("after entry i")
+        .and_then(|(_, rest)| rest.split_once(' '))
+        .map(|(index, _)| index.parse::<u64>());
+    assert!(
+        last.contains(contains)
+            && index.is_some_and(|index| index.is_ok_and(|index| index % 1024 == 0)),
+        "{last}"
+    );
+    wait_for("the others serve", WAIT_MAX, || {
+        client.put("after", "1").map_err(|failed| format!("{failed:?}"))
+    });
     assert_eq!(client.get("witness"), Ok(Some(WRITTEN.to_vec())));
 }

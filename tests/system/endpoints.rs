@@ -4,13 +4,17 @@ use tests::cli::CommandOutput;
 use tests::firewall::BlackHole;
 use tests::{Cluster, host, place};
 
-/// Puts and gets with this endpoint first and a good one after it, with the default timeout. Repeated only if the machine itself stalls for
-/// that long.
+/// Puts and gets with this endpoint first and a good one after it, with the default timeout.
+/// Repeated only if the machine itself stalls for that long.
 fn served_behind(cluster: &Cluster, first: &str, good: usize) {
     let endpoints = format!("{first},{}", cluster.nodes[good].client_addr);
     for value in ["v", "w"] {
         let kvcli = |args: &[&str]| {
-            CommandOutput::until(0, &[], &[3, 4], || CommandOutput::kvcli([&["--endpoints", &endpoints, "--timeout", "5s"], args].concat()))
+            CommandOutput::until(0, &[], &[3, 4], || {
+                CommandOutput::kvcli(
+                    [&["--endpoints", &endpoints, "--timeout", "5s"], args].concat(),
+                )
+            })
         };
         kvcli(&["put", "k", value]);
         assert_eq!(kvcli(&["get", "k"]).stdout, value.as_bytes());
@@ -45,11 +49,15 @@ fn packets_to_the_first_endpoint_may_be_dropped_by_a_firewall() {
     let cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
     // A running member whose clients' packets are dropped; then an address without a node.
-    for first in [cluster.nodes[follower].client_addr.clone(), format!("{}:{}", place::loopback(), place::CLIENT_PORT)] {
+    for first in [
+        cluster.nodes[follower].client_addr.clone(),
+        format!("{}:{}", place::loopback(), place::CLIENT_PORT),
+    ] {
         let hole = BlackHole::at(&first);
         served_behind(&cluster, &first, leader);
         assert!(hole.swallowed() > 0, "nobody dialled it, and this showed nothing");
-        let ran = CommandOutput::kvcli(["--endpoints", &first, "--timeout", "1s", "get", "k"]).expect_code(3);
+        let ran = CommandOutput::kvcli(["--endpoints", &first, "--timeout", "1s", "get", "k"])
+            .expect_code(3);
         ran.expect_output(&[&first]);
     }
     // After the end of the packet loss the node is reachable again.
@@ -61,7 +69,8 @@ fn packets_to_the_first_endpoint_may_be_dropped_by_a_firewall() {
 fn the_first_endpoint_may_refuse_be_unroutable_or_fail_to_resolve() {
     let cluster = Cluster::start(3);
     let refusing = format!("{}:{}", place::loopback(), place::CLIENT_PORT);
-    // The second address is reserved for documentation: no host has it, and there may be no reply at all.
+    // The second address is reserved for documentation: no host has it, and there may be no reply
+    // at all.
     for first in [refusing.as_str(), "192.0.2.1:7117", "no-such-host.invalid:7117"] {
         served_behind(&cluster, first, 0);
     }
@@ -81,19 +90,25 @@ fn any_node_may_be_the_only_endpoint() {
         let value = number.to_string();
         cluster.kvcli_at([number], ["put", "k", &value]).expect_code(0);
         for reader in 0..3 {
-            assert_eq!(cluster.kvcli_at([reader], ["get", "k"]).expect_code(0).stdout, value.as_bytes());
+            assert_eq!(
+                cluster.kvcli_at([reader], ["get", "k"]).expect_code(0).stdout,
+                value.as_bytes()
+            );
         }
     }
 }
 
 #[test]
 fn every_unreachable_endpoint_is_named_with_a_reason() {
-    let endpoints: Vec<String> = (0..2).map(|_| format!("{}:{}", place::loopback(), place::CLIENT_PORT)).collect();
+    let endpoints: Vec<String> =
+        (0..2).map(|_| format!("{}:{}", place::loopback(), place::CLIENT_PORT)).collect();
     let all = format!("{},{},no-such-host.invalid:7117", endpoints[0], endpoints[1]);
     for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
         let options = ["--endpoints", &all, "--timeout", "1s"];
         let named = [&endpoints[0], &endpoints[1], "no-such-host.invalid", "refused"];
-        let ran = CommandOutput::until(3, &named, &[], || CommandOutput::kvcli(options.iter().chain(command)));
+        let ran = CommandOutput::until(3, &named, &[], || {
+            CommandOutput::kvcli(options.iter().chain(command))
+        });
         assert!(ran.stdout.is_empty() || command == ["status"], "{ran}");
     }
 }

@@ -1,7 +1,8 @@
 //! Causes every exit code in a realistic situation, and checks the message.
 //!
-//! Only 70, an internal error, is missing, because no way to cause it is known. That a panic ends with it is tested by
-//! `a_panic_ends_with_70_and_is_called_a_bug` in kvcli and in kvnode, from inside.
+//! Only 70, an internal error, is missing, because no way to cause it is known. That a panic ends
+//! with it is tested by `a_panic_ends_with_70_and_is_called_a_bug` in kvcli and in kvnode, from
+//! inside.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -23,7 +24,8 @@ enum Stdout {
     NobodyReads,
 }
 
-/// Checks that a run ended with this code, without a result, and with all of these words in its message.
+/// Checks that a run ended with this code, without a result, and with all of these words in its
+/// message.
 #[track_caller]
 fn expect(code: i32, ran: CommandOutput, words: &[&str]) {
     let ran = ran.expect_code(code).expect_output(words);
@@ -33,13 +35,18 @@ fn expect(code: i32, ran: CommandOutput, words: &[&str]) {
 /// Runs a command with this standard output; returns its code and standard error.
 fn run_to(mut command: Command, stdout: &Stdout) -> (Option<i32>, String) {
     match stdout {
-        Stdout::Full => command.stdout(OpenOptions::new().write(true).open("/dev/full").expect("/dev/full")),
+        Stdout::Full => {
+            command.stdout(OpenOptions::new().write(true).open("/dev/full").expect("/dev/full"))
+        }
         Stdout::NobodyReads => command.stdout(std::io::pipe().expect("a pipe").1),
     };
     command.stdin(Stdio::null()).stderr(Stdio::piped());
     let child = process::spawn(command).expect("it starts");
     let output = child.wait_with_output().expect("it ends");
-    (output.status.code().or(output.status.signal().map(|signal| 128 + signal)), String::from_utf8_lossy(&output.stderr).into_owned())
+    (
+        output.status.code().or(output.status.signal().map(|signal| 128 + signal)),
+        String::from_utf8_lossy(&output.stderr).into_owned(),
+    )
 }
 
 #[test]
@@ -71,12 +78,20 @@ fn kvcli_exits_0_to_6_with_a_healthy_cluster() {
     expect(2, kvcli(&["put", "k", "x", "-o", "raw"]), &["raw"]);
     expect(2, kvcli(&["get", "k", "--timeout", "soon"]), &["soon"]);
     expect(2, kvcli(&["put", "k", "x", "--resume", "kvnonsense"]), &["not a resume token"]);
-    expect(2, cluster.kvcli_reading(b"a line without a tab\n", ["load"]), &["line 1", "tab", "--from-line 1"]);
+    expect(
+        2,
+        cluster.kvcli_reading(b"a line without a tab\n", ["load"]),
+        &["line 1", "tab", "--from-line 1"],
+    );
 
     // 6: rejected for ever.
     expect(6, kvcli(&["put", "", "x"]), &["key", "empty"]);
     expect(6, kvcli(&["get", &long]), &["key", "65536"]);
-    expect(6, cluster.kvcli_reading(&vec![b'v'; (1 << 20) + 1], ["put", "k", "-"]), &["value", "1048576"]);
+    expect(
+        6,
+        cluster.kvcli_reading(&vec![b'v'; (1 << 20) + 1], ["put", "k", "-"]),
+        &["value", "1048576"],
+    );
     cluster.kvcli_reading(&vec![b'v'; 1 << 20], ["put", "full", "-"]).expect_code(0);
     expect(6, kvcli(&["append", "full", "x"]), &["value", "1048576"]);
 }
@@ -97,13 +112,18 @@ fn kvcli_exits_1_and_3_with_an_unhealthy_cluster() {
     let alone = 3 - leader - down;
     cluster.kill(leader);
     wait_until("the last one knows that nobody leads", WAIT_MAX, || {
-        let is_alone = |status: Status| status.verdict() == "no-quorum" && status.node(&cluster.nodes[alone].name)["leader"].is_null();
+        let is_alone = |status: Status| {
+            status.verdict() == "no-quorum"
+                && status.node(&cluster.nodes[alone].name)["leader"].is_null()
+        };
         cluster.try_status().is_ok_and(is_alone)
     });
     cluster.kvcli(["status"]).expect_code(1);
     for command in [&["get", "k"][..], &["put", "k", "w"], &["scan"], &["dump"]] {
         let contains = ["not done, safe to retry", &cluster.nodes[alone].client_addr];
-        let ran = CommandOutput::until(3, &contains, &[4], || cluster.kvcli([&["--timeout", "1s"], command].concat()));
+        let ran = CommandOutput::until(3, &contains, &[4], || {
+            cluster.kvcli([&["--timeout", "1s"], command].concat())
+        });
         assert!(ran.stdout.is_empty(), "a result, too\n{ran}");
     }
 
@@ -112,7 +132,9 @@ fn kvcli_exits_1_and_3_with_an_unhealthy_cluster() {
     for command in [&["get", "k"][..], &["put", "k", "w"], &["status"], &["wait"]] {
         let addresses = [0, 1, 2].map(|number: usize| cluster.nodes[number].client_addr.as_str());
         let contains = [&addresses[..], &["refused"]].concat();
-        CommandOutput::until(3, &contains, &[], || cluster.kvcli([&["--timeout", "1s"], command].concat()));
+        CommandOutput::until(3, &contains, &[], || {
+            cluster.kvcli([&["--timeout", "1s"], command].concat())
+        });
     }
 
     cluster.start_all();
@@ -124,12 +146,14 @@ fn kvcli_exits_4_5_and_130_after_lost_replies() {
     let mut cluster = Cluster::prepare(3);
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
-    let kvcli = |args: &[&str]| CommandOutput::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
+    let kvcli =
+        |args: &[&str]| CommandOutput::kvcli([&["--endpoints", &proxies.endpoints], args].concat());
     kvcli(&["wait", "--all"]).expect_code(0);
 
     // 4: it may have happened.
-    let unknown =
-        proxies.unheard(|| kvcli(&["append", "k", "v", "--timeout", "1s"])).expect_output(&["unknown", "finish safely with: kvcli"]);
+    let unknown = proxies
+        .unheard(|| kvcli(&["append", "k", "v", "--timeout", "1s"]))
+        .expect_output(&["unknown", "finish safely with: kvcli"]);
     proxies.lose_replies(true);
     // 3: a read is never unknown.
     expect(3, kvcli(&["get", "k", "--timeout", "1s"]), &["not done, safe to retry"]);
@@ -137,7 +161,9 @@ fn kvcli_exits_4_5_and_130_after_lost_replies() {
     // 130: Ctrl-C. A pending write is unknown then, a read just ends.
     let interrupted = |args: &[&str]| {
         let before = proxies.lost();
-        let mut command = kvcli_command([&["--endpoints", &proxies.endpoints, "--timeout", "60s"], args].concat());
+        let mut command = kvcli_command(
+            [&["--endpoints", &proxies.endpoints, "--timeout", "60s"], args].concat(),
+        );
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let child = process::spawn(command).expect("kvcli starts");
         wait_until("it is asked and its answer is lost", WAIT_MAX, || proxies.lost() > before);
@@ -153,29 +179,53 @@ fn kvcli_exits_4_5_and_130_after_lost_replies() {
     proxies.lose_replies(false);
 
     // 5: the write is not sent to another cluster, and the token stays valid.
-    let token = unknown.stderr.split_whitespace().skip_while(|word| *word != "--resume").nth(1).expect("a token");
+    let token = unknown
+        .stderr
+        .split_whitespace()
+        .skip_while(|word| *word != "--resume")
+        .nth(1)
+        .expect("a token");
     let settle = ["--resume", token, "append", "k", "v"];
     let other = Cluster::start(1);
-    expect(5, other.kvcli(settle), &["refused", "cluster", "the token is still valid", "finish safely with"]);
+    expect(
+        5,
+        other.kvcli(settle),
+        &["refused", "cluster", "the token is still valid", "finish safely with"],
+    );
     expect(1, other.kvcli(["get", "k"]), &[]);
     // 2: a token is valid for one write only.
     expect(2, kvcli(&["--resume", token, "append", "k", "other"]), &["--resume"]);
     expect(0, kvcli(&settle), &[]);
     let found = kvcli(&["get", "k"]).expect_code(0).stdout;
-    assert!(found == b"vw" || found == b"wv", "each once, in any order: {}", String::from_utf8_lossy(&found));
+    assert!(
+        found == b"vw" || found == b"wv",
+        "each once, in any order: {}",
+        String::from_utf8_lossy(&found)
+    );
 }
 
 #[test]
 fn kvcli_exits_74_on_a_full_disk_and_141_on_a_closed_pipe() {
     let cluster = Cluster::start(1);
-    let lines: String = (0..5_000).map(|number| format!("key {number:04}\tvalue {number}\n")).collect();
+    let lines: String =
+        (0..5_000).map(|number| format!("key {number:04}\tvalue {number}\n")).collect();
     cluster.kvcli_reading(lines.as_bytes(), ["load"]).expect_code(0);
-    for command in [&["get", "key 0001"][..], &["dump"], &["dump", "-o", "jsonl"], &["scan"], &["status"], &["--help"]] {
+    for command in [
+        &["get", "key 0001"][..],
+        &["dump"],
+        &["dump", "-o", "jsonl"],
+        &["scan"],
+        &["status"],
+        &["--help"],
+    ] {
         let run = |stdout| run_to(cluster.kvcli_command(&cluster.endpoints(), command), &stdout);
         // 74: a full disk. The output is incomplete, and no message claims the opposite.
         let (code, said) = run(Stdout::Full);
         assert_eq!(code, Some(74), "{command:?}: {said}");
-        assert!(said.contains("standard output") && !said.contains("as of position"), "{command:?}: {said}");
+        assert!(
+            said.contains("standard output") && !said.contains("as of position"),
+            "{command:?}: {said}"
+        );
         // 141: the reader of its output has closed it.
         assert_eq!(run(Stdout::NobodyReads), (Some(141), String::new()), "{command:?}");
     }
@@ -192,7 +242,13 @@ fn kvnode_exits_0_64_65_74_and_78() {
     let free = format!("{}:{}", place::loopback(), place::CLIENT_PORT);
     let data_dir = cluster.nodes[0].data_dir.clone();
     let run = |data_dir: &Path, listen: &str| {
-        CommandOutput::kvnode(["run".as_ref(), "--data-dir".as_ref(), data_dir.as_os_str(), "--listen-client".as_ref(), listen.as_ref()])
+        CommandOutput::kvnode([
+            "run".as_ref(),
+            "--data-dir".as_ref(),
+            data_dir.as_os_str(),
+            "--listen-client".as_ref(),
+            listen.as_ref(),
+        ])
     };
     let dump = || {
         let mut command = programs::command(programs::kvnode());
@@ -202,13 +258,25 @@ fn kvnode_exits_0_64_65_74_and_78() {
 
     // 64: a wrong command line.
     expect(64, CommandOutput::kvnode(["run", "--no-such-flag"]), &["--no-such-flag"]);
-    expect(64, CommandOutput::kvnode(["run", "--data-dir", "d", "--listen-client", "nowhere"]), &["nowhere"]);
+    expect(
+        64,
+        CommandOutput::kvnode(["run", "--data-dir", "d", "--listen-client", "nowhere"]),
+        &["nowhere"],
+    );
     expect(64, CommandOutput::kvnode::<&str>([]), &["kvnode init"]);
 
     // 78: the command line is correct, but does not match the directory.
     expect(78, run(&cluster.path().join("nowhere"), &free), &["kvnode init", "nowhere"]);
     expect(75, run(&data_dir, &free), &[&cluster.pid(0).to_string()]); // in use
-    let init = ["init", "--name", "n2", "--cluster", "n2=127.0.0.1:4242", "--data-dir", data_dir.to_str().expect("text")];
+    let init = [
+        "init",
+        "--name",
+        "n2",
+        "--cluster",
+        "n2=127.0.0.1:4242",
+        "--data-dir",
+        data_dir.to_str().expect("text"),
+    ];
     expect(78, CommandOutput::kvnode(init), &["127.0.0.1:4242", "nothing was changed"]);
 
     // 0: SIGTERM.
@@ -222,10 +290,16 @@ fn kvnode_exits_0_64_65_74_and_78() {
     expect(74, CommandOutput::run(limited, b""), &["small", "too large"]);
     let (code, said) = run_to(dump(), &Stdout::Full);
     assert!(code == Some(74) && said.contains("standard output"), "{code:?} {said}");
-    assert_eq!(run_to(dump(), &Stdout::NobodyReads), (Some(0), String::new()), "it has looked at all of it, and all is well");
+    assert_eq!(
+        run_to(dump(), &Stdout::NobodyReads),
+        (Some(0), String::new()),
+        "it has looked at all of it, and all is well"
+    );
 
     // 65: damage before good batches. A dump finds it too, even if its output is not read.
-    let log = std::fs::read_dir(data_dir.join("log")).expect("a log").map(|entry| entry.expect("an entry").path());
+    let log = std::fs::read_dir(data_dir.join("log"))
+        .expect("a log")
+        .map(|entry| entry.expect("an entry").path());
     for segment in log {
         let mut bytes = std::fs::read(&segment).expect("a segment");
         if let Some(at) = bytes.windows(19).position(|window| window == b"value-to-be-damaged") {
@@ -247,21 +321,33 @@ fn kvnode_does_not_exit_when_it_can_repair_damage() {
     // More than a node keeps in memory for followers, so the first entries are only on the disk.
     let mut client = Client::new(&cluster.endpoints_of([leader]), WAIT_MAX);
     for number in 0..24 {
-        client.put("k", format!("{number:08}").into_bytes().repeat(1 << 17)).expect("two of three are up");
+        client
+            .put("k", format!("{number:08}").into_bytes().repeat(1 << 17))
+            .expect("two of three are up");
     }
-    let log = std::fs::read_dir(cluster.nodes[leader].data_dir.join("log")).expect("a log").map(|entry| entry.expect("an entry").path());
+    let log = std::fs::read_dir(cluster.nodes[leader].data_dir.join("log"))
+        .expect("a log")
+        .map(|entry| entry.expect("an entry").path());
     let damaged = log.filter(|segment| {
         let bytes = std::fs::read(segment).expect("a segment");
-        let Some(at) = bytes.windows(16).position(|window| window == b"0000000300000003") else { return false };
+        let Some(at) = bytes.windows(16).position(|window| window == b"0000000300000003") else {
+            return false;
+        };
         let file = OpenOptions::new().write(true).open(segment).expect("a segment");
         file.write_at(b"x", at as u64).expect("damaged");
         true
     });
     assert_eq!(damaged.count(), 1);
     cluster.start_node(behind);
-    wait_until("the leader has healed", WAIT_MAX, || cluster.log(leader).contains("the damage is repaired"));
+    wait_until("the leader has healed", WAIT_MAX, || {
+        cluster.log(leader).contains("the damage is repaired")
+    });
     cluster.wait_equal();
-    assert!(cluster.log(leader).contains("damage found, repairing it: log/"), "{}", cluster.log(leader));
+    assert!(
+        cluster.log(leader).contains("damage found, repairing it: log/"),
+        "{}",
+        cluster.log(leader)
+    );
     cluster.kvcli(["doctor"]).expect_output(&["within a day: 1"]);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     assert!(client.get("k") == Ok(Some(b"00000023".repeat(1 << 17))));

@@ -9,7 +9,8 @@ use wire::{Origin, SessionId};
 use crate::members::{join, wait_for_voters};
 
 fn driver(cluster: &Cluster) -> Driver {
-    Driver::new(cluster.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("valid endpoints")
+    Driver::new(cluster.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+        .expect("valid endpoints")
 }
 
 fn wipe(cluster: &Cluster, number: usize) {
@@ -25,7 +26,8 @@ fn empty_directories_found_a_cluster_only_if_all_are_empty() {
     let mut cluster = Cluster::prepare(3);
     for number in 0..3 {
         wipe(&cluster, number);
-        cluster.nodes[number].run_args = vec![format!("--name=n{}", number + 1), format!("--cluster={}", cluster.members)];
+        cluster.nodes[number].run_args =
+            vec![format!("--name=n{}", number + 1), format!("--cluster={}", cluster.members)];
     }
     cluster.start_all();
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
@@ -80,7 +82,9 @@ fn machines_that_run_init_at_every_start_join_a_recovered_cluster() {
     wipe(&cluster, 1);
     (0..2).for_each(|number| drop(cluster.init(number).expect_code(0)));
     cluster.start_all();
-    cluster.kvcli_at([0], ["member", "add", &format!("n2={}", cluster.nodes[1].peer_addr)]).expect_code(0);
+    cluster
+        .kvcli_at([0], ["member", "add", &format!("n2={}", cluster.nodes[1].peer_addr)])
+        .expect_code(0);
     wait_for_voters(&cluster, &["n1", "n2"]);
     (0..2).for_each(|number| drop(cluster.init(number).expect_code(0)));
 }
@@ -110,10 +114,22 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
     assert!(matches!(refused, Err(ClerkError::Refused { .. })), "{refused:?}");
 
     let Origin::Known(origin) = welcome.origin else { panic!("{welcome:?}") };
-    let op_digest = ResumeToken::digest_of(&Op::Put { key: b"k", value: b"old" }.into()).expect("a write");
+    let op_digest =
+        ResumeToken::digest_of(&Op::Put { key: b"k", value: b"old" }.into()).expect("a write");
     let (cluster_id, origin, birth_index) = (welcome.cluster_id, Some(origin), raft::Index(1));
-    let token = ResumeToken { purpose: Purpose::Write, cluster_id, origin, session: SessionId(7), birth_index, seq: 1, op_digest };
-    cluster.kvcli(["--resume", &token.to_string(), "put", "k", "old"]).expect_code(5).expect_output(&["another cluster"]);
+    let token = ResumeToken {
+        purpose: Purpose::Write,
+        cluster_id,
+        origin,
+        session: SessionId(7),
+        birth_index,
+        seq: 1,
+        op_digest,
+    };
+    cluster
+        .kvcli(["--resume", &token.to_string(), "put", "k", "old"])
+        .expect_code(5)
+        .expect_output(&["another cluster"]);
     cluster.kvcli(["get", "k"]).expect_code(1);
 }
 
@@ -121,7 +137,9 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
 fn a_successor_gets_the_settings_and_keeps_the_origin() {
     let mut cluster = Cluster::prepare(1);
     cluster.serve_http();
-    cluster.nodes[0].run_args.extend(["--max-log-entries=1", "--election-ticks=40"].map(String::from));
+    cluster.nodes[0]
+        .run_args
+        .extend(["--max-log-entries=1", "--election-ticks=40"].map(String::from));
     cluster.start_all();
     cluster.wait_healthy();
     let origin = |cluster: &Cluster| Raw::client(&cluster.nodes[0].client_addr).1.origin;
@@ -129,18 +147,25 @@ fn a_successor_gets_the_settings_and_keeps_the_origin() {
     join(&mut cluster, &["add"], "n2");
     wait_for_voters(&cluster, &["n1", "n2"]);
     let status = driver(&cluster).status(&cluster.nodes[1].client_addr).expect("it runs");
-    assert_eq!([status.setting("election-ticks"), status.setting("listen-http")], [Some("40"), Some(&cluster.http_addr(1))]);
+    assert_eq!(
+        [status.setting("election-ticks"), status.setting("listen-http")],
+        [Some("40"), Some(&cluster.http_addr(1))]
+    );
 
     cluster.kill(1);
     cluster.nodes[1].run_args = vec!["--max-log-entries=1".to_owned()];
     cluster.start_node(1);
     let doctor = || String::from_utf8(cluster.kvcli(["doctor"]).stdout).expect("text");
-    wait_until("the difference is found", WAIT_MAX, || doctor().contains("serve HTTP and metrics: n1 yes, n2 no"));
+    wait_until("the difference is found", WAIT_MAX, || {
+        doctor().contains("serve HTTP and metrics: n1 yes, n2 no")
+    });
 
     cluster.kvcli(["member", "remove", "n1", "--force"]).expect_code(0);
     let removed = cluster.clerk().put("k", "v").expect("n2 leads").position.0;
     cluster.nodes.remove(0);
-    wait_until("a snapshot lacks n1", WAIT_MAX, || cluster.status().number("n2", "snapshot_index") >= Some(removed));
+    wait_until("a snapshot lacks n1", WAIT_MAX, || {
+        cluster.status().number("n2", "snapshot_index") >= Some(removed)
+    });
     cluster.kill_all();
     cluster.start_all();
     cluster.wait_healthy();

@@ -27,9 +27,12 @@ fn start_calm() -> Cluster {
 /// Runs `curl` with these arguments; returns the status and the body of the response.
 fn curl(cluster: &Cluster, number: usize, path: &str, args: &[&str]) -> (String, String) {
     let mut command = programs::command("curl");
-    command.args(["--silent", "--show-error", "--max-time", "60", "--write-out", "\n%{http_code}"]).args(args);
+    command
+        .args(["--silent", "--show-error", "--max-time", "60", "--write-out", "\n%{http_code}"])
+        .args(args);
     command.arg(format!("http://{}{path}", cluster.http_addr(number)));
-    let text = String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text");
+    let text =
+        String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text");
     let (body, status) = text.rsplit_once('\n').expect("the status is last");
     (status.to_owned(), body.to_owned())
 }
@@ -76,18 +79,34 @@ fn metrics_show_what_the_cluster_does() {
     let (leader, follower) = cluster.leader_and_follower();
     let metrics = |number| get(&cluster, number, "/metrics").1;
     let value = |text: &str, sample: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(sample)).unwrap_or_else(|| panic!("no {sample} in\n{text}"));
+        let line = text
+            .lines()
+            .find_map(|line| line.strip_prefix(sample))
+            .unwrap_or_else(|| panic!("no {sample} in\n{text}"));
         line.trim().parse::<f64>().expect("a number")
     };
     let text = metrics(leader);
     assert_eq!(value(&text, "kvnode_role{role=\"leader\"}"), 1.0);
-    assert!(value(&text, "kvnode_requests_total{kind=\"write\",outcome=\"done\"}") >= 10.0, "{text}");
+    assert!(
+        value(&text, "kvnode_requests_total{kind=\"write\",outcome=\"done\"}") >= 10.0,
+        "{text}"
+    );
     assert!(value(&text, "kvnode_request_seconds_sum{kind=\"write\"}") > 0.0, "{text}");
     assert!(value(&text, "kvnode_sync_seconds_count") >= 10.0, "{text}");
-    assert!(value(&text, "kvnode_slow_turn_seconds{rank=\"1\",step=\"send\"}") > 0.0, "every turn has this step: {text}");
-    let reason =
-        text.lines().find_map(|line| line.strip_prefix("kvnode_last_won_election_age_seconds{")?.split('"').nth(3)).expect("it has won");
-    assert!(value(&text, &format!("kvnode_elections_total{{reason=\"{reason}\"}}")) >= 1.0, "{text}");
+    assert!(
+        value(&text, "kvnode_slow_turn_seconds{rank=\"1\",step=\"send\"}") > 0.0,
+        "every turn has this step: {text}"
+    );
+    let reason = text
+        .lines()
+        .find_map(|line| {
+            line.strip_prefix("kvnode_last_won_election_age_seconds{")?.split('"').nth(3)
+        })
+        .expect("it has won");
+    assert!(
+        value(&text, &format!("kvnode_elections_total{{reason=\"{reason}\"}}")) >= 1.0,
+        "{text}"
+    );
     let name = cluster.nodes[follower].name.clone();
     assert_eq!(value(&text, &format!("kvnode_peer_connected{{peer=\"{name}\"}}")), 1.0);
     assert_eq!(value(&metrics(follower), "kvnode_role{role=\"leader\"}"), 0.0);
@@ -95,14 +114,19 @@ fn metrics_show_what_the_cluster_does() {
     cluster.kill(follower);
     cluster.kvcli(["append", "k", "more"]).expect_code(0);
     let text = get(&cluster, leader, "/metrics").1;
-    assert!(value(&text, &format!("kvnode_follower_lag_entries{{follower=\"{name}\"}}")) >= 1.0, "{text}");
+    assert!(
+        value(&text, &format!("kvnode_follower_lag_entries{{follower=\"{name}\"}}")) >= 1.0,
+        "{text}"
+    );
 }
 
 /// Positions depend on when the cluster has logged what. They stand at the end of their lines.
 fn without_positions(text: &str) -> String {
     let line = |line: &str| {
         let line = line.trim_end_matches('\r');
-        let end = ["\"modified\":", "\"position\":", "id: "].iter().find_map(|name| Some(line.find(name)? + name.len()));
+        let end = ["\"modified\":", "\"position\":", "id: "]
+            .iter()
+            .find_map(|name| Some(line.find(name)? + name.len()));
         line[..end.unwrap_or(line.len())].to_owned()
     };
     text.trim_end().lines().map(line).collect::<Vec<_>>().join("\n")
@@ -114,24 +138,40 @@ fn the_examples_of_the_page_about_http_work() {
         return;
     }
     let (address, dir) = (place::loopback().to_string(), place::directory());
-    let page = include_str!("../../docs/guide/http.md").replace("127.0.0.1", &address).replace("--max-time 1 ", "--max-time 10 ");
-    // Commands, and what they print: the next block, if it follows at once and is not commands, too.
+    let page = include_str!("../../docs/guide/http.md")
+        .replace("127.0.0.1", &address)
+        .replace("--max-time 1 ", "--max-time 10 ");
+    // Commands, and what they print: the next block, if it follows at once and is not commands,
+    // too.
     let blocks: Vec<&str> = page.split("\n```").skip(1).collect();
     let output = |place: usize| match blocks.get(place + 1..place + 3) {
-        Some([between, output]) if between.trim().is_empty() => output.strip_prefix('\n').unwrap_or_default(),
+        Some([between, output]) if between.trim().is_empty() => {
+            output.strip_prefix('\n').unwrap_or_default()
+        }
         _ => "",
     };
-    let commands = blocks.iter().enumerate().filter_map(|(place, block)| Some((block.strip_prefix("sh\n")?, output(place))));
+    let commands = blocks
+        .iter()
+        .enumerate()
+        .filter_map(|(place, block)| Some((block.strip_prefix("sh\n")?, output(place))));
     let examples: Vec<(&str, &str)> = commands.collect();
     assert!(examples.len() >= 5, "{examples:?}");
 
     let commands: Vec<&str> = examples.iter().map(|(commands, _)| *commands).collect();
-    let script = format!("set -eu\ntrap 'kill $(jobs -p)' EXIT\n{}", commands.join("\nprintf '\\f'\n"))
-        .replace("kvnode dev", "kvnode dev --listen-client $ADDRESS:7117");
+    let script =
+        format!("set -eu\ntrap 'kill $(jobs -p)' EXIT\n{}", commands.join("\nprintf '\\f'\n"))
+            .replace("kvnode dev", "kvnode dev --listen-client $ADDRESS:7117");
     let bin = programs::kvnode().parent().expect("a directory").to_owned();
     let mut command = programs::command("bash");
-    command.args(["-c", &script]).current_dir(dir.path()).env("TMPDIR", dir.path()).env("ADDRESS", &address);
-    command.env("PATH", std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"));
+    command
+        .args(["-c", &script])
+        .current_dir(dir.path())
+        .env("TMPDIR", dir.path())
+        .env("ADDRESS", &address);
+    command.env(
+        "PATH",
+        std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"),
+    );
     let ran = CommandOutput::run(command, b"").expect_code(0);
     let printed = String::from_utf8_lossy(&ran.stdout);
     for ((commands, expected), printed) in examples.iter().zip(printed.split('\x0c')) {
@@ -146,18 +186,25 @@ fn lines_are_those_of_kvcli() {
     }
     let cluster = start(1);
     let text = |ran: CommandOutput| String::from_utf8(ran.expect_code(0).stdout).expect("text");
-    let dump = "a\ttext\n{\"key_b64\":\"/w==\",\"value\":\"line\\nfeed\"}\n{\"key\":\"b\",\"value_b64\":\"/wA=\"}\n";
+    let dump = "a\ttext\n{\"key_b64\":\"/w==\",\"value\":\"line\\nfeed\"}\n{\"key\":\"b\",\"\
+                value_b64\":\"/wA=\"}\n";
     cluster.kvcli_reading(dump.as_bytes(), ["load"]).expect_code(0);
     cluster.kvcli(["append", "a", "more"]).expect_code(0);
     cluster.kvcli(["delete", "b"]).expect_code(0);
     assert_eq!(get(&cluster, 0, "/kv/").1, text(cluster.kvcli(["-o", "jsonl", "scan"])));
     let events = text(cluster.kvcli(["-o", "jsonl", "watch", "--since", "1", "--limit", "5"]));
     let mut command = programs::command("curl");
-    command.args(["--silent", "--no-buffer"]).arg(format!("http://{}/watch?since=1", cluster.http_addr(0)));
+    command
+        .args(["--silent", "--no-buffer"])
+        .arg(format!("http://{}/watch?since=1", cluster.http_addr(0)));
     command.stdout(Stdio::piped());
     let mut watch = process::spawn(command).expect("curl starts");
-    let lines = BufReader::new(watch.stdout.take().expect("a pipe")).lines().map(|line| line.expect("text"));
-    let data = lines.filter_map(|line| Some(line.strip_prefix("data: ")?.to_owned() + "\n")).take(events.lines().count());
+    let lines = BufReader::new(watch.stdout.take().expect("a pipe"))
+        .lines()
+        .map(|line| line.expect("text"));
+    let data = lines
+        .filter_map(|line| Some(line.strip_prefix("data: ")?.to_owned() + "\n"))
+        .take(events.lines().count());
     assert_eq!(data.collect::<String>(), events);
     watch.kill().and_then(|()| watch.wait()).expect("it would go on for ever");
 }
@@ -175,7 +222,8 @@ fn any_node_leads_to_the_leader_and_an_unknown_write_is_called_that() {
     assert_eq!(put(&cluster, follower, &[]).0, "204");
     assert_eq!(get(&cluster, follower, "/kv/a%20b"), ("200".to_owned(), "v".to_owned()));
 
-    // The leader logs a write, and nobody acknowledges it. If it has noticed that before, it has refused the write.
+    // The leader logs a write, and nobody acknowledges it. If it has noticed that before, it has
+    // refused the write.
     wait_for("a write has an unknown outcome", WAIT_MAX, || {
         cluster.wait_healthy();
         let leader = cluster.leader();
@@ -184,7 +232,9 @@ fn any_node_leads_to_the_leader_and_an_unknown_write_is_called_that() {
         let response = put(&cluster, leader, &[]);
         others.iter().for_each(|number| cluster.resume(*number));
         match response {
-            (status, body) if status == "504" && body == "unknown: it may have happened\n" => Ok(()),
+            (status, body) if status == "504" && body == "unknown: it may have happened\n" => {
+                Ok(())
+            }
             (status, body) => {
                 assert_eq!(status, "503", "{body}");
                 Err(body)
@@ -200,15 +250,23 @@ fn status_doctor_and_metrics_all_report_a_node_that_refuses_writes() {
     cluster.serve_http();
     cluster.start_all();
     cluster.wait_healthy();
-    let is_in_metrics =
-        || get(&cluster, 0, "/metrics").1.contains("kvnode_finding{severity=\"refusing\",summary=\"its memory is full\"} 1");
+    let is_in_metrics = || {
+        get(&cluster, 0, "/metrics")
+            .1
+            .contains("kvnode_finding{severity=\"refusing\",summary=\"its memory is full\"} 1")
+    };
     assert!(!is_in_metrics());
     cluster.kvcli(["put", "a", &"v".repeat(9_000)]).expect_code(0);
     cluster.kvcli(["put", "b", &"v".repeat(1_000)]).expect_code(3);
     assert!(is_in_metrics());
     for command in ["status", "doctor"] {
         let ran = cluster.kvcli(["-o", "json", command]);
-        assert!(ran.code != 0 && String::from_utf8_lossy(&ran.stdout).contains("it refuses writes that do not fit"), "{ran}");
+        assert!(
+            ran.code != 0
+                && String::from_utf8_lossy(&ran.stdout)
+                    .contains("it refuses writes that do not fit"),
+            "{ran}"
+        );
     }
     cluster.kvcli(["wait", "--all"]).expect_code(0);
 }
@@ -228,31 +286,57 @@ fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
     let ((leader, follower), term) = (cluster.leader_and_follower(), cluster.status().term());
     let profile = tempfile::tempdir().expect("a directory");
     let mut browser = programs::command("chromium");
-    browser.args(["--headless", "--no-sandbox", "--disable-gpu", "--dump-dom", "--virtual-time-budget=300000"]);
-    browser.arg(format!("--user-data-dir={}", profile.path().display())).arg(format!("http://{}/", cluster.http_addr(leader)));
+    browser.args([
+        "--headless",
+        "--no-sandbox",
+        "--disable-gpu",
+        "--dump-dom",
+        "--virtual-time-budget=300000",
+    ]);
+    browser
+        .arg(format!("--user-data-dir={}", profile.path().display()))
+        .arg(format!("http://{}/", cluster.http_addr(leader)));
     let page = std::thread::spawn(move || CommandOutput::run(browser, b""));
     wait_for("the page asks for metrics", WAIT_MAX, || {
         let (_, metrics) = get(&cluster, follower, "/metrics");
         // One connection is that of this question.
-        if metrics.contains("kvnode_connections{kind=\"http\"} 1\n") { Err("no other connection".to_owned()) } else { Ok(()) }
+        if metrics.contains("kvnode_connections{kind=\"http\"} 1\n") {
+            Err("no other connection".to_owned())
+        } else {
+            Ok(())
+        }
     });
     let name = cluster.nodes[leader].name.clone();
     cluster.kill(leader);
-    let page = String::from_utf8(page.join().expect("it runs").expect_code(0).stdout).expect("text");
-    for text in
-        [">Serving, with problems<", &format!("{name} does not answer."), &format!("member replace {name} "), "different election timeouts"]
-    {
+    let page =
+        String::from_utf8(page.join().expect("it runs").expect_code(0).stdout).expect("text");
+    for text in [
+        ">Serving, with problems<",
+        &format!("{name} does not answer."),
+        &format!("member replace {name} "),
+        "different election timeouts",
+    ] {
         assert!(page.contains(text), "no {text:?} in {page}");
     }
     assert!(!page.contains("leader, no answer"), "two leaders in {page}");
-    let terms = page.split("leads, term ").skip(1).filter_map(|text| text.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u64>().ok());
+    let terms = page
+        .split("leads, term ")
+        .skip(1)
+        .filter_map(|text| text.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u64>().ok());
     assert!(terms.max() > Some(term), "no new leader in {page}");
-    assert!(!page.contains("Error in this page: ") || page.matches("Error in this page: ").count() == 1, "{page}"); // once in the script
+    // once in the script
+    assert!(
+        !page.contains("Error in this page: ") || page.matches("Error in this page: ").count() == 1,
+        "{page}"
+    );
 }
 
 #[test]
 fn increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_ends_without_one() {
-    if host::lacks("curl", "increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_ends_without_one") {
+    if host::lacks(
+        "curl",
+        "increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_ends_without_one",
+    ) {
         return;
     }
     let mut cluster = start(3);
@@ -260,18 +344,29 @@ fn increments_at_a_follower_count_once_while_the_leader_is_killed_and_its_watch_
     let address = cluster.http_addr(follower);
     let spawn = |args: &[&str], path: &str| {
         let mut command = programs::command("curl");
-        command.args(["-sN", "--max-time", "100"]).args(args).arg(format!("http://{address}{path}")).stdout(Stdio::piped());
+        command
+            .args(["-sN", "--max-time", "100"])
+            .args(args)
+            .arg(format!("http://{address}{path}"))
+            .stdout(Stdio::piped());
         process::spawn(command).expect("curl runs")
     };
-    let (watcher, mut writer) = (spawn(&[], "/watch?prefix=w"), spawn(&["-X", "POST"], "/kv/n?incr=[1-1000]"));
+    let (watcher, mut writer) =
+        (spawn(&[], "/watch?prefix=w"), spawn(&["-X", "POST"], "/kv/n?incr=[1-1000]"));
     let mut lines = BufReader::new(writer.stdout.take().expect("a pipe")).lines();
     for amount in 1..=1000 {
-        assert_eq!(lines.next().expect("a response").expect("text"), (amount * (amount + 1) / 2).to_string());
+        assert_eq!(
+            lines.next().expect("a response").expect("text"),
+            (amount * (amount + 1) / 2).to_string()
+        );
         if amount == 20 {
             cluster.kill(leader);
         }
     }
     assert!(writer.wait().expect("it ends").success());
     cluster.kill(3 - leader - follower);
-    assert!(String::from_utf8_lossy(&watcher.wait_with_output().expect("it ends").stdout).contains("no leader"));
+    assert!(
+        String::from_utf8_lossy(&watcher.wait_with_output().expect("it ends").stdout)
+            .contains("no leader")
+    );
 }

@@ -1,4 +1,5 @@
-//! Invalid bytes from unknown programs: the connection is closed, one log line reports it, and other clients are served.
+//! Invalid bytes from unknown programs: the connection is closed, one log line reports it, and
+//! other clients are served.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, host, process, wait_until};
 use wire::{Hello, Kind, RefusedReason};
 
-/// Sends bytes to a listener of n1 and expects the end of the connection and at most one line about it.
+/// Sends bytes to a listener of n1 and expects the end of the connection and at most one line about
+/// it.
 #[track_caller]
 fn expect_closed(cluster: &Cluster, peer: bool, bytes: &[u8]) {
     let address = if peer { &cluster.nodes[0].peer_addr } else { &cluster.nodes[0].client_addr };
@@ -21,9 +23,14 @@ fn expect_closed(cluster: &Cluster, peer: bool, bytes: &[u8]) {
     raw.wait_closed();
     cluster.kvcli_at([0], ["put", "still", "serving"]).expect_code(0);
     let log = cluster.log(0);
-    // There may also be a summary line for connections of the same second, or a line about a slow disk.
+    // There may also be a summary line for connections of the same second, or a line about a slow
+    // disk.
     let others = ["more connections for what they sent", "a sync took"];
-    let new: Vec<&str> = log.lines().skip(before).filter(|line| !others.iter().any(|other| line.contains(other))).collect();
+    let new: Vec<&str> = log
+        .lines()
+        .skip(before)
+        .filter(|line| !others.iter().any(|other| line.contains(other)))
+        .collect();
     assert!(new.len() <= 1, "one line per connection, not {}:\n{}", new.len(), new.join("\n"));
 }
 
@@ -77,7 +84,8 @@ fn connections_with_an_incomplete_frame_or_no_hello_are_closed_after_a_timeout()
     let silent: Vec<Raw> = [false, true]
         .into_iter()
         .flat_map(|peer| {
-            let address = if peer { &cluster.nodes[0].peer_addr } else { &cluster.nodes[0].client_addr };
+            let address =
+                if peer { &cluster.nodes[0].peer_addr } else { &cluster.nodes[0].client_addr };
             let mut half = Raw::connect(address);
             half.send(&hello[..hello.len() / 2]);
             [half, Raw::connect(address)]
@@ -115,7 +123,8 @@ fn a_message_with_term_2_to_the_60_closes_the_connection_and_never_reaches_raft(
     let (mut raw, kind, body) = greet_as_n3(&cluster, disk_id);
     let answer = wire::decode_peer_welcome(wire::Frame { kind, body: &body }).expect("an answer");
     answer.expect("n1 believes that we are n3, so that the rest tests what it should");
-    // A request for a vote (type 3): term, last log index, last log term, transfer. It would depose any leader.
+    // A request for a vote (type 3): term, last log index, last log term, transfer. It would depose
+    // any leader.
     let mut vote = vec![3];
     for number in [1_u64 << 60, 1 << 20, 1 << 20] {
         vote.extend_from_slice(&number.to_le_bytes());
@@ -144,22 +153,32 @@ fn no_disk_id_appears_in_refusals_logs_dumps_or_status() {
     let mut cluster = Cluster::start(3);
     let wrong = DiskId(0x4711 << 96);
     let (_raw, kind, body) = greet_as_n3(&cluster, wrong);
-    let refused = wire::decode_peer_welcome(wire::Frame { kind, body: &body }).expect("an answer").expect_err("a refusal");
+    let refused = wire::decode_peer_welcome(wire::Frame { kind, body: &body })
+        .expect("an answer")
+        .expect_err("a refusal");
     assert_eq!(refused.reason, RefusedReason::WrongDisk);
     for word in ["data directory of n3", "00004711...", "kvcli member replace n3 n3="] {
         assert!(refused.message.contains(word), "{word}: {}", refused.message);
     }
     let right = raw::identity(&cluster.nodes[2]).disk_id;
     assert!(!refused.message.contains(&right.to_string()), "{}", refused.message);
-    wait_until("n1's log names both, in short", WAIT_MAX, || [right, wrong].iter().all(|disk| cluster.log(0).contains(&disk.to_string())));
+    wait_until("n1's log names both, in short", WAIT_MAX, || {
+        [right, wrong].iter().all(|disk| cluster.log(0).contains(&disk.to_string()))
+    });
 
     let mut told = vec![refused.message, format!("{}", cluster.kvcli(["-o", "json", "status"]))];
     told.extend((0..3).map(|number| cluster.log(number)));
     cluster.terminate(0);
-    told.push(format!("{}", tests::CommandOutput::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()]).expect_code(0)));
+    told.push(format!(
+        "{}",
+        tests::CommandOutput::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()])
+            .expect_code(0)
+    ));
     for number in 0..3 {
         let disk = raw::identity(&cluster.nodes[number]).disk_id.0;
-        for (text, digits) in told.iter().flat_map(|text| [(text, format!("{disk:032x}")), (text, disk.to_string())]) {
+        for (text, digits) in
+            told.iter().flat_map(|text| [(text, format!("{disk:032x}")), (text, disk.to_string())])
+        {
             assert!(!text.contains(&digits), "{digits} in {text}");
         }
     }

@@ -13,12 +13,19 @@ fn everything_works_on_ipv6_addresses() {
     cluster.start_all_calm(CALM_TICKS); // `status` is to say that all is well
     cluster.kvcli(["wait", "--all"]).expect_code(0);
 
-    // Every node can be used as the only endpoint, and reports the addresses of the others correctly.
+    // Every node can be used as the only endpoint, and reports the addresses of the others
+    // correctly.
     for number in 0..3 {
         let value = format!("written at n{}", number + 1);
         cluster.kvcli_at([number], ["put", "city", &value]).expect_code(0);
-        assert_eq!(cluster.kvcli_at([number], ["get", "city"]).expect_code(0).stdout, value.as_bytes());
-        cluster.kvcli_at([number], ["get", "--stale", "city"]).expect_code(0).expect_output(&["as of position"]);
+        assert_eq!(
+            cluster.kvcli_at([number], ["get", "city"]).expect_code(0).stdout,
+            value.as_bytes()
+        );
+        cluster
+            .kvcli_at([number], ["get", "--stale", "city"])
+            .expect_code(0)
+            .expect_output(&["as of position"]);
         let status = cluster.kvcli_at([number], ["-o", "json", "status"]).expect_code(0);
         let status = tests::Status(serde_json::from_slice(&status.stdout).expect("a document"));
         for node in &cluster.nodes {
@@ -29,7 +36,8 @@ fn everything_works_on_ipv6_addresses() {
     }
     cluster.kvcli(["delete", "city"]).expect_code(0);
 
-    let lines: String = (0..500).map(|number| format!("key {number:03}\tvalue {number}\n")).collect();
+    let lines: String =
+        (0..500).map(|number| format!("key {number:03}\tvalue {number}\n")).collect();
     cluster.kvcli_reading(lines.as_bytes(), ["load"]).expect_code(0);
     assert_eq!(cluster.kvcli(["dump"]).expect_code(0).stdout, lines.as_bytes());
     let scanned = cluster.kvcli(["scan", "key 00", "--keys-only"]).expect_code(0).stdout;
@@ -40,7 +48,9 @@ fn everything_works_on_ipv6_addresses() {
     let gone = cluster.nodes[leader].client_addr.clone();
     cluster.kill(leader);
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
-    CommandOutput::kvcli(["--endpoints", &gone, "--timeout", "1s", "get", "city"]).expect_code(3).expect_output(&[&gone, "refused"]);
+    CommandOutput::kvcli(["--endpoints", &gone, "--timeout", "1s", "get", "city"])
+        .expect_code(3)
+        .expect_output(&[&gone, "refused"]);
     cluster.start_node(leader);
     cluster.wait_healthy();
     cluster.wait_equal();

@@ -1,5 +1,5 @@
-//! The labs' key/value cases on real processes (rows K-A, and K-B as far as they are K-A with snapshots, of
-//! `tests/lab-cases.tsv`).
+//! The labs' key/value cases on real processes (rows K-A, and K-B as far as they are K-A with
+//! snapshots, of `tests/lab-cases.tsv`).
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +14,8 @@ const SERVERS: usize = 5;
 /// The labs load for 5 s; a log of 1000 bytes is full every few milliseconds.
 const LOAD: Duration = Duration::from_millis(500);
 
-/// One client with its own key: half appends, half reads that must return exactly what it has written.
+/// One client with its own key: half appends, half reads that must return exactly what it has
+/// written.
 fn put_then_append_and_get(
     client: usize,
     endpoints: &str,
@@ -34,7 +35,11 @@ fn put_then_append_and_get(
             expected += &token;
         } else {
             let value = clerk.get(&key).expect("a read finishes");
-            assert_eq!(value.as_deref().map(String::from_utf8_lossy).as_deref(), Some(expected.as_str()), "client {client}");
+            assert_eq!(
+                value.as_deref().map(String::from_utf8_lossy).as_deref(),
+                Some(expected.as_str()),
+                "client {client}"
+            );
         }
     }
     told
@@ -45,7 +50,9 @@ fn a_thousand_appends_in_sequence(max_log: MaxLog, case: &str) {
     let cluster = Cluster::start_with_log(3, max_log);
     let sampler = Sampler::start(&cluster);
     let endpoints = cluster.endpoints();
-    let clerk = Clerk::new(endpoints.split(','), Options { timeout: wait::WAIT_MAX, ..Options::default() }).expect("a clerk");
+    let clerk =
+        Clerk::new(endpoints.split(','), Options { timeout: wait::WAIT_MAX, ..Options::default() })
+            .expect("a clerk");
     assert_eq!(clerk.get("speed").expect("a read").value, None);
     let (start, mut position) = (Instant::now(), None);
     for count in 0..APPENDS {
@@ -56,9 +63,13 @@ fn a_thousand_appends_in_sequence(max_log: MaxLog, case: &str) {
         position = Some(written.position);
     }
     let took = start.elapsed();
-    host::report(format!("{case}: {APPENDS} acknowledged appends in sequence, {} us each", took.as_micros() / APPENDS as u128));
+    host::report(format!(
+        "{case}: {APPENDS} acknowledged appends in sequence, {} us each",
+        took.as_micros() / APPENDS as u128
+    ));
     let value = clerk.get("speed").expect("a read").value.expect("the key exists").value;
-    let account = Account { told: [(0, vec![Outcome::Done; APPENDS])].into(), longest: Duration::ZERO };
+    let account =
+        Account { told: [(0, vec![Outcome::Done; APPENDS])].into(), longest: Duration::ZERO };
     account.check(0, &value);
     sampler.stop_and_check(&cluster, max_log, case);
 }
@@ -87,23 +98,30 @@ fn k_b5_snapshot_recover_twenty_clients() {
                     let mut order: Vec<usize> = (0..SERVERS).collect();
                     random.shuffle(&mut order); // every clerk has its own idea of who is first
                     let (endpoints, stop, done) = (cluster.endpoints_of(order), &stop, &done);
-                    scope.spawn(move || put_then_append_and_get(client, &endpoints, random, stop, done))
+                    scope.spawn(move || {
+                        put_then_append_and_get(client, &endpoints, random, stop, done)
+                    })
                 })
                 .collect();
             wait::let_pass(LOAD);
             // Required even on a slow disk.
-            wait::wait_until("the clients have written", wait::WAIT_MAX, || done.load(Ordering::Relaxed) > CLIENTS);
+            wait::wait_until("the clients have written", wait::WAIT_MAX, || {
+                done.load(Ordering::Relaxed) > CLIENTS
+            });
             stop.store(true, Ordering::Relaxed);
             // The clients have pending calls, which must succeed by retries.
             cluster.kill_all();
             wait::let_pass(Duration::from_millis(300));
             cluster.start_all();
-            let told = clients.into_iter().map(|client| client.join().expect("the client found what it had written"));
+            let told = clients
+                .into_iter()
+                .map(|client| client.join().expect("the client found what it had written"));
             Account { told: told.enumerate().collect(), longest: Duration::ZERO }
         });
         let mut independent = Client::new(&cluster.endpoints(), wait::WAIT_MAX);
         for client in 0..CLIENTS {
-            let value = independent.get(&client.to_string()).expect("a read").expect("the key exists");
+            let value =
+                independent.get(&client.to_string()).expect("a read").expect("the key exists");
             account.check(client, &value);
         }
         assert!(account.count(Outcome::Done) > CLIENTS, "this round exercised nothing");

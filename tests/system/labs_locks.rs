@@ -1,4 +1,5 @@
-//! The labs' lock, made only of conditional puts (rows M-L): a key that names the holder of the lock, if there is one.
+//! The labs' lock, made only of conditional puts (rows M-L): a key that names the holder of the
+//! lock, if there is one.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,13 +15,16 @@ const LOAD: Duration = Duration::from_secs(2);
 const HOLD: Duration = Duration::from_millis(10);
 
 fn clerk(endpoints: &str) -> Clerk {
-    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("a clerk")
+    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+        .expect("a clerk")
 }
 
 /// The value of a key and its version; one that was never written is empty, at version 0.
 fn read(clerk: &Clerk, key: &str) -> (String, u64) {
     let value = clerk.get(key).expect("a read").value;
-    value.map_or((String::new(), 0), |value| (String::from_utf8(value.value).expect("text"), value.version))
+    value.map_or((String::new(), 0), |value| {
+        (String::from_utf8(value.value).expect("text"), value.version)
+    })
 }
 
 /// Writes if the key still has this version; returns whether it had.
@@ -72,13 +76,22 @@ fn lock_and_unlock(clients: usize) {
             .collect::<Vec<_>>();
         let_pass(LOAD);
         // Required even on a slow machine.
-        wait_until("they have entered", WAIT_MAX, || done.load(Ordering::Relaxed) > clients.len() as u64);
+        wait_until("they have entered", WAIT_MAX, || {
+            done.load(Ordering::Relaxed) > clients.len() as u64
+        });
         stop.store(true, Ordering::Relaxed);
         clients.into_iter().map(|client| client.join().expect("everyone was alone inside")).sum()
     });
-    assert!(entries > clients as u64, "{entries} entries of {clients} clients are none to speak of");
+    assert!(
+        entries > clients as u64,
+        "{entries} entries of {clients} clients are none to speak of"
+    );
     for key in [LOCK, GUARD] {
-        assert_eq!(read(&clerk(&endpoints), key), (String::new(), 2 * entries), "{key}: written twice by everyone who entered");
+        assert_eq!(
+            read(&clerk(&endpoints), key),
+            (String::new(), 2 * entries),
+            "{key}: written twice by everyone who entered"
+        );
     }
 }
 

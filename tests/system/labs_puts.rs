@@ -1,8 +1,10 @@
-//! The labs' conditional puts on real processes (rows M-K): a put takes effect only on the version that it names.
+//! The labs' conditional puts on real processes (rows M-K): a put takes effect only on the version
+//! that it names.
 //!
-//! The labs' clerk reports "maybe" if a repeated put is refused, because its first attempt may have succeeded. Ours repeats the put under the
-//! same number and gets the original result. So in every run, not only without faults, each put has a definite result, and the version of the
-//! key is the number of successful puts.
+//! The labs' clerk reports "maybe" if a repeated put is refused, because its first attempt may have
+//! succeeded. Ours repeats the put under the same number and gets the original result. So in every
+//! run, not only without faults, each put has a definite result, and the version of the key is the
+//! number of successful puts.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -22,11 +24,18 @@ const SERVERS: usize = 5;
 const LOAD: Duration = Duration::from_millis(500);
 
 fn clerk(endpoints: &str) -> Clerk {
-    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("a clerk")
+    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+        .expect("a clerk")
 }
 
 /// A client that alternates between a read and a put on the version that it has read.
-fn put_and_get(round: usize, client: usize, endpoints: &str, stop: &AtomicBool, [done, refused]: [&AtomicUsize; 2]) -> Vec<Call> {
+fn put_and_get(
+    round: usize,
+    client: usize,
+    endpoints: &str,
+    stop: &AtomicBool,
+    [done, refused]: [&AtomicUsize; 2],
+) -> Vec<Call> {
     let (clerk, mut calls) = (clerk(endpoints), Vec::<Call>::new());
     let mut mine = None;
     while !stop.load(Ordering::Relaxed) {
@@ -35,7 +44,11 @@ fn put_and_get(round: usize, client: usize, endpoints: &str, stop: &AtomicBool, 
         let ended = Instant::now();
         let seen = read.as_ref().map_or(0, |value| value.version);
         let value = read.map(|value| String::from_utf8(value.value).expect("text"));
-        assert!(mine.as_ref().is_none_or(|(version, mine)| *version != seen || value.as_ref() == Some(mine)), "{value:?}, not {mine:?}");
+        assert!(
+            mine.as_ref()
+                .is_none_or(|(version, mine)| *version != seen || value.as_ref() == Some(mine)),
+            "{value:?}, not {mine:?}"
+        );
         calls.push(Call { client, began, ended, saw: CallResult::Read { version: seen, value } });
 
         let value = format!("{round} {client} {}", calls.len());
@@ -76,7 +89,10 @@ fn a_thousand_conditional_puts_in_sequence(max_log: MaxLog, case: &str) {
         position = Some(written.position);
     }
     let took = start.elapsed();
-    host::report(format!("{case}: {PUTS} conditional puts in sequence, {} us each", took.as_micros() / u128::from(PUTS)));
+    host::report(format!(
+        "{case}: {PUTS} conditional puts in sequence, {} us each",
+        took.as_micros() / u128::from(PUTS)
+    ));
     let reading = clerk.get("speed").expect("a read").value.expect("the key exists");
     assert_eq!((reading.version, reading.value), (PUTS, (PUTS - 1).to_string().into_bytes()));
     sampler.stop_and_check(&cluster, max_log, case);
@@ -100,14 +116,19 @@ fn m_k18_snapshot_recover_twenty_clients() {
     let sampler = Sampler::start(&cluster);
     let mut calls = Vec::new();
     for round in 0..ROUNDS {
-        let (stop, done, refused) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
+        let (stop, done, refused) =
+            (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
         let (of_round, up) = std::thread::scope(|scope| {
             let clients: Vec<_> = (0..CLIENTS)
                 .map(|client| {
                     let mut order: Vec<usize> = (0..SERVERS).collect();
-                    fastrand::Rng::with_seed(seed ^ ((round as u64) << 32) ^ client as u64).shuffle(&mut order);
-                    let (endpoints, stop, done, refused) = (cluster.endpoints_of(order), &stop, &done, &refused);
-                    scope.spawn(move || put_and_get(round, client, &endpoints, stop, [done, refused]))
+                    fastrand::Rng::with_seed(seed ^ ((round as u64) << 32) ^ client as u64)
+                        .shuffle(&mut order);
+                    let (endpoints, stop, done, refused) =
+                        (cluster.endpoints_of(order), &stop, &done, &refused);
+                    scope.spawn(move || {
+                        put_and_get(round, client, &endpoints, stop, [done, refused])
+                    })
                 })
                 .collect();
             let_pass(LOAD);
@@ -115,13 +136,16 @@ fn m_k18_snapshot_recover_twenty_clients() {
             wait_until("the clients have put, and fought", WAIT_MAX, || {
                 done.load(Ordering::Relaxed) > CLIENTS && refused.load(Ordering::Relaxed) > 0
             });
-            // The clients are stopped only afterwards, so every one has a pending call, which must be sent again.
+            // The clients are stopped only afterwards, so every one has a pending call, which must
+            // be sent again.
             cluster.kill_all();
             let_pass(Duration::from_millis(300));
             let up = Instant::now();
             cluster.start_all();
             stop.store(true, Ordering::Relaxed);
-            let calls = clients.into_iter().flat_map(|client| client.join().expect("every call is answered"));
+            let calls = clients
+                .into_iter()
+                .flat_map(|client| client.join().expect("every call is answered"));
             (calls.collect::<Vec<Call>>(), up)
         });
         let met_restart = |call: &Call| call.began < up && call.ended > up;
@@ -129,10 +153,15 @@ fn m_k18_snapshot_recover_twenty_clients() {
         calls.extend(of_round);
         let version = versions::check(&calls);
         assert!(version > (CLIENTS * (round + 1)) as u64, "this round exercised nothing");
-        let reading = clerk(&cluster.endpoints()).get(KEY).expect("a read").value.expect("the key exists");
-        assert_eq!(reading.version, version, "the version of the key is the number of puts that were done");
+        let reading =
+            clerk(&cluster.endpoints()).get(KEY).expect("a read").value.expect("the key exists");
+        assert_eq!(
+            reading.version, version,
+            "the version of the key is the number of puts that were done"
+        );
     }
-    let refused = calls.iter().filter(|call| matches!(call.saw, CallResult::Refused { .. })).count();
+    let refused =
+        calls.iter().filter(|call| matches!(call.saw, CallResult::Refused { .. })).count();
     assert!(refused > 0, "no put was refused");
     cluster.wait_equal();
     sampler.stop_and_check(&cluster, MaxLog::LABS, "M-K18");

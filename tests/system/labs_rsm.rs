@@ -1,5 +1,6 @@
-//! The labs' replicated counter on real processes (rows M-R). The counter is a key's version, which counts its writes; an increment is
-//! an append of a token, so that the value tells *which* increments happened.
+//! The labs' replicated counter on real processes (rows M-R). The counter is a key's version, which
+//! counts its writes; an increment is an append of a token, so that the value tells *which*
+//! increments happened.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,7 +20,10 @@ const BURST_TIMEOUT: Duration = Duration::from_secs(5);
 fn count_to_a_hundred(cluster: &Cluster) {
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for count in 0..INCREMENTS {
-        assert_eq!(client.append("counter", &token(0, count)).expect("an increment"), count as u64 + 1);
+        assert_eq!(
+            client.append("counter", &token(0, count)).expect("an increment"),
+            count as u64 + 1
+        );
     }
     cluster.wait_equal();
 }
@@ -33,7 +37,11 @@ fn wait_counter(cluster: &Cluster, count: u64) {
             match raw.reply().1 {
                 Reply::StaleValue { value, .. } => {
                     let version = value.map_or(0, |value| value.version);
-                    assert!(version <= count, "{} counts {version} after {count} increments", node.name);
+                    assert!(
+                        version <= count,
+                        "{} counts {version} after {count} increments",
+                        node.name
+                    );
                     if version == count { Ok(()) } else { Err(format!("it counts {version}")) }
                 }
                 other => panic!("{other:?}"),
@@ -49,8 +57,12 @@ fn restart_all(cluster: &mut Cluster) {
 }
 
 fn check_counter(cluster: &Cluster) {
-    let value = Client::new(&cluster.endpoints(), WAIT_MAX).get("counter").expect("a read").expect("the key exists");
-    Account { told: [(0, vec![Outcome::Done; INCREMENTS + 1])].into(), longest: Duration::ZERO }.check(0, &value);
+    let value = Client::new(&cluster.endpoints(), WAIT_MAX)
+        .get("counter")
+        .expect("a read")
+        .expect("the key exists");
+    Account { told: [(0, vec![Outcome::Done; INCREMENTS + 1])].into(), longest: Duration::ZERO }
+        .check(0, &value);
 }
 
 /// A hundred clients write at the same time, and 20 ms later all servers are killed.
@@ -60,23 +72,35 @@ fn burst_and_shutdown(cluster: &mut Cluster) -> Account {
         let clients: Vec<_> = (1..=100)
             .map(|client| {
                 let endpoints = &endpoints;
-                scope.spawn(move || match Client::new(endpoints, BURST_TIMEOUT).append("burst", &token(client, 0)) {
-                    Ok(_) => Outcome::Done,
-                    Err(Failed::NotDone(_)) => Outcome::NotDone,
-                    Err(Failed::Unknown(_)) => Outcome::Unknown,
+                scope.spawn(move || {
+                    match Client::new(endpoints, BURST_TIMEOUT).append("burst", &token(client, 0)) {
+                        Ok(_) => Outcome::Done,
+                        Err(Failed::NotDone(_)) => Outcome::NotDone,
+                        Err(Failed::Unknown(_)) => Outcome::Unknown,
+                    }
                 })
             })
             .collect();
         let_pass(Duration::from_millis(20));
         cluster.kill_all();
-        clients.into_iter().enumerate().map(|(client, told)| (client + 1, vec![told.join().expect("an answer")])).collect()
+        clients
+            .into_iter()
+            .enumerate()
+            .map(|(client, told)| (client + 1, vec![told.join().expect("an answer")]))
+            .collect()
     });
-    host::report(format!("the last of 100 clients was answered {} ms after the first had asked", start.elapsed().as_millis()));
+    host::report(format!(
+        "the last of 100 clients was answered {} ms after the first had asked",
+        start.elapsed().as_millis()
+    ));
     Account { told, longest: Duration::ZERO }
 }
 
 fn check_burst(cluster: &Cluster, account: &Account) {
-    let value = Client::new(&cluster.endpoints(), WAIT_MAX).get("burst").expect("a read").unwrap_or_default();
+    let value = Client::new(&cluster.endpoints(), WAIT_MAX)
+        .get("burst")
+        .expect("a read")
+        .unwrap_or_default();
     for client in account.told.keys() {
         account.check(*client, &value);
     }
@@ -102,7 +126,11 @@ fn m_r2_fifty_increments_at_once_count_to_fifty_on_every_node() {
             .map(|client| {
                 scope.spawn({
                     let endpoints = &endpoints;
-                    move || Client::new(endpoints, WAIT_MAX).append("counter", &token(client, 0)).expect("an increment")
+                    move || {
+                        Client::new(endpoints, WAIT_MAX)
+                            .append("counter", &token(client, 0))
+                            .expect("an increment")
+                    }
                 })
             })
             .collect();
@@ -136,7 +164,9 @@ fn m_r7_after_a_restart_old_requests_get_no_new_result() {
     let mut cluster = Cluster::start(3);
     count_to_a_hundred(&cluster);
     restart_all(&mut cluster);
-    wait_until("writes are taken again", WAIT_MAX, || Client::new(&cluster.endpoints(), WAIT_MAX).put("warm", "").is_ok());
+    wait_until("writes are taken again", WAIT_MAX, || {
+        Client::new(&cluster.endpoints(), WAIT_MAX).put("warm", "").is_ok()
+    });
     let account = burst_and_shutdown(&mut cluster);
     cluster.start_all();
     let next = Client::new(&cluster.endpoints(), WAIT_MAX).append("counter", &token(0, INCREMENTS));

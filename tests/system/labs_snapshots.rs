@@ -1,7 +1,8 @@
-//! The labs' cases about snapshots, on real processes: K-B1 and K-B2, and M-K14 and M-K15, which are the same with
-//! conditional puts.
+//! The labs' cases about snapshots, on real processes: K-B1 and K-B2, and M-K14 and M-K15, which
+//! are the same with conditional puts.
 //!
-//! A node is cut off by SIGSTOP here, which also stops its service to clients: these get only the running nodes as endpoints.
+//! A node is cut off by SIGSTOP here, which also stops its service to clients: these get only the
+//! running nodes as endpoints.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -40,8 +41,17 @@ impl Putter {
     }
 
     fn check(&mut self, versions: &Versions, key: &str, value: &str) {
-        let found = self.clerk.get(key).unwrap_or_else(|error| panic!("get {key}: {error}")).value.expect("the key exists");
-        assert_eq!((String::from_utf8_lossy(&found.value).as_ref(), found.version), (value, versions[key]), "{key}");
+        let found = self
+            .clerk
+            .get(key)
+            .unwrap_or_else(|error| panic!("get {key}: {error}"))
+            .value
+            .expect("the key exists");
+        assert_eq!(
+            (String::from_utf8_lossy(&found.value).as_ref(), found.version),
+            (value, versions[key]),
+            "{key}"
+        );
     }
 }
 
@@ -50,7 +60,9 @@ fn rejoined_node_completes_the_majority(conditional: bool, case: &str) {
     let mut cluster = Cluster::start_with_log(3, MaxLog::LABS);
     let sampler = Sampler::start(&cluster);
     let mut versions = Versions::new();
-    let putter = |cluster: &Cluster, nodes: &[usize]| Putter::new(&cluster.endpoints_of(nodes.iter().copied()), conditional);
+    let putter = |cluster: &Cluster, nodes: &[usize]| {
+        Putter::new(&cluster.endpoints_of(nodes.iter().copied()), conditional)
+    };
     let mut all = putter(&cluster, &[0, 1, 2]);
     all.put(&mut versions, "a", "A");
     all.check(&versions, "a", "A");
@@ -63,7 +75,8 @@ fn rejoined_node_completes_the_majority(conditional: bool, case: &str) {
     }
     let_pass(Duration::from_secs(1));
     first.put(&mut versions, "b", "B");
-    // Node 2 is silent, and the others must not keep their logs for it. Every sample of the sizes is checked below.
+    // Node 2 is silent, and the others must not keep their logs for it. Every sample of the sizes
+    // is checked below.
 
     cluster.pause(1);
     cluster.resume(2);
@@ -84,22 +97,26 @@ fn rejoined_node_completes_the_majority(conditional: bool, case: &str) {
     sampler.stop_and_check(&cluster, MaxLog::LABS, case);
 }
 
-/// The maximum size of a snapshot with one key `x` and a value of one byte, and one session with one kept reply: the sum of the fields in the
-/// formats of the file (`data::snapshot`) and of its content (`wire::image`).
+/// The maximum size of a snapshot with one key `x` and a value of one byte, and one session with
+/// one kept reply: the sum of the fields in the formats of the file (`data::snapshot`) and of its
+/// content (`wire::image`).
 fn budget(cluster: &Cluster) -> u64 {
     let file = 64 + 8; // header, and the header of the one chunk
     let level = 2 + text("0.2.0") + 1; // level, version, pinned
-    let head = 5 + 1 + 5 * 8 + level + 1 + 2; // record, version, five numbers, level, formed, how many members
+    // record, version, five numbers, level, formed, how many members
+    let head = 5 + 1 + 5 * 8 + level + 1 + 2;
     let member = |node: &tests::Node| {
         let known = 8 + 1 + text(&node.name) + text(&node.peer_addr);
-        let announced = 1 + 16 + text(&node.client_addr) + 1 + 2 + (4 + 8) + 1; // the last: level, start, and no refused one
+        // the last: level, start, and no refused one
+        let announced = 1 + 16 + text(&node.client_addr) + 1 + 2 + (4 + 8) + 1;
         known + announced
     };
     let members: usize = cluster.nodes.iter().map(member).sum();
     let session = 5 + 16 + 3 * 8 + (8 + 1 + 8 + 8); // record, id, when and what, one reply
     let key = 5 + 8 + 8 + (4 + 1) + 1; // record, version, position, key, value
     host::report(format!(
-        "a snapshot of one key: file {file}, head {head}, members {members}, session {session}, key {key}: {} bytes",
+        "a snapshot of one key: file {file}, head {head}, members {members}, session {session}, \
+         key {key}: {} bytes",
         file + head + members + session + key
     ));
     (file + head + members + session + key) as u64
@@ -113,7 +130,8 @@ fn text(text: &str) -> usize {
 fn one_key_again_and_again(conditional: bool, case: &str) {
     let cluster = Cluster::start_with_log(3, MaxLog::LABS);
     let sampler = Sampler::start(&cluster);
-    let (mut client, mut versions) = (Putter::new(&cluster.endpoints(), conditional), Versions::new());
+    let (mut client, mut versions) =
+        (Putter::new(&cluster.endpoints(), conditional), Versions::new());
     let start = Instant::now();
     for _ in 0..200 {
         for value in ["0", "1"] {
@@ -125,14 +143,21 @@ fn one_key_again_and_again(conditional: bool, case: &str) {
     let last = versions["x"];
     wait_until("every node has taken a late snapshot", WAIT_MAX, || {
         let status = cluster.status();
-        cluster.nodes.iter().all(|node| status.number(&node.name, "snapshot_index") > Some(last / 2))
+        cluster
+            .nodes
+            .iter()
+            .all(|node| status.number(&node.name, "snapshot_index") > Some(last / 2))
     });
     cluster.wait_equal();
     let sizes = sampler.stop_and_check(&cluster, MaxLog::LABS, case);
     host::report(format!("{case}: 800 operations in {} ms", took.as_millis()));
     // The labs' own limit.
     assert!(sizes.snapshot_bytes <= 500, "a snapshot of {} bytes", sizes.snapshot_bytes);
-    assert_eq!(sizes.snapshot_bytes, budget(&cluster), "nothing is in a snapshot that nobody has written down");
+    assert_eq!(
+        sizes.snapshot_bytes,
+        budget(&cluster),
+        "nothing is in a snapshot that nobody has written down"
+    );
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Keys with a lease live as long as somebody keeps it, whatever happens to the nodes, and are deleted afterwards.
+//! Keys with a lease live as long as somebody keeps it, whatever happens to the nodes, and are
+//! deleted afterwards.
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,8 @@ fn exists(cluster: &Cluster, key: &str) -> bool {
 }
 
 fn json(cluster: &Cluster, args: &[&str]) -> Value {
-    serde_json::from_slice(&cluster.kvcli([&["-o", "json"], args].concat()).expect_code(0).stdout).expect("JSON")
+    serde_json::from_slice(&cluster.kvcli([&["-o", "json"], args].concat()).expect_code(0).stdout)
+        .expect("JSON")
 }
 
 #[test]
@@ -46,7 +48,9 @@ fn a_kept_lease_outlives_its_leaders_and_ends_when_nobody_keeps_it() {
         thread::sleep(2 * ttl);
         cluster.resume(follower);
         let name = cluster.nodes[follower].name.clone();
-        wait_until("the paused node can lead", WAIT_MAX, || cluster.kvcli(["transfer-leader", &name]).code == 0);
+        wait_until("the paused node can lead", WAIT_MAX, || {
+            cluster.kvcli(["transfer-leader", &name]).code == 0
+        });
         assert!(exists(&cluster, "owned"));
         is_over.store(true, Ordering::Relaxed);
         keeper.join().expect("the lease was alive");
@@ -60,7 +64,8 @@ fn a_kept_lease_outlives_its_leaders_and_ends_when_nobody_keeps_it() {
 fn keeping_a_lease_fails_before_it_expires_if_no_node_answers() {
     let mut cluster = Cluster::start(1);
     let lease = cluster.clerk().grant_lease(Duration::from_secs(4)).expect("it serves").to_string();
-    let mut command = cluster.kvcli_command(&cluster.endpoints(), ["lease", "keep", &lease, "--every", "100ms"]);
+    let mut command =
+        cluster.kvcli_command(&cluster.endpoints(), ["lease", "keep", &lease, "--every", "100ms"]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut keeper = process::spawn(command).expect("kvcli starts");
     // sleeps because the lease must have been renewed for longer than it lasts
@@ -74,20 +79,30 @@ fn keeping_a_lease_fails_before_it_expires_if_no_node_answers() {
 #[test]
 fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
     let cluster = Cluster::start(1);
-    let printed = String::from_utf8(cluster.kvcli(["lease", "grant", "1h"]).expect_code(0).stdout).expect("digits");
+    let printed = String::from_utf8(cluster.kvcli(["lease", "grant", "1h"]).expect_code(0).stdout)
+        .expect("digits");
     let lease = printed.trim();
     let id: LeaseId = LeaseId(lease.parse().expect("a number"));
     cluster.kvcli(["put", "--lease", lease, "web/1", "up"]).expect_code(0);
     cluster.kvcli(["cas", "--ttl=2h", "--absent", "first", "me"]).expect_code(0);
-    cluster.kvcli_reading(format!("put web/2 up lease {lease}\nput t x ttl 30m\n").as_bytes(), ["txn"]).expect_code(0);
+    cluster
+        .kvcli_reading(format!("put web/2 up lease {lease}\nput t x ttl 30m\n").as_bytes(), ["txn"])
+        .expect_code(0);
     let found = json(&cluster, &["get", "web/1"]);
     assert_eq!(found["lease"], id.0.get());
-    assert!((1..=3_600_000).contains(&found["remaining_ms"].as_u64().expect("a number")), "{found}");
+    assert!(
+        (1..=3_600_000).contains(&found["remaining_ms"].as_u64().expect("a number")),
+        "{found}"
+    );
     let scanned = json(&cluster, &["scan", "web/1"]).to_string();
     assert!(scanned.contains("\"remaining_ms\":3"), "{scanned}");
     let listed = json(&cluster, &["lease", "list"]);
-    let listed: Vec<[u64; 2]> =
-        listed.as_array().expect("a list").iter().map(|lease| [&lease["ttl_ms"], &lease["keys"]].map(|n| n.as_u64().unwrap())).collect();
+    let listed: Vec<[u64; 2]> = listed
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|lease| [&lease["ttl_ms"], &lease["keys"]].map(|n| n.as_u64().unwrap()))
+        .collect();
     assert_eq!(listed, [[3_600_000, 2], [7_200_000, 1], [1_800_000, 1]]);
     cluster.kvcli(["lease", "keep", lease]).expect_code(0);
     cluster.kvcli(["lease", "keep", lease, "--every", "1h"]).expect_code(2);
@@ -96,7 +111,11 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
     assert_eq!(cluster.kvcli(["scan", "web/"]).expect_code(0).stdout, b"web/2\tfor ever\n");
     assert!(json(&cluster, &["get", "web/2"]).get("lease").is_none());
 
-    for args in [&["lease", "keep", lease][..], &["lease", "revoke", lease], &["put", "--lease", lease, "k", "v"]] {
+    for args in [
+        &["lease", "keep", lease][..],
+        &["lease", "revoke", lease],
+        &["put", "--lease", lease, "k", "v"],
+    ] {
         cluster.kvcli(args).expect_code(1).expect_output(&["no such lease, or it has ended"]);
     }
     cluster
@@ -115,5 +134,8 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
         cluster.kvcli(args).expect_code(2).expect_output(&[why]);
     }
     cluster.kvcli(["lease", "grant", "1y"]).expect_code(0);
-    cluster.kvcli_reading(b"put a 1 ttl 1s\nput b 2 ttl 2s\n", ["txn"]).expect_code(6).expect_output(&["have different TTLs"]);
+    cluster
+        .kvcli_reading(b"put a 1 ttl 1s\nput b 2 ttl 2s\n", ["txn"])
+        .expect_code(6)
+        .expect_output(&["have different TTLs"]);
 }

@@ -1,5 +1,5 @@
-//! Writes beyond a limit are refused with 3 and have no effect, and freed space is used. No acknowledged write is lost because of a full disk
-//! or full memory.
+//! Writes beyond a limit are refused with 3 and have no effect, and freed space is used. No
+//! acknowledged write is lost because of a full disk or full memory.
 
 use std::io::{ErrorKind, Read as _};
 use std::net::{SocketAddrV4, TcpStream};
@@ -18,7 +18,8 @@ use tests::wait::{WAIT_MAX, let_pass, repeat};
 use tests::{Cluster, CommandOutput, host, wait_until};
 use wire::{BusyReason, CallId, Op, Reply, Request, Scan, SessionId, Watch};
 
-/// Writes values of this length to numbered keys until one is refused. Returns the number of successful puts and the message of the refusal.
+/// Writes values of this length to numbered keys until one is refused. Returns the number of
+/// successful puts and the message of the refusal.
 #[track_caller]
 fn put_until_refused(client: &mut Client, prefix: &str, len: usize) -> (usize, String) {
     for number in 0..10_000 {
@@ -35,7 +36,10 @@ fn put_until_refused(client: &mut Client, prefix: &str, len: usize) -> (usize, S
 fn expect_all(client: &mut Client, prefix: &str, count: usize, len: usize) {
     for number in 0..count {
         let key = format!("{prefix}{number:05}");
-        assert!(client.get(&key).expect("a read") == Some(value(number, len)), "{key} was acknowledged and is lost");
+        assert!(
+            client.get(&key).expect("a read") == Some(value(number, len)),
+            "{key} was acknowledged and is lost"
+        );
     }
 }
 
@@ -49,18 +53,29 @@ fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     cluster.wait_healthy();
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     let (count, why) = put_until_refused(&mut client, "k", LEN);
-    assert!((10..=12).contains(&count) && why.contains("--max-data-bytes"), "{count} values: {why}");
+    assert!(
+        (10..=12).contains(&count) && why.contains("--max-data-bytes"),
+        "{count} values: {why}"
+    );
     // A write that fits is accepted, even with little space left.
     cluster.kvcli(["append", "k00000", ""]).expect_code(0);
     let more = "more".repeat(LEN / 4);
-    for command in [&["put", "k00000", &more][..], &["append", "k00000", &more], &["cas", "new", "--absent", &more]] {
-        cluster.kvcli(command).expect_code(3).expect_output(&["--max-data-bytes", "deletes still work"]);
+    for command in [
+        &["put", "k00000", &more][..],
+        &["append", "k00000", &more],
+        &["cas", "new", "--absent", &more],
+    ] {
+        cluster
+            .kvcli(command)
+            .expect_code(3)
+            .expect_output(&["--max-data-bytes", "deletes still work"]);
     }
     expect_all(&mut client, "k", count, LEN);
     cluster.wait_equal();
     let full = cluster.status();
 
-    // The limit applies only to new proposals, not to entries in the log: with a tenth of it, all keys still exist after a restart.
+    // The limit applies only to new proposals, not to entries in the log: with a tenth of it, all
+    // keys still exist after a restart.
     cluster.kill_all();
     cluster.run_args = tests_own;
     cluster.run_args.extend(["--max-data-bytes", "100KiB"].map(String::from));
@@ -80,19 +95,32 @@ fn at_max_data_bytes_deletes_free_memory_and_a_restart_loses_nothing() {
     cluster.wait_equal();
 }
 
-/// Writes small keys and large values until the default of `--max-data-bytes` is reached. Soon above it the system would refuse memory, which
-/// ends a process.
+/// Writes small keys and large values until the default of `--max-data-bytes` is reached. Soon
+/// above it the system would refuse memory, which ends a process.
 #[test]
 fn a_node_refuses_writes_before_its_memory_is_exhausted() {
     let mut cluster = Cluster::prepare(1);
-    cluster.nodes[0].wrapper = ["sh", "-c", r#"ulimit -v 262144; exec "$0" "$@""#].map(String::from).into();
+    cluster.nodes[0].wrapper =
+        ["sh", "-c", r#"ulimit -v 262144; exec "$0" "$@""#].map(String::from).into();
     cluster.start_all();
     cluster.wait_healthy();
-    assert!(cluster.log(0).contains("keys and values may take 64.0 MiB, a quarter, of 256.0 MiB"), "{}", cluster.log(0));
-    let small: Vec<u8> = (0..20_000).flat_map(|number| format!("{number}\t{number}\n").into_bytes()).collect();
+    assert!(
+        cluster.log(0).contains("keys and values may take 64.0 MiB, a quarter, of 256.0 MiB"),
+        "{}",
+        cluster.log(0)
+    );
+    let small: Vec<u8> =
+        (0..20_000).flat_map(|number| format!("{number}\t{number}\n").into_bytes()).collect();
     cluster.kvcli_reading(&small, ["load"]).expect_code(0);
-    let ran = cluster.kvcli_reading(&value_lines(1000, 64 << 10), ["load"]).expect_code(3).expect_output(&["--max-data-bytes"]);
-    let done = ran.stderr.lines().find_map(|line| line.split_once(" lines done")?.0.parse().ok()).expect("an account");
+    let ran = cluster
+        .kvcli_reading(&value_lines(1000, 64 << 10), ["load"])
+        .expect_code(3)
+        .expect_output(&["--max-data-bytes"]);
+    let done = ran
+        .stderr
+        .lines()
+        .find_map(|line| line.split_once(" lines done")?.0.parse().ok())
+        .expect("an account");
     cluster.kill(0);
     cluster.start_all();
     cluster.kvcli(["wait", "--all"]).expect_code(0);
@@ -100,7 +128,10 @@ fn a_node_refuses_writes_before_its_memory_is_exhausted() {
     expect_all(&mut client, "k", done, 64 << 10);
     cluster.kvcli(["delete", "--must-exist", "k00000"]).expect_code(0);
     cluster.kvcli(["put", "k00000", "small"]).expect_code(0);
-    host::report(format!("20000 keys and {done} values of 64 KiB in {} KiB", tests::process::memory_kib(cluster.pid(0), "VmPeak:")));
+    host::report(format!(
+        "20000 keys and {done} values of 64 KiB in {} KiB",
+        tests::process::memory_kib(cluster.pid(0), "VmPeak:")
+    ));
 }
 
 #[test]
@@ -123,13 +154,22 @@ fn a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
     let (count, why) = put_until_refused(&mut client, "k", LEN);
     assert!(why.contains("disk full") && why.contains(&cluster.nodes[0].client_addr), "{why}");
     let_pass(Duration::from_secs(15));
-    assert_eq!(client.get("leased").expect("a read"), Some(b"v".to_vec()), "its owner could not renew the lease");
+    assert_eq!(
+        client.get("leased").expect("a read"),
+        Some(b"v".to_vec()),
+        "its owner could not renew the lease"
+    );
     let pid = cluster.pid(0);
     for command in [&["put", "k", "v"][..], &["append", "k", "v"], &["delete", "k00000"]] {
         cluster.kvcli(command).expect_code(3).expect_output(&["disk full"]);
     }
     expect_all(&mut client, "k", count, LEN);
-    assert_eq!(cluster.log(0).matches("the disk is full").count(), 1, "one line\n{}", cluster.log(0));
+    assert_eq!(
+        cluster.log(0).matches("the disk is full").count(),
+        1,
+        "one line\n{}",
+        cluster.log(0)
+    );
 
     // Also a node that starts on a full disk.
     cluster.kill(0);
@@ -144,7 +184,9 @@ fn a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
 
     disk.free();
     // A full disk is reported at once, and the node checks the free space repeatedly.
-    wait_until("there is room again", WAIT_MAX, || cluster.kvcli(["put", "after", "all"]).expect_one_of(&[0, 3]).code == 0);
+    wait_until("there is room again", WAIT_MAX, || {
+        cluster.kvcli(["put", "after", "all"]).expect_one_of(&[0, 3]).code == 0
+    });
     expect_all(&mut client, "k", count, LEN);
     assert_eq!(client.get("before").expect("a read"), Some(b"all this".to_vec()));
     wait_until("the lease ends", WAIT_MAX, || client.get("leased").expect("a read").is_none());
@@ -174,27 +216,46 @@ fn a_disk_that_fills_under_large_writes_does_not_stop_the_node() {
         let mut done = 0;
         let ran = repeat("the disk is full", || {
             let from = (done + 1).to_string();
-            let ran = cluster.kvcli_reading(&lines, ["--timeout", "2s", "load", "--from-line", &from]).expect_one_of(&[3, 4]);
-            done = ran.stderr.lines().find_map(|line| line.split_once(" lines done")?.0.parse().ok()).expect("an account");
+            let ran = cluster
+                .kvcli_reading(&lines, ["--timeout", "2s", "load", "--from-line", &from])
+                .expect_one_of(&[3, 4]);
+            done = ran
+                .stderr
+                .lines()
+                .find_map(|line| line.split_once(" lines done")?.0.parse().ok())
+                .expect("an account");
             // A machine that stalls may let the load end before that.
             if cluster.log(0).contains("the disk is full") { Ok(ran) } else { Err(ran) }
         });
-        // Accepted writes that cannot be saved wait for space: their outcome is unknown until then. The others are refused.
+        // Accepted writes that cannot be saved wait for space: their outcome is unknown until then.
+        // The others are refused.
         let ran = if ran.code == 3 { ran.expect_output(&["disk full"]) } else { ran };
-        host::report(format!("round {round}: {done} values of {len} bytes behind {first} of 4 KiB, then {}", ran.code));
+        host::report(format!(
+            "round {round}: {done} values of {len} bytes behind {first} of 4 KiB, then {}",
+            ran.code
+        ));
         expect_all(&mut client, "k", done, len);
         expect_all(&mut client, "first", first, 4 << 10);
         disk.free();
-        wait_until("there is room again", WAIT_MAX, || cluster.kvcli(["put", "after", "all"]).expect_one_of(&[0, 3]).code == 0);
-        let rest = lines.split_inclusive(|byte| *byte == b'\n').take(done + 100).collect::<Vec<_>>().concat();
-        cluster.kvcli_reading(&rest, ["load", "--from-line", &(done + 1).to_string()]).expect_code(0);
+        wait_until("there is room again", WAIT_MAX, || {
+            cluster.kvcli(["put", "after", "all"]).expect_one_of(&[0, 3]).code == 0
+        });
+        let rest = lines
+            .split_inclusive(|byte| *byte == b'\n')
+            .take(done + 100)
+            .collect::<Vec<_>>()
+            .concat();
+        cluster
+            .kvcli_reading(&rest, ["load", "--from-line", &(done + 1).to_string()])
+            .expect_code(0);
         expect_all(&mut client, "k", (done + 100).min((16 << 20) / len), len);
     }
 }
 
 #[test]
 fn a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up() {
-    if host::lacks("mount", "a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up") {
+    if host::lacks("mount", "a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up")
+    {
         return;
     }
     let mut cluster = Cluster::start(3);
@@ -213,11 +274,26 @@ fn a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up() {
     wait_until("it says so", WAIT_MAX, || cluster.log(number).contains("the disk is full"));
     let status = cluster.status();
     let reason = &status.node(&cluster.nodes[number].name)["reason"];
-    assert_eq!((status.verdict(), reason.as_str()), ("degraded", Some("its disk is full")), "{:#}", status.0);
-    let since = Index(status.number(&cluster.nodes[number].name, "applied_index").expect("it answers"));
+    assert_eq!(
+        (status.verdict(), reason.as_str()),
+        ("degraded", Some("its disk is full")),
+        "{:#}",
+        status.0
+    );
+    let since =
+        Index(status.number(&cluster.nodes[number].name, "applied_index").expect("it answers"));
     let (mut raw, _) = Raw::client(&cluster.nodes[number].client_addr);
     wait_until("it sends clients that watch to another node", WAIT_MAX, || {
-        raw.request(1, &Request::Watch(Watch { from: b"k00099", to: None, since, keys_only: true, wait_ms: 50 }));
+        raw.request(
+            1,
+            &Request::Watch(Watch {
+                from: b"k00099",
+                to: None,
+                since,
+                keys_only: true,
+                wait_ms: 50,
+            }),
+        );
         matches!(raw.reply().1, Reply::NotLeader { .. })
     });
     disk.free();
@@ -247,7 +323,8 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     for key in 0..100 {
         client.put(&format!("k{key:05}"), value(key, 64 << 10)).expect("the others have room");
     }
-    // If it has stepped down already, for another reason, its disk becomes full when it receives these entries.
+    // If it has stepped down already, for another reason, its disk becomes full when it receives
+    // these entries.
     wait_until("its disk is full", WAIT_MAX, || cluster.log(leader).contains("the disk is full"));
     assert_ne!(cluster.leader(), leader, "{}", cluster.log(leader));
     disks[leader].free();
@@ -256,8 +333,8 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     expect_all(&mut client, "k", 100, 64 << 10);
 }
 
-/// A cluster whose leader leads on for 100 seconds without replies: on a busy machine it may take long to send 160 MiB, and to sync 64 of
-/// them.
+/// A cluster whose leader leads on for 100 seconds without replies: on a busy machine it may take
+/// long to send 160 MiB, and to sync 64 of them.
 fn cluster_with_long_timeouts() -> (Cluster, usize) {
     let mut cluster = Cluster::prepare(3);
     // A log that is never compacted has no limit of its own.
@@ -295,7 +372,12 @@ fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing
         for number in from..OFFERED.min(from + 60) {
             let key = format!("large{number:05}");
             let session = fastrand::u128(..);
-            let command = put_command(session, welcome.applied_index, key.as_bytes(), &value(number, 1 << 20));
+            let command = put_command(
+                session,
+                welcome.applied_index,
+                key.as_bytes(),
+                &value(number, 1 << 20),
+            );
             raw.request(number as u64, &Request::Write { command: &command });
         }
         raws.push(raw);
@@ -305,25 +387,48 @@ fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing
         for raw in &mut raws {
             while let Some((id, reply)) = raw.reply_within(Duration::from_millis(10)) {
                 let is_busy = matches!(reply, Reply::Busy { reason: BusyReason::Uncommitted });
-                assert!(is_busy, "{reply:?} after {} refusals\n{}", refused.len(), cluster.log(leader));
+                assert!(
+                    is_busy,
+                    "{reply:?} after {} refusals\n{}",
+                    refused.len(),
+                    cluster.log(leader)
+                );
                 refused.push(id);
             }
         }
     }
     let peak = tests::process::memory_kib(cluster.pid(leader), "VmHWM:");
-    host::report(format!("{OFFERED} MiB offered, {} MiB refused, at most {} MiB resident", refused.len(), peak >> 10));
+    host::report(format!(
+        "{OFFERED} MiB offered, {} MiB refused, at most {} MiB resident",
+        refused.len(),
+        peak >> 10
+    ));
     assert!(peak < 128 << 10, "{peak} KiB");
     let file = cluster.path().join("large");
     std::fs::write(&file, vec![b'x'; 1 << 20]).expect("a file");
-    let args = ["--timeout".as_ref(), "2s".as_ref(), "put".as_ref(), "one more".as_ref(), "--file".as_ref(), file.as_os_str()];
-    CommandOutput::until(3, &["busy: too many bytes wait for a majority"], &[4], || cluster.kvcli_at([leader], args));
+    let args = [
+        "--timeout".as_ref(),
+        "2s".as_ref(),
+        "put".as_ref(),
+        "one more".as_ref(),
+        "--file".as_ref(),
+        file.as_os_str(),
+    ];
+    CommandOutput::until(3, &["busy: too many bytes wait for a majority"], &[4], || {
+        cluster.kvcli_at([leader], args)
+    });
 
     resume_all_but(&mut cluster, leader);
     let mut done = Vec::new();
     while done.len() + refused.len() < OFFERED {
         for raw in &mut raws {
             while let Some((id, reply)) = raw.reply_within(Duration::from_millis(10)) {
-                assert!(matches!(reply, Reply::Written(_)), "{reply:?} after {} were done\n{}", done.len(), cluster.log(leader));
+                assert!(
+                    matches!(reply, Reply::Written(_)),
+                    "{reply:?} after {} were done\n{}",
+                    done.len(),
+                    cluster.log(leader)
+                );
                 done.push(id);
             }
         }
@@ -331,7 +436,10 @@ fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for number in 0..OFFERED {
         let expected = done.contains(&(number as u64)).then(|| value(number, 1 << 20));
-        assert!(client.get(&format!("large{number:05}")).expect("a read") == expected, "{number}: done {done:?}");
+        assert!(
+            client.get(&format!("large{number:05}")).expect("a read") == expected,
+            "{number}: done {done:?}"
+        );
     }
     cluster.kvcli(["get", "one more"]).expect_code(1);
     cluster.kvcli(["put", "one more", "now"]).expect_code(0);
@@ -348,7 +456,8 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("what is allowed");
     let (mut cluster, leader) = cluster_with_long_timeouts();
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    let mut raws: Vec<Raw> = (0..CONNECTIONS).map(|_| Raw::client(&cluster.nodes[leader].client_addr).0).collect();
+    let mut raws: Vec<Raw> =
+        (0..CONNECTIONS).map(|_| Raw::client(&cluster.nodes[leader].client_addr).0).collect();
     pause_all_but(&mut cluster, leader);
     // Only reads that were requested before the others were stopped could be answered.
     for raw in &mut raws {
@@ -360,19 +469,26 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     let (mut extra, _) = Raw::client(&cluster.nodes[leader].client_addr);
     let is_full = (0..64).any(|id| {
         extra.request(id, &Request::Get { key: b"k" });
-        matches!(extra.reply_within(Duration::from_secs(1)), Some((_, Reply::Busy { reason: BusyReason::Waiting })))
+        matches!(
+            extra.reply_within(Duration::from_secs(1)),
+            Some((_, Reply::Busy { reason: BusyReason::Waiting }))
+        )
     });
     assert!(is_full, "{}", cluster.log(leader));
     for command in [&["put", "k", "another"][..], &["get", "k"], &["scan"], &["delete", "k"]] {
         let args = || ["--timeout", "500ms"].into_iter().chain(command.iter().copied());
-        CommandOutput::until(3, &["busy: too many requests are waiting"], &[4], || cluster.kvcli_at([leader], args()));
+        CommandOutput::until(3, &["busy: too many requests are waiting"], &[4], || {
+            cluster.kvcli_at([leader], args())
+        });
     }
     resume_all_but(&mut cluster, leader);
     let mut served = 0;
     for _ in 0..64 {
         for raw in &mut raws {
             match raw.reply().1 {
-                Reply::Value { value: Some(value), .. } => served += usize::from(value.value == b"v"),
+                Reply::Value { value: Some(value), .. } => {
+                    served += usize::from(value.value == b"v")
+                }
                 Reply::Busy { reason: BusyReason::Waiting } => {}
                 other => panic!("{other:?}\n{}", cluster.log(leader)),
             }
@@ -389,7 +505,8 @@ fn while_256_scans_are_open_others_get_busy_and_are_served_when_one_ends() {
     for number in 0..4 {
         client.put(&format!("k{number:05}"), value(number, 200_000)).expect("enough space");
     }
-    let scan = Request::Scan(Scan { stale: false, keys_only: false, from: b"", to: None, limit: None });
+    let scan =
+        Request::Scan(Scan { stale: false, keys_only: false, from: b"", to: None, limit: None });
     // Eight scans each, because a single client gets *busy* at its ninth.
     let mut busy = 0;
     let raws: Vec<Raw> = (0..=32)
@@ -417,15 +534,22 @@ fn while_256_scans_are_open_others_get_busy_and_are_served_when_one_ends() {
 fn cpu_ticks(pid: u32) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process");
     let behind_name = stat.rsplit_once(')').expect("a name in brackets").1;
-    behind_name.split_whitespace().skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("a number")).sum()
+    behind_name
+        .split_whitespace()
+        .skip(11)
+        .take(2)
+        .map(|ticks| ticks.parse::<u64>().expect("a number"))
+        .sum()
 }
 
 /// Many connections that say nothing, in turn from so many addresses of this machine.
 fn crowd(address: &str, sources: usize, count: usize) -> Vec<TcpStream> {
     let address = address.parse::<SocketAddrV4>().expect("an address");
     let connect = |number: usize| {
-        let socket = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).expect("a socket");
-        let source = SockaddrIn::new(127, 0, 1, u8::try_from(number % sources).expect("fewer than 256"), 0);
+        let socket = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)
+            .expect("a socket");
+        let source =
+            SockaddrIn::new(127, 0, 1, u8::try_from(number % sources).expect("fewer than 256"), 0);
         bind(socket.as_raw_fd(), &source).expect("an address of this machine");
         connect(socket.as_raw_fd(), &SockaddrIn::from(address)).expect("the kernel takes it");
         TcpStream::from(socket)
@@ -436,7 +560,10 @@ fn crowd(address: &str, sources: usize, count: usize) -> Vec<TcpStream> {
 fn with_descriptors(nodes: usize, descriptors: usize) -> Cluster {
     let mut cluster = Cluster::prepare(nodes);
     let script = format!("ulimit -n {descriptors}; exec \"$0\" \"$@\"");
-    cluster.nodes.iter_mut().for_each(|node| node.wrapper = ["sh", "-c", &script].map(String::from).into());
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.wrapper = ["sh", "-c", &script].map(String::from).into());
     cluster
 }
 
@@ -446,13 +573,23 @@ fn one_address_has_a_quarter_of_the_connections_until_it_greets() {
     let mut cluster = with_descriptors(1, DESCRIPTORS);
     cluster.start_all();
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    let crowds = [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr].map(|address| crowd(address, 1, DESCRIPTORS));
+    let crowds = [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr]
+        .map(|address| crowd(address, 1, DESCRIPTORS));
     for (crowd, max) in crowds.iter().zip([DESCRIPTORS / 2, DESCRIPTORS / 4]) {
         crowd.iter().for_each(|socket| socket.set_nonblocking(true).expect("a socket"));
-        let is_open = |mut socket: &TcpStream| socket.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        wait_until("the others are closed", WAIT_MAX, || crowd.iter().filter(|socket| is_open(socket)).count() <= max / 4);
+        let is_open = |mut socket: &TcpStream| {
+            socket.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        };
+        wait_until("the others are closed", WAIT_MAX, || {
+            crowd.iter().filter(|socket| is_open(socket)).count() <= max / 4
+        });
     }
-    assert_eq!(cluster.log(0).matches("connections from there have not greeted yet").count(), 2, "{}", cluster.log(0));
+    assert_eq!(
+        cluster.log(0).matches("connections from there have not greeted yet").count(),
+        2,
+        "{}",
+        cluster.log(0)
+    );
     assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"v", "others are served");
 }
 
@@ -474,7 +611,9 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     let mut crowds = addresses.map(|address| crowd(address, SOURCES, 4 * DESCRIPTORS));
     let [of_peers, of_clients] = ["the address for nodes has", "clients already"];
     // A node writes few such lines a second, and those of one listener may use them up.
-    for ((line, address), connections) in [of_peers, of_clients].into_iter().zip(addresses).zip(&mut crowds) {
+    for ((line, address), connections) in
+        [of_peers, of_clients].into_iter().zip(addresses).zip(&mut crowds)
+    {
         wait_until("it says so", WAIT_MAX, || {
             connections.drain(..SOURCES); // the node has closed the oldest
             connections.extend(crowd(address, SOURCES, SOURCES));
@@ -483,11 +622,16 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     }
     resume_all_but(&mut cluster, leader);
     assert!(matches!(first.reply(), (100, Reply::Value { value: Some(_), .. })));
-    assert_eq!(idle.get("k"), Ok(Some(b"v".to_vec())), "it connects again, and its user does not notice");
+    assert_eq!(
+        idle.get("k"),
+        Ok(Some(b"v".to_vec())),
+        "it connects again, and its user does not notice"
+    );
 
     // Connections to peers still work, or no write would succeed. The log continues in new files.
     for number in 0..8 {
-        let command = put_command(fastrand::u128(..), welcome.applied_index, b"k", &value(number, 1 << 20));
+        let command =
+            put_command(fastrand::u128(..), welcome.applied_index, b"k", &value(number, 1 << 20));
         first.request(number as u64, &Request::Write { command: &command });
         let (_, reply) = first.reply();
         assert!(matches!(reply, Reply::Written(_)), "{reply:?}\n{}", cluster.log(leader));
@@ -499,7 +643,11 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     assert!(spent < 20, "{spent} of 200 hundredths of a second");
     let lines = [of_peers, of_clients].map(|what| said(&cluster, what));
     // The clients of this test have one more address.
-    assert!(lines.iter().all(|count| *count <= SOURCES + 1), "more than one line for each address: {lines:?}\n{}", cluster.log(leader));
+    assert!(
+        lines.iter().all(|count| *count <= SOURCES + 1),
+        "more than one line for each address: {lines:?}\n{}",
+        cluster.log(leader)
+    );
 
     drop(crowds);
     let mut client = Client::new(&cluster.endpoints_of([leader]), WAIT_MAX);

@@ -1,5 +1,5 @@
-//! A load that ended with lines of unknown outcome is resumed with the command that it printed. Its earlier writes may arrive at any time, and
-//! the keys must still end as in the file.
+//! A load that ended with lines of unknown outcome is resumed with the command that it printed. Its
+//! earlier writes may arrive at any time, and the keys must still end as in the file.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,8 @@ const LINES: usize = 20_000;
 fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
     let (mut lines, mut last) = (String::new(), BTreeMap::new());
     for number in 0..LINES {
-        let (key, value) = (format!("key {:03}", number * 7 % KEYS), format!("value of line {}", number + 1));
+        let (key, value) =
+            (format!("key {:03}", number * 7 % KEYS), format!("value of line {}", number + 1));
         lines += &format!("{key}\t{value}\n");
         last.insert(key, value);
     }
@@ -28,7 +29,8 @@ fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
     (path, last.iter().flat_map(|(key, value)| format!("{key}\t{value}\n").into_bytes()).collect())
 }
 
-/// A load that was interrupted by `stop` and left lines unknown. If it was too fast for that, `stop` undoes its work, and another load begins.
+/// A load that was interrupted by `stop` and left lines unknown. If it was too fast for that,
+/// `stop` undoes its work, and another load begins.
 fn unfinished(
     cluster: &mut Cluster,
     endpoints: &str,
@@ -37,13 +39,16 @@ fn unfinished(
     mut stop: impl FnMut(&mut Cluster, bool),
 ) -> CommandOutput {
     for _ in 0..20 {
-        let applied = |status: &Status| cluster.nodes.iter().filter_map(|node| status.number(&node.name, "applied_index")).max();
+        let applied = |status: &Status| {
+            cluster.nodes.iter().filter_map(|node| status.number(&node.name, "applied_index")).max()
+        };
         let enough = applied(&cluster.status()).map(|before| before + KEYS as u64);
         let mut command = cluster.kvcli_command(endpoints, ["load", "--timeout", timeout]);
         command.arg(path);
         let load = thread::spawn(|| CommandOutput::run(command, b""));
         wait_until("every key was written, or the load has ended", WAIT_MAX, || {
-            load.is_finished() || cluster.try_status().is_ok_and(|status| applied(&status) >= enough)
+            load.is_finished()
+                || cluster.try_status().is_ok_and(|status| applied(&status) >= enough)
         });
         if load.is_finished() {
             continue; // the machine was too busy for its timeout, or has done it all
@@ -51,7 +56,11 @@ fn unfinished(
         stop(cluster, true);
         let ran = load.join().expect("it ends").expect_one_of(&[0, 3, 4]);
         if ran.code == 4 {
-            let done: usize = ran.stderr.lines().find_map(|line| line.strip_suffix(" lines done")?.parse().ok()).expect("an account");
+            let done: usize = ran
+                .stderr
+                .lines()
+                .find_map(|line| line.strip_suffix(" lines done")?.parse().ok())
+                .expect("an account");
             assert!(done < LINES, "{ran}");
             host::report(format!("{done} lines done"));
             return ran;
@@ -69,7 +78,9 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
     cluster.start_all();
     CommandOutput::kvcli(["--endpoints", &proxies.endpoints, "wait", "--all"]).expect_code(0);
     let (path, loaded) = file(&cluster);
-    let ran = unfinished(&mut cluster, &proxies.endpoints, &path, "1s", |_, stop| proxies.hold_requests(stop));
+    let ran = unfinished(&mut cluster, &proxies.endpoints, &path, "1s", |_, stop| {
+        proxies.hold_requests(stop)
+    });
     proxies.hold_requests(false);
     let line = finish_line(&ran);
     paste(&line).expect_code(0);

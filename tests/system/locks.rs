@@ -26,24 +26,41 @@ fn code(mut child: Child) -> Option<i32> {
 #[test]
 fn a_command_runs_with_the_lock_and_its_exit_code_is_returned() {
     let cluster = Cluster::start(3);
-    let list = || String::from_utf8(cluster.kvcli(["lock", "--list"]).expect_code(0).stdout).expect("text");
-    cluster.kvcli(["lock", "a b", "--", "sh", "-c", "test $KV_LOCK_TOKEN -gt 0 && exit 9"]).expect_code(9);
+    let list = || {
+        String::from_utf8(cluster.kvcli(["lock", "--list"]).expect_code(0).stdout).expect("text")
+    };
+    cluster
+        .kvcli(["lock", "a b", "--", "sh", "-c", "test $KV_LOCK_TOKEN -gt 0 && exit 9"])
+        .expect_code(9);
     assert_eq!(list(), "", "it is given back");
     let (holder, token) = start(&cluster, &["a b"]);
-    cluster.kvcli(["lock", "a b", "--wait=0s", "--", "false"]).expect_code(1).expect_output(&["held by others", &token]);
-    cluster.kvcli(["lock", "a b", "--shared", "--wait=0s", "--", "false"]).expect_code(1).expect_output(&["held by others"]);
+    cluster
+        .kvcli(["lock", "a b", "--wait=0s", "--", "false"])
+        .expect_code(1)
+        .expect_output(&["held by others", &token]);
+    cluster
+        .kvcli(["lock", "a b", "--shared", "--wait=0s", "--", "false"])
+        .expect_code(1)
+        .expect_output(&["held by others"]);
     assert!(list().starts_with(&format!("a b\t{token}\theld\texclusive\t")), "{}", list());
     process::signal(&holder, Signal::SIGTERM);
     assert_eq!(code(holder), Some(143));
-    let (first, second) = (start(&cluster, &["a b", "--shared"]), start(&cluster, &["a b", "--shared"]));
+    let (first, second) =
+        (start(&cluster, &["a b", "--shared"]), start(&cluster, &["a b", "--shared"]));
     assert_eq!(list().matches("\theld\tshared\t").count(), 2, "{}", list());
     for (holder, _) in [first, second] {
         process::signal(&holder, Signal::SIGINT);
         assert_eq!(code(holder), Some(130));
     }
-    cluster.kvcli(["lock", "x", "--", "/no/such/program"]).expect_code(127).expect_output(&["cannot run"]);
+    cluster
+        .kvcli(["lock", "x", "--", "/no/such/program"])
+        .expect_code(127)
+        .expect_output(&["cannot run"]);
     cluster.kvcli(["lock", "x", "--ttl=500ms"]).expect_code(2).expect_output(&["at least 1s"]);
-    cluster.kvcli(["lock", "x", "--ttl=200000h", "--", "true"]).expect_code(2).expect_output(&["ten years"]);
+    cluster
+        .kvcli(["lock", "x", "--ttl=200000h", "--", "true"])
+        .expect_code(2)
+        .expect_output(&["ten years"]);
     cluster.kvcli(["lock"]).expect_code(2);
     cluster.kvcli(["lock", "x", "--"]).expect_code(2).expect_output(&["no command"]);
     assert_eq!(list(), "");
@@ -54,7 +71,10 @@ fn clients_that_wait_for_each_other_are_told_who_holds_what() {
     let cluster = Cluster::start(1);
     let holders = ["a", "b"].map(|name| start(&cluster, &[name]));
     for (name, (_, token)) in ["a", "b"].into_iter().zip(&holders) {
-        cluster.kvcli(["lock", name, "--wait=100ms", "--", "true"]).expect_code(1).expect_output(&["held by others", token]);
+        cluster
+            .kvcli(["lock", name, "--wait=100ms", "--", "true"])
+            .expect_code(1)
+            .expect_output(&["held by others", token]);
     }
     for (holder, _) in holders {
         process::signal(&holder, Signal::SIGTERM);
@@ -66,7 +86,8 @@ fn clients_that_wait_for_each_other_are_told_who_holds_what() {
 fn a_claim_that_has_ended_cannot_release_the_lock_of_the_next_client() {
     let cluster = Cluster::start(1);
     let (clerk, other) = (cluster.clerk(), cluster.clerk());
-    let lock = || clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("it is free");
+    let lock =
+        || clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("it is free");
     let first = lock();
     other.revoke_lease(LeaseId::granted_at(first.token())).expect("it serves");
     let second = lock();
@@ -78,8 +99,13 @@ fn a_claim_that_has_ended_cannot_release_the_lock_of_the_next_client() {
 #[test]
 fn a_paused_holder_loses_the_lock_and_can_write_nothing_under_it() {
     let cluster = Cluster::start(1);
-    let (paused, token) = start(&cluster, &["l", "--ttl=8s", "--", "sh", "-c", "echo $KV_LOCK_TOKEN; exec sleep 1000"]);
-    let write = |value: &str| cluster.kvcli_reading(format!("check-lock l {token}\nput k {value}\n").as_bytes(), ["txn"]);
+    let (paused, token) = start(
+        &cluster,
+        &["l", "--ttl=8s", "--", "sh", "-c", "echo $KV_LOCK_TOKEN; exec sleep 1000"],
+    );
+    let write = |value: &str| {
+        cluster.kvcli_reading(format!("check-lock l {token}\nput k {value}\n").as_bytes(), ["txn"])
+    };
     write("1").expect_code(0);
     process::signal(&paused, Signal::SIGSTOP);
     let (next, later) = start(&cluster, &["l"]);
@@ -94,7 +120,17 @@ fn a_paused_holder_loses_the_lock_and_can_write_nothing_under_it() {
 #[test]
 fn the_command_ends_before_a_lock_that_cannot_be_renewed() {
     let mut cluster = Cluster::start(1);
-    let (holder, _) = start(&cluster, &["l", "--ttl=12s", "--", "sh", "-c", "trap 'exit 7' TERM; echo; while :; do sleep 0.05; done"]);
+    let (holder, _) = start(
+        &cluster,
+        &[
+            "l",
+            "--ttl=12s",
+            "--",
+            "sh",
+            "-c",
+            "trap 'exit 7' TERM; echo; while :; do sleep 0.05; done",
+        ],
+    );
     cluster.pause(0);
     assert_eq!(code(holder), Some(7), "it has got SIGTERM");
     cluster.resume(0);
@@ -103,7 +139,17 @@ fn the_command_ends_before_a_lock_that_cannot_be_renewed() {
 #[test]
 fn a_command_that_was_stopped_is_no_success_even_if_it_exits_with_0() {
     let mut cluster = Cluster::start(1);
-    let (holder, _) = start(&cluster, &["l", "--ttl=12s", "--", "sh", "-c", "trap 'exit 0' TERM; echo; while :; do sleep 0.05; done"]);
+    let (holder, _) = start(
+        &cluster,
+        &[
+            "l",
+            "--ttl=12s",
+            "--",
+            "sh",
+            "-c",
+            "trap 'exit 0' TERM; echo; while :; do sleep 0.05; done",
+        ],
+    );
     cluster.pause(0);
     assert_eq!(code(holder), Some(1));
     cluster.resume(0);
@@ -112,8 +158,17 @@ fn a_command_that_was_stopped_is_no_success_even_if_it_exits_with_0() {
 #[test]
 fn a_command_that_has_lost_its_lock_is_no_success() {
     let cluster = Cluster::start(1);
-    let (holder, token) =
-        start(&cluster, &["l", "--ttl=1h", "--", "sh", "-c", "trap 'exit 0' USR1; echo $KV_LOCK_TOKEN; while :; do sleep 0.05; done"]);
+    let (holder, token) = start(
+        &cluster,
+        &[
+            "l",
+            "--ttl=1h",
+            "--",
+            "sh",
+            "-c",
+            "trap 'exit 0' USR1; echo $KV_LOCK_TOKEN; while :; do sleep 0.05; done",
+        ],
+    );
     cluster.kvcli(["lease", "revoke", &token]).expect_code(0);
     process::signal(&holder, Signal::SIGUSR1);
     assert_eq!(code(holder), Some(1));
@@ -124,7 +179,10 @@ fn a_wait_that_ends_without_an_answer_does_not_blame_the_holder() {
     let mut cluster = Cluster::start(1);
     let clerk = cluster.clerk();
     let _held = clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("it is free");
-    let waiter = cluster.kvcli_command(&cluster.endpoints(), ["lock", "l", "--timeout=5s", "--ttl=3s", "--wait=8s", "--", "true"]);
+    let waiter = cluster.kvcli_command(
+        &cluster.endpoints(),
+        ["lock", "l", "--timeout=5s", "--ttl=3s", "--wait=8s", "--", "true"],
+    );
     let waiter = process::spawn(waiter).expect("it starts");
     wait_until("it waits", WAIT_MAX, || clerk.locks("l").expect("it serves").len() >= 2);
     cluster.kill(0);
@@ -142,9 +200,17 @@ fn clients_get_a_lock_in_order_though_its_leaders_are_killed() {
         for clerk in clerks {
             scope.spawn(move || {
                 for _ in 0..ROUNDS {
-                    let lock = clerk.lock("l").ttl(Duration::from_secs(60)).acquire(WAIT_MAX).expect("others give it back");
+                    let lock = clerk
+                        .lock("l")
+                        .ttl(Duration::from_secs(60))
+                        .acquire(WAIT_MAX)
+                        .expect("others give it back");
                     // Not atomic without the lock.
-                    let value = clerk.get("k").expect("a majority is up").value.map_or(Vec::new(), |value| value.value);
+                    let value = clerk
+                        .get("k")
+                        .expect("a majority is up")
+                        .value
+                        .map_or(Vec::new(), |value| value.value);
                     clerk.put("k", [value, vec![b'.']].concat()).expect("a majority is up");
                     lock.release().expect("it was held");
                 }
@@ -157,7 +223,10 @@ fn clients_get_a_lock_in_order_though_its_leaders_are_killed() {
             cluster.wait_healthy();
         }
     });
-    assert_eq!(reader.get("k").expect("it serves").value.map(|value| value.value.len()), Some(4 * ROUNDS));
+    assert_eq!(
+        reader.get("k").expect("it serves").value.map(|value| value.value.len()),
+        Some(4 * ROUNDS)
+    );
     assert_eq!(reader.locks("").expect("it serves"), []);
     cluster.wait_equal();
 }

@@ -22,13 +22,16 @@ fn admin(cluster: &Cluster, line: &str) {
 
 fn add_member(secure: &mut Secure, name: &str) {
     let host = place::loopback().to_string();
-    let [client_addr, peer_addr] = [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{host}:{port}"));
+    let [client_addr, peer_addr] =
+        [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{host}:{port}"));
     secure.certs(["node", name, &host]);
     let (tls, cluster) = (secure.all_in_one(&format!("node-{name}")), &mut secure.cluster);
     admin(cluster, &format!("member add {name}={peer_addr}"));
     let mut node = Node::new(&programs::kvnode(), cluster.path(), name, client_addr, peer_addr);
-    let (dir, leader) = (node.data_dir.display().to_string(), &cluster.nodes[cluster.leader()].peer_addr);
-    CommandOutput::kvnode(["init", "--data-dir", &dir, "--name", name, "--join", leader, &tls]).expect_code(0);
+    let (dir, leader) =
+        (node.data_dir.display().to_string(), &cluster.nodes[cluster.leader()].peer_addr);
+    CommandOutput::kvnode(["init", "--data-dir", &dir, "--name", name, "--join", leader, &tls])
+        .expect_code(0);
     node.run_args.push(tls);
     cluster.nodes.push(node);
     cluster.start_all();
@@ -36,11 +39,13 @@ fn add_member(secure: &mut Secure, name: &str) {
 }
 
 #[test]
-fn a_lock_a_lease_a_cache_and_a_watch_outlive_all_members_and_credentials() -> Result<(), ClerkError> {
+fn a_lock_a_lease_a_cache_and_a_watch_outlive_all_members_and_credentials() -> Result<(), ClerkError>
+{
     let mut secure = Secure::prepare(3);
     let (used, dir) = (secure.certs.clone(), secure.cluster.path().to_owned());
     for number in 0..3 {
-        secure.cluster.nodes[number].run_args = vec![secure.all_in_one(&format!("node-n{}", number + 1))];
+        secure.cluster.nodes[number].run_args =
+            vec![secure.all_in_one(&format!("node-n{}", number + 1))];
     }
     secure.certs(["client", "app"]);
     secure.cluster.kvcli_args = vec![secure.all_in_one("client-alice")];
@@ -59,23 +64,43 @@ fn a_lock_a_lease_a_cache_and_a_watch_outlive_all_members_and_credentials() -> R
     // The library shows its token, and kvcli its certificate.
     let (pem, endpoint) = (used.join("client-app.pem"), secure.cluster.endpoints_of([0]));
     let tls = Some(Tls::load(&pem, None).expect("a CA"));
-    let clerk = Clerk::new([&endpoint], Options { timeout: WAIT_MAX, tls, token_file: Some(dir.join("token")), ..Options::default() })?;
+    let clerk = Clerk::new(
+        [&endpoint],
+        Options {
+            timeout: WAIT_MAX,
+            tls,
+            token_file: Some(dir.join("token")),
+            ..Options::default()
+        },
+    )?;
     let (lock, lease) = (clerk.lock("app/lock").ttl(TTL).acquire(WAIT_MAX)?, clerk.lease(TTL)?);
-    let (cache, mut watch) = (clerk.cached("app/", CacheOptions::default())?, clerk.watch(WatchOptions::prefix("app/step")));
+    let (cache, mut watch) = (
+        clerk.cached("app/", CacheOptions::default())?,
+        clerk.watch(WatchOptions::prefix("app/step")),
+    );
     watch.next_within(WAIT_MAX)?;
     let keep = format!("lease keep {} --every 1s", clerk.grant_lease(TTL)?);
-    let commands = ["lock app/job --ttl 30s -- sleep 1000", &keep, "watch app/ --into files"].map(|line| {
-        let mut command = tests::cli::kvcli_command(["--endpoints", &endpoint, &secure.all_in_one("client-app")]);
-        command.args(line.split(' ')).current_dir(&dir);
-        process::spawn(command).expect("it starts")
-    });
+    let commands =
+        ["lock app/job --ttl 30s -- sleep 1000", &keep, "watch app/ --into files"].map(|line| {
+            let mut command = tests::cli::kvcli_command([
+                "--endpoints",
+                &endpoint,
+                &secure.all_in_one("client-app"),
+            ]);
+            command.args(line.split(' ')).current_dir(&dir);
+            process::spawn(command).expect("it starts")
+        });
     let mut check = |cluster: &Cluster, step: &str| -> Result<(), ClerkError> {
         admin(cluster, &format!("put app/step {step}"));
         assert_eq!(cache.get("app/step")?.value.map(|value| value.value), Some(step.into()));
-        assert!(
-            matches!(watch.next_within(WAIT_MAX)?, Some(Update::Changes { changes, .. }) if changes.len() == 1 && changes[0].value == step.as_bytes())
-        );
-        wait_until("the file follows", WAIT_MAX, || fs::read(dir.join("files/step")).is_ok_and(|found| found == step.as_bytes()));
+        assert!(matches!(
+            watch.next_within(WAIT_MAX)?,
+            Some(Update::Changes { changes, .. }) if changes.len() == 1
+                && changes[0].value == step.as_bytes()
+        ));
+        wait_until("the file follows", WAIT_MAX, || {
+            fs::read(dir.join("files/step")).is_ok_and(|found| found == step.as_bytes())
+        });
         clerk.transaction(|keys| {
             keys.require(&lock);
             keys.put_leased("app/alive", step, &lease);
@@ -92,9 +117,16 @@ fn a_lock_a_lease_a_cache_and_a_watch_outlive_all_members_and_credentials() -> R
     let (old, new) = (dir.join("old"), dir.join("new"));
     secure.certs.clone_from(&new);
     secure.certs(["init"]);
-    fs::create_dir(&old).and_then(|()| fs::copy(used.join("ca.key"), old.join("ca.key"))).expect("a copy");
-    let [old_ca, new_ca] = [&used, &new].map(|dir| fs::read_to_string(dir.join("ca.crt")).expect("a CA"));
-    for (count, (signer, cas)) in (1..).zip([(&old, old_ca.clone() + &new_ca), (&new, new_ca.clone() + &old_ca), (&new, new_ca)]) {
+    fs::create_dir(&old)
+        .and_then(|()| fs::copy(used.join("ca.key"), old.join("ca.key")))
+        .expect("a copy");
+    let [old_ca, new_ca] =
+        [&used, &new].map(|dir| fs::read_to_string(dir.join("ca.crt")).expect("a CA"));
+    for (count, (signer, cas)) in (1..).zip([
+        (&old, old_ca.clone() + &new_ca),
+        (&new, new_ca.clone() + &old_ca),
+        (&new, new_ca),
+    ]) {
         secure.renew_all(signer, &cas, &used, count);
         secure.certs(["client", "app"]);
         for file in ["client-alice.pem", "client-app.pem"] {
@@ -116,14 +148,24 @@ fn a_lock_a_lease_a_cache_and_a_watch_outlive_all_members_and_credentials() -> R
 
     let moved = std::time::Instant::now();
     wait_until("the new members have renewed both locks and both leases", WAIT_MAX, || {
-        let renewed = |lease: &&clerk::Listed<clerk::LeaseStatus>| TTL < Duration::from_millis(lease.remaining_ms) + moved.elapsed() / 2;
-        clerk.leases().expect("it serves").iter().filter(|lease| u128::from(lease.ttl_ms) == TTL.as_millis()).filter(renewed).count() == 4
+        let renewed = |lease: &&clerk::Listed<clerk::LeaseStatus>| {
+            TTL < Duration::from_millis(lease.remaining_ms) + moved.elapsed() / 2
+        };
+        clerk
+            .leases()
+            .expect("it serves")
+            .iter()
+            .filter(|lease| u128::from(lease.ttl_ms) == TTL.as_millis())
+            .filter(renewed)
+            .count()
+            == 4
     });
     wait_until("the cache reads from memory", WAIT_MAX, || {
         let misses = cache.misses();
         cache.get("app/step").is_ok() && cache.misses() == misses
     });
-    clerk.cached("app/", CacheOptions::default())?.get("app/step")?; // a new cache needs no endpoint either
+    // a new cache needs no endpoint either
+    clerk.cached("app/", CacheOptions::default())?.get("app/step")?;
     assert!(lock.is_held() && lease.is_held());
     for mut command in commands {
         assert_eq!(command.try_wait().expect("a child"), None);
@@ -152,7 +194,10 @@ fn balancer(cluster: &Cluster) -> String {
 #[test]
 fn writes_and_status_work_where_the_announced_addresses_are_unreachable() {
     let mut cluster = Cluster::prepare(3);
-    cluster.nodes.iter_mut().for_each(|node| node.run_args.push(format!("--advertise-client={}:1", place::loopback())));
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.run_args.push(format!("--advertise-client={}:1", place::loopback())));
     cluster.start_all();
     cluster.wait_healthy();
     let balancer = balancer(&cluster);
@@ -160,7 +205,10 @@ fn writes_and_status_work_where_the_announced_addresses_are_unreachable() {
         CommandOutput::run(cluster.kvcli_command(&balancer, line.split(' ')), b"").expect_code(0);
     }
     wait_until("one node alone shows that the cluster serves", WAIT_MAX, || {
-        cluster.kvcli_at([0], ["status", "-o", "table"]).stdout.starts_with(b"partial: the cluster serves, but only 1/3")
+        cluster
+            .kvcli_at([0], ["status", "-o", "table"])
+            .stdout
+            .starts_with(b"partial: the cluster serves, but only 1/3")
     });
 }
 
@@ -171,11 +219,20 @@ fn missing_credentials_and_wrong_addresses_are_named_once_and_not_called_safe_to
     secure.cluster.kvcli([&secure.all_in_one("client-alice"), "wait", "--all"]).expect_code(0);
     for line in ["status", "doctor", "member list", "wait", "get k", "lock l", "watch"] {
         let ran = CommandOutput::until(5, &[], &[3], || secure.cluster.kvcli(line.split(' ')));
-        assert!(ran.stdout.is_empty() && ran.stderr.matches("--tls").count() == 1 && !ran.stderr.contains("retry"), "{ran}");
+        assert!(
+            ran.stdout.is_empty()
+                && ran.stderr.matches("--tls").count() == 1
+                && !ran.stderr.contains("retry"),
+            "{ran}"
+        );
     }
     let mut plain = Cluster::prepare(1);
     plain.serve_http();
     plain.start_all();
-    CommandOutput::kvcli(["--endpoints", &plain.http_addr(0), "get", "k"]).expect_code(5).expect_output(&["speaks HTTP"]);
-    CommandOutput::kvcli(["--endpoints", "http://127.0.0.1:7117", "get", "k"]).expect_code(2).expect_output(&["leave out http://"]);
+    CommandOutput::kvcli(["--endpoints", &plain.http_addr(0), "get", "k"])
+        .expect_code(5)
+        .expect_output(&["speaks HTTP"]);
+    CommandOutput::kvcli(["--endpoints", "http://127.0.0.1:7117", "get", "k"])
+        .expect_code(2)
+        .expect_output(&["leave out http://"]);
 }

@@ -1,5 +1,6 @@
-//! Tests of the whole system: real processes, real disks, real signals. One program, so that it is linked once; one module per promise.
-//! Tests begin in the order of their names. `backpressure` and `debian_package` wait longest, so they must not come last.
+//! Tests of the whole system: real processes, real disks, real signals. One program, so that it is
+//! linked once; one module per promise. Tests begin in the order of their names. `backpressure` and
+//! `debian_package` wait longest, so they must not come last.
 
 mod acknowledged; // no acknowledged write is lost or done twice, whichever node is killed
 mod addresses; // addresses with a zone, that appear late, or that have all changed
@@ -65,6 +66,7 @@ mod watch_command; // `kvcli watch`
 mod watch_into; // `kvcli watch --into`
 mod watches; // clients are told every change once, in order
 
-/// It returns freed memory to the system. A program that starts thousands of others must be small, because each `fork` copies its page tables.
+/// It returns freed memory to the system. A program that starts thousands of others must be small,
+/// because each `fork` copies its page tables.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

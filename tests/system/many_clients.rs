@@ -23,12 +23,18 @@ fn put(raw: &mut Raw, id: u64, call: &CallId) {
     raw.request(id, &Request::Write { command: &command });
 }
 
-/// One write in each of so many new sessions, with the newest known index as birth index. Returns the calls and their positions.
+/// One write in each of so many new sessions, with the newest known index as birth index. Returns
+/// the calls and their positions.
 fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(CallId, Index)> {
     let (mut calls, mut answered, mut known) = (Vec::new(), 0, known);
     while answered < SESSIONS {
         while calls.len() < SESSIONS && calls.len() < answered + UNDER_WAY {
-            let call = CallId { session: SessionId(random.u128(..)), birth_index: known, seq: 1, first_unanswered: 1 };
+            let call = CallId {
+                session: SessionId(random.u128(..)),
+                birth_index: known,
+                seq: 1,
+                first_unanswered: 1,
+            };
             put(raw, calls.len() as u64, &call);
             calls.push((call, Index(0)));
         }
@@ -55,21 +61,34 @@ fn after_70_000_sessions_the_newest_65_536_are_kept_and_the_others_refused() {
     cluster.wait_equal();
     let status = cluster.status();
     for node in &cluster.nodes {
-        assert_eq!(status.number(&node.name, "sessions"), Some(SESSIONS_MAX as u64), "{}", node.name);
+        assert_eq!(
+            status.number(&node.name, "sessions"),
+            Some(SESSIONS_MAX as u64),
+            "{}",
+            node.name
+        );
     }
 
-    // The sessions with the lowest positions have been idle longest. A retry of an evicted one is refused; one of the others
-    // gets the first reply again. The same holds after a leader change, because evictions are part of the replicated state.
+    // The sessions with the lowest positions have been idle longest. A retry of an evicted one is
+    // refused; one of the others gets the first reply again. The same holds after a leader change,
+    // because evictions are part of the replicated state.
     let mut in_order = calls;
     in_order.sort_unstable_by_key(|(_, position)| *position);
     let evicted = in_order.len() - SESSIONS_MAX;
     let check = |raw: &mut Raw| {
-        for place in [0, evicted / 2, evicted - 1, evicted, evicted + SESSIONS_MAX / 2, in_order.len() - 1] {
+        for place in
+            [0, evicted / 2, evicted - 1, evicted, evicted + SESSIONS_MAX / 2, in_order.len() - 1]
+        {
             let (call, position) = &in_order[place];
             put(raw, place as u64, call);
             match raw.reply() {
-                (_, Reply::SessionExpired) => assert!(place < evicted, "the session at place {place} was evicted too early"),
-                (_, Reply::Written(written)) => assert!(place >= evicted && written.position == *position, "place {place}: {written:?}"),
+                (_, Reply::SessionExpired) => {
+                    assert!(place < evicted, "the session at place {place} was evicted too early")
+                }
+                (_, Reply::Written(written)) => assert!(
+                    place >= evicted && written.position == *position,
+                    "place {place}: {written:?}"
+                ),
                 (_, other) => panic!("place {place}: {other:?}"),
             }
         }
@@ -88,13 +107,17 @@ fn after_70_000_sessions_the_newest_65_536_are_kept_and_the_others_refused() {
 
 #[test]
 fn all_of_4_000_idle_connections_still_work_and_their_memory_is_released() {
-    if host::lacks("files", "all_of_4_000_idle_connections_still_work_and_their_memory_is_released") {
+    if host::lacks("files", "all_of_4_000_idle_connections_still_work_and_their_memory_is_released")
+    {
         return;
     }
     let cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
     let mut crowd = IdleClients::at(&cluster, leader, 4_000);
-    host::report(format!("4000 connections: the node's resident memory grew by {} KiB", crowd.grown_kib));
+    host::report(format!(
+        "4000 connections: the node's resident memory grew by {} KiB",
+        crowd.grown_kib
+    ));
     // Longer than the time limit for a handshake. `cargo xtask soak` waits a minute.
     let_pass(Duration::from_secs(6));
     // Other clients are served at the same time.

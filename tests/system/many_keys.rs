@@ -12,13 +12,17 @@ use tests::{Cluster, CommandOutput, host, process, wait_until};
 
 fn clerk(cluster: &Cluster) -> Clerk {
     let endpoints = cluster.endpoints();
-    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("a clerk")
+    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+        .expect("a clerk")
 }
 
 /// Writes all items, with as many pending calls as a session may have.
 fn put_all(cluster: &Cluster, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) {
     let clerk = clerk(cluster);
-    let calls: Vec<_> = pairs.into_iter().map(|(key, value)| clerk.submit(Op::Put { key: &key, value: &value }.into(), WAIT_MAX)).collect();
+    let calls: Vec<_> = pairs
+        .into_iter()
+        .map(|(key, value)| clerk.submit(Op::Put { key: &key, value: &value }.into(), WAIT_MAX))
+        .collect();
     for call in calls {
         call.wait().expect("a put is done");
     }
@@ -28,11 +32,18 @@ fn dump(cluster: &Cluster) -> Vec<u8> {
     cluster.kvcli(["dump"]).expect_code(0).stdout
 }
 
-/// The checksums of a Debian system's files, as lines of path and sum in byte order. On other systems, as many similar lines.
+/// The checksums of a Debian system's files, as lines of path and sum in byte order. On other
+/// systems, as many similar lines.
 fn md5sums() -> String {
     let mut sums = BTreeMap::new();
-    let files = std::fs::read_dir("/var/lib/dpkg/info").into_iter().flatten().flatten().map(|entry| entry.path());
-    for file in files.filter(|path| path.extension().is_some_and(|extension| extension == "md5sums")) {
+    let files = std::fs::read_dir("/var/lib/dpkg/info")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    for file in
+        files.filter(|path| path.extension().is_some_and(|extension| extension == "md5sums"))
+    {
         let text = std::fs::read(file).expect("a readable file");
         for line in String::from_utf8_lossy(&text).lines() {
             let (sum, path) = line.split_once("  ").expect("a sum and a path");
@@ -40,9 +51,14 @@ fn md5sums() -> String {
         }
     }
     if sums.is_empty() {
-        sums.extend((0..10_000).map(|number| (format!("usr/share/{number}"), format!("{number:032x}"))));
+        sums.extend(
+            (0..10_000).map(|number| (format!("usr/share/{number}"), format!("{number:032x}"))),
+        );
     }
-    sums.iter().take(effort::share(sums.len()).max(20_000)).map(|(path, sum)| format!("{path}\t{sum}\n")).collect()
+    sums.iter()
+        .take(effort::share(sums.len()).max(20_000))
+        .map(|(path, sum)| format!("{path}\t{sum}\n"))
+        .collect()
 }
 
 #[test]
@@ -62,7 +78,12 @@ fn a_load_whose_leader_is_killed_midway_is_dumped_byte_for_byte() {
         });
         wait_until("a quarter is loaded", WAIT_MAX * 4, || {
             let status = cluster.try_status();
-            status.is_ok_and(|status| cluster.nodes.iter().any(|node| status.number(&node.name, "keys") >= Some(kill_at as u64)))
+            status.is_ok_and(|status| {
+                cluster
+                    .nodes
+                    .iter()
+                    .any(|node| status.number(&node.name, "keys") >= Some(kill_at as u64))
+            })
         });
         let leader = cluster.leader();
         cluster.kill(leader);
@@ -84,7 +105,9 @@ fn ten_thousand_random_binary_pairs_survive_scan_dump_and_load() {
     let mut bytes = |len_max| -> Vec<u8> {
         let len = random.usize(1..=len_max);
         // Tabs, line feeds and braces are more frequent than in random bytes.
-        (0..len).map(|_| if random.bool() { random.u8(..) } else { b"\t\n\r{\"\0"[random.usize(..6)] }).collect()
+        (0..len)
+            .map(|_| if random.bool() { random.u8(..) } else { b"\t\n\r{\"\0"[random.usize(..6)] })
+            .collect()
     };
     let mut pairs = BTreeMap::new();
     while pairs.len() < 10_000 {
@@ -94,9 +117,14 @@ fn ten_thousand_random_binary_pairs_survive_scan_dump_and_load() {
     put_all(&from, pairs.clone());
 
     let clerk = clerk(&from);
-    let scanned: Result<Vec<_>, ClerkError> = clerk.scan(Range::default()).expect("a scan").collect();
-    let scanned: Vec<_> = scanned.expect("all pages").into_iter().map(|item| (item.key, item.value)).collect();
-    assert!(scanned == pairs.into_iter().collect::<Vec<_>>(), "a scan returns what was put, in byte order");
+    let scanned: Result<Vec<_>, ClerkError> =
+        clerk.scan(Range::default()).expect("a scan").collect();
+    let scanned: Vec<_> =
+        scanned.expect("all pages").into_iter().map(|item| (item.key, item.value)).collect();
+    assert!(
+        scanned == pairs.into_iter().collect::<Vec<_>>(),
+        "a scan returns what was put, in byte order"
+    );
 
     let dumped = dump(&from);
     to.kvcli_reading(&dumped, ["load"]).expect_code(0);
@@ -108,7 +136,10 @@ const JSON_LINES: [(&str, &[u8]); 12] = [
     (r#"{"key": "plain", "value": "text"}"#, b"plain\ttext"),
     (r#"{"value":"the other way round","key":"order"}"#, b"order\tthe other way round"),
     (r#"{"key":"empty","value":""}"#, b"empty\t"),
-    (r#"{"key":"escapes","value":"tab\t nul\u0000 é € \ud83d\ude00"}"#, "escapes\ttab\t nul\0 é € 😀".as_bytes()),
+    (
+        r#"{"key":"escapes","value":"tab\t nul\u0000 é € \ud83d\ude00"}"#,
+        "escapes\ttab\t nul\0 é € 😀".as_bytes(),
+    ),
     (r#"{"key":"version","value":"is read over","version":7}"#, b"version\tis read over"),
     (r#"{"key":"a tab\tin a key","value":"v"}"#, br#"{"key":"a tab\tin a key","value":"v"}"#),
     (r#"{"key":"a line\nin a key","value":"v"}"#, br#"{"key":"a line\nin a key","value":"v"}"#),
@@ -116,7 +147,10 @@ const JSON_LINES: [(&str, &[u8]); 12] = [
     (r#"{"key":"{brace","value":"{}"}"#, br#"{"key":"{brace","value":"{}"}"#),
     (r#"{"key_b64":"/wA=","value":"a key of ff and 00"}"#, b"\xff\0\ta key of ff and 00"),
     (r#"{"key":"bytes","value_b64":"//4A"}"#, b"bytes\t\xff\xfe\0"),
-    (r#"{"key":"bytes and a line","value_b64":"/wo="}"#, br#"{"key":"bytes and a line","value_b64":"/wo="}"#),
+    (
+        r#"{"key":"bytes and a line","value_b64":"/wo="}"#,
+        br#"{"key":"bytes and a line","value_b64":"/wo="}"#,
+    ),
 ];
 
 #[test]
@@ -130,24 +164,37 @@ fn a_file_of_json_lines_survives_load_and_dump_in_either_form() {
 
     let mut expected = JSON_LINES.map(|(_, line)| [line, b"\n"].concat());
     let dumped = dump(&from);
-    let mut lines: Vec<Vec<u8>> = dumped.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
+    let mut lines: Vec<Vec<u8>> =
+        dumped.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     expected.sort();
-    lines.sort(); // a dump is in the order of keys, and some of these lines do not begin with theirs
-    let shown = |lines: &[Vec<u8>]| lines.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect::<Vec<_>>();
+    // a dump is in the order of keys, and some of these lines do not begin with theirs
+    lines.sort();
+    let shown = |lines: &[Vec<u8>]| {
+        lines.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect::<Vec<_>>()
+    };
     assert_eq!(shown(&lines), shown(&expected));
     assert!(lines == expected, "they differ where no text shows it");
 
     // Both formats give the same keys and values again.
     tabs.kvcli_reading(&dumped, ["load"]).expect_code(0);
     let documents = from.kvcli(["dump", "-o", "jsonl"]).expect_code(0).stdout;
-    assert!(documents.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).all(|line| line[0] == b'{'));
+    assert!(
+        documents
+            .split(|byte| *byte == b'\n')
+            .filter(|line| !line.is_empty())
+            .all(|line| line[0] == b'{')
+    );
     json.kvcli_reading(&documents, ["load"]).expect_code(0);
     for copy in [&tabs, &json] {
         assert!(dump(copy) == dumped, "a copy is no copy");
     }
-    assert_eq!(json.kvcli(["-o", "raw", "get", "escapes"]).expect_code(0).stdout, "tab\t nul\0 é € 😀".as_bytes());
+    assert_eq!(
+        json.kvcli(["-o", "raw", "get", "escapes"]).expect_code(0).stdout,
+        "tab\t nul\0 é € 😀".as_bytes()
+    );
 
-    // An invalid document ends the load with its line number and the reason; earlier lines are written.
+    // An invalid document ends the load with its line number and the reason; earlier lines are
+    // written.
     for (line, reason) in [
         (r#"{"key":"k"}"#, "value"),
         (r#"{"key":"k","value":"v","valeu":"w"}"#, "valeu"),
@@ -166,18 +213,22 @@ fn a_file_of_json_lines_survives_load_and_dump_in_either_form() {
 
 /// One increment with `cas` by separate processes, repeated until it succeeds.
 fn increment(cluster: &str) {
-    let kvcli = |args: &[&str]| CommandOutput::kvcli([&["--endpoints", cluster, "--timeout", "10s"], args].concat());
+    let kvcli = |args: &[&str]| {
+        CommandOutput::kvcli([&["--endpoints", cluster, "--timeout", "10s"], args].concat())
+    };
     loop {
         let read = kvcli(&["get", "-o", "json", "counter"]).expect_one_of(&[0, 3]);
         let Ok(found) = serde_json::from_slice::<serde_json::Value>(&read.stdout) else { continue };
         let version = found["version"].to_string();
-        let count: u64 = found["value"].as_str().and_then(|text| text.parse().ok()).expect("a number");
+        let count: u64 =
+            found["value"].as_str().and_then(|text| text.parse().ok()).expect("a number");
         let next = (count + 1).to_string();
         let cas = ["cas", "counter", "--version", &version, &next];
         let mut ran = kvcli(&cas);
         while ran.code == 4 {
             let words: Vec<String> = ran.stderr.split_whitespace().map(str::to_string).collect();
-            let token = words.iter().position(|word| word == "--resume").map(|at| words[at + 1].clone());
+            let token =
+                words.iter().position(|word| word == "--resume").map(|at| words[at + 1].clone());
             ran = kvcli(&[&["--resume", &token.expect("a way to settle it")], &cas[..]].concat());
         }
         match ran.expect_one_of(&[0, 1, 3]).code {
@@ -197,15 +248,23 @@ fn a_counter_updated_by_16_processes_is_exact_although_the_leader_is_killed() {
         for _ in 0..16 {
             scope.spawn(|| (0..EACH).for_each(|_| increment(&endpoints)));
         }
-        wait_until("they have begun", WAIT_MAX, || cluster.kvcli(["get", "counter"]).stdout != b"0");
+        wait_until("they have begun", WAIT_MAX, || {
+            cluster.kvcli(["get", "counter"]).stdout != b"0"
+        });
         let leader = cluster.leader();
         cluster.kill(leader);
-        wait_until("they go on without it", WAIT_MAX, || cluster.kvcli(["put", "other", "v"]).code == 0);
+        wait_until("they go on without it", WAIT_MAX, || {
+            cluster.kvcli(["put", "other", "v"]).code == 0
+        });
         cluster.start_node(leader);
     });
     let found = cluster.kvcli(["get", "-o", "json", "counter"]).expect_code(0);
     let found: serde_json::Value = serde_json::from_slice(&found.stdout).expect("a document");
-    assert_eq!((found["value"].as_str(), found["version"].as_u64()), (Some("32"), Some(1 + 16 * EACH)), "each increment once");
+    assert_eq!(
+        (found["value"].as_str(), found["version"].as_u64()),
+        (Some("32"), Some(1 + 16 * EACH)),
+        "each increment once"
+    );
 }
 
 #[test]
@@ -214,7 +273,8 @@ fn every_dump_shows_one_point_in_time_during_concurrent_writes() {
     let dumps = Dumps::of(&cluster, 20_000);
     let before = cluster.status().term();
     // A bench writes other keys at the same time, and reports its slowest write.
-    let args = ["bench", "--clients", "4", "--keys", "100", "--seconds", "4", "--warmup", "0", "--json"];
+    let args =
+        ["bench", "--clients", "4", "--keys", "100", "--seconds", "4", "--warmup", "0", "--json"];
     let mut bench = cluster.kvcli_command(&cluster.endpoints(), args);
     bench.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut bench = process::spawn(bench).expect("kvcli starts");
@@ -222,30 +282,45 @@ fn every_dump_shows_one_point_in_time_during_concurrent_writes() {
     let figures = bench.wait_with_output().expect("it ends");
     assert_eq!(figures.status.code(), Some(0), "{}", String::from_utf8_lossy(&figures.stderr));
     let figures: serde_json::Value = serde_json::from_slice(&figures.stdout).expect("a document");
-    host::report(format!("{count} dumps of 20000 keys; the longest write of a concurrent bench: {} us", figures["max_us"]));
+    host::report(format!(
+        "{count} dumps of 20000 keys; the longest write of a concurrent bench: {} us",
+        figures["max_us"]
+    ));
     assert_eq!(cluster.status().term(), before, "a dump costs nobody the lead");
 }
 
 #[test]
 fn without_a_majority_a_stale_read_works_and_reports_its_age() {
     let mut cluster = Cluster::start(3);
-    put_all(&cluster, (0..5_000u32).map(|number| (number.to_string().into_bytes(), vec![b'v'; 200])));
+    put_all(
+        &cluster,
+        (0..5_000u32).map(|number| (number.to_string().into_bytes(), vec![b'v'; 200])),
+    );
     cluster.wait_equal();
     let all = dump(&cluster);
     let follower = cluster.follower();
     (0..3).filter(|number| *number != follower).for_each(|number| cluster.pause(number));
     cluster.kvcli_at([follower], ["--timeout", "1s", "get", "7"]).expect_code(3);
     cluster.kvcli_at([follower], ["--timeout", "1s", "scan"]).expect_code(3);
-    let value = cluster.kvcli_at([follower], ["get", "--stale", "7"]).expect_code(0).expect_output(&["as of position", "leader"]);
+    let value = cluster
+        .kvcli_at([follower], ["get", "--stale", "7"])
+        .expect_code(0)
+        .expect_output(&["as of position", "leader"]);
     assert_eq!(value.stdout, [b'v'; 200]);
-    let dumped = cluster.kvcli_at([follower], ["dump", "--stale"]).expect_code(0).expect_output(&["5000 keys as of position"]);
+    let dumped = cluster
+        .kvcli_at([follower], ["dump", "--stale"])
+        .expect_code(0)
+        .expect_output(&["5000 keys as of position"]);
     assert!(dumped.stdout == all, "all of it, page by page");
 }
 
 #[test]
 fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
     let mut cluster = Cluster::start_calm(3); // who leads when the scan begins leads when it dies
-    put_all(&cluster, (0..10_000u32).map(|number| (number.to_be_bytes().to_vec(), vec![b'v'; 200])));
+    put_all(
+        &cluster,
+        (0..10_000u32).map(|number| (number.to_be_bytes().to_vec(), vec![b'v'; 200])),
+    );
     let leader = cluster.leader();
     let clerk = clerk(&cluster);
     clerk.put("z", "last").expect("a put");
@@ -269,7 +344,12 @@ fn the_keys_of_a_prefix_are_deleted_at_one_position() {
     cluster.wait_equal(); // or a stale read may miss the last puts
     let count = |clerk: &Clerk, stale| {
         let range = Range { keys_only: true, stale, ..Range::prefix("old/") };
-        clerk.scan(range).expect("it serves").collect::<Result<Vec<_>, _>>().expect("it serves").len()
+        clerk
+            .scan(range)
+            .expect("it serves")
+            .collect::<Result<Vec<_>, _>>()
+            .expect("it serves")
+            .len()
     };
     thread::scope(|scope| {
         let readers = [false, true].map(|stale| {
@@ -284,13 +364,18 @@ fn the_keys_of_a_prefix_are_deleted_at_one_position() {
                 }
             })
         });
-        let printed = |args: &[&str]| String::from_utf8(cluster.kvcli(args).expect_code(0).stdout).expect("digits");
+        let printed = |args: &[&str]| {
+            String::from_utf8(cluster.kvcli(args).expect_code(0).stdout).expect("digits")
+        };
         assert_eq!(printed(&["delete", "--prefix", "old/", "--dry-run"]), format!("{COUNT}\n"));
         assert_eq!(printed(&["delete", "--prefix", "old/"]), format!("{COUNT}\n"));
         assert_eq!(printed(&["delete", "--prefix", "old/"]), "0\n");
         readers.into_iter().for_each(|reader| reader.join().expect("it has read all or none"));
     });
-    cluster.kvcli(["delete", "--prefix", "old/", "--must-exist"]).expect_code(1).expect_output(&["no such keys: old/"]);
+    cluster
+        .kvcli(["delete", "--prefix", "old/", "--must-exist"])
+        .expect_code(1)
+        .expect_output(&["no such keys: old/"]);
     cluster.kvcli(["delete", "--prefix="]).expect_code(2).expect_output(&["kvcli delete --all"]);
     assert_eq!(dump(&cluster), b"older\tstays\n");
     assert_eq!(cluster.kvcli(["delete", "--all"]).expect_code(0).stdout, b"1\n");

@@ -1,4 +1,5 @@
-//! Members are added, replaced and removed while clients write. The printed commands are run as they are.
+//! Members are added, replaced and removed while clients write. The printed commands are run as
+//! they are.
 
 use std::process::Command;
 
@@ -8,18 +9,29 @@ use tests::load::Load;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, place, programs};
 
-/// Runs `kvcli member` with these arguments and a new member of this name, and then the two commands that it prints. Returns the number of the node.
+/// Runs `kvcli member` with these arguments and a new member of this name, and then the two
+/// commands that it prints. Returns the number of the node.
 pub(crate) fn join(cluster: &mut Cluster, args: &[&str], name: &str) -> usize {
     let address = place::loopback();
-    let [client_addr, peer_addr] = [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{address}:{port}"));
+    let [client_addr, peer_addr] =
+        [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{address}:{port}"));
     let member = format!("{name}={peer_addr}");
-    let printed = cluster.kvcli(["member"].iter().chain(args).copied().chain([member.as_str()])).expect_code(0);
+    let printed = cluster
+        .kvcli(["member"].iter().chain(args).copied().chain([member.as_str()]))
+        .expect_code(0);
     let printed = String::from_utf8(printed.stdout).expect("a text");
-    let (init, run) = printed.lines().last().and_then(|line| line.trim().split_once(" && ")).expect("two commands");
+    let (init, run) = printed
+        .lines()
+        .last()
+        .and_then(|line| line.trim().split_once(" && "))
+        .expect("two commands");
     let shell = |line: &str| {
         let mut command = programs::command("sh");
         let programs = programs::kvnode().parent().expect("a directory").display().to_string();
-        command.args(["-ec", line]).current_dir(cluster.path()).env("PATH", format!("{programs}:/usr/bin:/bin"));
+        command
+            .args(["-ec", line])
+            .current_dir(cluster.path())
+            .env("PATH", format!("{programs}:/usr/bin:/bin"));
         command
     };
     CommandOutput::run(shell(init), b"").expect_code(0);
@@ -34,7 +46,9 @@ pub(crate) fn wait_for_voters(cluster: &Cluster, names: &[&str]) {
     wait_until(&format!("{names:?} vote"), WAIT_MAX, || {
         let ran = cluster.kvcli(["-o", "json", "member", "list"]);
         let Ok(Value::Array(members)) = serde_json::from_slice(&ran.stdout) else { return false };
-        let voters = members.iter().filter(|member| member["role"] == "voter" && member["problem"].is_null());
+        let voters = members
+            .iter()
+            .filter(|member| member["role"] == "voter" && member["problem"].is_null());
         voters.map(|member| member["name"].as_str().unwrap_or_default()).eq(names.iter().copied())
     });
 }
@@ -55,7 +69,8 @@ fn a_lost_machine_is_replaced_under_its_old_name() {
     cluster.nodes.truncate(2);
     join(&mut cluster, &["replace", "n3"], "n3");
     wait_for_voters(&cluster, &["n1", "n2", "n3"]);
-    // Only the new member and one of the old ones are left: the new one has the data, and its vote counts.
+    // Only the new member and one of the old ones are left: the new one has the data, and its vote
+    // counts.
     cluster.kill(0);
     assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"v");
 }
@@ -69,9 +84,12 @@ fn a_member_with_a_wiped_disk_joins_after_member_replace() {
     cluster.start_node(2);
     let advice = "kvcli member replace ";
     wait_until("it is told what to do", WAIT_MAX, || cluster.log(2).contains(advice));
-    CommandOutput::until(3, &["may not vote", advice], &[3], || cluster.kvcli_at([2], ["--timeout", "1s", "get", "k"]));
+    CommandOutput::until(3, &["may not vote", advice], &[3], || {
+        cluster.kvcli_at([2], ["--timeout", "1s", "get", "k"])
+    });
     let log = cluster.log(2);
-    let words: Vec<&str> = log.split_once(advice).expect("it exists").1.split_whitespace().take(2).collect();
+    let words: Vec<&str> =
+        log.split_once(advice).expect("it exists").1.split_whitespace().take(2).collect();
     cluster.kvcli(["member", "replace"].iter().chain(&words)).expect_code(0);
     wait_for_voters(&cluster, &["n1", "n2", "n3"]);
 }
@@ -123,7 +141,10 @@ fn a_cluster_moves_to_other_machines_while_clients_write() {
     }
     load.finish_without_errors(&cluster.endpoints());
     cluster.kvcli(["wait"]).expect_code(0);
-    tests::host::report(format!("all members are others now, and the term is {}", cluster.status().term()));
+    tests::host::report(format!(
+        "all members are others now, and the term is {}",
+        cluster.status().term()
+    ));
 }
 
 #[test]
@@ -158,14 +179,29 @@ fn an_invalid_change_or_one_that_loses_the_quorum_is_refused_with_a_reason() {
     };
     refused(&cluster, &["add", &format!("n2={free}")], "n2 is a member already");
     refused(&cluster, &["add", &format!("n9={taken}")], "n1 has the address");
-    refused(&cluster, &["add", &format!("n9={}", free.replace("7217", "7117"))], "port 7117 is for clients");
+    refused(
+        &cluster,
+        &["add", &format!("n9={}", free.replace("7217", "7117"))],
+        "port 7117 is for clients",
+    );
     refused(&cluster, &["replace", "n2", &format!("n2={free}")], "n2 answers");
     refused(&cluster, &["remove", "n9"], "no member is called n9");
     let dir = cluster.path().join("n1");
     let join = |name: &str, dir: &std::path::Path| {
-        CommandOutput::kvnode(["init", "--name", name, "--join", &taken, "--data-dir", &dir.display().to_string()])
+        CommandOutput::kvnode([
+            "init",
+            "--name",
+            name,
+            "--join",
+            &taken,
+            "--data-dir",
+            &dir.display().to_string(),
+        ])
     };
-    for (ran, words) in [(join("n9", &cluster.path().join("n9")), "kvcli member add n9="), (join("n9", &dir), "holds the data of n1")] {
+    for (ran, words) in [
+        (join("n9", &cluster.path().join("n9")), "kvcli member add n9="),
+        (join("n9", &dir), "holds the data of n1"),
+    ] {
         assert!(ran.code == 78 && ran.stderr.contains(words), "{ran}");
     }
     cluster.kvcli(["member", "add", "--learner", &format!("n4={free}")]).expect_code(0);
@@ -190,8 +226,13 @@ fn an_invalid_change_or_one_that_loses_the_quorum_is_refused_with_a_reason() {
     });
     cluster.kill(other);
     // The leader says no until it has noticed that it is alone; then nobody leads.
-    cluster.kvcli(["--timeout", "1s", "member", "add", &format!("n9={free}")]).expect_one_of(&[1, 3]);
+    cluster
+        .kvcli(["--timeout", "1s", "member", "add", &format!("n9={free}")])
+        .expect_one_of(&[1, 3]);
     cluster.start_node(other);
     cluster.wait_equal();
-    assert!(!format!("{}", cluster.kvcli(["member", "list"])).contains("n9"), "a minority cannot change the members");
+    assert!(
+        !format!("{}", cluster.kvcli(["member", "list"])).contains("n9"),
+        "a minority cannot change the members"
+    );
 }

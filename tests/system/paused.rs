@@ -1,4 +1,5 @@
-//! A leader that was paused during an election still believes that it leads when it is resumed: it must not answer reads from its old state.
+//! A leader that was paused during an election still believes that it leads when it is resumed: it
+//! must not answer reads from its old state.
 
 use std::time::Duration;
 
@@ -26,12 +27,15 @@ fn a_leader_paused_for_5_s_under_load_answers_nothing_stale() {
     cluster.pause(leader);
     let_pass(PAUSE);
     cluster.kvcli_at(others, ["put", "register", "new"]).expect_code(0);
-    // Sent after that put was acknowledged. The request waits in the paused node's socket, and is one of the first inputs after the pause.
+    // Sent after that put was acknowledged. The request waits in the paused node's socket, and is
+    // one of the first inputs after the pause.
     by_hand.request(1, &Request::Get { key: b"register" });
     cluster.resume(leader);
 
     match by_hand.reply() {
-        (1, Reply::Value { value: Some(value), .. }) => assert_eq!(String::from_utf8_lossy(&value.value), "new", "a stale read"),
+        (1, Reply::Value { value: Some(value), .. }) => {
+            assert_eq!(String::from_utf8_lossy(&value.value), "new", "a stale read")
+        }
         (1, Reply::NotLeader { .. } | Reply::LeadershipLost | Reply::Busy { .. }) => {}
         other => panic!("an unexpected answer: {other:?}"),
     }
@@ -43,7 +47,10 @@ fn a_leader_paused_for_5_s_under_load_answers_nothing_stale() {
     let account = load.stop();
     let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
     for client in account.told.keys() {
-        account.check(*client, &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"));
+        account.check(
+            *client,
+            &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"),
+        );
     }
     assert!(account.count(Outcome::Done) > 0);
     cluster.wait_healthy();
@@ -58,7 +65,8 @@ fn a_deposed_leader_that_is_resumed_alone_answers_no_read() {
     let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     let (mut by_hand, _) = Raw::client(&cluster.nodes[leader].client_addr);
     cluster.pause(leader);
-    let_pass(Duration::from_secs(2)); // the others have given up its connections: nothing of theirs waits in its sockets
+    // the others have given up its connections: nothing of theirs waits in its sockets
+    let_pass(Duration::from_secs(2));
     cluster.kvcli_at(others.clone(), ["put", "register", "new"]).expect_code(0);
     // No node can tell it that it was deposed, so only the missing majority can prevent an answer.
     others.iter().for_each(|number| cluster.pause(*number));

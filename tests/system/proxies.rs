@@ -1,4 +1,5 @@
-//! Python's `requests` and Node's `fetch`, through nginx and HAProxy with no more settings than they need.
+//! Python's `requests` and Node's `fetch`, through nginx and HAProxy with no more settings than
+//! they need.
 
 use std::net::TcpStream;
 
@@ -43,40 +44,62 @@ fn check(has_tls: bool) {
     if has_tls {
         secure.cluster.kvcli_args = secure.files("client-alice").into();
     } else {
-        secure.cluster.nodes.iter_mut().for_each(|node| node.run_args = vec!["--http-hosts=kvraft".to_owned()]);
+        secure
+            .cluster
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.run_args = vec!["--http-hosts=kvraft".to_owned()]);
     }
     let (ca, ip) = (secure.certs.join("ca.crt"), secure.host(0));
     let cluster = &mut secure.cluster;
     cluster.serve_http();
     cluster.start_all_calm(tests::cluster::CALM_TICKS);
     cluster.kvcli(["user", "add", "ann"]).expect_code(0);
-    let token = String::from_utf8(cluster.kvcli(["user", "token", "ann"]).expect_code(0).stdout).expect("text");
+    let token = String::from_utf8(cluster.kvcli(["user", "token", "ann"]).expect_code(0).stdout)
+        .expect("text");
     cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(0);
     cluster.wait_equal();
 
-    let each = |line: &dyn Fn(usize, String) -> String| (0..3).map(|number| line(number, cluster.http_addr(number))).collect::<String>();
-    let (scheme, verify) = if has_tls { ("https", format!("ssl ca-file {}", ca.display())) } else { ("http", String::new()) };
-    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path tmp;")).concat();
+    let each = |line: &dyn Fn(usize, String) -> String| {
+        (0..3).map(|number| line(number, cluster.http_addr(number))).collect::<String>()
+    };
+    let (scheme, verify) = if has_tls {
+        ("https", format!("ssl ca-file {}", ca.display()))
+    } else {
+        ("http", String::new())
+    };
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|kind| format!("{kind}_temp_path tmp;"))
+        .concat();
     let nginx = format!(
         "daemon off; master_process off; pid nginx.id; events {{}}
-        http {{ access_log off; {temporary} upstream kvraft {{ {} }} server {{ listen {ip}:8081; location / {{ proxy_pass {scheme}://kvraft; }} }} }}",
+        http {{ access_log off; {temporary} upstream kvraft {{ {} }} server {{ listen {ip}:8081; \
+         location / {{ proxy_pass {scheme}://kvraft; }} }} }}",
         each(&|_, address| format!("server {address};"))
     );
     let haproxy = format!(
         "global\n maxconn 100\nlisten kvraft\n mode http\n bind {ip}:8082\n{}",
         each(&|number, address| format!(" server n{number} {address} {verify}\n"))
     );
-    for (program, options, settings, port) in
-        [("nginx", &["-p", ".", "-e", "stderr", "-c"][..], nginx, 8081), ("haproxy", &["-q", "-f"], haproxy, 8082)]
-    {
+    for (program, options, settings, port) in [
+        ("nginx", &["-p", ".", "-e", "stderr", "-c"][..], nginx, 8081),
+        ("haproxy", &["-q", "-f"], haproxy, 8082),
+    ] {
         std::fs::write(cluster.path().join("proxy.conf"), settings).expect("a file");
         let mut command = programs::command(program);
         command.args(options).arg("proxy.conf").current_dir(cluster.path());
         let mut proxy = process::spawn(command).expect("it runs");
         wait_until("the proxy listens", WAIT_MAX, || TcpStream::connect((&*ip, port)).is_ok());
-        for (client, args) in [("/usr/bin/python3", &["-c", PYTHON][..]), ("node", &["--input-type=module", "-e", NODE])] {
+        for (client, args) in [
+            ("/usr/bin/python3", &["-c", PYTHON][..]),
+            ("node", &["--input-type=module", "-e", NODE]),
+        ] {
             let mut command = programs::command(client);
-            command.args(args).arg(format!("http://{ip}:{port}")).arg(token.trim()).env("no_proxy", "*");
+            command
+                .args(args)
+                .arg(format!("http://{ip}:{port}"))
+                .arg(token.trim())
+                .env("no_proxy", "*");
             CommandOutput::run(command, b"").expect_code(0);
         }
         proxy.kill().and_then(|()| proxy.wait()).expect("it ends");

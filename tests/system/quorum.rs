@@ -1,4 +1,5 @@
-//! Without a majority no write is acknowledged. A node with a wiped disk is refused, because it has lost its promises.
+//! Without a majority no write is acknowledged. A node with a wiped disk is refused, because it has
+//! lost its promises.
 
 use std::time::Duration;
 
@@ -14,7 +15,9 @@ fn with_two_of_three_down_writes_end_in_time_and_never_with_0() {
         cluster.kill(number);
     }
     for attempt in 0..3 {
-        let ran = cluster.kvcli(["--timeout", "1s", "put", "lonely", &attempt.to_string()]).expect_one_of(&[3, 4]);
+        let ran = cluster
+            .kvcli(["--timeout", "1s", "put", "lonely", &attempt.to_string()])
+            .expect_one_of(&[3, 4]);
         assert!(ran.took < WAIT_MAX, "it hangs: {ran}");
     }
     // A read has no unknown outcome.
@@ -28,7 +31,9 @@ fn with_two_of_three_down_writes_end_in_time_and_never_with_0() {
 #[test]
 fn a_put_started_a_second_before_the_nodes_succeeds() {
     let mut cluster = Cluster::prepare(3);
-    let put = tests::process::spawn(cluster.kvcli_command(&cluster.endpoints(), ["put", "early", "bird"]));
+    let put = tests::process::spawn(
+        cluster.kvcli_command(&cluster.endpoints(), ["put", "early", "bird"]),
+    );
     let mut put = put.expect("kvcli starts");
     let_pass(Duration::from_secs(1));
     cluster.start_all();
@@ -65,17 +70,26 @@ fn a_wiped_node_initialised_again_is_refused_by_all_and_never_votes() {
     // Its log and those of the others say what has happened and what to do.
     for number in 0..3 {
         let name = cluster.nodes[number].name.clone();
-        wait_until(&format!("{name} says what to do"), WAIT_MAX, || cluster.log(number).contains("kvcli member replace"));
+        wait_until(&format!("{name} says what to do"), WAIT_MAX, || {
+            cluster.log(number).contains("kvcli member replace")
+        });
     }
     // The others go on without it.
     cluster.kvcli_at([1, 2], ["put", "city", "Asti"]).expect_code(0);
     assert_eq!(cluster.kvcli_at([1, 2], ["get", "city"]).expect_code(0).stdout, b"Asti");
 
-    // Its vote would complete a majority now. It must not count: there is no leader, and no write succeeds.
+    // Its vote would complete a majority now. It must not count: there is no leader, and no write
+    // succeeds.
     cluster.kill(1);
     cluster.kvcli_at([2], ["--timeout", "3s", "put", "city", "Rome"]).expect_one_of(&[3, 4]);
     let status = cluster.status();
-    assert!(status.number("n1", "term").unwrap_or(0) < before, "the wiped node took part in a term: {:#}", status.0);
+    assert!(
+        status.number("n1", "term").unwrap_or(0) < before,
+        "the wiped node took part in a term: {:#}",
+        status.0
+    );
     cluster.start_node(1);
-    wait_until("the two go on", WAIT_MAX, || cluster.kvcli_at([1, 2], ["--timeout", "5s", "put", "city", "Novara"]).code == 0);
+    wait_until("the two go on", WAIT_MAX, || {
+        cluster.kvcli_at([1, 2], ["--timeout", "5s", "put", "city", "Novara"]).code == 0
+    });
 }

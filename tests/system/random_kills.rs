@@ -1,5 +1,6 @@
-//! All faults together: nodes are killed, paused and started at random times from the run's seed, while clients append, one client writes a
-//! register and others read it. No acknowledged write may be lost or duplicated, and no read may be stale.
+//! All faults together: nodes are killed, paused and started at random times from the run's seed,
+//! while clients append, one client writes a register and others read it. No acknowledged write may
+//! be lost or duplicated, and no read may be stale.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -49,8 +50,13 @@ impl Register {
             let done = self.done.load(Ordering::SeqCst);
             let Ok(value) = client.get("register") else { continue };
             let begun = self.begun.load(Ordering::SeqCst);
-            let value = value.map_or(0, |value| String::from_utf8(value).expect("text").parse().expect("a number"));
-            assert!(value >= done, "a stale read: {value}, after the write of {done} was acknowledged");
+            let value = value.map_or(0, |value| {
+                String::from_utf8(value).expect("text").parse().expect("a number")
+            });
+            assert!(
+                value >= done,
+                "a stale read: {value}, after the write of {done} was acknowledged"
+            );
             assert!(value >= seen, "reads went back from {seen} to {value}");
             assert!(value <= begun, "a read from the future: {value}, and only {begun} was begun");
             seen = value;
@@ -105,7 +111,10 @@ fn kill_at_random(size: usize) {
         let faults = storm(&mut cluster, &mut random);
         load.wait_progress(30); // it gets well again
         wait_until("enough has happened, on a slow machine too", 4 * WAIT_MAX, || {
-            [&register.done, &register.reads].iter().all(|count| count.load(Ordering::SeqCst) > CALLS_MIN) && load.done() as u64 > CALLS_MIN
+            [&register.done, &register.reads]
+                .iter()
+                .all(|count| count.load(Ordering::SeqCst) > CALLS_MIN)
+                && load.done() as u64 > CALLS_MIN
         });
         register.stop.store(true, Ordering::SeqCst);
         faults
@@ -118,8 +127,11 @@ fn kill_at_random(size: usize) {
         account.check(client, &value);
     }
     cluster.wait_equal();
-    let (done, writes, reads) = (account.count(Outcome::Done), register.done.into_inner(), register.reads.into_inner());
-    host::report(format!("{size} nodes, {faults} faults: {done} appends, {writes} register writes, {reads} reads"));
+    let (done, writes, reads) =
+        (account.count(Outcome::Done), register.done.into_inner(), register.reads.into_inner());
+    host::report(format!(
+        "{size} nodes, {faults} faults: {done} appends, {writes} register writes, {reads} reads"
+    ));
 }
 
 #[test]

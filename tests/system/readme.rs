@@ -9,7 +9,10 @@ use tests::{Cluster, host, place, process, programs, wait_for};
 
 /// Everything below a directory.
 fn left_in(dir: &Path) -> Vec<PathBuf> {
-    std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").path()).collect()
+    std::fs::read_dir(dir)
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").path())
+        .collect()
 }
 
 #[test]
@@ -30,13 +33,21 @@ fn a_demo_without_a_terminal_checks_its_result_and_leaves_nothing() {
 fn the_nodes_of_a_killed_demo_end_too() {
     let dir = place::directory();
     let mut command = kvcli_command(["demo", "--keep"]);
-    command.arg(dir.path().join("kept")).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .arg(dir.path().join("kept"))
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     let mut demo = process::spawn(command).expect("it starts");
     let kept = dir.path().join("kept");
-    wait_for("its nodes run", tests::wait::WAIT_MAX, || running_with(&kept).then_some(()).ok_or("none does"));
+    wait_for("its nodes run", tests::wait::WAIT_MAX, || {
+        running_with(&kept).then_some(()).ok_or("none does")
+    });
     process::signal(&demo, Signal::SIGKILL);
     demo.wait().expect("it ends");
-    wait_for("its nodes are gone", tests::wait::WAIT_MAX, || (!running_with(&kept)).then_some(()).ok_or("one runs"));
+    wait_for("its nodes are gone", tests::wait::WAIT_MAX, || {
+        (!running_with(&kept)).then_some(()).ok_or("one runs")
+    });
 }
 
 /// Whether a `kvnode` with this directory runs.
@@ -45,7 +56,8 @@ fn running_with(dir: &Path) -> bool {
     std::fs::read_dir("/proc").expect("proc").flatten().any(|entry| {
         let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command).into_owned();
-        command.split('\0').next().is_some_and(|program| program.ends_with("kvnode")) && command.contains(dir)
+        command.split('\0').next().is_some_and(|program| program.ends_with("kvnode"))
+            && command.contains(dir)
     })
 }
 
@@ -58,7 +70,10 @@ fn kvnode_dev_starts_one_node_that_serves_at_once_and_stops_with_0() {
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut node = process::spawn(command).expect("it starts");
     CommandOutput::kvcli(["--endpoints", &address, "put", "k", "v"]).expect_code(0);
-    assert_eq!(CommandOutput::kvcli(["--endpoints", &address, "get", "k"]).expect_code(0).stdout, b"v");
+    assert_eq!(
+        CommandOutput::kvcli(["--endpoints", &address, "get", "k"]).expect_code(0).stdout,
+        b"v"
+    );
     process::signal(&node, Signal::SIGTERM);
     assert_eq!(node.wait().expect("it ends").code(), Some(0));
     assert_eq!(left_in(dir.path()), Vec::<PathBuf>::new(), "its directory was temporary");
@@ -84,7 +99,11 @@ fn a_service_manager_is_notified_when_the_node_listens() {
     let socket = std::os::unix::net::UnixDatagram::bind(&path).expect("a socket");
     socket.set_read_timeout(Some(tests::wait::WAIT_MAX)).expect("a timeout");
     let mut command = cluster.run_command(0);
-    command.env("NOTIFY_SOCKET", &path).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .env("NOTIFY_SOCKET", &path)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     let mut node = process::spawn(command).expect("it starts");
     let mut told = [0; 1024];
     let len = socket.recv(&mut told).expect("it says something");
@@ -109,8 +128,15 @@ fn a_service_manager_waits_for_a_node_that_loads_its_data_for_long() {
     socket.set_read_timeout(Some(tests::wait::WAIT_MAX)).expect("a timeout");
     let run = cluster.run_command(0);
     let mut command = programs::command("strace");
-    command.args(["-D", "-f", "-o", "/dev/null", "-e", "inject=getdents64:delay_enter=1s"]).arg(run.get_program()).args(run.get_args());
-    command.env("NOTIFY_SOCKET", &path).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .args(["-D", "-f", "-o", "/dev/null", "-e", "inject=getdents64:delay_enter=1s"])
+        .arg(run.get_program())
+        .args(run.get_args());
+    command
+        .env("NOTIFY_SOCKET", &path)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     let mut node = process::spawn(command).expect("it starts");
     let told = [(); 2].map(|()| {
         let mut told = [0; 1024];
@@ -125,15 +151,21 @@ fn a_service_manager_waits_for_a_node_that_loads_its_data_for_long() {
 
 #[test]
 fn the_commands_of_the_readme_for_three_nodes_work() {
-    let readme = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md")).expect("README.md");
-    let section = readme.split("\n## ").find(|section| section.starts_with("Three nodes by hand")).expect("the section");
+    let readme =
+        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md"))
+            .expect("README.md");
+    let section = readme
+        .split("\n## ")
+        .find(|section| section.starts_with("Three nodes by hand"))
+        .expect("the section");
     let block = section.split("```").nth(1).expect("its commands").trim_start_matches("sh").trim();
     let ran = run_commands(block);
     assert!(String::from_utf8_lossy(&ran.stdout).contains("hello, world"), "{ran}");
     assert!(ran.stderr.contains("kvnode dump"), "{ran}");
 }
 
-/// Runs the commands of a page in one shell; they must succeed and leave no process. They get a free address, because a real node may use that of the page.
+/// Runs the commands of a page in one shell; they must succeed and leave no process. They get a
+/// free address, because a real node may use that of the page.
 fn run_commands(commands: &str) -> CommandOutput {
     let (address, dir) = (place::loopback(), place::directory());
     let commands = commands.replace("127.0.0.1", &address.to_string());
@@ -142,42 +174,58 @@ fn run_commands(commands: &str) -> CommandOutput {
     let path = std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path");
     let mut command = programs::command("bash");
     command.args(["-c", &script]).current_dir(dir.path());
-    command.env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", format!("{address}:{}", place::CLIENT_PORT));
+    command
+        .env("PATH", path)
+        .env("KVCLI_TIMEOUT", LONG_TIMEOUT)
+        .env("KVCLI_ENDPOINTS", format!("{address}:{}", place::CLIENT_PORT));
     let ran = CommandOutput::run(command, b"").expect_code(0);
     assert!(!running_with(dir.path()), "{ran}");
     ran
 }
 
-/// Building the image needs a container runtime. So this runs the commands of the Dockerfile, in the environment that it sets.
+/// Building the image needs a container runtime. So this runs the commands of the Dockerfile, in
+/// the environment that it sets.
 #[test]
 fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let dockerfile = include_str!("../../packaging/Dockerfile");
     let (address, dir) = (place::loopback(), place::directory());
     let data = dir.path().join("data");
     let words = |start: &str| -> Vec<String> {
-        let line = dockerfile.lines().filter_map(|line| line.split_once(start)).next_back().unwrap_or_else(|| panic!("no {start}"));
+        let line = dockerfile
+            .lines()
+            .filter_map(|line| line.split_once(start))
+            .next_back()
+            .unwrap_or_else(|| panic!("no {start}"));
         serde_json::from_str(line.1).expect("the exec form, which needs no shell")
     };
-    let environment =
-        dockerfile.lines().find_map(|line| line.strip_prefix("ENV ")).expect("ENV").replace("/data", data.to_str().expect("text"));
+    let environment = dockerfile
+        .lines()
+        .find_map(|line| line.strip_prefix("ENV "))
+        .expect("ENV")
+        .replace("/data", data.to_str().expect("text"));
     let member = format!("n1={address}:{}", place::PEER_PORT);
     let certs = dir.path().join("certs");
     let mut make = programs::command(programs::kvnode());
     make.args(["certs", "init", "--cluster", &member, "--certs-dir"]).arg(&certs);
     CommandOutput::run(make, b"").expect_code(0);
-    let environment = format!("{environment} KVNODE_TLS={0} KVCLI_TLS={0}", certs.join("node-n1.pem").display());
+    let environment =
+        format!("{environment} KVNODE_TLS={0} KVCLI_TLS={0}", certs.join("node-n1.pem").display());
     let command = |words: &[String]| {
         let program = words[0].strip_prefix("/usr/bin/").expect("where the image has its programs");
         let mut command = programs::command(programs::kvnode().with_file_name(program));
-        command.args(&words[1..]).envs(environment.split(' ').map(|pair| pair.split_once('=').expect("a variable")));
+        command
+            .args(&words[1..])
+            .envs(environment.split(' ').map(|pair| pair.split_once('=').expect("a variable")));
         command.env("KVCLI_ENDPOINTS", address.to_string()).stdin(Stdio::null());
         command
     };
     let node = words("ENTRYPOINT ");
-    let init = [&node[..], &["init", "--name", "n1", "--cluster", &member].map(str::to_owned)].concat();
+    let init =
+        [&node[..], &["init", "--name", "n1", "--cluster", &member].map(str::to_owned)].concat();
     std::fs::create_dir(&data).expect("the volume");
     let mut init = command(&init);
-    init.arg("--admin-token-file").arg(dir.path().join("token")); // then the node's own certificate may read no key
+    // then the node's own certificate may read no key
+    init.arg("--admin-token-file").arg(dir.path().join("token"));
     CommandOutput::run(init, b"").expect_code(0);
     let is_healthy = || command(&words("HEALTHCHECK --start-period=5m CMD "));
     CommandOutput::run(is_healthy(), b"").expect_code(3);
@@ -206,10 +254,14 @@ fn systemd_accepts_the_unit_file() {
     }
     let unit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/systemd/kvnode@.service");
     let text = std::fs::read_to_string(&unit).expect("the unit file");
-    // `verify` requires the program at the path in the unit, so the path is replaced by that of the build.
+    // `verify` requires the program at the path in the unit, so the path is replaced by that of the
+    // build.
     let dir = place::directory();
     let kvnode = programs::kvnode();
-    let installed = text.split_whitespace().find_map(|word| word.strip_prefix("ExecStart=")).expect("ExecStart");
+    let installed = text
+        .split_whitespace()
+        .find_map(|word| word.strip_prefix("ExecStart="))
+        .expect("ExecStart");
     let copy = dir.path().join("kvnode@.service");
     std::fs::write(&copy, text.replace(installed, kvnode.to_str().expect("text"))).expect("a copy");
     let mut command = programs::command("systemd-analyze");

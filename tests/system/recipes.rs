@@ -3,19 +3,30 @@
 use tests::cli::{CommandOutput, LONG_TIMEOUT};
 use tests::{Cluster, place, programs};
 
-/// Runs the script under this heading, and then some commands that wait for its effect; returns what it has written, which they find in `output`.
+/// Runs the script under this heading, and then some commands that wait for its effect; returns
+/// what it has written, which they find in `output`.
 fn run(heading: &str, then: &str) -> String {
     let page = include_str!("../../docs/guide/recipes.md");
-    let section = page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section");
+    let section =
+        page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section");
     let script = section.split("```").nth(1).expect("its script").trim_start_matches("sh\n");
     assert!(script.lines().count() <= 10, "a recipe is short");
     let (cluster, dir) = (Cluster::start(1), place::directory());
     let bin = programs::kvcli().parent().expect("a directory").to_owned();
     let mut command = programs::command("bash");
     command
-        .args(["-c", &format!("set -eu\nexec > output\ntrap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n{script}\n{then}")])
+        .args([
+            "-c",
+            &format!(
+                "set -eu\nexec > output\ntrap 'kill $(jobs -p) 2> /dev/null || true' \
+                 EXIT\n{script}\n{then}"
+            ),
+        ])
         .current_dir(dir.path());
-    command.env("PATH", std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"));
+    command.env(
+        "PATH",
+        std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"),
+    );
     command.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", cluster.endpoints());
     CommandOutput::run(command, b"").expect_code(0);
     std::fs::read_to_string(dir.path().join("output")).expect("text")
@@ -28,13 +39,20 @@ fn numbers_that_nobody_else_gets() {
 
 #[test]
 fn data_from_elsewhere() {
-    assert_eq!(run("Data from elsewhere", "true"), "mail/1\talice@example.org\nmail/2\tbob@example.org\n");
+    assert_eq!(
+        run("Data from elsewhere", "true"),
+        "mail/1\talice@example.org\nmail/2\tbob@example.org\n"
+    );
 }
 
 #[test]
 fn a_queue_with_several_consumers() {
-    let text = run("A queue with several consumers", "until [ -z \"$(kvcli scan queue/)\" ]; do sleep 0.01; done");
-    let mut jobs: Vec<&str> = text.lines().filter_map(|line| Some(line.split_once(" does ")?.1)).collect();
+    let text = run(
+        "A queue with several consumers",
+        "until [ -z \"$(kvcli scan queue/)\" ]; do sleep 0.01; done",
+    );
+    let mut jobs: Vec<&str> =
+        text.lines().filter_map(|line| Some(line.split_once(" does ")?.1)).collect();
     jobs.sort_unstable();
     assert_eq!(jobs, ["job 1", "job 2", "job 3", "job 4", "job 5", "job 6"], "{text}");
 }
@@ -43,7 +61,8 @@ fn a_queue_with_several_consumers() {
 fn which_services_are_alive() {
     let then = "until [ $(kvcli scan web/ | wc -l) = 2 ]; do sleep 0.01; done
         rm bob.healthy
-        until grep -q '^expire.web/bob' output && [ \"$(kvcli scan web/)\" = \"$(printf 'web/alice\\talice:8080')\" ]; do sleep 0.01; done";
+        until grep -q '^expire.web/bob' output && [ \"$(kvcli scan web/)\" = \"$(printf \
+                'web/alice\\talice:8080')\" ]; do sleep 0.01; done";
     run("Which services are alive", then);
 }
 
@@ -51,7 +70,8 @@ fn which_services_are_alive() {
 fn one_leader_at_a_time() {
     let then = "until [ $(wc -l < output) -ge 9 ]; do sleep 0.01; done";
     let text = run("One leader at a time", then);
-    let steps: Vec<(&str, &str)> = text.lines().filter_map(|line| line.split_once(" leads, step ")).collect();
+    let steps: Vec<(&str, &str)> =
+        text.lines().filter_map(|line| line.split_once(" leads, step ")).collect();
     for work in steps[..9].chunks(3) {
         assert_eq!(work, [(work[0].0, "1"), (work[0].0, "2"), (work[0].0, "3")], "{text}");
     }
@@ -59,12 +79,17 @@ fn one_leader_at_a_time() {
 
 #[test]
 fn configuration_files_that_follow_the_cluster() {
-    let text =
-        run("Configuration files that follow the cluster", "until grep -q 'port 8080' output; do sleep 0.01; done; cat config/hosts");
+    let text = run(
+        "Configuration files that follow the cluster",
+        "until grep -q 'port 8080' output; do sleep 0.01; done; cat config/hosts",
+    );
     assert!(text.ends_with("db1,db2"), "{text}");
 }
 
 #[test]
 fn a_lock_for_a_program() {
-    assert!(run("A lock for a program", "kvcli lock job --wait 0s -- true").starts_with("working with token "));
+    assert!(
+        run("A lock for a program", "kvcli lock job --wait 0s -- true")
+            .starts_with("working with token ")
+    );
 }

@@ -1,4 +1,5 @@
-//! A node, a dump and a resume token that earlier versions have written: see `tests/compat/README.md`.
+//! A node, a dump and a resume token that earlier versions have written: see
+//! `tests/compat/README.md`.
 
 use std::path::Path;
 
@@ -11,7 +12,8 @@ use wire::{CallId, Op, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
 
-/// Where the header of a segment has its length. A recorded segment ends with the last byte that is not zero.
+/// Where the header of a segment has its length. A recorded segment ends with the last byte that is
+/// not zero.
 const SEGMENT_SIZE_AT: std::ops::Range<usize> = 36..44;
 
 /// Copies a data directory, and each file as `change` returns it.
@@ -22,7 +24,8 @@ fn copy(from: &Path, to: &Path, change: &impl Fn(&Path, Vec<u8>) -> Vec<u8>) {
         let copied = to.join(path.file_name().expect("a name"));
         match path.is_dir() {
             true => copy(&path, &copied, change),
-            false => std::fs::write(copied, change(&path, std::fs::read(&path).expect("a file"))).expect("it can be written"),
+            false => std::fs::write(copied, change(&path, std::fs::read(&path).expect("a file")))
+                .expect("it can be written"),
         }
     }
 }
@@ -49,7 +52,10 @@ fn with_zeros(path: &Path, mut bytes: Vec<u8>) -> Vec<u8> {
 /// Runs a node through everything that its log can hold, and copies its files.
 fn record(dir: &Path) {
     let mut cluster = Cluster::prepare(1);
-    let usual = std::mem::replace(&mut cluster.run_args, ["--max-log-entries", "10"].map(String::from).into());
+    let usual = std::mem::replace(
+        &mut cluster.run_args,
+        ["--max-log-entries", "10"].map(String::from).into(),
+    );
     cluster.start_all();
     cluster.wait_healthy();
     cluster.kvcli(["user", "add", "app"]).expect_code(0);
@@ -59,7 +65,9 @@ fn record(dir: &Path) {
             cluster.kvcli(["put", key, value]).expect_code(0);
         }
     }
-    wait_until("there is a snapshot", WAIT_MAX, || cluster.status().number("n1", "snapshot_index") > Some(0));
+    wait_until("there is a snapshot", WAIT_MAX, || {
+        cluster.status().number("n1", "snapshot_index") > Some(0)
+    });
     assert!(cluster.terminate(0).success());
     cluster.run_args = usual; // no further snapshot, so that the log keeps what follows
     cluster.start_node(0);
@@ -79,7 +87,12 @@ fn record(dir: &Path) {
     cluster.nodes.truncate(1);
 
     let (mut raw, welcome) = Raw::client(&cluster.nodes[0].client_addr);
-    let call = CallId { session: SessionId(7), birth_index: welcome.applied_index, seq: 1, first_unanswered: 1 };
+    let call = CallId {
+        session: SessionId(7),
+        birth_index: welcome.applied_index,
+        seq: 1,
+        first_unanswered: 1,
+    };
     let mut command = Vec::new();
     wire::encode_write(&call, &Op::Incr { key: b"visits", amount: 3 }, &mut command);
     raw.request(1, &Request::Write { command: &command });
@@ -91,7 +104,8 @@ fn record(dir: &Path) {
         session: call.session,
         birth_index: call.birth_index,
         seq: call.seq,
-        op_digest: ResumeToken::digest_of(&Op::Incr { key: b"visits", amount: 3 }.into()).expect("it is a write"),
+        op_digest: ResumeToken::digest_of(&Op::Incr { key: b"visits", amount: 3 }.into())
+            .expect("it is a write"),
     };
     let dump = cluster.kvcli(["dump"]).expect_code(0).stdout;
     assert!(cluster.terminate(0).success());
@@ -115,7 +129,9 @@ fn recorded_node(version: &Path) -> Cluster {
 }
 
 fn dump_files(cluster: &Cluster) -> String {
-    let printed = CommandOutput::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()]).expect_code(0).stdout;
+    let printed = CommandOutput::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()])
+        .expect_code(0)
+        .stdout;
     String::from_utf8(printed).expect("a text")
 }
 
@@ -150,13 +166,27 @@ fn data_of_every_version_is_read() {
         record(&this_version);
     }
     assert!(this_version.exists(), "this version is not recorded yet: see tests/compat/README.md");
-    for version in std::fs::read_dir(&versions).expect("a directory").map(|entry| entry.expect("an entry").path()) {
+    for version in std::fs::read_dir(&versions)
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").path())
+    {
         if !version.is_dir() {
             continue;
         }
         let mut cluster = recorded_node(&version);
         let printed = dump_files(&cluster);
-        let kinds = [" put ", " append ", " cas ", " delete ", " incr ", " announce ", " level ", " members ", " no-op", " session "];
+        let kinds = [
+            " put ",
+            " append ",
+            " cas ",
+            " delete ",
+            " incr ",
+            " announce ",
+            " level ",
+            " members ",
+            " no-op",
+            " session ",
+        ];
         let since_0_3: &[&str] = if version.ends_with("0.2.0") {
             &[]
         } else {
@@ -172,7 +202,10 @@ fn data_of_every_version_is_read() {
         let dump = std::fs::read(version.join("dump")).expect("a dump");
         let token = std::fs::read_to_string(version.join("token")).expect("a token");
         // The node still knows that this call has run.
-        assert_eq!(cluster.kvcli(["--resume", &token, "incr", "visits", "3"]).expect_code(0).stdout, b"3\n");
+        assert_eq!(
+            cluster.kvcli(["--resume", &token, "incr", "visits", "3"]).expect_code(0).stdout,
+            b"3\n"
+        );
         assert_eq!(cluster.kvcli(["dump"]).expect_code(0).stdout, dump);
         for key in ["a", "b", "visits"] {
             cluster.kvcli(["delete", key]).expect_code(0);

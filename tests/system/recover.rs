@@ -14,13 +14,16 @@ use crate::members::{join, wait_for_voters};
 
 fn recover(dirs: &[&Path], more: &[&str]) -> CommandOutput {
     let dirs = dirs.iter().flat_map(|dir| ["--data-dir".to_owned(), dir.display().to_string()]);
-    CommandOutput::kvnode(["recover".to_owned()].into_iter().chain(dirs).chain(more.iter().map(ToString::to_string)))
+    CommandOutput::kvnode(
+        ["recover".to_owned()].into_iter().chain(dirs).chain(more.iter().map(ToString::to_string)),
+    )
 }
 
 /// Sends the same `incr` each time, as a client that repeats a call.
 fn incr(client_addr: &str, birth_index: Index) -> Reply {
     let (mut raw, _) = Raw::client(client_addr);
-    let (mut command, call) = (Vec::new(), CallId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 });
+    let (mut command, call) =
+        (Vec::new(), CallId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 });
     wire::encode_write(&call, &Op::Incr { key: b"visits", amount: 1 }, &mut command);
     raw.request(1, &Request::Write { command: &command });
     raw.reply().1
@@ -34,7 +37,10 @@ fn a_lone_survivor_keeps_all_acknowledged_writes_and_grows_to_three_members_agai
     }
     let leader = cluster.leader();
     let (_, welcome) = Raw::client(&cluster.nodes[leader].client_addr);
-    assert!(matches!(incr(&cluster.nodes[leader].client_addr, welcome.applied_index), Reply::Written(_)));
+    assert!(matches!(
+        incr(&cluster.nodes[leader].client_addr, welcome.applied_index),
+        Reply::Written(_)
+    ));
     let before = cluster.kvcli(["dump"]).expect_code(0).stdout;
     cluster.kill_all();
     let survivor = cluster.nodes.swap_remove(leader);
@@ -48,35 +54,55 @@ fn a_lone_survivor_keeps_all_acknowledged_writes_and_grows_to_three_members_agai
     let dir = cluster.nodes[0].data_dir.clone();
     let shown = String::from_utf8(recover(&[&dir], &[]).expect_code(0).stdout).expect("a text");
     assert!(shown.contains(&format!("The best copy is {}", dir.display())), "{shown}");
-    let printed = shown.lines().find_map(|line| line.trim().strip_prefix("kvnode ")).expect("a command");
+    let printed =
+        shown.lines().find_map(|line| line.trim().strip_prefix("kvnode ")).expect("a command");
     let trace = cluster.path().join("applied.jsonl").display().to_string();
     CommandOutput::kvnode(printed.split(' ').chain(["--apply-trace", &trace])).expect_code(0);
     let traced = std::fs::read_to_string(&trace).expect("a trace");
-    assert!(traced.contains(&format!("\"session\":\"{:032x}\",\"seq\":1,\"outcome\":\"incremented\"", 7)), "{traced}");
+    assert!(
+        traced
+            .contains(&format!("\"session\":\"{:032x}\",\"seq\":1,\"outcome\":\"incremented\"", 7)),
+        "{traced}"
+    );
 
     cluster.start_node(0);
     cluster.wait_healthy();
     assert_eq!(cluster.kvcli(["dump"]).expect_code(0).stdout, before);
     let client_addr = cluster.nodes[0].client_addr.clone();
-    assert_eq!(incr(&client_addr, welcome.applied_index), Reply::SessionExpired, "a repeated call is not run again");
+    assert_eq!(
+        incr(&client_addr, welcome.applied_index),
+        Reply::SessionExpired,
+        "a repeated call is not run again"
+    );
 
     let first = cluster.nodes[0].name.clone();
     join(&mut cluster, &["add"], "n4");
     join(&mut cluster, &["add"], "n5");
     wait_for_voters(&cluster, &[&first, "n4", "n5"]);
-    assert_eq!(cluster.kvcli_at([2], ["get", "--stale", "key-29"]).expect_code(0).stdout, b"value-29");
+    assert_eq!(
+        cluster.kvcli_at([2], ["get", "--stale", "key-29"]).expect_code(0).stdout,
+        b"value-29"
+    );
 
     // An old member comes back, and a client that knows the old cluster.
     old.data_dir = old_dir;
     old.start(old.run_command(), spawn).expect("kvnode starts");
-    let is_refused = || std::fs::read_to_string(&old.log_file).is_ok_and(|log| log.contains("this node is of cluster"));
+    let is_refused = || {
+        std::fs::read_to_string(&old.log_file)
+            .is_ok_and(|log| log.contains("this node is of cluster"))
+    };
     wait_until("the new cluster refuses the old member", WAIT_MAX, is_refused);
     wait_for_voters(&cluster, &[&first, "n4", "n5"]);
     let (mut raw, mut hello) = (Raw::connect(&client_addr), Vec::new());
-    wire::encode_hello(&Hello::Client { cluster_id: Some(welcome.cluster_id), token: None }, &mut hello);
+    wire::encode_hello(
+        &Hello::Client { cluster_id: Some(welcome.cluster_id), token: None },
+        &mut hello,
+    );
     raw.send(&hello);
     let (kind, body) = raw.frame();
-    let refused = wire::decode_welcome(Frame { kind, body: &body }).expect("an answer").expect_err("it is another cluster");
+    let refused = wire::decode_welcome(Frame { kind, body: &body })
+        .expect("an answer")
+        .expect_err("it is another cluster");
     assert_eq!(refused.reason, RefusedReason::WrongCluster);
 }
 
@@ -92,7 +118,9 @@ fn the_copy_with_the_newest_last_entry_is_recommended() {
     let shown = recover(&[&dirs[0], &dirs[1]], &[]).expect_code(0).stdout;
     let shown = String::from_utf8(shown).expect("a text");
     assert!(shown.contains(&format!("The best copy is {}:", dirs[1].display())), "{shown}");
-    recover(&[&dirs[0], &dirs[1]], &["--new-cluster", "n1=127.0.0.1:7217"]).expect_code(64).expect_output(&["one --data-dir"]);
+    recover(&[&dirs[0], &dirs[1]], &["--new-cluster", "n1=127.0.0.1:7217"])
+        .expect_code(64)
+        .expect_output(&["one --data-dir"]);
     cluster.start_all();
     cluster.wait_healthy();
 }
@@ -105,11 +133,15 @@ fn a_running_node_and_a_missing_or_damaged_directory_are_refused_with_the_reason
     }
     let dir = cluster.nodes[0].data_dir.clone();
     let action = ["--new-cluster", "n1=127.0.0.1:7217"];
-    recover(&[&dir], &action).expect_code(75).expect_output(&["in use by process", &cluster.pid(0).to_string()]);
+    recover(&[&dir], &action)
+        .expect_code(75)
+        .expect_output(&["in use by process", &cluster.pid(0).to_string()]);
     cluster.signal(0, Signal::SIGTERM);
     assert_eq!(cluster.wait_end(0).code(), Some(0));
     for args in [&action[..], &[]] {
-        recover(&[&place::directory().path().join("n9")], args).expect_code(78).expect_output(&["n9 was never initialised"]);
+        recover(&[&place::directory().path().join("n9")], args)
+            .expect_code(78)
+            .expect_output(&["n9 was never initialised"]);
     }
     let segment = dir.join("log/0000000000000002.seg");
     let mut bytes = std::fs::read(&segment).expect("the first protected segment");
@@ -152,5 +184,7 @@ fn a_node_says_that_the_others_have_lost_committed_entries() {
     }
     cluster.kvcli_at([0, 1], ["put", "k", "new"]).expect_code(0);
     cluster.start_node(2);
-    wait_until("n3 says it", WAIT_MAX, || cluster.log(2).contains("the cluster has lost committed entries"));
+    wait_until("n3 says it", WAIT_MAX, || {
+        cluster.log(2).contains("the cluster has lost committed entries")
+    });
 }

@@ -1,5 +1,5 @@
-//! A write of unknown outcome is settled by the printed command: afterwards it has happened once, whatever the outcome of the first attempt, and
-//! whatever has happened to the cluster since.
+//! A write of unknown outcome is settled by the printed command: afterwards it has happened once,
+//! whatever the outcome of the first attempt, and whatever has happened to the cluster since.
 
 use tests::cli::LONG_TIMEOUT;
 use tests::lossy::Proxies;
@@ -17,7 +17,11 @@ pub(crate) fn finish_line(ran: &CommandOutput) -> String {
 /// Runs the printed line in a shell.
 pub(crate) fn paste(line: &str) -> CommandOutput {
     let kvcli = programs::kvcli();
-    let path = format!("{}:{}", kvcli.parent().expect("a directory").display(), std::env::var("PATH").unwrap_or_default());
+    let path = format!(
+        "{}:{}",
+        kvcli.parent().expect("a directory").display(),
+        std::env::var("PATH").unwrap_or_default()
+    );
     let mut command = programs::command("sh");
     command.args(["-c", line]).env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
     CommandOutput::run(command, b"")
@@ -43,8 +47,8 @@ fn value(cluster: &Cluster) -> Vec<u8> {
     cluster.kvcli(["get", "k"]).expect_code(0).stdout
 }
 
-/// An append that the leader has accepted and cannot commit, because both other nodes are paused; they still are when this returns. Returns the
-/// line that settles the append, and the leader.
+/// An append that the leader has accepted and cannot commit, because both other nodes are paused;
+/// they still are when this returns. Returns the line that settles the append, and the leader.
 fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
     for _ in 0..20 {
         let leader = cluster.leader();
@@ -52,11 +56,13 @@ fn append_with_two_of_three_stopped(cluster: &mut Cluster) -> (String, usize) {
         others.iter().for_each(|number| cluster.pause(*number));
         let endpoints = cluster.endpoints_of([leader].into_iter().chain(others.clone()));
         let append = ["append", "k", "once,", "--timeout", "1s"];
-        let ran = CommandOutput::run(cluster.kvcli_command(&endpoints, append), b"").expect_one_of(&[4, 3]);
+        let ran = CommandOutput::run(cluster.kvcli_command(&endpoints, append), b"")
+            .expect_one_of(&[4, 3]);
         if ran.code == 4 {
             return (finish_line(&ran), leader);
         }
-        // The leader had stepped down before the request: the append is definitely not done, and there is nothing to settle.
+        // The leader had stepped down before the request: the append is definitely not done, and
+        // there is nothing to settle.
         others.iter().for_each(|number| cluster.resume(*number));
         cluster.wait_healthy();
     }
@@ -82,7 +88,8 @@ fn stopped_then_settled(meanwhile: Interruption) {
     settle_twice(&line, || value(&cluster));
     if meanwhile == Interruption::LeaderChange {
         assert_ne!(cluster.leader(), leader);
-        cluster.start_node(leader); // with the append in its log, perhaps at a place that is another's now
+        // with the append in its log, perhaps at a place that is another's now
+        cluster.start_node(leader);
     }
     cluster.wait_healthy();
     cluster.wait_equal();
@@ -115,10 +122,16 @@ fn done_unheard_then_settled(meanwhile: Interruption) {
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["append", "k", "before,"]).expect_code(0);
 
-    let line = finish_line(&proxies.unheard(|| kvcli(&["append", "k", "once,", "--timeout", "1s"])));
-    wait_until("it takes effect, or this test shows nothing", WAIT_MAX, || value() == b"before,once,");
+    let line =
+        finish_line(&proxies.unheard(|| kvcli(&["append", "k", "once,", "--timeout", "1s"])));
+    wait_until("it takes effect, or this test shows nothing", WAIT_MAX, || {
+        value() == b"before,once,"
+    });
     let position = || kvcli(&["-o", "json", "get", "k"]).expect_code(0).stdout;
-    let modified = |document: Vec<u8>| serde_json::from_slice::<serde_json::Value>(&document).expect("a document")["modified"].clone();
+    let modified = |document: Vec<u8>| {
+        serde_json::from_slice::<serde_json::Value>(&document).expect("a document")["modified"]
+            .clone()
+    };
     let before = modified(position());
     match meanwhile {
         Interruption::Nothing => {}

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
-use clerk::{AsyncClerk, CacheOptions, ClerkError, Expect, LeaseId, Options, Range, Transaction, Update, WatchOptions};
+use clerk::{
+    AsyncClerk, CacheOptions, ClerkError, Expect, LeaseId, Options, Range, Transaction, Update,
+    WatchOptions,
+};
 use futures_core::Stream as _;
 use tests::wait::{WAIT_MAX, let_pass, repeat};
 use tests::{Cluster, CommandOutput, programs, wait_until};
@@ -15,9 +18,16 @@ const MOMENT: Duration = Duration::from_millis(50);
 type Done = Result<(), ClerkError>;
 
 /// Spawns the test, so that its futures must be `Send`.
-fn on_tokio<F: Future<Output = Done> + Send + 'static>(cluster: &Cluster, test: impl FnOnce(AsyncClerk) -> F) -> Done {
-    let clerk = AsyncClerk::new(cluster.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() })?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+fn on_tokio<F: Future<Output = Done> + Send + 'static>(
+    cluster: &Cluster,
+    test: impl FnOnce(AsyncClerk) -> F,
+) -> Done {
+    let clerk = AsyncClerk::new(
+        cluster.endpoints().split(','),
+        Options { timeout: WAIT_MAX, ..Options::default() },
+    )?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(runtime.spawn(test(clerk))).expect("it does not panic")
 }
 
@@ -27,11 +37,17 @@ fn a_write_that_did_nothing_is_an_error() -> Done {
     let clerk = cluster.clerk();
     let lease = clerk.lease(HOUR)?;
     let (id, stored) = (lease.id(), clerk.put_leased("k", "text", &lease)?);
-    assert!(matches!(clerk.cas("k", Expect::Absent, ""), Err(ClerkError::NotSwapped { version }) if version == stored.version));
+    assert!(matches!(
+        clerk.cas("k", Expect::Absent, ""),
+        Err(ClerkError::NotSwapped { version }) if version == stored.version
+    ));
     assert!(matches!(clerk.incr("k", 1), Err(ClerkError::NotANumber)));
     drop(lease);
     assert!(matches!(clerk.put_leased("k", "v", id), Err(ClerkError::LeaseNotFound)));
-    assert!(matches!(clerk.transaction(|keys| keys.get("k").map(|_| keys.put_leased("k", "v", id))), Err(ClerkError::LeaseNotFound)));
+    assert!(matches!(
+        clerk.transaction(|keys| keys.get("k").map(|_| keys.put_leased("k", "v", id))),
+        Err(ClerkError::LeaseNotFound)
+    ));
     assert!(matches!(clerk.keep_lease(id), Err(ClerkError::LeaseNotFound)));
     assert!(matches!(clerk.delete("k"), Err(ClerkError::KeyNotFound)));
     assert_eq!(clerk.incr("k", i64::MAX)?.value, i64::MAX);
@@ -70,10 +86,16 @@ fn guards_renew_themselves_beside_many_watches_and_report_their_loss() -> Done {
     let (lock, lease) = repeat("the guards outlast their TTL", || {
         let guards = (clerk.lock("l").ttl(ttl).acquire(WAIT_MAX)?, clerk.lease(ttl)?);
         for _ in 0..200 {
-            clerk.watch(WatchOptions { since, ..WatchOptions::default() }).next_within(Duration::ZERO)?;
+            clerk
+                .watch(WatchOptions { since, ..WatchOptions::default() })
+                .next_within(Duration::ZERO)?;
         }
         let_pass(2 * ttl);
-        if guards.0.is_held() && guards.1.is_held() { Ok(guards) } else { Err(ClerkError::LockLost) }
+        if guards.0.is_held() && guards.1.is_held() {
+            Ok(guards)
+        } else {
+            Err(ClerkError::LockLost)
+        }
     });
     cluster.pause(0);
     assert!(lock.wait_lost(WAIT_MAX) && lease.wait_lost(WAIT_MAX) && !lock.is_held());
@@ -113,7 +135,10 @@ fn the_calls_of_many_tasks_take_effect_once_though_the_leader_is_killed() -> Don
     let leader = cluster.leader();
     let process = nix::unistd::Pid::from_raw(cluster.pid(leader).cast_signed());
     on_tokio(&cluster, |clerk| async move {
-        let tasks: Vec<_> = vec![clerk; 2000].into_iter().map(|clerk| tokio::spawn(async move { clerk.incr("k", 1).await })).collect();
+        let tasks: Vec<_> = vec![clerk; 2000]
+            .into_iter()
+            .map(|clerk| tokio::spawn(async move { clerk.incr("k", 1).await }))
+            .collect();
         let mut sums = BTreeSet::new();
         for task in tasks {
             sums.insert(task.await.expect("it does not panic")?.value);
@@ -146,7 +171,9 @@ fn a_dropped_future_loses_no_update_and_leaves_no_claim() -> Done {
         }
         drop(guard);
         request.acquire(WAIT_MAX).await?.release_async().await?;
-        wait_until("no claim is left", WAIT_MAX, || clerk.blocking().locks("").is_ok_and(|claims| claims.is_empty()));
+        wait_until("no claim is left", WAIT_MAX, || {
+            clerk.blocking().locks("").is_ok_and(|claims| claims.is_empty())
+        });
         Ok(())
     })
 }
@@ -162,9 +189,16 @@ fn the_examples_run() {
         });
         String::from_utf8_lossy(&ran.stdout).lines().map(str::to_owned).collect()
     };
-    assert_eq!(run("configuration"), ["db1:5432", "db2:6432", "db3:7432"].map(|address| format!("connecting to {address}")));
+    assert_eq!(
+        run("configuration"),
+        ["db1:5432", "db2:6432", "db3:7432"].map(|address| format!("connecting to {address}"))
+    );
     let terms = run("election");
-    assert!(terms.len() == 6 && terms.chunks(2).all(|term| term[0].replace("leads", "resigns") == term[1]), "{terms:?}");
+    assert!(
+        terms.len() == 6
+            && terms.chunks(2).all(|term| term[0].replace("leads", "resigns") == term[1]),
+        "{terms:?}"
+    );
     let mut results = run("queue");
     results.sort();
     assert_eq!(results, ["BLACK", "BLUE", "CYAN", "GREEN", "RED"]);

@@ -1,5 +1,5 @@
-//! A disk with space for the log but not for a snapshot: this is reported, only deletes are accepted, no acknowledged write
-//! is lost, and a snapshot is taken as soon as there is space.
+//! A disk with space for the log but not for a snapshot: this is reported, only deletes are
+//! accepted, no acknowledged write is lost, and a snapshot is taken as soon as there is space.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -38,7 +38,11 @@ struct Acknowledged(BTreeMap<String, usize>);
 impl Acknowledged {
     /// Writes the values of these numbers; returns the first refused one and its message.
     #[track_caller]
-    fn put(&mut self, client: &mut Client, numbers: std::ops::Range<usize>) -> Option<(usize, String)> {
+    fn put(
+        &mut self,
+        client: &mut Client,
+        numbers: std::ops::Range<usize>,
+    ) -> Option<(usize, String)> {
         for number in numbers {
             if let Err(why) = put(client, number) {
                 return Some((number, why));
@@ -51,12 +55,16 @@ impl Acknowledged {
     #[track_caller]
     fn check(&self, client: &mut Client) {
         for (key, number) in &self.0 {
-            assert!(client.get(key).expect("a read") == Some(value(*number, LEN)), "{key}: {number} was acknowledged and is lost");
+            assert!(
+                client.get(key).expect("a read") == Some(value(*number, LEN)),
+                "{key}: {number} was acknowledged and is lost"
+            );
         }
     }
 }
 
-/// One put. It is repeated if a stalled machine has left the last attempt without a reply: replies come in the order of the requests.
+/// One put. It is repeated if a stalled machine has left the last attempt without a reply: replies
+/// come in the order of the requests.
 #[track_caller]
 fn put(client: &mut Client, number: usize) -> Result<(), String> {
     wait_for("a reply", WAIT_MAX, || match client.put(&key(number), value(number, LEN)) {
@@ -67,17 +75,27 @@ fn put(client: &mut Client, number: usize) -> Result<(), String> {
 }
 
 fn number_of(cluster: &Cluster, number: usize, field: &str) -> u64 {
-    cluster.status().number(&cluster.nodes[number].name, field).unwrap_or_else(|| panic!("{field} of a node that answers"))
+    cluster
+        .status()
+        .number(&cluster.nodes[number].name, field)
+        .unwrap_or_else(|| panic!("{field} of a node that answers"))
 }
 
 fn has_unfinished(data_dir: &Path) -> bool {
-    let names = ["log", "snapshot"].into_iter().flat_map(|dir| std::fs::read_dir(data_dir.join(dir)).expect("a directory"));
-    names.into_iter().any(|entry| entry.expect("an entry").path().extension().is_some_and(|extension| extension == "tmp"))
+    let names = ["log", "snapshot"]
+        .into_iter()
+        .flat_map(|dir| std::fs::read_dir(data_dir.join(dir)).expect("a directory"));
+    names.into_iter().any(|entry| {
+        entry.expect("an entry").path().extension().is_some_and(|extension| extension == "tmp")
+    })
 }
 
 #[test]
 fn without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost() {
-    if host::lacks("mount", "without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost") {
+    if host::lacks(
+        "mount",
+        "without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost",
+    ) {
         return;
     }
     let mut cluster = prepare(1);
@@ -88,16 +106,23 @@ fn without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost() 
     let mut acknowledged = Acknowledged::default();
     let mut waiting_client = Client::new(&cluster.endpoints(), WAIT_MAX);
     assert_eq!(acknowledged.put(&mut waiting_client, 0..KEYS), None);
-    wait_until("a snapshot is there, and neither one due nor a file on its way out", WAIT_MAX, || {
-        let is_short = number_of(&cluster, 0, "log_bytes") <= MAX_LOG as u64 && number_of(&cluster, 0, "snapshot_index") > 0;
-        is_short && !has_unfinished(&disk.path(""))
-    });
+    wait_until(
+        "a snapshot is there, and neither one due nor a file on its way out",
+        WAIT_MAX,
+        || {
+            let is_short = number_of(&cluster, 0, "log_bytes") <= MAX_LOG as u64
+                && number_of(&cluster, 0, "snapshot_index") > 0;
+            is_short && !has_unfinished(&disk.path(""))
+        },
+    );
     let before = number_of(&cluster, 0, "snapshot_index");
 
     // Enough for the log, and too little for another snapshot.
     disk.fill_but(3 * MIB as u64);
     for start in 1..=2 {
-        wait_until("it says so", WAIT_MAX, || cluster.log(0).matches("the disk is full").count() == start);
+        wait_until("it says so", WAIT_MAX, || {
+            cluster.log(0).matches("the disk is full").count() == start
+        });
         let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
         let why = put(&mut client, KEYS).expect_err("no room");
         assert!(why.contains("disk full"), "{why}");
@@ -112,13 +137,18 @@ fn without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost() 
     cluster.wait_healthy();
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     assert_eq!(acknowledged.put(&mut client, KEYS..2 * KEYS), None);
-    wait_until("a snapshot is taken", WAIT_MAX, || number_of(&cluster, 0, "snapshot_index") > before);
+    wait_until("a snapshot is taken", WAIT_MAX, || {
+        number_of(&cluster, 0, "snapshot_index") > before
+    });
     acknowledged.check(&mut client);
 }
 
 #[test]
 fn a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catches_up() {
-    if host::lacks("mount", "a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catches_up") {
+    if host::lacks(
+        "mount",
+        "a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catches_up",
+    ) {
         return;
     }
     let mut cluster = prepare(3);
@@ -135,7 +165,9 @@ fn a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catche
     wait_until("the others have no log for it", WAIT_MAX, || {
         let status = cluster.status();
         let others = cluster.nodes.iter().filter(|node| node.name != name);
-        others.into_iter().all(|node| status.number(&node.name, "first_log_index") > Some(applied + 1))
+        others
+            .into_iter()
+            .all(|node| status.number(&node.name, "first_log_index") > Some(applied + 1))
     });
 
     let disk = SmallDisk::mount(&cluster.nodes[number].data_dir, 32 * MIB);
@@ -148,13 +180,23 @@ fn a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catche
     assert_eq!(acknowledged.put(&mut client, KEYS..2 * KEYS), None);
     // After its restart the node may not know yet that the last entries are committed.
     let still = number_of(&cluster, number, "applied_index");
-    assert!(still <= applied, "{name} holds {still} and had {applied}, without room for what lies between");
-    assert_eq!(cluster.log(number).matches(NO_ROOM).count(), 1, "it is said once\n{}", cluster.log(number));
+    assert!(
+        still <= applied,
+        "{name} holds {still} and had {applied}, without room for what lies between"
+    );
+    assert_eq!(
+        cluster.log(number).matches(NO_ROOM).count(),
+        1,
+        "it is said once\n{}",
+        cluster.log(number)
+    );
 
     disk.free();
     cluster.wait_equal();
     assert_eq!(cluster.pid(number), pid, "it never stopped");
     // A node writes its log lines at the end of a turn, after its replies.
-    wait_until("it says so", WAIT_MAX, || [ROOM_AGAIN, "caught up"].iter().all(|line| cluster.log(number).contains(line)));
+    wait_until("it says so", WAIT_MAX, || {
+        [ROOM_AGAIN, "caught up"].iter().all(|line| cluster.log(number).contains(line))
+    });
     acknowledged.check(&mut client);
 }

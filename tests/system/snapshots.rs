@@ -1,5 +1,5 @@
-//! Snapshots on real processes: the log stays short, a restart loads a snapshot and the rest of the log, and a node that was down gets a snapshot
-//! while the others serve.
+//! Snapshots on real processes: the log stays short, a restart loads a snapshot and the rest of the
+//! log, and a node that was down gets a snapshot while the others serve.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,7 +34,11 @@ fn check_all(cluster: &Cluster, keys: std::ops::Range<usize>, value: &str) {
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for key in keys {
         let found = client.get(&format!("key {key:05}")).expect("a read");
-        assert_eq!(found.map(|value| String::from_utf8(value).expect("text")), Some(format!("{value} {key:0500}")), "key {key}");
+        assert_eq!(
+            found.map(|value| String::from_utf8(value).expect("text")),
+            Some(format!("{value} {key:0500}")),
+            "key {key}"
+        );
     }
 }
 
@@ -42,18 +46,27 @@ fn snapshot_index(cluster: &Cluster, number: usize) -> u64 {
     cluster.status().number(&cluster.nodes[number].name, "snapshot_index").unwrap_or(0)
 }
 
-/// Stops a node, writes until the logs of the others no longer contain the entries that it needs, and starts it again.
-fn away(cluster: &mut Cluster, number: usize, mut leave: impl FnMut(&mut Cluster), mut come_back: impl FnMut(&mut Cluster)) {
+/// Stops a node, writes until the logs of the others no longer contain the entries that it needs,
+/// and starts it again.
+fn away(
+    cluster: &mut Cluster,
+    number: usize,
+    mut leave: impl FnMut(&mut Cluster),
+    mut come_back: impl FnMut(&mut Cluster),
+) {
     put_all(cluster, 0..50, "first");
     cluster.wait_equal();
-    let applied = cluster.status().number(&cluster.nodes[number].name, "applied_index").expect("it answers");
+    let applied =
+        cluster.status().number(&cluster.nodes[number].name, "applied_index").expect("it answers");
     leave(cluster);
     put_all(cluster, 20..300, "second");
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     client.put("gone", "1").expect("a put");
     wait_until("the others have compacted their logs", WAIT_MAX, || {
         let status = cluster.status();
-        let others = (0..cluster.nodes.len()).filter(|other| *other != number).map(|other| &cluster.nodes[other].name);
+        let others = (0..cluster.nodes.len())
+            .filter(|other| *other != number)
+            .map(|other| &cluster.nodes[other].name);
         others.into_iter().all(|name| status.number(name, "first_log_index") > Some(applied + 1))
     });
     let load = Load::start(&cluster.endpoints(), 4);
@@ -74,7 +87,12 @@ fn away(cluster: &mut Cluster, number: usize, mut leave: impl FnMut(&mut Cluster
 fn a_node_that_was_down_catches_up_with_a_snapshot_while_the_others_serve() {
     let mut cluster = cluster(3, "16KiB");
     let victim = cluster.follower();
-    away(&mut cluster, victim, |cluster| cluster.kill(victim), |cluster| cluster.start_node(victim));
+    away(
+        &mut cluster,
+        victim,
+        |cluster| cluster.kill(victim),
+        |cluster| cluster.start_node(victim),
+    );
     // The received snapshot must survive a restart.
     cluster.kill_all();
     cluster.start_all();
@@ -87,7 +105,8 @@ fn a_node_that_was_down_catches_up_with_a_snapshot_while_the_others_serve() {
 fn a_leader_that_was_paused_catches_up_with_a_snapshot_while_the_others_serve() {
     let mut cluster = cluster(3, "16KiB");
     let victim = cluster.leader();
-    // A node that is only paused may find the missing entries in its sockets, because the leader went on sending to it.
+    // A node that is only paused may find the missing entries in its sockets, because the leader
+    // went on sending to it.
     away(&mut cluster, victim, |cluster| cluster.cut_off(victim), |cluster| cluster.resume(victim));
 }
 
@@ -105,14 +124,16 @@ fn a_scan_of_a_state_replaced_by_a_snapshot_is_lost_and_gets_no_page_of_another_
         reader.request(1, request);
         reader.reply().1
     };
-    let scan = Request::Scan(Scan { stale: true, keys_only: false, from: b"long", to: None, limit: None });
+    let scan =
+        Request::Scan(Scan { stale: true, keys_only: false, from: b"long", to: None, limit: None });
     let page = |reply: Reply| match reply {
         Reply::Page(page) => page,
         other => panic!("{other:?} answers no scan"),
     };
     let before = page(asked(&scan));
     away(&mut cluster, victim, |cluster| cluster.pause(victim), |cluster| cluster.resume(victim));
-    // If the new state numbered its scans from 1 again, a new scan would get the number of the old one.
+    // If the new state numbered its scans from 1 again, a new scan would get the number of the old
+    // one.
     let after = loop {
         let mut read = page(asked(&scan));
         if before.scan <= read.scan {
@@ -159,9 +180,14 @@ fn a_restart_loads_the_snapshot_and_the_log_after_it() {
     }
     // The files say so, too: `kvnode dump` shows a snapshot and a log that does not begin at 1.
     let node = &cluster.nodes[0];
-    let dump = tests::cli::CommandOutput::kvnode(["dump".as_ref(), node.data_dir.as_os_str()]).expect_code(0);
+    let dump = tests::cli::CommandOutput::kvnode(["dump".as_ref(), node.data_dir.as_os_str()])
+        .expect_code(0);
     let text = String::from_utf8_lossy(&dump.stdout).into_owned();
-    assert!(text.contains(".snap") && text.contains("00119 version "), "{}", text.chars().take(2000).collect::<String>());
+    assert!(
+        text.contains(".snap") && text.contains("00119 version "),
+        "{}",
+        text.chars().take(2000).collect::<String>()
+    );
     assert!(!text.contains(" i1/t0 "), "entry 1 is long gone: {text}");
 }
 
@@ -184,12 +210,18 @@ fn the_log_stays_short_under_load_and_the_term_does_not_change() {
         }
     }
     let account = load.stop();
-    host::report(format!("the longest of 60 samples under load: {longest} bytes of log at --max-log-bytes {MAX}"));
+    host::report(format!(
+        "the longest of 60 samples under load: {longest} bytes of log at --max-log-bytes {MAX}"
+    ));
     account.check_all(&cluster.endpoints());
     cluster.wait_equal();
     let status = cluster.status();
     assert_eq!(status.term(), term, "the leader was never held up for an election timeout");
-    assert!(cluster.nodes.iter().all(|node| status.number(&node.name, "snapshot_index") > Some(50)), "no snapshots: {:#}", status.0);
+    assert!(
+        cluster.nodes.iter().all(|node| status.number(&node.name, "snapshot_index") > Some(50)),
+        "no snapshots: {:#}",
+        status.0
+    );
 }
 
 #[test]
@@ -229,7 +261,8 @@ fn snapshot_file(cluster: &Cluster, number: usize) -> PathBuf {
     })
 }
 
-/// Changes the snapshot of a cluster of one node; returns the exit code and the log of the next start.
+/// Changes the snapshot of a cluster of one node; returns the exit code and the log of the next
+/// start.
 fn start_with(change: impl Fn(&mut Vec<u8>)) -> (i32, String) {
     let mut cluster = cluster(1, "4KiB");
     put_all(&cluster, 0..60, "v");
@@ -248,7 +281,9 @@ fn start_with(change: impl Fn(&mut Vec<u8>)) -> (i32, String) {
 
 #[test]
 fn a_damaged_snapshot_ends_with_65_and_names_file_offset_and_what_to_do() {
-    for what in ["a bit in the middle", "a bit in the header", "its end is missing", "bytes behind its end"] {
+    for what in
+        ["a bit in the middle", "a bit in the header", "its end is missing", "bytes behind its end"]
+    {
         let (code, log) = start_with(|bytes| match what {
             "a bit in the middle" => {
                 let middle = bytes.len() / 2;
@@ -260,7 +295,12 @@ fn a_damaged_snapshot_ends_with_65_and_names_file_offset_and_what_to_do() {
         });
         assert_eq!(code, 65, "{what}: {log}");
         let last = log.lines().last().unwrap_or_default();
-        assert!(last.contains("/snapshot/") && last.contains("offset") && last.contains("`kvnode restore`"), "{what}: {last}");
+        assert!(
+            last.contains("/snapshot/")
+                && last.contains("offset")
+                && last.contains("`kvnode restore`"),
+            "{what}: {last}"
+        );
     }
 }
 
@@ -284,7 +324,8 @@ fn a_snapshot_of_a_newer_format_or_of_another_cluster_is_not_reported_as_damage(
 
 #[test]
 fn the_snapshot_of_a_small_state_is_written_at_once() {
-    // A snapshot of a small state is written in one go: it is there as soon as the write that made it due is answered.
+    // A snapshot of a small state is written in one go: it is there as soon as the write that made
+    // it due is answered.
     let cluster = cluster(1, "4KiB");
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for _ in 0..5 {
@@ -310,18 +351,26 @@ fn a_damaged_snapshot_on_the_disk_of_the_leader_is_refused_and_taken_again() {
     bytes[middle] ^= 1;
     // In place: the leader may have it open.
     let file = std::fs::OpenOptions::new().write(true).open(&path).expect("it can be written");
-    std::os::unix::fs::FileExt::write_at(&file, &bytes[middle..=middle], middle as u64).expect("one byte");
+    std::os::unix::fs::FileExt::write_at(&file, &bytes[middle..=middle], middle as u64)
+        .expect("one byte");
     cluster.start_node(victim);
     cluster.wait_equal();
     let log = wait_caught_up(&cluster, victim);
     match log.lines().find(|line| line.contains("cannot be used")) {
-        Some(refused) => assert!(refused.contains("offset") && refused.contains(&cluster.nodes[leader].name), "{refused}"),
-        None => assert!(cluster.log(leader).contains("damage found"), "unless the scrub was first, it was taken for good: {log}"),
+        Some(refused) => assert!(
+            refused.contains("offset") && refused.contains(&cluster.nodes[leader].name),
+            "{refused}"
+        ),
+        None => assert!(
+            cluster.log(leader).contains("damage found"),
+            "unless the scrub was first, it was taken for good: {log}"
+        ),
     }
     check_all(&cluster, 0..200, "second");
 }
 
-/// Returns the node's log once it reports a received snapshot. Log lines are buffered, so the line may come after the new state is served.
+/// Returns the node's log once it reports a received snapshot. Log lines are buffered, so the line
+/// may come after the new state is served.
 fn wait_caught_up(cluster: &Cluster, node: usize) -> String {
     wait_for("it is caught up by a snapshot", WAIT_MAX, || {
         let log = cluster.log(node);

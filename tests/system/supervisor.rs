@@ -3,7 +3,8 @@
 use tests::cli::{CommandOutput, LONG_TIMEOUT};
 use tests::{Cluster, host, programs};
 
-/// `service.sh` needs time to stop, and `stubborn.sh` never does. `set -m` gives them a process group of their own.
+/// `service.sh` needs time to stop, and `stubborn.sh` never does. `set -m` gives them a process
+/// group of their own.
 const PRELUDE: &str = r#"set -eux
 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT
 soon() { until eval "$1"; do test $SECONDS -lt 100; sleep 0.05; done; }
@@ -17,7 +18,8 @@ fn run(script: &str) {
     let cluster = Cluster::start(1);
     let mut command = programs::command("bash");
     command.args(["-c", &format!("{PRELUDE}{script}")]).current_dir(cluster.path());
-    command.env("PATH", format!("{}:/usr/bin:/bin", programs::kvcli().with_file_name("").display()));
+    command
+        .env("PATH", format!("{}:/usr/bin:/bin", programs::kvcli().with_file_name("").display()));
     command.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", cluster.endpoints());
     CommandOutput::run(command, b"").expect_code(0);
 }
@@ -41,18 +43,21 @@ fn the_command_of_a_killed_or_paused_kvcli_ends() {
     run("kvcli lock a --ttl 1h --grace 100ms -- bash start.sh stubborn.sh &
         soon 'test -s pid'; kill -9 $!; soon '! kill -0 $(cat pid)'; rm pid
         kvcli lock b --ttl 8s --grace 1h -- bash start.sh stubborn.sh &
-        soon 'test -s pid'; kill -STOP $!; soon '! kill -0 $(cat pid)'; kill -CONT $!; ends_with 143");
+        soon 'test -s pid'; kill -STOP $!; soon '! kill -0 $(cat pid)'; kill -CONT $!; ends_with \
+         143");
 }
 
 #[test]
 fn signals_for_a_service_reach_its_first_process_and_end_nothing() {
-    run(r#"echo 'trap "touch USR1" USR1; trap "touch USR2" USR2; sleep 1000 & echo $! > pid; while :; do sleep 0.05; done' > reload.sh
+    run(
+        r#"echo 'trap "touch USR1" USR1; trap "touch USR2" USR2; sleep 1000 & echo $! > pid; while :; do sleep 0.05; done' > reload.sh
         for command in 'lock l --ttl 1h -- sh -c' 'watch --into files --exec'; do
             kvcli $command 'exec sh reload.sh' &
             soon 'test -s pid'
             for signal in USR1 USR2; do kill -$signal $!; soon "rm $signal"; done
             kill -0 $(cat pid); kill $!; ends_with 143; test ! -e /proc/$(cat pid); rm pid
-        done"#);
+        done"#,
+    );
 }
 
 #[test]
@@ -63,13 +68,16 @@ fn a_lock_without_a_command_ends_with_its_parent() {
 
 #[test]
 fn a_command_with_other_input_can_use_the_terminal_and_survive_ctrl_c() {
-    if host::lacks("terminal", "a_command_with_other_input_can_use_the_terminal_and_survive_ctrl_c") {
+    if host::lacks("terminal", "a_command_with_other_input_can_use_the_terminal_and_survive_ctrl_c")
+    {
         return;
     }
-    run(r#"echo 'trap "touch typed" INT; touch ready; until test -e typed; do sleep 0.05; done; head -1 /dev/tty > answer' > ask.sh
+    run(
+        r#"echo 'trap "touch typed" INT; touch ready; until test -e typed; do sleep 0.05; done; head -1 /dev/tty > answer' > ask.sh
         { soon 'test -e ready'; printf '\003'; soon 'test -e typed'; echo sesame; soon 'test -s answer'; } |
             script -qec 'exec env --default-signal=INT kvcli lock l --ttl 1h -- sh ask.sh < /dev/null' /dev/null
-        grep sesame answer"#);
+        grep sesame answer"#,
+    );
 }
 
 #[test]

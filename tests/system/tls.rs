@@ -1,4 +1,5 @@
-//! Clusters with TLS: who gets in, and what the others are told. Wrong certificates of every kind are tested in the crate `tls`.
+//! Clusters with TLS: who gets in, and what the others are told. Wrong certificates of every kind
+//! are tested in the crate `tls`.
 
 use std::ffi::OsStr;
 use std::io::Write as _;
@@ -40,7 +41,10 @@ impl Secure {
         self.cluster.nodes[number].client_addr.split(':').next().expect("a host").to_owned()
     }
 
-    pub(crate) fn certs<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> CommandOutput {
+    pub(crate) fn certs<A: AsRef<OsStr>>(
+        &self,
+        args: impl IntoIterator<Item = A>,
+    ) -> CommandOutput {
         let mut command = programs::command(programs::kvnode());
         command.arg("certs").args(args).arg("--certs-dir").arg(&self.certs);
         CommandOutput::run(command, b"").expect_code(0)
@@ -49,7 +53,11 @@ impl Secure {
     /// The options for a certificate, which are the same for nodes and clients.
     pub(crate) fn files(&self, name: &str) -> [String; 3] {
         let certs = self.certs.display();
-        [format!("--tls-ca={certs}/ca.crt"), format!("--tls-cert={certs}/{name}.crt"), format!("--tls-key={certs}/{name}.key")]
+        [
+            format!("--tls-ca={certs}/ca.crt"),
+            format!("--tls-cert={certs}/{name}.crt"),
+            format!("--tls-key={certs}/{name}.key"),
+        ]
     }
 
     /// The option for the file that has everything.
@@ -57,18 +65,28 @@ impl Secure {
         format!("--tls={}/{name}.pem", self.certs.display())
     }
 
-    /// Restarts one node after the other with its certificate and these options. `client`: those of a client that is served all the time.
+    /// Restarts one node after the other with its certificate and these options. `client`: those of
+    /// a client that is served all the time.
     fn restart_each_with(&mut self, options: &[&str], client: &[String]) {
         for number in 0..self.cluster.nodes.len() {
             assert!(self.cluster.terminate(number).success());
             let tls = self.all_in_one(&format!("node-{}", self.cluster.nodes[number].name));
-            self.cluster.nodes[number].run_args = options.iter().map(ToString::to_string).chain([tls]).collect();
+            self.cluster.nodes[number].run_args =
+                options.iter().map(ToString::to_string).chain([tls]).collect();
             self.cluster.start_node(number);
-            self.cluster.kvcli(client.iter().map(String::as_str).chain(["wait", "--all", "--timeout", "100s"])).expect_code(0);
+            self.cluster
+                .kvcli(client.iter().map(String::as_str).chain([
+                    "wait",
+                    "--all",
+                    "--timeout",
+                    "100s",
+                ]))
+                .expect_code(0);
         }
     }
 
-    /// Makes all certificates in `dir` again, with these CAs, and gives the nodes their files, which are in `used`: their change number `count`.
+    /// Makes all certificates in `dir` again, with these CAs, and gives the nodes their files,
+    /// which are in `used`: their change number `count`.
     pub(crate) fn renew_all(&mut self, dir: &Path, cas: &str, used: &Path, count: usize) {
         std::fs::write(dir.join("ca.crt"), cas).expect("a file");
         dir.clone_into(&mut self.certs);
@@ -78,20 +96,28 @@ impl Secure {
             self.certs(["node", &name, &self.host(number)]);
             let file = format!("node-{name}.pem");
             std::fs::rename(dir.join(&file), used.join(&file)).expect("a file");
-            let has_changed = || self.cluster.log(number).matches("the certificates have changed").count() >= count;
+            let has_changed = || {
+                self.cluster.log(number).matches("the certificates have changed").count() >= count
+            };
             wait_until("the node uses the new file", WAIT_MAX, has_changed);
         }
     }
 
     pub(crate) fn kvcli(&self, args: &[&str]) -> CommandOutput {
         let mut command = kvcli_command(["--endpoints", &self.cluster.endpoints()]);
-        let files = [("KVCLI_TLS_CA", "ca.crt"), ("KVCLI_TLS_CERT", "client-alice.crt"), ("KVCLI_TLS_KEY", "client-alice.key")];
+        let files = [
+            ("KVCLI_TLS_CA", "ca.crt"),
+            ("KVCLI_TLS_CERT", "client-alice.crt"),
+            ("KVCLI_TLS_KEY", "client-alice.key"),
+        ];
         command.envs(files.map(|(variable, file)| (variable, self.certs.join(file)))).args(args);
         CommandOutput::run(command, b"")
     }
 
     fn wait_for_line(&self, number: usize, line: &str) {
-        wait_until(&format!("n{} logs {line:?}", number + 1), WAIT_MAX, || self.cluster.log(number).contains(line));
+        wait_until(&format!("n{} logs {line:?}", number + 1), WAIT_MAX, || {
+            self.cluster.log(number).contains(line)
+        });
     }
 }
 
@@ -130,12 +156,25 @@ fn a_cluster_with_tls_serves_only_those_with_a_certificate() {
     secure.kvcli(&["member", "add", &format!("n4={address}:7217")]).expect_code(0);
     let join = |files: &[String]| {
         let mut command = programs::command(programs::kvnode());
-        command.args(["init", "--name", "n4", "--join", &secure.cluster.nodes[0].peer_addr, "--data-dir"]).arg(&dir).args(files);
+        command
+            .args([
+                "init",
+                "--name",
+                "n4",
+                "--join",
+                &secure.cluster.nodes[0].peer_addr,
+                "--data-dir",
+            ])
+            .arg(&dir)
+            .args(files);
         CommandOutput::run(command, b"")
     };
     assert!(join(&[]).expect_code(78).stderr.contains("this address expects TLS"));
     assert!(
-        join(&secure.files("node-n2")).expect_code(78).stderr.contains("it greets as n4, but its certificate does not name n4, but n2")
+        join(&secure.files("node-n2"))
+            .expect_code(78)
+            .stderr
+            .contains("it greets as n4, but its certificate does not name n4, but n2")
     );
     join(&secure.files("node-n4")).expect_code(0);
 
@@ -149,9 +188,13 @@ fn a_node_without_tls_or_with_the_certificate_of_another_member_is_refused_by_th
     let right = secure.cluster.nodes[2].run_args.clone();
     secure.cluster.nodes[2].run_args = secure.files("node-n2").into();
     secure.cluster.start_all();
-    secure.wait_for_line(2, "others will refuse this node: its certificate does not name n3, but n2");
+    secure
+        .wait_for_line(2, "others will refuse this node: its certificate does not name n3, but n2");
     secure.wait_for_line(0, "it greets as n3, but its certificate does not name n3, but n2");
-    secure.wait_for_line(2, "it refuses the certificate of this side, which does not name the member");
+    secure.wait_for_line(
+        2,
+        "it refuses the certificate of this side, which does not name the member",
+    );
 
     secure.cluster.kill(2);
     secure.cluster.nodes[2].run_args = Vec::new();
@@ -159,7 +202,10 @@ fn a_node_without_tls_or_with_the_certificate_of_another_member_is_refused_by_th
     secure.wait_for_line(2, "refused by it: this address expects TLS");
     secure.wait_for_line(0, "it does not use TLS, and this side does");
     secure.wait_for_line(2, "it uses TLS, and this node was started without --tls");
-    let ran = secure.cluster.kvcli_at([2], secure.files("client-alice").iter().map(String::as_str).chain(["get", "k"])).expect_code(5);
+    let ran = secure
+        .cluster
+        .kvcli_at([2], secure.files("client-alice").iter().map(String::as_str).chain(["get", "k"]))
+        .expect_code(5);
     assert!(ran.stderr.contains("it does not use TLS, and this side does"), "{ran}");
 
     secure.cluster.kill(2);
@@ -190,7 +236,8 @@ fn a_running_cluster_is_moved_to_tls_node_by_node_while_clients_write() {
 fn the_ca_is_exchanged_while_clients_write() {
     let mut secure = Secure::prepare(3);
     for number in 0..3 {
-        secure.cluster.nodes[number].run_args = vec![secure.all_in_one(&format!("node-n{}", number + 1))];
+        secure.cluster.nodes[number].run_args =
+            vec![secure.all_in_one(&format!("node-n{}", number + 1))];
     }
     secure.cluster.start_all();
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
@@ -211,7 +258,11 @@ fn the_ca_is_exchanged_while_clients_write() {
     load.finish_without_errors(&secure.cluster.endpoints());
     secure.renew_all(&new_dir, &new, &old_dir, 3);
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
-    secure.cluster.kvcli([&of_both, "get", "k"]).expect_code(5).expect_output(&["is not from a CA that it knows"]);
+    secure
+        .cluster
+        .kvcli([&of_both, "get", "k"])
+        .expect_code(5)
+        .expect_output(&["is not from a CA that it knows"]);
 }
 
 #[test]
@@ -220,14 +271,21 @@ fn an_address_from_which_many_greetings_fail_is_blocked_for_a_moment_only() {
     secure.cluster.start_all();
     secure.kvcli(&["put", "k", "v", "--timeout", "100s"]).expect_code(0);
     let address = secure.cluster.nodes[0].client_addr.clone();
-    let is_blocked = || secure.cluster.log(0).contains("too many connections from there fail before their greeting");
+    let is_blocked = || {
+        secure.cluster.log(0).contains("too many connections from there fail before their greeting")
+    };
     wait_until("it is blocked", WAIT_MAX, || {
         for _ in 0..500 {
-            let _ = std::net::TcpStream::connect(&address).and_then(|mut socket| socket.write_all(b"neither TLS nor a frame"));
+            let _ = std::net::TcpStream::connect(&address)
+                .and_then(|mut socket| socket.write_all(b"neither TLS nor a frame"));
         }
         is_blocked()
     });
-    assert_eq!(secure.kvcli(&["get", "k"]).expect_code(0).stdout, b"v", "a client tries again until the second is over");
+    assert_eq!(
+        secure.kvcli(&["get", "k"]).expect_code(0).stdout,
+        b"v",
+        "a client tries again until the second is over"
+    );
 }
 
 #[test]
@@ -239,43 +297,72 @@ fn http_wants_a_certificate_and_writes_at_any_node_with_tls() {
     secure.cluster.serve_http();
     // One node leads all the time, also on a busy machine, because its followers wait for long.
     for number in 1..3 {
-        secure.cluster.nodes[number].run_args.extend(["--election-ticks".to_owned(), CALM_TICKS.to_string()]);
+        secure.cluster.nodes[number]
+            .run_args
+            .extend(["--election-ticks".to_owned(), CALM_TICKS.to_string()]);
     }
     secure.cluster.start_all();
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
     let curl = |number: usize, path: &str, args: &[&str]| {
         let mut command = programs::command("curl");
-        command.args(["--silent", "--show-error", "--max-time", "60", "--cacert"]).arg(secure.certs.join("ca.crt"));
+        command
+            .args(["--silent", "--show-error", "--max-time", "60", "--cacert"])
+            .arg(secure.certs.join("ca.crt"));
         command.args(args).arg(format!("https://{}/{path}", secure.cluster.http_addr(number)));
         CommandOutput::run(command, b"")
     };
     let mut plain = programs::command("curl");
-    plain.args(["--silent", "--show-error", "--max-time", "60"]).arg(format!("http://{}/", secure.cluster.http_addr(0)));
-    assert!(String::from_utf8_lossy(&CommandOutput::run(plain, b"").stdout).contains("use https://"), "it is told why");
+    plain
+        .args(["--silent", "--show-error", "--max-time", "60"])
+        .arg(format!("http://{}/", secure.cluster.http_addr(0)));
+    assert!(
+        String::from_utf8_lossy(&CommandOutput::run(plain, b"").stdout).contains("use https://"),
+        "it is told why"
+    );
     let [_, cert, key] = secure.files("client-alice").map(|option| option.replace("--tls-", "--"));
-    let [cert, key] = [&cert, &key].map(|option| option.split_once('=').expect("an option and its value"));
+    let [cert, key] =
+        [&cert, &key].map(|option| option.split_once('=').expect("an option and its value"));
     let with = [cert.0, cert.1, key.0, key.1];
     for number in 0..3 {
         let value = format!("from {number}");
-        curl(number, "kv/a", &[&with[..], &["--fail", "-X", "PUT", "--data-binary", &value]].concat()).expect_code(0);
+        curl(
+            number,
+            "kv/a",
+            &[&with[..], &["--fail", "-X", "PUT", "--data-binary", &value]].concat(),
+        )
+        .expect_code(0);
         assert_eq!(curl(number, "kv/a", &with).expect_code(0).stdout, value.as_bytes());
         // There are no users, so no token can be right.
         for token in [&[][..], &["--oauth2-bearer", "invented"]] {
             let refused = curl(number, "kv/a", &[&["--fail"], token].concat());
             assert!(refused.code != 0 && refused.stdout.is_empty(), "{refused}");
         }
-        assert_eq!(curl(number, "readyz", &["--fail"]).expect_code(0).stdout, b"ready\n", "a probe has no certificate");
+        assert_eq!(
+            curl(number, "readyz", &["--fail"]).expect_code(0).stdout,
+            b"ready\n",
+            "a probe has no certificate"
+        );
     }
     for path in ["livez", "kv/a"] {
         let response = String::from_utf8(curl(0, path, &["--include"]).stdout).expect("text");
-        assert!(response.contains("Connection: close"), "a client without a certificate cannot keep a connection: {response}");
+        assert!(
+            response.contains("Connection: close"),
+            "a client without a certificate cannot keep a connection: {response}"
+        );
     }
     let metrics = String::from_utf8(curl(0, "metrics", &with).expect_code(0).stdout).expect("text");
-    let refused = metrics.lines().find_map(|line| line.strip_prefix("kvnode_refused_connections_total ")?.parse().ok());
+    let refused = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("kvnode_refused_connections_total ")?.parse().ok());
     assert!(refused >= Some(4), "one without TLS, and three without a user: {refused:?}");
-    let status: serde_json::Value = serde_json::from_slice(&secure.kvcli(&["status", "-o", "json"]).expect_code(0).stdout).expect("json");
+    let status: serde_json::Value =
+        serde_json::from_slice(&secure.kvcli(&["status", "-o", "json"]).expect_code(0).stdout)
+            .expect("json");
     let expiry = status["nodes"][0]["certificate_until_s"].as_u64().expect("a time");
-    assert!(metrics.contains(&format!("kvnode_certificate_expiry_timestamp_seconds {expiry}\n")), "{expiry} in {metrics}");
+    assert!(
+        metrics.contains(&format!("kvnode_certificate_expiry_timestamp_seconds {expiry}\n")),
+        "{expiry} in {metrics}"
+    );
 }
 
 #[test]
@@ -284,7 +371,12 @@ fn with_tls_a_user_is_known_by_its_certificate_or_by_a_token() {
     secure.cluster.start_all();
     secure.kvcli(&["wait", "--timeout", "100s"]).expect_code(0);
     // The certificate of alice makes her known.
-    for args in [&["add", "alice"][..], &["grant", "alice", "admin", "--all"], &["add", "app"], &["grant", "app", "write", "app/"]] {
+    for args in [
+        &["add", "alice"][..],
+        &["grant", "alice", "admin", "--all"],
+        &["add", "app"],
+        &["grant", "app", "write", "app/"],
+    ] {
         secure.kvcli(&[&["user"], args].concat()).expect_code(0);
     }
     let token = secure.cluster.path().join("token");
@@ -293,12 +385,24 @@ fn with_tls_a_user_is_known_by_its_certificate_or_by_a_token() {
     let ca = secure.files("")[0].clone();
     let token = format!("--token-file={}", token.display());
     secure.cluster.kvcli([&ca, &token, "put", "app/x", "1"]).expect_code(0);
-    secure.cluster.kvcli([&ca, &token, "get", "k"]).expect_code(5).expect_output(&["app may not read k"]);
+    secure
+        .cluster
+        .kvcli([&ca, &token, "get", "k"])
+        .expect_code(5)
+        .expect_output(&["app may not read k"]);
     let nobody = secure.cluster.kvcli([&ca, "status"]).expect_code(5);
     assert!(nobody.stderr.contains("it shows no certificate and no token"), "{nobody}");
     // A token goes before a certificate, and one that is no user may do nothing.
     let [_, cert, key] = secure.files("client-alice");
-    secure.cluster.kvcli([&ca, &cert, &key, &token, "get", "k"]).expect_code(5).expect_output(&["app may not read k"]);
+    secure
+        .cluster
+        .kvcli([&ca, &cert, &key, &token, "get", "k"])
+        .expect_code(5)
+        .expect_output(&["app may not read k"]);
     let [_, cert, key] = secure.files("node-n1");
-    secure.cluster.kvcli([&ca, &cert, &key, "get", "k"]).expect_code(5).expect_output(&["only users may read k"]);
+    secure
+        .cluster
+        .kvcli([&ca, &cert, &key, "get", "k"])
+        .expect_code(5)
+        .expect_output(&["only users may read k"]);
 }

@@ -1,4 +1,5 @@
-//! A transaction writes all of its keys or none, even if other clients write them and the leader changes.
+//! A transaction writes all of its keys or none, even if other clients write them and the leader
+//! changes.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -13,7 +14,8 @@ const TELLERS: usize = 6;
 const TRANSFERS: usize = 40;
 
 fn clerk(endpoints: &str) -> Clerk {
-    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("valid endpoints")
+    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+        .expect("valid endpoints")
 }
 
 fn amount(value: Option<Vec<u8>>) -> i64 {
@@ -53,12 +55,17 @@ fn the_sum_of_all_accounts_never_changes() {
         clerk.put(format!("account/{account}"), "100").expect("it serves");
     }
     let tellers: Vec<_> = (0..TELLERS).map(|number| (endpoints.clone(), number)).collect();
-    let tellers: Vec<_> = tellers.into_iter().map(|(endpoints, number)| thread::spawn(move || teller(&endpoints, number))).collect();
+    let tellers: Vec<_> = tellers
+        .into_iter()
+        .map(|(endpoints, number)| thread::spawn(move || teller(&endpoints, number)))
+        .collect();
     let mut has_crashed = false;
     while !tellers.iter().all(thread::JoinHandle::is_finished) {
         let accounts: BTreeMap<Vec<u8>, i64> = clerk
             .scan(Range::prefix("account/"))
-            .and_then(|scan| scan.map(|item| item.map(|item| (item.key, amount(Some(item.value))))).collect())
+            .and_then(|scan| {
+                scan.map(|item| item.map(|item| (item.key, amount(Some(item.value))))).collect()
+            })
             .expect("it serves");
         assert_eq!(accounts.values().sum::<i64>(), 100 * ACCOUNTS as i64, "{accounts:?}");
         if !std::mem::replace(&mut has_crashed, true) {
@@ -69,7 +76,8 @@ fn the_sum_of_all_accounts_never_changes() {
         // sleeps because the tellers need the processor, too
         thread::sleep(Duration::from_millis(5));
     }
-    let poor: usize = tellers.into_iter().map(|teller| teller.join().expect("no transfer fails")).sum();
+    let poor: usize =
+        tellers.into_iter().map(|teller| teller.join().expect("no transfer fails")).sum();
     assert!(poor < TELLERS * TRANSFERS, "no money was moved");
 }
 
@@ -81,7 +89,10 @@ fn a_transaction_of_the_command_line_is_done_or_says_which_check_failed() {
     let ran = txn("check alice exists\ncheck 'bob s' value 1\nincr alice -5\n").expect_code(1);
     assert!(ran.stderr.contains("not committed: line 2 (check bob s) does not hold"), "{ran}");
     let ran = txn("incr alice 5\nincr 'bob s' 1\n").expect_code(1);
-    assert!(ran.stderr.contains("line 2 (incr bob s): the key does not hold a 64-bit number"), "{ran}");
+    assert!(
+        ran.stderr.contains("line 2 (incr bob s): the key does not hold a 64-bit number"),
+        "{ran}"
+    );
     txn("put a 1\nput a 2\n").expect_code(6).expect_output(&["writes a key twice"]);
     let ran = cluster.kvcli(["get", "alice", "carol", "bob s"]).expect_code(1);
     assert_eq!(String::from_utf8_lossy(&ran.stdout), "alice\t10\nbob s\t1 2\n");
@@ -95,7 +106,8 @@ fn a_transaction_may_read_more_than_fits_into_one_reply() {
     for name in names {
         clerk.put(name, vec![0; 800_000]).expect("it serves");
     }
-    let len: Result<usize, clerk::ClerkError> =
-        clerk.transaction(|keys| names.iter().map(|name| Ok(keys.get(*name)?.unwrap_or_default().len())).sum());
+    let len: Result<usize, clerk::ClerkError> = clerk.transaction(|keys| {
+        names.iter().map(|name| Ok(keys.get(*name)?.unwrap_or_default().len())).sum()
+    });
     assert_eq!(len.expect("nothing changes"), 2_400_000);
 }

@@ -9,7 +9,11 @@ use wire::{CallId, Op, RejectedReason, Reply, Request, SessionId, WriteOutcome};
 use crate::members::start_load;
 
 /// Restarts nodes with this program, one after the other.
-fn restart_with(cluster: &mut Cluster, numbers: impl IntoIterator<Item = usize>, kvnode: &std::path::Path) {
+fn restart_with(
+    cluster: &mut Cluster,
+    numbers: impl IntoIterator<Item = usize>,
+    kvnode: &std::path::Path,
+) {
     for number in numbers {
         assert!(cluster.terminate(number).success());
         kvnode.clone_into(&mut cluster.nodes[number].kvnode);
@@ -27,7 +31,12 @@ fn levels(cluster: &Cluster) -> (Value, Value) {
 /// Asks the leader for an operation that needs level 5, and that this program does not know.
 fn touch(cluster: &Cluster, seq: u64) -> Reply {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[cluster.leader()].client_addr);
-    let call = CallId { session: SessionId(7), birth_index: welcome.applied_index, seq, first_unanswered: seq };
+    let call = CallId {
+        session: SessionId(7),
+        birth_index: welcome.applied_index,
+        seq,
+        first_unanswered: seq,
+    };
     let mut command = Vec::new();
     wire::encode_write(&call, &Op::Delete { key: b"k" }, &mut command);
     // The operation is a byte in front of the key, which has its length in 4 bytes.
@@ -44,7 +53,10 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     wait_until("the cluster has the level of this version", WAIT_MAX, || levels(&cluster).0 == 4);
-    cluster.kvcli(["cluster", "pin-level", "9"]).expect_code(1).expect_output(&["there is no level 9 yet"]);
+    cluster
+        .kvcli(["cluster", "pin-level", "9"])
+        .expect_code(1)
+        .expect_output(&["there is no level 9 yet"]);
     cluster.kvcli(["cluster", "pin-level", "4"]).expect_code(0);
     let load = start_load(&cluster, None);
     restart_with(&mut cluster, 0..3, &new);
@@ -57,7 +69,10 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == 5);
     load.finish_without_errors(&cluster.endpoints());
 
-    assert!(matches!(touch(&cluster, 2), Reply::Written(written) if written.outcome == WriteOutcome::Done && written.version == 2));
+    assert!(matches!(
+        touch(&cluster, 2),
+        Reply::Written(written) if written.outcome == WriteOutcome::Done && written.version == 2
+    ));
     cluster.wait_equal();
     // Now the old program is too old. Nothing is lost: the new one goes on.
     assert!(cluster.terminate(0).success());
@@ -67,7 +82,9 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     assert!(cluster.log(0).contains("level 5"), "{}", cluster.log(0));
     // So is it for a new member.
     let old_member = crate::members::join(&mut cluster, &["add"], "n4");
-    wait_until("the old program is refused", WAIT_MAX, || cluster.log(old_member).contains("supports up to 4: install version"));
+    wait_until("the old program is refused", WAIT_MAX, || {
+        cluster.log(old_member).contains("supports up to 4: install version")
+    });
     cluster.kill(old_member);
     cluster.nodes.truncate(old_member);
     cluster.nodes[0].kvnode.clone_from(&new);

@@ -34,14 +34,23 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
     cluster.serve_http();
     cluster.start_all();
     cluster.wait_healthy();
-    assert!(cluster.log(0).contains("there is no admin yet, so every client may read and write everything"), "{}", cluster.log(0));
+    assert!(
+        cluster
+            .log(0)
+            .contains("there is no admin yet, so every client may read and write everything"),
+        "{}",
+        cluster.log(0)
+    );
     for (key, value) in [("app/x", "of the app"), ("other", "of others")] {
         cluster.kvcli(["put", key, value]).expect_code(0);
     }
 
     // Nobody could change the users again if their first admin were unknown.
     cluster.kvcli(["user", "add", "ann"]).expect_code(0);
-    cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(1).expect_output(&["first run: kvcli user token ann"]);
+    cluster
+        .kvcli(["user", "grant", "ann", "admin", "--all"])
+        .expect_code(1)
+        .expect_output(&["first run: kvcli user token ann"]);
     let ann = token(&cluster, None, "ann");
     cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(0);
     cluster.kvcli(["get", "other"]).expect_code(5).expect_output(&["only users may read other"]);
@@ -88,12 +97,18 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
         assert!(ran.stderr.contains(word) && ran.stdout.is_empty(), "{ran}");
     }
     let token_option = format!("--token-file={}", app.display());
-    let reads_other = cluster.kvcli_reading(b"check other value 'of others'\nput app/z 1\n", [&token_option, "txn"]).expect_code(5);
+    let reads_other = cluster
+        .kvcli_reading(b"check other value 'of others'\nput app/z 1\n", [&token_option, "txn"])
+        .expect_code(5);
     assert!(reads_other.stderr.contains("app may not read other"), "{reads_other}");
 
     let http = |key: &str, token: &str| {
         let mut socket = TcpStream::connect(cluster.http_addr(0)).expect("it listens");
-        write!(socket, "GET /kv/{key} HTTP/1.1\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n").expect("it reads");
+        write!(
+            socket,
+            "GET /kv/{key} HTTP/1.1\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
+        )
+        .expect("it reads");
         let mut response = String::new();
         socket.read_to_string(&mut response).expect("a response");
         response
@@ -120,7 +135,9 @@ fn a_running_cluster_gets_users_and_they_do_only_what_their_roles_allow() {
     kvcli_as(&cluster, &old, &["get", "app/x"]).expect_code(0);
     kvcli_as(&cluster, &ann, &["user", "revoke-tokens", "app"]).expect_code(0);
     cluster.wait_equal();
-    kvcli_as(&cluster, &old, &["get", "app/x"]).expect_code(5).expect_output(&["no user has this token"]);
+    kvcli_as(&cluster, &old, &["get", "app/x"])
+        .expect_code(5)
+        .expect_output(&["no user has this token"]);
 }
 
 #[test]
@@ -134,18 +151,30 @@ fn with_an_admin_from_the_beginning_nobody_else_is_let_in() {
         CommandOutput::run(command, b"").expect_code(0);
     }
     cluster.start_all();
-    cluster.kvcli(["put", "k", "v", "--timeout", "100s"]).expect_code(5).expect_output(&["only users may write k"]);
+    cluster
+        .kvcli(["put", "k", "v", "--timeout", "100s"])
+        .expect_code(5)
+        .expect_output(&["only users may write k"]);
     kvcli_as(&cluster, &admin, &["put", "k", "v"]).expect_code(0);
-    kvcli_as(&cluster, &admin, &["user", "remove", "admin"]).expect_code(1).expect_output(&["admin is the last admin of all keys"]);
+    kvcli_as(&cluster, &admin, &["user", "remove", "admin"])
+        .expect_code(1)
+        .expect_output(&["admin is the last admin of all keys"]);
     assert!(!cluster.log(0).contains("there is no admin yet"), "{}", cluster.log(0));
 
     let backup = cluster.path().join("backup");
     kvcli_as(&cluster, &admin, &["backup", backup.to_str().expect("text")]).expect_code(0);
     let mut restored = Cluster::prepare(1);
-    let (dir, member) = (restored.nodes[0].data_dir.clone(), format!("n1={}", restored.nodes[0].peer_addr));
+    let (dir, member) =
+        (restored.nodes[0].data_dir.clone(), format!("n1={}", restored.nodes[0].peer_addr));
     std::fs::remove_dir_all(&dir).expect("its directory");
     let options = ["restore", "--new-cluster", &member, "--backup"].map(std::ffi::OsString::from);
-    let files = [backup.into(), "--data-dir".into(), dir.into(), "--admin-token-file".into(), admin.clone().into_os_string()];
+    let files = [
+        backup.into(),
+        "--data-dir".into(),
+        dir.into(),
+        "--admin-token-file".into(),
+        admin.clone().into_os_string(),
+    ];
     CommandOutput::kvnode(options.into_iter().chain(files)).expect_code(0);
     restored.start_node(0);
     restored.kvcli(["get", "k", "--timeout", "100s"]).expect_code(5);
@@ -179,15 +208,29 @@ fn the_audit_log_says_who_has_changed_what() {
 
     let text = std::fs::read_to_string(&file).expect("the file");
     assert!(!text.contains("secret"), "{text}");
-    let lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).expect("json")).collect();
+    let lines: Vec<serde_json::Value> =
+        text.lines().map(|line| serde_json::from_str(line).expect("json")).collect();
     let mut position = 0;
     let mut told = Vec::new();
     for line in &lines {
         let field = |name: &str| line[name].as_str().unwrap_or("-").to_owned();
-        assert!(!line["time"].is_null() && (!line["event"].is_null() || field("from").starts_with("127.")), "{line}");
-        position = line["position"].as_u64().inspect(|next| assert!(position <= *next, "{text}")).unwrap_or(position);
+        assert!(
+            !line["time"].is_null()
+                && (!line["event"].is_null() || field("from").starts_with("127.")),
+            "{line}"
+        );
+        position = line["position"]
+            .as_u64()
+            .inspect(|next| assert!(position <= *next, "{text}"))
+            .unwrap_or(position);
         let what = if line["key"].is_null() { field("what") } else { field("key") };
-        told.push(format!("{}{} {} {what} {}", field("event"), field("user"), field("op"), field("outcome")));
+        told.push(format!(
+            "{}{} {} {what} {}",
+            field("event"),
+            field("user"),
+            field("op"),
+            field("outcome")
+        ));
     }
     let expected = [
         "started- - - -",
@@ -218,11 +261,16 @@ fn wrong_tokens_are_refused_logged_once_and_lock_out_no_neighbour() {
     cluster.kvcli(["user", "add", "ann"]).expect_code(0);
     let ann = token(&cluster, None, "ann");
     cluster.kvcli(["user", "grant", "ann", "admin", "--all"]).expect_code(0);
-    kvcli_as(&cluster, &file, &["get", "k"]).expect_code(5).expect_output(&["no user has this token"]);
+    kvcli_as(&cluster, &file, &["get", "k"])
+        .expect_code(5)
+        .expect_output(&["no user has this token"]);
     let greet = |token: &str| {
         let mut raw = Raw::connect(&cluster.nodes[0].client_addr);
         let mut hello = Vec::new();
-        wire::encode_hello(&Hello::Client { cluster_id: None, token: Some(AccessToken(token.to_owned())) }, &mut hello);
+        wire::encode_hello(
+            &Hello::Client { cluster_id: None, token: Some(AccessToken(token.to_owned())) },
+            &mut hello,
+        );
         raw.send(&hello);
         match raw.frame() {
             (Kind::Refused, body) => Refused::decode(&body).expect("a refusal"),
@@ -232,7 +280,10 @@ fn wrong_tokens_are_refused_logged_once_and_lock_out_no_neighbour() {
     for count in 0..300 {
         assert_eq!(greet(&format!("guess {count}")).reason, RefusedReason::NoUser);
     }
-    assert_eq!(kvcli_as(&cluster, &ann, &["user", "whoami"]).expect_code(0).stdout, b"ann\tyes\tadmin --all\n");
+    assert_eq!(
+        kvcli_as(&cluster, &ann, &["user", "whoami"]).expect_code(0).stdout,
+        b"ann\tyes\tadmin --all\n"
+    );
     wait_until("the log says it", WAIT_MAX, || cluster.log(0).contains("no user has this token"));
     assert_eq!(cluster.log(0).matches("no user has this token").count(), 1);
 }
@@ -243,8 +294,16 @@ fn a_token_is_not_sent_to_another_machine_without_tls() {
     let file = dir.path().join("token");
     std::fs::write(&file, "x".repeat(64)).expect("a file");
     // An address for documentation, which nobody has.
-    let ran = CommandOutput::kvcli(["--endpoints", "192.0.2.1", "--token-file", file.to_str().expect("text"), "get", "k"]);
-    ran.expect_code(5).expect_output(&["a token is sent to another machine only with TLS: set --tls-ca"]);
+    let ran = CommandOutput::kvcli([
+        "--endpoints",
+        "192.0.2.1",
+        "--token-file",
+        file.to_str().expect("text"),
+        "get",
+        "k",
+    ]);
+    ran.expect_code(5)
+        .expect_output(&["a token is sent to another machine only with TLS: set --tls-ca"]);
     std::fs::write(&file, "two words").expect("a file");
     let ran = CommandOutput::kvcli(["--token-file", file.to_str().expect("text"), "get", "k"]);
     ran.expect_code(2).expect_output(&["it holds no token"]);
@@ -266,7 +325,10 @@ fn a_wrong_role_or_user_changes_nothing_and_is_named() {
         (&["add", "app"], 1, "user app already exists"),
         (&["add", "a b"], 2, "is not a valid name"),
     ] {
-        cluster.kvcli(std::iter::once(&"user").chain(args)).expect_code(code).expect_output(&[words]);
+        cluster
+            .kvcli(std::iter::once(&"user").chain(args))
+            .expect_code(code)
+            .expect_output(&[words]);
     }
     assert_eq!(cluster.kvcli(["user", "list"]).expect_code(0).stdout, b"app\tno\t\n");
 }
@@ -288,21 +350,28 @@ fn a_new_token_is_kept_if_the_outcome_is_unknown() {
     let others = [1, 2].map(|step| (leader + step) % 3);
     others.iter().for_each(|number| cluster.pause(*number));
     let ran = cluster
-        .kvcli_at([leader], ["--token-file", file, "--timeout", "2s", "user", "token", "ann", file, "--replace"])
+        .kvcli_at(
+            [leader],
+            ["--token-file", file, "--timeout", "2s", "user", "token", "ann", file, "--replace"],
+        )
         .expect_one_of(&[3, 4]);
     others.iter().for_each(|number| cluster.resume(*number));
     assert_eq!(std::fs::read(&ann).expect("a token"), old);
     let kept = ran.stderr.split(' ').rfind(|word| word.contains("token.new.")).map(Path::new);
     assert_eq!(kept.is_some_and(Path::exists), ran.code == 4, "{ran}");
     wait_until("one of them is valid", WAIT_MAX, || {
-        kept.into_iter().chain([&*ann]).any(|token| kvcli_as(&cluster, token, &["user", "list"]).code == 0)
+        kept.into_iter()
+            .chain([&*ann])
+            .any(|token| kvcli_as(&cluster, token, &["user", "list"]).code == 0)
     });
 }
 
 #[test]
 fn lists_name_the_holder_and_an_admin_can_end_the_leases_of_a_removed_user() {
     let (cluster, ann) = with_admin();
-    let admin = |args: &[&str]| String::from_utf8(kvcli_as(&cluster, &ann, args).expect_code(0).stdout).expect("text");
+    let admin = |args: &[&str]| {
+        String::from_utf8(kvcli_as(&cluster, &ann, args).expect_code(0).stdout).expect("text")
+    };
     admin(&["user", "add", "bob"]);
     let bob = token(&cluster, Some(&ann), "bob");
     admin(&["user", "grant", "bob", "write", "b"]);
@@ -319,11 +388,16 @@ fn a_removed_member_serves_nothing() {
     for leads in [true, false] {
         let cluster = Cluster::start(3);
         let number = if leads { cluster.leader() } else { cluster.follower() };
-        wait_until("it is removed", WAIT_MAX, || cluster.kvcli(["member", "remove", "--force", &cluster.nodes[number].name]).code != 3);
+        wait_until("it is removed", WAIT_MAX, || {
+            cluster.kvcli(["member", "remove", "--force", &cluster.nodes[number].name]).code != 3
+        });
         wait_until("it refuses stale reads", WAIT_MAX, || {
             let (mut raw, _) = Raw::client(&cluster.nodes[number].client_addr);
             raw.request(1, &wire::Request::GetStale { key: b"k" });
-            matches!(raw.reply().1, wire::Reply::Unavailable { message } if message.contains("was removed"))
+            matches!(
+                raw.reply().1,
+                wire::Reply::Unavailable { message } if message.contains("was removed")
+            )
         });
     }
 }
@@ -339,7 +413,11 @@ fn a_follower_that_has_not_heard_of_a_new_token_accepts_it() {
     cluster.pause(follower);
     // More than it reads in a turn.
     for _ in 0..4 {
-        CommandOutput::run(cluster.kvcli_command(&cluster.endpoints_of([leader]), ["put", "k", "-"]), &[0; 1 << 20]).expect_code(0);
+        CommandOutput::run(
+            cluster.kvcli_command(&cluster.endpoints_of([leader]), ["put", "k", "-"]),
+            &[0; 1 << 20],
+        )
+        .expect_code(0);
     }
     cluster.kvcli_at([leader], ["user", "token", "ann", file]).expect_code(0);
     let token = AccessToken(std::fs::read_to_string(&ann).expect("a token").trim().to_owned());
@@ -347,7 +425,12 @@ fn a_follower_that_has_not_heard_of_a_new_token_accepts_it() {
     raw.send(&hello);
     cluster.resume(follower);
     // On a busy machine it may have closed the connection, or say that it cannot know.
-    let refused =
-        raw.frame_or_end(WAIT_MAX).filter(|(kind, _)| *kind == Kind::Refused).map(|(_, body)| Refused::decode(&body).expect("a refusal"));
-    assert!(refused.as_ref().is_none_or(|refused| refused.reason == RefusedReason::Loading), "{refused:?}");
+    let refused = raw
+        .frame_or_end(WAIT_MAX)
+        .filter(|(kind, _)| *kind == Kind::Refused)
+        .map(|(_, body)| Refused::decode(&body).expect("a refusal"));
+    assert!(
+        refused.as_ref().is_none_or(|refused| refused.reason == RefusedReason::Loading),
+        "{refused:?}"
+    );
 }

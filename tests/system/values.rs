@@ -1,4 +1,5 @@
-//! Keys and values of any bytes, up to their limits. Larger ones are refused with 6, and take no memory.
+//! Keys and values of any bytes, up to their limits. Larger ones are refused with 6, and take no
+//! memory.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -61,7 +62,9 @@ fn a_missing_key_and_an_empty_value_differ_by_exit_code() {
 #[test]
 fn a_key_has_1_to_65536_bytes() {
     let cluster = Cluster::start(1);
-    for (len, code) in [(0, 6), (1, 0), (KEY_LEN_MAX - 1, 0), (KEY_LEN_MAX, 0), (KEY_LEN_MAX + 1, 6)] {
+    for (len, code) in
+        [(0, 6), (1, 0), (KEY_LEN_MAX - 1, 0), (KEY_LEN_MAX, 0), (KEY_LEN_MAX + 1, 6)]
+    {
         let key = "k".repeat(len);
         let ran = cluster.kvcli(["put", &key, "v"]).expect_code(code);
         cluster.kvcli(["append", &key, "v"]).expect_code(code);
@@ -107,8 +110,10 @@ fn a_closed_stdout_ends_kvcli_with_141_silently() {
         drop(reader);
         let mut get = cluster.kvcli_command(&cluster.endpoints(), command);
         get.stdin(Stdio::null()).stdout(writer).stderr(Stdio::piped());
-        let output = process::spawn(get).expect("kvcli starts").wait_with_output().expect("it ends");
-        let signal = std::os::unix::process::ExitStatusExt::signal(&output.status).map(|signal| 128 + signal);
+        let output =
+            process::spawn(get).expect("kvcli starts").wait_with_output().expect("it ends");
+        let signal = std::os::unix::process::ExitStatusExt::signal(&output.status)
+            .map(|signal| 128 + signal);
         assert_eq!(output.status.code().or(signal), Some(141), "{command:?}");
         assert_eq!(String::from_utf8_lossy(&output.stderr), "", "{command:?}");
     }

@@ -1,4 +1,5 @@
-//! `kvcli watch`: every change is reported once and in order, whatever its reader or its command do.
+//! `kvcli watch`: every change is reported once and in order, whatever its reader or its command
+//! do.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Child, ChildStdout, Stdio};
@@ -47,7 +48,10 @@ fn text(ran: CommandOutput) -> String {
 
 /// The position from which to resume, as printed at the end.
 fn resume(errors: &str) -> String {
-    let (_, position) = errors.trim_end().rsplit_once("resume with --since ").unwrap_or_else(|| panic!("no position in {errors}"));
+    let (_, position) = errors
+        .trim_end()
+        .rsplit_once("resume with --since ")
+        .unwrap_or_else(|| panic!("no position in {errors}"));
     position.to_owned()
 }
 
@@ -72,13 +76,29 @@ fn changes_are_printed_at_once_and_the_next_watch_resumes_behind_them() {
     cluster.kvcli_reading(b"put k/x 1\nput k/y 2\n", ["txn"]).expect_code(0);
     cluster.kvcli(["put", "k/z", "3"]).expect_code(0);
     let since = resume(&errors);
-    let ran = cluster.kvcli(["--namespace=k", "watch", "--since", &since, "--limit", "1"]).expect_code(0);
+    let ran =
+        cluster.kvcli(["--namespace=k", "watch", "--since", &since, "--limit", "1"]).expect_code(0);
     let since = resume(&ran.stderr);
     assert_eq!(text(ran), "put\tx\t1\nput\ty\t2\n", "a transaction is not divided");
-    let ran =
-        cluster.kvcli(["watch", "--since", &since, "--limit", "1", "-o", "json", "--keys-only", "--from=k/y", "--to=l"]).expect_code(0);
+    let ran = cluster
+        .kvcli([
+            "watch",
+            "--since",
+            &since,
+            "--limit",
+            "1",
+            "-o",
+            "json",
+            "--keys-only",
+            "--from=k/y",
+            "--to=l",
+        ])
+        .expect_code(0);
     let event: serde_json::Value = serde_json::from_slice(&ran.stdout).expect("a document");
-    assert_eq!((event["event"].as_str(), event["key"].as_str(), event.get("value")), (Some("put"), Some("k/z"), None));
+    assert_eq!(
+        (event["event"].as_str(), event["key"].as_str(), event.get("value")),
+        (Some("put"), Some("k/z"), None)
+    );
     assert_eq!(ran.stderr, format!("{{\"position\":{}}}\n", event["position"]));
 }
 
@@ -88,7 +108,8 @@ fn a_reader_that_does_not_read_stops_nobody_and_misses_nothing() {
     for (prefix, count, value_len) in [("long", 100, 10_000), ("short", 10_000, 100)] {
         let mut watching = Watching::start(&cluster, &[prefix, "--with-state"]);
         assert_eq!(watching.lines(2), ["state", "complete"]);
-        let (keys, value) = ((0..count).map(|number| format!("{prefix}{number:05}")), "v".repeat(value_len));
+        let (keys, value) =
+            ((0..count).map(|number| format!("{prefix}{number:05}")), "v".repeat(value_len));
         let lines: String = keys.clone().map(|key| format!("{key}\t{value}\n")).collect();
         cluster.kvcli_reading(lines.as_bytes(), ["load"]).expect_code(0);
         // More than the pipe takes, so it waits, and the signal must end that.
@@ -96,11 +117,21 @@ fn a_reader_that_does_not_read_stops_nobody_and_misses_nothing() {
         let status = watching.child.wait().expect("it ends");
         assert_eq!(status.code(), Some(143));
         let (_, first, errors) = watching.wait();
-        let first: Vec<&str> = first.split_inclusive('\n').filter(|line| line.ends_with('\n')).collect();
+        let first: Vec<&str> =
+            first.split_inclusive('\n').filter(|line| line.ends_with('\n')).collect();
         assert!(first.len() < count, "the output has waited");
         let rest = (count - first.len()).to_string();
-        let rest = text(cluster.kvcli(["watch", prefix, "--since", &resume(&errors), "--limit", &rest]).expect_code(0));
-        let mut seen: Vec<&str> = first.iter().copied().chain(rest.lines()).filter_map(|line| line.split('\t').nth(1)).collect();
+        let rest = text(
+            cluster
+                .kvcli(["watch", prefix, "--since", &resume(&errors), "--limit", &rest])
+                .expect_code(0),
+        );
+        let mut seen: Vec<&str> = first
+            .iter()
+            .copied()
+            .chain(rest.lines())
+            .filter_map(|line| line.split('\t').nth(1))
+            .collect();
         seen.sort_unstable();
         assert!(keys.eq(seen), "each once");
     }
@@ -120,10 +151,15 @@ fn a_watch_ends_when_its_reader_has_ended() {
 #[test]
 fn a_position_that_does_not_exist_or_is_no_longer_kept_has_its_own_code() {
     let mut cluster = Cluster::start_with_log(1, MaxLog::LABS);
-    cluster.kvcli(["watch", "--since", "1000000"]).expect_code(6).expect_output(&["has not reached the position"]);
+    cluster
+        .kvcli(["watch", "--since", "1000000"])
+        .expect_code(6)
+        .expect_output(&["has not reached the position"]);
     cluster.kvcli(["put", "k", &"x".repeat(2000)]).expect_code(0);
     cluster.kvcli(["put", "k", "1"]).expect_code(0);
-    wait_until("there is a snapshot", WAIT_MAX, || cluster.status().number("n1", "snapshot_index") > Some(0));
+    wait_until("there is a snapshot", WAIT_MAX, || {
+        cluster.status().number("n1", "snapshot_index") > Some(0)
+    });
     cluster.kill(0); // a node keeps only what has changed since the snapshot that it has loaded
     cluster.start_node(0);
     cluster.wait_healthy();
@@ -142,7 +178,10 @@ fn a_command_runs_for_each_change_and_the_watch_survives_its_failure() {
     let command = r#"echo "$KV_EVENT $KV_KEY $KV_KEY_B64 $KV_VERSION $((KV_POSITION > 0)) $(cat)"; [ "$KV_EVENT" = put ] || exit 3"#;
     let ran = cluster.kvcli(["watch", "--since=1", "--limit=3", "--exec", command]).expect_code(0);
     let words = ["the command for delete a b at position", "failed: exit code 3"];
-    assert_eq!(text(ran.expect_output(&words)), "put a b  1 1 1\nput  YSBiAA== 1 1 2\ndelete a b  1 1 \n");
+    assert_eq!(
+        text(ran.expect_output(&words)),
+        "put a b  1 1 1\nput  YSBiAA== 1 1 2\ndelete a b  1 1 \n"
+    );
 }
 
 #[test]
@@ -157,10 +196,16 @@ fn a_command_can_end_the_watch_and_a_signal_ends_a_command_that_hangs() {
     assert_eq!(resume(&ran.stderr), position.to_string());
     assert_eq!(text(ran), "a\nb\n");
     for signal in [Signal::SIGINT, Signal::SIGTERM] {
-        let mut watching = Watching::start(&cluster, &["--since=1", "--exec", "sh -c 'echo $$; exec sleep 1000'; true"]);
+        let mut watching = Watching::start(
+            &cluster,
+            &["--since=1", "--exec", "sh -c 'echo $$; exec sleep 1000'; true"],
+        );
         let process = format!("/proc/{}", watching.lines(1)[0]);
         let (code, _, errors) = watching.end(signal);
-        assert_eq!((code, resume(&errors).as_str()), (Some(128 + signal as i32), (position - 1).to_string().as_str()));
+        assert_eq!(
+            (code, resume(&errors).as_str()),
+            (Some(128 + signal as i32), (position - 1).to_string().as_str())
+        );
         wait_until("the command has ended", WAIT_MAX, || !std::path::Path::new(&process).exists());
     }
 }

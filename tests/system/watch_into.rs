@@ -1,4 +1,5 @@
-//! `kvcli watch --into`: a directory of files is equal to the keys with a prefix, whenever the program was killed.
+//! `kvcli watch --into`: a directory of files is equal to the keys with a prefix, whenever the
+//! program was killed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +20,8 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     while let Some(folder) = unread.pop() {
         for entry in fs::read_dir(folder).expect("a directory") {
             let path = entry.expect("an entry").path();
-            let name = path.strip_prefix(dir).expect("it is below").to_str().expect("text").to_owned();
+            let name =
+                path.strip_prefix(dir).expect("it is below").to_str().expect("text").to_owned();
             if path.is_dir() {
                 unread.push(path);
             } else if name != ".kvcli-watch" {
@@ -51,7 +53,10 @@ fn a_directory_is_correct_after_a_kill_at_any_moment() {
                 let done = match random.u8(..4) {
                     0 => clerk.append(key, "+").map(drop),
                     1 => clerk.put(key, random.u64(..).to_string()).map(drop),
-                    _ => clerk.submit(Op::Delete { key: key.as_bytes() }.into(), WAIT_MAX).wait().map(drop),
+                    _ => clerk
+                        .submit(Op::Delete { key: key.as_bytes() }.into(), WAIT_MAX)
+                        .wait()
+                        .map(drop),
                 };
                 done.expect("it serves");
             }
@@ -67,18 +72,26 @@ fn a_directory_is_correct_after_a_kill_at_any_moment() {
         is_over.store(true, Ordering::Relaxed);
     });
     tests::cli::CommandOutput::run(watch(&["--limit", "0"]), b"").expect_code(0);
-    tests::cli::CommandOutput::run(watch(&["--limit", "0", "--exec", "exit 3"]), b"").expect_code(1);
+    tests::cli::CommandOutput::run(watch(&["--limit", "0", "--exec", "exit 3"]), b"")
+        .expect_code(1);
     let mut keys: BTreeMap<String, Vec<u8>> = cluster
         .clerk()
         .scan(Range::prefix("p/"))
         .expect("it serves")
-        .map(|item| item.map(|item| (String::from_utf8(item.key[2..].to_vec()).expect("text"), item.value)).expect("it serves"))
+        .map(|item| {
+            item.map(|item| (String::from_utf8(item.key[2..].to_vec()).expect("text"), item.value))
+                .expect("it serves")
+        })
         .collect();
     if keys.keys().any(|key| key.starts_with("1/")) {
         keys.remove("1"); // it is a folder
     }
     assert_eq!(files(&dir), keys);
-    assert_eq!(fs::read_dir(parent.path()).expect("a directory").count(), 1, "nothing is written elsewhere");
+    assert_eq!(
+        fs::read_dir(parent.path()).expect("a directory").count(),
+        1,
+        "nothing is written elsewhere"
+    );
 }
 
 #[test]
@@ -87,8 +100,15 @@ fn a_command_runs_after_the_start_and_after_changes() {
     let dir = place::directory();
     let (config, seen) = (dir.path().join("config"), dir.path().join("seen"));
     cluster.kvcli_reading(b"put app/a 1\nput app/b/c 2\nput other 3\n", ["txn"]).expect_code(0);
-    let copy = format!("cat '{0}/a' '{0}/b/c' > '{1}.new'; mv '{1}.new' '{1}'", config.display(), seen.display());
-    let mut command = cluster.kvcli_command(&cluster.endpoints(), ["--namespace=app", "watch", "--exec", &copy, "--into"]);
+    let copy = format!(
+        "cat '{0}/a' '{0}/b/c' > '{1}.new'; mv '{1}.new' '{1}'",
+        config.display(),
+        seen.display()
+    );
+    let mut command = cluster.kvcli_command(
+        &cluster.endpoints(),
+        ["--namespace=app", "watch", "--exec", &copy, "--into"],
+    );
     command.arg(&config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut watching = process::spawn(command).expect("it starts");
     let wait_seen = |text: &str| {
@@ -117,7 +137,8 @@ fn keys_that_cannot_be_files_are_named_and_a_directory_of_others_is_refused() {
 "#;
     cluster.kvcli_reading(documents, ["load"]).expect_code(0);
     let watch = |dir: &Path| {
-        let mut command = cluster.kvcli_command(&cluster.endpoints(), ["watch", "--limit=0", "--into"]);
+        let mut command =
+            cluster.kvcli_command(&cluster.endpoints(), ["watch", "--limit=0", "--into"]);
         command.arg(dir);
         tests::cli::CommandOutput::run(command, b"")
     };
@@ -125,7 +146,10 @@ fn keys_that_cannot_be_files_are_named_and_a_directory_of_others_is_refused() {
     for key in ["a\\x00b", "../x", "a//b", "a"] {
         assert!(ran.stderr.contains(&format!("kvcli: {key} is skipped: ")), "{key}: {ran}");
     }
-    assert_eq!(files(dir.path()).keys().filter(|name| !name.contains(".kvcli-watch")).collect::<Vec<_>>(), ["new/a/b"]);
+    assert_eq!(
+        files(dir.path()).keys().filter(|name| !name.contains(".kvcli-watch")).collect::<Vec<_>>(),
+        ["new/a/b"]
+    );
     let before = files(dir.path());
     watch(dir.path()).expect_code(2).expect_output(&["contains other files"]);
     assert_eq!(files(dir.path()), before);

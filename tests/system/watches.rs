@@ -1,4 +1,5 @@
-//! A client that watches keys is told every change once, in order, by any node, whichever is killed.
+//! A client that watches keys is told every change once, in order, by any node, whichever is
+//! killed.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -14,7 +15,8 @@ const KEYS: usize = 5;
 const WRITES: usize = 400;
 
 fn clerk(endpoints: &str) -> Clerk {
-    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() }).expect("valid endpoints")
+    Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
+        .expect("valid endpoints")
 }
 
 fn watched(since: Option<u64>, with_state: bool) -> WatchOptions {
@@ -56,7 +58,11 @@ impl View {
                 if first {
                     self.keys.clear();
                 }
-                self.keys.extend(items.into_iter().map(|Item { key, version, value, .. }| (key, (version, value))));
+                self.keys.extend(
+                    items
+                        .into_iter()
+                        .map(|Item { key, version, value, .. }| (key, (version, value))),
+                );
                 self.position = position;
             }
             Update::Changes { position, changes } => {
@@ -74,7 +80,10 @@ impl View {
         match (kind, known) {
             (ChangeKind::Delete, Some((before, _))) => assert_eq!(version, before),
             (ChangeKind::Put, before) => {
-                assert!(before.as_ref().is_none_or(|(before, _)| version == before + 1), "a change is missing or was repeated");
+                assert!(
+                    before.as_ref().is_none_or(|(before, _)| version == before + 1),
+                    "a change is missing or was repeated"
+                );
                 self.keys.insert(key, (version, value));
             }
             (ChangeKind::Append, before) => {
@@ -93,8 +102,12 @@ impl View {
 
     fn check(&self, endpoints: &str) {
         let clerk = clerk(endpoints);
-        let found = clerk.scan(Range::prefix("watched/")).expect("a scan").map(|item| item.expect("an item"));
-        let found: BTreeMap<_, _> = found.map(|item| (item.key, (item.version, item.value))).collect();
+        let found = clerk
+            .scan(Range::prefix("watched/"))
+            .expect("a scan")
+            .map(|item| item.expect("an item"));
+        let found: BTreeMap<_, _> =
+            found.map(|item| (item.key, (item.version, item.value))).collect();
         assert_eq!(self.keys, found);
     }
 }
@@ -106,7 +119,10 @@ fn every_change_is_seen_once_though_the_nodes_that_tell_it_are_killed() {
     let other = 3 - leader - follower;
     let endpoints = cluster.endpoints();
     // The first endpoint is asked first.
-    let (from_follower, from_other) = (cluster.endpoints_of([follower, other, leader]), cluster.endpoints_of([other, leader, follower]));
+    let (from_follower, from_other) = (
+        cluster.endpoints_of([follower, other, leader]),
+        cluster.endpoints_of([other, leader, follower]),
+    );
     let writer = thread::spawn(move || write(&endpoints, WRITES));
     let late = thread::spawn(move || {
         let (clerk, mut view) = (clerk(&from_other), View::default());
@@ -164,7 +180,10 @@ fn a_position_that_no_node_can_continue_from_is_an_error_or_begins_with_the_stat
     assert_eq!(watch.next_within(Duration::ZERO).expect("no error"), None);
     let put = self::clerk(&cluster.endpoints()).put("watched/0", "new").expect("a put");
     let Some(Ok(Update::Changes { changes, .. })) = watch.next() else { panic!("no change") };
-    assert_eq!(changes.iter().map(|change| (change.position, &change.value[..])).collect::<Vec<_>>(), [(put.position, &b"new"[..])]);
+    assert_eq!(
+        changes.iter().map(|change| (change.position, &change.value[..])).collect::<Vec<_>>(),
+        [(put.position, &b"new"[..])]
+    );
 }
 
 #[test]
@@ -174,10 +193,22 @@ fn a_watch_from_now_on_begins_with_its_position() {
     let before = writer.put("watched/1", "before").expect("a put").position;
     let clerk = clerk(&cluster.endpoints());
     let mut watch = clerk.watch(watched(None, false));
-    assert_eq!(watch.next().expect("it never ends").expect("an update"), Update::Changes { position: before, changes: Vec::new() });
+    assert_eq!(
+        watch.next().expect("it never ends").expect("an update"),
+        Update::Changes { position: before, changes: Vec::new() }
+    );
     writer.put("other", "").expect("a put");
     let after = writer.delete("watched/1").expect("a delete").position;
-    let change =
-        Change { position: after, kind: ChangeKind::Delete, key: b"watched/1".to_vec(), version: 1, value: Vec::new(), leased: false };
-    assert_eq!(watch.next().expect("it never ends").expect("an update"), Update::Changes { position: after, changes: vec![change] });
+    let change = Change {
+        position: after,
+        kind: ChangeKind::Delete,
+        key: b"watched/1".to_vec(),
+        version: 1,
+        value: Vec::new(),
+        leased: false,
+    };
+    assert_eq!(
+        watch.next().expect("it never ends").expect("an update"),
+        Update::Changes { position: after, changes: vec![change] }
+    );
 }

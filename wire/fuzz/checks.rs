@@ -1,17 +1,24 @@
-//! What must hold for any bytes at all. The fuzz targets hand over what they please; `wire/tests/properties/` does the same with
-//! random bytes, on a stable compiler and in every test run.
+//! What must hold for any bytes at all. The fuzz targets hand over what they please;
+//! `wire/tests/properties/` does the same with random bytes, on a stable compiler and in every test
+//! run.
 
 use wire::limits::{READ_BUFFER_KEPT_LEN, READ_BUFFER_LEN};
-use wire::{BusyReason, Command, FRAME_HEADER_LEN, Frame, FrameBuffer, FrameError, Kind, NodeStatus, RefusedReason, RejectedReason, Reply};
+use wire::{
+    BusyReason, Command, FRAME_HEADER_LEN, Frame, FrameBuffer, FrameError, Kind, NodeStatus,
+    RefusedReason, RejectedReason, Reply,
+};
 
-/// No decoder panics, whatever the kind of the frame, and each accepts only the bytes that its encoder writes.
+/// No decoder panics, whatever the kind of the frame, and each accepts only the bytes that its
+/// encoder writes.
 pub(crate) fn decoders(body: &[u8]) {
     for kind in Kind::ALL {
         let mut again = Vec::new();
         if let Some(open_ended) = encode_again(Frame { kind, body }, &mut again) {
             let again = &again[FRAME_HEADER_LEN..];
-            // An earlier version ends before the fields that were added since. They are written with their defaults, which are zeros.
-            let (same, added) = again.split_at(if open_ended { again.len().min(body.len()) } else { again.len() });
+            // An earlier version ends before the fields that were added since. They are written
+            // with their defaults, which are zeros.
+            let (same, added) =
+                again.split_at(if open_ended { again.len().min(body.len()) } else { again.len() });
             assert_eq!(same, &body[..if open_ended { same.len() } else { body.len() }], "{kind:?}");
             assert!(added.iter().all(|byte| *byte == 0), "{kind:?}: {added:?}");
         }
@@ -29,20 +36,39 @@ pub(crate) fn decoders(body: &[u8]) {
     if let Ok(status) = NodeStatus::decode(body) {
         let mut again = Vec::new();
         status.encode(&mut again);
-        assert!(again.iter().zip(body.iter().chain(std::iter::repeat(&0))).all(|(ours, theirs)| ours == theirs), "status");
+        assert!(
+            again
+                .iter()
+                .zip(body.iter().chain(std::iter::repeat(&0)))
+                .all(|(ours, theirs)| ours == theirs),
+            "status"
+        );
     }
 }
 
-/// Whether bytes may follow that the decoder ignores; `None` if the body is not accepted, or has a reason that is unknown.
+/// Whether bytes may follow that the decoder ignores; `None` if the body is not accepted, or has a
+/// reason that is unknown.
 pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> {
     // Later versions may add fields to greetings and replies.
     use Kind::{Hello, Invitation, PeerWelcome, Refused, Reply as ToClient, Welcome};
-    let may_grow = matches!(frame.kind, Hello | Welcome | PeerWelcome | Invitation | Refused | ToClient | Kind::ForwardReply);
+    let may_grow = matches!(
+        frame.kind,
+        Hello | Welcome | PeerWelcome | Invitation | Refused | ToClient | Kind::ForwardReply
+    );
     match frame.kind {
         Kind::Hello => wire::encode_hello(&wire::decode_hello(frame).ok()?, out),
-        Kind::Welcome => wire::encode_welcome(&wire::decode_welcome(frame).ok()?.expect("the frame is no refusal"), out),
-        Kind::PeerWelcome => wire::encode_peer_welcome(&wire::decode_peer_welcome(frame).ok()?.expect("the frame is no refusal"), out),
-        Kind::Invitation => wire::encode_invitation(&wire::decode_invitation(frame).ok()?.expect("the frame is no refusal"), out),
+        Kind::Welcome => wire::encode_welcome(
+            &wire::decode_welcome(frame).ok()?.expect("the frame is no refusal"),
+            out,
+        ),
+        Kind::PeerWelcome => wire::encode_peer_welcome(
+            &wire::decode_peer_welcome(frame).ok()?.expect("the frame is no refusal"),
+            out,
+        ),
+        Kind::Invitation => wire::encode_invitation(
+            &wire::decode_invitation(frame).ok()?.expect("the frame is no refusal"),
+            out,
+        ),
         Kind::Refused => {
             let refused = wire::decode_welcome(frame).ok()?.expect_err("the frame is a refusal");
             if refused.reason == RefusedReason::Other {
@@ -56,13 +82,18 @@ pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> 
         }
         Kind::Reply => {
             let (id, reply) = wire::decode_reply(frame).ok()?;
-            if matches!(reply, Reply::Busy { reason: BusyReason::Other } | Reply::Rejected { reason: RejectedReason::Other }) {
+            if matches!(
+                reply,
+                Reply::Busy { reason: BusyReason::Other }
+                    | Reply::Rejected { reason: RejectedReason::Other }
+            ) {
                 return None;
             }
             wire::encode_reply(id, &reply, out);
         }
         Kind::ForwardReply => {
-            encode_again(Frame { kind: Kind::Reply, ..frame }, &mut Vec::new())?; // it has the same body
+            // it has the same body
+            encode_again(Frame { kind: Kind::Reply, ..frame }, &mut Vec::new())?;
             wire::encode_peer(&wire::decode_peer(frame).ok()?, out);
         }
         Kind::Raft
@@ -80,8 +111,9 @@ pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> 
     Some(may_grow)
 }
 
-/// However a stream is cut into reads, the same frames come out of it and the same error ends it, and the memory held stays within
-/// twice the bytes that are waiting, or what an idle buffer may keep.
+/// However a stream is cut into reads, the same frames come out of it and the same error ends it,
+/// and the memory held stays within twice the bytes that are waiting, or what an idle buffer may
+/// keep.
 pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
     let (expected, expected_error) = frames_of_the_whole(stream, body_len_max);
     let mut buffer = FrameBuffer::new(body_len_max);
@@ -106,18 +138,28 @@ pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
             }
         }
         let frame_len_max = FRAME_HEADER_LEN + body_len_max;
-        let held_len_max = (2 * pending_len_max).max(READ_BUFFER_KEPT_LEN).min(frame_len_max.max(READ_BUFFER_LEN));
-        assert!(buffer.allocated_len() <= held_len_max, "{} bytes held, {held_len_max} allowed", buffer.allocated_len());
+        let held_len_max =
+            (2 * pending_len_max).max(READ_BUFFER_KEPT_LEN).min(frame_len_max.max(READ_BUFFER_LEN));
+        assert!(
+            buffer.allocated_len() <= held_len_max,
+            "{} bytes held, {held_len_max} allowed",
+            buffer.allocated_len()
+        );
     }
     assert_eq!(found_error, expected_error);
     assert_eq!(found, expected);
 }
 
 /// The table of `wire::frame`, read once more, by the shortest way.
-fn frames_of_the_whole(mut stream: &[u8], body_len_max: usize) -> (Vec<(Kind, Vec<u8>)>, Option<FrameError>) {
+fn frames_of_the_whole(
+    mut stream: &[u8],
+    body_len_max: usize,
+) -> (Vec<(Kind, Vec<u8>)>, Option<FrameError>) {
     let mut frames = Vec::new();
     while let Some((header, rest)) = stream.split_at_checked(FRAME_HEADER_LEN) {
-        let number = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
+        let number = |at: usize| {
+            u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
+        };
         let (len, found) = (number(0) as usize, number(4));
         if len > body_len_max {
             return (frames, Some(FrameError::TooLong { len, max: body_len_max }));
@@ -140,7 +182,8 @@ fn frames_of_the_whole(mut stream: &[u8], body_len_max: usize) -> (Vec<(Kind, Ve
 /// Writes the right checksum into every whole frame, so that random bytes get past it.
 pub(crate) fn correct_checksums(mut stream: &mut [u8]) {
     while let Some((header, _)) = stream.split_first_chunk::<FRAME_HEADER_LEN>() {
-        let frame_len = FRAME_HEADER_LEN + u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;
+        let frame_len = FRAME_HEADER_LEN
+            + u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;
         let Some((frame, behind)) = stream.split_at_mut_checked(frame_len) else { return };
         let crc = wire::checksum(&frame[8..]).to_le_bytes();
         frame[4..8].copy_from_slice(&crc);

@@ -12,7 +12,9 @@ use reasons::{BusyReason, RejectedReason};
 use status::NodeStatus;
 use watch::{Change, Watch};
 
-use crate::codec::{Address, DecodeError, Explanation, Field, Later, Many, Name, Reader, Reason, Rest, Variants};
+use crate::codec::{
+    Address, DecodeError, Explanation, Field, Later, Many, Name, Reader, Reason, Rest, Variants,
+};
 use crate::command::CallId;
 use crate::command::lease::{KeyLease, LeaseStatus};
 use crate::command::lock::{ClaimState, LockClaim};
@@ -55,7 +57,8 @@ encoded! {
         } = 7,
         /// Changes the membership. Only the leader can.
         ChangeMembers {
-            /// If an earlier attempt may have made the change: a log index from before it. Then it is a success if the change is made.
+            /// If an earlier attempt may have made the change: a log index from before it. Then it
+            /// is a success if the change is made.
             tried_after: Option<Index>,
             /// The change.
             change: MemberChange,
@@ -70,7 +73,8 @@ encoded! {
             /// `None`: the leader raises the level when all members support the next one.
             level: Option<u16>,
         } = 10,
-        /// Reads several keys at one position. The reply is a `Page` with those that exist, in the order of the request.
+        /// Reads several keys at one position. The reply is a `Page` with those that exist, in the
+        /// order of the request.
         GetMany {
             /// Whether to read what this node has applied; otherwise the read is linearizable.
             stale: bool,
@@ -84,15 +88,18 @@ encoded! {
             /// Only those with a higher id; 0: all.
             after: u64,
         } = 13,
-        /// Waits until a claim holds its lock. For that of a cache, the leader replies when it is unwanted or has ended. The reply is `Claim`.
+        /// Waits until a claim holds its lock. For that of a cache, the leader replies when it is
+        /// unwanted or has ended. The reply is `Claim`.
         WaitLock {
             /// The name of the lock.
             name: &'a [u8],
             /// The token of the claim.
             token: Index,
-            /// If nothing has changed after this time, the node replies all the same. It may do so earlier.
+            /// If nothing has changed after this time, the node replies all the same. It may do so
+            /// earlier.
             wait_ms: u32,
-            /// For that of a cache: the client reads no more under it, and never will again, so that the leader may end it.
+            /// For that of a cache: the client reads no more under it, and never will again, so
+            /// that the leader may end it.
             unused: bool,
         } = 14,
         /// Lists the claims of locks by name, those of a lock by token.
@@ -106,7 +113,8 @@ encoded! {
         Users = 16,
         /// Asks which user this client is. It is a linearizable read. The reply is `Caller`.
         WhoAmI = 17,
-        /// Reads the whole state at one position, part by part. A connection has one backup at a time.
+        /// Reads the whole state at one position, part by part. A connection has one backup at a
+        /// time.
         Backup {
             /// 0 begins a backup. Each further request has the next number.
             part: u64,
@@ -147,7 +155,8 @@ encoded! {
             name: String as Name,
             /// The address for peers of the new one.
             peer_addr: String as Address,
-            /// Even if the old one still answers, or if fewer than a majority of the remaining voters do.
+            /// Even if the old one still answers, or if fewer than a majority of the remaining
+            /// voters do.
             force: bool,
         } = 4,
     }
@@ -170,7 +179,8 @@ encoded! {
     /// A reply of a node.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Reply {
-        /// The write was executed at this position. A lost cas and the like is an outcome, too. Every retry of the call gets the same reply.
+        /// The write was executed at this position. A lost cas and the like is an outcome, too.
+        /// Every retry of the call gets the same reply.
         Written(Written) = 1,
         /// The value of a key.
         Value {
@@ -205,15 +215,19 @@ encoded! {
             /// The names of the members that have not been up yet.
             missing: Vec<String> as Vec<Name>,
         } = 7,
-        /// This attempt was appended, but another entry has replaced it, so it will never take effect. It is safe to retry.
+        /// This attempt was appended, but another entry has replaced it, so it will never take
+        /// effect. It is safe to retry.
         ///
-        /// Present nodes never send it. Only a leader has pending writes, and only another leader can replace its entries; by then all of them were
-        /// answered with `LeadershipLost`. A node still compares applied entries with the pending writes: if that order is ever broken, the client
-        /// gets a reply that it may retry, not a false *done*.
+        /// Present nodes never send it. Only a leader has pending writes, and only another leader
+        /// can replace its entries; by then all of them were answered with `LeadershipLost`. A node
+        /// still compares applied entries with the pending writes: if that order is ever broken,
+        /// the client gets a reply that it may retry, not a false *done*.
         Replaced = 8,
-        /// This attempt was appended and then leadership was lost, or it was forwarded and no reply came: it may still take effect. Retry with the same sequence number to find out.
+        /// This attempt was appended and then leadership was lost, or it was forwarded and no reply
+        /// came: it may still take effect. Retry with the same sequence number to find out.
         LeadershipLost = 9,
-        /// Refused: the session was evicted, or is unknown and was born at or before the horizon. The write will never run.
+        /// Refused: the session was evicted, or is unknown and was born at or before the horizon.
+        /// The write will never run.
         SessionExpired = 10,
         /// Refused for ever.
         Rejected {
@@ -222,7 +236,8 @@ encoded! {
         } = 11,
         /// The value of a key, as this node has applied it.
         StaleValue {
-            /// Milliseconds since the node was up to date with its leader. `None`: not since it started.
+            /// Milliseconds since the node was up to date with its leader. `None`: not since it
+            /// started.
             age_ms: Option<u64>,
             /// The log index at which it was read.
             position: Index,
@@ -231,7 +246,8 @@ encoded! {
         } = 12,
         /// A page of a scan.
         Page(Page) = 13,
-        /// The node has dropped this scan: its client was too slow, or the node was restarted. Start a new one.
+        /// The node has dropped this scan: its client was too slow, or the node was restarted.
+        /// Start a new one.
         ScanLost = 14,
         /// The membership was changed, or the level pinned.
         Changed {
@@ -243,7 +259,8 @@ encoded! {
             /// The new leader.
             leader: NodeId,
         } = 16,
-        /// The request is refused, and nothing was changed. Later versions may answer any request like this.
+        /// The request is refused, and nothing was changed. Later versions may answer any request
+        /// like this.
         Refused {
             /// For people: why, and what to do.
             message: String as Explanation,
@@ -259,7 +276,8 @@ encoded! {
         Changes {
             /// There are no others up to here, so this is the position for the next request.
             position: Index,
-            /// In the order of the log. Those of one position are never divided between two replies.
+            /// In the order of the log. Those of one position are never divided between two
+            /// replies.
             changes: Vec<Change> as Many,
         } = 19,
         /// This node no longer has the changes after the position in the request. Others may.
@@ -329,7 +347,8 @@ encoded! {
         pub position: Index,
     }
 
-    /// The outcome of a write. It is part of the replicated state, since replies are kept, so the codes never change.
+    /// The outcome of a write. It is part of the replicated state, since replies are kept, so the
+    /// codes never change.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum WriteOutcome {
         /// Put, append: done.
@@ -404,14 +423,19 @@ impl Request<'_> {
     /// The memory of its keys and values, in bytes.
     pub fn content_len(&self) -> usize {
         match self {
-            Request::GetMany { keys, .. } => keys.iter().map(|key| size_of::<&[u8]>() + key.len()).sum(),
-            Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => from.len() + to.map_or(0, <[u8]>::len),
+            Request::GetMany { keys, .. } => {
+                keys.iter().map(|key| size_of::<&[u8]>() + key.len()).sum()
+            }
+            Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
+                from.len() + to.map_or(0, <[u8]>::len)
+            }
             Request::Write { command } => command.len(),
             request => Request::longest_bytes(request),
         }
     }
 
-    /// Checks the lengths of its fields, except those that decoding has checked. For the operation of a write see `Op::validate`.
+    /// Checks the lengths of its fields, except those that decoding has checked. For the operation
+    /// of a write see `Op::validate`.
     pub fn validate(&self) -> Result<(), RejectedReason> {
         let at_most = |len, max, reason| if len <= max { Ok(()) } else { Err(reason) };
         match self {
@@ -419,12 +443,18 @@ impl Request<'_> {
             Request::GetMany { keys, .. } => crate::validate_keys(keys),
             // The range after a key begins with one more byte.
             Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
-                at_most(from.len().max(to.map_or(0, <[u8]>::len)), KEY_LEN_MAX + 1, RejectedReason::KeyTooLong)
+                at_most(
+                    from.len().max(to.map_or(0, <[u8]>::len)),
+                    KEY_LEN_MAX + 1,
+                    RejectedReason::KeyTooLong,
+                )
             }
             Request::WaitLock { name, .. } | Request::Locks { from: name, .. } => {
                 at_most(name.len(), KEY_LEN_MAX, RejectedReason::KeyTooLong)
             }
-            Request::Write { command } => at_most(command.len(), COMMAND_LEN_MAX, RejectedReason::ValueTooLong),
+            Request::Write { command } => {
+                at_most(command.len(), COMMAND_LEN_MAX, RejectedReason::ValueTooLong)
+            }
             Request::Status
             | Request::Members
             | Request::Users
@@ -432,7 +462,9 @@ impl Request<'_> {
             | Request::ScanNext { .. }
             | Request::Backup { .. }
             | Request::Leases { .. } => Ok(()),
-            Request::ChangeMembers { .. } | Request::TransferLeader { .. } | Request::PinLevel { .. } => Ok(()),
+            Request::ChangeMembers { .. }
+            | Request::TransferLeader { .. }
+            | Request::PinLevel { .. } => Ok(()),
         }
     }
 }
@@ -478,7 +510,8 @@ pub fn encode_request(request_id: u64, request: &Request<'_>, out: &mut Vec<u8>)
     });
 }
 
-/// Appends the frame of a `Request::Write`. The command is encoded in place, which saves a copy of the value.
+/// Appends the frame of a `Request::Write`. The command is encoded in place, which saves a copy of
+/// the value.
 pub fn encode_write_request(request_id: u64, call: &CallId, op: &OwnedOp, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Request, |out| {
         u64::write(&request_id, out);
@@ -492,7 +525,8 @@ pub fn decode_request(frame: Frame<'_>) -> Result<(u64, Request<'_>), RequestErr
     let mut reader = Reader::new(frame.expect(Kind::Request)?);
     let request_id = u64::read(&mut reader, "request_id")?;
     let code = reader.u8("request type")?;
-    let request = Request::read_variant(code, &mut reader)?.ok_or(RequestError::Unknown { request_id, code })?;
+    let request = Request::read_variant(code, &mut reader)?
+        .ok_or(RequestError::Unknown { request_id, code })?;
     reader.finish()?;
     Ok((request_id, request))
 }
@@ -506,7 +540,8 @@ pub fn encode_reply(request_id: u64, reply: &Reply, out: &mut Vec<u8>) {
     });
 }
 
-/// Returns a reply with the id of its request. Bytes behind it are ignored: a later version may have added fields there.
+/// Returns a reply with the id of its request. Bytes behind it are ignored: a later version may
+/// have added fields there.
 pub fn decode_reply(frame: Frame<'_>) -> Result<(u64, Reply), DecodeError> {
     let mut reader = Reader::new(frame.expect(Kind::Reply)?);
     let request_id = u64::read(&mut reader, "request_id")?;
@@ -559,11 +594,18 @@ mod tests {
     #[test]
     fn a_long_explanation_is_cut() {
         let message = "\u{2026}".repeat(1000);
-        for reply in [Reply::Refused { message: message.clone(), denied: false }, Reply::Unavailable { message: message.clone() }] {
+        for reply in [
+            Reply::Refused { message: message.clone(), denied: false },
+            Reply::Unavailable { message: message.clone() },
+        ] {
             let mut out = Vec::new();
             encode_reply(ID, &reply, &mut out);
-            let read = decode_reply(Frame { kind: Kind::Reply, body: body(&out) }).expect("it is valid").1;
-            let (Reply::Refused { message: cut, .. } | Reply::Unavailable { message: cut }) = read else { panic!("{read:?}") };
+            let read =
+                decode_reply(Frame { kind: Kind::Reply, body: body(&out) }).expect("it is valid").1;
+            let (Reply::Refused { message: cut, .. } | Reply::Unavailable { message: cut }) = read
+            else {
+                panic!("{read:?}")
+            };
             assert!((1022..=1024).contains(&cut.len()) && message.starts_with(&cut), "{cut}");
         }
     }
@@ -577,36 +619,80 @@ mod tests {
             (Request::Members, "04"),
             (Request::GetStale { key: b"k" }, "05 01000000 6b"),
             (
-                Request::Scan(Scan { stale: false, keys_only: true, from: b"a", to: Some(b"b"), limit: Some(9) }),
+                Request::Scan(Scan {
+                    stale: false,
+                    keys_only: true,
+                    from: b"a",
+                    to: Some(b"b"),
+                    limit: Some(9),
+                }),
                 "06 00 01 01000000 61 01 01000000 62 01 0900000000000000",
             ),
-            (Request::Scan(Scan { stale: true, keys_only: false, from: b"", to: None, limit: None }), "06 01 00 00000000 00 00"),
+            (
+                Request::Scan(Scan {
+                    stale: true,
+                    keys_only: false,
+                    from: b"",
+                    to: None,
+                    limit: None,
+                }),
+                "06 01 00 00000000 00 00",
+            ),
             (Request::ScanNext { scan: 7 }, "07 0700000000000000"),
             (
-                change(None, MemberChange::Add { name: "n4".into(), peer_addr: "h:4".into(), learner: true }),
+                change(
+                    None,
+                    MemberChange::Add { name: "n4".into(), peer_addr: "h:4".into(), learner: true },
+                ),
                 "08 00 01 0200 6e34 0300 683a34 01",
             ),
-            (change(Some(Index(9)), MemberChange::Promote { name: "n4".into(), force: false }), "08 01 0900000000000000 02 0200 6e34 00"),
-            (change(None, MemberChange::Remove { name: "n4".into(), force: true }), "08 00 03 0200 6e34 01"),
             (
-                change(None, MemberChange::Replace { old: "n3".into(), name: "n4".into(), peer_addr: "h:4".into(), force: false }),
+                change(Some(Index(9)), MemberChange::Promote { name: "n4".into(), force: false }),
+                "08 01 0900000000000000 02 0200 6e34 00",
+            ),
+            (
+                change(None, MemberChange::Remove { name: "n4".into(), force: true }),
+                "08 00 03 0200 6e34 01",
+            ),
+            (
+                change(
+                    None,
+                    MemberChange::Replace {
+                        old: "n3".into(),
+                        name: "n4".into(),
+                        peer_addr: "h:4".into(),
+                        force: false,
+                    },
+                ),
                 "08 00 04 0200 6e33 0200 6e34 0300 683a34 00",
             ),
             (Request::PinLevel { level: Some(2) }, "0a 01 0200"),
             (
-                Request::Watch(Watch { from: b"a", to: Some(b"b"), since: Index(7), keys_only: true, wait_ms: 5000 }),
+                Request::Watch(Watch {
+                    from: b"a",
+                    to: Some(b"b"),
+                    since: Index(7),
+                    keys_only: true,
+                    wait_ms: 5000,
+                }),
                 "0c 01000000 61 01 01000000 62 0700000000000000 01 88130000",
             ),
             (Request::TransferLeader { to: None }, "09 00"),
             (Request::Leases { after: 7 }, "0d 0700000000000000"),
-            (Request::WaitLock { name: b"k", token: Index(7), wait_ms: 5000, unused: true }, "0e 01000000 6b 0700000000000000 88130000 01"),
+            (
+                Request::WaitLock { name: b"k", token: Index(7), wait_ms: 5000, unused: true },
+                "0e 01000000 6b 0700000000000000 88130000 01",
+            ),
             (Request::Locks { from: b"k", after: Index(7) }, "0f 01000000 6b 0700000000000000"),
             (Request::TransferLeader { to: Some("n2".into()) }, "09 01 0200 6e32"),
         ] {
             let mut out = Vec::new();
             encode_request(ID, &request, &mut out);
             assert_eq!(body(&out), hex(&format!("1122334455667788 {bytes}")));
-            assert_eq!(decode_request(Frame { kind: Kind::Request, body: body(&out) }), Ok((ID, request)));
+            assert_eq!(
+                decode_request(Frame { kind: Kind::Request, body: body(&out) }),
+                Ok((ID, request))
+            );
         }
     }
 
@@ -648,17 +734,33 @@ mod tests {
             (WriteOutcome::ClaimNotFound, "10"),
         ] {
             let written = Written { outcome, version: 2, position: Index(3) };
-            pinned(Reply::Written(written), &format!("01 {code} 0200000000000000 0300000000000000"));
+            pinned(
+                Reply::Written(written),
+                &format!("01 {code} 0200000000000000 0300000000000000"),
+            );
         }
         let position = Index(4);
         pinned(Reply::Value { value: None, position }, "02 0400000000000000 00");
         let value = Value { value: b"v".to_vec(), version: 2, modified: Index(3), lease: None };
         let value_bytes = "0200000000000000 0300000000000000 01000000 76 00";
-        pinned(Reply::Value { value: Some(value.clone()), position }, &format!("02 0400000000000000 01 {value_bytes}"));
-        pinned(Reply::StaleValue { value: Some(value), position, age_ms: None }, &format!("0c 00 0400000000000000 01 {value_bytes}"));
-        let members = vec![MemberAddress { id: NodeId(5), name: "n5".into(), client_addr: "c:1".into() }];
-        pinned(Reply::Members { leader: None, members }, "04 00 0100 0500000000000000 0200 6e35 0300 633a31");
-        pinned(Reply::Members { leader: Some(NodeId(5)), members: Vec::new() }, "04 01 0500000000000000 0000");
+        pinned(
+            Reply::Value { value: Some(value.clone()), position },
+            &format!("02 0400000000000000 01 {value_bytes}"),
+        );
+        pinned(
+            Reply::StaleValue { value: Some(value), position, age_ms: None },
+            &format!("0c 00 0400000000000000 01 {value_bytes}"),
+        );
+        let members =
+            vec![MemberAddress { id: NodeId(5), name: "n5".into(), client_addr: "c:1".into() }];
+        pinned(
+            Reply::Members { leader: None, members },
+            "04 00 0100 0500000000000000 0200 6e35 0300 633a31",
+        );
+        pinned(
+            Reply::Members { leader: Some(NodeId(5)), members: Vec::new() },
+            "04 01 0500000000000000 0000",
+        );
         let not_leader = Reply::NotLeader { leader: Some(NodeId(5)), client_addr: "c:1".into() };
         pinned(not_leader, "05 01 0500000000000000 0300 633a31");
         pinned(Reply::NotLeader { leader: None, client_addr: String::new() }, "05 00 0000");
@@ -671,7 +773,10 @@ mod tests {
         ] {
             pinned(Reply::Busy { reason }, &format!("06 {code}"));
         }
-        pinned(Reply::Forming { missing: vec!["n1".into(), "n2".into()] }, "07 0200 0200 6e31 0200 6e32");
+        pinned(
+            Reply::Forming { missing: vec!["n1".into(), "n2".into()] },
+            "07 0200 0200 6e31 0200 6e32",
+        );
         pinned(Reply::Replaced, "08");
         pinned(Reply::LeadershipLost, "09");
         pinned(Reply::SessionExpired, "0a");
@@ -690,30 +795,56 @@ mod tests {
         ] {
             pinned(Reply::Rejected { reason }, &format!("0b {code}"));
         }
-        pinned(Reply::StaleValue { value: None, position, age_ms: Some(5) }, "0c 01 0500000000000000 0400000000000000 00");
+        pinned(
+            Reply::StaleValue { value: None, position, age_ms: Some(5) },
+            "0c 01 0500000000000000 0400000000000000 00",
+        );
         let lease = KeyLease { lease: LeaseId::granted_at(Index(5)), remaining_ms: 6 };
-        let items = vec![Item { key: b"k".to_vec(), value: b"v".to_vec(), version: 2, modified: Index(7), lease: Some(lease) }];
+        let items = vec![Item {
+            key: b"k".to_vec(),
+            value: b"v".to_vec(),
+            version: 2,
+            modified: Index(7),
+            lease: Some(lease),
+        }];
         let page = Page { scan: 7, position, age_ms: None, last: true, items };
         pinned(
             Reply::Page(page),
-            "0d 0700000000000000 0400000000000000 00 01 01000000 01000000 6b 0200000000000000 0700000000000000 01000000 76 \
-             01000000 00000000 0500000000000000 0600000000000000",
+            "0d 0700000000000000 0400000000000000 00 01 01000000 01000000 6b 0200000000000000 \
+             0700000000000000 01000000 76 01000000 00000000 0500000000000000 0600000000000000",
         );
-        let leases = vec![LeaseStatus { lease: lease.lease, ttl_ms: 7, remaining_ms: 6, key_count: 8 }];
+        let leases =
+            vec![LeaseStatus { lease: lease.lease, ttl_ms: 7, remaining_ms: 6, key_count: 8 }];
         pinned(
             Reply::Leases { position, last: true, leases, holders: Vec::new(), time_ms: 0 },
-            "15 0400000000000000 01 01000000 0500000000000000 0700000000000000 0600000000000000 0800000000000000 00000000 0000000000000000",
+            "15 0400000000000000 01 01000000 0500000000000000 0700000000000000 0600000000000000 \
+             0800000000000000 00000000 0000000000000000",
         );
         pinned(Reply::ScanLost, "0e");
         pinned(Reply::Changed { position }, "0f 0400000000000000");
         pinned(Reply::Transferred { leader: NodeId(2) }, "10 0200000000000000");
         pinned(Reply::Refused { message: "no".into(), denied: true }, "11 0200 6e6f 01");
         pinned(Reply::Unavailable { message: "no".into() }, "12 0200 6e6f");
-        let change = |kind| Change { position, kind, key: b"k".to_vec(), version: 2, value: b"v".to_vec(), leased: false };
-        for (kind, code) in [(ChangeKind::Put, "01"), (ChangeKind::Append, "02"), (ChangeKind::Delete, "03"), (ChangeKind::Expire, "04")] {
+        let change = |kind| Change {
+            position,
+            kind,
+            key: b"k".to_vec(),
+            version: 2,
+            value: b"v".to_vec(),
+            leased: false,
+        };
+        for (kind, code) in [
+            (ChangeKind::Put, "01"),
+            (ChangeKind::Append, "02"),
+            (ChangeKind::Delete, "03"),
+            (ChangeKind::Expire, "04"),
+        ] {
             pinned(
                 Reply::Changes { position: Index(5), changes: vec![change(kind)] },
-                &format!("13 0500000000000000 01000000 0400000000000000 {code} 01000000 6b 0200000000000000 01000000 76 00"),
+                &format!(
+                    "13 0500000000000000 01000000 0400000000000000 {code} 01000000 6b \
+                     0200000000000000 01000000 76 00"
+                ),
             );
         }
         pinned(Reply::PositionGone { oldest: position }, "14 0400000000000000");
@@ -721,26 +852,39 @@ mod tests {
 
     #[test]
     fn unknown_replies_and_outcomes_are_errors() {
-        for (bytes, what, offset, found) in
-            [("00", "reply type", 8, 0), ("63", "reply type", 8, 0x63), ("01 63 0200000000000000 0300000000000000", "outcome", 9, 0x63)]
-        {
+        for (bytes, what, offset, found) in [
+            ("00", "reply type", 8, 0),
+            ("63", "reply type", 8, 0x63),
+            ("01 63 0200000000000000 0300000000000000", "outcome", 9, 0x63),
+        ] {
             let bytes = hex(&format!("1122334455667788 {bytes}"));
-            assert_eq!(decode_reply(Frame { kind: Kind::Reply, body: &bytes }), Err(DecodeError::Unknown { what, offset, found }));
+            assert_eq!(
+                decode_reply(Frame { kind: Kind::Reply, body: &bytes }),
+                Err(DecodeError::Unknown { what, offset, found })
+            );
         }
     }
 
     #[test]
     fn an_older_node_sends_no_leases() {
         let value = Value { value: b"v".to_vec(), version: 2, modified: Index(3), lease: None };
-        let item = Item { key: b"k".to_vec(), value: b"v".to_vec(), version: 2, modified: Index(7), lease: None };
-        let page = Page { scan: 7, position: Index(4), age_ms: None, last: true, items: vec![item] };
+        let item = Item {
+            key: b"k".to_vec(),
+            value: b"v".to_vec(),
+            version: 2,
+            modified: Index(7),
+            lease: None,
+        };
+        let page =
+            Page { scan: 7, position: Index(4), age_ms: None, last: true, items: vec![item] };
         for (bytes, reply) in [
             (
                 "02 0400000000000000 01 0200000000000000 0300000000000000 01000000 76",
                 Reply::Value { value: Some(value), position: Index(4) },
             ),
             (
-                "0d 0700000000000000 0400000000000000 00 01 01000000 01000000 6b 0200000000000000 0700000000000000 01000000 76",
+                "0d 0700000000000000 0400000000000000 00 01 01000000 01000000 6b 0200000000000000 \
+                 0700000000000000 01000000 76",
                 Reply::Page(page),
             ),
         ] {

@@ -1,7 +1,8 @@
 //! The encoding of messages.
 //!
-//! A message is a struct or an enum inside `encoded!`. Its fields are written in the order of their declaration; an enum begins with the code of its
-//! variant. `Field` has an implementation for each type of field:
+//! A message is a struct or an enum inside `encoded!`. Its fields are written in the order of their
+//! declaration; an enum begins with the code of its variant. `Field` has an implementation for each
+//! type of field:
 //!
 //! | field                  | bytes                                                                      |
 //! |------------------------|----------------------------------------------------------------------------|
@@ -17,13 +18,16 @@
 //! | token                  | text of at most `TOKEN_LEN_MAX` bytes                                      |
 //! | list                   | 2: the number of items, at most `MEMBERS_MAX`; then the items              |
 //!
-//! Any other value is an error, and so are remaining bytes at the end, except behind greetings and replies.
+//! Any other value is an error, and so are remaining bytes at the end, except behind greetings and
+//! replies.
 
 use byteorder::{ByteOrder, LE, WriteBytesExt};
 use raft::{ClusterId, DiskId, Incarnation, Index, NodeId, TERM_AND_INDEX_LIMIT, Term};
 
 use crate::frame::kind::Kind;
-use crate::limits::{ADDRESS_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX, VERSION_LEN_MAX};
+use crate::limits::{
+    ADDRESS_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX, VERSION_LEN_MAX,
+};
 
 /// Why bytes cannot be decoded. Offsets count from the first byte passed to the decoder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -64,7 +68,8 @@ pub enum DecodeError {
         /// The maximum.
         max: usize,
     },
-    /// A value is out of range, such as a term or index of 2^56 or more, or a bool that is neither 0 nor 1.
+    /// A value is out of range, such as a term or index of 2^56 or more, or a bool that is neither
+    /// 0 nor 1.
     #[error("`{what}` at offset {offset}: {found} is out of range")]
     OutOfRange {
         /// The name of the field.
@@ -96,7 +101,10 @@ pub enum DecodeError {
     #[error("the greeting does not begin with \"kvraft\"")]
     NotKvraft,
     /// The content of a snapshot has the format of another version.
-    #[error("its content is of version {found}, which this program cannot read: start the version that wrote it")]
+    #[error(
+        "its content is of version {found}, which this program cannot read: start the version \
+         that wrote it"
+    )]
     ImageVersion {
         /// Its version.
         found: u8,
@@ -144,7 +152,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads something, and returns its bytes.
-    pub(crate) fn passed(&mut self, read: impl FnOnce(&mut Self) -> Result<(), DecodeError>) -> Result<&'a [u8], DecodeError> {
+    pub(crate) fn passed(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<(), DecodeError>,
+    ) -> Result<&'a [u8], DecodeError> {
         let start = self.offset;
         read(self)?;
         Ok(&self.bytes[start..self.offset])
@@ -152,7 +163,9 @@ impl<'a> Reader<'a> {
 
     #[inline]
     pub(crate) fn take(&mut self, what: &'static str, len: usize) -> Result<&'a [u8], DecodeError> {
-        let (taken, _) = self.bytes[self.offset..].split_at_checked(len).ok_or(DecodeError::Truncated { what, offset: self.offset })?;
+        let (taken, _) = self.bytes[self.offset..]
+            .split_at_checked(len)
+            .ok_or(DecodeError::Truncated { what, offset: self.offset })?;
         self.offset += len;
         Ok(taken)
     }
@@ -177,8 +190,8 @@ pub(crate) fn decode_start<'a, T: Field<'a>>(bytes: &'a [u8]) -> Result<T, Decod
     T::read(&mut Reader::new(bytes), "type")
 }
 
-/// How a field of type `T` is read and written. The implementing type is `T` itself, except for the types below, which only select an encoding for
-/// strings, slices and lists.
+/// How a field of type `T` is read and written. The implementing type is `T` itself, except for the
+/// types below, which only select an encoding for strings, slices and lists.
 pub(crate) trait Field<'a, T = Self>: Sized {
     /// The name of the type in docs/reference/protocol.md.
     #[cfg(test)]
@@ -201,7 +214,8 @@ pub(crate) trait Field<'a, T = Self>: Sized {
         Self::TYPE_NAME.into()
     }
 
-    /// The table in docs/reference/protocol.md that describes it. For a struct: field, type. For an enum: code, variant, fields.
+    /// The table in docs/reference/protocol.md that describes it. For a struct: field, type. For an
+    /// enum: code, variant, fields.
     #[cfg(test)]
     fn rows() -> Vec<Vec<String>> {
         Vec::new()
@@ -242,10 +256,17 @@ integers! {
 
 /// A term, an index or the id of a node.
 #[inline]
-fn below_limit<const MIN: u64>(reader: &mut Reader<'_>, what: &'static str) -> Result<u64, DecodeError> {
+fn below_limit<const MIN: u64>(
+    reader: &mut Reader<'_>,
+    what: &'static str,
+) -> Result<u64, DecodeError> {
     let offset = reader.offset;
     let found = u64::read(reader, what)?;
-    if (MIN..TERM_AND_INDEX_LIMIT).contains(&found) { Ok(found) } else { Err(DecodeError::OutOfRange { what, offset, found }) }
+    if (MIN..TERM_AND_INDEX_LIMIT).contains(&found) {
+        Ok(found)
+    } else {
+        Err(DecodeError::OutOfRange { what, offset, found })
+    }
 }
 
 macro_rules! newtypes {
@@ -378,12 +399,20 @@ pub(crate) fn read_list<'a, T>(
 }
 
 pub(crate) fn write_list<T>(items: &[T], out: &mut Vec<u8>, write: impl Fn(&T, &mut Vec<u8>)) {
-    assert!(items.len() <= MEMBERS_MAX, "a list of {}, at most {MEMBERS_MAX} are allowed", items.len());
+    assert!(
+        items.len() <= MEMBERS_MAX,
+        "a list of {}, at most {MEMBERS_MAX} are allowed",
+        items.len()
+    );
     u16::write(&u16::try_from(items.len()).expect("MEMBERS_MAX fits"), out);
     items.iter().for_each(|item| write(item, out));
 }
 
-fn text<'a>(reader: &mut Reader<'a>, what: &'static str, len_max: usize) -> Result<&'a str, DecodeError> {
+fn text<'a>(
+    reader: &mut Reader<'a>,
+    what: &'static str,
+    len_max: usize,
+) -> Result<&'a str, DecodeError> {
     let offset = reader.offset;
     let len = usize::from(u16::read(reader, what)?);
     if len > len_max {
@@ -393,7 +422,11 @@ fn text<'a>(reader: &mut Reader<'a>, what: &'static str, len_max: usize) -> Resu
 }
 
 fn write_text(value: &str, len_max: usize, out: &mut Vec<u8>) {
-    assert!(value.len() <= len_max, "{} bytes of text, at most {len_max} are allowed: {value:?}", value.len());
+    assert!(
+        value.len() <= len_max,
+        "{} bytes of text, at most {len_max} are allowed: {value:?}",
+        value.len()
+    );
     u16::write(&u16::try_from(value.len()).expect("every maximum of a text fits"), out);
     out.extend_from_slice(value.as_bytes());
 }
@@ -412,7 +445,9 @@ macro_rules! texts {
             }
 
             fn write(value: &String, out: &mut Vec<u8>) {
-                let value = if $is_cut { &value[..value.floor_char_boundary($len_max)] } else { value };
+                let value = if $is_cut {
+                    &value[..value.floor_char_boundary($len_max)]
+                } else { value };
                 write_text(value, $len_max, out);
             }
         }
@@ -460,7 +495,8 @@ impl<'a, T: Variants<'a> + Default> Field<'a, T> for Reason {
     }
 }
 
-/// A field that a later version has added at the end of a message. An older program does not write it: then it has its default.
+/// A field that a later version has added at the end of a message. An older program does not write
+/// it: then it has its default.
 pub(crate) struct Later<T>(std::marker::PhantomData<T>);
 
 impl<'a, T: Default, F: Field<'a, T>> Field<'a, T> for Later<F> {
@@ -478,7 +514,8 @@ impl<'a, T: Default, F: Field<'a, T>> Field<'a, T> for Later<F> {
     }
 }
 
-/// The last field of a record, left out if it has its default. So older programs can read the record until the field is used.
+/// The last field of a record, left out if it has its default. So older programs can read the
+/// record until the field is used.
 pub(crate) struct Trailing<T>(std::marker::PhantomData<T>);
 
 impl<'a, T: Default + PartialEq, F: Field<'a, T>> Field<'a, T> for Trailing<F> {

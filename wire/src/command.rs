@@ -1,6 +1,8 @@
-//! The payloads of log entries. A client's write is copied from its request into every log. The leader may add its author.
+//! The payloads of log entries. A client's write is copied from its request into every log. The
+//! leader may add its author.
 //!
-//! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table in docs/reference/protocol.md follow from that.
+//! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table
+//! in docs/reference/protocol.md follow from that.
 
 pub(crate) mod key;
 pub mod lease; // leases: keys that are deleted unless the lease is renewed
@@ -29,7 +31,12 @@ pub const COMMAND_VERSION: u8 = 1;
 
 /// Defines `Op`. Every operation on a single key begins with it.
 macro_rules! operations {
-    ($($(#[$op_doc:meta])* $op:ident { $($fields:tt)* } = $code:literal $(at $level:literal)? $(when $feature:literal)?,)*) => {
+    (
+        $(
+            $(#[$op_doc:meta])* $op:ident { $($fields:tt)* } =
+                $code:literal $(at $level:literal)? $(when $feature:literal)?,
+        )*
+    ) => {
         encoded! {
             /// A write operation of a client.
             #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,14 +67,19 @@ macro_rules! operations {
             pub fn key(&self) -> Option<&'a [u8]> {
                 match self {
                     $($(#[cfg(feature = $feature)])? Op::$op { key, .. } => Some(key),)*
-                    Op::Transaction(_) | Op::Lease(_) | Op::DeletePrefix { .. } | Op::Lock(_) | Op::User(_) => None,
+                    Op::Transaction(_) | Op::Lease(_) | Op::DeletePrefix { .. } | Op::Lock(_)
+                        | Op::User(_) => None,
                 }
             }
 
             /// The level at which the operation exists.
             pub fn level(&self) -> u16 {
                 match self {
-                    $($(#[cfg(feature = $feature)])? Op::$op { .. } => [1 $(, $level)?][[1 $(, $level)?].len() - 1],)*
+                    $(
+                        $(
+                            #[cfg(feature = $feature)]
+                        )? Op::$op { .. } => [1 $(, $level)?][[1 $(, $level)?].len() - 1],
+                    )*
                     Op::Transaction(transaction) => transaction.level(),
                     Op::User(UserOp::AddToken { .. } | UserOp::RevokeTokens { .. }) => OWNERS_LEVEL,
                     Op::Lease(_) | Op::DeletePrefix { .. } | Op::Lock(_) | Op::User(_) => 2,
@@ -111,7 +123,8 @@ operations! {
         /// The new value.
         value: &'a [u8],
     } = 7 at 2,
-    /// Writes the present value again, so that the key gets a new version. It exists to test a cluster of two versions.
+    /// Writes the present value again, so that the key gets a new version. It exists to test a
+    /// cluster of two versions.
     Touch {} = 250 at 5 when "next-level",
 }
 
@@ -141,19 +154,22 @@ encoded! {
         Announce(Announce) = 2,
         /// The level is raised or pinned.
         SetLevel(ClusterLevel) = 3,
-        /// Nothing but the time of its entry: a leader without writes logs it when a lease is due. It exists from level 2 on.
+        /// Nothing but the time of its entry: a leader without writes logs it when a lease is due.
+        /// It exists from level 2 on.
         Expire = 4,
         /// Ends claims of caches that their clients do not use any more. It exists from level 2 on.
         EndCaches {
             /// The tokens of the claims.
             tokens: Vec<Index> as Many,
         } = 5,
-        /// Adds the user `admin`, who may do everything, if nobody is an admin of all keys yet. It exists from level 2 on.
+        /// Adds the user `admin`, who may do everything, if nobody is an admin of all keys yet. It
+        /// exists from level 2 on.
         AddAdmin {
             /// The hash of its token.
             token: TokenHash,
         } = 6,
-        /// A client's write with its author, who owns what it creates. The leader makes it from a `Write`. It exists from level 4 on.
+        /// A client's write with its author, who owns what it creates. The leader makes it from a
+        /// `Write`. It exists from level 4 on.
         WriteBy {
             /// Who has sent it.
             author: Author<'a>,
@@ -169,8 +185,8 @@ encoded! {
     pub struct CallId {
         /// The client's session.
         pub session: SessionId,
-        /// A log index from before the session's first write, learnt from a node's `Welcome`. An unknown session that was born at or before the
-        /// horizon was evicted, and is refused.
+        /// A log index from before the session's first write, learnt from a node's `Welcome`. An
+        /// unknown session that was born at or before the horizon was evicted, and is refused.
         pub birth_index: Index,
         /// The number of the call in its session, from 1.
         pub seq: u64,
@@ -205,9 +221,15 @@ impl<'a> Op<'a> {
     /// Whether it may create a lease or a claim.
     pub fn has_holder(&self) -> bool {
         match self {
-            Op::Transaction(transaction) => transaction.writes().any(|write| Op::from(write).has_holder()),
+            Op::Transaction(transaction) => {
+                transaction.writes().any(|write| Op::from(write).has_holder())
+            }
             Op::PutLeased { lease, .. } => matches!(lease, NewLease::Ttl { .. }),
-            op => matches!(op, Op::Lease(LeaseOp::Grant { .. }) | Op::Lock(LockOp::Claim { .. } | LockOp::Cache { .. })),
+            op => matches!(
+                op,
+                Op::Lease(LeaseOp::Grant { .. })
+                    | Op::Lock(LockOp::Claim { .. } | LockOp::Cache { .. })
+            ),
         }
     }
 
@@ -219,20 +241,26 @@ impl<'a> Op<'a> {
         }
     }
 
-    /// Checks the limits of key and values. This is separate from decoding, so that a client with too long a value gets a reply instead of a closed
-    /// connection.
+    /// Checks the limits of key and values. This is separate from decoding, so that a client with
+    /// too long a value gets a reply instead of a closed connection.
     pub fn validate(&self) -> Result<(), RejectedReason> {
         match self {
             Op::Transaction(transaction) => return transaction.validate(),
             Op::Lease(lease) => return lease.validate(),
             Op::Lock(lock) => return lock.validate(),
             Op::User(user) => return user.validate(),
-            Op::DeletePrefix { prefix } if prefix.len() > KEY_LEN_MAX => return Err(RejectedReason::KeyTooLong),
+            Op::DeletePrefix { prefix } if prefix.len() > KEY_LEN_MAX => {
+                return Err(RejectedReason::KeyTooLong);
+            }
             Op::PutLeased { lease, .. } => lease.validate()?,
             _ => {}
         }
         self.key().map_or(Ok(()), validate_key)?;
-        if Op::longest_bytes(self) > VALUE_LEN_MAX { Err(RejectedReason::ValueTooLong) } else { Ok(()) }
+        if Op::longest_bytes(self) > VALUE_LEN_MAX {
+            Err(RejectedReason::ValueTooLong)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -253,7 +281,9 @@ impl<'a> From<KeyWrite<'a>> for Op<'a> {
             KeyWrite::Append { key, value } => Op::Append { key, value },
             KeyWrite::Delete { key } => Op::Delete { key },
             KeyWrite::Incr { key, amount } => Op::Incr { key, amount },
-            KeyWrite::PutLeased { key, lease, value } => Op::PutLeased { key, expect: None, lease, value },
+            KeyWrite::PutLeased { key, lease, value } => {
+                Op::PutLeased { key, expect: None, lease, value }
+            }
         }
     }
 }
@@ -294,9 +324,13 @@ pub fn encode_write(call: &CallId, op: &Op<'_>, out: &mut Vec<u8>) {
     Command::Write { call: *call, op: *op }.encode(out);
 }
 
-/// Appends the payload of a membership entry. The ids must ascend, so that each membership has only one encoding.
+/// Appends the payload of a membership entry. The ids must ascend, so that each membership has only
+/// one encoding.
 pub fn encode_membership(members: &[Member], out: &mut Vec<u8>) {
-    assert!(members.is_sorted_by(|a, b| a.id < b.id), "the ids of a membership must ascend: {members:?}");
+    assert!(
+        members.is_sorted_by(|a, b| a.id < b.id),
+        "the ids of a membership must ascend: {members:?}"
+    );
     out.push(COMMAND_VERSION);
     write_list(members, out, Member::write);
 }
@@ -315,7 +349,9 @@ fn versioned(bytes: &[u8]) -> Result<Reader<'_>, DecodeError> {
     let mut reader = Reader::new(bytes);
     match reader.u8("command version")? {
         COMMAND_VERSION => Ok(reader),
-        found => Err(DecodeError::Unknown { what: "command version", offset: 0, found: found.into() }),
+        found => {
+            Err(DecodeError::Unknown { what: "command version", offset: 0, found: found.into() })
+        }
     }
 }
 
@@ -361,23 +397,45 @@ mod tests {
             (Op::Append { key, value }, "02 01000000 6b 02000000 7677"),
             (Op::Delete { key }, "03 01000000 6b"),
             (Op::Cas { key, expect: Expect::Absent, value }, "04 01000000 6b 00 02000000 7677"),
-            (Op::Cas { key, expect: Expect::Value(b"x"), value }, "04 01000000 6b 01 01000000 78 02000000 7677"),
-            (Op::Cas { key, expect: Expect::Version(0x33), value }, "04 01000000 6b 02 3300000000000000 02000000 7677"),
+            (
+                Op::Cas { key, expect: Expect::Value(b"x"), value },
+                "04 01000000 6b 01 01000000 78 02000000 7677",
+            ),
+            (
+                Op::Cas { key, expect: Expect::Version(0x33), value },
+                "04 01000000 6b 02 3300000000000000 02000000 7677",
+            ),
             (Op::Incr { key, amount: -2 }, "05 01000000 6b feffffffffffffff"),
             (Op::Lease(LeaseOp::Grant { ttl_ms: 3 }), "08 01 0300000000000000"),
             (Op::Lease(LeaseOp::Keep { lease }), "08 02 0400000000000000"),
             (Op::Lease(LeaseOp::Revoke { lease }), "08 03 0400000000000000"),
             (Op::DeletePrefix { prefix: key }, "09 01000000 6b"),
             (
-                Op::Lock(LockOp::Claim { name: key, shared: true, lease: NewLease::Ttl { ttl_ms: 3 } }),
+                Op::Lock(LockOp::Claim {
+                    name: key,
+                    shared: true,
+                    lease: NewLease::Ttl { ttl_ms: 3 },
+                }),
                 "0a 01 01000000 6b 01 01 0300000000000000",
             ),
-            (Op::Lock(LockOp::Release { name: key, token: Index(5) }), "0a 02 01000000 6b 0500000000000000"),
+            (
+                Op::Lock(LockOp::Release { name: key, token: Index(5) }),
+                "0a 02 01000000 6b 0500000000000000",
+            ),
             (Op::User(UserOp::Add { name: "u" }), "0b 01 0100 75"),
             (Op::User(UserOp::Remove { name: "u" }), "0b 02 0100 75"),
-            (Op::User(UserOp::Grant { name: "u", role: Role::Write, prefix: key }), "0b 03 0100 75 02 01000000 6b"),
-            (Op::User(UserOp::Revoke { name: "u", role: Role::Admin, prefix: b"" }), "0b 04 0100 75 03 00000000"),
-            (Op::User(UserOp::SetToken { name: "u", token: HASH }), &format!("0b 05 0100 75 {}", "07".repeat(32))),
+            (
+                Op::User(UserOp::Grant { name: "u", role: Role::Write, prefix: key }),
+                "0b 03 0100 75 02 01000000 6b",
+            ),
+            (
+                Op::User(UserOp::Revoke { name: "u", role: Role::Admin, prefix: b"" }),
+                "0b 04 0100 75 03 00000000",
+            ),
+            (
+                Op::User(UserOp::SetToken { name: "u", token: HASH }),
+                &format!("0b 05 0100 75 {}", "07".repeat(32)),
+            ),
             (
                 Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms: 3 }, value },
                 "07 01000000 6b 00 01 0300000000000000 02000000 7677",
@@ -416,8 +474,18 @@ mod tests {
     #[test]
     fn membership_bytes_are_fixed_for_ever() {
         let members = [
-            Member { id: NodeId(1), name: "n1".into(), peer_addr: "h:1".into(), role: MemberRole::Voter },
-            Member { id: NodeId(0x99), name: "n2".into(), peer_addr: "h:2".into(), role: MemberRole::Learner },
+            Member {
+                id: NodeId(1),
+                name: "n1".into(),
+                peer_addr: "h:1".into(),
+                role: MemberRole::Voter,
+            },
+            Member {
+                id: NodeId(0x99),
+                name: "n2".into(),
+                peer_addr: "h:2".into(),
+                role: MemberRole::Learner,
+            },
         ];
         let mut out = Vec::new();
         encode_membership(&members, &mut out);
@@ -430,24 +498,43 @@ mod tests {
 
     #[test]
     fn the_ids_of_a_membership_are_unique_and_sorted() {
-        let two_ids = |a: &str, b: &str| hex(&format!("01 0200 {a}00000000000000 01 0000 0000 {b}00000000000000 01 0000 0000"));
+        let two_ids = |a: &str, b: &str| {
+            hex(&format!("01 0200 {a}00000000000000 01 0000 0000 {b}00000000000000 01 0000 0000"))
+        };
         assert_eq!(decode_membership(&two_ids("01", "02")).unwrap().len(), 2);
         for (a, b) in [("01", "01"), ("02", "01")] {
-            assert_eq!(decode_membership(&two_ids(a, b)), Err(DecodeError::OutOfRange { what: "id", offset: 16, found: 1 }));
+            assert_eq!(
+                decode_membership(&two_ids(a, b)),
+                Err(DecodeError::OutOfRange { what: "id", offset: 16, found: 1 })
+            );
         }
-        assert_eq!(decode_membership(&two_ids("00", "01")), Err(DecodeError::OutOfRange { what: "id", offset: 3, found: 0 }));
+        assert_eq!(
+            decode_membership(&two_ids("00", "01")),
+            Err(DecodeError::OutOfRange { what: "id", offset: 3, found: 0 })
+        );
     }
 
     #[test]
     fn a_newer_version_or_code_is_reported_as_unknown_not_as_malformed() {
         let mut bytes = Vec::new();
         encode_write(&CALL, &Op::Cas { key: b"k", expect: Expect::Absent, value: b"" }, &mut bytes);
-        for (at, what, code) in [(0, "command version", 2), (1, "command type", 0xff), (42, "op", 0xff), (48, "expect", 0xff)] {
+        for (at, what, code) in [
+            (0, "command version", 2),
+            (1, "command type", 0xff),
+            (42, "op", 0xff),
+            (48, "expect", 0xff),
+        ] {
             let mut newer = bytes.clone();
             newer[at] = code;
-            assert_eq!(Command::decode(&newer), Err(DecodeError::Unknown { what, offset: at, found: code.into() }));
+            assert_eq!(
+                Command::decode(&newer),
+                Err(DecodeError::Unknown { what, offset: at, found: code.into() })
+            );
         }
-        assert_eq!(decode_membership(&[2]), Err(DecodeError::Unknown { what: "command version", offset: 0, found: 2 }));
+        assert_eq!(
+            decode_membership(&[2]),
+            Err(DecodeError::Unknown { what: "command version", offset: 0, found: 2 })
+        );
     }
 
     #[test]
@@ -455,7 +542,10 @@ mod tests {
         let mut bytes = Vec::new();
         encode_write(&CALL, &Op::Put { key: b"key", value: b"value" }, &mut bytes);
         for len in 0..bytes.len() {
-            assert!(matches!(Command::decode(&bytes[..len]), Err(DecodeError::Truncated { .. })), "{len}");
+            assert!(
+                matches!(Command::decode(&bytes[..len]), Err(DecodeError::Truncated { .. })),
+                "{len}"
+            );
         }
         bytes.push(0);
         let offset = bytes.len() - 1;
@@ -484,16 +574,24 @@ mod tests {
                 assert_eq!(op.validate(), verdict, "{key_len}");
             }
         }
-        for (value_len, verdict) in
-            [(0, Ok(())), (VALUE_LEN_MAX - 1, Ok(())), (VALUE_LEN_MAX, Ok(())), (VALUE_LEN_MAX + 1, Err(RejectedReason::ValueTooLong))]
-        {
+        for (value_len, verdict) in [
+            (0, Ok(())),
+            (VALUE_LEN_MAX - 1, Ok(())),
+            (VALUE_LEN_MAX, Ok(())),
+            (VALUE_LEN_MAX + 1, Err(RejectedReason::ValueTooLong)),
+        ] {
             let value = &bytes[..value_len];
             for op in [
                 Op::Put { key: b"k", value },
                 Op::Append { key: b"k", value },
                 Op::Cas { key: b"k", expect: Expect::Version(1), value },
                 Op::Cas { key: b"k", expect: Expect::Value(value), value: b"" },
-                Op::PutLeased { key: b"k", expect: Some(Expect::Value(value)), lease: NewLease::Ttl { ttl_ms: 60_000 }, value: b"" },
+                Op::PutLeased {
+                    key: b"k",
+                    expect: Some(Expect::Value(value)),
+                    lease: NewLease::Ttl { ttl_ms: 60_000 },
+                    value: b"",
+                },
             ] {
                 assert_eq!(op.validate(), verdict, "{value_len}");
             }
@@ -507,11 +605,25 @@ mod tests {
         let key = &bytes[..KEY_LEN_MAX];
         let value = &bytes[..VALUE_LEN_MAX];
         let name = "n".repeat(crate::limits::NAME_LEN_MAX);
-        let op = Op::PutLeased { key, expect: Some(Expect::Value(value)), lease: NewLease::Ttl { ttl_ms: 100 }, value };
-        Command::WriteBy { author: Author { user: &name, host: &name }, call: CALL, op }.encode(&mut out);
+        let op = Op::PutLeased {
+            key,
+            expect: Some(Expect::Value(value)),
+            lease: NewLease::Ttl { ttl_ms: 100 },
+            value,
+        };
+        Command::WriteBy { author: Author { user: &name, host: &name }, call: CALL, op }
+            .encode(&mut out);
         assert!(out.len() <= COMMAND_LEN_MAX && COMMAND_LEN_MAX - out.len() < 32, "{}", out.len());
         out.clear();
-        encode_write(&CALL, &Op::Cas { key: &bytes[..KEY_LEN_MAX + 1], expect: Expect::Value(&bytes), value: &bytes }, &mut out);
+        encode_write(
+            &CALL,
+            &Op::Cas {
+                key: &bytes[..KEY_LEN_MAX + 1],
+                expect: Expect::Value(&bytes),
+                value: &bytes,
+            },
+            &mut out,
+        );
         // The rest is for the fields around a command in a request or an append.
         assert!(out.len() + 128 <= FRAME_BODY_LEN_MAX);
     }

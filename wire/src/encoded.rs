@@ -1,6 +1,7 @@
 //! A macro that defines a message together with its encoding.
 //!
-//! Decoding is inlined, here and in its callers. Otherwise each level of a nested message copies the result of the level below.
+//! Decoding is inlined, here and in its callers. Otherwise each level of a nested message copies
+//! the result of the level below.
 
 /// Defines structs and enums with their encoding:
 ///
@@ -13,11 +14,13 @@
 /// }
 /// ```
 ///
-/// This is ordinary Rust with two additions. `= 2` is the code of a variant, its first byte. `as Address` names the `Field` that encodes a `String`
-/// here; by default that is the type itself. Fields are written in the order of their declaration. `= 2 when "feature"` defines a variant only with that
-/// feature.
+/// This is ordinary Rust with two additions. `= 2` is the code of a variant, its first byte.
+/// `as Address` names the `Field` that encodes a `String` here; by default that is the type itself.
+/// Fields are written in the order of their declaration. `= 2 when "feature"` defines a variant
+/// only with that feature.
 ///
-/// With `extern` instead of `pub` the type is defined elsewhere, and its fields are only repeated here.
+/// With `extern` instead of `pub` the type is defined elsewhere, and its fields are only repeated
+/// here.
 macro_rules! encoded {
     () => {};
 
@@ -31,20 +34,33 @@ macro_rules! encoded {
 
     ($(#[$meta:meta])* pub enum $name:ident $(<$life:lifetime>)? {
         $($(#[$variant_doc:meta])* $variant:ident
-            $(($inner:ty))? $({ $($(#[$doc:meta])* $field:ident: $type:ty $(as $as:ty)?),+ $(,)? })? = $code:literal $(when $feature:literal)?,)*
+            $(($inner:ty))? $(
+                { $($(#[$doc:meta])* $field:ident: $type:ty $(as $as:ty)?),+ $(,)? }
+            )? = $code:literal $(when $feature:literal)?,)*
     } $($more:tt)*) => {
         $(#[$meta])*
         pub enum $name $(<$life>)? {
-            $($(#[$variant_doc])* $(#[cfg(feature = $feature)])? $variant $(($inner))? $({ $($(#[$doc])* $field: $type),+ })?,)*
+            $(
+                $(#[$variant_doc])* $(#[cfg(feature = $feature)])? $variant $(($inner))? $(
+                    { $($(#[$doc])* $field: $type),+ }
+                )?,
+            )*
         }
         encoded! {
             extern enum $name $(<$life>)? {
-                $($variant $(($inner))? $({ $($field: $type $(as $as)?),+ })? = $code $(when $feature)?,)*
+                $(
+                    $variant $(($inner))? $({ $($field: $type $(as $as)?),+ })? =
+                        $code $(when $feature)?,
+                )*
             } $($more)*
         }
     };
 
-    (extern struct $name:ident $(<$life:lifetime>)? { $($field:ident: $type:ty $(as $as:ty)?,)* } $($more:tt)*) => {
+    (
+        extern struct $name:ident $(<$life:lifetime>)? {
+            $($field:ident: $type:ty $(as $as:ty)?,)*
+        } $($more:tt)*
+    ) => {
         const _: () = {
             use $crate::codec::{DecodeError, Field, Reader};
 
@@ -54,7 +70,15 @@ macro_rules! encoded {
 
                 #[inline(always)]
                 fn read(reader: &mut Reader<'a>, _: &'static str) -> Result<Self, DecodeError> {
-                    Ok($name { $($field: <last!($type $(, $as)?) as Field<'a, $type>>::read(reader, stringify!($field))?,)* })
+                    Ok(
+                        $name {
+                            $(
+                                $field: <last!($type $(, $as)?) as Field<'a, $type>>::read(
+                                    reader, stringify!($field)
+                                )?,
+                            )*
+                        }
+                    )
                 }
 
                 fn write(value: &Self, out: &mut Vec<u8>) {
@@ -63,8 +87,18 @@ macro_rules! encoded {
 
                 #[cfg(test)]
                 fn rows() -> Vec<Vec<String>> {
-                    let fields = [$((stringify!($field), <last!($type $(, $as)?) as Field<'a, $type>>::type_name())),*];
-                    fields.into_iter().map(|(name, type_name)| vec![$crate::tests::words(name), type_name]).collect()
+                    let fields = [
+                        $(
+                            (
+                                stringify!($field),
+                                <last!($type $(, $as)?) as Field<'a, $type>>::type_name()
+                            )
+                        ),
+                        *
+                    ];
+                    fields.into_iter().map(
+                        |(name, type_name)| vec![$crate::tests::words(name), type_name]
+                    ).collect()
                 }
             }
         };
@@ -72,7 +106,11 @@ macro_rules! encoded {
     };
 
     (extern enum $name:ident $(<$life:lifetime>)? {
-        $($variant:ident $(($inner:ty))? $({ $($field:ident: $type:ty $(as $as:ty)?),+ $(,)? })? = $code:literal $(when $feature:literal)?,)*
+        $(
+            $variant:ident $(($inner:ty))? $(
+                { $($field:ident: $type:ty $(as $as:ty)?),+ $(,)? }
+            )? = $code:literal $(when $feature:literal)?,
+        )*
     } $($more:tt)*) => {
         const _: () = {
             use $crate::codec::{DecodeError, Field, Reader, Variants};
@@ -85,24 +123,44 @@ macro_rules! encoded {
                 fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Self, DecodeError> {
                     let offset = reader.offset();
                     let code = reader.u8(what)?;
-                    Self::read_variant(code, reader)?.ok_or(DecodeError::Unknown { what, offset, found: code.into() })
+                    Self::read_variant(code, reader)?.ok_or(
+                        DecodeError::Unknown { what, offset, found: code.into() }
+                    )
                 }
 
                 fn write(value: &Self, out: &mut Vec<u8>) {
                     match value {
-                        $($(#[cfg(feature = $feature)])? $name::$variant $((last!($inner, inner)))? $({ $($field),+ })? => {
+                        $($(
+                            #[cfg(feature = $feature)]
+                        )? $name::$variant $((last!($inner, inner)))? $({ $($field),+ })? => {
                             out.push($code);
                             $(<$inner as Field<'a>>::write(inner, out);)?
-                            $($(<last!($type $(, $as)?) as Field<'a, $type>>::write($field, out);)+)?
+                            $(
+                                $(
+                                    <last!(
+                                        $type $(, $as)?
+                                    ) as Field<'a, $type>>::write($field, out);
+                                )+
+                            )?
                         })*
                     }
                 }
 
                 fn longest_bytes(value: &Self) -> usize {
                     match value {
-                        $($(#[cfg(feature = $feature)])? $name::$variant $((last!($inner, inner)))? $({ $($field),+ })? => {
+                        $($(
+                            #[cfg(feature = $feature)]
+                        )? $name::$variant $((last!($inner, inner)))? $({ $($field),+ })? => {
                             0 $(.max(<$inner as Field<'a>>::longest_bytes(inner)))?
-                                $($(.max(<last!($type $(, $as)?) as Field<'a, $type>>::longest_bytes($field)))+)?
+                                $(
+                                    $(
+                                        .max(
+                                            <last!(
+                                                $type $(, $as)?
+                                            ) as Field<'a, $type>>::longest_bytes($field)
+                                        )
+                                    )+
+                                )?
                         })*
                     }
                 }
@@ -113,10 +171,19 @@ macro_rules! encoded {
                     $($(#[cfg(feature = $feature)])? {
                         let fields = [
                             $(("", <$inner as Field<'a>>::type_name()))?
-                            $($((stringify!($field), <last!($type $(, $as)?) as Field<'a, $type>>::type_name())),+)?
+                            $(
+                                $(
+                                    (
+                                        stringify!($field),
+                                        <last!($type $(, $as)?) as Field<'a, $type>>::type_name()
+                                    )
+                                ),
+                                +
+                            )?
                         ];
                         rows.push(vec![
-                            stringify!($code).into(), $crate::tests::words(stringify!($variant)), $crate::tests::inline(&fields)
+                            stringify!($code).into(), $crate::tests::words(stringify!($variant)),
+                                $crate::tests::inline(&fields)
                         ]);
                     })*
                     rows
@@ -125,12 +192,23 @@ macro_rules! encoded {
 
             impl<'a> Variants<'a> for $name $(<$life>)? {
                 #[inline(always)]
-                fn read_variant(code: u8, reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
+                fn read_variant(
+                    code: u8, reader: &mut Reader<'a>
+                ) -> Result<Option<Self>, DecodeError> {
                     let _ = &reader; // not needed if no variant has fields
                     Ok(Some(match code {
                         $($(#[cfg(feature = $feature)])? $code => $name::$variant
                             $((<$inner as Field<'a>>::read(reader, stringify!($variant))?))?
-                            $({ $($field: <last!($type $(, $as)?) as Field<'a, $type>>::read(reader, stringify!($field))?),+ })?,)*
+                            $(
+                                {
+                                    $(
+                                        $field: <last!($type $(, $as)?) as Field<'a, $type>>::read(
+                                            reader, stringify!($field)
+                                        )?
+                                    ),
+                                    +
+                                }
+                            )?,)*
                         _ => return Ok(None),
                     }))
                 }

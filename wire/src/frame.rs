@@ -27,7 +27,8 @@
 //! |   16 | `Forward`       | a client's request, for the leader |
 //! |   17 | `ForwardReply`  | the reply to it                    |
 //!
-//! After a length above the maximum or a wrong checksum the connection is closed: the start of the next frame is unknown.
+//! After a length above the maximum or a wrong checksum the connection is closed: the start of the
+//! next frame is unknown.
 
 pub(crate) mod kind; // kinds of frames
 
@@ -59,7 +60,11 @@ pub struct Frame<'a> {
 impl<'a> Frame<'a> {
     /// Returns the body if the frame has the expected kind.
     pub(crate) fn expect(&self, expected: Kind) -> Result<&'a [u8], DecodeError> {
-        if self.kind == expected { Ok(self.body) } else { Err(DecodeError::WrongKind { expected, found: self.kind }) }
+        if self.kind == expected {
+            Ok(self.body)
+        } else {
+            Err(DecodeError::WrongKind { expected, found: self.kind })
+        }
     }
 }
 
@@ -85,9 +90,12 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// Whether the bytes are the beginning of TLS: a record of a handshake or an alert. As a length they are above the maximum of every greeting.
+    /// Whether the bytes are the beginning of TLS: a record of a handshake or an alert. As a length
+    /// they are above the maximum of every greeting.
     pub fn is_tls(&self) -> bool {
-        matches!(self, FrameError::TooLong { len, .. } if [0x0315, 0x0316].contains(&(len & 0xffff)))
+        matches!(
+            self, FrameError::TooLong { len, .. } if [0x0315, 0x0316].contains(&(len & 0xffff))
+        )
     }
 }
 
@@ -107,7 +115,11 @@ pub(crate) fn encode_kind_and_body(out: &mut Vec<u8>, kind_and_body: impl FnOnce
     kind_and_body(out);
     let (header, checked) = out[start..].split_at_mut(KIND_OFFSET);
     let body_len = checked.len() - 1;
-    assert!(body_len <= FRAME_BODY_LEN_MAX, "a frame of kind {} with {body_len} bytes: its maker did not check its size", checked[0]);
+    assert!(
+        body_len <= FRAME_BODY_LEN_MAX,
+        "a frame of kind {} with {body_len} bytes: its maker did not check its size",
+        checked[0]
+    );
     LE::write_u32(header, u32::try_from(body_len).expect("FRAME_BODY_LEN_MAX fits"));
     LE::write_u32(&mut header[CHECKSUM_OFFSET..], crc32c(checked));
 }
@@ -126,8 +138,9 @@ pub(crate) fn encode_kind_and_body(out: &mut Vec<u8>, kind_and_body: impl FnOnce
 /// # Ok::<(), FrameError>(())
 /// ```
 ///
-/// Its memory is proportional to the bytes that have arrived, whatever length a header claims: it doubles when full, up to the largest allowed frame,
-/// and shrinks again after a large frame. Each byte is moved a constant number of times, however many reads a frame takes.
+/// Its memory is proportional to the bytes that have arrived, whatever length a header claims: it
+/// doubles when full, up to the largest allowed frame, and shrinks again after a large frame. Each
+/// byte is moved a constant number of times, however many reads a frame takes.
 #[derive(Debug)]
 pub struct FrameBuffer {
     /// `start..end` was read and not yet consumed.
@@ -141,7 +154,13 @@ pub struct FrameBuffer {
 impl FrameBuffer {
     /// An empty buffer, without memory until the first read.
     pub fn new(body_len_max: usize) -> FrameBuffer {
-        FrameBuffer { bytes: Vec::new(), start: 0, end: 0, body_len_max, kept_len: READ_BUFFER_KEPT_LEN }
+        FrameBuffer {
+            bytes: Vec::new(),
+            start: 0,
+            end: 0,
+            body_len_max,
+            kept_len: READ_BUFFER_KEPT_LEN,
+        }
     }
 
     /// Sets the maximum for the next frames: `FRAME_BODY_LEN_MAX` once the greeting is done.
@@ -149,7 +168,8 @@ impl FrameBuffer {
         self.body_len_max = body_len_max;
     }
 
-    /// Sets how many bytes of memory it keeps after a long frame, instead of `READ_BUFFER_KEPT_LEN`.
+    /// Sets how many bytes of memory it keeps after a long frame, instead of
+    /// `READ_BUFFER_KEPT_LEN`.
     pub fn set_kept_len(&mut self, kept_len: usize) {
         self.kept_len = kept_len;
     }
@@ -175,7 +195,10 @@ impl FrameBuffer {
     }
 
     /// The next complete frame. After an error every later call returns the same error.
-    #[expect(clippy::should_implement_trait, reason = "a frame borrows from the buffer, which an Iterator cannot say")]
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "a frame borrows from the buffer, which an Iterator cannot say"
+    )]
     pub fn next(&mut self) -> Result<Option<Frame<'_>>, FrameError> {
         // A later version may send frames of other kinds. They are skipped.
         let (kind, len) = loop {
@@ -188,10 +211,13 @@ impl FrameBuffer {
         Ok(Some(Frame { kind, body: &self.bytes[self.start - len..self.start] }))
     }
 
-    /// Consumes the next complete frame: returns its kind, if it is known, and the length of its body.
+    /// Consumes the next complete frame: returns its kind, if it is known, and the length of its
+    /// body.
     fn next_kind(&mut self) -> Result<Option<(Option<Kind>, usize)>, FrameError> {
         let pending = &self.bytes[self.start..self.end];
-        let Some((header, _)) = pending.split_first_chunk::<FRAME_HEADER_LEN>() else { return Ok(None) };
+        let Some((header, _)) = pending.split_first_chunk::<FRAME_HEADER_LEN>() else {
+            return Ok(None);
+        };
         let len = LE::read_u32(header) as usize;
         if len > self.body_len_max {
             return Err(FrameError::TooLong { len, max: self.body_len_max });
@@ -200,7 +226,8 @@ impl FrameBuffer {
         if pending.len() < frame_len {
             return Ok(None);
         }
-        let (found, computed) = (LE::read_u32(&header[CHECKSUM_OFFSET..]), crc32c(&pending[KIND_OFFSET..frame_len]));
+        let (found, computed) =
+            (LE::read_u32(&header[CHECKSUM_OFFSET..]), crc32c(&pending[KIND_OFFSET..frame_len]));
         if found != computed {
             return Err(FrameError::Checksum { found, computed });
         }
@@ -220,7 +247,8 @@ impl FrameBuffer {
         assert!(self.start <= self.end, "more was consumed than was read");
     }
 
-    /// Number of bytes read and not yet consumed. If `next` has returned `None`, they are part of a frame.
+    /// Number of bytes read and not yet consumed. If `next` has returned `None`, they are part of a
+    /// frame.
     pub fn pending_len(&self) -> usize {
         self.end - self.start
     }
@@ -230,7 +258,8 @@ impl FrameBuffer {
         self.bytes.capacity()
     }
 
-    /// Takes `memory` to read into, if the buffer has none. So many connections can share one piece of memory.
+    /// Takes `memory` to read into, if the buffer has none. So many connections can share one piece
+    /// of memory.
     pub fn borrow_memory(&mut self, memory: &mut Vec<u8>) {
         if self.bytes.is_empty() {
             self.bytes = std::mem::take(memory);
@@ -301,9 +330,11 @@ mod tests {
 
     #[test]
     fn the_beginning_of_tls_is_recognised() {
-        for (bytes, is_tls) in
-            [(*b"\x16\x03\x01\x00\xf4\x01\x00\x00\xf0", true), (*b"\x15\x03\x03\x00\x02\x02\x32\x00\x00", true), (*b"GET / HTT", false)]
-        {
+        for (bytes, is_tls) in [
+            (*b"\x16\x03\x01\x00\xf4\x01\x00\x00\xf0", true),
+            (*b"\x15\x03\x03\x00\x02\x02\x32\x00\x00", true),
+            (*b"GET / HTT", false),
+        ] {
             let mut buffer = FrameBuffer::new(HELLO_BODY_LEN_MAX);
             feed(&mut buffer, &bytes);
             assert_eq!(buffer.next().unwrap_err().is_tls(), is_tls, "{bytes:?}");
@@ -361,7 +392,9 @@ mod tests {
 
     #[test]
     fn pushed_bytes_give_the_same_frames_without_spare_memory() {
-        let bytes = [frame(Kind::Reply, b"abc"), frame(Kind::Ping, b""), frame(Kind::Reply, &[7; 300])].concat();
+        let bytes =
+            [frame(Kind::Reply, b"abc"), frame(Kind::Ping, b""), frame(Kind::Reply, &[7; 300])]
+                .concat();
         for piece_len in [1, 5, 12, 13, bytes.len()] {
             let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
             let mut body_lens = Vec::new();
@@ -371,14 +404,24 @@ mod tests {
                     body_lens.push(frame.body.len());
                 }
             }
-            assert_eq!((body_lens, buffer.pending_len()), (vec![3, 0, 300], 0), "in pieces of {piece_len}");
-            assert!(buffer.allocated_len() <= 2 * bytes.len(), "{} bytes for {}", buffer.allocated_len(), bytes.len());
+            assert_eq!(
+                (body_lens, buffer.pending_len()),
+                (vec![3, 0, 300], 0),
+                "in pieces of {piece_len}"
+            );
+            assert!(
+                buffer.allocated_len() <= 2 * bytes.len(),
+                "{} bytes for {}",
+                buffer.allocated_len(),
+                bytes.len()
+            );
         }
     }
 
     #[test]
     fn a_partly_pushed_frame_can_be_completed_by_reads() {
-        let (bytes, mut buffer) = (frame(Kind::Reply, b"abc"), FrameBuffer::new(FRAME_BODY_LEN_MAX));
+        let (bytes, mut buffer) =
+            (frame(Kind::Reply, b"abc"), FrameBuffer::new(FRAME_BODY_LEN_MAX));
         buffer.push(&bytes[..4]);
         assert_eq!(buffer.next(), Ok(None));
         feed(&mut buffer, &bytes[4..7]);
@@ -422,7 +465,8 @@ mod tests {
     fn empty_buffers_share_memory() {
         let (bytes, mut memory) = (frame(Kind::Ping, b""), Vec::new());
         let mut buffers = [(); 3].map(|()| FrameBuffer::new(FRAME_BODY_LEN_MAX));
-        // The second one gets only a part of its frame, and keeps the memory until the rest has come.
+        // The second one gets only a part of its frame, and keeps the memory until the rest has
+        // come.
         for (buffer, len) in buffers.iter_mut().zip([9, 4, 9]) {
             buffer.borrow_memory(&mut memory);
             feed(buffer, &bytes[..len]);
@@ -480,7 +524,11 @@ mod tests {
             }
         }
         assert_eq!(count, 4_000);
-        assert_eq!(buffer.allocated_len(), READ_BUFFER_KEPT_LEN, "full reads are answered with more space");
+        assert_eq!(
+            buffer.allocated_len(),
+            READ_BUFFER_KEPT_LEN,
+            "full reads are answered with more space"
+        );
     }
 
     #[test]

@@ -1,8 +1,11 @@
-//! The greeting: the first frame on every connection, in both directions. It identifies each side, and refuses wrong ones.
+//! The greeting: the first frame on every connection, in both directions. It identifies each side,
+//! and refuses wrong ones.
 
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, Message, NodeId, Start, Term};
 
-use crate::codec::{Address, DecodeError, Explanation, Field, Later, Name, Reader, Reason, Version, decode_start};
+use crate::codec::{
+    Address, DecodeError, Explanation, Field, Later, Name, Reader, Reason, Version, decode_start,
+};
 use crate::command::member::Member;
 use crate::command::user::AccessToken;
 use crate::frame::kind::Kind;
@@ -41,7 +44,8 @@ encoded! {
         } = 3,
     }
 
-    /// The use of a connection between nodes. Appends and snapshots have their own, so that they never delay a heartbeat.
+    /// The use of a connection between nodes. Appends and snapshots have their own, so that they
+    /// never delay a heartbeat.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
     pub enum Purpose {
         /// Heartbeats, votes, reads and acknowledgements.
@@ -98,9 +102,11 @@ encoded! {
         pub last_entry: EntryId,
         /// Where it serves HTTP. Empty: nowhere, or its version is older than this field.
         pub http_addr: String as Later<Address>,
-        /// Its limit of memory for keys and values, in bytes. 0: its version is older than this field.
+        /// Its limit of memory for keys and values, in bytes. 0: its version is older than this
+        /// field.
         pub max_data_bytes: u64 as Later<u64>,
-        /// The members that it knows. A node that lags learns from them which names are those of nodes.
+        /// The members that it knows. A node that lags learns from them which names are those of
+        /// nodes.
         pub members: Vec<MemberAddress> as Later<Vec<MemberAddress>>,
     }
 
@@ -134,7 +140,8 @@ encoded! {
         pub origin: Origin as Later<Origin>,
     }
 
-    /// The id of a cluster follows from the arguments of `kvnode init`, so a cluster that was deleted and created again has the same id. Its origin differs.
+    /// The id of a cluster follows from the arguments of `kvnode init`, so a cluster that was
+    /// deleted and created again has the same id. Its origin differs.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub enum Origin {
         /// The node or its data is older than this field.
@@ -198,14 +205,18 @@ encoded! {
         BadMessage = 8,
         /// The node is still loading its data. Try again later.
         Loading = 9,
-        /// The place of the member was given to a new disk, and this may be it: ask for an `Invitation`.
+        /// The place of the member was given to a new disk, and this may be it: ask for an
+        /// `Invitation`.
         Invited = 10,
-        /// The data directory is an older copy: it does not remember the last start of the member, or lacks entries that the member has acknowledged.
-        /// Or it is the original of a copy that was started.
+        /// The data directory is an older copy: it does not remember the last start of the member,
+        /// or lacks entries that the member has acknowledged. Or it is the original of a copy that
+        /// was started.
         OldCopy = 11,
-        /// The token of the client is wrong, or travels without TLS; or the client has neither a certificate nor a token.
+        /// The token of the client is wrong, or travels without TLS; or the client has neither a
+        /// certificate nor a token.
         NoUser = 12,
-        /// The node cannot invite a member, because it belongs to no formed cluster. It is ready to found one.
+        /// The node cannot invite a member, because it belongs to no formed cluster. It is ready to
+        /// found one.
         Fresh = 13,
     }
 }
@@ -222,7 +233,10 @@ impl Refused {
             DecodeError::ProtocolVersion { .. } => RefusedReason::WrongVersion,
             _ => RefusedReason::NotHello,
         };
-        Refused { reason, message: format!("{error}; this node speaks protocol version {PROTOCOL_VERSION}") }
+        Refused {
+            reason,
+            message: format!("{error}; this node speaks protocol version {PROTOCOL_VERSION}"),
+        }
     }
 }
 
@@ -314,7 +328,10 @@ mod tests {
     use super::*;
     use crate::command::member::MemberRole;
     use crate::hex::hex;
-    use crate::limits::{ADDRESS_LEN_MAX, HELLO_BODY_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, VERSION_LEN_MAX};
+    use crate::limits::{
+        ADDRESS_LEN_MAX, HELLO_BODY_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX,
+        VERSION_LEN_MAX,
+    };
 
     fn peer() -> PeerHello {
         PeerHello {
@@ -366,13 +383,24 @@ mod tests {
 
     #[test]
     fn hello_bytes_are_fixed_for_ever() {
-        pinned_hello(&Hello::Client { cluster_id: None, token: None }, "6b7672616674 0300 01 00 00");
+        pinned_hello(
+            &Hello::Client { cluster_id: None, token: None },
+            "6b7672616674 0300 01 00 00",
+        );
         let cluster_id = ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
         let id = "100f0e0d0c0b0a090807060504030201";
-        pinned_hello(&Hello::Client { cluster_id: Some(cluster_id), token: None }, &format!("6b7672616674 0300 01 01 {id} 00"));
+        pinned_hello(
+            &Hello::Client { cluster_id: Some(cluster_id), token: None },
+            &format!("6b7672616674 0300 01 01 {id} 00"),
+        );
         let token = AccessToken("t".to_owned());
-        pinned_hello(&Hello::Client { cluster_id: None, token: Some(token) }, "6b7672616674 0300 01 00 01 0100 74");
-        for (purpose, code) in [(Purpose::Control, "01"), (Purpose::Entries, "02"), (Purpose::Snapshot, "03")] {
+        pinned_hello(
+            &Hello::Client { cluster_id: None, token: Some(token) },
+            "6b7672616674 0300 01 00 01 0100 74",
+        );
+        for (purpose, code) in
+            [(Purpose::Control, "01"), (Purpose::Entries, "02"), (Purpose::Snapshot, "03")]
+        {
             let bytes = format!("6b7672616674 0300 02 {id} {code} {PEER_FIELDS}");
             pinned_hello(&Hello::Peer { cluster_id, purpose, peer: peer() }, &bytes);
         }
@@ -381,17 +409,30 @@ mod tests {
     #[test]
     fn peer_welcome_bytes_are_fixed_for_ever() {
         assert_eq!(body(encode_peer_welcome, &peer()), hex(PEER_FIELDS));
-        assert_eq!(decode_peer_welcome(Frame { kind: Kind::PeerWelcome, body: &hex(PEER_FIELDS) }), Ok(Ok(peer())));
+        assert_eq!(
+            decode_peer_welcome(Frame { kind: Kind::PeerWelcome, body: &hex(PEER_FIELDS) }),
+            Ok(Ok(peer()))
+        );
     }
 
     #[test]
     fn invitation_bytes_are_fixed_for_ever() {
         pinned_hello(&Hello::Join { name: "n4".into() }, "6b7672616674 0300 03 0200 6e34");
-        let member = Member { id: NodeId(9), role: MemberRole::Joining, name: "n4".into(), peer_addr: "p:22".into() };
-        let invitation = Invitation { cluster_id: ClusterId(1), node: NodeId(9), members: vec![member] };
-        let bytes = "01000000000000000000000000000000 0900000000000000 0100 0900000000000000 02 0200 6e34 0400 703a3232";
+        let member = Member {
+            id: NodeId(9),
+            role: MemberRole::Joining,
+            name: "n4".into(),
+            peer_addr: "p:22".into(),
+        };
+        let invitation =
+            Invitation { cluster_id: ClusterId(1), node: NodeId(9), members: vec![member] };
+        let bytes = "01000000000000000000000000000000 0900000000000000 0100 0900000000000000 02 \
+                     0200 6e34 0400 703a3232";
         assert_eq!(body(encode_invitation, &invitation), hex(bytes));
-        assert_eq!(decode_invitation(Frame { kind: Kind::Invitation, body: &hex(bytes) }), Ok(Ok(invitation)));
+        assert_eq!(
+            decode_invitation(Frame { kind: Kind::Invitation, body: &hex(bytes) }),
+            Ok(Ok(invitation))
+        );
     }
 
     #[test]
@@ -418,7 +459,10 @@ mod tests {
             0500000000000000 0200 6e35 0000
             01 0600000000000000 # origin";
         assert_eq!(body(encode_welcome, &welcome), hex(bytes));
-        assert_eq!(decode_welcome(Frame { kind: Kind::Welcome, body: &hex(bytes) }), Ok(Ok(welcome)));
+        assert_eq!(
+            decode_welcome(Frame { kind: Kind::Welcome, body: &hex(bytes) }),
+            Ok(Ok(welcome))
+        );
     }
 
     #[test]
@@ -444,7 +488,10 @@ mod tests {
             assert_eq!(Refused::decode(&out), Ok(refused));
         }
         // A later version may have other reasons. Its message explains them.
-        assert_eq!(Refused::decode(&hex("7f 0200 6e6f")), Ok(Refused { reason: RefusedReason::Other, message: "no".into() }));
+        assert_eq!(
+            Refused::decode(&hex("7f 0200 6e6f")),
+            Ok(Refused { reason: RefusedReason::Other, message: "no".into() })
+        );
     }
 
     #[test]
@@ -465,14 +512,21 @@ mod tests {
         assert_eq!(error, DecodeError::ProtocolVersion { found: 4 });
         let refused = Refused::unreadable(&error);
         assert_eq!(refused.reason, RefusedReason::WrongVersion);
-        assert_eq!(refused.message, "the greeting is of protocol version 4; this node speaks protocol version 3");
+        assert_eq!(
+            refused.message,
+            "the greeting is of protocol version 4; this node speaks protocol version 3"
+        );
         assert_eq!(Refused::unreadable(&DecodeError::NotKvraft).reason, RefusedReason::NotHello);
     }
 
     #[test]
     fn the_longest_hello_and_welcome_fit_into_the_handshake_limit() {
         let longest = |len| "x".repeat(len);
-        let member = MemberAddress { id: NodeId(1), name: longest(NAME_LEN_MAX), client_addr: longest(ADDRESS_LEN_MAX) };
+        let member = MemberAddress {
+            id: NodeId(1),
+            name: longest(NAME_LEN_MAX),
+            client_addr: longest(ADDRESS_LEN_MAX),
+        };
         let welcome = Welcome {
             cluster_id: ClusterId(1),
             node: NodeId(1),

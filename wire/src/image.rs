@@ -1,4 +1,5 @@
-//! The content of a snapshot: the replicated state as records. Their order is the same on every node.
+//! The content of a snapshot: the replicated state as records. Their order is the same on every
+//! node.
 //!
 //! A record is a type (1 byte), the length of its body (4 bytes), and the body:
 //!
@@ -14,17 +15,22 @@
 //! |    8 | a user (name) and a `SessionImage`  | as those of type 2 |
 //! |    9 | a `HorizonImage`                    | by name            |
 //!
-//! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys. The head has the numbers of sessions and keys and the digest of the state, so a truncated or changed
-//! image is recognised.
+//! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys.
+//! The head has the numbers of sessions and keys and the digest of the state, so a truncated or
+//! changed image is recognised.
 //!
-//! A later level may add fields at the end of the head, and types of records, as level 2 did with leases and locks.
-//! An older program ignores such fields, and refuses the image because of the level in its head, before it meets such a record.
+//! A later level may add fields at the end of the head, and types of records, as level 2 did with
+//! leases and locks. An older program ignores such fields, and refuses the image because of the
+//! level in its head, before it meets such a record.
 
 use byteorder::{ByteOrder, LE};
 use raft::{DiskId, Index, NodeId, Start};
 
 use crate::client::Written;
-use crate::codec::{Address, DecodeError, Field, Later, Name, Reader, Rest, Trailing, decode, decode_start, read_list, write_list};
+use crate::codec::{
+    Address, DecodeError, Field, Later, Name, Reader, Rest, Trailing, decode, decode_start,
+    read_list, write_list,
+};
 use crate::command::lease::LeaseId;
 use crate::command::user::{Holder, User};
 use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
@@ -64,7 +70,8 @@ encoded! {
     pub struct RemovedImage {
         /// The names of the last members that were removed and not added again, the latest last.
         pub names: Vec<String> as Vec<Name>,
-        /// The [origin](crate::Origin) of the cluster, once the member that it was taken from is removed.
+        /// The [origin](crate::Origin) of the cluster, once the member that it was taken from is
+        /// removed.
         pub origin: Option<u64> as Later<Option<u64>>,
     }
 
@@ -239,7 +246,10 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         2 => Record::Session(String::new(), decode(body)?),
         8 => {
             let mut reader = Reader::new(body);
-            Record::Session(Name::read(&mut reader, "user")?, SessionImage::read(&mut reader, "session")?)
+            Record::Session(
+                Name::read(&mut reader, "user")?,
+                SessionImage::read(&mut reader, "session")?,
+            )
         }
         9 => Record::Horizon(decode(body)?),
         3 => Record::Key(None, decode(body)?),
@@ -248,21 +258,29 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         7 => Record::User(decode(body)?),
         _ => {
             let mut reader = Reader::new(body);
-            Record::Key(Some(LeaseId::read(&mut reader, "lease")?), KeyImage::read(&mut reader, "key")?)
+            Record::Key(
+                Some(LeaseId::read(&mut reader, "lease")?),
+                KeyImage::read(&mut reader, "key")?,
+            )
         }
     };
     Ok(Some((record, RECORD_HEADER_LEN + body.len())))
 }
 
-/// How many bytes are missing from the header of the record at the start of `bytes`, or else from its body. 0 if it is complete.
+/// How many bytes are missing from the header of the record at the start of `bytes`, or else from
+/// its body. 0 if it is complete.
 pub fn missing_len(bytes: &[u8]) -> usize {
-    let body_len = bytes.first_chunk::<RECORD_HEADER_LEN>().map_or(0, |&[_, len @ ..]| u32::from_le_bytes(len) as usize);
+    let body_len = bytes
+        .first_chunk::<RECORD_HEADER_LEN>()
+        .map_or(0, |&[_, len @ ..]| u32::from_le_bytes(len) as usize);
     body_len.saturating_add(RECORD_HEADER_LEN).saturating_sub(bytes.len())
 }
 
-/// A fast path for the most common record, a key without a lease: it avoids moving a large [`Record`].
+/// A fast path for the most common record, a key without a lease: it avoids moving a large
+/// [`Record`].
 ///
-/// Returns `None` for any other bytes, including incomplete or invalid ones. Pass those to [`decode_record`].
+/// Returns `None` for any other bytes, including incomplete or invalid ones. Pass those to
+/// [`decode_record`].
 #[inline(always)]
 pub fn decode_unleased_key(bytes: &[u8]) -> Option<(KeyImage<'_>, usize)> {
     let Ok(Some((3, body))) = type_and_body(bytes) else { return None };
@@ -276,21 +294,31 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
         return Ok(None);
     }
     let mut header = Reader::new(bytes);
-    let (code, len) = (header.u8("record type")?, u32::read(&mut header, "record length")? as usize);
+    let (code, len) =
+        (header.u8("record type")?, u32::read(&mut header, "record length")? as usize);
     if !(1..=9).contains(&code) {
         return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
     }
     if len > RECORD_LEN_MAX {
-        return Err(DecodeError::TooLong { what: "record length", offset: 1, found: len, max: RECORD_LEN_MAX });
+        return Err(DecodeError::TooLong {
+            what: "record length",
+            offset: 1,
+            found: len,
+            max: RECORD_LEN_MAX,
+        });
     }
     Ok(header.rest().get(..len).map(|body| (code, body)))
 }
 
-/// The members with their announcements. An announcement has no node id here, and the address for peers only if it differs from the member's.
+/// The members with their announcements. An announcement has no node id here, and the address for
+/// peers only if it differs from the member's.
 struct Members;
 
 impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
-    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Vec<(Member, Option<Announce>)>, DecodeError> {
+    fn read(
+        reader: &mut Reader<'_>,
+        what: &'static str,
+    ) -> Result<Vec<(Member, Option<Announce>)>, DecodeError> {
         let mut last = NodeId(0);
         read_list(reader, what, |reader| {
             let member = Member::read_next(reader, &mut last)?;
@@ -301,7 +329,8 @@ impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
                 node: member.id,
                 disk_id: DiskId::read(reader, "disk_id")?,
                 client_addr: Address::read(reader, "client_addr")?,
-                peer_addr: Option::<Address>::read(reader, "announced peer_addr")?.unwrap_or_else(|| member.peer_addr.clone()),
+                peer_addr: Option::<Address>::read(reader, "announced peer_addr")?
+                    .unwrap_or_else(|| member.peer_addr.clone()),
                 level: u16::read(reader, "level")?,
                 start: Start::read(reader, "start")?,
                 refused_start: Option::<Start>::read(reader, "refused_start")?,
@@ -314,10 +343,22 @@ impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
         write_list(members, out, |(member, announced), out| {
             Member::write(member, out);
             bool::write(&announced.is_some(), out);
-            if let Some(Announce { node: _, disk_id, client_addr, peer_addr, level, start, refused_start }) = announced {
+            if let Some(Announce {
+                node: _,
+                disk_id,
+                client_addr,
+                peer_addr,
+                level,
+                start,
+                refused_start,
+            }) = announced
+            {
                 DiskId::write(disk_id, out);
                 Address::write(client_addr, out);
-                Option::<Address>::write(&(*peer_addr != member.peer_addr).then(|| peer_addr.clone()), out);
+                Option::<Address>::write(
+                    &(*peer_addr != member.peer_addr).then(|| peer_addr.clone()),
+                    out,
+                );
                 u16::write(level, out);
                 Start::write(start, out);
                 Option::<Start>::write(refused_start, out);
@@ -354,7 +395,11 @@ impl<'a> Field<'a, &'a [u8]> for Key {
         let offset = reader.offset();
         let key = <&[u8]>::read(reader, what)?;
         let is_valid = validate_key(key).is_ok();
-        if is_valid { Ok(key) } else { Err(DecodeError::TooLong { what, offset, found: key.len(), max: KEY_LEN_MAX }) }
+        if is_valid {
+            Ok(key)
+        } else {
+            Err(DecodeError::TooLong { what, offset, found: key.len(), max: KEY_LEN_MAX })
+        }
     }
 
     fn write(key: &&'a [u8], out: &mut Vec<u8>) {
@@ -373,7 +418,12 @@ mod tests {
     use crate::hex::hex;
 
     fn head() -> ImageHead {
-        let member = |id: u64| Member { id: NodeId(id), name: format!("n{id}"), peer_addr: format!("h{id}:1"), role: MemberRole::Voter };
+        let member = |id: u64| Member {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            peer_addr: format!("h{id}:1"),
+            role: MemberRole::Voter,
+        };
         let announce = |id: u64, peer_addr: &str| Announce {
             node: NodeId(id),
             disk_id: DiskId(0x10 + u128::from(id)),
@@ -383,7 +433,11 @@ mod tests {
             start: Start { number: 3, incarnation: Incarnation(4) },
             refused_start: None,
         };
-        let members = vec![(member(1), Some(announce(1, "h1:1"))), (member(2), Some(announce(2, "x:9"))), (member(3), None)];
+        let members = vec![
+            (member(1), Some(announce(1, "h1:1"))),
+            (member(2), Some(announce(2, "x:9"))),
+            (member(3), None),
+        ];
         ImageHead {
             digest: 7,
             horizon: Index(5),
@@ -408,7 +462,8 @@ mod tests {
         }
     }
 
-    const KEY: KeyImage<'static> = KeyImage { key: b"k", value: b"val", version: 3, modified: Index(9) };
+    const KEY: KeyImage<'static> =
+        KeyImage { key: b"k", value: b"val", version: 3, modified: Index(9) };
 
     const LEASE: LeaseImage = LeaseImage {
         id: LeaseId(std::num::NonZeroU64::new(8).unwrap()),
@@ -427,26 +482,44 @@ mod tests {
         KEY.encode(None, &mut k);
         assert_eq!(
             h,
-            hex("01 c1000000 03 0700000000000000 0500000000000000 0600000000000000 0100000000000000 0100000000000000 \
-                 0100 0500 302e322e30 00 01 0300 \
-                 0100000000000000 01 0200 6e31 0400 68313a31 01 11000000000000000000000000000000 0300 633a32 00 0100 03000000 0400000000000000 00 \
-                 0200000000000000 01 0200 6e32 0400 68323a31 01 12000000000000000000000000000000 0300 633a32 01 0300 783a39 0100 03000000 0400000000000000 00 \
-                 0300000000000000 01 0200 6e33 0400 68333a31 00")
+            hex("01 c1000000 03 0700000000000000 0500000000000000 0600000000000000 \
+                 0100000000000000 0100000000000000 0100 0500 302e322e30 00 01 0300 \
+                 0100000000000000 01 0200 6e31 0400 68313a31 01 11000000000000000000000000000000 \
+                 0300 633a32 00 0100 03000000 0400000000000000 00 0200000000000000 01 0200 6e32 \
+                 0400 68323a31 01 12000000000000000000000000000000 0300 633a32 01 0300 783a39 \
+                 0100 03000000 0400000000000000 00 0300000000000000 01 0200 6e33 0400 68333a31 00")
         );
         assert_eq!(
             s,
-            hex("02 41000000 01000000000000000000000000000000 0900000000000000 e803000000000000 0200000000000000 \
-                 0200000000000000 04 0300000000000000 0900000000000000")
+            hex("02 41000000 01000000000000000000000000000000 0900000000000000 e803000000000000 \
+                 0200000000000000 0200000000000000 04 0300000000000000 0900000000000000")
         );
         assert_eq!(k, hex("03 18000000 0300000000000000 0900000000000000 01000000 6b 76616c"));
         k.clear();
         KEY.encode(Some(LEASE.id), &mut k);
-        assert_eq!(k, hex("05 20000000 0800000000000000 0300000000000000 0900000000000000 01000000 6b 76616c"));
+        assert_eq!(
+            k,
+            hex(
+                "05 20000000 0800000000000000 0300000000000000 0900000000000000 01000000 6b 76616c"
+            )
+        );
         k.clear();
         LEASE.encode(&mut k);
-        assert_eq!(k, hex("04 21000000 0800000000000000 0500000000000000 0600000000000000 0900000000000000 01"));
+        assert_eq!(
+            k,
+            hex("04 21000000 0800000000000000 0500000000000000 0600000000000000 0900000000000000 \
+                 01")
+        );
         k.clear();
-        ClaimImage { token: Index(7), lease: LEASE.id, shared: true, cache: false, name: b"k", holder: Holder::default() }.encode(&mut k);
+        ClaimImage {
+            token: Index(7),
+            lease: LEASE.id,
+            shared: true,
+            cache: false,
+            name: b"k",
+            holder: Holder::default(),
+        }
+        .encode(&mut k);
         assert_eq!(k, hex("06 17000000 0700000000000000 0800000000000000 01 00 01000000 6b"));
         k.clear();
         let grant = crate::Grant { role: crate::Role::Write, prefix: b"k".to_vec() };
@@ -472,7 +545,12 @@ mod tests {
         }
         assert_eq!(
             found,
-            [Record::Head(head()), Record::Session(String::new(), session()), Record::Lease(LEASE), Record::Key(Some(LEASE.id), KEY)]
+            [
+                Record::Head(head()),
+                Record::Session(String::new(), session()),
+                Record::Lease(LEASE),
+                Record::Key(Some(LEASE.id), KEY)
+            ]
         );
     }
 
@@ -481,10 +559,16 @@ mod tests {
         let mut bytes = Vec::new();
         KEY.encode(None, &mut bytes);
         assert_eq!(decode_unleased_key(&bytes), Some((KEY, bytes.len())));
-        for (at, byte) in (0..bytes.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+        for (at, byte) in (0..bytes.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte)))
+        {
             let changed = [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
             for bytes in [&changed[..at], &changed] {
-                let expected = if let Ok(Some((Record::Key(None, key), len))) = decode_record(bytes) { Some((key, len)) } else { None };
+                let expected = if let Ok(Some((Record::Key(None, key), len))) = decode_record(bytes)
+                {
+                    Some((key, len))
+                } else {
+                    None
+                };
                 assert_eq!(decode_unleased_key(bytes), expected, "{bytes:?}");
             }
         }
@@ -492,14 +576,25 @@ mod tests {
 
     #[test]
     fn invalid_records_are_refused_with_a_reason() {
-        assert!(matches!(decode_record(&[99, 0, 0, 0, 0]), Err(DecodeError::Unknown { what: "record type", .. })));
-        assert!(matches!(decode_record(&[1, 0, 0, 0, 0xff]), Err(DecodeError::TooLong { what: "record length", .. })));
-        assert!(matches!(decode_record(&[1, 1, 0, 0, 0, 1]), Err(DecodeError::ImageVersion { found: 1 })));
+        assert!(matches!(
+            decode_record(&[99, 0, 0, 0, 0]),
+            Err(DecodeError::Unknown { what: "record type", .. })
+        ));
+        assert!(matches!(
+            decode_record(&[1, 0, 0, 0, 0xff]),
+            Err(DecodeError::TooLong { what: "record length", .. })
+        ));
+        assert!(matches!(
+            decode_record(&[1, 1, 0, 0, 0, 1]),
+            Err(DecodeError::ImageVersion { found: 1 })
+        ));
     }
 
     proptest! {
             #[test]
-            fn any_bytes_are_decoded_or_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7) {
+            fn any_bytes_are_decoded_or_refused_without_a_panic(
+                bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7
+            ) {
                 let _ = decode_record(&bytes);
                 let mut framed = vec![code];
                 framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
@@ -515,7 +610,8 @@ mod tests {
                         Record::Claim(claim) => claim.encode(&mut again),
                         Record::User(user) => user.encode(&mut again),
                     }
-                    // An announced address that equals the initial one may be included. Everything else has only one encoding.
+                    // An announced address that equals the initial one may be included. Everything
+                    // else has only one encoding.
                     prop_assert!(again == framed[..len] || code == 1);
                 }
             }

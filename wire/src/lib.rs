@@ -1,7 +1,8 @@
 //! The wire protocol and the payloads of log entries: frames, messages and their encoding.
 //!
-//! This crate does no I/O. It checks a length against its limit before it reserves memory, and a checksum before it reads the data. Invalid input
-//! causes errors, never a panic. Keys, values and entries are borrowed from the read buffer, not copied. The types in `encoded!` define their
+//! This crate does no I/O. It checks a length against its limit before it reserves memory, and a
+//! checksum before it reads the data. Invalid input causes errors, never a panic. Keys, values and
+//! entries are borrowed from the read buffer, not copied. The types in `encoded!` define their
 //! encoding; `docs/reference/protocol.md` shows them as tables, and says what a client must do.
 //!
 //! ```
@@ -49,8 +50,8 @@ pub use client::reasons::{BusyReason, RejectedReason};
 pub use client::status::{MemberStatus, NodeStatus, RoleName};
 pub use client::watch::{Change, ChangeKind, Watch};
 pub use client::{
-    MemberChange, Reply, Request, RequestError, Scan, Value, WriteOutcome, Written, decode_reply, decode_request, encode_reply,
-    encode_request, encode_write_request,
+    MemberChange, Reply, Request, RequestError, Scan, Value, WriteOutcome, Written, decode_reply,
+    decode_request, encode_reply, encode_request, encode_write_request,
 };
 pub use codec::DecodeError;
 pub use command::key::{prefix_end, prefixes_of};
@@ -58,17 +59,22 @@ pub use command::lease::{KeyLease, LeaseId, LeaseOp, LeaseStatus, NewLease};
 pub use command::lock::{ClaimState, LockClaim, LockOp};
 pub use command::owned_op::OwnedOp;
 pub use command::transaction::{Condition, KeyWrite, OwnedTransaction, Transaction};
-pub use command::user::{AccessToken, Author, Credentials, Grant, Holder, Role, TokenHash, User, UserError, UserOp};
+pub use command::user::{
+    AccessToken, Author, Credentials, Grant, Holder, Role, TokenHash, User, UserError, UserOp,
+};
 pub use command::{
-    Announce, CallId, ClusterLevel, Command, Expect, LEVEL_MAX, Member, MemberRole, OWNERS_LEVEL, Op, SessionId, decode_membership,
-    encode_membership, encode_write, validate_key, validate_keys,
+    Announce, CallId, ClusterLevel, Command, Expect, LEVEL_MAX, Member, MemberRole, OWNERS_LEVEL,
+    Op, SessionId, decode_membership, encode_membership, encode_write, validate_key, validate_keys,
 };
 /// The checksum of frames: CRC-32C.
 pub use crc32c::crc32c as checksum;
 pub use frame::kind::Kind;
 pub use frame::{FRAME_HEADER_LEN, Frame, FrameBuffer, FrameError};
 pub use hello::{
-    Hello, Invitation, MemberAddress, Origin, PeerHello, Purpose, Refused, RefusedReason, Welcome, decode_hello, decode_invitation,
-    decode_peer_welcome, decode_welcome, encode_hello, encode_invitation, encode_peer_welcome, encode_refused, encode_welcome,
+    Hello, Invitation, MemberAddress, Origin, PeerHello, Purpose, Refused, RefusedReason, Welcome,
+    decode_hello, decode_invitation, decode_peer_welcome, decode_welcome, encode_hello,
+    encode_invitation, encode_peer_welcome, encode_refused, encode_welcome,
 };
-pub use peer::{PeerFrame, decode_peer, encode_peer, encode_ping, encode_pong, encode_progress, encode_raft};
+pub use peer::{
+    PeerFrame, decode_peer, encode_peer, encode_ping, encode_pong, encode_progress, encode_raft,
+};

@@ -1,13 +1,15 @@
-//! Limits of all input, with their reasons. Those that affect the result of a command are constants of the format, not settings: nodes with different
-//! limits would get different states.
+//! Limits of all input, with their reasons. Those that affect the result of a command are constants
+//! of the format, not settings: nodes with different limits would get different states.
 
 /// Longest key, in bytes. The shortest has 1.
 pub const KEY_LEN_MAX: usize = 64 << 10;
 /// Longest value, in bytes, also after appends.
 pub const VALUE_LEN_MAX: usize = 1 << 20;
-/// Sessions that the state machine keeps. For one more the one that has been idle for longest is evicted.
+/// Sessions that the state machine keeps. For one more the one that has been idle for longest is
+/// evicted.
 pub const SESSIONS_MAX: usize = 65_536;
-/// Calls of one session in flight. A sequence number this far above the lowest unanswered one is refused.
+/// Calls of one session in flight. A sequence number this far above the lowest unanswered one is
+/// refused.
 pub const SESSION_WINDOW: u64 = 64;
 /// Keys in one read, and checks or writes in one transaction.
 pub const KEYS_MAX: usize = 1024;
@@ -15,7 +17,8 @@ pub const KEYS_MAX: usize = 1024;
 pub const KEYS_LEN_MAX: usize = 512 << 10;
 /// All values of one read of several keys, in bytes. With the keys they fit into a frame.
 pub const VALUES_LEN_MAX: usize = 2 << 20;
-/// All changes in one reply to a watch, encoded, in bytes. The largest write fits, with some smaller ones before it.
+/// All changes in one reply to a watch, encoded, in bytes. The largest write fits, with some
+/// smaller ones before it.
 pub const CHANGES_LEN_MAX: usize = 2 << 20;
 /// Checks and writes of a transaction together, encoded, in bytes.
 pub const TRANSACTION_LEN_MAX: usize = 1 << 20;
@@ -23,31 +26,40 @@ pub const TRANSACTION_LEN_MAX: usize = 1 << 20;
 pub const TTL_MS_MIN: u64 = 100;
 /// Longest time of a lease, in milliseconds: ten years. A key that must last longer needs no lease.
 pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
-/// Longest time of a cache without a renewal, in milliseconds. If its client is gone, writes of its keys wait for so long.
+/// Longest time of a cache without a renewal, in milliseconds. If its client is gone, writes of its
+/// keys wait for so long.
 pub const CACHE_TTL_MS_MAX: u64 = 60_000;
 /// Longest prefix of a cache, in bytes. Every write looks for a cache of each length.
 pub const CACHE_PREFIX_LEN_MAX: usize = 256;
-/// Keys and leases that one entry deletes because leases have ended. The next entries delete the rest, so that no write waits for many of them.
+/// Keys and leases that one entry deletes because leases have ended. The next entries delete the
+/// rest, so that no write waits for many of them.
 pub const ENDED_PER_ENTRY_MAX: usize = 128;
 /// Leases in one reply.
 pub const LEASES_PER_PAGE_MAX: usize = 1024;
-/// Longest valid command, in bytes: a cas that expects the longest value and writes one, with its fixed fields.
+/// Longest valid command, in bytes: a cas that expects the longest value and writes one, with its
+/// fixed fields.
 pub const COMMAND_LEN_MAX: usize = KEY_LEN_MAX + 2 * VALUE_LEN_MAX + 2 * NAME_LEN_MAX + 96;
-/// Longest record of a snapshot's content, in bytes: the longest key and value, with fixed fields. Sessions and members are shorter.
+/// Longest record of a snapshot's content, in bytes: the longest key and value, with fixed fields.
+/// Sessions and members are shorter.
 pub const RECORD_LEN_MAX: usize = KEY_LEN_MAX + VALUE_LEN_MAX + 64;
-/// Longest body of a frame, in bytes. It is longer than the longest command, so that a slightly too long one gets a reply instead of a closed
-/// connection. Appends have 1 MiB of entries, or a single larger one.
+/// Longest body of a frame, in bytes. It is longer than the longest command, so that a slightly too
+/// long one gets a reply instead of a closed connection. Appends have 1 MiB of entries, or a single
+/// larger one.
 pub const FRAME_BODY_LEN_MAX: usize = 3 << 20;
-/// Longest part of a snapshot in one frame, in bytes. It is long enough to make the overhead of the frame negligible, and short enough that a link
-/// that transfers one per second is not considered dead.
+/// Longest part of a snapshot in one frame, in bytes. It is long enough to make the overhead of the
+/// frame negligible, and short enough that a link that transfers one per second is not considered
+/// dead.
 pub const SNAPSHOT_CHUNK_LEN_MAX: usize = 256 << 10;
 /// Longest body of the first frame of the side that dials, in bytes.
 pub const HELLO_BODY_LEN_MAX: usize = 16 << 10;
-/// Longest body of the answer, in bytes. A `Welcome` with `MEMBERS_MAX` members needs a fifth of it; later versions may add fields.
+/// Longest body of the answer, in bytes. A `Welcome` with `MEMBERS_MAX` members needs a fifth of
+/// it; later versions may add fields.
 pub const WELCOME_BODY_LEN_MAX: usize = 64 << 10;
-/// Initial size of a connection's read buffer. Reading this many bytes costs about as much as reading a few.
+/// Initial size of a connection's read buffer. Reading this many bytes costs about as much as
+/// reading a few.
 pub const READ_BUFFER_LEN: usize = 16 << 10;
-/// Memory that a read buffer keeps while no bytes are pending, so that a stream of 64 KiB values does not allocate for each.
+/// Memory that a read buffer keeps while no bytes are pending, so that a stream of 64 KiB values
+/// does not allocate for each.
 pub const READ_BUFFER_KEPT_LEN: usize = 128 << 10;
 /// Longest name of a node, in bytes.
 pub const NAME_LEN_MAX: usize = 64;
@@ -61,9 +73,11 @@ pub const MESSAGE_LEN_MAX: usize = 1024;
 pub const TOKEN_LEN_MAX: usize = 256;
 /// Valid tokens of one user.
 pub const TOKENS_MAX: usize = 8;
-/// Stored values that the appends and increments of one transaction change, in bytes. They may have to be read or copied.
+/// Stored values that the appends and increments of one transaction change, in bytes. They may have
+/// to be read or copied.
 pub const CHANGED_VALUES_LEN_MAX: usize = 16 << 20;
-/// All users with their roles, encoded, in bytes. They fit into one reply, and a snapshot copies them at once.
+/// All users with their roles, encoded, in bytes. They fit into one reply, and a snapshot copies
+/// them at once.
 pub const USERS_LEN_MAX: usize = 1 << 20;
 /// Members of a cluster, including learners.
 pub const MEMBERS_MAX: usize = 32;

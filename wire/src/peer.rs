@@ -1,8 +1,9 @@
-//! Messages between nodes: those of Raft, parts of snapshots, digests of the state. `Ping`, `Pong` and `Progress` show that a connection is alive.
+//! Messages between nodes: those of Raft, parts of snapshots, digests of the state. `Ping`, `Pong`
+//! and `Progress` show that a connection is alive.
 
 use raft::{
-    AppendOutcome, DiskId, ENTRY_HEADER_LEN, EntryHeader, EntryHeaderError, EntryId, EntryMeta, Incarnation, Index, Message, NodeId,
-    ReadTag, TERM_AND_INDEX_LIMIT, Term,
+    AppendOutcome, DiskId, ENTRY_HEADER_LEN, EntryHeader, EntryHeaderError, EntryId, EntryMeta,
+    Incarnation, Index, Message, NodeId, ReadTag, TERM_AND_INDEX_LIMIT, Term,
 };
 
 use crate::client::{Reply, Request};
@@ -28,8 +29,9 @@ encoded! {
         Ping = 8,
         /// Answers `Ping`.
         Pong = 9,
-        /// Requests a part of a snapshot, from `offset` on. A follower sends it to its leader on the *control* connection: at the start, after each
-        /// part, and to resume an interrupted transfer.
+        /// Requests a part of a snapshot, from `offset` on. A follower sends it to its leader on
+        /// the *control* connection: at the start, after each part, and to resume an interrupted
+        /// transfer.
         SnapshotFetch {
             /// Identifies the snapshot: the last entry that it covers.
             last: EntryId,
@@ -49,17 +51,20 @@ encoded! {
             /// At most `SNAPSHOT_CHUNK_LEN_MAX` bytes, within `file_len`.
             bytes: &'a [u8] as Rest,
         } = 11,
-        /// The digest of the sender's state after it had applied `index`. Nodes with different digests have diverged.
+        /// The digest of the sender's state after it had applied `index`. Nodes with different
+        /// digests have diverged.
         StateDigest {
             /// The last applied entry.
             index: Index,
             /// The digest of the whole state.
             digest: u64,
         } = 12,
-        /// Part of a long frame has arrived. The side that was dialled sends it once per heartbeat interval: over a slow link an append may take
-        /// longer than an election timeout, and pings and replies wait behind it.
+        /// Part of a long frame has arrived. The side that was dialled sends it once per heartbeat
+        /// interval: over a slow link an append may take longer than an election timeout, and pings
+        /// and replies wait behind it.
         Progress = 13,
-        /// Where a member is, according to the sender. Members send it if there is no leader, or if the log does not have the address yet.
+        /// Where a member is, according to the sender. Members send it if there is no leader, or if
+        /// the log does not have the address yet.
         Moved {
             /// The member.
             node: NodeId,
@@ -70,7 +75,8 @@ encoded! {
             /// Its address for peers.
             peer_addr: String as Address,
         } = 15,
-        /// A client's request that needs the leader, on the *entries* connection. It is never passed on again.
+        /// A client's request that needs the leader, on the *entries* connection. It is never
+        /// passed on again.
         Forward {
             /// Chosen by the follower.
             id: u64,
@@ -154,14 +160,21 @@ impl PeerFrame<'_> {
     pub fn highest_term(&self) -> Term {
         match self {
             PeerFrame::Raft { message, .. } => message.highest().0,
-            PeerFrame::SnapshotFetch { last, .. } | PeerFrame::SnapshotChunk { last, .. } => last.term,
-            PeerFrame::Ping | PeerFrame::Pong | PeerFrame::Progress | PeerFrame::StateDigest { .. } | PeerFrame::Moved { .. } => Term(0),
+            PeerFrame::SnapshotFetch { last, .. } | PeerFrame::SnapshotChunk { last, .. } => {
+                last.term
+            }
+            PeerFrame::Ping
+            | PeerFrame::Pong
+            | PeerFrame::Progress
+            | PeerFrame::StateDigest { .. }
+            | PeerFrame::Moved { .. } => Term(0),
             PeerFrame::Forward { .. } | PeerFrame::ForwardReply { .. } => Term(0),
         }
     }
 }
 
-/// Appends the frame of a Raft message. `entries` are the encoded entries of an `Append`; otherwise empty.
+/// Appends the frame of a Raft message. `entries` are the encoded entries of an `Append`; otherwise
+/// empty.
 pub fn encode_raft(message: &Message, entries: &[u8], out: &mut Vec<u8>) {
     let entries_len = match message {
         Message::Append { entries, .. } => entries.iter().map(EntryMeta::encoded_len).sum(),
@@ -189,7 +202,8 @@ pub fn encode_progress(out: &mut Vec<u8>) {
     encode_peer(&PeerFrame::Progress, out);
 }
 
-/// Appends the frame. Panics if a chunk is too long or not within its file, which is a bug of the caller.
+/// Appends the frame. Panics if a chunk is too long or not within its file, which is a bug of the
+/// caller.
 pub fn encode_peer(frame: &PeerFrame<'_>, out: &mut Vec<u8>) {
     match frame {
         PeerFrame::Raft { message, entries } => return encode_raft(message, entries, out),
@@ -199,7 +213,11 @@ pub fn encode_peer(frame: &PeerFrame<'_>, out: &mut Vec<u8>) {
                 "a chunk of {} bytes, at most {SNAPSHOT_CHUNK_LEN_MAX} are allowed",
                 bytes.len()
             );
-            assert!(is_within(*file_len, *offset, bytes), "{} bytes from {offset} on, in a file of {file_len}", bytes.len());
+            assert!(
+                is_within(*file_len, *offset, bytes),
+                "{} bytes from {offset} on, in a file of {file_len}",
+                bytes.len()
+            );
         }
         _ => {}
     }
@@ -210,7 +228,8 @@ pub fn encode_peer(frame: &PeerFrame<'_>, out: &mut Vec<u8>) {
 pub fn decode_peer(frame: Frame<'_>) -> Result<PeerFrame<'_>, DecodeError> {
     let mut reader = Reader::new(frame.body);
     let wrong_kind = DecodeError::WrongKind { expected: Kind::Raft, found: frame.kind };
-    let mut peer_frame = PeerFrame::read_variant(frame.kind as u8, &mut reader)?.ok_or(wrong_kind)?;
+    let mut peer_frame =
+        PeerFrame::read_variant(frame.kind as u8, &mut reader)?.ok_or(wrong_kind)?;
     if frame.kind != Kind::ForwardReply {
         reader.finish()?; // a later version may add fields to a reply
     }
@@ -228,10 +247,19 @@ pub fn decode_peer(frame: Frame<'_>) -> Result<PeerFrame<'_>, DecodeError> {
         PeerFrame::SnapshotChunk { file_len, offset, bytes, .. } => {
             let bytes_at = frame.body.len() - bytes.len();
             if bytes.len() > SNAPSHOT_CHUNK_LEN_MAX {
-                return Err(DecodeError::TooLong { what: "bytes", offset: bytes_at, found: bytes.len(), max: SNAPSHOT_CHUNK_LEN_MAX });
+                return Err(DecodeError::TooLong {
+                    what: "bytes",
+                    offset: bytes_at,
+                    found: bytes.len(),
+                    max: SNAPSHOT_CHUNK_LEN_MAX,
+                });
             }
             if !is_within(*file_len, *offset, bytes) {
-                return Err(DecodeError::OutOfRange { what: "offset", offset: bytes_at - size_of_val(offset), found: *offset });
+                return Err(DecodeError::OutOfRange {
+                    what: "offset",
+                    offset: bytes_at - size_of_val(offset),
+                    found: *offset,
+                });
             }
         }
         _ => {}
@@ -245,7 +273,13 @@ fn is_within(file_len: u64, offset: u64, bytes: &[u8]) -> bool {
 }
 
 /// The metadata of the entries in `bytes`, which begin at offset `base` of the frame's body.
-fn read_entries(bytes: &[u8], base: usize, prev: Index, prev_term: Term, leader_term: Term) -> Result<Vec<EntryMeta>, DecodeError> {
+fn read_entries(
+    bytes: &[u8],
+    base: usize,
+    prev: Index,
+    prev_term: Term,
+    leader_term: Term,
+) -> Result<Vec<EntryMeta>, DecodeError> {
     let mut metas = Vec::new();
     let (mut index, mut last_term) = (prev, prev_term);
     let mut rest = bytes;
@@ -253,18 +287,29 @@ fn read_entries(bytes: &[u8], base: usize, prev: Index, prev_term: Term, leader_
         let offset = base + bytes.len() - rest.len();
         let header = EntryHeader::decode(rest).map_err(|error| match error {
             EntryHeaderError::Short => DecodeError::Truncated { what: "entry header", offset },
-            EntryHeaderError::Kind(code) => DecodeError::Unknown { what: "entry kind", offset: offset + 20, found: code.into() },
-            EntryHeaderError::Padding => DecodeError::OutOfRange { what: "entry padding", offset: offset + 21, found: 1 },
+            EntryHeaderError::Kind(code) => {
+                DecodeError::Unknown { what: "entry kind", offset: offset + 20, found: code.into() }
+            }
+            EntryHeaderError::Padding => {
+                DecodeError::OutOfRange { what: "entry padding", offset: offset + 21, found: 1 }
+            }
         })?;
         if header.term < last_term || header.term > leader_term {
-            return Err(DecodeError::OutOfRange { what: "entry term", offset, found: header.term.0 });
+            return Err(DecodeError::OutOfRange {
+                what: "entry term",
+                offset,
+                found: header.term.0,
+            });
         }
         index = index.next();
         if index.0 >= TERM_AND_INDEX_LIMIT {
             return Err(DecodeError::OutOfRange { what: "entry index", offset, found: index.0 });
         }
         let meta = header.meta(index);
-        rest = rest.get(meta.encoded_len()..).ok_or(DecodeError::Truncated { what: "entry payload", offset: offset + ENTRY_HEADER_LEN })?;
+        rest = rest.get(meta.encoded_len()..).ok_or(DecodeError::Truncated {
+            what: "entry payload",
+            offset: offset + ENTRY_HEADER_LEN,
+        })?;
         last_term = header.term;
         metas.push(meta);
     }
@@ -299,23 +344,60 @@ mod tests {
         let last = "0403000000000000 0500000000000000";
         pinned(Message::PreVote { term, last_log_index, last_log_term }, &format!("01 {t} {last}"));
         pinned(Message::PreVoteReply { term, vote_granted: true }, &format!("02 {t} 01"));
-        pinned(Message::RequestVote { term, last_log_index, last_log_term, transfer: false }, &format!("03 {t} {last} 00"));
-        pinned(Message::RequestVote { term, last_log_index, last_log_term, transfer: true }, &format!("03 {t} {last} 01"));
+        pinned(
+            Message::RequestVote { term, last_log_index, last_log_term, transfer: false },
+            &format!("03 {t} {last} 00"),
+        );
+        pinned(
+            Message::RequestVote { term, last_log_index, last_log_term, transfer: true },
+            &format!("03 {t} {last} 01"),
+        );
         pinned(Message::RequestVoteReply { term, vote_granted: false }, &format!("04 {t} 00"));
         let (prev_log_index, prev_log_term, leader_commit) = (Index(6), Term(5), Index(0x07));
-        let probe = Message::Append { term, prev_log_index, prev_log_term, leader_commit, entries: Vec::new() };
+        let probe = Message::Append {
+            term,
+            prev_log_index,
+            prev_log_term,
+            leader_commit,
+            entries: Vec::new(),
+        };
         pinned(probe, &format!("05 {t} 0600000000000000 0500000000000000 0700000000000000"));
         let accepted = AppendOutcome::Accepted { match_index: Index(8) };
-        pinned(Message::AppendReply { term, outcome: accepted }, &format!("06 {t} 01 0800000000000000"));
-        let rejected = AppendOutcome::Rejected { prev_log_index: Index(9), hint_index: Index(4), hint_term: Term(3) };
-        pinned(Message::AppendReply { term, outcome: rejected }, &format!("06 {t} 02 0900000000000000 0400000000000000 0300000000000000"));
-        pinned(Message::Heartbeat { term, leader_commit, read_tag: None }, &format!("07 {t} 0700000000000000 00"));
-        pinned(Message::Heartbeat { term, leader_commit, read_tag: Some(TAG) }, &format!("07 {t} 0700000000000000 01 {TAG_BYTES}"));
-        pinned(Message::HeartbeatReply { term, read_tag: None, disk_full: true }, &format!("08 {t} 00 01"));
-        pinned(Message::HeartbeatReply { term, read_tag: Some(TAG), disk_full: false }, &format!("08 {t} 01 {TAG_BYTES} 00"));
+        pinned(
+            Message::AppendReply { term, outcome: accepted },
+            &format!("06 {t} 01 0800000000000000"),
+        );
+        let rejected = AppendOutcome::Rejected {
+            prev_log_index: Index(9),
+            hint_index: Index(4),
+            hint_term: Term(3),
+        };
+        pinned(
+            Message::AppendReply { term, outcome: rejected },
+            &format!("06 {t} 02 0900000000000000 0400000000000000 0300000000000000"),
+        );
+        pinned(
+            Message::Heartbeat { term, leader_commit, read_tag: None },
+            &format!("07 {t} 0700000000000000 00"),
+        );
+        pinned(
+            Message::Heartbeat { term, leader_commit, read_tag: Some(TAG) },
+            &format!("07 {t} 0700000000000000 01 {TAG_BYTES}"),
+        );
+        pinned(
+            Message::HeartbeatReply { term, read_tag: None, disk_full: true },
+            &format!("08 {t} 00 01"),
+        );
+        pinned(
+            Message::HeartbeatReply { term, read_tag: Some(TAG), disk_full: false },
+            &format!("08 {t} 01 {TAG_BYTES} 00"),
+        );
         pinned(Message::ReadIndex { term, tag: TAG }, &format!("09 {t} {TAG_BYTES}"));
         let index = Index(0x0a);
-        pinned(Message::ReadIndexReply { term, tag: TAG, index }, &format!("0a {t} {TAG_BYTES} 0a00000000000000"));
+        pinned(
+            Message::ReadIndexReply { term, tag: TAG, index },
+            &format!("0a {t} {TAG_BYTES} 0a00000000000000"),
+        );
         let last_included = EntryId { index: last_log_index, term: last_log_term };
         pinned(Message::InstallSnapshot { term, last_included }, &format!("0b {t} {last}"));
         pinned(Message::TimeoutNow { term }, &format!("0c {t}"));
@@ -335,14 +417,28 @@ mod tests {
     #[test]
     fn bytes_of_snapshots_and_digests_are_fixed_for_ever() {
         pinned_frame(
-            PeerFrame::Moved { node: NodeId(2), disk_id: DiskId(4), start_number: 3, peer_addr: "p:22".into() },
+            PeerFrame::Moved {
+                node: NodeId(2),
+                disk_id: DiskId(4),
+                start_number: 3,
+                peer_addr: "p:22".into(),
+            },
             Kind::Moved,
             "0200000000000000 04000000000000000000000000000000 03000000 0400 703a3232",
         );
         let fetch = PeerFrame::SnapshotFetch { last: LAST, offset: 0x0607, damaged: true };
         pinned_frame(fetch, Kind::SnapshotFetch, &format!("{LAST_BYTES} 0706000000000000 01"));
-        let chunk = PeerFrame::SnapshotChunk { last: LAST, file_len: 0x0a09, offset: 0x0607, bytes: b"abc" };
-        pinned_frame(chunk, Kind::SnapshotChunk, &format!("{LAST_BYTES} 090a000000000000 0706000000000000 616263"));
+        let chunk = PeerFrame::SnapshotChunk {
+            last: LAST,
+            file_len: 0x0a09,
+            offset: 0x0607,
+            bytes: b"abc",
+        };
+        pinned_frame(
+            chunk,
+            Kind::SnapshotChunk,
+            &format!("{LAST_BYTES} 090a000000000000 0706000000000000 616263"),
+        );
         let digest = PeerFrame::StateDigest { index: Index(0x0400), digest: 0x8877_6655_4433_2211 };
         pinned_frame(digest, Kind::StateDigest, "0004000000000000 1122334455667788");
     }
@@ -356,11 +452,20 @@ mod tests {
         };
         assert_eq!(chunk(u64::MAX, 0, SNAPSHOT_CHUNK_LEN_MAX), Ok(()));
         let (found, max) = (SNAPSHOT_CHUNK_LEN_MAX + 1, SNAPSHOT_CHUNK_LEN_MAX);
-        assert_eq!(chunk(u64::MAX, 0, found), Err(DecodeError::TooLong { what: "bytes", offset: 32, found, max }));
+        assert_eq!(
+            chunk(u64::MAX, 0, found),
+            Err(DecodeError::TooLong { what: "bytes", offset: 32, found, max })
+        );
         assert_eq!((chunk(10, 7, 3), chunk(10, 10, 0), chunk(0, 0, 0)), (Ok(()), Ok(()), Ok(())));
-        for (file_len, offset, count) in [(10, 8, 3), (10, 11, 0), (10, u64::MAX, 2), (u64::MAX, u64::MAX, 1)] {
+        for (file_len, offset, count) in
+            [(10, 8, 3), (10, 11, 0), (10, u64::MAX, 2), (u64::MAX, u64::MAX, 1)]
+        {
             let error = DecodeError::OutOfRange { what: "offset", offset: 24, found: offset };
-            assert_eq!(chunk(file_len, offset, count), Err(error), "{count} from {offset} on, in {file_len}");
+            assert_eq!(
+                chunk(file_len, offset, count),
+                Err(error),
+                "{count} from {offset} on, in {file_len}"
+            );
         }
     }
 
@@ -369,11 +474,18 @@ mod tests {
         for (kind, len) in [(Kind::SnapshotFetch, 25), (Kind::StateDigest, 16)] {
             for count in 0..30 {
                 let body = vec![0; count];
-                assert_eq!(decode_peer(Frame { kind, body: &body }).is_ok(), count == len, "{kind:?} of {count}");
+                assert_eq!(
+                    decode_peer(Frame { kind, body: &body }).is_ok(),
+                    count == len,
+                    "{kind:?} of {count}"
+                );
             }
         }
         for count in 0..32 {
-            assert!(decode_peer(Frame { kind: Kind::SnapshotChunk, body: &vec![0; count] }).is_err(), "a chunk of {count}");
+            assert!(
+                decode_peer(Frame { kind: Kind::SnapshotChunk, body: &vec![0; count] }).is_err(),
+                "a chunk of {count}"
+            );
         }
         for (kind, field) in [
             (Kind::SnapshotFetch, 7), // last included index, then its term
@@ -389,11 +501,18 @@ mod tests {
             };
             let mut body = vec![0; len];
             body[field] = 1; // 2^56
-            assert!(matches!(decode_peer(Frame { kind, body: &body }), Err(DecodeError::OutOfRange { .. })), "{kind:?} {field}");
+            assert!(
+                matches!(
+                    decode_peer(Frame { kind, body: &body }),
+                    Err(DecodeError::OutOfRange { .. })
+                ),
+                "{kind:?} {field}"
+            );
         }
     }
 
-    const APPEND_HEAD: &str = "05 0400000000000000 0600000000000000 0200000000000000 0500000000000000";
+    const APPEND_HEAD: &str =
+        "05 0400000000000000 0600000000000000 0200000000000000 0500000000000000";
     const NO_OP: &str = "0300000000000000 1122000000000000 00000000 02 000000";
     const COMMAND: &str = "0400000000000000 1122000000000000 03000000 01 000000 616263";
 
@@ -403,8 +522,13 @@ mod tests {
             EntryMeta { index: Index(7), term: Term(3), payload_len: 0, kind: EntryKind::NoOp },
             EntryMeta { index: Index(8), term: Term(4), payload_len: 3, kind: EntryKind::Command },
         ];
-        let message =
-            Message::Append { term: Term(4), prev_log_index: Index(6), prev_log_term: Term(2), leader_commit: Index(5), entries: metas };
+        let message = Message::Append {
+            term: Term(4),
+            prev_log_index: Index(6),
+            prev_log_term: Term(2),
+            leader_commit: Index(5),
+            entries: metas,
+        };
         let entries = hex(&format!("{NO_OP} {COMMAND}"));
         let mut out = Vec::new();
         encode_raft(&message, &entries, &mut out);
@@ -422,26 +546,41 @@ mod tests {
         }
         let error = DecodeError::Truncated { what: "entry payload", offset: 33 + 24 + 24 };
         assert_eq!(decode(&body[..body.len() - 1]), Err(error));
-        assert_eq!(decode(&[body.as_slice(), &[0]].concat()), Err(DecodeError::Truncated { what: "entry header", offset: body.len() }));
+        assert_eq!(
+            decode(&[body.as_slice(), &[0]].concat()),
+            Err(DecodeError::Truncated { what: "entry header", offset: body.len() })
+        );
 
         let mut unknown_kind = body.clone();
         unknown_kind[33 + 20] = 4;
-        assert_eq!(decode(&unknown_kind), Err(DecodeError::Unknown { what: "entry kind", offset: 33 + 20, found: 4 }));
+        assert_eq!(
+            decode(&unknown_kind),
+            Err(DecodeError::Unknown { what: "entry kind", offset: 33 + 20, found: 4 })
+        );
         let mut padded = body.clone();
         padded[33 + 21] = 1;
-        assert_eq!(decode(&padded), Err(DecodeError::OutOfRange { what: "entry padding", offset: 33 + 21, found: 1 }));
+        assert_eq!(
+            decode(&padded),
+            Err(DecodeError::OutOfRange { what: "entry padding", offset: 33 + 21, found: 1 })
+        );
     }
 
     #[test]
     fn entry_terms_never_decrease_and_never_exceed_the_term_of_the_leader() {
         let body = |prev_term: &str, first: &str, second: &str| {
-            let head = format!("05 0400000000000000 0600000000000000 {prev_term}00000000000000 0500000000000000");
-            let entry = |term: &str| format!("{term}00000000000000 1122000000000000 00000000 02 000000");
+            let head = format!(
+                "05 0400000000000000 0600000000000000 {prev_term}00000000000000 0500000000000000"
+            );
+            let entry =
+                |term: &str| format!("{term}00000000000000 1122000000000000 00000000 02 000000");
             hex(&format!("{head} {} {}", entry(first), entry(second)))
         };
-        for (prev_term, first, second, at) in [("03", "02", "04", 33), ("02", "04", "03", 57), ("02", "03", "05", 57)] {
+        for (prev_term, first, second, at) in
+            [("03", "02", "04", 33), ("02", "04", "03", 57), ("02", "03", "05", 57)]
+        {
             let body = body(prev_term, first, second);
-            let error = DecodeError::OutOfRange { what: "entry term", offset: at, found: body[at].into() };
+            let error =
+                DecodeError::OutOfRange { what: "entry term", offset: at, found: body[at].into() };
             assert_eq!(decode(&body), Err(error));
         }
         assert!(decode(&body("03", "03", "04")).is_ok());
@@ -466,11 +605,18 @@ mod tests {
             ("06", 1, "02 0000000000000000 0000000000000000 0000000000000000"),
         ];
         for (code, count, tail) in fields {
-            assert!(decode(&hex(&format!("{code} {} {tail}", most.repeat(count)))).is_ok(), "{code}");
+            assert!(
+                decode(&hex(&format!("{code} {} {tail}", most.repeat(count)))).is_ok(),
+                "{code}"
+            );
             for bad in 0..count {
-                let numbers: String = (0..count).map(|i| if i == bad { over } else { zero }).collect();
+                let numbers: String =
+                    (0..count).map(|i| if i == bad { over } else { zero }).collect();
                 let error = decode(&hex(&format!("{code} {numbers} {tail}"))).unwrap_err();
-                assert!(matches!(error, DecodeError::OutOfRange { found: 0x0100_0000_0000_0000, .. }), "{code} {bad}: {error}");
+                assert!(
+                    matches!(error, DecodeError::OutOfRange { found: 0x0100_0000_0000_0000, .. }),
+                    "{code} {bad}: {error}"
+                );
             }
         }
         for outcome in [
@@ -479,22 +625,38 @@ mod tests {
             format!("02 {zero} {over} {zero}"),
             format!("02 {zero} {zero} {over}"),
         ] {
-            assert!(matches!(decode(&hex(&format!("06 {zero} {outcome}"))), Err(DecodeError::OutOfRange { .. })), "{outcome}");
+            assert!(
+                matches!(
+                    decode(&hex(&format!("06 {zero} {outcome}"))),
+                    Err(DecodeError::OutOfRange { .. })
+                ),
+                "{outcome}"
+            );
         }
         let reply = hex(&format!("0a {zero} {TAG_BYTES} {over}"));
         assert!(matches!(decode(&reply), Err(DecodeError::OutOfRange { what: "index", .. })));
-        let last_index = hex(&format!("05 0400000000000000 {most} 0200000000000000 {zero} {NO_OP}"));
-        assert!(matches!(decode(&last_index), Err(DecodeError::OutOfRange { what: "entry index", .. })));
+        let last_index =
+            hex(&format!("05 0400000000000000 {most} 0200000000000000 {zero} {NO_OP}"));
+        assert!(matches!(
+            decode(&last_index),
+            Err(DecodeError::OutOfRange { what: "entry index", .. })
+        ));
     }
 
     #[test]
     fn an_unknown_message_or_an_extra_byte_is_an_error() {
         for code in [0, 13, 255] {
-            assert_eq!(decode(&[code]), Err(DecodeError::Unknown { what: "message", offset: 0, found: code.into() }));
+            assert_eq!(
+                decode(&[code]),
+                Err(DecodeError::Unknown { what: "message", offset: 0, found: code.into() })
+            );
         }
         let reply = hex("02 0100000000000000 01 00");
         assert_eq!(decode(&reply), Err(DecodeError::TrailingBytes { offset: 10, count: 1 }));
-        assert_eq!(decode(&hex("02 0100000000000000 02")), Err(DecodeError::OutOfRange { what: "vote_granted", offset: 9, found: 2 }));
+        assert_eq!(
+            decode(&hex("02 0100000000000000 02")),
+            Err(DecodeError::OutOfRange { what: "vote_granted", offset: 9, found: 2 })
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Tests that docs/reference/protocol.md agrees with the code: its tables with the types, its numbers with `limits`, and its example with the output of the
-//! encoder. They fail if only one of them is changed, and print the expected text.
+//! Tests that docs/reference/protocol.md agrees with the code: its tables with the types, its
+//! numbers with `limits`, and its example with the output of the encoder. They fail if only one of
+//! them is changed, and print the expected text.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,10 @@ const SOURCES: [(&str, &str, usize); 3] = [
 
 /// `NotLeader`, `client_addr`: "not leader", "client address".
 pub(crate) fn words(name: &str) -> String {
-    let spaced: String = name.chars().flat_map(|c| c.is_uppercase().then_some(' ').into_iter().chain(c.to_lowercase())).collect();
+    let spaced: String = name
+        .chars()
+        .flat_map(|c| c.is_uppercase().then_some(' ').into_iter().chain(c.to_lowercase()))
+        .collect();
     spaced.trim_start().replace("_addr", " address").replace('_', " ")
 }
 
@@ -46,20 +50,36 @@ fn tables<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<Vec<Vec<&'a str>>> {
 
 /// The bytes of a named block.
 fn example(name: &str) -> Vec<u8> {
-    let (_, behind) = DOCUMENT.split_once(&format!("```hex {name}\n")).unwrap_or_else(|| panic!("no block {name:?}"));
+    let (_, behind) = DOCUMENT
+        .split_once(&format!("```hex {name}\n"))
+        .unwrap_or_else(|| panic!("no block {name:?}"));
     hex(behind.split_once("```").expect("a block ends").0)
 }
 
-/// Compares the table of a type with the type, except for the column of meanings. Collects the types that it mentions.
-fn compare<'a, T: Field<'a>>(tables: &[Vec<Vec<&str>>], described: &mut BTreeSet<String>, mentioned: &mut BTreeSet<String>) {
+/// Compares the table of a type with the type, except for the column of meanings. Collects the
+/// types that it mentions.
+fn compare<'a, T: Field<'a>>(
+    tables: &[Vec<Vec<&str>>],
+    described: &mut BTreeSet<String>,
+    mentioned: &mut BTreeSet<String>,
+) {
     let (name, mut expected) = (T::type_name(), T::rows());
     if expected.iter().all(|row| row.last().is_some_and(String::is_empty)) {
         expected.iter_mut().for_each(|row| row.truncate(2)); // a variant without fields
     }
-    let table = tables.iter().find(|table| table[0].contains(&name.as_str())).unwrap_or_else(|| panic!("no table of {name}"));
+    let table = tables
+        .iter()
+        .find(|table| table[0].contains(&name.as_str()))
+        .unwrap_or_else(|| panic!("no table of {name}"));
     let found: Vec<_> = table[1..].iter().map(|row| row[1..=expected[0].len()].to_vec()).collect();
     assert_eq!(found, expected, "the table of {name}");
-    mentioned.extend(expected.concat().iter().flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(|name| format!("`{name}`")));
+    mentioned.extend(
+        expected
+            .concat()
+            .iter()
+            .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+            .map(|name| format!("`{name}`")),
+    );
     described.insert(name);
 }
 
@@ -106,11 +126,30 @@ fn the_tables_match_the_types() {
         MemberStatus
     );
     compare!(Command<'_>, CallId, Op<'_>, Expect<'_>, Announce, Member);
-    compare!(Transaction<'_>, command::transaction::Check<'_>, Condition<'_>, KeyWrite<'_>, client::WriteError);
+    compare!(
+        Transaction<'_>,
+        command::transaction::Check<'_>,
+        Condition<'_>,
+        KeyWrite<'_>,
+        client::WriteError
+    );
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);
-    compare!(UserOp<'_>, Role, User, Grant, UserError, crate::Credentials, crate::Author<'_>, crate::Holder);
+    compare!(
+        UserOp<'_>,
+        Role,
+        User,
+        Grant,
+        UserError,
+        crate::Credentials,
+        crate::Author<'_>,
+        crate::Holder
+    );
     compare!(PeerFrame<'_>, raft::Message, raft::AppendOutcome, raft::ReadTag, raft::EntryId);
-    assert!(mentioned.is_subset(&described), "types without a table: {:?}", mentioned.difference(&described));
+    assert!(
+        mentioned.is_subset(&described),
+        "types without a table: {:?}",
+        mentioned.difference(&described)
+    );
 }
 
 #[test]
@@ -120,7 +159,10 @@ fn the_other_tables_match_the_module_documentation() {
         let in_module = tables(source.lines().map_while(|line| line.strip_prefix("//!")));
         assert_eq!(in_module.len(), count, "{module}");
         for table in in_module {
-            assert!(in_document.contains(&table), "docs/reference/protocol.md lacks this table of {module}:\n{table:#?}");
+            assert!(
+                in_document.contains(&table),
+                "docs/reference/protocol.md lacks this table of {module}:\n{table:#?}"
+            );
         }
     }
 }
@@ -130,8 +172,15 @@ fn the_limits_match_the_code() {
     let source = include_str!("limits.rs");
     let row = |name: &str, value: u64| {
         assert!(source.contains(&format!("pub const {name}: ")), "{name}");
-        let found = DOCUMENT.lines().find(|line| line.starts_with(&format!("| `{name}` "))).unwrap_or_else(|| panic!("no row {name}"));
-        assert_eq!(found.split('|').nth(2).map(str::trim), Some(value.to_string().as_str()), "{name}");
+        let found = DOCUMENT
+            .lines()
+            .find(|line| line.starts_with(&format!("| `{name}` ")))
+            .unwrap_or_else(|| panic!("no row {name}"));
+        assert_eq!(
+            found.split('|').nth(2).map(str::trim),
+            Some(value.to_string().as_str()),
+            "{name}"
+        );
     };
     macro_rules! rows {
         ($($name:ident),*) => { $(row(stringify!($name), limits::$name as u64);)* };
@@ -175,7 +224,11 @@ fn the_example_matches_the_encoder() {
     encode_hello(&Hello::Client { cluster_id: None, token: None }, &mut out);
     assert_eq!(out, example("hello"));
 
-    let member = |id: u64| MemberAddress { id: NodeId(id), name: format!("n{id}"), client_addr: format!("10.0.0.{id}:7117") };
+    let member = |id: u64| MemberAddress {
+        id: NodeId(id),
+        name: format!("n{id}"),
+        client_addr: format!("10.0.0.{id}:7117"),
+    };
     let welcome = Welcome {
         origin: crate::Origin::Known(7),
         cluster_id: ClusterId(0x5c8e_1f0b_7a3d_4926_b1e0_d7c4_938a_2f61),
@@ -203,6 +256,10 @@ fn the_example_matches_the_encoder() {
     assert_eq!(out, example("written"));
 
     out.clear();
-    encode_reply(42, &Reply::NotLeader { leader: Some(NodeId(2)), client_addr: "10.0.0.2:7117".into() }, &mut out);
+    encode_reply(
+        42,
+        &Reply::NotLeader { leader: Some(NodeId(2)), client_addr: "10.0.0.2:7117".into() },
+        &mut out,
+    );
     assert_eq!(out, example("not leader"));
 }

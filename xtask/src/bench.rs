@@ -15,14 +15,21 @@ pub(crate) fn build(args: &[&str]) -> Result<Command> {
     shell::run(bench_cargo("build").arg("--release"))?;
     let mut bench = Command::new(target_dir().join("bench/release/bench"));
     if !["--programs", "--help", "-h"].into_iter().any(has) {
-        // The packages decide the features of dependencies. With those of `simulate` or `install`, their builds are reused.
-        let (profile, packages) =
-            if has("--guard") { ("release", &["-p", "kvnode", "-p", "chaos"][..]) } else { ("dist", install::PACKAGES) };
-        shell::run(cargo().args(["build", "--profile", profile, "--bin", "kvnode"]).args(packages))?;
+        // The packages decide the features of dependencies. With those of `simulate` or `install`,
+        // their builds are reused.
+        let (profile, packages) = if has("--guard") {
+            ("release", &["-p", "kvnode", "-p", "chaos"][..])
+        } else {
+            ("dist", install::PACKAGES)
+        };
+        shell::run(
+            cargo().args(["build", "--profile", profile, "--bin", "kvnode"]).args(packages),
+        )?;
         bench.arg("--programs").arg(target_dir().join(profile));
     }
     bench.args(args.iter().filter(|arg| **arg != "--install"));
-    bench.env("RUST_LIB_BACKTRACE", "0"); // a backtrace for each failed call would slow down the generator
+    // a backtrace for each failed call would slow down the generator
+    bench.env("RUST_LIB_BACKTRACE", "0");
     Ok(bench)
 }
 
@@ -38,6 +45,8 @@ pub(crate) fn lint() -> Result<()> {
 
 fn bench_cargo(job: &str) -> Command {
     let mut command = cargo();
-    command.args([job, "--manifest-path", "tests/bench/Cargo.toml"]).env("CARGO_TARGET_DIR", target_dir().join("bench"));
+    command
+        .args([job, "--manifest-path", "tests/bench/Cargo.toml"])
+        .env("CARGO_TARGET_DIR", target_dir().join("bench"));
     command
 }

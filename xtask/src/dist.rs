@@ -1,5 +1,5 @@
-//! Packs the programs: a `.deb`, and a tarball with the same files for other systems. `dpkg-deb` is on every Debian machine and needs only a directory
-//! with the files, which the tarball needs, too.
+//! Packs the programs: a `.deb`, and a tarball with the same files for other systems. `dpkg-deb` is
+//! on every Debian machine and needs only a directory with the files, which the tarball needs, too.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -22,19 +22,30 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     };
     let files = to.join("files");
     if files.exists() {
-        std::fs::remove_dir_all(&files).with_context(|| format!("cannot remove {}", files.display()))?;
+        std::fs::remove_dir_all(&files)
+            .with_context(|| format!("cannot remove {}", files.display()))?;
     }
     // Those of a test are packed as they are, which takes less than a second.
     let is_test = programs.is_some();
     let programs = programs.map_or_else(build, Ok)?;
     collect(&programs, &files.join("usr"))?;
     if !is_test {
-        write(&files.join("usr/share/doc/kvraft/LICENSES-LIBRARIES"), licences()?.as_bytes(), 0o644)?;
+        write(
+            &files.join("usr/share/doc/kvraft/LICENSES-LIBRARIES"),
+            licences()?.as_bytes(),
+            0o644,
+        )?;
         let name = format!("kvraft-{VERSION}-{}-linux", std::env::consts::ARCH);
         let tarball = to.join(format!("{name}.tar.gz"));
         let mut tar = Command::new("tar");
-        tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file"]).arg(&tarball);
-        shell::run(tar.arg("--directory").arg(&files).arg(format!("--transform=s/^usr/{name}/")).arg("usr"))?;
+        tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file"])
+            .arg(&tarball);
+        shell::run(
+            tar.arg("--directory")
+                .arg(&files)
+                .arg(format!("--transform=s/^usr/{name}/"))
+                .arg("usr"),
+        )?;
     }
     pack_deb(&files, &to, if is_test { "-Znone" } else { "-Zxz" })?;
     std::fs::remove_dir_all(&files)?;
@@ -42,7 +53,8 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Static programs run on every Linux of this architecture, whatever its C library. Returns their directory.
+/// Static programs run on every Linux of this architecture, whatever its C library. Returns their
+/// directory.
 fn build() -> Result<PathBuf> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = cargo();
@@ -55,7 +67,8 @@ fn build() -> Result<PathBuf> {
 /// Puts everything where it belongs below `/usr`, or below `/usr/local`.
 fn collect(programs: &Path, usr: &Path) -> Result<()> {
     let copy = |from: &Path, to: &str, mode: u32| {
-        let bytes = std::fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
+        let bytes =
+            std::fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
         write(&usr.join(to), &bytes, mode)
     };
     for program in PROGRAMS {
@@ -90,21 +103,34 @@ fn pack_deb(files: &Path, to: &Path, compression: &str) -> Result<()> {
     // Where zsh looks for the completions of packages on Debian.
     let zsh = files.join("usr/share/zsh");
     std::fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions"))?;
-    let architecture =
-        shell::output("dpkg", &["--print-architecture"]).context("there is no dpkg here: only Debian and its relatives can make a .deb")?;
+    let architecture = shell::output("dpkg", &["--print-architecture"])
+        .context("there is no dpkg here: only Debian and its relatives can make a .deb")?;
     let architecture = architecture.trim();
-    let size = shell::output("du", &["--summarize", "--block-size=1K", &files.to_string_lossy()]).context("cannot run du")?;
+    let size = shell::output("du", &["--summarize", "--block-size=1K", &files.to_string_lossy()])
+        .context("cannot run du")?;
     let mut control = read("packaging/debian/control")?;
-    for (name, value) in [("@version@", VERSION), ("@architecture@", architecture), ("@kib@", size.split('\t').next().unwrap_or_default())]
-    {
+    for (name, value) in [
+        ("@version@", VERSION),
+        ("@architecture@", architecture),
+        ("@kib@", size.split('\t').next().unwrap_or_default()),
+    ] {
         control = control.replace(name, value);
     }
     write(&files.join("DEBIAN/control"), control.as_bytes(), 0o644)?;
     for script in ["postinst", "prerm", "postrm"] {
-        write(&files.join("DEBIAN").join(script), read(&format!("packaging/debian/{script}"))?.as_bytes(), 0o755)?;
+        write(
+            &files.join("DEBIAN").join(script),
+            read(&format!("packaging/debian/{script}"))?.as_bytes(),
+            0o755,
+        )?;
     }
     let deb = to.join(format!("kvraft_{VERSION}_{architecture}.deb"));
-    shell::run(Command::new("dpkg-deb").args(["--root-owner-group", compression, "--build"]).arg(files).arg(deb))
+    shell::run(
+        Command::new("dpkg-deb")
+            .args(["--root-owner-group", compression, "--build"])
+            .arg(files)
+            .arg(deb),
+    )
 }
 
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
@@ -116,24 +142,51 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     write().with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// The licences of all libraries in the programs, each text once, with the names of those that it is for.
+/// The licences of all libraries in the programs, each text once, with the names of those that it
+/// is for.
 fn licences() -> Result<String> {
     let mut tree = cargo();
-    tree.args(["tree", "--edges", "normal,no-proc-macro", "--prefix", "none", "--format", "{p}|{l}"]);
+    tree.args([
+        "tree",
+        "--edges",
+        "normal,no-proc-macro",
+        "--prefix",
+        "none",
+        "--format",
+        "{p}|{l}",
+    ]);
     tree.args(PROGRAMS.iter().flat_map(|program| ["--package", program]));
     let output = tree.output().context("cannot run cargo tree")?;
-    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")));
+    let home = std::env::var_os("CARGO_HOME")
+        .map(PathBuf::from)
+        .or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")));
     let sources: Vec<PathBuf> =
-        std::fs::read_dir(home.context("HOME is not set")?.join("registry/src"))?.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
+        std::fs::read_dir(home.context("HOME is not set")?.join("registry/src"))?
+            .map(|entry| Ok(entry?.path()))
+            .collect::<Result<_>>()?;
     let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         // Empty between the trees of two programs. Our own packages have a path in brackets.
-        let Some((package, names)) = line.split_once('|').filter(|(package, _)| !package.contains(" (")) else { continue };
+        let Some((package, names)) =
+            line.split_once('|').filter(|(package, _)| !package.contains(" ("))
+        else {
+            continue;
+        };
         let names = names.trim_end_matches(" (*)");
         let directory = package.replace(" v", "-");
-        let files = sources.iter().filter_map(|source| std::fs::read_dir(source.join(&directory)).ok()).flatten().flatten();
-        let is_licence = |name: &str| ["LICEN", "COPYING", "COPYRIGHT", "NOTICE"].iter().any(|word| name.to_uppercase().starts_with(word));
-        let files = files.filter(|file| file.path().is_file() && is_licence(&file.file_name().to_string_lossy()));
+        let files = sources
+            .iter()
+            .filter_map(|source| std::fs::read_dir(source.join(&directory)).ok())
+            .flatten()
+            .flatten();
+        let is_licence = |name: &str| {
+            ["LICEN", "COPYING", "COPYRIGHT", "NOTICE"]
+                .iter()
+                .any(|word| name.to_uppercase().starts_with(word))
+        };
+        let files = files.filter(|file| {
+            file.path().is_file() && is_licence(&file.file_name().to_string_lossy())
+        });
         for text in files.map(|file| std::fs::read_to_string(file.path())) {
             texts.entry(text?).or_default().push(format!("{package} ({names})"));
         }

@@ -7,7 +7,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::shell;
 
-pub(crate) const PACKAGES: &[&str] = &["-p", "kvnode", "-p", "kvcli", "-p", "chaos", "-p", "kvraft-pages"];
+pub(crate) const PACKAGES: &[&str] =
+    &["-p", "kvnode", "-p", "kvcli", "-p", "chaos", "-p", "kvraft-pages"];
 
 pub(crate) fn run(args: &[&str]) -> Result<()> {
     let prefix = match args {
@@ -15,7 +16,8 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
         ["--prefix", prefix] => PathBuf::from(prefix),
         _ => bail!("usage: cargo xtask install [--prefix DIR]"),
     };
-    // As in packages: these take a few minutes longer to build than `--release`, and write about a tenth more per second.
+    // As in packages: these take a few minutes longer to build than `--release`, and write about a
+    // tenth more per second.
     shell::run(crate::cargo().args(["build", "--profile", "dist"]).args(PACKAGES))?;
     let built = crate::target_dir().join("dist");
     let bin = prefix.join("bin");
@@ -23,15 +25,22 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     for program in ["kvnode", "kvcli", "chaos"] {
         // A running program cannot be written to, but it can be replaced.
         let (new, place) = (bin.join(format!(".{program}.new")), bin.join(program));
-        std::fs::copy(built.join(program), &new).with_context(|| format!("cannot write {}", new.display()))?;
-        std::fs::rename(&new, &place).with_context(|| format!("cannot replace {}", place.display()))?;
+        std::fs::copy(built.join(program), &new)
+            .with_context(|| format!("cannot write {}", new.display()))?;
+        std::fs::rename(&new, &place)
+            .with_context(|| format!("cannot replace {}", place.display()))?;
         println!("installed {}", place.display());
     }
     let share = prefix.join("share");
     shell::run(Command::new(built.join("pages")).arg(&share))?;
-    println!("installed their manual pages, and completions for bash, zsh and fish, under {}", share.display());
+    println!(
+        "installed their manual pages, and completions for bash, zsh and fish, under {}",
+        share.display()
+    );
     if !prefix.starts_with("/usr") {
-        println!("zsh looks for completions elsewhere, too, with this line in .zshrc before `compinit`:");
+        println!(
+            "zsh looks for completions elsewhere, too, with this line in .zshrc before `compinit`:"
+        );
         println!("  fpath=({} $fpath)", share.join("zsh/site-functions").display());
     }
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Checks the table of the teaching labs' cases (`tests/lab-cases.tsv`): every case must have its tests and runs, and these must exist.
+//! Checks the table of the teaching labs' cases (`tests/lab-cases.tsv`): every case must have its
+//! tests and runs, and these must exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ struct Case {
     note: String,
 }
 
-/// The tiers in which a case can be tested. Other rows say `later` or `not applicable`, and their note says when or why.
+/// The tiers in which a case can be tested. Other rows say `later` or `not applicable`, and their
+/// note says when or why.
 const TIERS: [&str; 5] = ["script", "unit", "simulation", "real", RUN];
 /// Tested on real processes by `cargo xtask labs ID`, not by a test.
 const RUN: &str = "run";
@@ -26,8 +28,8 @@ pub(crate) fn list() -> Result<()> {
     check()
 }
 
-/// Fails on a test or run that does not exist, a run that is not in the table, a missing or unknown id, and a row that must have a test and has
-/// none.
+/// Fails on a test or run that does not exist, a run that is not in the table, a missing or unknown
+/// id, and a row that must have a test and has none.
 pub(crate) fn check() -> Result<()> {
     let tests = test_names()?;
     let runs = runs()?;
@@ -40,13 +42,18 @@ pub(crate) fn check() -> Result<()> {
         }
         match tier.as_str() {
             "later" | "not applicable" if test == "-" && !note.is_empty() => {}
-            "later" | "not applicable" => wrong.push(format!("{id}: {tier}, but test is not `-` or the note does not say why")),
+            "later" | "not applicable" => wrong
+                .push(format!("{id}: {tier}, but test is not `-` or the note does not say why")),
             known if !TIERS.contains(&known) => wrong.push(format!("{id}: no such tier: {tier}")),
-            RUN if !runs.contains(id) || *test != command(id) => wrong.push(format!("{id}: no such run: {test}")),
+            RUN if !runs.contains(id) || *test != command(id) => {
+                wrong.push(format!("{id}: no such run: {test}"))
+            }
             RUN => {}
             // A script file, or a function marked `#[test]`.
             _ if test.contains('/') && root().join(test).is_file() => {}
-            _ if !tests.contains(test.as_str()) => wrong.push(format!("{id}: no such test: {test}")),
+            _ if !tests.contains(test.as_str()) => {
+                wrong.push(format!("{id}: no such test: {test}"))
+            }
             _ => {}
         }
     }
@@ -61,7 +68,10 @@ pub(crate) fn check() -> Result<()> {
         }
     }
     for id in due_ids() {
-        if seen.get(&id).is_some_and(|tiers| tiers.iter().all(|tier| !TIERS.contains(&tier.as_str()))) {
+        if seen
+            .get(&id)
+            .is_some_and(|tiers| tiers.iter().all(|tier| !TIERS.contains(&tier.as_str())))
+        {
             wrong.push(format!("{id}: must have a test by now"));
         }
     }
@@ -79,15 +89,27 @@ pub(crate) fn check() -> Result<()> {
         wrong.push(format!("{id}: `{}` runs it, and no row says so", command(id)));
     }
     let known: BTreeSet<String> = all_ids().collect();
-    wrong.extend(runs.difference(&known).map(|id| format!("{id}: `{}` runs it, and there is no such case", command(id))));
-    wrong.extend(seen.keys().filter(|id| !known.contains(*id)).map(|id| format!("{id}: no such case")));
+    wrong.extend(
+        runs.difference(&known)
+            .map(|id| format!("{id}: `{}` runs it, and there is no such case", command(id))),
+    );
+    wrong.extend(
+        seen.keys().filter(|id| !known.contains(*id)).map(|id| format!("{id}: no such case")),
+    );
     if !wrong.is_empty() {
         bail!("tests/lab-cases.tsv:\n{}", wrong.join("\n"));
     }
-    let tested = seen.values().filter(|tiers| tiers.iter().any(|tier| TIERS.contains(&tier.as_str()))).count();
+    let tested = seen
+        .values()
+        .filter(|tiers| tiers.iter().any(|tier| TIERS.contains(&tier.as_str())))
+        .count();
     let simulated = seen.values().filter(|tiers| tiers.contains("simulation")).count();
     let real = seen.values().filter(|tiers| tiers.contains("real") || tiers.contains(RUN)).count();
-    println!("labs: {} cases, {tested} of them tested so far, {simulated} in virtual time, {real} on real processes", seen.len());
+    println!(
+        "labs: {} cases, {tested} of them tested so far, {simulated} in virtual time, {real} on \
+         real processes",
+        seen.len()
+    );
     Ok(())
 }
 
@@ -95,7 +117,12 @@ fn table() -> Result<Vec<Case>> {
     let mut cases = Vec::new();
     for (number, line) in read("tests/lab-cases.tsv")?.lines().enumerate() {
         let fields: Vec<&str> = line.split('\t').collect();
-        ensure!(fields.len() == 4, "tests/lab-cases.tsv:{}: {} fields, not id, tier, test, note", number + 1, fields.len());
+        ensure!(
+            fields.len() == 4,
+            "tests/lab-cases.tsv:{}: {} fields, not id, tier, test, note",
+            number + 1,
+            fields.len()
+        );
         let field = |index: usize| fields[index].trim().to_owned();
         if field(0) != "id" {
             cases.push(Case { id: field(0), tier: field(1), test: field(2), note: field(3) });
@@ -108,15 +135,22 @@ fn command(id: &str) -> String {
     format!("cargo xtask labs {id}")
 }
 
-/// The cases of `chaos lab`, read from its source, because building it only for a list would take long.
+/// The cases of `chaos lab`, read from its source, because building it only for a list would take
+/// long.
 pub(crate) fn runs() -> Result<BTreeSet<String>> {
     collect_runs(&read("chaos/src/lab.rs")?)
 }
 
 fn collect_runs(text: &str) -> Result<BTreeSet<String>> {
-    let lines = text.lines().skip_while(|line| !line.starts_with("const CASES: ")).skip(1).take_while(|line| *line != "];");
-    let runs: BTreeSet<String> =
-        lines.filter_map(|line| line.trim().strip_prefix("(\"")?.split_once('"')).map(|(id, _)| id.to_owned()).collect();
+    let lines = text
+        .lines()
+        .skip_while(|line| !line.starts_with("const CASES: "))
+        .skip(1)
+        .take_while(|line| *line != "];");
+    let runs: BTreeSet<String> = lines
+        .filter_map(|line| line.trim().strip_prefix("(\"")?.split_once('"'))
+        .map(|(id, _)| id.to_owned())
+        .collect();
     ensure!(!runs.is_empty(), "chaos/src/lab.rs: no list of cases");
     Ok(runs)
 }
@@ -146,7 +180,10 @@ fn collect_test_names(text: &str, names: &mut BTreeSet<String>) {
     }
 }
 
-fn ids(family: &'static str, numbers: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = String> {
+fn ids(
+    family: &'static str,
+    numbers: std::ops::RangeInclusive<u32>,
+) -> impl Iterator<Item = String> {
     numbers.map(move |number| format!("{family}{number}"))
 }
 
@@ -174,15 +211,22 @@ fn all_ids() -> impl Iterator<Item = String> {
 /// The cases that must have a test.
 fn due_ids() -> impl Iterator<Item = String> {
     let raft = ["R-B2", "R-D1", "R-D2", "R-D4", "R-D6", "R-D7"];
-    let appends = ["K-A1", "K-A2", "K-A3", "K-A5", "K-A9", "K-A10", "K-B1", "K-B2", "K-B3", "K-B4", "K-B5"];
-    let puts = ["M-K1", "M-K2", "M-K3", "M-K8", "M-K9", "M-K14", "M-K15", "M-K16", "M-K17", "M-K18", "M-L1", "M-L2"];
+    let appends =
+        ["K-A1", "K-A2", "K-A3", "K-A5", "K-A9", "K-A10", "K-B1", "K-B2", "K-B3", "K-B4", "K-B5"];
+    let puts = [
+        "M-K1", "M-K2", "M-K3", "M-K8", "M-K9", "M-K14", "M-K15", "M-K16", "M-K17", "M-K18",
+        "M-L1", "M-L2",
+    ];
     let counter = ["M-R1", "M-R2", "M-R5", "M-R6", "M-R7", "M-R8"];
     let scans = ["T-B1", "T-B2", "T-B7", "T-B8", "T-C1", "T-C2", "T-C3"];
     let core = ids("T-", 1..=65).chain(ids("T-", 67..=72)).chain(ids("T-", 74..=79));
-    core.chain(raft.into_iter().chain(appends).chain(puts).chain(counter).chain(scans).map(String::from))
+    core.chain(
+        raft.into_iter().chain(appends).chain(puts).chain(counter).chain(scans).map(String::from),
+    )
 }
 
-/// The cases that must be tested in virtual time with the labs' own values, in addition to other tests.
+/// The cases that must be tested in virtual time with the labs' own values, in addition to other
+/// tests.
 fn simulated_ids() -> impl Iterator<Item = String> {
     let raft = [("R-A", 3), ("R-B", 10), ("R-C", 8), ("R-D", 7)];
     let clients = [("K-A", 14), ("K-B", 9), ("M-R", 8), ("M-K", 22), ("T-B", 11), ("T-C", 6)];
@@ -191,7 +235,9 @@ fn simulated_ids() -> impl Iterator<Item = String> {
 
 /// The cases that must run on real processes, as a test or with `cargo xtask labs`.
 fn real_ids() -> impl Iterator<Item = String> {
-    [("K-A", 14), ("K-B", 9), ("M-R", 8), ("M-K", 22), ("M-L", 4)].into_iter().flat_map(|(family, count)| ids(family, 1..=count))
+    [("K-A", 14), ("K-B", 9), ("M-R", 8), ("M-K", 22), ("M-L", 4)]
+        .into_iter()
+        .flat_map(|(family, count)| ids(family, 1..=count))
 }
 
 #[cfg(test)]
@@ -200,16 +246,21 @@ mod tests {
 
     #[test]
     fn case_ids_are_read_from_the_source() {
-        let text = "const OTHER: [(&str, u8); 1] = [\n    (\"X-1\", 1),\n];\nconst CASES: [(&str, Driver); 2] = [\n    (\"K-A1\", appends(1)),\n    \
-            // why\n    (\"M-L4\", lock(\"x\")),\n];\n    (\"K-A9\", 1),\n";
-        assert_eq!(collect_runs(text).expect("a list").into_iter().collect::<Vec<_>>(), ["K-A1", "M-L4"]);
+        let text = "const OTHER: [(&str, u8); 1] = [\n    (\"X-1\", 1),\n];\nconst CASES: [(&str, \
+                    Driver); 2] = [\n    (\"K-A1\", appends(1)),\n    // why\n    (\"M-L4\", \
+                    lock(\"x\")),\n];\n    (\"K-A9\", 1),\n";
+        assert_eq!(
+            collect_runs(text).expect("a list").into_iter().collect::<Vec<_>>(),
+            ["K-A1", "M-L4"]
+        );
         assert!(collect_runs("no list").is_err());
     }
 
     #[test]
     fn only_functions_marked_as_tests_are_tests() {
         let mut names = BTreeSet::new();
-        let text = "#[test]\n#[expect(x)]\n// why\nfn one() {}\nfn helper() {}\n#[test]\n\nfn two() {}\n#[test]\nuse x;\nfn three() {}";
+        let text = "#[test]\n#[expect(x)]\n// why\nfn one() {}\nfn helper() {}\n#[test]\n\nfn \
+                    two() {}\n#[test]\nuse x;\nfn three() {}";
         collect_test_names(text, &mut names);
         assert_eq!(names.into_iter().collect::<Vec<_>>(), ["one"]);
     }
@@ -219,6 +270,8 @@ mod tests {
         let all: Vec<String> = all_ids().collect();
         let distinct: BTreeSet<&String> = all.iter().collect();
         assert_eq!((all.len(), distinct.len()), (28 + 25 + 34 + 79 + 17 + 32, all.len()));
-        assert!(due_ids().chain(simulated_ids()).chain(real_ids()).all(|id| distinct.contains(&id)));
+        assert!(
+            due_ids().chain(simulated_ids()).chain(real_ids()).all(|id| distinct.contains(&id))
+        );
     }
 }

@@ -15,18 +15,30 @@ pub(crate) fn run() -> Result<()> {
     shell::run(cargo().args(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// Checks that README and manifest name the same minimum version of Rust, and that this machine has it.
+/// Checks that README and manifest name the same minimum version of Rust, and that this machine has
+/// it.
 fn rust_version() -> Result<()> {
     let manifest = read("Cargo.toml")?;
-    let claim = manifest.lines().find_map(|line| line.strip_prefix("rust-version = ")).context("Cargo.toml claims no rust-version")?;
+    let claim = manifest
+        .lines()
+        .find_map(|line| line.strip_prefix("rust-version = "))
+        .context("Cargo.toml claims no rust-version")?;
     let claim = claim.trim_matches('"');
     let version = shell::output("rustc", &["--version"]).context("cannot run rustc --version")?;
-    let version = version.split_whitespace().nth(1).context("rustc --version says nothing")?.to_owned();
-    ensure!(minor(&version)? >= minor(claim)?, "Cargo.toml asks for Rust {claim}, this is {version}");
+    let version =
+        version.split_whitespace().nth(1).context("rustc --version says nothing")?.to_owned();
+    ensure!(
+        minor(&version)? >= minor(claim)?,
+        "Cargo.toml asks for Rust {claim}, this is {version}"
+    );
     if !read("README.md")?.lines().any(|line| line.contains("Rust") && line.contains(claim)) {
         bail!("README.md does not say that it needs Rust {claim}");
     }
-    let proof = if minor(&version)? == minor(claim)? { "proven by this run" } else { "not proven by this run, which uses a newer one" };
+    let proof = if minor(&version)? == minor(claim)? {
+        "proven by this run"
+    } else {
+        "not proven by this run, which uses a newer one"
+    };
     println!("rust-version {claim}: {proof} ({version})");
     Ok(())
 }

@@ -16,7 +16,11 @@ impl<'a> Options<'a> {
 
     pub(crate) fn number(&mut self, name: &str) -> Result<Option<u64>> {
         let Some(at) = self.0.iter().position(|arg| *arg == name) else { return Ok(None) };
-        let number = self.0.get(at + 1).and_then(|word| word.parse().ok()).with_context(|| format!("{name} needs a number"))?;
+        let number = self
+            .0
+            .get(at + 1)
+            .and_then(|word| word.parse().ok())
+            .with_context(|| format!("{name} needs a number"))?;
         self.0.drain(at..at + 2);
         Ok(Some(number))
     }
@@ -48,7 +52,10 @@ mod tests {
     #[test]
     fn options_are_taken_from_any_position() {
         let mut options = Options::new(&["one", "--seed", "7", "--full", "two"]);
-        assert_eq!((options.flag("--full"), options.flag("--install"), options.seed().unwrap()), (true, false, 7));
+        assert_eq!(
+            (options.flag("--full"), options.flag("--install"), options.seed().unwrap()),
+            (true, false, 7)
+        );
         assert_eq!(options.names().unwrap(), ["one", "two"]);
     }
 

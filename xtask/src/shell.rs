@@ -24,10 +24,15 @@ fn line(command: &Command) -> String {
     words.join(" ")
 }
 
-/// Not `text::words::quote`: that crate needs a procedural macro, which would have to be built before any job can start.
+/// Not `text::words::quote`: that crate needs a procedural macro, which would have to be built
+/// before any job can start.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=/.,:@%+".contains(c);
-    if !word.is_empty() && word.chars().all(plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    if !word.is_empty() && word.chars().all(plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }
 
 /// Runs a command with the same output as this program; any failure is an error.
@@ -40,12 +45,19 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs a command, prints every line of its output, and passes it to `each`. Returns whether the command succeeded. `environment` is not printed
-/// again, to keep the line short.
-pub(crate) fn run_reading(command: &mut Command, environment: &[(&str, String)], mut each: impl FnMut(&str)) -> Result<bool> {
+/// Runs a command, prints every line of its output, and passes it to `each`. Returns whether the
+/// command succeeded. `environment` is not printed again, to keep the line short.
+pub(crate) fn run_reading(
+    command: &mut Command,
+    environment: &[(&str, String)],
+    mut each: impl FnMut(&str),
+) -> Result<bool> {
     echo(command);
     command.envs(environment.iter().map(|(name, value)| (name, value)));
-    let mut child = command.stdout(Stdio::piped()).spawn().with_context(|| format!("cannot run {}", line(command)))?;
+    let mut child = command
+        .stdout(Stdio::piped())
+        .spawn()
+        .with_context(|| format!("cannot run {}", line(command)))?;
     let mut lines = BufReader::new(child.stdout.take().expect("piped"));
     let mut bytes = Vec::new();
     while lines.read_until(b'\n', &mut bytes)? > 0 {
@@ -64,11 +76,17 @@ pub(crate) fn install(packages: impl IntoIterator<Item = &'static str>) -> Resul
         return Ok(());
     }
     let script = format!("apt-get update && apt-get install -y --no-install-recommends {packages}");
-    run(Command::new("sh").args(["-c", &script]).env("DEBIAN_FRONTEND", "noninteractive")).context("--install needs root and apt-get")
+    run(Command::new("sh").args(["-c", &script]).env("DEBIAN_FRONTEND", "noninteractive"))
+        .context("--install needs root and apt-get")
 }
 
 /// The output of a command; `None` if it fails. Prints nothing.
 pub(crate) fn output(program: &str, args: &[&str]) -> Option<String> {
-    let output = Command::new(program).args(args).stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
+    let output = Command::new(program)
+        .args(args)
+        .stdin(Stdio::null())
+        .stderr(Stdio::null())
+        .output()
+        .ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -1,5 +1,6 @@
-//! Simulates new seeds for a given time: a further search after the tests have passed. All seeds follow from the one that is printed. A failure
-//! prints the command that repeats it, and a smaller run that fails in the same way.
+//! Simulates new seeds for a given time: a further search after the tests have passed. All seeds
+//! follow from the one that is printed. A failure prints the command that repeats it, and a smaller
+//! run that fails in the same way.
 
 use anyhow::{Context, Result, ensure};
 
@@ -8,21 +9,40 @@ use crate::workspace::BUILD_AS_TESTS;
 use crate::{cargo, shell, target_dir};
 
 /// Number of nodes, profile, and share of the time in tenths.
-const PARTS: [(u32, &str, u32); 6] =
-    [(3, "default", 3), (5, "default", 2), (5, "storm", 2), (3, "snapshots", 1), (7, "default", 1), (3, "damage", 1)];
+const PARTS: [(u32, &str, u32); 6] = [
+    (3, "default", 3),
+    (5, "default", 2),
+    (5, "storm", 2),
+    (3, "snapshots", 1),
+    (7, "default", 1),
+    (3, "damage", 1),
+];
 /// The distance between the first seeds of two parts.
 const SEEDS_APART: u64 = 1_000_000_000;
 
 pub(crate) fn run(args: &[&str]) -> Result<()> {
     let mut options = Options::new(args);
-    let (dev, seed, seconds) = (options.flag("--dev"), options.seed()?, options.number("--seconds")?.unwrap_or(600));
-    ensure!(options.rest().is_empty(), "usage: cargo xtask simulate [--dev] [--seed N] [--seconds S]");
+    let (dev, seed, seconds) =
+        (options.flag("--dev"), options.seed()?, options.number("--seconds")?.unwrap_or(600));
+    ensure!(
+        options.rest().is_empty(),
+        "usage: cargo xtask simulate [--dev] [--seed N] [--seconds S]"
+    );
     ensure!(seconds >= 10, "less than 10 s show nothing");
-    let (build, chaos) = if dev { (BUILD_AS_TESTS, "debug/chaos") } else { (["build", "--release", "--package=chaos"], "release/chaos") };
+    let (build, chaos) = if dev {
+        (BUILD_AS_TESTS, "debug/chaos")
+    } else {
+        (["build", "--release", "--package=chaos"], "release/chaos")
+    };
     shell::run(cargo().args(build).arg("--bin=chaos"))?;
     for (command, number) in commands(seed, seconds).into_iter().zip(1..) {
         shell::run(std::process::Command::new(target_dir().join(chaos)).args(command))
-            .with_context(|| format!("part {number} of {}; `cargo xtask simulate --seed {seed}` repeats all", PARTS.len()))?;
+            .with_context(|| {
+                format!(
+                    "part {number} of {}; `cargo xtask simulate --seed {seed}` repeats all",
+                    PARTS.len()
+                )
+            })?;
     }
     Ok(())
 }
@@ -32,7 +52,9 @@ fn commands(seed: u64, seconds: u64) -> Vec<Vec<String>> {
     let part = |(number, (nodes, profile, tenths)): (u64, (u32, &str, u32))| {
         let first = seed.wrapping_mul(1_000_003) % SEEDS_APART + number * SEEDS_APART;
         let seconds = seconds * u64::from(tenths) / 10;
-        let text = format!("sim --seeds {first}.. --for {seconds}s --nodes {nodes} --profile {profile} --shrink");
+        let text = format!(
+            "sim --seeds {first}.. --for {seconds}s --nodes {nodes} --profile {profile} --shrink"
+        );
         text.split(' ').map(str::to_owned).collect()
     };
     (0..).zip(PARTS).map(part).collect()
@@ -46,9 +68,14 @@ mod tests {
     fn the_parts_divide_the_time_and_use_different_seeds() {
         assert_eq!(PARTS.iter().map(|(_, _, tenths)| tenths).sum::<u32>(), 10);
         let commands = commands(7, 600);
-        assert_eq!(commands[0].join(" "), "sim --seeds 7000021.. --for 180s --nodes 3 --profile default --shrink");
+        assert_eq!(
+            commands[0].join(" "),
+            "sim --seeds 7000021.. --for 180s --nodes 3 --profile default --shrink"
+        );
         assert_eq!(commands[4][2], "4007000021..");
-        let seconds = |command: &Vec<String>| command[4].trim_end_matches('s').parse::<u64>().expect("a number");
+        let seconds = |command: &Vec<String>| {
+            command[4].trim_end_matches('s').parse::<u64>().expect("a number")
+        };
         assert_eq!(commands.iter().map(seconds).sum::<u64>(), 600);
     }
 }

@@ -11,7 +11,19 @@ use crate::{bench, cargo, lab_runs, mutants, shell, simulate, target_dir};
 /// The parts that are other jobs.
 const JOBS: [&str; 5] = ["simulate", "explore", "labs", "guard", "mutants"];
 /// The parts of the program `soak`, which puts real nodes under load on a real disk.
-const LOADS: [&str; 11] = ["small", "large", "dumps", "idle", "bursts", "loads", "kills", "compactions", "million", "failovers", "floods"];
+const LOADS: [&str; 11] = [
+    "small",
+    "large",
+    "dumps",
+    "idle",
+    "bursts",
+    "loads",
+    "kills",
+    "compactions",
+    "million",
+    "failovers",
+    "floods",
+];
 
 pub(crate) fn run(args: &[&str]) -> Result<()> {
     let mut options = Options::new(args);
@@ -25,7 +37,8 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
         println!("== {part}");
         let start = Instant::now();
         let outcome = run_part(part, &seed).inspect_err(|_| failed.push(part));
-        let outcome = outcome.map_or_else(|error| format!("FAILED: {error:#}"), |()| "passed".to_owned());
+        let outcome =
+            outcome.map_or_else(|error| format!("FAILED: {error:#}"), |()| "passed".to_owned());
         summary += &format!("{part:<14} {:>5} s  {outcome}\n", start.elapsed().as_secs());
     }
     print!("\n{summary}");
@@ -37,7 +50,11 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
 fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
     let is_load = |part: &str| LOADS.contains(&part.split_once('=').map_or(part, |(name, _)| name));
     if let Some(unknown) = names.iter().find(|part| !JOBS.contains(part) && !is_load(part)) {
-        bail!("no part {unknown}: there are {}; and, with an optional =N for seconds or rounds, {}", JOBS.join(", "), LOADS.join(", "));
+        bail!(
+            "no part {unknown}: there are {}; and, with an optional =N for seconds or rounds, {}",
+            JOBS.join(", "),
+            LOADS.join(", ")
+        );
     }
     Ok(if names.is_empty() { [&LOADS[..], &JOBS].concat() } else { names })
 }
@@ -50,12 +67,29 @@ fn run_part(part: &str, seed: &str) -> Result<()> {
         "guard" => shell::run(&mut bench::build(&["--guard"])?),
         "mutants" => mutants::run(&["--seed", seed]),
         load => {
-            shell::run(cargo().args(["build", "--release", "-p", "kvnode", "-p", "kvcli", "-p", "kvraft-tests", "--bins"]))?;
+            shell::run(cargo().args([
+                "build",
+                "--release",
+                "-p",
+                "kvnode",
+                "-p",
+                "kvcli",
+                "-p",
+                "kvraft-tests",
+                "--bins",
+            ]))?;
             let programs = target_dir().join("release");
-            let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
-            std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;
+            let temp =
+                std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
+            std::fs::create_dir_all(&temp)
+                .with_context(|| format!("cannot create {}", temp.display()))?;
             let mut soak = Command::new(programs.join("soak"));
-            shell::run(soak.args(load.split('=')).env("KVRAFT_BIN_DIR", programs).env("KVRAFT_SEED", seed).env("TMPDIR", temp))
+            shell::run(
+                soak.args(load.split('='))
+                    .env("KVRAFT_BIN_DIR", programs)
+                    .env("KVRAFT_SEED", seed)
+                    .env("TMPDIR", temp),
+            )
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Runs `cargo test` with one seed. Then it lists the skipped tests and the repeated runs, and checks that nothing is left behind.
+//! Runs `cargo test` with one seed. Then it lists the skipped tests and the repeated runs, and
+//! checks that nothing is left behind.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +11,16 @@ use crate::{cargo, root, shell, target_dir, workspace};
 
 pub(crate) fn run(args: &[&str]) -> Result<()> {
     let mut options = Options::new(args);
-    let (install, full, seed) = (options.flag("--install"), options.flag("--full"), options.seed()?);
+    let (install, full, seed) =
+        (options.flag("--install"), options.flag("--full"), options.seed()?);
     if install {
         shell::install(host::missing_packages())?;
     }
     let name = format!("kvraft-run-{}", std::process::id());
     let temp = workspace::temp_dir(&name)?;
     let notes_file = temp.join("notes");
-    std::fs::write(&notes_file, "").with_context(|| format!("cannot write {}", notes_file.display()))?;
+    std::fs::write(&notes_file, "")
+        .with_context(|| format!("cannot write {}", notes_file.display()))?;
 
     let mut command = cargo();
     command.args(["test", "--no-fail-fast"]).args(options.rest());
@@ -31,9 +34,17 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     let tested = shell::run(&mut command);
 
     let notes = std::fs::read_to_string(&notes_file)?;
-    println!("\nsummary of `cargo xtask test{} --seed {seed}`:\n{notes}", if full { " --full" } else { "" });
-    ensure!(tested.is_ok(), "cargo test failed, see above; the files of failed tests are kept in {}", temp.display());
-    // Some processes look now and then whether their test still runs, and there is no notification of their end.
+    println!(
+        "\nsummary of `cargo xtask test{} --seed {seed}`:\n{notes}",
+        if full { " --full" } else { "" }
+    );
+    ensure!(
+        tested.is_ok(),
+        "cargo test failed, see above; the files of failed tests are kept in {}",
+        temp.display()
+    );
+    // Some processes look now and then whether their test still runs, and there is no notification
+    // of their end.
     let start = Instant::now();
     while !traces().new_since(&before).is_empty() && start.elapsed() < Duration::from_secs(30) {
         std::thread::sleep(Duration::from_millis(100));
@@ -50,7 +61,10 @@ fn verdict(notes: &str, install: bool) -> Result<String> {
     let skipped = notes.lines().filter(|line| line.starts_with(host::SKIPPED)).count();
     ensure!(!install || skipped == 0, "{skipped} skipped, and with --install a skip is a failure");
     let hint = if skipped > 0 { " (to run them, as root: cargo xtask test --install)" } else { "" };
-    Ok(format!("no test failed, nothing left behind, {} runs repeated, {skipped} tests skipped{hint}", notes.lines().count() - skipped))
+    Ok(format!(
+        "no test failed, nothing left behind, {} runs repeated, {skipped} tests skipped{hint}",
+        notes.lines().count() - skipped
+    ))
 }
 
 #[cfg(test)]

@@ -25,8 +25,8 @@ pub(crate) fn sources() -> Result<Vec<(String, String)>> {
     paths.map(|path| crate::read(&path).map(|text| (path, text))).collect()
 }
 
-/// The parts of a node, and the crate that defines each. The simulator must use these: with its own versions it would test them instead of the
-/// product.
+/// The parts of a node, and the crate that defines each. The simulator must use these: with its own
+/// versions it would test them instead of the product.
 const ONCE: [(&str, &str); 12] = [
     ("struct Raft ", "raft/"),
     ("struct LogPositions ", "raft/"),
@@ -48,8 +48,14 @@ fn look_for_doubles(path: &str, text: &str, findings: &mut Vec<String>) {
     for (what, home) in ONCE {
         let is_window = what == " Disk for " && path == DISK_WINDOW;
         let is_elsewhere = path.starts_with("chaos/sim/") && !is_window;
-        for line in text.lines().filter(|line| is_elsewhere && line.split("//").next().unwrap_or_default().contains(what)) {
-            findings.push(format!("{path}: a second `{}`; the one of {home} is for all: {}", what.trim(), line.trim()));
+        for line in text.lines().filter(|line| {
+            is_elsewhere && line.split("//").next().unwrap_or_default().contains(what)
+        }) {
+            findings.push(format!(
+                "{path}: a second `{}`; the one of {home} is for all: {}",
+                what.trim(),
+                line.trim()
+            ));
         }
     }
 }
@@ -58,7 +64,8 @@ fn look(path: &str, text: &str, findings: &mut Vec<String>) {
     let lines: Vec<&str> = text.lines().collect();
     let is_test = path.starts_with("tests/") || path.contains("/tests/");
     for (number, line) in lines.iter().enumerate() {
-        let mut found = |what: &str| findings.push(format!("{path}:{}: {what}: {}", number + 1, line.trim()));
+        let mut found =
+            |what: &str| findings.push(format!("{path}:{}: {what}: {}", number + 1, line.trim()));
         let code = line.split("//").next().unwrap_or_default();
         for word in ["todo!(", "dbg!(", "unimplemented!("] {
             if code.contains(word) {
@@ -69,7 +76,17 @@ fn look(path: &str, text: &str, findings: &mut Vec<String>) {
             found("an ignored test: nobody would know if it failed");
         }
         if path.starts_with("raft/src/") {
-            for word in ["std::time", "Instant", "SystemTime", "HashMap", "HashSet", "std::fs", "std::net", "std::thread", "std::env"] {
+            for word in [
+                "std::time",
+                "Instant",
+                "SystemTime",
+                "HashMap",
+                "HashSet",
+                "std::fs",
+                "std::net",
+                "std::thread",
+                "std::env",
+            ] {
                 if code.contains(word) {
                     found("raft has no clock, file, socket, thread or random order");
                 }
@@ -104,7 +121,13 @@ mod tests {
         assert_eq!(findings("raft/src/raft.rs", "use std::time::Instant;"), 2);
         assert_eq!(findings("kvnode/node/src/clock.rs", "use std::time::Instant;"), 0);
         assert_eq!(findings("tests/src/x.rs", "std::thread::sleep(a);"), 1);
-        assert_eq!(findings("tests/src/x.rs", "// sleeps because time is the input\nstd::thread::sleep(a);"), 0);
+        assert_eq!(
+            findings(
+                "tests/src/x.rs",
+                "// sleeps because time is the input\nstd::thread::sleep(a);"
+            ),
+            0
+        );
         assert_eq!(findings("chaos/sim/src/x.rs", "pub(crate) struct Sessions {"), 1);
         assert_eq!(findings("chaos/sim/src/x.rs", "impl<T> Disk for Other<T> {"), 1);
         assert_eq!(findings("chaos/sim/src/x.rs", "struct SessionsSeen {"), 0);

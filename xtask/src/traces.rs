@@ -1,4 +1,5 @@
-//! Finds processes, network namespaces, firewall rules and files that tests have left behind, by comparing the state before and after.
+//! Finds processes, network namespaces, firewall rules and files that tests have left behind, by
+//! comparing the state before and after.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,14 +13,26 @@ impl Traces {
     /// `marker` is in the environment of every process of this run, so that orphans are found too.
     pub(crate) fn take(root: &Path, target: &Path, temp: &Path, marker: &str) -> Traces {
         let mut all = BTreeSet::new();
-        all.extend(processes(target, marker).into_iter().map(|process| format!("process {process}")));
+        all.extend(
+            processes(target, marker).into_iter().map(|process| format!("process {process}")),
+        );
         all.extend(lines("network namespace", "ip", &["netns", "list"]));
         for table in ["filter", "nat", "mangle"] {
             all.extend(lines("rule", "iptables", &["-w", "-t", table, "-S"]));
         }
-        all.extend(lines("file", "git", &["-C", &root.to_string_lossy(), "status", "--porcelain", "--ignored"]));
+        all.extend(lines(
+            "file",
+            "git",
+            &["-C", &root.to_string_lossy(), "status", "--porcelain", "--ignored"],
+        ));
         all.extend(temp_files().into_iter().map(|name| format!("file {name}")));
-        all.extend(std::fs::read_dir(temp).into_iter().flatten().flatten().map(|entry| format!("file {}", entry.path().display())));
+        all.extend(
+            std::fs::read_dir(temp)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| format!("file {}", entry.path().display())),
+        );
         Traces(all)
     }
 
@@ -44,7 +57,8 @@ fn processes(target: &Path, marker: &str) -> Vec<String> {
         let environ = std::fs::read(entry.path().join("environ")).unwrap_or_default();
         let marked = environ.split(|byte| *byte == 0).any(|variable| variable == marker.as_bytes());
         let exe = std::fs::read_link(entry.path().join("exe")).unwrap_or_default();
-        let ours = exe.starts_with(target) && exe.file_name().is_some_and(|name| name == "kvnode" || name == "kvcli");
+        let ours = exe.starts_with(target)
+            && exe.file_name().is_some_and(|name| name == "kvnode" || name == "kvcli");
         if marked || ours {
             let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
             found.push(format!("{pid} {}", String::from_utf8_lossy(&command).replace('\0', " ")));

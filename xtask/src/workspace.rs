@@ -9,19 +9,25 @@ use anyhow::{Context, Result};
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
-    // Cargo's environment variables for this program would make the inner cargo run build scripts again that depend on them.
+    // Cargo's environment variables for this program would make the inner cargo run build scripts
+    // again that depend on them.
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("CARGO_PKG_") || name == "CARGO_MANIFEST_DIR" || name == "CARGO_MANIFEST_PATH" {
+        if name.to_string_lossy().starts_with("CARGO_PKG_")
+            || name == "CARGO_MANIFEST_DIR"
+            || name == "CARGO_MANIFEST_PATH"
+        {
             command.env_remove(name);
         }
     }
-    command.env_remove("KVRAFT_QUICK").env_remove("PROPTEST_CASES"); // a shell may still have those of a quick run
+    // a shell may still have those of a quick run
+    command.env_remove("KVRAFT_QUICK").env_remove("PROPTEST_CASES");
     command
 }
 
 /// The workspace's root.
 pub(crate) fn root() -> PathBuf {
-    let xtask = std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
+    let xtask = std::env::var_os("CARGO_MANIFEST_DIR")
+        .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
     xtask.parent().expect("xtask lies in the workspace").to_owned()
 }
 
@@ -33,13 +39,17 @@ pub(crate) fn target_dir() -> PathBuf {
     }
 }
 
-/// The arguments of cargo that build a program, named after them, as tests do: see `tests/src/programs.rs`.
+/// The arguments of cargo that build a program, named after them, as tests do: see
+/// `tests/src/programs.rs`.
 pub(crate) const BUILD_AS_TESTS: [&str; 3] = ["build", "--workspace", "--test=explore"];
 
 /// Creates a directory for the files of tests, in memory if possible.
 pub(crate) fn temp_dir(name: &str) -> Result<PathBuf> {
     let parent = host::memory_dir().unwrap_or_else(|| {
-        println!("/dev/shm is noexec or has less than 2 GiB free, so nodes use the disk: if it stalls for seconds, tests can fail");
+        println!(
+            "/dev/shm is noexec or has less than 2 GiB free, so nodes use the disk: if it stalls \
+             for seconds, tests can fail"
+        );
         target_dir().join("tmp")
     });
     let dir = parent.join(name);
@@ -52,7 +62,8 @@ pub(crate) fn read(path: &str) -> Result<String> {
     std::fs::read_to_string(root().join(path)).with_context(|| format!("cannot read {path}"))
 }
 
-/// The paths of all files of the workspace from its root, sorted, without those that builds and runs make.
+/// The paths of all files of the workspace from its root, sorted, without those that builds and
+/// runs make.
 pub(crate) fn files() -> Result<Vec<String>> {
     let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
     while let Some(folder) = folders.pop() {

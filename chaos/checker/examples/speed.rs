@@ -1,4 +1,5 @@
-//! Measures the speed of the checker: `cargo run --release -p kvraft-checker --example speed`. Prints times, and asserts nothing about them.
+//! Measures the speed of the checker: `cargo run --release -p kvraft-checker --example speed`.
+//! Prints times, and asserts nothing about them.
 
 use std::collections::BTreeMap;
 use std::io::BufReader;
@@ -9,7 +10,8 @@ use fastrand::Rng;
 
 const CLIENTS: u64 = 64;
 
-/// Histories of a single copy with 64 concurrent clients: each operation takes effect at a moment within its interval.
+/// Histories of a single copy with 64 concurrent clients: each operation takes effect at a moment
+/// within its interval.
 struct Copy {
     rng: Rng,
     values: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -20,7 +22,13 @@ struct Copy {
 
 impl Copy {
     fn new() -> Copy {
-        Copy { rng: Rng::with_seed(7), values: BTreeMap::new(), position: 0, moment: 1_000_000, history: History::new() }
+        Copy {
+            rng: Rng::with_seed(7),
+            values: BTreeMap::new(),
+            position: 0,
+            moment: 1_000_000,
+            history: History::new(),
+        }
     }
 
     fn run(&mut self, call: Call) {
@@ -47,7 +55,13 @@ impl Copy {
             Call::Scan { from, limit, .. } => {
                 let limit = limit.map_or(0, |limit| usize::try_from(limit).unwrap_or(0));
                 let from = from.clone().unwrap_or_default();
-                Answer::List(self.values.range(from..).take(limit).map(|(key, value)| (key.clone(), value.clone())).collect())
+                Answer::List(
+                    self.values
+                        .range(from..)
+                        .take(limit)
+                        .map(|(key, value)| (key.clone(), value.clone()))
+                        .collect(),
+                )
             }
         };
         self.moment += 1000;
@@ -118,7 +132,11 @@ fn registers(ops: usize) -> History {
     let mut copy = Copy::new();
     for number in 0..ops {
         let key = format!("key-{:02}", copy.rng.u64(..100)).into_bytes();
-        let call = if copy.rng.bool() { Call::Get { key } } else { Call::Put { key, value: format!("{number}").into_bytes() } };
+        let call = if copy.rng.bool() {
+            Call::Get { key }
+        } else {
+            Call::Put { key, value: format!("{number}").into_bytes() }
+        };
         copy.run(call);
     }
     copy.history
@@ -127,7 +145,11 @@ fn registers(ops: usize) -> History {
 fn judge(what: &str, history: &History) {
     let begin = Instant::now();
     let verdict = check(history, &Limits::default());
-    println!("{what}: {} operations checked in {:.2} s", history.ops().len(), begin.elapsed().as_secs_f64());
+    println!(
+        "{what}: {} operations checked in {:.2} s",
+        history.ops().len(),
+        begin.elapsed().as_secs_f64()
+    );
     match verdict {
         Verdict::Linearizable => {}
         Verdict::Unknown(why) => println!("  gave up: {why}"),
@@ -138,7 +160,9 @@ fn judge(what: &str, history: &History) {
 /// The same with one read in the middle that shows the previous value.
 fn judge_bad(history: &History) {
     let ops = history.ops();
-    let read_of = |op: &Op, key: &[u8]| matches!(&op.outcome, Outcome::Ok(Answer::Value(Some(_)))) && op.call.key() == Some(key);
+    let read_of = |op: &Op, key: &[u8]| {
+        matches!(&op.outcome, Outcome::Ok(Answer::Value(Some(_)))) && op.call.key() == Some(key)
+    };
     let (put, key, old) = (ops.len() / 2..ops.len())
         .find_map(|put| match &ops[put].call {
             Call::Put { key, .. } if ops[put].return_ns.is_some() => {
@@ -157,9 +181,15 @@ fn judge_bad(history: &History) {
         bad.push(Op { outcome, ..op.clone() }).expect("it was in a history before");
     }
     let begin = Instant::now();
-    let Verdict::Violation(violation) = check(&bad, &Limits::default()) else { panic!("not noticed") };
+    let Verdict::Violation(violation) = check(&bad, &Limits::default()) else {
+        panic!("not noticed")
+    };
     let found_s = begin.elapsed().as_secs_f64();
-    println!("the same with one stale read: found in {found_s:.2} s, a {} with {} operations", violation.anomaly, violation.ops.len());
+    println!(
+        "the same with one stale read: found in {found_s:.2} s, a {} with {} operations",
+        violation.anomaly,
+        violation.ops.len()
+    );
 }
 
 fn main() {
@@ -171,17 +201,27 @@ fn main() {
     for op in history.ops() {
         checker::write(op, &mut text).expect("writing to a Vec cannot fail");
     }
-    println!("  written as {} MB of lines in {:.2} s", text.len() / 1_000_000, begin.elapsed().as_secs_f64());
+    println!(
+        "  written as {} MB of lines in {:.2} s",
+        text.len() / 1_000_000,
+        begin.elapsed().as_secs_f64()
+    );
     let begin = Instant::now();
     let read = checker::read(BufReader::new(&text[..])).expect("what was written can be read");
     println!("  and read back in {:.2} s", begin.elapsed().as_secs_f64());
     assert_eq!(read, history, "what was written is read back");
     drop((history, read, text));
 
-    judge("appends on 100 keys and reads, without positions", &appends(100_000).without_positions());
+    judge(
+        "appends on 100 keys and reads, without positions",
+        &appends(100_000).without_positions(),
+    );
     judge("registers, 100 keys, without positions", &registers(1_000_000).without_positions());
     for keys in [100, 10, 1] {
         let history = without_scans(100_000, keys).without_positions();
-        judge(&format!("put, get, delete, cas on {keys} keys, without positions (search)"), &history);
+        judge(
+            &format!("put, get, delete, cas on {keys} keys, without positions (search)"),
+            &history,
+        );
     }
 }

@@ -15,7 +15,8 @@ pub(crate) enum Broken {
 
 #[cfg(test)]
 thread_local! {
-    pub(crate) static BROKEN: std::cell::Cell<Option<Broken>> = const { std::cell::Cell::new(None) };
+    pub(crate) static BROKEN: std::cell::Cell<Option<Broken>> =
+        const { std::cell::Cell::new(None) };
 }
 
 #[cfg(test)]

@@ -29,8 +29,9 @@ pub fn check(history: &History, limits: &Limits) -> Verdict {
     if let Some(violation) = torn::read(&prepared) {
         return Verdict::Violation(violation);
     }
-    // Either there are no positions, or they contradict the history. If no operation has several keys, a history is linearizable if the part of every
-    // key is (Herlihy and Wing 1990, locality); otherwise the part of every key must still be linearizable.
+    // Either there are no positions, or they contradict the history. If no operation has several
+    // keys, a history is linearizable if the part of every key is (Herlihy and Wing 1990,
+    // locality); otherwise the part of every key must still be linearizable.
     let by_key = prepared.by_key();
     let refused = refused(&prepared);
     let suspect = match &claimed {
@@ -43,13 +44,15 @@ pub fn check(history: &History, limits: &Limits) -> Verdict {
     let mut left = limits.clone();
     for key in suspect.into_iter().chain((0..by_key.len()).filter(|key| Some(*key) != suspect)) {
         let events = prepared.of_key(key, &by_key[key]);
-        misversioned = misversioned.or_else(|| versions::contradiction(&prepared, key, &events, &ceiling));
+        misversioned =
+            misversioned.or_else(|| versions::contradiction(&prepared, key, &events, &ceiling));
         match of_key(&prepared, key, &events, &refused[key], &left) {
             Verdict::Linearizable => {}
             Verdict::Violation(violation) => return Verdict::Violation(violation),
             Verdict::Unknown(why) => {
                 gave_up = gave_up.or(Some(why));
-                // Now the verdict can only change to a violation. A smaller limit keeps many hot keys from taking many times as long.
+                // Now the verdict can only change to a violation. A smaller limit keeps many hot
+                // keys from taking many times as long.
                 left.steps_max = (left.steps_max / 4).max(limits.steps_max.min(10_000));
             }
         }
@@ -65,12 +68,20 @@ pub fn check(history: &History, limits: &Limits) -> Verdict {
     }
     match (claimed, gave_up) {
         // There is an order that explains the answers, but it contradicts the positions.
-        (Witness::Broken { violation, certain: true, by_time, .. }, None) => Verdict::Violation(misplaced(violation, by_time)),
-        (Witness::Broken { violation, certain: true, .. }, Some(_)) => Verdict::Violation(violation),
+        (Witness::Broken { violation, certain: true, by_time, .. }, None) => {
+            Verdict::Violation(misplaced(violation, by_time))
+        }
+        (Witness::Broken { violation, certain: true, .. }, Some(_)) => {
+            Verdict::Violation(violation)
+        }
         (_, gave_up) => match (misversioned, gave_up) {
             (Some(violation), Some(_)) => Verdict::Violation(violation),
             (Some(mut violation), None) => {
-                violation.sentences.push("An order exists for the results alone, but not together with the reported versions.".into());
+                violation.sentences.push(
+                    "An order exists for the results alone, but not together with the reported \
+                     versions."
+                        .into(),
+                );
                 Verdict::Violation(violation)
             }
             (None, Some(why)) => Verdict::Unknown(why),
@@ -81,10 +92,15 @@ pub fn check(history: &History, limits: &Limits) -> Verdict {
 
 fn misplaced(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
     // A cas or a delete that contradicts the order of the log keeps its own anomaly.
-    if !by_time && !matches!(violation.anomaly, Anomaly::WrongCas { .. } | Anomaly::WrongDelete { .. }) {
+    if !by_time
+        && !matches!(violation.anomaly, Anomaly::WrongCas { .. } | Anomaly::WrongDelete { .. })
+    {
         violation.anomaly = Anomaly::WrongPosition;
     }
-    violation.sentences.push("An order exists for the results alone, but not together with the reported positions.".into());
+    violation.sentences.push(
+        "An order exists for the results alone, but not together with the reported positions."
+            .into(),
+    );
     violation
 }
 
@@ -101,7 +117,13 @@ fn refused<'h>(prepared: &Prepared<'h>) -> Vec<Vec<Refused<'h>>> {
     refused
 }
 
-fn of_key(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], refused: &[Refused<'_>], limits: &Limits) -> Verdict {
+fn of_key(
+    prepared: &Prepared<'_>,
+    key: Key,
+    events: &[Event<'_>],
+    refused: &[Refused<'_>],
+    limits: &Limits,
+) -> Verdict {
     for judge in [append::judge, register::judge, mixed::judge] {
         match judge(prepared, key, events, refused) {
             Judged::Fits => return Verdict::Linearizable,
@@ -112,7 +134,8 @@ fn of_key(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], refused: &[Re
     searched(prepared, Some(key), key..key + 1, events, limits)
 }
 
-/// The groups of keys that operations on several keys connect: a range with all keys of the group, and the events on these.
+/// The groups of keys that operations on several keys connect: a range with all keys of the group,
+/// and the events on these.
 fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
     // For each key another one of its group, down to the one that stands for the group.
     let mut links: Vec<Key> = (0..prepared.keys.len()).collect();
@@ -125,8 +148,12 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
     let mut ends = begins.clone();
     for event in &prepared.events {
         match &event.does {
-            Action::Scan { from, to, .. } if from < to => (begins[*from], ends[*to - 1]) = (begins[*from] + 1, ends[*to - 1] + 1),
-            does => does.parts().windows(2).for_each(|pair| join(pair[0].key().expect("one key"), pair[1].key().expect("one key"))),
+            Action::Scan { from, to, .. } if from < to => {
+                (begins[*from], ends[*to - 1]) = (begins[*from] + 1, ends[*to - 1] + 1)
+            }
+            does => does.parts().windows(2).for_each(|pair| {
+                join(pair[0].key().expect("one key"), pair[1].key().expect("one key"))
+            }),
         }
     }
     let mut scans = 0;
@@ -139,7 +166,12 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
     // The group of an event, and the end of a range with its keys.
     let place = |event: &Event<'_>| match &event.does {
         Action::Scan { from, to, .. } => (from < to).then(|| (first(&links, *from), *to)),
-        does => does.parts().iter().filter_map(Action::key).max().map(|key| (first(&links, key), key + 1)),
+        does => does
+            .parts()
+            .iter()
+            .filter_map(Action::key)
+            .max()
+            .map(|key| (first(&links, key), key + 1)),
     };
     let several = prepared.events.iter().filter(|event| event.does.key().is_none());
     let mut groups: BTreeMap<Key, (Key, Vec<Event<'_>>)> =
@@ -149,7 +181,8 @@ fn connected<'h>(prepared: &Prepared<'h>) -> Vec<(Range<Key>, Vec<Event<'h>>)> {
             && let Some((last, events)) = groups.get_mut(&group)
         {
             *last = end.max(*last);
-            // Without an answer only a position says that it happened, and positions do not count here.
+            // Without an answer only a position says that it happened, and positions do not count
+            // here.
             events.push(Event { maybe: event.end == u64::MAX, ..event.clone() });
         }
     }
@@ -164,12 +197,26 @@ fn first(links: &[Key], mut key: Key) -> Key {
     key
 }
 
-fn searched(prepared: &Prepared<'_>, key: Option<Key>, keys: Range<Key>, events: &[Event<'_>], limits: &Limits) -> Verdict {
+fn searched(
+    prepared: &Prepared<'_>,
+    key: Option<Key>,
+    keys: Range<Key>,
+    events: &[Event<'_>],
+    limits: &Limits,
+) -> Verdict {
     let name = || key.map(|key| prepared.keys[key].to_vec());
     match search(events, keys.clone(), limits) {
         Search::Fits => Verdict::Linearizable,
         Search::Impossible => Verdict::Violation(explain(prepared, key, keys, events, limits)),
-        Search::TooManySteps => Verdict::Unknown(GaveUp::Steps { key: name(), ops: events.len(), steps_max: limits.steps_max }),
-        Search::TooManyStates => Verdict::Unknown(GaveUp::States { key: name(), ops: events.len(), states_max: limits.states_max }),
+        Search::TooManySteps => Verdict::Unknown(GaveUp::Steps {
+            key: name(),
+            ops: events.len(),
+            steps_max: limits.steps_max,
+        }),
+        Search::TooManyStates => Verdict::Unknown(GaveUp::States {
+            key: name(),
+            ops: events.len(),
+            states_max: limits.states_max,
+        }),
     }
 }

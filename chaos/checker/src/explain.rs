@@ -1,4 +1,5 @@
-//! Explains why a search found no order: finds the first answer that contradicts the earlier ones, and the few operations that prove it.
+//! Explains why a search found no order: finds the first answer that contradicts the earlier ones,
+//! and the few operations that prove it.
 
 use std::ops::Range;
 
@@ -20,26 +21,40 @@ pub(crate) fn explain(
     events: &[Event<'_>],
     limits: &Limits,
 ) -> Box<Violation> {
-    let impossible = |events: &[Event<'_>], limits: &Limits| matches!(search(events, keys.clone(), limits), Search::Impossible);
-    // If the answers up to some moment have no order, later ones cannot change that: find the first answer that contradicts the earlier ones.
-    let mut ends: Vec<u64> = events.iter().map(|event| event.end).filter(|end| *end != u64::MAX).collect();
+    let impossible = |events: &[Event<'_>], limits: &Limits| {
+        matches!(search(events, keys.clone(), limits), Search::Impossible)
+    };
+    // If the answers up to some moment have no order, later ones cannot change that: find the first
+    // answer that contradicts the earlier ones.
+    let mut ends: Vec<u64> =
+        events.iter().map(|event| event.end).filter(|end| *end != u64::MAX).collect();
     ends.sort_unstable();
     ends.dedup();
     let (mut fits, mut fails) = (0, ends.len());
     while fits + 1 < fails {
         let middle = usize::midpoint(fits, fails);
-        if impossible(&until(events, ends[middle - 1]), limits) { fails = middle } else { fits = middle }
+        if impossible(&until(events, ends[middle - 1]), limits) {
+            fails = middle
+        } else {
+            fits = middle
+        }
     }
     let all = until(events, ends[fails - 1]);
     let mut core = all.clone();
     // If the answers show which writes they have seen, the specific checks give the explanation.
     let whole: Vec<Event<'_>> = key.map(|key| own(prepared, key)).unwrap_or_default();
     let mixed = key.and_then(|key| Mixed::new(prepared, key, &whole, &[]));
-    let lacks = |event: &Event<'_>| mixed.as_ref().is_some_and(|mixed| mixed.missing(event.id).is_some());
-    // Of several candidates, prefer one that certainly misses a write, or a read: its explanation is clearer.
+    let lacks =
+        |event: &Event<'_>| mixed.as_ref().is_some_and(|mixed| mixed.missing(event.id).is_some());
+    // Of several candidates, prefer one that certainly misses a write, or a read: its explanation
+    // is clearer.
     let ended = core.iter().filter(|event| event.end == ends[fails - 1]);
-    let culprit = ended.max_by_key(|event| (lacks(event), event.does.only_reads())).map(|event| event.id).expect("something ended then");
-    // Then ignore as many operations as possible. That is sound: a read is left out, and a write may have happened at any time or never.
+    let culprit = ended
+        .max_by_key(|event| (lacks(event), event.does.only_reads()))
+        .map(|event| event.id)
+        .expect("something ended then");
+    // Then ignore as many operations as possible. That is sound: a read is left out, and a write
+    // may have happened at any time or never.
     let mut size = core.len().div_ceil(2);
     let mut tries = 0;
     while size > 0 && tries < TRIES_MAX {
@@ -75,7 +90,11 @@ fn until<'h>(events: &[Event<'h>], moment: u64) -> Vec<Event<'h>> {
 /// An event that has not returned: reads do not count, and writes may have happened.
 fn maybe<'h>(event: &Event<'h>) -> Option<Event<'h>> {
     let does = match event.does.clone() {
-        does if does.only_reads() && !matches!(does, Action::Cas { .. } | Action::Delete { .. }) => return None,
+        does if does.only_reads()
+            && !matches!(does, Action::Cas { .. } | Action::Delete { .. }) =>
+        {
+            return None;
+        }
         Action::Delete { key, .. } => Action::Delete { key, existed: None },
         Action::Cas { key, expect, value, .. } => Action::Cas { key, expect, value, swapped: None },
         does => does,
@@ -83,7 +102,11 @@ fn maybe<'h>(event: &Event<'h>) -> Option<Event<'h>> {
     Some(Event { end: u64::MAX, maybe: true, does, ..event.clone() })
 }
 
-fn relaxed<'h>(events: &[Event<'h>], which: Range<usize>, culprit: usize) -> Option<Vec<Event<'h>>> {
+fn relaxed<'h>(
+    events: &[Event<'h>],
+    which: Range<usize>,
+    culprit: usize,
+) -> Option<Vec<Event<'h>>> {
     let mut changed = false;
     let relaxed = events
         .iter()
@@ -111,14 +134,17 @@ fn saw<'h>(does: &Action<'h>) -> Option<Option<&'h [u8]>> {
 /// Whether the key can have this value after the operation.
 fn leaves(does: &Action<'_>, value: Option<&[u8]>) -> bool {
     match (does, value) {
-        (Action::Put { value: left, .. } | Action::Cas { value: left, .. }, Some(value)) => left == &value,
+        (Action::Put { value: left, .. } | Action::Cas { value: left, .. }, Some(value)) => {
+            left == &value
+        }
         (Action::Append { value: end, .. }, Some(value)) => value.ends_with(end),
         (Action::Delete { .. }, None) => true,
         _ => false,
     }
 }
 
-/// Names the anomaly. `all`: the events known when the contradicting answer came; `core`: those that cannot be ignored.
+/// Names the anomaly. `all`: the events known when the contradicting answer came; `core`: those
+/// that cannot be ignored.
 fn name(
     prepared: &Prepared<'_>,
     key: Option<Key>,
@@ -130,10 +156,17 @@ fn name(
     let end = all.iter().find(|event| event.id == culprit).expect("the culprit answered");
     let mut ops = vec![culprit];
     let mut why = Vec::new();
-    let others: Vec<&Event<'_>> = all.iter().filter(|event| event.id != culprit && touches(end, event)).collect();
+    let others: Vec<&Event<'_>> =
+        all.iter().filter(|event| event.id != culprit && touches(end, event)).collect();
     let known = || others.iter().filter(|event| event.end != u64::MAX);
     let writer = |value: Option<&[u8]>| {
-        others.iter().find(|event| event.does.parts().iter().any(|part| part.key() == end.does.key() && leaves(part, value)))
+        others.iter().find(|event| {
+            event
+                .does
+                .parts()
+                .iter()
+                .any(|part| part.key() == end.does.key() && leaves(part, value))
+        })
     };
     let shown = mixed.map(|mixed| mixed.ops_shown(culprit)).unwrap_or_default();
     let anomaly = 'name: {
@@ -145,11 +178,26 @@ fn name(
         if let Some(value) = saw(&end.does) {
             let from = writer(value);
             if value.is_some() && from.is_none() {
-                why.push(Explanation::Of(culprit, format!("found {}, which no call until then can have written", show_value(value))));
+                why.push(Explanation::Of(
+                    culprit,
+                    format!(
+                        "found {}, which no call until then can have written",
+                        show_value(value)
+                    ),
+                ));
                 let key = end.does.key().map(|key| prepared.keys[key]);
-                let is_refused =
-                    |write: &Call| write.key() == key && matches!(write, Call::Put { value: refused, .. } if Some(&refused[..]) == value);
-                if let Some(refused) = prepared.history.ops().iter().position(|op| op.refused_writes().iter().any(is_refused)) {
+                let is_refused = |write: &Call| {
+                    write.key() == key
+                        && matches!(
+                            write, Call::Put { value: refused, .. } if Some(&refused[..]) == value
+                        )
+                };
+                if let Some(refused) = prepared
+                    .history
+                    .ops()
+                    .iter()
+                    .position(|op| op.refused_writes().iter().any(is_refused))
+                {
                     ops.push(refused);
                     why.push(Explanation::Of(refused, "was refused".into()));
                 }
@@ -157,19 +205,26 @@ fn name(
             }
             ops.extend(from.map(|event| event.id));
             // Two compare-and-swaps replaced the same value: the second one cannot have found it.
-            let rival = known().find(|event| matches!(event.does, Action::Cas { .. }) && saw(&event.does) == Some(value));
+            let rival = known().find(|event| {
+                matches!(event.does, Action::Cas { .. }) && saw(&event.does) == Some(value)
+            });
             if let (Some(rival), Action::Cas { .. }) = (rival, &end.does) {
                 ops.push(rival.id);
-                why.push(Explanation::Of(culprit, format!("found {} and put another value in its place", show_value(value))));
+                why.push(Explanation::Of(
+                    culprit,
+                    format!("found {} and put another value in its place", show_value(value)),
+                ));
                 why.push(Explanation::Of(rival.id, "did the same".into()));
                 break 'name Anomaly::LostWrite;
             }
             // An earlier read that shows a later value.
-            let newer = known().filter(|event| event.does.only_reads() && event.precedes(end)).find_map(|event| {
-                let newer = saw(&event.does).filter(|newer| *newer != value)?;
-                let write = writer(newer)?;
-                from.is_none_or(|from| from.precedes(write)).then_some((event, write))
-            });
+            let newer = known()
+                .filter(|event| event.does.only_reads() && event.precedes(end))
+                .find_map(|event| {
+                    let newer = saw(&event.does).filter(|newer| *newer != value)?;
+                    let write = writer(newer)?;
+                    from.is_none_or(|from| from.precedes(write)).then_some((event, write))
+                });
             if let (Some((newer, write)), true) = (newer, end.does.only_reads()) {
                 ops.extend([newer.id, write.id]);
                 why.extend(from.map(|from| Explanation::Before(from.id, write.id)));
@@ -181,35 +236,47 @@ fn name(
         if let Action::Many(parts) = &end.does {
             // Another transaction has found and replaced the same value.
             let replaced = |event: &Event<'_>, key: Key, value| {
-                event.does.on(key).any(|part| saw(part) == Some(value)) && event.does.on(key).any(|part| !part.only_reads())
+                event.does.on(key).any(|part| saw(part) == Some(value))
+                    && event.does.on(key).any(|part| !part.only_reads())
             };
             let rival = parts.iter().find_map(|part| {
                 let (key, value) = (part.key()?, saw(part)?);
-                let rival = known().find(|event| replaced(end, key, value) && replaced(event, key, value))?;
+                let rival = known()
+                    .find(|event| replaced(end, key, value) && replaced(event, key, value))?;
                 Some((rival.id, key, value))
             });
             if let Some((rival, key, value)) = rival {
                 ops.push(rival);
                 why.push(Explanation::Of(
                     culprit,
-                    format!("found {} under {} and replaced it", show_value(value), show(prepared.keys[key])),
+                    format!(
+                        "found {} under {} and replaced it",
+                        show_value(value),
+                        show(prepared.keys[key])
+                    ),
                 ));
                 why.push(Explanation::Of(rival, "did the same".into()));
             }
             break 'name Anomaly::TornRead;
         }
-        let is_unseen = |event: &&&Event<'_>| event.precedes(end) && !event.does.only_reads() && !shown.contains(&event.id);
-        let Some(write) = known().filter(is_unseen).max_by_key(|event| (event.end, event.id)) else {
-            why.push(Explanation::Of(culprit, "is not possible at any moment between its call and its return".into()));
+        let is_unseen = |event: &&&Event<'_>| {
+            event.precedes(end) && !event.does.only_reads() && !shown.contains(&event.id)
+        };
+        let Some(write) = known().filter(is_unseen).max_by_key(|event| (event.end, event.id))
+        else {
+            why.push(Explanation::Of(
+                culprit,
+                "is not possible at any moment between its call and its return".into(),
+            ));
             if key.is_none() {
                 // Scans that each show a write which another one misses, and these writes.
-                let scans = [end].into_iter().chain(core.iter().filter(|event| event.id != culprit && event.end != u64::MAX));
-                ops.extend(scans.clone().map(|event| event.id));
-                ops.extend(
-                    scans
-                        .flat_map(|scan| items(&scan.does))
-                        .filter_map(|item| all.iter().find(|event| writes(&event.does, item)).map(|event| event.id)),
+                let scans = [end].into_iter().chain(
+                    core.iter().filter(|event| event.id != culprit && event.end != u64::MAX),
                 );
+                ops.extend(scans.clone().map(|event| event.id));
+                ops.extend(scans.flat_map(|scan| items(&scan.does)).filter_map(|item| {
+                    all.iter().find(|event| writes(&event.does, item)).map(|event| event.id)
+                }));
                 break 'name Anomaly::Fork;
             }
             let is_read = known().any(|event| event.does.only_reads());
@@ -221,7 +288,8 @@ fn name(
         if is_seen(prepared, write) { Anomaly::StaleRead } else { Anomaly::LostWrite }
     };
     let anomaly = end.does.wrong_condition().unwrap_or(anomaly);
-    let mut rest: Vec<&Event<'_>> = core.iter().filter(|event| event.end != u64::MAX && !ops.contains(&event.id)).collect();
+    let mut rest: Vec<&Event<'_>> =
+        core.iter().filter(|event| event.end != u64::MAX && !ops.contains(&event.id)).collect();
     rest.sort_by_key(|event| std::cmp::Reverse(event.end));
     for event in rest.into_iter().take(OPS_MAX.saturating_sub(ops.len())) {
         if event.precedes(end) {
@@ -235,7 +303,9 @@ fn name(
 
 /// All events on a key.
 fn own<'h>(prepared: &Prepared<'h>, key: Key) -> Vec<Event<'h>> {
-    let own: Vec<usize> = (0..prepared.events.len()).filter(|index| prepared.events[*index].does.key() == Some(key)).collect();
+    let own: Vec<usize> = (0..prepared.events.len())
+        .filter(|index| prepared.events[*index].does.key() == Some(key))
+        .collect();
     prepared.of_key(key, &own)
 }
 
@@ -264,7 +334,13 @@ fn is_seen(prepared: &Prepared<'_>, write: &Event<'_>) -> bool {
         event.id != write.id
             && !event.precedes(write)
             && event.does.parts().iter().any(|part| {
-                let is_written = |value| write.does.parts().iter().any(|write| write.key() == part.key() && leaves(write, value));
+                let is_written = |value| {
+                    write
+                        .does
+                        .parts()
+                        .iter()
+                        .any(|write| write.key() == part.key() && leaves(write, value))
+                };
                 saw(part).is_some_and(is_written)
             })
     })

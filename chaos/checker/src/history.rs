@@ -64,7 +64,8 @@ pub enum Call {
         /// Puts, appends and deletes, each of another key.
         writes: Vec<Call>,
     },
-    /// All keys from `from` (included) to `to` (not included), in byte order, at most `limit` of them.
+    /// All keys from `from` (included) to `to` (not included), in byte order, at most `limit` of
+    /// them.
     Scan {
         /// The first key that counts; `None`: the first there is.
         from: Option<Vec<u8>>,
@@ -90,9 +91,11 @@ impl Call {
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {
         match self {
-            Call::Get { key } | Call::Put { key, .. } | Call::Append { key, .. } | Call::Delete { key } | Call::Cas { key, .. } => {
-                Some(key)
-            }
+            Call::Get { key }
+            | Call::Put { key, .. }
+            | Call::Append { key, .. }
+            | Call::Delete { key }
+            | Call::Cas { key, .. } => Some(key),
             Call::GetMany { .. } | Call::Transaction { .. } | Call::Scan { .. } => None,
         }
     }
@@ -102,9 +105,11 @@ impl Call {
     pub fn keys(&self) -> Vec<&[u8]> {
         match self {
             Call::GetMany { keys } => keys.iter().map(Vec::as_slice).collect(),
-            Call::Transaction { checks, writes } => {
-                checks.iter().map(|(key, _)| key.as_slice()).chain(writes.iter().filter_map(Call::key)).collect()
-            }
+            Call::Transaction { checks, writes } => checks
+                .iter()
+                .map(|(key, _)| key.as_slice())
+                .chain(writes.iter().filter_map(Call::key))
+                .collect(),
             call => call.key().into_iter().collect(),
         }
     }
@@ -113,15 +118,18 @@ impl Call {
 /// The result of a completed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Done, and nothing else: put, append, and a delete that does not tell whether the key existed.
+    /// Done, and nothing else: put, append, and a delete that does not tell whether the key
+    /// existed.
     Done,
     /// Of a get: the value, or `None` if there is no such key.
     Value(Option<Vec<u8>>),
     /// Of a delete, whether the key existed; of a cas, whether it swapped.
     Flag(bool),
-    /// Of a scan: keys and values, in byte order of the keys. Of a read of several keys: those that exist.
+    /// Of a scan: keys and values, in byte order of the keys. Of a read of several keys: those that
+    /// exist.
     List(Vec<(Vec<u8>, Vec<u8>)>),
-    /// Of a transaction that had no effect: its first check that did not hold, counted from 0. One that had its effect is `Done`.
+    /// Of a transaction that had no effect: its first check that did not hold, counted from 0. One
+    /// that had its effect is `Done`.
     CheckFailed(usize),
 }
 
@@ -146,10 +154,11 @@ pub struct Op {
     /// The time of the reply. `None`: there was none.
     pub return_ns: Option<u64>,
     pub outcome: Outcome,
-    /// The position in the log at which it took effect; for a read, the last position that it saw. An unknown write with a position did happen, and
-    /// an unknown transaction was committed.
+    /// The position in the log at which it took effect; for a read, the last position that it saw.
+    /// An unknown write with a position did happen, and an unknown transaction was committed.
     pub position: Option<u64>,
-    /// The version of the key after it: one more with every write, and above all earlier ones if the key is created again. 0: there is no such key.
+    /// The version of the key after it: one more with every write, and above all earlier ones if
+    /// the key is created again. 0: there is no such key.
     pub version: Option<u64>,
     /// The client's session, for information only.
     pub session: Option<Name>,
@@ -203,7 +212,10 @@ impl Op {
     /// The writes on single keys that it would have made, if it had no effect.
     pub(crate) fn refused_writes(&self) -> &[Call] {
         match (&self.outcome, &self.call) {
-            (Outcome::Fail | Outcome::Ok(Answer::CheckFailed(_)), Call::Transaction { writes, .. }) => writes,
+            (
+                Outcome::Fail | Outcome::Ok(Answer::CheckFailed(_)),
+                Call::Transaction { writes, .. },
+            ) => writes,
             (Outcome::Fail, call) => std::slice::from_ref(call),
             _ => &[],
         }
@@ -217,7 +229,9 @@ impl Op {
             return Err(OpError::TooLate);
         }
         if let Call::Transaction { writes, .. } = &self.call {
-            let is_write = |call: &Call| matches!(call, Call::Put { .. } | Call::Append { .. } | Call::Delete { .. });
+            let is_write = |call: &Call| {
+                matches!(call, Call::Put { .. } | Call::Append { .. } | Call::Delete { .. })
+            };
             let keys: BTreeSet<_> = writes.iter().map(Call::key).collect();
             if keys.len() < writes.len() || !writes.iter().all(is_write) {
                 return Err(OpError::WrongWrites);
@@ -232,16 +246,24 @@ impl Op {
             | (Call::Put { .. } | Call::Append { .. } | Call::Delete { .. }, Answer::Done)
             | (Call::Delete { .. } | Call::Cas { .. }, Answer::Flag(_))
             | (Call::Transaction { .. }, Answer::Done) => Ok(()),
-            (Call::Transaction { checks, .. }, Answer::CheckFailed(check)) if *check < checks.len() => Ok(()),
+            (Call::Transaction { checks, .. }, Answer::CheckFailed(check))
+                if *check < checks.len() =>
+            {
+                Ok(())
+            }
             (Call::GetMany { keys }, Answer::List(items)) => {
-                let is_asked =
-                    |place: usize| keys.contains(&items[place].0) && items[..place].iter().all(|(key, _)| *key != items[place].0);
+                let is_asked = |place: usize| {
+                    keys.contains(&items[place].0)
+                        && items[..place].iter().all(|(key, _)| *key != items[place].0)
+                };
                 if (0..items.len()).all(is_asked) { Ok(()) } else { Err(OpError::WrongKeys) }
             }
             (Call::Scan { from, to, limit }, Answer::List(items)) => {
                 let in_order = items.windows(2).all(|pair| pair[0].0 < pair[1].0);
-                let within =
-                    items.iter().all(|(key, _)| from.as_ref().is_none_or(|from| from <= key) && to.as_ref().is_none_or(|to| key < to));
+                let within = items.iter().all(|(key, _)| {
+                    from.as_ref().is_none_or(|from| from <= key)
+                        && to.as_ref().is_none_or(|to| key < to)
+                });
                 let few = limit.is_none_or(|limit| items.len() as u64 <= limit);
                 if in_order && within && few { Ok(()) } else { Err(OpError::WrongScan) }
             }

@@ -17,7 +17,8 @@
 //! | `failed_check` | ok txn | the first check that did not hold, counted from 0: nothing was written. Absent: all held |
 //! | `position`, `version`, `session`, `seq`, `node` | all | may be absent |
 //!
-//! Bytes that are not UTF-8 stand in base 64 in the field of that name with `_b64` behind it. Fields that are not named here are ignored.
+//! Bytes that are not UTF-8 stand in base 64 in the field of that name with `_b64` behind it.
+//! Fields that are not named here are ignored.
 
 use std::borrow::Cow;
 use std::io::{
@@ -30,7 +31,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::history::{Answer, Call, History, Name, Op, OpError, Outcome};
 
-/// A longer line is refused before it is held: a value has at most 1 MiB, and a scan at most some tens of them.
+/// A longer line is refused before it is held: a value has at most 1 MiB, and a scan at most some
+/// tens of them.
 pub const LINE_LEN_MAX: usize = 64 << 20;
 
 /// Some programs begin a text file with this.
@@ -93,7 +95,11 @@ pub fn read(mut input: impl BufRead) -> Result<History, ReadError> {
     let mut text = Vec::new();
     for line in 1.. {
         text.clear();
-        input.by_ref().take(LINE_LEN_MAX as u64 + 1).read_until(b'\n', &mut text).map_err(|source| ReadError::Io { line, source })?;
+        input
+            .by_ref()
+            .take(LINE_LEN_MAX as u64 + 1)
+            .read_until(b'\n', &mut text)
+            .map_err(|source| ReadError::Io { line, source })?;
         if text.is_empty() {
             break;
         }
@@ -103,11 +109,14 @@ pub fn read(mut input: impl BufRead) -> Result<History, ReadError> {
         if line == 1 && [b"\xff\xfe", b"\xfe\xff"].iter().any(|mark| text.starts_with(*mark)) {
             return Err(ReadError::Line { line, reason: LineError::Utf16 });
         }
-        let text = if line == 1 { text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text) } else { &text };
+        let text =
+            if line == 1 { text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text) } else { &text };
         if text.trim_ascii().is_empty() {
             continue;
         }
-        parse(text).and_then(|op| Ok(history.push(op)?)).map_err(|reason| ReadError::Line { line, reason })?;
+        parse(text)
+            .and_then(|op| Ok(history.push(op)?))
+            .map_err(|reason| ReadError::Line { line, reason })?;
     }
     Ok(history)
 }
@@ -149,7 +158,12 @@ struct Line<'a> {
     value: Text<'a>,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     value_b64: Text<'a>,
-    #[serde(borrow, default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        borrow,
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
     expect: Option<Text<'a>>,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     expect_b64: Text<'a>,
@@ -173,7 +187,12 @@ struct Line<'a> {
     #[serde(default)]
     return_ns: Option<u64>,
     outcome: End,
-    #[serde(borrow, default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        borrow,
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
     result: Option<Found<'a>>,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     result_b64: Text<'a>,
@@ -265,7 +284,9 @@ fn bytes(field: &'static str, text: Text<'_>, b64: Text<'_>) -> Result<Option<Ve
     match (text, b64) {
         (Some(_), Some(_)) => Err(LineError::Twice(field)),
         (Some(text), None) => Ok(Some(text.into_owned().into_bytes())),
-        (None, Some(b64)) => STANDARD.decode(b64.as_bytes()).map(Some).map_err(|_| LineError::Base64(field)),
+        (None, Some(b64)) => {
+            STANDARD.decode(b64.as_bytes()).map(Some).map_err(|_| LineError::Base64(field))
+        }
         (None, None) => Ok(None),
     }
 }
@@ -295,9 +316,11 @@ impl<'a> Line<'a> {
         let expect_null = self.expect.as_ref().is_some_and(Option::is_none);
         let expect = bytes("expect", self.expect.flatten(), self.expect_b64)?;
         let call = match self.op {
-            Kind::Scan => {
-                Call::Scan { from: bytes("from", self.from, self.from_b64)?, to: bytes("to", self.to, self.to_b64)?, limit: self.limit }
-            }
+            Kind::Scan => Call::Scan {
+                from: bytes("from", self.from, self.from_b64)?,
+                to: bytes("to", self.to, self.to_b64)?,
+                limit: self.limit,
+            },
             Kind::Txn => Call::Transaction {
                 checks: self.checks.into_iter().map(Item::into_pair).collect::<Result<_, _>>()?,
                 writes: self.writes.into_iter().map(Item::into_write).collect::<Result<_, _>>()?,
@@ -321,19 +344,33 @@ impl<'a> Line<'a> {
         let outcome = match self.outcome {
             End::Fail => Outcome::Fail,
             End::Unknown => Outcome::Unknown,
-            End::Ok if self.failed_check.is_some() => Outcome::Ok(Answer::CheckFailed(self.failed_check.unwrap_or_default())),
-            End::Ok => Outcome::Ok(match (call.is_read() && op != "txn", self.result, self.result_b64) {
-                (_, Some(_), Some(_)) => return Err(LineError::Twice("result")),
-                (true, None, None) => return Err(missing("result")),
-                (_, None, Some(b64)) => Answer::Value(Some(STANDARD.decode(b64.as_bytes()).map_err(|_| LineError::Base64("result"))?)),
-                (_, Some(Found::Value(text)), None) => Answer::Value(Some(text.into_owned().into_bytes())),
-                (true, Some(Found::Absent(())), None) => Answer::Value(None),
-                (false, Some(Found::Flag(flag)), None) if matches!(call, Call::Delete { .. } | Call::Cas { .. }) => Answer::Flag(flag),
-                (_, Some(Found::List(items)), None) => Answer::List(items.into_iter().map(Item::into_item).collect::<Result<_, _>>()?),
-                // A cas must say whether it swapped: `push` refuses one that does not.
-                (false, None | Some(Found::Absent(())), None) => Answer::Done,
-                (_, Some(Found::Flag(_)), None) => return Err(OpError::WrongAnswer.into()),
-            }),
+            End::Ok if self.failed_check.is_some() => {
+                Outcome::Ok(Answer::CheckFailed(self.failed_check.unwrap_or_default()))
+            }
+            End::Ok => {
+                Outcome::Ok(match (call.is_read() && op != "txn", self.result, self.result_b64) {
+                    (_, Some(_), Some(_)) => return Err(LineError::Twice("result")),
+                    (true, None, None) => return Err(missing("result")),
+                    (_, None, Some(b64)) => Answer::Value(Some(
+                        STANDARD.decode(b64.as_bytes()).map_err(|_| LineError::Base64("result"))?,
+                    )),
+                    (_, Some(Found::Value(text)), None) => {
+                        Answer::Value(Some(text.into_owned().into_bytes()))
+                    }
+                    (true, Some(Found::Absent(())), None) => Answer::Value(None),
+                    (false, Some(Found::Flag(flag)), None)
+                        if matches!(call, Call::Delete { .. } | Call::Cas { .. }) =>
+                    {
+                        Answer::Flag(flag)
+                    }
+                    (_, Some(Found::List(items)), None) => Answer::List(
+                        items.into_iter().map(Item::into_item).collect::<Result<_, _>>()?,
+                    ),
+                    // A cas must say whether it swapped: `push` refuses one that does not.
+                    (false, None | Some(Found::Absent(())), None) => Answer::Done,
+                    (_, Some(Found::Flag(_)), None) => return Err(OpError::WrongAnswer.into()),
+                })
+            }
         };
         Ok(Op {
             client: self.client.name(),
@@ -382,8 +419,12 @@ impl<'a> Line<'a> {
         (line.key, line.key_b64) = op.call.key().map_or((None, None), notation);
         match &op.call {
             Call::Get { .. } => {}
-            Call::Put { value, .. } => (line.op, (line.value, line.value_b64)) = (Kind::Put, notation(value)),
-            Call::Append { value, .. } => (line.op, (line.value, line.value_b64)) = (Kind::Append, notation(value)),
+            Call::Put { value, .. } => {
+                (line.op, (line.value, line.value_b64)) = (Kind::Put, notation(value))
+            }
+            Call::Append { value, .. } => {
+                (line.op, (line.value, line.value_b64)) = (Kind::Append, notation(value))
+            }
             Call::Delete { .. } => line.op = Kind::Delete,
             Call::Cas { expect, value, .. } => {
                 line.op = Kind::Cas;
@@ -393,10 +434,13 @@ impl<'a> Line<'a> {
                     Some((text, b64)) => (line.expect, line.expect_b64) = (text.map(Some), b64),
                 }
             }
-            Call::GetMany { keys } => line.keys = Some(keys.iter().map(|key| Item::of(key, None)).collect()),
+            Call::GetMany { keys } => {
+                line.keys = Some(keys.iter().map(|key| Item::of(key, None)).collect())
+            }
             Call::Transaction { checks, writes } => {
                 line.op = Kind::Txn;
-                line.checks = checks.iter().map(|(key, value)| Item::of(key, value.as_deref())).collect();
+                line.checks =
+                    checks.iter().map(|(key, value)| Item::of(key, value.as_deref())).collect();
                 line.writes = writes.iter().map(Item::of_write).collect();
             }
             Call::Scan { from, to, limit } => {
@@ -420,7 +464,9 @@ impl<'a> Line<'a> {
                     }
                     Answer::Flag(flag) => line.result = Some(Found::Flag(*flag)),
                     Answer::List(items) => {
-                        line.result = Some(Found::List(items.iter().map(|(key, value)| Item::of(key, Some(value))).collect()))
+                        line.result = Some(Found::List(
+                            items.iter().map(|(key, value)| Item::of(key, Some(value))).collect(),
+                        ))
                     }
                     Answer::CheckFailed(check) => line.failed_check = Some(*check),
                 }
@@ -432,7 +478,8 @@ impl<'a> Line<'a> {
 
 impl<'a> Item<'a> {
     fn into_pair(self) -> Result<(Vec<u8>, Option<Vec<u8>>), LineError> {
-        let key = bytes("key", self.key, self.key_b64)?.ok_or(LineError::Missing { op: "list's item", field: "key" })?;
+        let key = bytes("key", self.key, self.key_b64)?
+            .ok_or(LineError::Missing { op: "list's item", field: "key" })?;
         Ok((key, bytes("value", self.value, self.value_b64)?))
     }
 
@@ -448,7 +495,9 @@ impl<'a> Item<'a> {
             (Some(Kind::Put), Some(value)) => Ok(Call::Put { key, value }),
             (Some(Kind::Append), Some(value)) => Ok(Call::Append { key, value }),
             (Some(Kind::Delete), _) => Ok(Call::Delete { key }),
-            (Some(Kind::Put | Kind::Append), None) => Err(LineError::Missing { op: "transaction's write", field: "value" }),
+            (Some(Kind::Put | Kind::Append), None) => {
+                Err(LineError::Missing { op: "transaction's write", field: "value" })
+            }
             (None, _) => Err(LineError::Missing { op: "transaction's write", field: "op" }),
             _ => Err(OpError::WrongWrites.into()),
         }

@@ -1,20 +1,25 @@
 //! Checks whether the history of a key/value store is linearizable, and explains why if it is not.
 //!
-//! A history has the calls of all clients: get, put, append, delete, cas, scan and transactions. Each has an interval on one clock and an outcome: ok, fail (it
-//! never happened) or unknown (it happened at any time after its call, or never). A history is *linearizable* if every operation can be given a
-//! moment within its interval so that a single copy, which executes them in this order, returns the same results.
+//! A history has the calls of all clients: get, put, append, delete, cas, scan and transactions.
+//! Each has an interval on one clock and an outcome: ok, fail (it never happened) or unknown (it
+//! happened at any time after its call, or never). A history is *linearizable* if every operation
+//! can be given a moment within its interval so that a single copy, which executes them in this
+//! order, returns the same results.
 //!
-//! The checker shares no code with the store, reads no clock and uses no random numbers: the same history gives the same verdict. It assumes
-//! that the store is empty at first. It has three tiers, and uses the cheapest one that can decide:
+//! The checker shares no code with the store, reads no clock and uses no random numbers: the same
+//! history gives the same verdict. It assumes that the store is empty at first. It has three tiers,
+//! and uses the cheapest one that can decide:
 //!
-//! 1. The **witness**: if every reply has the position at which the call took effect, the checker replays this order and compares it with the
-//!    clock, in O(n log n). A history that passes is linearizable, even if the positions are wrong.
-//! 2. **Appends** and **registers**: if no value is written twice to a key, the results themselves show the order. For keys that are both put and
-//!    appended to, they show most violations.
-//! 3. The **search** for an order, key by key, within [`Limits`]. Keys that occur in one operation are searched together, so transactions are
-//!    judged as a whole (strict serializability).
+//! 1. The **witness**: if every reply has the position at which the call took effect, the checker
+//!    replays this order and compares it with the clock, in O(n log n). A history that passes is
+//!    linearizable, even if the positions are wrong.
+//! 2. **Appends** and **registers**: if no value is written twice to a key, the results themselves
+//!    show the order. For keys that are both put and appended to, they show most violations.
+//! 3. The **search** for an order, key by key, within [`Limits`]. Keys that occur in one operation
+//!    are searched together, so transactions are judged as a whole (strict serializability).
 //!
-//! A history can also be read and written as text, with a JSON object per line ([`read`], [`write()`]). `src/json.rs` lists the fields.
+//! A history can also be read and written as text, with a JSON object per line ([`read`],
+//! [`write()`]). `src/json.rs` lists the fields.
 //!
 //! ```
 //! use checker::{Answer, Call, History, Limits, Op, Verdict, check};

@@ -1,4 +1,5 @@
-//! The sequential model: a single copy of the store. It applies operations and checks whether their answers are possible.
+//! The sequential model: a single copy of the store. It applies operations and checks whether their
+//! answers are possible.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -41,7 +42,8 @@ pub(crate) enum Action<'h> {
         value: &'h [u8],
         swapped: Option<bool>,
     },
-    /// Several at one moment, each on one key: first what reads, then what writes. A check that did not hold is a cas that did not swap.
+    /// Several at one moment, each on one key: first what reads, then what writes. A check that did
+    /// not hold is a cas that did not swap.
     Many(Vec<Action<'h>>),
 }
 
@@ -72,10 +74,13 @@ impl<'h> Action<'h> {
         match *self {
             Action::Cas { swapped: Some(swapped), .. } => Some(Anomaly::WrongCas { swapped }),
             Action::Delete { existed: Some(existed), .. } => Some(Anomaly::WrongDelete { existed }),
-            Action::Many(ref parts) if parts.iter().any(|part| !part.only_reads()) => Some(Anomaly::WrongCheck { held: true }),
-            Action::Many(ref parts) => {
-                parts.iter().any(|part| matches!(part, Action::Cas { .. })).then_some(Anomaly::WrongCheck { held: false })
+            Action::Many(ref parts) if parts.iter().any(|part| !part.only_reads()) => {
+                Some(Anomaly::WrongCheck { held: true })
             }
+            Action::Many(ref parts) => parts
+                .iter()
+                .any(|part| matches!(part, Action::Cas { .. }))
+                .then_some(Anomaly::WrongCheck { held: false }),
             _ => None,
         }
     }
@@ -109,7 +114,8 @@ pub(crate) struct Event<'h> {
 }
 
 impl Event<'_> {
-    /// Whether this event had returned before `other` was called. Intervals are closed: with equal times either may have come first.
+    /// Whether this event had returned before `other` was called. Intervals are closed: with equal
+    /// times either may have come first.
     pub(crate) fn precedes(&self, other: &Event<'_>) -> bool {
         over_before(self.end, other.call)
     }
@@ -117,7 +123,11 @@ impl Event<'_> {
 
 /// Whether an event that returned at `end` comes before one that was called at `call`.
 pub(crate) fn over_before(end: u64, call: u64) -> bool {
-    if crate::broken::is(crate::broken::Broken::HalfOpenIntervals) { end <= call && end != u64::MAX } else { end < call }
+    if crate::broken::is(crate::broken::Broken::HalfOpenIntervals) {
+        end <= call && end != u64::MAX
+    } else {
+        end < call
+    }
 }
 
 /// A history, prepared for the tiers.
@@ -145,22 +155,37 @@ impl<'h> Prepared<'h> {
         for (place, key) in keys.iter().enumerate() {
             places.insert(key, place);
         }
-        let mut events: Vec<Event<'_>> = (0..history.ops().len()).filter_map(|id| event(history, &keys, &places, id)).collect();
+        let mut events: Vec<Event<'_>> =
+            (0..history.ops().len()).filter_map(|id| event(history, &keys, &places, id)).collect();
         events.sort_by_key(|event| (event.call, event.id));
         if crate::broken::is(crate::broken::Broken::KeyDropped) {
-            events.retain(|event| event.does.parts().iter().all(|part| part.key().is_none_or(|key| key + 1 < keys.len())));
+            events.retain(|event| {
+                event
+                    .does
+                    .parts()
+                    .iter()
+                    .all(|part| part.key().is_none_or(|key| key + 1 < keys.len()))
+            });
         }
-        let scans = (0..events.len()).filter(|index| matches!(events[*index].does, Action::Scan { .. })).collect();
+        let scans = (0..events.len())
+            .filter(|index| matches!(events[*index].does, Action::Scan { .. }))
+            .collect();
         Prepared { history, keys, events, scans }
     }
 
-    /// The write whose value has the longest common prefix with `found`: if `found` was never written, it may be that value, damaged.
+    /// The write whose value has the longest common prefix with `found`: if `found` was never
+    /// written, it may be that value, damaged.
     pub(crate) fn most_like(&self, key: Key, found: &[u8]) -> Option<usize> {
         let same = |does: &Action<'_>| match does {
-            Action::Put { value, .. } | Action::Append { value, .. } | Action::Cas { value, .. } => common(value, found),
+            Action::Put { value, .. }
+            | Action::Append { value, .. }
+            | Action::Cas { value, .. } => common(value, found),
             _ => 0,
         };
-        let writes = self.events.iter().flat_map(|event| event.does.on(key).map(|part| (same(part), event.id)));
+        let writes = self
+            .events
+            .iter()
+            .flat_map(|event| event.does.on(key).map(|part| (same(part), event.id)));
         let (same, id) = writes.max()?;
         (same > found.len() / 4).then_some(id)
     }
@@ -178,8 +203,10 @@ impl<'h> Prepared<'h> {
         by_key
     }
 
-    /// All events on a key, in order of the calls; a scan is a read of each key in its range. Computed for one key at a time, because all keys times
-    /// all scans may not fit into memory. Two kinds of checks are left out: those that did not hold, and those of transactions without an answer.
+    /// All events on a key, in order of the calls; a scan is a read of each key in its range.
+    /// Computed for one key at a time, because all keys times all scans may not fit into memory.
+    /// Two kinds of checks are left out: those that did not hold, and those of transactions without
+    /// an answer.
     pub(crate) fn of_key(&self, key: Key, own: &[usize]) -> Vec<Event<'h>> {
         let scans = self.scans.iter().copied().filter(|index| match &self.events[*index].does {
             Action::Scan { from, to, .. } => (*from..*to).contains(&key),
@@ -188,9 +215,15 @@ impl<'h> Prepared<'h> {
         let mut indexes: Vec<usize> = own.iter().copied().chain(scans).collect();
         indexes.sort_unstable();
         let is_left_out = |event: &Event<'_>, part: &Event<'_>| {
-            event.does.key().is_none() && (matches!(part.does, Action::Cas { .. }) || event.end == u64::MAX && part.does.only_reads())
+            event.does.key().is_none()
+                && (matches!(part.does, Action::Cas { .. })
+                    || event.end == u64::MAX && part.does.only_reads())
         };
-        let at_key = |index: usize| self.events[index].at_key(key).filter(move |part| !is_left_out(&self.events[index], part));
+        let at_key = |index: usize| {
+            self.events[index]
+                .at_key(key)
+                .filter(move |part| !is_left_out(&self.events[index], part))
+        };
         indexes.into_iter().flat_map(at_key).collect()
     }
 }
@@ -200,7 +233,10 @@ impl<'h> Event<'h> {
     pub(crate) fn at_key(&self, key: Key) -> impl Iterator<Item = Event<'h>> {
         let read = match &self.does {
             Action::Scan { items, .. } => {
-                let found = items.binary_search_by_key(&key, |(key, _)| *key).ok().map(|place| items[place].1);
+                let found = items
+                    .binary_search_by_key(&key, |(key, _)| *key)
+                    .ok()
+                    .map(|place| items[place].1);
                 Some(Action::Read { key, found })
             }
             _ => None,
@@ -214,11 +250,20 @@ impl<'h> Event<'h> {
     }
 }
 
-fn event<'h>(history: &'h History, keys: &[&[u8]], places: &HashMap<&[u8], Key>, id: usize) -> Option<Event<'h>> {
+fn event<'h>(
+    history: &'h History,
+    keys: &[&[u8]],
+    places: &HashMap<&[u8], Key>,
+    id: usize,
+) -> Option<Event<'h>> {
     let op = &history.ops()[id];
     let answer = match &op.outcome {
         Outcome::Fail => return None,
-        Outcome::Unknown if op.call.is_read() || crate::broken::is(crate::broken::Broken::UnknownIsFailed) => return None,
+        Outcome::Unknown
+            if op.call.is_read() || crate::broken::is(crate::broken::Broken::UnknownIsFailed) =>
+        {
+            return None;
+        }
         Outcome::Unknown => None,
         Outcome::Ok(answer) => Some(answer),
     };
@@ -236,33 +281,59 @@ fn event<'h>(history: &'h History, keys: &[&[u8]], places: &HashMap<&[u8], Key>,
         _ => unreachable!("`History::push` lets no such transaction in"),
     };
     let does = match (&op.call, answer) {
-        (Call::Get { key }, Some(Answer::Value(found))) => Action::Read { key: place(key), found: found.as_deref() },
+        (Call::Get { key }, Some(Answer::Value(found))) => {
+            Action::Read { key: place(key), found: found.as_deref() }
+        }
         (Call::Scan { from, to, limit }, Some(Answer::List(items))) => {
-            let items: Vec<(Key, &[u8])> = items.iter().map(|(key, value)| (place(key), &value[..])).collect();
+            let items: Vec<(Key, &[u8])> =
+                items.iter().map(|(key, value)| (place(key), &value[..])).collect();
             let from = from.as_deref().map_or(0, bound);
             // A scan that stopped at its limit says nothing about later keys.
             let to = match limit {
-                Some(limit) if *limit == items.len() as u64 => items.last().map_or(from, |(key, _)| key + 1),
+                Some(limit) if *limit == items.len() as u64 => {
+                    items.last().map_or(from, |(key, _)| key + 1)
+                }
                 _ => to.as_deref().map_or(keys.len(), bound),
             };
             Action::Scan { from, to: to.max(from), items }
         }
         (Call::GetMany { keys }, Some(Answer::List(items))) => {
-            let found = |key: &[u8]| items.iter().find(|(found, _)| found == key).map(|(_, value)| &value[..]);
+            let found = |key: &[u8]| {
+                items.iter().find(|(found, _)| found == key).map(|(_, value)| &value[..])
+            };
             Action::Many(keys.iter().map(|key| read((key, found(key)))).collect())
         }
         (Call::Transaction { checks, .. }, Some(Answer::CheckFailed(failed))) => {
             let (key, expect) = &checks[*failed];
-            let differs = Action::Cas { key: place(key), expect: expect.as_deref(), value: b"", swapped: Some(false) };
-            Action::Many(checks[..*failed].iter().map(|(key, value)| read((key, value.as_deref()))).chain([differs]).collect())
+            let differs = Action::Cas {
+                key: place(key),
+                expect: expect.as_deref(),
+                value: b"",
+                swapped: Some(false),
+            };
+            Action::Many(
+                checks[..*failed]
+                    .iter()
+                    .map(|(key, value)| read((key, value.as_deref())))
+                    .chain([differs])
+                    .collect(),
+            )
         }
-        (Call::Transaction { checks, writes }, _) => {
-            Action::Many(checks.iter().map(|(key, value)| read((key, value.as_deref()))).chain(writes.iter().map(write)).collect())
-        }
+        (Call::Transaction { checks, writes }, _) => Action::Many(
+            checks
+                .iter()
+                .map(|(key, value)| read((key, value.as_deref())))
+                .chain(writes.iter().map(write))
+                .collect(),
+        ),
         (Call::Put { .. } | Call::Append { .. }, _) => write(&op.call),
         (Call::Delete { key }, _) => Action::Delete { key: place(key), existed: flag },
-        (Call::Cas { key, expect, value }, _) => Action::Cas { key: place(key), expect: expect.as_deref(), value, swapped: flag },
-        (Call::Get { .. } | Call::GetMany { .. } | Call::Scan { .. }, _) => unreachable!("`History::push` lets no such answer in"),
+        (Call::Cas { key, expect, value }, _) => {
+            Action::Cas { key: place(key), expect: expect.as_deref(), value, swapped: flag }
+        }
+        (Call::Get { .. } | Call::GetMany { .. } | Call::Scan { .. }, _) => {
+            unreachable!("`History::push` lets no such answer in")
+        }
     };
     let unknown = answer.is_none();
     Some(Event {
@@ -323,15 +394,23 @@ pub(crate) fn spread(number: u128) -> u128 {
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
     };
-    let (low, high) = (lane(number, 0x9e37_79b9_7f4a_7c15), lane(number >> 64, 0xd1b5_4a32_d192_ed03));
-    u128::from(lane(u128::from(low ^ high.rotate_left(17)), 1)) << 64 | u128::from(lane(u128::from(high ^ low.rotate_left(29)), 2))
+    let (low, high) =
+        (lane(number, 0x9e37_79b9_7f4a_7c15), lane(number >> 64, 0xd1b5_4a32_d192_ed03));
+    u128::from(lane(u128::from(low ^ high.rotate_left(17)), 1)) << 64
+        | u128::from(lane(u128::from(high ^ low.rotate_left(29)), 2))
 }
 
 impl Model {
     /// An empty store for these keys.
     pub(crate) fn new(keys: Range<Key>) -> Model {
         let (base, count) = (keys.start, keys.len());
-        Model { base, values: vec![None; count], existing: BTreeSet::new(), hashes: vec![0; count], hash: 0 }
+        Model {
+            base,
+            values: vec![None; count],
+            existing: BTreeSet::new(),
+            hashes: vec![0; count],
+            hash: 0,
+        }
     }
 
     pub(crate) fn value(&self, key: Key) -> Option<&[u8]> {
@@ -347,7 +426,9 @@ impl Model {
     pub(crate) fn apply(&mut self, does: &Action<'_>) -> Option<Undo> {
         match *does {
             Action::Read { key, found } => (self.value(key) == found).then(|| self.same(key)),
-            Action::Scan { from, to, ref items } => self.scan_differs(from, to, items, |_| false).is_none().then(|| self.same(from)),
+            Action::Scan { from, to, ref items } => {
+                self.scan_differs(from, to, items, |_| false).is_none().then(|| self.same(from))
+            }
             Action::Put { key, value } => Some(self.put(key, Some(value))),
             Action::Append { key, value } => Some(self.append(key, value)),
             Action::Delete { key, existed } => {
@@ -375,13 +456,23 @@ impl Model {
                         done.push(undo);
                     }
                 }
-                Some(if done.is_empty() { self.same(0) } else { Undo { key: 0, hash: 0, what: Previous::Each(done) } })
+                Some(if done.is_empty() {
+                    self.same(0)
+                } else {
+                    Undo { key: 0, hash: 0, what: Previous::Each(done) }
+                })
             }
         }
     }
 
     /// The first key whose value differs from the result of a scan.
-    pub(crate) fn scan_differs(&self, from: Key, to: Key, items: &[(Key, &[u8])], skip: impl Fn(Key) -> bool) -> Option<Key> {
+    pub(crate) fn scan_differs(
+        &self,
+        from: Key,
+        to: Key,
+        items: &[(Key, &[u8])],
+        skip: impl Fn(Key) -> bool,
+    ) -> Option<Key> {
         let mut existing = self.existing.range(from..to).copied().filter(|key| !skip(*key));
         for (key, value) in items.iter().filter(|(key, _)| !skip(*key)) {
             match existing.next() {
@@ -396,9 +487,13 @@ impl Model {
         let Undo { key, hash, what } = undo;
         match what {
             Previous::Same => return,
-            Previous::Each(undos) => return undos.into_iter().rev().for_each(|undo| self.undo(undo)),
+            Previous::Each(undos) => {
+                return undos.into_iter().rev().for_each(|undo| self.undo(undo));
+            }
             Previous::Value(value) => drop(self.replace(key, value)),
-            Previous::Shorter(len) => self.values[key - self.base].as_mut().expect("it was appended to").truncate(len),
+            Previous::Shorter(len) => {
+                self.values[key - self.base].as_mut().expect("it was appended to").truncate(len)
+            }
         }
         self.set_hash(key, hash);
     }
@@ -427,7 +522,9 @@ impl Model {
 
     fn append(&mut self, key: Key, value: &[u8]) -> Undo {
         let hash = self.hashes[key - self.base];
-        let Some(held) = &mut self.values[key - self.base] else { return self.put(key, Some(value)) };
+        let Some(held) = &mut self.values[key - self.base] else {
+            return self.put(key, Some(value));
+        };
         let len = held.len();
         held.extend_from_slice(value);
         self.set_hash(key, hash_bytes(hash, value));
@@ -453,7 +550,9 @@ mod tests {
         for key in 0..1000 {
             model.apply(&Action::Put { key, value: b"v" }).unwrap();
         }
-        let undo: Vec<Undo> = (1..999).map(|key| model.apply(&Action::Delete { key, existed: Some(true) }).unwrap()).collect();
+        let undo: Vec<Undo> = (1..999)
+            .map(|key| model.apply(&Action::Delete { key, existed: Some(true) }).unwrap())
+            .collect();
         let looked_at = Cell::new(0);
         let count = |_| {
             looked_at.set(looked_at.get() + 1);
@@ -462,7 +561,10 @@ mod tests {
         assert_eq!(model.scan_differs(1, 999, &[], count), None);
         assert_eq!(model.scan_differs(0, 1000, &[(0, b"v"), (999, b"v")], count), None);
         assert!(looked_at.get() < 10, "looked at {}", looked_at.get());
-        assert_eq!(model.scan_differs(0, 1000, &[(0, b"v"), (7, b"v"), (999, b"v")], count), Some(7));
+        assert_eq!(
+            model.scan_differs(0, 1000, &[(0, b"v"), (7, b"v"), (999, b"v")], count),
+            Some(7)
+        );
         assert_eq!(model.scan_differs(0, 1000, &[(999, b"v")], count), Some(0));
         assert_eq!(model.scan_differs(0, 1000, &[(0, b"v"), (999, b"other")], count), Some(999));
         undo.into_iter().rev().for_each(|undo| model.undo(undo));

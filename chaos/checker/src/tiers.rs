@@ -8,4 +8,5 @@ pub(crate) mod register; // keys that are only put
 pub(crate) mod search; // the search for an order
 pub(crate) mod torn; // reads that show a part of a transaction
 pub(crate) mod versions; // checks versions
-pub(crate) mod witness; // checks the order given by the positions // compares an order with the clock
+// checks the order given by the positions // compares an order with the clock
+pub(crate) mod witness;

@@ -8,7 +8,8 @@ use crate::history::{Answer, Call, History, Op, Outcome};
 /// The verdict on a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order of the operations, each at a moment between its call and its return, that gives all the answers.
+    /// There is an order of the operations, each at a moment between its call and its return, that
+    /// gives all the answers.
     Linearizable,
     /// There is no such order.
     Violation(Box<Violation>),
@@ -40,7 +41,9 @@ pub enum GaveUp {
 }
 
 fn on(key: &Option<Vec<u8>>) -> String {
-    key.as_ref().map_or("on keys that occur in the same operations".into(), |key| format!("on key {}", show(key)))
+    key.as_ref().map_or("on keys that occur in the same operations".into(), |key| {
+        format!("on key {}", show(key))
+    })
 }
 
 /// The kinds of violations.
@@ -62,7 +65,8 @@ pub enum Anomaly {
     ReorderedWrites,
     /// The answers are linearizable, but contradict their positions.
     WrongPosition,
-    /// A cas swapped although the key had another value, or did not although the key had the expected one.
+    /// A cas swapped although the key had another value, or did not although the key had the
+    /// expected one.
     WrongCas {
         /// Its answer.
         swapped: bool,
@@ -93,14 +97,28 @@ impl Anomaly {
             Anomaly::NonMonotonicRead => "a later read shows an older state than an earlier one",
             Anomaly::PhantomValue => "a read shows a value that had not been written by then",
             Anomaly::ReorderedWrites => "writes took effect in another order than they were made",
-            Anomaly::WrongPosition => "the results contradict the order of the positions that the store reported",
-            Anomaly::WrongCas { swapped: true } => "a cas succeeded although the key did not hold what it expected",
-            Anomaly::WrongCas { swapped: false } => "a cas failed although the key held what it expected",
+            Anomaly::WrongPosition => {
+                "the results contradict the order of the positions that the store reported"
+            }
+            Anomaly::WrongCas { swapped: true } => {
+                "a cas succeeded although the key did not hold what it expected"
+            }
+            Anomaly::WrongCas { swapped: false } => {
+                "a cas failed although the key held what it expected"
+            }
             Anomaly::TornRead => "a read shows several keys as they never were at one moment",
-            Anomaly::WrongCheck { held: true } => "a transaction was committed although a check did not hold",
-            Anomaly::WrongCheck { held: false } => "a transaction says that a check did not hold, and it did",
-            Anomaly::WrongDelete { existed: true } => "a delete says that it removed a key, and there was none",
-            Anomaly::WrongDelete { existed: false } => "a delete says that there was no such key, and there was one",
+            Anomaly::WrongCheck { held: true } => {
+                "a transaction was committed although a check did not hold"
+            }
+            Anomaly::WrongCheck { held: false } => {
+                "a transaction says that a check did not hold, and it did"
+            }
+            Anomaly::WrongDelete { existed: true } => {
+                "a delete says that it removed a key, and there was none"
+            }
+            Anomaly::WrongDelete { existed: false } => {
+                "a delete says that there was no such key, and there was one"
+            }
         }
     }
 }
@@ -147,7 +165,9 @@ const LISTED_MAX: usize = 4;
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.key {
-            Some(key) => writeln!(f, "{} on key {}: {}", self.anomaly, show(key), self.anomaly.meaning())?,
+            Some(key) => {
+                writeln!(f, "{} on key {}: {}", self.anomaly, show(key), self.anomaly.meaning())?
+            }
             None => writeln!(f, "{}: {}", self.anomaly, self.anomaly.meaning())?,
         }
         for sentence in &self.sentences {
@@ -169,7 +189,13 @@ pub(crate) enum Explanation {
 
 impl Violation {
     /// `ops`: the operations that prove it, the most important first.
-    pub(crate) fn new(history: &History, anomaly: Anomaly, key: Option<&[u8]>, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
+    pub(crate) fn new(
+        history: &History,
+        anomaly: Anomaly,
+        key: Option<&[u8]>,
+        ops: &[usize],
+        why: &[Explanation],
+    ) -> Box<Violation> {
         let mut chosen: Vec<usize> = Vec::new();
         for op in ops {
             if !chosen.contains(op) && chosen.len() < OPS_MAX {
@@ -177,14 +203,24 @@ impl Violation {
             }
         }
         chosen.sort_by_key(|op| (history.ops()[*op].call_ns, *op));
-        let label =
-            |op: &usize| chosen.iter().zip('A'..).find(|(chosen, _)| *chosen == op).map_or(format!("#{op}"), |(_, label)| label.into());
-        let values: Vec<&[u8]> = chosen.iter().flat_map(|op| values(&history.ops()[*op], key)).collect();
+        let label = |op: &usize| {
+            chosen
+                .iter()
+                .zip('A'..)
+                .find(|(chosen, _)| *chosen == op)
+                .map_or(format!("#{op}"), |(_, label)| label.into())
+        };
+        let values: Vec<&[u8]> =
+            chosen.iter().flat_map(|op| values(&history.ops()[*op], key)).collect();
         let about = Subject { key, values: &values };
-        let mut sentences: Vec<String> =
-            chosen.iter().map(|op| format!("{} (#{op}): {}.", label(op), describe(&history.ops()[*op], &about))).collect();
+        let mut sentences: Vec<String> = chosen
+            .iter()
+            .map(|op| format!("{} (#{op}): {}.", label(op), describe(&history.ops()[*op], &about)))
+            .collect();
         sentences.extend(why.iter().map(|why| match why {
-            Explanation::Before(first, second) => format!("{} had returned before {} was called.", label(first), label(second)),
+            Explanation::Before(first, second) => {
+                format!("{} had returned before {} was called.", label(first), label(second))
+            }
             Explanation::Of(op, what) => format!("{} {what}.", label(op)),
             Explanation::Text(what) => format!("{what}."),
         }));
@@ -193,7 +229,8 @@ impl Violation {
     }
 }
 
-/// The length of the shown part at each end of a long value; twice that around a difference to another value.
+/// The length of the shown part at each end of a long value; twice that around a difference to
+/// another value.
 const PART: usize = 24;
 
 /// Bytes as text: escaped, in quotes, without the middle of long values.
@@ -201,7 +238,12 @@ pub(crate) fn show(bytes: &[u8]) -> String {
     if bytes.len() <= 2 * PART + 3 {
         return format!("\"{}\"", bytes.escape_ascii());
     }
-    format!("\"{}\" ... \"{}\" ({} bytes)", bytes[..PART].escape_ascii(), bytes[bytes.len() - PART..].escape_ascii(), bytes.len())
+    format!(
+        "\"{}\" ... \"{}\" ({} bytes)",
+        bytes[..PART].escape_ascii(),
+        bytes[bytes.len() - PART..].escape_ascii(),
+        bytes.len()
+    )
 }
 
 /// The same, but of a long value the part is shown that differs from `other`.
@@ -213,7 +255,11 @@ pub(crate) fn show_against(bytes: &[u8], other: &[u8]) -> String {
         return show(bytes);
     }
     let behind = if to < bytes.len() { " ..." } else { "" };
-    format!("... \"{}\"{behind} (from byte {from} of {})", bytes[from..to].escape_ascii(), bytes.len())
+    format!(
+        "... \"{}\"{behind} (from byte {from} of {})",
+        bytes[from..to].escape_ascii(),
+        bytes.len()
+    )
 }
 
 /// The length of the common prefix.
@@ -221,7 +267,8 @@ pub(crate) fn common(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// The subject of a violation: its key, and all values that its operations wrote, expected or found there.
+/// The subject of a violation: its key, and all values that its operations wrote, expected or found
+/// there.
 struct Subject<'a> {
     key: Option<&'a [u8]>,
     values: &'a [&'a [u8]],
@@ -230,7 +277,11 @@ struct Subject<'a> {
 impl Subject<'_> {
     /// Shows a value; of a long one, the part that differs from the most similar other value.
     fn show(&self, bytes: &[u8]) -> String {
-        let other = self.values.iter().filter(|other| **other != bytes).max_by_key(|other| common(bytes, other));
+        let other = self
+            .values
+            .iter()
+            .filter(|other| **other != bytes)
+            .max_by_key(|other| common(bytes, other));
         other.map_or_else(|| show(bytes), |other| show_against(bytes, other))
     }
 
@@ -246,16 +297,25 @@ fn values<'h>(op: &'h Op, about: Option<&[u8]>) -> Vec<&'h [u8]> {
         _ => None,
     };
     let mut values: Vec<&[u8]> = match &op.call {
-        Call::Cas { expect, value, .. } => expect.iter().chain([value]).map(Vec::as_slice).collect(),
-        Call::Transaction { checks, writes } => {
-            checks.iter().filter_map(|(_, value)| value.as_deref()).chain(writes.iter().filter_map(written)).collect()
+        Call::Cas { expect, value, .. } => {
+            expect.iter().chain([value]).map(Vec::as_slice).collect()
         }
+        Call::Transaction { checks, writes } => checks
+            .iter()
+            .filter_map(|(_, value)| value.as_deref())
+            .chain(writes.iter().filter_map(written))
+            .collect(),
         call => written(call).into_iter().collect(),
     };
     match &op.outcome {
         Outcome::Ok(Answer::Value(Some(value))) => values.push(value),
         Outcome::Ok(Answer::List(items)) => {
-            values.extend(items.iter().filter(|(key, _)| about.is_none_or(|about| about == key)).map(|(_, value)| value.as_slice()));
+            values.extend(
+                items
+                    .iter()
+                    .filter(|(key, _)| about.is_none_or(|about| about == key))
+                    .map(|(_, value)| value.as_slice()),
+            );
         }
         _ => {}
     }
@@ -267,7 +327,12 @@ pub(crate) fn show_value(value: Option<&[u8]>) -> String {
 }
 
 /// The texts of all items; of many only those on the key in question, and the number of the others.
-fn list<T>(items: &[T], key: impl Fn(&T) -> &[u8], about: &Subject<'_>, text: impl Fn(&T) -> String) -> Vec<String> {
+fn list<T>(
+    items: &[T],
+    key: impl Fn(&T) -> &[u8],
+    about: &Subject<'_>,
+    text: impl Fn(&T) -> String,
+) -> Vec<String> {
     let is_shown = |item: &&T| items.len() <= LISTED_MAX || Some(key(item)) == about.key;
     let mut texts: Vec<String> = items.iter().filter(is_shown).map(text).collect();
     if texts.len() < items.len() {
@@ -280,18 +345,37 @@ fn list<T>(items: &[T], key: impl Fn(&T) -> &[u8], about: &Subject<'_>, text: im
 fn asks(call: &Call, about: &Subject<'_>) -> String {
     match call {
         Call::Get { key } => format!("get {}", show(key)),
-        Call::GetMany { keys } => format!("get {}", list(keys, |key| key, about, |key| show(key)).join(", ")),
+        Call::GetMany { keys } => {
+            format!("get {}", list(keys, |key| key, about, |key| show(key)).join(", "))
+        }
         Call::Transaction { checks, writes } => {
-            let check = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| format!("{} is {}", show(key), about.show_value(value.as_deref()));
+            let check = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| {
+                format!("{} is {}", show(key), about.show_value(value.as_deref()))
+            };
             let checks = list(checks, |(key, _)| key, about, check).join(" and ");
-            let writes = list(writes, |write| write.key().unwrap_or_default(), about, |write| asks(write, about)).join(", ");
-            if checks.is_empty() { format!("txn {writes}") } else { format!("txn if {checks}: {writes}") }
+            let writes = list(
+                writes,
+                |write| write.key().unwrap_or_default(),
+                about,
+                |write| asks(write, about),
+            )
+            .join(", ");
+            if checks.is_empty() {
+                format!("txn {writes}")
+            } else {
+                format!("txn if {checks}: {writes}")
+            }
         }
         Call::Put { key, value } => format!("put {} {}", show(key), about.show(value)),
         Call::Append { key, value } => format!("append {} {}", show(key), about.show(value)),
         Call::Delete { key } => format!("delete {}", show(key)),
         Call::Cas { key, expect, value } => {
-            format!("cas {} from {} to {}", show(key), about.show_value(expect.as_deref()), about.show(value))
+            format!(
+                "cas {} from {} to {}",
+                show(key),
+                about.show_value(expect.as_deref()),
+                about.show(value)
+            )
         }
         Call::Scan { from, to, limit } => {
             let mut text = String::from("scan");
@@ -324,11 +408,15 @@ fn summary(op: &Op, about: &Subject<'_>) -> String {
         },
         Outcome::Ok(Answer::List(items)) => match about.key {
             Some(key) => {
-                let value = items.iter().find(|(found, _)| found == key).map(|(_, value)| &value[..]);
+                let value =
+                    items.iter().find(|(found, _)| found == key).map(|(_, value)| &value[..]);
                 format!(" -> {} keys, {}: {}", items.len(), show(key), about.show_value(value))
             }
             None if items.len() <= LISTED_MAX => {
-                let items: Vec<String> = items.iter().map(|(key, value)| format!("{}: {}", show(key), about.show(value))).collect();
+                let items: Vec<String> = items
+                    .iter()
+                    .map(|(key, value)| format!("{}: {}", show(key), about.show(value)))
+                    .collect();
                 format!(" -> {{{}}}", items.join(", "))
             }
             None => format!(" -> {} keys", items.len()),
@@ -354,19 +442,26 @@ fn ms(ns: u64) -> String {
     format!("{}.{:06}", ns / 1_000_000, ns % 1_000_000)
 }
 
-/// Draws a line per operation. Columns are moments in order, not to scale, because only the order matters.
+/// Draws a line per operation. Columns are moments in order, not to scale, because only the order
+/// matters.
 fn draw(history: &History, ops: &[usize], about: &Subject<'_>) -> String {
     const STEP: usize = 4;
     let op = |id: &usize| &history.ops()[*id];
     let end = |op: &Op| if op.outcome == Outcome::Unknown { None } else { op.return_ns };
-    let mut columns: BTreeMap<u64, usize> =
-        ops.iter().map(op).flat_map(|op| [Some(op.call_ns), end(op)]).flatten().map(|at| (at, 0)).collect();
+    let mut columns: BTreeMap<u64, usize> = ops
+        .iter()
+        .map(op)
+        .flat_map(|op| [Some(op.call_ns), end(op)])
+        .flatten()
+        .map(|at| (at, 0))
+        .collect();
     for (column, place) in columns.values_mut().enumerate() {
         *place = column * STEP;
     }
     let width = columns.len() * STEP + 1;
     let first = ops.iter().map(op).map(|op| op.call_ns).min().unwrap_or(0);
-    let mut drawing = format!("  {:10} {} ms, then in order of time, not to scale\n", "", ms(first));
+    let mut drawing =
+        format!("  {:10} {} ms, then in order of time, not to scale\n", "", ms(first));
     for (id, label) in ops.iter().zip('A'..) {
         let op = op(id);
         let from = columns[&op.call_ns];
@@ -376,7 +471,11 @@ fn draw(history: &History, ops: &[usize], about: &Subject<'_>) -> String {
             bar += &"-".repeat(to - from - 1);
             bar.push(close);
         }
-        drawing += &format!("  {label} {:8} {bar:width$}  {}\n", format!("{}", op.client), summary(op, about));
+        drawing += &format!(
+            "  {label} {:8} {bar:width$}  {}\n",
+            format!("{}", op.client),
+            summary(op, about)
+        );
     }
     drawing
 }

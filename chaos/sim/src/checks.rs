@@ -1,5 +1,6 @@
-//! The invariants of the whole cluster, checked at every step. The checks read the state of nodes from outside and use none of their decisions. The
-//! cost of a check depends on the changes since the last one, not on the length of the logs.
+//! The invariants of the whole cluster, checked at every step. The checks read the state of nodes
+//! from outside and use none of their decisions. The cost of a check depends on the changes since
+//! the last one, not on the length of the logs.
 
 pub(crate) mod end; // checks at the end of a run
 pub(crate) mod history; // the results of all calls, for the checker
@@ -28,7 +29,8 @@ pub(crate) struct Checker {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(NodeId, Term), NodeId>,
     logs: Logs,
-    /// By index: the term of the entry, and the digest of the state after it, as first seen on any node.
+    /// By index: the term of the entry, and the digest of the state after it, as first seen on any
+    /// node.
     states: Vec<Option<(Term, u64)>>,
     /// The last look at each running node, by its id.
     seen: Vec<Option<Seen>>,
@@ -52,13 +54,15 @@ struct Seen {
 }
 
 impl Checker {
-    /// Whether a node without input and without work is unchanged since the last look, except for its timers.
+    /// Whether a node without input and without work is unchanged since the last look, except for
+    /// its timers.
     pub(crate) fn is_as_it_was(&self, node: &Process) -> bool {
         let seen = self.seen.get(place(node.raft().id())).and_then(Option::as_ref);
         seen.is_some_and(|seen| seen.facts == node.raft().facts())
     }
 
-    /// Checks a node after a call of `drive`. Returns whether conflicting entries were removed from its log.
+    /// Checks a node after a call of `drive`. Returns whether conflicting entries were removed from
+    /// its log.
     pub(crate) fn look(&mut self, node: &mut Process, disk: &WatchedDisk) -> bool {
         node.take_coverage(&mut self.paths);
         disk.take_coverage(&mut self.paths);
@@ -82,12 +86,22 @@ impl Checker {
         }
         let (at, digest) = node.state().digest();
         let applied_before = before.as_ref().map_or(Index(0), |before| before.applied_index);
-        must!(applied_before <= at.index, "applied entries stay applied", "{id} has applied {at} after {applied_before}");
+        must!(
+            applied_before <= at.index,
+            "applied entries stay applied",
+            "{id} has applied {at} after {applied_before}"
+        );
         if applied_before < at.index && !node.state().is_partial() {
             self.reaches(id, at, digest);
         }
-        let is_cut = before.is_some_and(|before| log.base().index <= before.last.index && !log.holds(before.last));
-        let seen = Seen { facts: raft.facts(), last: log.last(), commit_index: raft.commit_index(), applied_index: at.index };
+        let is_cut = before
+            .is_some_and(|before| log.base().index <= before.last.index && !log.holds(before.last));
+        let seen = Seen {
+            facts: raft.facts(),
+            last: log.last(),
+            commit_index: raft.commit_index(),
+            applied_index: at.index,
+        };
         self.seen[place] = Some(seen);
         is_cut
     }
@@ -104,9 +118,12 @@ impl Checker {
         &self.members.1
     }
 
-    /// The first look at a node after its start. Its vote may be one that it saved before the restart and never sent.
+    /// The first look at a node after its start. Its vote may be one that it saved before the
+    /// restart and never sent.
     fn begins(&mut self, id: NodeId, HardState { term, voted_for }: HardState) {
-        if voted_for.is_some_and(|candidate| candidate != id) && !self.votes.contains_key(&(id, term)) {
+        if voted_for.is_some_and(|candidate| candidate != id)
+            && !self.votes.contains_key(&(id, term))
+        {
             self.paths.push("a voter crashes after saving its vote and before sending it");
         }
     }
@@ -115,7 +132,11 @@ impl Checker {
     fn leads(&mut self, id: NodeId, term: Term) -> bool {
         let known = self.leaders.get(&term).copied();
         let leader = known.unwrap_or(id);
-        must!(leader == id, "one leader per term (election safety, Raft 5.2)", "{leader} and {id} lead {term}");
+        must!(
+            leader == id,
+            "one leader per term (election safety, Raft 5.2)",
+            "{leader} and {id} lead {term}"
+        );
         if known.is_none() {
             self.leaders.insert(term, id);
             self.leader_changes += 1;
@@ -134,7 +155,8 @@ impl Checker {
         must!(is_same, rule, "{id} has {digest:x} at {at}, another node {known:x} of {term}");
     }
 
-    /// A node has restarted: the state that it had applied in memory is gone, its promises still hold.
+    /// A node has restarted: the state that it had applied in memory is gone, its promises still
+    /// hold.
     pub(crate) fn restarted(&mut self, id: NodeId) {
         if let Some(seen) = self.seen.get_mut(place(id)) {
             *seen = None;
@@ -142,7 +164,8 @@ impl Checker {
         self.reads.retain(|(node, ..), _| *node != id);
     }
 
-    /// The disk of a node was wiped: its next votes are not bound by the lost ones, but a leader elected with them is still checked.
+    /// The disk of a node was wiped: its next votes are not bound by the lost ones, but a leader
+    /// elected with them is still checked.
     pub(crate) fn wiped(&mut self, id: NodeId) {
         self.votes.retain(|(voter, _), _| *voter != id);
     }

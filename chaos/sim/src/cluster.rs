@@ -1,5 +1,6 @@
-//! A cluster that a script controls. Nodes, disks, clock, messages and checks are those of a random run, but the script decides on the faults.
-//! Used for known cases (`tests/labs`, `tests/regressions`), in addition to those that random seeds find.
+//! A cluster that a script controls. Nodes, disks, clock, messages and checks are those of a random
+//! run, but the script decides on the faults. Used for known cases (`tests/labs`,
+//! `tests/regressions`), in addition to those that random seeds find.
 //!
 //! ```
 //! use sim::{Cluster, Conditions, Limits};
@@ -71,7 +72,8 @@ pub struct Proposal {
     pub at: EntryId,
 }
 
-/// A cluster that a script controls. Nodes are numbered from 0. All checks of a random run are made at every step; a violation panics.
+/// A cluster that a script controls. Nodes are numbered from 0. All checks of a random run are made
+/// at every step; a violation panics.
 pub struct Cluster {
     pub(crate) world: World,
     applied: Applied,
@@ -94,22 +96,40 @@ impl Cluster {
         for (node, start_us) in Plan::calm(seed, node_count).starts_us.into_iter().enumerate() {
             cluster.world.after(start_us, Event::Restart { node, incarnation: 0 });
         }
-        let is_formed = |cluster: &mut Cluster| cluster.world.formed && (0..node_count).all(|node| cluster.status(node).formed);
+        let is_formed = |cluster: &mut Cluster| {
+            cluster.world.formed && (0..node_count).all(|node| cluster.status(node).formed)
+        };
         assert!(cluster.run_until(60_000, is_formed), "seed {seed}: the cluster does not form");
         cluster
     }
 
     /// A cluster whose nodes have never been started.
-    pub fn stopped(seed: u64, node_count: usize, conditions: Conditions, limits: Limits) -> Cluster {
+    pub fn stopped(
+        seed: u64,
+        node_count: usize,
+        conditions: Conditions,
+        limits: Limits,
+    ) -> Cluster {
         let plan = Plan {
             starts_us: vec![NEVER_US; node_count],
             // Scripts check how long calls take, so their clerks have the real timeouts.
-            workload: Workload { clerk_count: 0, timeouts: Timeouts::default(), ..Plan::calm(seed, node_count).workload },
-            // Messages are independent of each other, as in the labs: a cut does not break connections.
+            workload: Workload {
+                clerk_count: 0,
+                timeouts: Timeouts::default(),
+                ..Plan::calm(seed, node_count).workload
+            },
+            // Messages are independent of each other, as in the labs: a cut does not break
+            // connections.
             network: NetworkPlan { in_order: false, ..NetworkPlan::good(node_count) },
-            // In half of the seeds syncs take time, so that a power cut can happen during one; in the others they take none.
-            disks: vec![if seed % 2 == 1 { DiskPlan::good(true) } else { DiskPlan::instant() }; node_count],
-            segments_for: limits.max_log_bytes.map_or(128 << 10, |bytes| bytes.clamp(16 << 10, 4 << 20)),
+            // In half of the seeds syncs take time, so that a power cut can happen during one; in
+            // the others they take none.
+            disks: vec![
+                if seed % 2 == 1 { DiskPlan::good(true) } else { DiskPlan::instant() };
+                node_count
+            ],
+            segments_for: limits
+                .max_log_bytes
+                .map_or(128 << 10, |bytes| bytes.clamp(16 << 10, 4 << 20)),
             max_log_bytes: limits.max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
             max_log_entries: limits.max_log_entries,
             ..Plan::calm(seed, node_count)
@@ -144,7 +164,8 @@ impl Cluster {
         self.run_for_us(1000 * ms);
     }
 
-    /// Runs until `done` returns true; `false`: it has not within the limit. Checks every millisecond.
+    /// Runs until `done` returns true; `false`: it has not within the limit. Checks every
+    /// millisecond.
     pub fn run_until(&mut self, limit_ms: u64, mut done: impl FnMut(&mut Cluster) -> bool) -> bool {
         let end_ms = self.now_ms() + limit_ms;
         while !done(self) {
@@ -231,17 +252,25 @@ impl Cluster {
 
     fn cut(&mut self) {
         let mut links = self.one_way.clone();
-        for (from, to) in (0..self.size()).flat_map(|from| (0..self.size()).map(move |to| (from, to))) {
-            if from != to && (!self.connected[from] || !self.connected[to] || self.side[from] != self.side[to]) {
+        for (from, to) in
+            (0..self.size()).flat_map(|from| (0..self.size()).map(move |to| (from, to)))
+        {
+            if from != to
+                && (!self.connected[from]
+                    || !self.connected[to]
+                    || self.side[from] != self.side[to])
+            {
                 links.insert((from, to));
             }
         }
         self.world.network.cut_exactly(&links);
         peers::cuts_healed(&mut self.world);
-        self.world.clerks.unreachable = (0..self.size()).filter(|node| !self.connected[*node]).collect();
+        self.world.clerks.unreachable =
+            (0..self.size()).filter(|node| !self.connected[*node]).collect();
     }
 
-    /// Loses the frames between nodes for which `loses(from, to, frame)` returns true, from now on. Replaces the function of an earlier call.
+    /// Loses the frames between nodes for which `loses(from, to, frame)` returns true, from now on.
+    /// Replaces the function of an earlier call.
     pub fn lose(&mut self, loses: impl FnMut(usize, usize, &PeerFrame<'_>) -> bool + 'static) {
         self.world.loses = Box::new(loses);
     }
@@ -339,7 +368,8 @@ impl Cluster {
 
     // The labs' helpers.
 
-    /// ONE-LEADER: up to ten rounds of 450 to 549 ms. The leader with the highest term among the connected.
+    /// ONE-LEADER: up to ten rounds of 450 to 549 ms. The leader with the highest term among the
+    /// connected.
     #[track_caller]
     pub fn one_leader(&mut self) -> usize {
         for _ in 0..10 {
@@ -365,23 +395,29 @@ impl Cluster {
         assert_eq!(leader, None, "a leader without a majority");
     }
 
-    /// Passes a command to this node only, and does not wait. `None`: it is not the leader, or accepts no writes now.
+    /// Passes a command to this node only, and does not wait. `None`: it is not the leader, or
+    /// accepts no writes now.
     pub fn propose_no_wait(&mut self, node: usize, value: &[u8]) -> Option<Proposal> {
         // A follower would forward it.
-        if process::is_paused(&self.world, node) || self.world.hosts[node].process.as_ref().is_none_or(|node| !node.raft().is_leader()) {
+        if process::is_paused(&self.world, node)
+            || self.world.hosts[node].process.as_ref().is_none_or(|node| !node.raft().is_leader())
+        {
             return None;
         }
         let session = SessionId(self.world.rng.u128(..));
         let number = self.applied.proposed(session, value);
-        let (request, appended) = self.write_in(session, node, &Op::Put { key: &applied::key(number), value });
+        let (request, appended) =
+            self.write_in(session, node, &Op::Put { key: &applied::key(number), value });
         appended.map(|at| Proposal { number, request, at })
     }
 
-    /// Passes a command to the connected nodes in turn until one accepts it. Each call starts with another node.
+    /// Passes a command to the connected nodes in turn until one accepts it. Each call starts with
+    /// another node.
     pub fn propose_anywhere(&mut self, value: &[u8]) -> Option<Proposal> {
         self.asked_first = (self.asked_first + 1) % self.size();
         let order = (0..self.size()).map(|step| (self.asked_first + step) % self.size());
-        let open: Vec<usize> = order.filter(|node| self.connected[*node] && self.is_up(*node)).collect();
+        let open: Vec<usize> =
+            order.filter(|node| self.connected[*node] && self.is_up(*node)).collect();
         open.into_iter().find_map(|node| self.propose_no_wait(node, value))
     }
 
@@ -401,15 +437,30 @@ impl Cluster {
         let has_applied = |node: &usize| self.applied_count(*node) >= ordinal;
         let nodes = (0..self.size()).filter(has_applied);
         // Their state must show the command.
-        nodes.inspect(|node| assert_eq!(self.peek(*node, &key).map(|held| held.value).as_deref(), Some(value), "n{}", node + 1)).count()
+        nodes
+            .inspect(|node| {
+                assert_eq!(
+                    self.peek(*node, &key).map(|held| held.value).as_deref(),
+                    Some(value),
+                    "n{}",
+                    node + 1
+                )
+            })
+            .count()
     }
 
-    /// The number of running nodes that have applied the entry at this index, by itself or as part of a snapshot.
+    /// The number of running nodes that have applied the entry at this index, by itself or as part
+    /// of a snapshot.
     pub fn nodes_past(&self, index: Index) -> usize {
-        (0..self.size()).filter(|node| self.node(*node).is_some_and(|node| index <= node.state().last_applied().index)).count()
+        (0..self.size())
+            .filter(|node| {
+                self.node(*node).is_some_and(|node| index <= node.state().last_applied().index)
+            })
+            .count()
     }
 
-    /// WAIT: until so many nodes have applied so many commands, looking at 10 ms, twice that, ... 1.28 s, thirty times in all.
+    /// WAIT: until so many nodes have applied so many commands, looking at 10 ms, twice that, ...
+    /// 1.28 s, thirty times in all.
     #[track_caller]
     pub fn wait_applied(&mut self, ordinal: usize, nodes: usize) {
         let mut pause_ms = 10;
@@ -420,7 +471,11 @@ impl Cluster {
             self.run_for_ms(pause_ms);
             pause_ms = (2 * pause_ms).min(1280);
         }
-        panic!("only {} nodes have applied command {ordinal}, not {nodes}:\n{}", self.nodes_applied(ordinal), end::describe(&self.world));
+        panic!(
+            "only {} nodes have applied command {ordinal}, not {nodes}:\n{}",
+            self.nodes_applied(ordinal),
+            end::describe(&self.world)
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! Faults of a cluster, as plain data. A plan holds faults that were drawn ahead, each with all its parameters: if one is left out, the
-//! others stay the same.
+//! Faults of a cluster, as plain data. A plan holds faults that were drawn ahead, each with all its
+//! parameters: if one is left out, the others stay the same.
 
 pub(crate) mod damage; // bad disks, and whether they are repaired
 pub(crate) mod effects;
@@ -41,19 +41,23 @@ pub enum Moment {
     Now,
     /// After so many further disk operations.
     AtStep(u64),
-    /// During a sync, after so many thousandths of its duration. Several nodes end at one instant, when most of them are in a sync.
+    /// During a sync, after so many thousandths of its duration. Several nodes end at one instant,
+    /// when most of them are in a sync.
     InSync(u64),
 }
 
-/// What happens, with all its parameters. `for_us` is the duration of a fault, `down_us` the time until a node is restarted.
+/// What happens, with all its parameters. `for_us` is the duration of a fault, `down_us` the time
+/// until a node is restarted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// A process is killed. Its operating system keeps all written data and closes the connections, so peers notice at once.
+    /// A process is killed. Its operating system keeps all written data and closes the connections,
+    /// so peers notice at once.
     Kill { target: Target, moment: Moment, down_us: u64 },
-    /// The next follower that requests a read index from its leader is killed after `delay_us` and soon restarted: the reply may reach the
-    /// new process.
+    /// The next follower that requests a read index from its leader is killed after `delay_us` and
+    /// soon restarted: the reply may reach the new process.
     KillAfterReadRequest { delay_us: u64, down_us: u64 },
-    /// A machine loses power: any part of the data that was not synced may be lost. Its connections are not closed.
+    /// A machine loses power: any part of the data that was not synced may be lost. Its connections
+    /// are not closed.
     PowerCut {
         target: Target,
         moment: Moment,
@@ -66,9 +70,11 @@ pub enum Fault {
         steps: u64,
         down_us: u64,
     },
-    /// The next node that removes conflicting entries from its log loses power during the sync of that.
+    /// The next node that removes conflicting entries from its log loses power during the sync of
+    /// that.
     PowerCutInTruncation { down_us: u64 },
-    /// A power cut, and further ones during the restarts that follow: recovery itself is interrupted.
+    /// A power cut, and further ones during the restarts that follow: recovery itself is
+    /// interrupted.
     CrashLoop {
         target: Target,
         /// Disk operations between each start and the next power cut.
@@ -115,21 +121,26 @@ pub enum Fault {
     },
     /// Another program fills the disk except for `free` bytes, and frees the space later.
     FullDisk { target: Target, free: u64, for_us: u64 },
-    /// A disk damages a file, at a place that `pick` selects. With `down_us` its process is killed first. Skipped if the intact disks would be no majority.
+    /// A disk damages a file, at a place that `pick` selects. With `down_us` its process is killed
+    /// first. Skipped if the intact disks would be no majority.
     Damage { target: Target, rot: Rot, pick: u64, down_us: Option<u64> },
-    /// A data directory is deleted and created again. Skipped if the unwiped disks would be no majority any more.
+    /// A data directory is deleted and created again. Skipped if the unwiped disks would be no
+    /// majority any more.
     Wipe { node: usize, down_us: u64 },
     /// An operator asks for a transfer of leadership. `None`: the leader chooses the next one.
     TransferLeader { to: Option<Target> },
     /// SIGTERM: a leader hands over before it ends.
     Stop { target: Target, down_us: u64 },
-    /// A machine is lost with its disk. After `down_us` an operator gives its place to a new one. Skipped if a change of the members is under way,
-    /// or if the remaining disks would be no majority.
+    /// A machine is lost with its disk. After `down_us` an operator gives its place to a new one.
+    /// Skipped if a change of the members is under way, or if the remaining disks would be no
+    /// majority.
     LoseMachine { node: usize, down_us: u64 },
-    /// An operator removes a member, and adds a new one in its place. The removed node runs on for `away_us`. Skipped like the loss of a machine.
+    /// An operator removes a member, and adds a new one in its place. The removed node runs on for
+    /// `away_us`. Skipped like the loss of a machine.
     RemoveMember { node: usize, away_us: u64 },
-    /// The first machines of `order`, a majority, are lost for good. After `down_us` the operator makes a new cluster of the best disk that is left.
-    /// `come_back`: then the lost machines come back with their disks. Skipped like the loss of one machine.
+    /// The first machines of `order`, a majority, are lost for good. After `down_us` the operator
+    /// makes a new cluster of the best disk that is left. `come_back`: then the lost machines come
+    /// back with their disks. Skipped like the loss of one machine.
     LoseMajority { order: Vec<usize>, down_us: u64, come_back: bool },
     /// An operator installs a program that supports levels up to this one, node by node.
     Install {
@@ -141,7 +152,8 @@ pub enum Fault {
     },
     /// An operator pins the level of the cluster, or releases it.
     PinLevel { level: Option<u16> },
-    /// Machines are shut down, and come back on other addresses: on new ones, or on those of each other.
+    /// Machines are shut down, and come back on other addresses: on new ones, or on those of each
+    /// other.
     Move {
         nodes: Vec<usize>,
         exchange: bool,
@@ -179,7 +191,9 @@ impl Fault {
     pub fn kind(&self) -> FaultKind {
         match self {
             Fault::Kill { .. } | Fault::KillAfterReadRequest { .. } => FaultKind::Kills,
-            Fault::PowerCut { .. } | Fault::PowerCutInInstall { .. } | Fault::PowerCutInTruncation { .. } => FaultKind::PowerCuts,
+            Fault::PowerCut { .. }
+            | Fault::PowerCutInInstall { .. }
+            | Fault::PowerCutInTruncation { .. } => FaultKind::PowerCuts,
             Fault::CrashLoop { .. } => FaultKind::CrashLoops,
             Fault::Pause { .. } => FaultKind::Pauses,
             Fault::LateTicks { .. } => FaultKind::LateTicks,
@@ -208,9 +222,13 @@ impl Cut {
     /// The directed links, as (from, to), that are cut in a cluster of this size with this leader.
     pub fn links(&self, node_count: usize, leader: Option<usize>) -> Vec<(usize, usize)> {
         let one = |target: Target| target.positions(node_count, leader)[0];
-        let all = (0..node_count).flat_map(|from| (0..node_count).map(move |to| (from, to))).filter(|(from, to)| from != to);
+        let all = (0..node_count)
+            .flat_map(|from| (0..node_count).map(move |to| (from, to)))
+            .filter(|(from, to)| from != to);
         match self {
-            Cut::Isolate(target) => all.filter(|(from, to)| *from == one(*target) || *to == one(*target)).collect(),
+            Cut::Isolate(target) => {
+                all.filter(|(from, to)| *from == one(*target) || *to == one(*target)).collect()
+            }
             Cut::Outbound(target) => all.filter(|(from, _)| *from == one(*target)).collect(),
             Cut::Inbound(target) => all.filter(|(_, to)| *to == one(*target)).collect(),
             Cut::Pair { from, to, both_ways } => {
@@ -218,7 +236,8 @@ impl Cut {
                 if from == to {
                     to = (to + 1) % node_count;
                 }
-                all.filter(|link| *link == (from, to) || *both_ways && *link == (to, from)).collect()
+                all.filter(|link| *link == (from, to) || *both_ways && *link == (to, from))
+                    .collect()
             }
             Cut::Halves { order, first, leader_first } => {
                 let mut order = order.clone();
@@ -231,17 +250,26 @@ impl Cut {
             Cut::Bridge { order } => {
                 let (bridge, side) = (order[0], &order[1..1 + (node_count - 1) / 2]);
                 let is_bridged = |node: &usize| *node == bridge;
-                all.filter(|(from, to)| !is_bridged(from) && !is_bridged(to) && side.contains(from) != side.contains(to)).collect()
+                all.filter(|(from, to)| {
+                    !is_bridged(from) && !is_bridged(to) && side.contains(from) != side.contains(to)
+                })
+                .collect()
             }
             Cut::MajoritiesRing { order } => {
-                let place = |node: usize| order.iter().position(|other| *other == node).expect("an order of all positions");
+                let place = |node: usize| {
+                    order
+                        .iter()
+                        .position(|other| *other == node)
+                        .expect("an order of all positions")
+                };
                 // A node and so many neighbours on either side are a majority.
                 let reach = (node_count / 2).div_ceil(2);
                 let distance = |a: usize, b: usize| {
                     let apart = place(a).abs_diff(place(b));
                     apart.min(node_count - apart)
                 };
-                // Three nodes on a ring are all neighbours: there the link between the first and the last is cut.
+                // Three nodes on a ring are all neighbours: there the link between the first and
+                // the last is cut.
                 let is_cut = |a: usize, b: usize| match node_count {
                     3 => place(a).abs_diff(place(b)) == 2,
                     _ => distance(a, b) > reach,
@@ -270,7 +298,9 @@ mod tests {
 
     fn heard(cut: &Cut, node_count: usize, leader: Option<usize>) -> Vec<Vec<usize>> {
         let cut = cut.links(node_count, leader);
-        let hears = |to: usize| (0..node_count).filter(|from| *from == to || !cut.contains(&(*from, to))).collect();
+        let hears = |to: usize| {
+            (0..node_count).filter(|from| *from == to || !cut.contains(&(*from, to))).collect()
+        };
         (0..node_count).map(hears).collect()
     }
 
@@ -280,17 +310,26 @@ mod tests {
             let ring = Cut::MajoritiesRing { order: (0..node_count).rev().collect() };
             let heard = heard(&ring, node_count, None);
             for (node, hears) in heard.iter().enumerate() {
-                assert!(hears.len() > node_count / 2 && hears.len() < node_count, "{node_count}: {node} hears {hears:?}");
+                assert!(
+                    hears.len() > node_count / 2 && hears.len() < node_count,
+                    "{node_count}: {node} hears {hears:?}"
+                );
                 assert_eq!(heard.iter().filter(|other| *other == hears).count(), 1, "{heard:?}");
             }
         }
-        assert_eq!(heard(&Cut::MajoritiesRing { order: vec![0, 1, 2] }, 3, None), [vec![0, 1], vec![0, 1, 2], vec![1, 2]]);
+        assert_eq!(
+            heard(&Cut::MajoritiesRing { order: vec![0, 1, 2] }, 3, None),
+            [vec![0, 1], vec![0, 1, 2], vec![1, 2]]
+        );
     }
 
     #[test]
     fn the_bridge_node_hears_both_sides_which_do_not_hear_each_other() {
         let heard = heard(&Cut::Bridge { order: vec![2, 0, 4, 1, 3] }, 5, None);
-        assert_eq!(heard, [vec![0, 2, 4], vec![1, 2, 3], vec![0, 1, 2, 3, 4], vec![1, 2, 3], vec![0, 2, 4]]);
+        assert_eq!(
+            heard,
+            [vec![0, 2, 4], vec![1, 2, 3], vec![0, 1, 2, 3, 4], vec![1, 2, 3], vec![0, 2, 4]]
+        );
     }
 
     #[test]
@@ -304,7 +343,15 @@ mod tests {
     fn a_one_way_cut_has_one_direction() {
         assert_eq!(Cut::Outbound(Target::Node(1)).links(3, None), [(1, 0), (1, 2)]);
         assert_eq!(Cut::Inbound(Target::Leader).links(3, Some(1)), [(0, 1), (2, 1)]);
-        assert_eq!(Cut::Pair { from: Target::Leader, to: Target::BehindLeader(1), both_ways: false }.links(3, Some(2)), [(2, 0)]);
-        assert_eq!(Cut::Pair { from: Target::Node(0), to: Target::Node(0), both_ways: true }.links(3, None), [(0, 1), (1, 0)]);
+        assert_eq!(
+            Cut::Pair { from: Target::Leader, to: Target::BehindLeader(1), both_ways: false }
+                .links(3, Some(2)),
+            [(2, 0)]
+        );
+        assert_eq!(
+            Cut::Pair { from: Target::Node(0), to: Target::Node(0), both_ways: true }
+                .links(3, None),
+            [(0, 1), (1, 0)]
+        );
     }
 }

@@ -1,11 +1,13 @@
-//! A whole cluster in one thread, from a seed: real `Node`s under the real `drive`, on a virtual clock, network and disk.
+//! A whole cluster in one thread, from a seed: real `Node`s under the real `drive`, on a virtual
+//! clock, network and disk.
 //!
-//! Only the environment is simulated. Time advances to the next event. Messages are encoded as they would be on a socket, and may be late,
-//! lost or reordered. Links are cut and healed; processes are killed, and lose whatever their disk had not synced. The simulator never
-//! sleeps, never reads a clock, and shares no code with the parts that it checks.
+//! Only the environment is simulated. Time advances to the next event. Messages are encoded as they
+//! would be on a socket, and may be late, lost or reordered. Links are cut and healed; processes
+//! are killed, and lose whatever their disk had not synced. The simulator never sleeps, never reads
+//! a clock, and shares no code with the parts that it checks.
 //!
-//! The same seed gives the same run, event for event: `Report::trace_digest` proves it. So a failed run is simply repeated to record
-//! its last events ([`Failure::last_events`]).
+//! The same seed gives the same run, event for event: `Report::trace_digest` proves it. So a failed
+//! run is simply repeated to record its last events ([`Failure::last_events`]).
 
 mod checks;
 mod clients; // all who send requests: clerks, a hostile user and an operator
@@ -21,7 +23,9 @@ mod world; // the clock and the events // invariants, checked at every step
 pub use clients::bank::{Account, Change, accounts, transaction, transfer, wrong_total};
 pub use clients::contents::{COUNTER, STROKE, as_read, lengthen, long_len, shorten, word};
 pub use clients::workload::{Weights, Workload};
-pub use cluster::{Agreement, CallId, ClerkId, Cluster, Conditions, DiskCopy, Limits, Outcome, Proposal, RequestId};
+pub use cluster::{
+    Agreement, CallId, ClerkId, Cluster, Conditions, DiskCopy, Limits, Outcome, Proposal, RequestId,
+};
 pub use faults::effects::{Effect, Effects};
 pub use faults::kind::FaultKind;
 pub use faults::{Cut, Fault, Moment, Planned, Target};

@@ -25,13 +25,14 @@ use crate::world::event::{Death, Event};
 pub(crate) struct Host {
     pub(crate) identity: Identity,
     pub(crate) disk: WatchedDisk,
-    /// Earlier disks, which were wiped or lost, each with the id of its member. Entries that were acknowledged while such a disk held them were
-    /// acknowledged correctly.
+    /// Earlier disks, which were wiped or lost, each with the id of its member. Entries that were
+    /// acknowledged while such a disk held them were acknowledged correctly.
     pub(crate) former_disks: Vec<(NodeId, WatchedDisk)>,
     pub(crate) disk_plan: DiskPlan,
     /// Random numbers of the disk.
     pub(crate) disk_rng: Rng,
-    /// Random numbers of the processes: the seeds of their timeouts, and which inputs are handled in one turn.
+    /// Random numbers of the processes: the seeds of their timeouts, and which inputs are handled
+    /// in one turn.
     pub(crate) rng: Rng,
     /// Counts the processes on this machine, from 1.
     pub(crate) incarnation: u64,
@@ -70,7 +71,8 @@ pub(crate) struct Host {
     pub(crate) sync_number: u64,
     /// A sync is in progress; an event will finish it.
     pub(crate) syncing: bool,
-    /// The process waits for a sync and handles no input: these messages are sent when the sync has returned.
+    /// The process waits for a sync and handles no input: these messages are sent when the sync has
+    /// returned.
     pub(crate) after_sync: Option<Sent>,
     /// The log was truncated during the sync.
     pub(crate) overtaken: bool,
@@ -99,8 +101,14 @@ pub(crate) struct Host {
 impl Host {
     /// A machine with a new data directory.
     pub(crate) fn new(plan: &Plan, members: &[InitialMember], node: usize) -> Host {
-        let named: Vec<(&str, &str)> = members.iter().map(|member| (member.name.as_str(), member.peer_addr.as_str())).collect();
-        let (mut rng, disk_rng) = (stream(plan.seed, &format!("process {node}")), stream(plan.seed, &format!("disk {node}")));
+        let named: Vec<(&str, &str)> = members
+            .iter()
+            .map(|member| (member.name.as_str(), member.peer_addr.as_str()))
+            .collect();
+        let (mut rng, disk_rng) = (
+            stream(plan.seed, &format!("process {node}")),
+            stream(plan.seed, &format!("disk {node}")),
+        );
         let identity = Identity {
             cluster_id: data::cluster_id("", &named),
             node: members[node].id,
@@ -109,7 +117,8 @@ impl Host {
             members: members.to_vec(),
         };
         let mut disk = WatchedDisk::new();
-        data::init(&mut disk, &identity, &node::first_entry(members)).expect("init succeeds on an empty disk");
+        data::init(&mut disk, &identity, &node::first_entry(members))
+            .expect("init succeeds on an empty disk");
         disk.set_space(plan.disk_bytes[node]);
         Host {
             identity,
@@ -158,14 +167,17 @@ impl Host {
         let node = std::mem::replace(&mut self.identity, identity).node;
         self.former_disks.push((node, std::mem::replace(&mut self.disk, disk)));
         (self.newest_snapshot, self.backup, self.damage) = (None, None, None);
-        (self.wiped, self.is_lost, self.is_former, self.refused, self.is_full) = (false, false, false, false, false);
+        (self.wiped, self.is_lost, self.is_former, self.refused, self.is_full) =
+            (false, false, false, false, false);
         self.first_incarnation_on_disk = self.incarnation + 1;
     }
 
     /// Whether the disk of this member holds the entry, or a former disk of it did.
     pub(crate) fn held(&self, member: NodeId, entry: EntryId) -> bool {
         let former = self.former_disks.iter().map(|(node, disk)| (*node, disk));
-        former.chain([(self.identity.node, &self.disk)]).any(|(node, disk)| node == member && disk.holds(entry))
+        former
+            .chain([(self.identity.node, &self.disk)])
+            .any(|(node, disk)| node == member && disk.holds(entry))
     }
 
     /// Another program fills the disk except for `free` bytes.

@@ -1,10 +1,12 @@
-//! Links between nodes: cuts, delays and losses. A link is directed. Between two nodes there are three connections in each direction, and a
-//! node sends only on those that it opened, as the real ones do.
+//! Links between nodes: cuts, delays and losses. A link is directed. Between two nodes there are
+//! three connections in each direction, and a node sends only on those that it opened, as the real
+//! ones do.
 //!
-//! A seed draws one of two modes. *In order*, as with TCP: a connection delivers messages in order and once. If the network loses one, it
-//! arrives late, and so do all behind it. A peer that is silent for an election timeout is dialled again. *In disorder*, which no real
-//! connection does: every message travels on its own and may be lost, duplicated or reordered, or arrive after a restart of its sender.
-//! Raft must tolerate both.
+//! A seed draws one of two modes. *In order*, as with TCP: a connection delivers messages in order
+//! and once. If the network loses one, it arrives late, and so do all behind it. A peer that is
+//! silent for an election timeout is dialled again. *In disorder*, which no real connection does:
+//! every message travels on its own and may be lost, duplicated or reordered, or arrive after a
+//! restart of its sender. Raft must tolerate both.
 
 pub(crate) mod addresses; // the addresses of machines
 pub(crate) mod links; // connections between nodes, opened and closed as the server does
@@ -79,11 +81,16 @@ impl Connection {
     /// Called after the handshake: the connection is empty.
     pub(crate) fn open(&mut self, to_incarnation: u64) {
         let number = self.number;
-        *self = Connection { up: Some(to_incarnation), number, accepted: Some(number), ..Connection::default() };
+        *self = Connection {
+            up: Some(to_incarnation),
+            number,
+            accepted: Some(number),
+            ..Connection::default()
+        };
     }
 
-    /// The node that dialled closes the connection, or learns that it has ended. Data in transit may still be read. Returns whether the
-    /// handshake had been completed.
+    /// The node that dialled closes the connection, or learns that it has ended. Data in transit
+    /// may still be read. Returns whether the handshake had been completed.
     pub(crate) fn close(&mut self) -> bool {
         self.number += 1;
         self.up.take().is_some()
@@ -95,7 +102,8 @@ impl Connection {
         self.stalled.clear();
     }
 
-    /// A queued message was lost by a script's network conditions, or is a copy that is dropped: it frees its space in the queue.
+    /// A queued message was lost by a script's network conditions, or is a copy that is dropped: it
+    /// frees its space in the queue.
     pub(crate) fn never_arrives(&mut self, len: u64) {
         self.queued_bytes = self.queued_bytes.saturating_sub(len);
     }
@@ -106,7 +114,8 @@ pub(crate) type Delays = [Option<u64>; 2];
 
 /// The result of sending a message.
 pub(crate) enum Posted {
-    /// The delays, and whether the network has lost the message, so that the connection had to send it again.
+    /// The delays, and whether the network has lost the message, so that the connection had to send
+    /// it again.
     InTransit(Delays, bool),
     NotConnected,
     /// The queue is full.
@@ -160,7 +169,12 @@ impl Network {
         from * self.node_count + to
     }
 
-    pub(crate) fn connection(&mut self, from: usize, to: usize, purpose: Purpose) -> &mut Connection {
+    pub(crate) fn connection(
+        &mut self,
+        from: usize,
+        to: usize,
+        purpose: Purpose,
+    ) -> &mut Connection {
         let link = self.link(from, to);
         &mut self.connections[3 * link + purpose.number()]
     }
@@ -171,7 +185,13 @@ impl Network {
     }
 
     /// The next action of a connection's `Link`.
-    pub(crate) fn poll(&mut self, from: usize, to: usize, purpose: Purpose, now: Instant) -> Option<LinkAction> {
+    pub(crate) fn poll(
+        &mut self,
+        from: usize,
+        to: usize,
+        purpose: Purpose,
+        now: Instant,
+    ) -> Option<LinkAction> {
         let jitter = self.jitter();
         self.peer_links(from, to)[purpose].poll(now, jitter)
     }
@@ -223,12 +243,18 @@ impl Network {
 
     // The quality of links.
 
-    pub(crate) fn set_temporary_quality(&mut self, from: usize, to: usize, temporary_quality: Option<(u64, LinkQuality)>) {
+    pub(crate) fn set_temporary_quality(
+        &mut self,
+        from: usize,
+        to: usize,
+        temporary_quality: Option<(u64, LinkQuality)>,
+    ) {
         let link = self.link(from, to);
         self.temporary_quality[link] = temporary_quality;
     }
 
-    /// Ends the temporary quality that the fault of this number has set, unless a later fault has replaced it.
+    /// Ends the temporary quality that the fault of this number has set, unless a later fault has
+    /// replaced it.
     pub(crate) fn clear_temporary_quality(&mut self, from: usize, to: usize, number: u64) {
         let link = self.link(from, to);
         self.temporary_quality[link].take_if(|(current, _)| *current == number);
@@ -248,7 +274,8 @@ impl Network {
         self.is_calm[a] && self.is_calm[b]
     }
 
-    /// Messages on links without faults arrive by `at_us`, even if the link was slow when they were sent.
+    /// Messages on links without faults arrive by `at_us`, even if the link was slow when they were
+    /// sent.
     pub(crate) fn hasten(&mut self, at_us: u64) {
         for link in 0..self.cuts.len() {
             if !self.is_calm_between(link / self.node_count, link % self.node_count) {
@@ -256,7 +283,8 @@ impl Network {
             }
             for connection in &mut self.connections[3 * link..3 * link + 3] {
                 connection.last_arrival_us = connection.last_arrival_us.min(at_us);
-                connection.pong_at_us = connection.pong_at_us.map(|pong_at_us| pong_at_us.min(at_us));
+                connection.pong_at_us =
+                    connection.pong_at_us.map(|pong_at_us| pong_at_us.min(at_us));
             }
         }
     }
@@ -270,7 +298,8 @@ impl Network {
         quality.base_us + self.rngs[link].u64(0..=quality.jitter_us)
     }
 
-    /// A ping arrives after the messages in transit on its connection, and is answered at once. Pings are never lost.
+    /// A ping arrives after the messages in transit on its connection, and is answered at once.
+    /// Pings are never lost.
     pub(crate) fn ping(&mut self, now_us: u64, from: usize, to: usize, purpose: Purpose) {
         let (there_us, back_us) = (self.delay_us(from, to), self.delay_us(to, from));
         let connection = self.connection(from, to, purpose);
@@ -283,12 +312,23 @@ impl Network {
     }
 
     /// Sends a message of `len` bytes.
-    pub(crate) fn post(&mut self, now_us: u64, from: usize, to: usize, purpose: Purpose, len: u64) -> Posted {
+    pub(crate) fn post(
+        &mut self,
+        now_us: u64,
+        from: usize,
+        to: usize,
+        purpose: Purpose,
+        len: u64,
+    ) -> Posted {
         let (quality, link) = (self.quality(from, to), self.link(from, to));
         let Network { plan, connections, rngs, .. } = self;
         let is_shared = plan.shared_line;
         let shared_at_us = match quality.bytes_per_ms {
-            Some(_) => connections[3 * link..3 * link + 3].iter().map(|connection| connection.free_at_us).max().unwrap_or(0),
+            Some(_) => connections[3 * link..3 * link + 3]
+                .iter()
+                .map(|connection| connection.free_at_us)
+                .max()
+                .unwrap_or(0),
             None => 0,
         };
         let (connection, rng) = (&mut connections[3 * link + purpose.number()], &mut rngs[link]);
@@ -296,9 +336,12 @@ impl Network {
             return Posted::NotConnected;
         }
         // Earlier chunks of a snapshot that are only on their way have left the server's buffer.
-        let has_left = purpose == Purpose::Snapshot && connection.free_at_us <= now_us && connection.stalled.is_empty();
-        let [queued_len, frame_len, len_max] = [if has_left { 0 } else { connection.queued_bytes }, len, plan.queue_bytes_max]
-            .map(|len| usize::try_from(len).expect("it fits into memory"));
+        let has_left = purpose == Purpose::Snapshot
+            && connection.free_at_us <= now_us
+            && connection.stalled.is_empty();
+        let [queued_len, frame_len, len_max] =
+            [if has_left { 0 } else { connection.queued_bytes }, len, plan.queue_bytes_max]
+                .map(|len| usize::try_from(len).expect("it fits into memory"));
         if !PeerLinks::has_room(purpose, queued_len, frame_len, len_max) {
             return Posted::QueueFull;
         }
@@ -311,7 +354,8 @@ impl Network {
         let is_lost = quality.loss_permille > 0 && rng.u32(0..1_000) < quality.loss_permille;
         let mut arrival_us = sent_at_us + quality.base_us + rng.u64(0..=quality.jitter_us);
         if plan.in_order {
-            arrival_us = (arrival_us + if is_lost { REPEAT_US } else { 0 }).max(connection.last_arrival_us);
+            arrival_us =
+                (arrival_us + if is_lost { REPEAT_US } else { 0 }).max(connection.last_arrival_us);
             connection.last_arrival_us = arrival_us;
             connection.queued_bytes += len;
             return Posted::InTransit([Some(arrival_us - now_us), None], is_lost);
@@ -323,15 +367,18 @@ impl Network {
         let mut delays = [Some(arrival_us - now_us), None];
         if quality.twice_permille > 0 && rng.u32(0..1_000) < quality.twice_permille {
             connection.queued_bytes += len;
-            delays[1] = Some(sent_at_us - now_us + quality.base_us + rng.u64(0..=2 * quality.jitter_us));
+            delays[1] =
+                Some(sent_at_us - now_us + quality.base_us + rng.u64(0..=2 * quality.jitter_us));
         }
         Posted::InTransit(delays, false)
     }
 
-    /// A message arrives: whether the peer reads it. If the link is cut, messages in order are kept until the end of the cut.
+    /// A message arrives: whether the peer reads it. If the link is cut, messages in order are kept
+    /// until the end of the cut.
     pub(crate) fn arrived(&mut self, packet: &Packet, incarnation: u64) -> Arrived {
         let Packet { from, to, to_incarnation, purpose, number, is_old, .. } = *packet;
-        let (is_open, in_order, past_incarnations) = (self.is_open(from, to), self.plan.in_order, self.plan.past_incarnations);
+        let (is_open, in_order, past_incarnations) =
+            (self.is_open(from, to), self.plan.in_order, self.plan.past_incarnations);
         let connection = self.connection(from, to, purpose);
         if in_order && !is_old {
             if connection.accepted != Some(number) || to_incarnation != incarnation {
@@ -343,21 +390,29 @@ impl Network {
             }
         }
         if connection.number == number && !is_old {
-            connection.queued_bytes = connection.queued_bytes.saturating_sub(packet.frame.len() as u64);
+            connection.queued_bytes =
+                connection.queued_bytes.saturating_sub(packet.frame.len() as u64);
         }
         match () {
             () if !is_open => Arrived::Cut,
             // A process reads only from peers that have completed a handshake with it.
-            () if connection.accepted.is_none() || to_incarnation != incarnation && !past_incarnations => Arrived::TooLate,
+            () if connection.accepted.is_none()
+                || to_incarnation != incarnation && !past_incarnations =>
+            {
+                Arrived::TooLate
+            }
             () => Arrived::Read,
         }
     }
 
     /// The delay until the messages that waited for the end of a cut arrive, if there are any.
     pub(crate) fn resumes_in_us(&mut self, from: usize, to: usize) -> Option<u64> {
-        let waits = Purpose::ALL.into_iter().any(|purpose| !self.connection(from, to, purpose).stalled.is_empty());
+        let waits = Purpose::ALL
+            .into_iter()
+            .any(|purpose| !self.connection(from, to, purpose).stalled.is_empty());
         let link = self.link(from, to);
-        (waits && self.is_open(from, to)).then(|| self.quality(from, to).base_us + self.rngs[link].u64(0..REPEAT_US))
+        (waits && self.is_open(from, to))
+            .then(|| self.quality(from, to).base_us + self.rngs[link].u64(0..REPEAT_US))
     }
 
     /// The messages that waited for the end of a cut, in order.
@@ -365,7 +420,10 @@ impl Network {
         if !self.is_open(from, to) {
             return Vec::new(); // cut again
         }
-        Purpose::ALL.into_iter().flat_map(|purpose| std::mem::take(&mut self.connection(from, to, purpose).stalled)).collect()
+        Purpose::ALL
+            .into_iter()
+            .flat_map(|purpose| std::mem::take(&mut self.connection(from, to, purpose).stalled))
+            .collect()
     }
 
     // Old messages.

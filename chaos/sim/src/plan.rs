@@ -1,8 +1,10 @@
-//! All settings of a run, drawn from its seed: each seed has its own mix of faults and intensities (swarm testing). A seed with many crashes
-//! and no message loss finds other bugs than one with a little of everything.
+//! All settings of a run, drawn from its seed: each seed has its own mix of faults and intensities
+//! (swarm testing). A seed with many crashes and no message loss finds other bugs than one with a
+//! little of everything.
 //!
-//! A plan is data: the properties of clocks, links and disks, and a schedule of faults. Random numbers that are drawn during a run come from
-//! separate streams, one per purpose: leaving out one fault or one client does not change the random numbers of the others.
+//! A plan is data: the properties of clocks, links and disks, and a schedule of faults. Random
+//! numbers that are drawn during a run come from separate streams, one per purpose: leaving out one
+//! fault or one client does not change the random numbers of the others.
 
 pub(crate) mod network; // the quality of the links
 pub(crate) mod profile; // profiles: which faults a seed may draw
@@ -32,7 +34,8 @@ pub struct Plan {
     pub node_count: usize,
     /// The calls of the clients, and the faults of the clients.
     pub workload: Workload,
-    /// The duration of the faults. Then they end for a majority, which must serve, and at last for all nodes.
+    /// The duration of the faults. Then they end for a majority, which must serve, and at last for
+    /// all nodes.
     pub faulty_us: u64,
     /// The kinds of faults that this run has.
     pub kinds: BTreeSet<FaultKind>,
@@ -56,11 +59,13 @@ pub struct Plan {
     pub disk_bytes: Vec<Option<u64>>,
     /// The highest level that the first program of each node supports.
     pub level_max: u16,
-    /// The order in which nodes are chosen for the majority that must serve while the others are in the state of `rest`.
+    /// The order in which nodes are chosen for the majority that must serve while the others are in
+    /// the state of `rest`.
     pub core_order: Vec<usize>,
     /// The state of each node that is not chosen.
     pub rest: Vec<MinorityState>,
-    /// At each start the first node gets the disk of its previous start: a promise is broken on purpose, to show a failure.
+    /// At each start the first node gets the disk of its previous start: a promise is broken on
+    /// purpose, to show a failure.
     pub sabotage: bool,
 }
 
@@ -87,7 +92,8 @@ pub struct Ticks {
 /// The duration of a disk's syncs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiskPlan {
-    /// The node goes on during a save, as a real one does while a save waits for disk space. Otherwise the node waits for them, as the real loop does, and handles no event.
+    /// The node goes on during a save, as a real one does while a save waits for disk space.
+    /// Otherwise the node waits for them, as the real loop does, and handles no event.
     pub background_sync: bool,
     /// The shortest sync.
     pub sync_us_min: u64,
@@ -139,14 +145,18 @@ impl fmt::Display for MinorityState {
     }
 }
 
-/// Nodes start within this time of each other. If they all started at once, their ticks would coincide, which real machines' ticks do not.
+/// Nodes start within this time of each other. If they all started at once, their ticks would
+/// coincide, which real machines' ticks do not.
 const EARLY_US: u64 = 20_000;
 
 impl Plan {
     /// Draws the plan of a seed.
     pub fn draw(seed: u64, node_count: usize, profile: Profile) -> Plan {
         let mut rng = stream(seed, "kinds");
-        let kinds: BTreeSet<FaultKind> = FaultKind::ALL.into_iter().filter(|kind| rng.u32(0..100) < profile.chance(*kind)).collect();
+        let kinds: BTreeSet<FaultKind> = FaultKind::ALL
+            .into_iter()
+            .filter(|kind| rng.u32(0..100) < profile.chance(*kind))
+            .collect();
         let is_calm = matches!(profile, Profile::Calm | Profile::Large | Profile::Hostile);
         let has = |kind: FaultKind| kinds.contains(&kind);
 
@@ -154,7 +164,11 @@ impl Plan {
         let workload = Workload::draw(&mut rng);
         let mut workload = match profile {
             Profile::Calm => workload.calm(),
-            Profile::Bank => Workload { clerk_count: rng.usize(2..=16), calls_per_s: rng.u64(40..=120), ..workload },
+            Profile::Bank => Workload {
+                clerk_count: rng.usize(2..=16),
+                calls_per_s: rng.u64(40..=120),
+                ..workload
+            },
             Profile::Registry => Workload {
                 clerk_count: rng.usize(6..=12),
                 follower_count: rng.usize(2..=6),
@@ -196,7 +210,8 @@ impl Plan {
             _ => 0,
         };
         if workload.cache_count > 0 {
-            // Caches claim their keys again and again. If sessions were evicted soon, nobody else could begin one.
+            // Caches claim their keys again and again. If sessions were evicted soon, nobody else
+            // could begin one.
             let Bounds { sessions_max, session_idle_ms_max, .. } = Bounds::default();
             workload.bounds = Bounds { sessions_max, session_idle_ms_max, ..workload.bounds };
         }
@@ -205,8 +220,9 @@ impl Plan {
         let mut rng = stream(seed, "limits");
         let segments_for = if rng.u32(0..4) > 0 { 16 << 10 } else { 128 << 10 };
         let always = profile == Profile::Snapshots;
-        let max_log_bytes =
-            (rng.u32(0..4) > 0 || always).then(|| if rng.bool() || always { rng.u64(300..6_000) } else { rng.u64(6_000..60_000) });
+        let max_log_bytes = (rng.u32(0..4) > 0 || always).then(|| {
+            if rng.bool() || always { rng.u64(300..6_000) } else { rng.u64(6_000..60_000) }
+        });
         let max_log_entries = (rng.u32(0..4) == 0).then(|| rng.u64(3..200));
         // A heartbeat at every tick means five times the messages: few seeds have it.
         let (heartbeat_ticks, election_ticks) = match rng.u32(0..10) {
@@ -220,27 +236,51 @@ impl Plan {
             1 | 2 => 20_000,
             _ => 10_000,
         };
-        let ticks = if is_calm { Ticks::default() } else { Ticks { tick_us, heartbeat_ticks, election_ticks } };
+        let ticks = if is_calm {
+            Ticks::default()
+        } else {
+            Ticks { tick_us, heartbeat_ticks, election_ticks }
+        };
 
         let mut rng = stream(seed, "clocks");
-        let clocks = (0..node_count).map(|_| ClockPlan::draw(&mut rng, has(FaultKind::Clocks))).collect();
+        let clocks =
+            (0..node_count).map(|_| ClockPlan::draw(&mut rng, has(FaultKind::Clocks))).collect();
         let mut rng = stream(seed, "starts");
-        let starts_us = (0..node_count).map(|_| rng.u64(0..if has(FaultKind::LateStarts) { 2_000_000 } else { EARLY_US })).collect();
+        let starts_us = (0..node_count)
+            .map(|_| rng.u64(0..if has(FaultKind::LateStarts) { 2_000_000 } else { EARLY_US }))
+            .collect();
         let mut rng = stream(seed, "disks");
         let background_sync = rng.bool();
-        let disks = (0..node_count).map(|_| DiskPlan::draw(&mut rng, background_sync, has(FaultKind::SlowSyncs))).collect();
+        let disks = (0..node_count)
+            .map(|_| DiskPlan::draw(&mut rng, background_sync, has(FaultKind::SlowSyncs)))
+            .collect();
         let network = NetworkPlan::draw(&mut stream(seed, "network"), node_count, &kinds);
 
         let mut rng = stream(seed, "pace");
-        let every_us = if profile == Profile::Storm { rng.u64(150_000..500_000) } else { rng.u64(100_000..900_000) };
+        let every_us = if profile == Profile::Storm {
+            rng.u64(150_000..500_000)
+        } else {
+            rng.u64(100_000..900_000)
+        };
         let quiet_us = if rng.u32(0..4) > 0 { 1_500_000 } else { 0 };
-        let faults =
-            schedule::draw(seed, &kinds, &Scope { node_count, quiet_us, end_us: faulty_us, election_us: ticks.election_us(), every_us });
+        let faults = schedule::draw(
+            seed,
+            &kinds,
+            &Scope {
+                node_count,
+                quiet_us,
+                end_us: faulty_us,
+                election_us: ticks.election_us(),
+                every_us,
+            },
+        );
 
         let mut rng = stream(seed, "core");
         let mut core_order: Vec<usize> = (0..node_count).collect();
         rng.shuffle(&mut core_order);
-        let rest = (0..node_count).map(|_| MinorityState::ALL[rng.usize(0..MinorityState::ALL.len())]).collect();
+        let rest = (0..node_count)
+            .map(|_| MinorityState::ALL[rng.usize(0..MinorityState::ALL.len())])
+            .collect();
         let mut plan = Plan {
             seed,
             profile,
@@ -267,7 +307,10 @@ impl Plan {
         let mut rng = stream(seed, "scale");
         match profile {
             Profile::Large => plan.make_large(&mut rng),
-            Profile::Hostile => plan.workload.bounds = Bounds { sessions_max: 48, page_bytes_max: 500, ..Bounds::default() },
+            Profile::Hostile => {
+                plan.workload.bounds =
+                    Bounds { sessions_max: 48, page_bytes_max: 500, ..Bounds::default() }
+            }
             Profile::Calm | Profile::Sizes => {}
             _ => {
                 if rng.bool() {
@@ -309,7 +352,10 @@ impl Plan {
             0 => self.disk_bytes[0] = Some(490 << 10),
             1 => self.max_data_bytes[0] = Some(20 << 10),
             2 => {
-                let stop = |at_us| Planned { at_us, fault: Fault::Stop { target: Target::Leader, down_us: 300_000 } };
+                let stop = |at_us| Planned {
+                    at_us,
+                    fault: Fault::Stop { target: Target::Leader, down_us: 300_000 },
+                };
                 self.faults = vec![stop(3_000_000), stop(6_000_000)];
             }
             _ => {}
@@ -322,9 +368,15 @@ impl Plan {
         plan.kinds.remove(&kind);
         plan.faults.retain(|planned| planned.fault.kind() != kind);
         match kind {
-            FaultKind::Clocks => plan.clocks.iter_mut().for_each(|clock| *clock = ClockPlan::default()),
-            FaultKind::LateStarts => plan.starts_us.iter_mut().for_each(|start_us| *start_us %= EARLY_US),
-            FaultKind::SlowSyncs => plan.disks.iter_mut().for_each(|disk| *disk = DiskPlan::good(disk.background_sync)),
+            FaultKind::Clocks => {
+                plan.clocks.iter_mut().for_each(|clock| *clock = ClockPlan::default())
+            }
+            FaultKind::LateStarts => {
+                plan.starts_us.iter_mut().for_each(|start_us| *start_us %= EARLY_US)
+            }
+            FaultKind::SlowSyncs => {
+                plan.disks.iter_mut().for_each(|disk| *disk = DiskPlan::good(disk.background_sync))
+            }
             FaultKind::Reordering => plan.network.in_order = true,
             FaultKind::Queues => plan.network.queue_bytes_max = LINK_OUTPUT_BYTES_MAX as u64,
             _ => {}
@@ -333,7 +385,10 @@ impl Plan {
             match kind {
                 FaultKind::Loss => link.loss_permille = 0,
                 FaultKind::Reordering => link.twice_permille = 0,
-                FaultKind::Delays => (link.base_us, link.jitter_us) = (LinkQuality::GOOD.base_us, LinkQuality::GOOD.jitter_us),
+                FaultKind::Delays => {
+                    (link.base_us, link.jitter_us) =
+                        (LinkQuality::GOOD.base_us, LinkQuality::GOOD.jitter_us)
+                }
                 FaultKind::Queues => link.bytes_per_ms = None,
                 _ => {}
             }
@@ -382,7 +437,10 @@ impl Ticks {
 
     /// The timeouts of connections between nodes.
     pub(crate) fn pace(&self) -> LinkTimeouts {
-        LinkTimeouts { heartbeat: Duration::from_micros(self.heartbeat_us()), election: Duration::from_micros(self.election_us()) }
+        LinkTimeouts {
+            heartbeat: Duration::from_micros(self.heartbeat_us()),
+            election: Duration::from_micros(self.election_us()),
+        }
     }
 
     /// The time between two heartbeats on a true clock.
@@ -394,7 +452,13 @@ impl Ticks {
 impl DiskPlan {
     /// A fast disk.
     pub fn good(background_sync: bool) -> DiskPlan {
-        DiskPlan { background_sync, sync_us_min: 100, sync_us_max: 1_000, spike_in: 0, spike_us_max: 0 }
+        DiskPlan {
+            background_sync,
+            sync_us_min: 100,
+            sync_us_max: 1_000,
+            spike_in: 0,
+            spike_us_max: 0,
+        }
     }
 
     /// Syncs take no time at all.
@@ -406,9 +470,16 @@ impl DiskPlan {
         if !slow {
             return DiskPlan::good(background_sync);
         }
-        let sync_us_max = if rng.u32(0..4) == 0 { rng.u64(5_000..40_000) } else { rng.u64(1_000..5_000) };
+        let sync_us_max =
+            if rng.u32(0..4) == 0 { rng.u64(5_000..40_000) } else { rng.u64(1_000..5_000) };
         let spike_in = if rng.bool() { rng.u32(10..200) } else { 0 };
-        DiskPlan { background_sync, sync_us_min: 100, sync_us_max, spike_in, spike_us_max: rng.u64(50_000..2_500_000) }
+        DiskPlan {
+            background_sync,
+            sync_us_min: 100,
+            sync_us_max,
+            spike_in,
+            spike_us_max: rng.u64(50_000..2_500_000),
+        }
     }
 
     /// Whether a power cut can happen during a sync.

@@ -1,4 +1,5 @@
-//! Runs a plan in slices of virtual time: between two slices the caller may inspect the run, print its state, or stop.
+//! Runs a plan in slices of virtual time: between two slices the caller may inspect the run, print
+//! its state, or stop.
 
 use crate::checks::end;
 use crate::faults::recovery;
@@ -36,16 +37,24 @@ pub fn run(plan: &Plan) -> Result<Report, Failure> {
     Run::new(plan).finish().map_err(|failure| explain(plan, failure))
 }
 
-/// Adds the last events to a failure by repeating the run. If the run does not fail in the same way, that is the failure.
+/// Adds the last events to a failure by repeating the run. If the run does not fail in the same
+/// way, that is the failure.
 pub fn explain(plan: &Plan, failure: Failure) -> Failure {
     let mut again = Run::new(plan);
     again.keep_events(Keep::Last(LAST_EVENTS));
     match again.finish() {
-        Err(repeated) if Failure { last_events: Vec::new(), ..repeated.clone() } == failure => repeated,
+        Err(repeated) if Failure { last_events: Vec::new(), ..repeated.clone() } == failure => {
+            repeated
+        }
         other => {
             let then = other.map_or_else(|other| other.to_string(), |_| "nothing".into());
             let detail = format!("first: {failure}\nthen: {then}");
-            Failure { kind: FailureKind::Safety, rule: SAME_SEED_SAME_RUN.into(), detail, ..failure }
+            Failure {
+                kind: FailureKind::Safety,
+                rule: SAME_SEED_SAME_RUN.into(),
+                detail,
+                ..failure
+            }
         }
     }
 }
@@ -65,7 +74,14 @@ pub fn repeat(plan: &Plan, report: &Report) -> Result<(), Failure> {
         Err(failure) => failure.to_string(),
     };
     let (rule, detail) = (SAME_SEED_SAME_RUN.into(), format!("first: {report:?}\nthen: {then}"));
-    Err(Failure { seed: plan.seed, kind: FailureKind::Safety, rule, detail, at_us: report.simulated_us, last_events: Vec::new() })
+    Err(Failure {
+        seed: plan.seed,
+        kind: FailureKind::Safety,
+        rule,
+        detail,
+        at_us: report.simulated_us,
+        last_events: Vec::new(),
+    })
 }
 
 const SAME_SEED_SAME_RUN: &str = "the same seed gives the same run";
@@ -85,7 +101,8 @@ impl Run {
         }
     }
 
-    /// Runs for at most `for_us` microseconds of virtual time. Returns the report if the run has ended.
+    /// Runs for at most `for_us` microseconds of virtual time. Returns the report if the run has
+    /// ended.
     pub fn advance(&mut self, for_us: u64) -> Result<Option<Report>, Failure> {
         let until_us = self.world.now_us.saturating_add(for_us);
         let advanced = failure::catch(|| {
@@ -120,7 +137,10 @@ impl Run {
     /// The data directory of a node: path and content of every file, as a process would read them.
     pub fn files(&self, node: usize) -> Vec<(String, Vec<u8>)> {
         let disk = &self.world.hosts[node].disk;
-        disk.files().into_iter().filter_map(|path| disk.content(&path).map(|content| (path, content))).collect()
+        disk.files()
+            .into_iter()
+            .filter_map(|path| disk.content(&path).map(|content| (path, content)))
+            .collect()
     }
 
     /// The counters so far.
@@ -142,21 +162,34 @@ impl Run {
                 if self.world.now_us == end_us {
                     recovery::check_progress(&self.world);
                     recovery::calm_core(&mut self.world);
-                    self.phase = Phase::Core { deadline_us: end_us + bound_us(&self.world.plan.ticks) };
+                    self.phase =
+                        Phase::Core { deadline_us: end_us + bound_us(&self.world.plan.ticks) };
                 }
                 None
             }
             Phase::Core { deadline_us } => {
-                if self.world.last_write.is_none() && self.world.until(deadline_us.min(until_us), recovery::core_agrees) {
+                if self.world.last_write.is_none()
+                    && self.world.until(deadline_us.min(until_us), recovery::core_agrees)
+                {
                     recovery::begin_last_write(&mut self.world);
                 }
-                let is_done = |world: &World| recovery::last_write_is_done(world) && recovery::core_agrees(world);
-                if self.world.last_write.is_some() && self.world.until(deadline_us.min(until_us), is_done) {
+                let is_done = |world: &World| {
+                    recovery::last_write_is_done(world) && recovery::core_agrees(world)
+                };
+                if self.world.last_write.is_some()
+                    && self.world.until(deadline_us.min(until_us), is_done)
+                {
                     self.world.report.core_us = self.world.now_us - self.world.plan.faulty_us;
                     recovery::calm_all(&mut self.world);
-                    self.phase = Phase::Recovery { deadline_us: self.world.now_us + bound_us(&self.world.plan.ticks) };
+                    self.phase = Phase::Recovery {
+                        deadline_us: self.world.now_us + bound_us(&self.world.plan.ticks),
+                    };
                 } else if self.world.now_us == deadline_us {
-                    failure::broken(FailureKind::Liveness, "a majority without faults serves", recovery::liveness_report(&self.world));
+                    failure::broken(
+                        FailureKind::Liveness,
+                        "a majority without faults serves",
+                        recovery::liveness_report(&self.world),
+                    );
                 }
                 None
             }
@@ -166,7 +199,11 @@ impl Run {
                     return Some(self.report());
                 }
                 if self.world.now_us == deadline_us {
-                    failure::broken(FailureKind::Liveness, "a cluster without faults converges", recovery::liveness_report(&self.world));
+                    failure::broken(
+                        FailureKind::Liveness,
+                        "a cluster without faults converges",
+                        recovery::liveness_report(&self.world),
+                    );
                 }
                 None
             }

@@ -1,7 +1,8 @@
-//! The clock, the nodes and the events between them. Events are handled one at a time. After each, the affected node is driven until it has
-//! no work left, and is checked.
+//! The clock, the nodes and the events between them. Events are handled one at a time. After each,
+//! the affected node is driven until it has no work left, and is checked.
 //!
-//! [`World`] is plain data with an event queue. What happens to it are functions of `machine`, `network`, `clients`, `faults` and `checks`.
+//! [`World`] is plain data with an event queue. What happens to it are functions of `machine`,
+//! `network`, `clients`, `faults` and `checks`.
 
 pub(crate) mod event; // the events of the simulation
 pub(crate) mod queue; // the event queue
@@ -59,9 +60,11 @@ pub(crate) struct World {
     pub(crate) triggers: Triggers,
     /// No new faults begin.
     pub(crate) calm: bool,
-    /// This node reads the events that arrived during its pause: it is driven only after all of them.
+    /// This node reads the events that arrived during its pause: it is driven only after all of
+    /// them.
     pub(crate) waking: Option<usize>,
-    /// The majority that must serve while the other nodes cannot; before and after that phase all nodes.
+    /// The majority that must serve while the other nodes cannot; before and after that phase all
+    /// nodes.
     pub(crate) core: Vec<usize>,
     /// The write that must be done when the faults are over for a majority.
     pub(crate) last_write: Option<usize>,
@@ -78,7 +81,11 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(plan: Plan) -> World {
         let rng = stream(plan.seed, "script");
-        let member = |(node, id)| InitialMember { id: NodeId(id), name: format!("n{id}"), peer_addr: Address::first(node).for_peers() };
+        let member = |(node, id)| InitialMember {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            peer_addr: Address::first(node).for_peers(),
+        };
         let members: Vec<InitialMember> = (0..plan.node_count).zip(1..).map(member).collect();
         let hosts = (0..plan.node_count).map(|node| Host::new(&plan, &members, node)).collect();
         let report = Report { seed: plan.seed, ..Report::default() };
@@ -125,11 +132,14 @@ impl World {
         self.events.push(self.now_us + delay_us, event);
     }
 
-    /// Messages between nodes without faults arrive by `at_us`, even if their links were slow when they were sent.
+    /// Messages between nodes without faults arrive by `at_us`, even if their links were slow when
+    /// they were sent.
     pub(crate) fn hasten_messages(&mut self, at_us: u64) {
         self.network.hasten(at_us);
         self.events.hasten(at_us, |event| match event {
-            Event::Deliver { packet } | Event::Progress { packet } => self.network.is_calm_between(packet.from, packet.to),
+            Event::Deliver { packet } | Event::Progress { packet } => {
+                self.network.is_calm_between(packet.from, packet.to)
+            }
             _ => false,
         });
     }
@@ -159,16 +169,22 @@ impl World {
             Event::Resume { from, to } => peers::resume_link(self, from, to),
             Event::Dialled(dial) => links::dialled(self, dial),
             Event::Greets { dial, to_incarnation } => links::greets(self, dial, to_incarnation),
-            Event::Ended { node, incarnation, gone, to_incarnation } => links::ended(self, node, incarnation, gone, to_incarnation),
+            Event::Ended { node, incarnation, gone, to_incarnation } => {
+                links::ended(self, node, incarnation, gone, to_incarnation)
+            }
             Event::Progress { packet } => peers::progress(self, &packet),
             Event::GreetSeed { node, incarnation } => moves::greet_seed(self, node, incarnation),
             Event::FindUnreached => moves::connect_unreached(self),
-            Event::Install { node, level, down_us } => programs::install(self, node, level, down_us),
+            Event::Install { node, level, down_us } => {
+                programs::install(self, node, level, down_us)
+            }
             Event::ClosePeer { node, peer } => links::close_peer(self, node, peer),
             Event::GreetAgain { node, peer } => {
                 let _ = (links::reset(self, node, peer), links::reset(self, peer, node));
             }
-            Event::SyncDone { node, incarnation, number, took_us } => process::sync_done(self, node, incarnation, number, took_us),
+            Event::SyncDone { node, incarnation, number, took_us } => {
+                process::sync_done(self, node, incarnation, number, took_us)
+            }
             Event::Clerks(due) => clerks::handle_due(self, due),
             Event::Wire(wire) => connections::handle_wire(self, wire),
             Event::Fault { index } => inject::fault(self, index),
@@ -177,7 +193,9 @@ impl World {
                     process::kill(self, node, death, Some(down_us));
                 }
             }
-            Event::Stop { node, incarnation, down_us } => process::stop(self, node, incarnation, down_us),
+            Event::Stop { node, incarnation, down_us } => {
+                process::stop(self, node, incarnation, down_us)
+            }
             Event::PowerCut { node, down_us } => {
                 if !self.calm {
                     process::kill(self, node, Death::Power, Some(down_us));
@@ -185,7 +203,10 @@ impl World {
             }
             Event::Restart { node, incarnation } => {
                 let host = &self.hosts[node];
-                if host.process.is_none() && host.incarnation == incarnation && recovery::may_start(self, node) {
+                if host.process.is_none()
+                    && host.incarnation == incarnation
+                    && recovery::may_start(self, node)
+                {
                     process::start(self, node);
                 }
             }
@@ -195,7 +216,9 @@ impl World {
                 }
             }
             Event::Mend { links } => inject::mend(self, &links),
-            Event::TemporaryQualityEnds { from, to, number } => self.network.clear_temporary_quality(from, to, number),
+            Event::TemporaryQualityEnds { from, to, number } => {
+                self.network.clear_temporary_quality(from, to, number)
+            }
             Event::KillAgain { node } => recovery::kill_again(self, node),
             Event::Operator => operator::operate(self),
             Event::Hostile => hostile::attack(self),

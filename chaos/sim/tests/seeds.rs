@@ -1,8 +1,11 @@
-//! Simulates whole clusters from seeds. The case that a failed seed has shown is a named test below with explicit faults, because the seed itself
-//! gives another run when plans are drawn differently.
+//! Simulates whole clusters from seeds. The case that a failed seed has shown is a named test below
+//! with explicit faults, because the seed itself gives another run when plans are drawn
+//! differently.
 
 use effort::share;
-use sim::{Cut, Effect, Fault, LinkQuality, MinorityState, Moment, Plan, Planned, Profile, Report, Target};
+use sim::{
+    Cut, Effect, Fault, LinkQuality, MinorityState, Moment, Plan, Planned, Profile, Report, Target,
+};
 use wire::LEVEL_MAX;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
@@ -16,7 +19,9 @@ fn run(plan: &Plan) -> Report {
 
 /// Set by `cargo xtask test --seed N`; otherwise random.
 fn first_seed() -> u64 {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(1, |since| since.as_micros());
+    let now = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .map_or(1, |since| since.as_micros());
     let drawn = u64::try_from(now).unwrap_or(1) % 1_000_000_000;
     std::env::var("KVRAFT_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(drawn)
 }
@@ -56,7 +61,10 @@ fn sum(reports: &[Report], count: impl Fn(&Report) -> u64) -> u64 {
 
 fn run_range(node_count: usize, seeds: u64) {
     let first = first_seed();
-    println!("seeds={first}..{} nodes={node_count} (again with: KVRAFT_SEED={first})", first + seeds - 1);
+    println!(
+        "seeds={first}..{} nodes={node_count} (again with: KVRAFT_SEED={first})",
+        first + seeds - 1
+    );
     let run_seed = |seed| run(&Plan::draw(seed, node_count, Profile::Default));
     let reports: Vec<Report> = (first..first + seeds).map(run_seed).collect();
     let counts: [(&str, Count); 38] = [
@@ -99,29 +107,37 @@ fn run_range(node_count: usize, seeds: u64) {
         ("gatherings", |r| r.effects[Effect::Gathered]),
         ("member_changes", |r| r.effects[Effect::MemberReplaced] + r.effects[Effect::MemberAdded]),
     ];
-    let line: Vec<String> = counts.iter().map(|(name, count)| format!("{name}={}", sum(&reports, count))).collect();
+    let line: Vec<String> =
+        counts.iter().map(|(name, count)| format!("{name}={}", sum(&reports, count))).collect();
     println!("{}", line.join(" "));
     let mut reached = sim::Reached::default();
     reports.iter().for_each(|report| reached.add(&report.reached));
     reached.counts().for_each(|(path, count)| println!("{count:>6} x {path}"));
     if effort::is_quick() {
-        return assert!(sum(&reports, |r| r.acknowledged) > 0 && sum(&reports, |r| r.kills) > 0, "inconclusive");
+        return assert!(
+            sum(&reports, |r| r.acknowledged) > 0 && sum(&reports, |r| r.kills) > 0,
+            "inconclusive"
+        );
     }
     // If an event never happened, the range has not tested it.
     for (name, count) in counts.into_iter().filter(|(name, _)| !RARE.contains(name)) {
         assert!(sum(&reports, count) > 0, "inconclusive: {name} is 0");
     }
-    // About one power cut in six reverts a sector, including those of idle machines. A hundred seeds may fall far below that, so more are run if necessary.
+    // About one power cut in six reverts a sector, including those of idle machines. A hundred
+    // seeds may fall far below that, so more are run if necessary.
     let total = |effect| sum(&reports, |r| r.effects[effect]);
     let (mut cuts, mut lost) = (total(Effect::PowerLost), total(Effect::LostSector));
     let mut more = (first + seeds..first + 4 * seeds).map(run_seed);
     while 20 * lost < cuts {
-        let report = more.next().unwrap_or_else(|| panic!("inconclusive: {cuts} power cuts have taken back {lost} sectors"));
+        let report = more.next().unwrap_or_else(|| {
+            panic!("inconclusive: {cuts} power cuts have taken back {lost} sectors")
+        });
         cuts += report.effects[Effect::PowerLost];
         lost += report.effects[Effect::LostSector];
     }
     println!("{cuts} power cuts, {lost} sectors lost");
-    let missing: Vec<&str> = reached.missing().filter(|path| OFTEN_REACHED.contains(path)).collect();
+    let missing: Vec<&str> =
+        reached.missing().filter(|path| OFTEN_REACHED.contains(path)).collect();
     assert!(missing.is_empty(), "inconclusive: never reached: {missing:?}");
     assert!(OFTEN_REACHED.iter().all(|path| sim::RARE_PATHS.contains(path)), "a path that is none");
 }
@@ -148,9 +164,15 @@ fn keys_and_values_of_every_size_are_read_as_written() {
         longest_key = longest_key.max(report.longest_key);
         longest_value = longest_value.max(report.longest_value);
         too_long += report.too_long;
-        count >= share(30) && (longest_key, longest_value) == (KEY_LEN_MAX, VALUE_LEN_MAX) && too_long > 0
+        count >= share(30)
+            && (longest_key, longest_value) == (KEY_LEN_MAX, VALUE_LEN_MAX)
+            && too_long > 0
     });
-    assert!(has_all, "longest key {longest_key}, longest value {longest_value}, {too_long} appends refused because of their length");
+    assert!(
+        has_all,
+        "longest key {longest_key}, longest value {longest_value}, {too_long} appends refused \
+         because of their length"
+    );
 }
 
 /// Runs fresh seeds of a profile, and further ones until each count is above its minimum.
@@ -162,26 +184,38 @@ fn run_profile(profile: Profile, minima: &[(Count, u64)]) {
         reports.push(run(&Plan::draw(seed, 3, profile)));
         reports.len() >= share(60) && minima.iter().all(|(count, min)| sum(&reports, count) > *min)
     });
-    assert!(is_conclusive, "inconclusive: {:?}", minima.iter().map(|(count, _)| sum(&reports, count)).collect::<Vec<_>>());
+    assert!(
+        is_conclusive,
+        "inconclusive: {:?}",
+        minima.iter().map(|(count, _)| sum(&reports, count)).collect::<Vec<_>>()
+    );
 }
 
 #[test]
 fn a_damaged_minority_heals_and_breaks_no_promise() {
-    run_profile(Profile::Damage, &[(|r| r.effects[Effect::Repaired], share(30)), (|r| r.effects[Effect::GarbledSector], 0)]);
+    run_profile(
+        Profile::Damage,
+        &[(|r| r.effects[Effect::Repaired], share(30)), (|r| r.effects[Effect::GarbledSector], 0)],
+    );
 }
 
 /// Shows that the checks can find what protection prevents.
 #[test]
 fn the_files_of_level_2_do_not_survive_damage() {
     let unprotected = |seed| Plan { level_max: 2, ..Plan::draw(seed, 3, Profile::Damage) };
-    let failure = (1..100).find_map(|seed| sim::run(&unprotected(seed)).err()).expect("no seed fails");
+    let failure =
+        (1..100).find_map(|seed| sim::run(&unprotected(seed)).err()).expect("no seed fails");
     run(&Plan::draw(failure.seed, 3, Profile::Damage));
 }
 
-/// Every read of all accounts shows the same total, and the history of all transfers is judged as a whole.
+/// Every read of all accounts shows the same total, and the history of all transfers is judged as a
+/// whole.
 #[test]
 fn transfers_between_accounts_lose_nothing_under_random_faults() {
-    run_profile(Profile::Bank, &[(|r| r.committed, 0), (|r| r.checks_failed, 0), (|r| r.settled, 0)]);
+    run_profile(
+        Profile::Bank,
+        &[(|r| r.committed, 0), (|r| r.checks_failed, 0), (|r| r.settled, 0)],
+    );
 }
 
 /// A follower's view is compared with the state at every position that it reaches.
@@ -208,17 +242,27 @@ fn overwrites_of_a_large_state_are_done_in_time_while_a_majority_is_healthy() {
 
 #[test]
 fn a_hostile_user_harms_no_other() {
-    let reports: Vec<_> = (1..=12).map(|seed| run(&Plan::draw(seed, 3, Profile::Hostile))).collect();
+    let reports: Vec<_> =
+        (1..=12).map(|seed| run(&Plan::draw(seed, 3, Profile::Hostile))).collect();
     for (place, what) in ["done", "denied", "busy"].into_iter().enumerate() {
-        assert!(reports.iter().any(|report| report.hostile[place] > 0), "inconclusive: none of its requests was {what}");
+        assert!(
+            reports.iter().any(|report| report.hostile[place] > 0),
+            "inconclusive: none of its requests was {what}"
+        );
     }
 }
 
 #[test]
 fn a_leader_at_its_limit_of_memory_hands_over_to_a_majority_with_higher_limits() {
     let hands_over = |small| {
-        let mut plan = Plan { faults: Vec::new(), disk_bytes: vec![None; 3], faulty_us: 4_000_000, ..Plan::draw(1, 3, Profile::Large) };
-        plan.max_data_bytes = (0..3).map(|node| Some(if node == small { 20 << 10 } else { 1 << 20 })).collect();
+        let mut plan = Plan {
+            faults: Vec::new(),
+            disk_bytes: vec![None; 3],
+            faulty_us: 4_000_000,
+            ..Plan::draw(1, 3, Profile::Large)
+        };
+        plan.max_data_bytes =
+            (0..3).map(|node| Some(if node == small { 20 << 10 } else { 1 << 20 })).collect();
         run(&plan).leader_changes > 1
     };
     assert!((0..3).any(hands_over));
@@ -233,19 +277,22 @@ fn a_client_with_too_slow_a_clock_reads_old_values_from_memory() {
         plan.workload.fault_every_us = Some(200_000); // clients are cut off, and their claims end
         sim::run(&plan).err().map(|failure| failure.to_string())
     };
-    let failure = (15..200).find_map(is_old).expect("it is noticed"); // 15 was the first seed that showed it
+    // 15 was the first seed that showed it
+    let failure = (15..200).find_map(is_old).expect("it is noticed");
     assert!(failure.contains("a cache is never out of date"), "{failure}");
 }
 
 /// Runs a plan with only these faults.
 fn story(seed: u64, faults: impl IntoIterator<Item = (u64, Fault)>) -> Plan {
-    let planned = faults.into_iter().map(|(at_us, fault)| Planned { at_us, fault }).collect::<Vec<Planned>>();
+    let planned =
+        faults.into_iter().map(|(at_us, fault)| Planned { at_us, fault }).collect::<Vec<Planned>>();
     let kinds = planned.iter().map(|planned| planned.fault.kind()).collect();
     Plan { kinds, faults: planned, ..Plan::calm(seed, 3) }
 }
 
-/// Found by seed 743918408 of an earlier plan, which reported an error of the node: all nodes were to be killed at one of their next disk
-/// operations. One reached it during a sync, and was then paused until the end of the faults.
+/// Found by seed 743918408 of an earlier plan, which reported an error of the node: all nodes were
+/// to be killed at one of their next disk operations. One reached it during a sync, and was then
+/// paused until the end of the faults.
 #[test]
 fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults() {
     let (target, mut killed) = (Target::All, 0);
@@ -253,13 +300,15 @@ fn a_planned_kill_happens_even_if_its_sync_returns_after_the_end_of_the_faults()
         let slow = Fault::SlowSyncs { target, sync_us: 200_000, count: 20 };
         let kill = Fault::Kill { target, moment: Moment::AtStep(seed % 12), down_us: 50_000 };
         let pause = Fault::Pause { target, for_us: 1_000_000 };
-        killed += run(&story(seed, [(7_600_000, slow), (7_700_000, kill), (7_900_000, pause)])).effects[Effect::Killed];
+        killed += run(&story(seed, [(7_600_000, slow), (7_700_000, kill), (7_900_000, pause)]))
+            .effects[Effect::Killed];
     }
     assert!(killed > share(50), "{killed} were killed");
 }
 
-/// Found by seeds 1000584 and 1001809 of an earlier plan: a node outside the majority was to be paused, but its disk had just interrupted its
-/// start. It started again and became the leader, and no client reached it.
+/// Found by seeds 1000584 and 1001809 of an earlier plan: a node outside the majority was to be
+/// paused, but its disk had just interrupted its start. It started again and became the leader, and
+/// no client reached it.
 #[test]
 fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
     for seed in 1..=share(20) {
@@ -271,13 +320,22 @@ fn a_node_outside_the_final_majority_stays_paused_even_if_it_starts_late() {
     }
 }
 
-/// Found by seed 1691194066 of an earlier plan (five nodes): all disks were full at the end of the faults. The leader correctly refused the last
-/// writes, and they were not repeated.
+/// Found by seed 1691194066 of an earlier plan (five nodes): all disks were full at the end of the
+/// faults. The leader correctly refused the last writes, and they were not repeated.
 #[test]
 fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
     let mut refused = 0;
     for seed in 1..=share(20) {
-        let full = |places| (2_000_000, Fault::FullDisk { target: Target::BehindLeader(places), free: 20, for_us: 9_000_000 });
+        let full = |places| {
+            (
+                2_000_000,
+                Fault::FullDisk {
+                    target: Target::BehindLeader(places),
+                    free: 20,
+                    for_us: 9_000_000,
+                },
+            )
+        };
         let mut plan = story(seed, [full(1), full(2)]);
         (plan.workload.calls_per_s, plan.workload.padding_len) = (50, 60);
         refused += run(&plan).not_done;
@@ -285,8 +343,9 @@ fn disks_that_were_full_until_the_end_of_the_faults_accept_writes_again() {
     assert!(refused > share(50), "{refused} calls met a full disk");
 }
 
-/// Found by seed 2095235642 of an earlier plan (five nodes): a long value was in transit on a link with 20 KB a second at the end of the faults.
-/// It blocked the link for 45 s more, although the link was good by then.
+/// Found by seed 2095235642 of an earlier plan (five nodes): a long value was in transit on a link
+/// with 20 KB a second at the end of the faults. It blocked the link for 45 s more, although the
+/// link was good by then.
 #[test]
 fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_faults() {
     for seed in 1..=share(5) {
@@ -300,36 +359,64 @@ fn long_values_in_transit_on_slow_links_block_nothing_after_the_end_of_the_fault
 #[test]
 fn machines_that_have_all_moved_find_each_other_if_one_address_is_known() {
     for seed in 1..=share(10).max(2) {
-        let moved = Fault::Move { nodes: vec![2, 0, 1], exchange: seed % 2 == 0, down_us: vec![10_000 * seed; 3] };
+        let moved = Fault::Move {
+            nodes: vec![2, 0, 1],
+            exchange: seed % 2 == 0,
+            down_us: vec![10_000 * seed; 3],
+        };
         let report = run(&story(seed, [(3_000_000, moved)]));
-        assert!(report.effects[Effect::AddressChanged] == 3 && report.effects[Effect::SeedAnswered] >= 2, "{report:?}");
+        assert!(
+            report.effects[Effect::AddressChanged] == 3
+                && report.effects[Effect::SeedAnswered] >= 2,
+            "{report:?}"
+        );
     }
 }
 
-/// Found by seed 179785161320 (seven nodes): the operator asked again and again for a member at an address that the log gives to another one, which is
-/// refused because its disk was wiped.
+/// Found by seed 179785161320 (seven nodes): the operator asked again and again for a member at an
+/// address that the log gives to another one, which is refused because its disk was wiped.
 #[test]
 fn a_new_member_gets_another_address_if_the_log_gives_its_own_to_a_refused_one() {
     for seed in 1..=share(10) {
         let wiped = Fault::Wipe { node: 2, down_us: 50_000 };
         let moved = Fault::Move { nodes: vec![1, 2], exchange: true, down_us: vec![50_000; 5] };
         let removed = Fault::RemoveMember { node: 1, away_us: 100_000 };
-        let Plan { kinds, faults, .. } = story(seed, [(3_000_000, wiped), (4_000_000, moved), (6_000_000, removed)]);
+        let Plan { kinds, faults, .. } =
+            story(seed, [(3_000_000, wiped), (4_000_000, moved), (6_000_000, removed)]);
         let report = run(&Plan { kinds, faults, ..Plan::calm(seed, 5) });
-        assert_eq!((report.effects[Effect::AddressChanged], report.effects[Effect::MemberAdded]), (2, 1), "{report:?}");
+        assert_eq!(
+            (report.effects[Effect::AddressChanged], report.effects[Effect::MemberAdded]),
+            (2, 1),
+            "{report:?}"
+        );
     }
 }
 
 #[test]
 fn the_level_rises_after_the_last_upgrade_and_a_pinned_one_leaves_the_way_back_open() {
-    let install = |level| Fault::Install { order: vec![1, 2, 0], level, every_us: 400_000, down_us: 50_000 };
+    let install =
+        |level| Fault::Install { order: vec![1, 2, 0], level, every_us: 400_000, down_us: 50_000 };
     for seed in 1..=share(10) {
-        let report = run(&story(seed, [(2_000_000, install(LEVEL_MAX + 1)), (4_000_000, install(LEVEL_MAX))]));
+        let report = run(&story(
+            seed,
+            [(2_000_000, install(LEVEL_MAX + 1)), (4_000_000, install(LEVEL_MAX))],
+        ));
         assert_eq!(report.effects[Effect::LevelRaised], 1, "{report:?}");
         assert!(report.effects[Effect::ProgramTooOld] > 0, "{report:?}");
         let pin = Fault::PinLevel { level: Some(LEVEL_MAX) };
-        let report = run(&story(seed, [(1_500_000, pin), (2_000_000, install(LEVEL_MAX + 1)), (4_000_000, install(LEVEL_MAX))]));
-        assert_eq!((report.effects[Effect::LevelRaised], report.effects[Effect::ProgramTooOld]), (0, 0), "{report:?}");
+        let report = run(&story(
+            seed,
+            [
+                (1_500_000, pin),
+                (2_000_000, install(LEVEL_MAX + 1)),
+                (4_000_000, install(LEVEL_MAX)),
+            ],
+        ));
+        assert_eq!(
+            (report.effects[Effect::LevelRaised], report.effects[Effect::ProgramTooOld]),
+            (0, 0),
+            "{report:?}"
+        );
     }
 }
 
@@ -338,7 +425,11 @@ fn the_best_disk_that_is_left_begins_a_new_cluster_which_refuses_the_old_members
     for seed in 1..=share(10) {
         let lost = Fault::LoseMajority { order: vec![1, 2, 0], down_us: 300_000, come_back: true };
         let report = run(&story(seed, [(4_000_000, lost)]));
-        assert_eq!((report.effects[Effect::ClusterRecovered], report.effects[Effect::JoinedNewCluster]), (1, 2), "{report:?}");
+        assert_eq!(
+            (report.effects[Effect::ClusterRecovered], report.effects[Effect::JoinedNewCluster]),
+            (1, 2),
+            "{report:?}"
+        );
         assert!(report.effects[Effect::OldMemberRefused] > 0, "{report:?}");
     }
 }
@@ -349,8 +440,15 @@ fn a_second_new_cluster_refuses_the_members_of_the_first() {
     // The node that is left was started more or less often before.
     for starts in 0..=6 {
         let lost = |order| Fault::LoseMajority { order, down_us: 300_000, come_back: true };
-        let kill = |number| (1_000_000 + number * 150_000, Fault::Kill { target: Target::Node(0), moment: Moment::Now, down_us: 50_000 });
-        let faults = (0..starts).map(kill).chain([(3_000_000, lost(vec![1, 2, 0])), (7_000_000, lost(vec![1, 0, 2]))]);
+        let kill = |number| {
+            (
+                1_000_000 + number * 150_000,
+                Fault::Kill { target: Target::Node(0), moment: Moment::Now, down_us: 50_000 },
+            )
+        };
+        let faults = (0..starts)
+            .map(kill)
+            .chain([(3_000_000, lost(vec![1, 2, 0])), (7_000_000, lost(vec![1, 0, 2]))]);
         let report = run(&story(starts, faults));
         assert_eq!(report.effects[Effect::ClusterRecovered], 2, "{report:?}");
     }
@@ -362,7 +460,8 @@ fn only_writes_that_no_disk_left_has_are_missing_after_the_loss_of_a_majority() 
     for seed in 1..=share(10) {
         let cut = Fault::Cut { cut: Cut::Isolate(Target::Node(0)), for_us: 3_000_000 };
         let lost = Fault::LoseMajority { order: vec![1, 2, 0], down_us: 300_000, come_back: false };
-        lost_writes += run(&story(seed, [(3_000_000, cut), (4_000_000, lost)])).effects[Effect::WriteLost];
+        lost_writes +=
+            run(&story(seed, [(3_000_000, cut), (4_000_000, lost)])).effects[Effect::WriteLost];
     }
     assert!(lost_writes > share(10), "{lost_writes}");
 }
@@ -374,25 +473,34 @@ fn keys_and_leases_end_at_the_same_entry_everywhere_and_never_early() {
         let mut plan = Plan::draw(seed, 3, Profile::Default);
         plan.workload.weights.lease = 40;
         let report = run(&plan);
-        ended_alone += report.reached.counts().filter(|(path, count)| *path == "a lease ends although nobody writes" && *count > 0).count();
+        ended_alone += report
+            .reached
+            .counts()
+            .filter(|(path, count)| *path == "a lease ends although nobody writes" && *count > 0)
+            .count();
     }
     assert!(ended_alone > share(10), "{ended_alone}");
 }
 
-/// The last write goes to a removed node just before its machine is switched off, and correctly ends as unknown.
+/// The last write goes to a removed node just before its machine is switched off, and correctly
+/// ends as unknown.
 #[test]
 fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
     let loses_last_write = |seed| {
         let mut plan = Plan::calm(seed, 3);
         (plan.faulty_us, plan.workload.bounds.sessions_max) = (1_500_000, 1);
-        plan.faults = vec![Planned { at_us: plan.faulty_us - 6_000, fault: Fault::RemoveMember { node: 1, away_us: 400_000 } }];
+        plan.faults = vec![Planned {
+            at_us: plan.faulty_us - 6_000,
+            fault: Fault::RemoveMember { node: 1, away_us: 400_000 },
+        }];
         run(&plan).last_writes_lost > 0
     };
     // About one seed in 250 does. The search begins at one that did when this was written.
     assert!((266..5_000).any(loses_last_write), "inconclusive");
 }
 
-/// Found by seed 174748761: the memory of views was so small that the end of one lease ended a scan of a quiet cluster.
+/// Found by seed 174748761: the memory of views was so small that the end of one lease ended a scan
+/// of a quiet cluster.
 #[test]
 fn a_last_scan_that_the_end_of_a_lease_has_ended_is_made_again() {
     for seed in 1..=share(200) {

@@ -26,15 +26,23 @@ fn a_trace_does_not_change_the_run() {
 #[test]
 fn a_trace_uses_the_notation_of_the_logs() {
     let (story, _) = traced(&Plan::calm(1, 3), u64::MAX);
-    let has =
-        |words: &str| assert!(story.iter().any(|line| line.contains(words)), "nothing says {words:?} in\n{}", story[..200].join("\n"));
+    let has = |words: &str| {
+        assert!(
+            story.iter().any(|line| line.contains(words)),
+            "nothing says {words:?} in\n{}",
+            story[..200].join("\n")
+        )
+    };
     has("n1 starts, incarnation 1");
     has("n1 is connected to n2: Control");
     has("append t1 after i1/t0: i2/t1 i3/t1 i4/t1 i5/t1, commit i1");
     has("accepted t1 to i5");
     has(" leader i5/t1, t1, commit i5, applied i5");
     has("all faults are over");
-    let times: Vec<f64> = story.iter().map(|line| line.split_whitespace().next().unwrap().parse().expect("seconds")).collect();
+    let times: Vec<f64> = story
+        .iter()
+        .map(|line| line.split_whitespace().next().unwrap().parse().expect("seconds"))
+        .collect();
     assert!(times.is_sorted());
 }
 

@@ -1,4 +1,5 @@
-//! The simulator follows its plan: every kind of fault has its effect, and without faults there is none.
+//! The simulator follows its plan: every kind of fault has its effect, and without faults there is
+//! none.
 
 use sim::{Effect, Effects, Fault, FaultKind, Plan, Profile, Reached, run};
 
@@ -9,7 +10,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn effects(profile: Profile, seeds: u64) -> Effects {
     let mut sum = Effects::default();
     for seed in 1..=seeds {
-        let report = run(&Plan::draw(seed, 5, profile)).unwrap_or_else(|failure| panic!("{failure}"));
+        let report =
+            run(&Plan::draw(seed, 5, profile)).unwrap_or_else(|failure| panic!("{failure}"));
         sum += &report.effects;
     }
     sum
@@ -21,26 +23,38 @@ fn every_fault_has_its_effect() {
     sum += &effects(Profile::Network, 10);
     sum += &effects(Profile::Disk, 100);
     println!("{sum:?}");
-    // A recovery needs disk space only for a new segment; the others are rare, and tested in `tests/seeds.rs`.
-    let missing: Vec<&str> = Effect::ALL.into_iter().filter(|effect| sum[*effect] == 0).map(Effect::name).collect();
+    // A recovery needs disk space only for a new segment; the others are rare, and tested in
+    // `tests/seeds.rs`.
+    let missing: Vec<&str> =
+        Effect::ALL.into_iter().filter(|effect| sum[*effect] == 0).map(Effect::name).collect();
     assert!(
-        missing.iter().all(|name| ["recovery-disk-full", "wiped", "write-lost", "level-pinned"].contains(name)),
+        missing.iter().all(
+            |name| ["recovery-disk-full", "wiped", "write-lost", "level-pinned"].contains(name)
+        ),
         "never happened: {missing:?}"
     );
 }
 
-/// The rare paths in a run of the profile `storm`, either without kills and power cuts, or only with those that a certain event triggers.
+/// The rare paths in a run of the profile `storm`, either without kills and power cuts, or only
+/// with those that a certain event triggers.
 fn reached_by_waiting(seed: u64, waiting: bool) -> Reached {
     let mut plan = Plan::draw(seed, 5, Profile::Storm);
     for planned in &mut plan.faults {
         match planned.fault {
-            Fault::Kill { .. } => planned.fault = Fault::KillAfterReadRequest { delay_us: 1_000 * (seed % 50), down_us: 1_000 },
-            Fault::PowerCut { .. } => planned.fault = Fault::PowerCutInInstall { steps: seed % 6, down_us: 50_000 },
+            Fault::Kill { .. } => {
+                planned.fault =
+                    Fault::KillAfterReadRequest { delay_us: 1_000 * (seed % 50), down_us: 1_000 }
+            }
+            Fault::PowerCut { .. } => {
+                planned.fault = Fault::PowerCutInInstall { steps: seed % 6, down_us: 50_000 }
+            }
             _ => {}
         }
     }
     plan.faults.retain(|planned| match planned.fault {
-        Fault::KillAfterReadRequest { .. } | Fault::PowerCutInInstall { .. } | Fault::PowerCutInTruncation { .. } => waiting,
+        Fault::KillAfterReadRequest { .. }
+        | Fault::PowerCutInInstall { .. }
+        | Fault::PowerCutInTruncation { .. } => waiting,
         _ => !matches!(planned.fault.kind(), FaultKind::Kills | FaultKind::PowerCuts),
     });
     run(&plan).unwrap_or_else(|failure| panic!("{failure}")).reached
@@ -49,11 +63,23 @@ fn reached_by_waiting(seed: u64, waiting: bool) -> Reached {
 /// Always uses the same seeds, because others may miss a path by chance.
 #[test]
 fn faults_that_wait_for_a_condition_reach_it() {
-    for path in ["a follower gets a read reply for an earlier incarnation", "an interrupted installation is finished at start"] {
-        let is_reached = |seed, waiting| reached_by_waiting(seed, waiting).counts().any(|(name, count)| name == path && count > 0);
+    for path in [
+        "a follower gets a read reply for an earlier incarnation",
+        "an interrupted installation is finished at start",
+    ] {
+        let is_reached = |seed, waiting| {
+            reached_by_waiting(seed, waiting)
+                .counts()
+                .any(|(name, count)| name == path && count > 0)
+        };
         let wanted = effort::share(3);
-        let only_with = (420..600).filter(|seed| is_reached(*seed, true) && !is_reached(*seed, false));
-        assert_eq!(only_with.take(wanted).count(), wanted, "seeds that reach it only with these faults: {path}");
+        let only_with =
+            (420..600).filter(|seed| is_reached(*seed, true) && !is_reached(*seed, false));
+        assert_eq!(
+            only_with.take(wanted).count(),
+            wanted,
+            "seeds that reach it only with these faults: {path}"
+        );
     }
 }
 
@@ -66,7 +92,11 @@ fn slow_links_depose_no_leader() {
         plan.network.links.iter_mut().for_each(|link| link.bytes_per_ms = Some(256));
         (plan.workload.padding_len, plan.workload.calls_per_s) = (500_000, 1);
         let report = run(&plan).unwrap_or_else(|failure| panic!("{failure}"));
-        assert!(report.acknowledged > 0 && report.leader_changes <= 1, "seed {seed}: {} changes of leader", report.leader_changes);
+        assert!(
+            report.acknowledged > 0 && report.leader_changes <= 1,
+            "seed {seed}: {} changes of leader",
+            report.leader_changes
+        );
     }
 }
 
@@ -120,21 +150,40 @@ const CAUSES: [(&[FaultKind], &[Effect]); 22] = [
     (&[FaultKind::Wipes], &[Effect::Wiped]),
     (&[FaultKind::Transfers], &[Effect::LeaderTransferred]),
     (&[FaultKind::Replacements], &[Effect::MemberReplaced]),
-    (&[FaultKind::Recoveries], &[Effect::ClusterRecovered, Effect::JoinedNewCluster, Effect::WriteLost, Effect::OldMemberRefused]),
-    (&[FaultKind::Upgrades], &[Effect::ProgramChanged, Effect::ProgramTooOld, Effect::LevelRaised, Effect::LevelPinned]),
+    (
+        &[FaultKind::Recoveries],
+        &[
+            Effect::ClusterRecovered,
+            Effect::JoinedNewCluster,
+            Effect::WriteLost,
+            Effect::OldMemberRefused,
+        ],
+    ),
+    (
+        &[FaultKind::Upgrades],
+        &[Effect::ProgramChanged, Effect::ProgramTooOld, Effect::LevelRaised, Effect::LevelPinned],
+    ),
     (&[FaultKind::Moves], &[Effect::AddressChanged, Effect::WrongMachine, Effect::SeedAnswered]),
     (&[FaultKind::Removals], &[Effect::MemberRemoved, Effect::MemberAdded, Effect::ChangeRefused]),
 ];
 
 #[test]
 fn excluded_faults_have_no_effect() {
-    for (profile, seed) in [(Profile::Storm, 1), (Profile::Storm, 2)].into_iter().chain((1..=5).map(|seed| (Profile::Crash, seed))) {
+    for (profile, seed) in [(Profile::Storm, 1), (Profile::Storm, 2)]
+        .into_iter()
+        .chain((1..=5).map(|seed| (Profile::Crash, seed)))
+    {
         let plan = Plan::draw(seed, 3, profile);
         for (kinds, effects) in effort::sample(CAUSES) {
             let less = kinds.iter().fold(plan.clone(), |plan, kind| plan.without(*kind));
             let report = run(&less).unwrap_or_else(|failure| panic!("{failure}"));
             for effect in effects {
-                assert_eq!(report.effects[*effect], 0, "{profile}, seed {seed} without {kinds:?}: {}", effect.name());
+                assert_eq!(
+                    report.effects[*effect],
+                    0,
+                    "{profile}, seed {seed} without {kinds:?}: {}",
+                    effect.name()
+                );
             }
         }
     }

@@ -14,9 +14,11 @@ pub(super) struct Damage {
 pub(crate) enum DamageKind {
     /// By a step of the undo journal.
     Journalled(u64, Undo),
-    /// Its data was moved to this path, and a small disk may be mounted in its place. The node has not been started since.
+    /// Its data was moved to this path, and a small disk may be mounted in its place. The node has
+    /// not been started since.
     Aside(PathBuf),
-    /// The node has accepted the damage, but its peers have found that it lacks acknowledged entries: only a new member can take its place.
+    /// The node has accepted the damage, but its peers have found that it lacks acknowledged
+    /// entries: only a new member can take its place.
     Forgotten,
     /// The node was removed from the cluster.
     Removed,

@@ -1,6 +1,8 @@
-//! Damage to the files of a node. It is done while the node is down, and undone, where that is possible, while the node is down.
+//! Damage to the files of a node. It is done while the node is down, and undone, where that is
+//! possible, while the node is down.
 //!
-//! Damage that a node has accepted cannot be undone: restoring old bytes under a log that has grown since would be a second, worse fault.
+//! Damage that a node has accepted cannot be undone: restoring old bytes under a log that has grown
+//! since would be a second, worse fault.
 
 use std::fs::{File, OpenOptions};
 use std::io::{
@@ -31,7 +33,8 @@ const ROOM: u64 = 24 << 20;
 const FILLER: &str = "somebody-else's";
 
 impl Cluster {
-    /// Damages the files of a node that is down, and starts it. What is to be undone, also after an error, is added to `damages`.
+    /// Damages the files of a node that is down, and starts it. What is to be undone, also after an
+    /// error, is added to `damages`.
     pub(super) fn damage(
         &mut self,
         id: u64,
@@ -48,7 +51,8 @@ impl Cluster {
         };
         match fault {
             ProcessFault::Truncate(_) | ProcessFault::Flip => {
-                let (file, content) = draw_file(&dir, &mut self.random).map_err(cannot("read its files"))?;
+                let (file, content) =
+                    draw_file(&dir, &mut self.random).map_err(cannot("read its files"))?;
                 let end = data::written_len(&content);
                 let (start, old, bytes) = match fault {
                     // A truncated file also loses the unused bytes after its data.
@@ -59,24 +63,34 @@ impl Cluster {
                     // Zeros are mostly padding.
                     _ => {
                         let used = || (0..end).filter(|at| content[*at] != 0);
-                        let start = used().nth(self.random.usize(..used().count())).expect("it was counted");
+                        let start = used()
+                            .nth(self.random.usize(..used().count()))
+                            .expect("it was counted");
                         (start, vec![content[start]], 1)
                     }
                 };
                 let offset = start as u64;
                 let undo = Undo::PutBack { file: file.clone(), offset, bytes: old.clone() };
-                let step = self.journal.begin(undo.clone()).map_err(cannot("write the undo journal for it"))?;
+                let step = self
+                    .journal
+                    .begin(undo.clone())
+                    .map_err(cannot("write the undo journal for it"))?;
                 damages.push(Damage { node: at, how: DamageKind::Journalled(step, undo) });
                 if fault == ProcessFault::Flip {
                     let turned = old[0] ^ 1 << self.random.u32(0..8);
                     write_at(&file, offset, &[turned]).map_err(cannot("damage a file"))?;
                 } else {
-                    OpenOptions::new().write(true).open(&file).and_then(|file| file.set_len(offset)).map_err(cannot("cut a file"))?;
+                    OpenOptions::new()
+                        .write(true)
+                        .open(&file)
+                        .and_then(|file| file.set_len(offset))
+                        .map_err(cannot("cut a file"))?;
                 }
                 effect.bytes_lost += bytes;
                 effect.down_ms += self.start_after(at)?;
                 if self.accepts_its_disk(at)? {
-                    damages.pop(); // accepted damage must not be undone, even if writing the journal fails
+                    // accepted damage must not be undone, even if writing the journal fails
+                    damages.pop();
                     if self.is_refused(at)? {
                         damages.push(Damage { node: at, how: DamageKind::Forgotten });
                     }
@@ -84,10 +98,14 @@ impl Cluster {
                 }
             }
             ProcessFault::Wipe => {
-                let aside = nothing_at(dir.with_file_name(format!("{name}.wiped-{id}"))).map_err(cannot("move its directory"))?;
+                let aside = nothing_at(dir.with_file_name(format!("{name}.wiped-{id}")))
+                    .map_err(cannot("move its directory"))?;
                 effect.bytes_lost += size_of(&dir).map_err(cannot("read its directory"))?;
                 let undo = Undo::MoveBack { from: aside.clone(), to: dir.clone() };
-                let step = self.journal.begin(undo.clone()).map_err(cannot("write the undo journal for it"))?;
+                let step = self
+                    .journal
+                    .begin(undo.clone())
+                    .map_err(cannot("write the undo journal for it"))?;
                 damages.push(Damage { node: at, how: DamageKind::Journalled(step, undo) });
                 std::fs::rename(&dir, &aside).map_err(cannot("move its directory"))?;
                 self.init_node(at)?;
@@ -96,15 +114,19 @@ impl Cluster {
             ProcessFault::DiskFull => {
                 let aside = dir.with_file_name(format!("{name}.before-disk-full-{id}"));
                 let aside = nothing_at(aside).map_err(cannot("move its directory"))?;
-                // Not in the journal: once the node has used the small disk, its old data lacks votes and acknowledgements. If this process ends, so
-                // does the small disk, and an empty directory is left, on which no node starts.
+                // Not in the journal: once the node has used the small disk, its old data lacks
+                // votes and acknowledgements. If this process ends, so does the small disk, and an
+                // empty directory is left, on which no node starts.
                 let room = size_of(&dir).map_err(cannot("read its directory"))? + ROOM;
                 std::fs::rename(&dir, &aside).map_err(cannot("move its directory"))?;
                 damages.push(Damage { node: at, how: DamageKind::Aside(aside.clone()) });
                 std::fs::create_dir(&dir).map_err(cannot("make a directory for a small disk"))?;
                 let options = format!("size={room},mode=0700");
                 mount(Some("chaos"), &dir, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))
-                    .map_err(|errno| Exit::Unsupported.with_message(format!("cannot mount a small disk: {errno}")))?;
+                    .map_err(|errno| {
+                        Exit::Unsupported
+                            .with_message(format!("cannot mount a small disk: {errno}"))
+                    })?;
                 copy(&aside, &dir).map_err(cannot("copy its directory"))?;
                 damages.pop();
                 damages.push(Damage { node: at, how: DamageKind::SmallDisk(aside) });
@@ -129,7 +151,12 @@ impl Cluster {
         let (name, peer_addr) = (self.nodes[at].name.clone(), self.nodes[at].peer_addr.clone());
         let member = self.running()?;
         // `force`: a node that was killed just now seems to be alive for some milliseconds.
-        self.begin_anew(at, MemberChange::Replace { old: name.clone(), name, peer_addr, force: true }, member, effect)
+        self.begin_anew(
+            at,
+            MemberChange::Replace { old: name.clone(), name, peer_addr, force: true },
+            member,
+            effect,
+        )
     }
 
     /// A node that runs.
@@ -138,19 +165,29 @@ impl Cluster {
         running.ok_or_else(|| Exit::Inconclusive.with_message("no node runs"))
     }
 
-    /// Deletes the directory of a node that is down, and makes one for the new member that this change announces. `member` runs, and invites it.
-    pub(super) fn begin_anew(&mut self, at: usize, change: MemberChange, member: usize, effect: &mut Effect) -> Result<(), Failure> {
+    /// Deletes the directory of a node that is down, and makes one for the new member that this
+    /// change announces. `member` runs, and invites it.
+    pub(super) fn begin_anew(
+        &mut self,
+        at: usize,
+        change: MemberChange,
+        member: usize,
+        effect: &mut Effect,
+    ) -> Result<(), Failure> {
         let (name, dir) = (self.nodes[at].name.clone(), self.nodes[at].data_dir.clone());
         let cannot = |what: &'static str| {
             let name = name.clone();
             move |error: io::Error| Exit::Io.with_message(format!("{name}: cannot {what}: {error}"))
         };
-        let late = |error| Exit::Late.with_message(format!("{name} cannot become a new member: {error}"));
-        self.await_for(REPLACE_WAIT, |cluster| match cluster.clerk_for(REPLACE_WAIT)?.change_members(change.clone()) {
-            Ok(_) => Ok(Ok(())),
-            // A voter that waits for a slow sync does not answer the leader in time.
-            Err(error @ ClerkError::Declined { .. }) => Ok(Err(late(error))),
-            Err(error) => Err(late(error)),
+        let late =
+            |error| Exit::Late.with_message(format!("{name} cannot become a new member: {error}"));
+        self.await_for(REPLACE_WAIT, |cluster| {
+            match cluster.clerk_for(REPLACE_WAIT)?.change_members(change.clone()) {
+                Ok(_) => Ok(Ok(())),
+                // A voter that waits for a slow sync does not answer the leader in time.
+                Err(error @ ClerkError::Declined { .. }) => Ok(Err(late(error))),
+                Err(error) => Err(late(error)),
+            }
         })?;
         effect.bytes_lost += size_of(&dir).map_err(cannot("read its directory"))?;
         std::fs::remove_dir_all(&dir).map_err(cannot("delete its directory"))?;
@@ -176,7 +213,8 @@ impl Cluster {
             DamageKind::Removed => self.add_again(damage.node)?,
             DamageKind::Aside(aside) => {
                 if is_mounted(&dir).map_err(cannot("look at its disk"))? {
-                    umount2(&dir, MntFlags::MNT_DETACH).map_err(|errno| cannot("unmount its disk")(errno.into()))?;
+                    umount2(&dir, MntFlags::MNT_DETACH)
+                        .map_err(|errno| cannot("unmount its disk")(errno.into()))?;
                 }
                 let undo = Undo::MoveBack { from: aside.clone(), to: dir };
                 undo.files().map_err(cannot("put its files back"))?;
@@ -185,9 +223,11 @@ impl Cluster {
             DamageKind::SmallDisk(aside) => {
                 let after = dir.with_file_name(format!("{name}.after"));
                 if is_mounted(&dir).map_err(cannot("look at its disk"))? {
-                    gone(std::fs::remove_file(dir.join(FILLER))).map_err(cannot("free its disk"))?;
+                    gone(std::fs::remove_file(dir.join(FILLER)))
+                        .map_err(cannot("free its disk"))?;
                     copy(&dir, &after).map_err(cannot("copy its directory"))?;
-                    umount2(&dir, MntFlags::MNT_DETACH).map_err(|errno| cannot("unmount its disk")(errno.into()))?;
+                    umount2(&dir, MntFlags::MNT_DETACH)
+                        .map_err(|errno| cannot("unmount its disk")(errno.into()))?;
                 }
                 gone(std::fs::rename(&after, &dir)).map_err(cannot("move its directory"))?;
                 gone(std::fs::remove_dir_all(aside)).map_err(cannot("remove its old directory"))?;
@@ -208,20 +248,25 @@ impl Cluster {
                 return Ok(true);
             }
             if Instant::now() > deadline {
-                return Err(Exit::Late.with_message(format!("it neither answers nor exits: {}", self.nodes[at].last_words())));
+                return Err(Exit::Late.with_message(format!(
+                    "it neither answers nor exits: {}",
+                    self.nodes[at].last_words()
+                )));
             }
             // sleeps because a refused connection comes back at once
             std::thread::sleep(LOOK);
         }
     }
 
-    /// Waits until a node that runs has a leader and has repaired its files, or is refused by its peers. Without a majority neither happens, and it counts as accepted.
+    /// Waits until a node that runs has a leader and has repaired its files, or is refused by its
+    /// peers. Without a majority neither happens, and it counts as accepted.
     fn is_refused(&mut self, at: usize) -> Result<bool, Failure> {
         let deadline = Instant::now() + START_WAIT;
         while Instant::now() < deadline {
             let status = self.clerk()?.status(&self.nodes[at].client_addr);
             if let Ok(status) = status
-                && let is_whole = status.setup.is_none_or(|setup| !setup.refilling && setup.damage.is_empty())
+                && let is_whole =
+                    status.setup.is_none_or(|setup| !setup.refilling && setup.damage.is_empty())
                 && (status.leader.is_some() && is_whole || !status.refused.is_empty())
             {
                 return Ok(!status.refused.is_empty());
@@ -246,7 +291,10 @@ fn is_mounted(dir: &Path) -> io::Result<bool> {
 /// Checks that a path is free, so that nothing else can be taken for the file that we move there.
 fn nothing_at(path: PathBuf) -> io::Result<PathBuf> {
     if path.symlink_metadata().is_ok() {
-        return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{} exists already", path.display())));
+        return Err(io::Error::new(
+            io::ErrorKind::AlreadyExists,
+            format!("{} exists already", path.display()),
+        ));
     }
     Ok(path)
 }
@@ -264,7 +312,8 @@ fn draw_file(dir: &Path, random: &mut fastrand::Rng) -> io::Result<(PathBuf, Vec
     let mut folders = ["log", "log", "snapshot", ""].map(|folder| dir.join(folder));
     random.shuffle(&mut folders);
     for folder in folders.iter().filter(|folder| folder.is_dir()) {
-        let mut files: Vec<PathBuf> = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+        let mut files: Vec<PathBuf> =
+            std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
         files.sort();
         random.shuffle(&mut files);
         for file in files.into_iter().filter(|file| file.is_file()) {
@@ -342,11 +391,15 @@ mod tests {
         std::fs::write(dir.path().join("identity"), [1; 100]).unwrap();
         std::fs::write(log.join("0002.seg"), [[2; 50], [0; 50]].concat()).unwrap();
         std::fs::write(log.join("0003.seg"), [0; 100]).unwrap();
-        let drawn: std::collections::BTreeSet<_> = (0..50).map(|_| draw_file(dir.path(), &mut random).unwrap().0).collect();
+        let drawn: std::collections::BTreeSet<_> =
+            (0..50).map(|_| draw_file(dir.path(), &mut random).unwrap().0).collect();
         assert_eq!(drawn, [dir.path().join("identity"), log.join("0002.seg")].into());
         assert_eq!(size_of(dir.path()).unwrap(), 300);
         let other = tempfile::tempdir().unwrap();
         copy(dir.path(), other.path()).unwrap();
-        assert_eq!(std::fs::read(other.path().join("log/0002.seg")).unwrap(), std::fs::read(log.join("0002.seg")).unwrap());
+        assert_eq!(
+            std::fs::read(other.path().join("log/0002.seg")).unwrap(),
+            std::fs::read(log.join("0002.seg")).unwrap()
+        );
     }
 }

@@ -65,11 +65,16 @@ pub(crate) struct FaultStatus {
 }
 
 impl Cluster {
-    /// Injects a fault. With `lasts` it ends after that time (see [`Cluster::turn`]), otherwise when it is healed.
+    /// Injects a fault. With `lasts` it ends after that time (see [`Cluster::turn`]), otherwise
+    /// when it is healed.
     ///
-    /// After an error no fault is active, unless the message says so. `Unsupported`: this host cannot do it. `Inconclusive`: there is no target
-    /// at this moment.
-    pub(crate) fn inject(&mut self, fault: &Fault, lasts: Option<Duration>) -> Result<Injected, Failure> {
+    /// After an error no fault is active, unless the message says so. `Unsupported`: this host
+    /// cannot do it. `Inconclusive`: there is no target at this moment.
+    pub(crate) fn inject(
+        &mut self,
+        fault: &Fault,
+        lasts: Option<Duration>,
+    ) -> Result<Injected, Failure> {
         let begun = Instant::now();
         self.last_id += 1;
         let id = self.last_id;
@@ -95,8 +100,12 @@ impl Cluster {
                 let all = 0..self.options.nodes + self.options.clients;
                 let pairs = all.clone().flat_map(|from| all.clone().map(move |to| (from, to)));
                 // Links between two clients carry no traffic.
-                let is_used = |(from, to): &Link| from != to && (*from).min(*to) < self.options.nodes;
-                let links = pairs.filter(is_used).filter(|(from, to)| hosts.contains(from) || hosts.contains(to)).collect();
+                let is_used =
+                    |(from, to): &Link| from != to && (*from).min(*to) < self.options.nodes;
+                let links = pairs
+                    .filter(is_used)
+                    .filter(|(from, to)| hosts.contains(from) || hosts.contains(to))
+                    .collect();
                 (hosts, self.break_links(links, policy(*fault))?)
             }
             Fault::Link(fault, from, to) => {
@@ -109,8 +118,17 @@ impl Cluster {
                 (vec![leader], Affected::Down { nodes: Vec::new() })
             }
         };
-        let targets: Vec<String> = hosts.iter().map(|at| self.network.hosts()[*at].name.clone()).collect();
-        let mut force = ActiveFault { id, fault: fault.clone(), targets: targets.clone(), begun, until, affected, done };
+        let targets: Vec<String> =
+            hosts.iter().map(|at| self.network.hosts()[*at].name.clone()).collect();
+        let mut force = ActiveFault {
+            id,
+            fault: fault.clone(),
+            targets: targets.clone(),
+            begun,
+            until,
+            affected,
+            done,
+        };
         let outcome = match fault {
             Fault::Process(fault, _) => self.break_nodes(&mut force, *fault, &hosts),
             _ => Ok(()),
@@ -127,43 +145,61 @@ impl Cluster {
     }
 
     fn record_begin(&mut self, force: &ActiveFault) -> Result<(), Failure> {
-        let links = if let Affected::Links { links, .. } = &force.affected { Some(links.len()) } else { None };
+        let links = if let Affected::Links { links, .. } = &force.affected {
+            Some(links.len())
+        } else {
+            None
+        };
         let backend = links.map(|_| self.network.backend());
         let (id, fault, targets) = (force.id, force.fault.to_string(), &force.targets);
         let line = Line { event: Event::Begin, id, fault, targets, links, backend, effect: None };
         self.record.write(force.begun, &line).map_err(unrecorded)
     }
 
-    /// Undoes a fault that has failed halfway. If that fails too, the fault stays active, so that it can be healed later.
+    /// Undoes a fault that has failed halfway. If that fails too, the fault stays active, so that
+    /// it can be healed later.
     fn take_back(&mut self, mut force: ActiveFault, failure: Failure) -> Failure {
         let Err(second) = self.release(&mut force) else { return failure };
         let id = force.id;
         force.until = None;
         self.in_force.push(force);
-        failure.exit.with_message(format!("{failure}; undoing it failed, too, so it stays in force as fault {id}: {second}"))
+        failure.exit.with_message(format!(
+            "{failure}; undoing it failed, too, so it stays in force as fault {id}: {second}"
+        ))
     }
 
     /// Undoes one fault. If that fails, the fault stays active.
     pub(crate) fn heal(&mut self, id: u64) -> Result<Healed, Failure> {
         let at = self.in_force.iter().position(|force| force.id == id);
-        let at = at.ok_or_else(|| Exit::Usage.with_message(format!("no fault {id} is in force")))?;
-        // Removed from the list first, so that the policies of its links are computed from the remaining faults.
+        let at =
+            at.ok_or_else(|| Exit::Usage.with_message(format!("no fault {id} is in force")))?;
+        // Removed from the list first, so that the policies of its links are computed from the
+        // remaining faults.
         let mut force = self.in_force.remove(at);
         if let Err(failure) = self.release(&mut force) {
             self.in_force.insert(at, force);
             return Err(failure);
         }
         let (fault, effect) = (force.fault.to_string(), force.done);
-        let line =
-            Line { event: Event::End, id, fault: fault.clone(), targets: &force.targets, links: None, backend: None, effect: Some(effect) };
+        let line = Line {
+            event: Event::End,
+            id,
+            fault: fault.clone(),
+            targets: &force.targets,
+            links: None,
+            backend: None,
+            effect: Some(effect),
+        };
         self.record.write(Instant::now(), &line).map_err(unrecorded)?;
         Ok(Healed { id, fault, targets: force.targets, effect })
     }
 
-    /// Undoes all faults, the last first. An error does not prevent the others; the first one is reported.
+    /// Undoes all faults, the last first. An error does not prevent the others; the first one is
+    /// reported.
     pub(crate) fn heal_all(&mut self) -> Result<Vec<Healed>, Failure> {
         let ids: Vec<u64> = self.in_force.iter().rev().map(|force| force.id).collect();
-        let outcomes: Vec<Result<Healed, Failure>> = ids.into_iter().map(|id| self.heal(id)).collect();
+        let outcomes: Vec<Result<Healed, Failure>> =
+            ids.into_iter().map(|id| self.heal(id)).collect();
         outcomes.into_iter().collect()
     }
 
@@ -186,7 +222,8 @@ impl Cluster {
     pub(crate) fn faults_with_effects(&mut self) -> Result<Vec<FaultStatus>, Failure> {
         let mut faults = self.faults();
         let forces = std::mem::take(&mut self.in_force);
-        let effects: Result<Vec<Effect>, Failure> = forces.iter().map(|force| self.effect_until_now(force)).collect();
+        let effects: Result<Vec<Effect>, Failure> =
+            forces.iter().map(|force| self.effect_until_now(force)).collect();
         self.in_force = forces;
         for (fault, effect) in faults.iter_mut().zip(effects?) {
             fault.effect = Some(effect);
@@ -196,7 +233,9 @@ impl Cluster {
 
     fn effect_until_now(&mut self, force: &ActiveFault) -> Result<Effect, Failure> {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let down = |nodes: &[Node], at: usize| nodes[at].down_since().map_or(0, |since| ms(since.elapsed()));
+        let down = |nodes: &[Node], at: usize| {
+            nodes[at].down_since().map_or(0, |since| ms(since.elapsed()))
+        };
         let mut effect = force.done;
         match &force.affected {
             Affected::Links { links, policy, before } => {
@@ -204,14 +243,19 @@ impl Cluster {
                     effect.add_packets(self.network.counters(*from, *to)?.since(*before), policy);
                 }
             }
-            Affected::Down { nodes } => effect.down_ms += nodes.iter().map(|at| down(&self.nodes, *at)).sum::<u64>(),
+            Affected::Down { nodes } => {
+                effect.down_ms += nodes.iter().map(|at| down(&self.nodes, *at)).sum::<u64>()
+            }
             Affected::Stopped { nodes } => {
                 let stopped = nodes.iter().filter(|(at, _)| self.nodes[*at].is_stopped());
                 effect.stopped_ms += stopped.map(|(_, since)| ms(since.elapsed())).sum::<u64>();
             }
-            Affected::Loop { nodes } => effect.down_ms += nodes.iter().map(|(at, _)| down(&self.nodes, *at)).sum::<u64>(),
+            Affected::Loop { nodes } => {
+                effect.down_ms += nodes.iter().map(|(at, _)| down(&self.nodes, *at)).sum::<u64>()
+            }
             Affected::Damaged { damages, .. } => {
-                effect.down_ms += damages.iter().map(|damage| down(&self.nodes, damage.node)).sum::<u64>();
+                effect.down_ms +=
+                    damages.iter().map(|damage| down(&self.nodes, damage.node)).sum::<u64>();
             }
         }
         Ok(effect)
@@ -225,8 +269,12 @@ impl Cluster {
         let mut outcome = Ok(());
         for id in due {
             if let Err(failure) = self.heal(id) {
-                // Reported once. From now on the fault stays active until it is healed by a command.
-                self.in_force.iter_mut().filter(|force| force.id == id).for_each(|force| force.until = None);
+                // Reported once. From now on the fault stays active until it is healed by a
+                // command.
+                self.in_force
+                    .iter_mut()
+                    .filter(|force| force.id == id)
+                    .for_each(|force| force.until = None);
                 outcome = outcome.and(Err(failure));
             }
         }
@@ -251,26 +299,38 @@ impl Cluster {
         outcome
     }
 
-    /// The nodes that a target stands for. Fails if one of them is not running, or if another fault already affects it.
+    /// The nodes that a target stands for. Fails if one of them is not running, or if another fault
+    /// already affects it.
     fn resolve_running(&mut self, target: &Target) -> Result<Vec<usize>, Failure> {
         let hosts = self.resolve(target)?;
         for at in &hosts {
             let name = &self.network.hosts()[*at].name;
-            let node =
-                self.nodes.get_mut(*at).ok_or_else(|| Exit::Usage.with_message(format!("{name} is a client's host and runs no node")))?;
+            let node = self.nodes.get_mut(*at).ok_or_else(|| {
+                Exit::Usage.with_message(format!("{name} is a client's host and runs no node"))
+            })?;
             node.notice_end();
             if let Some(holder) = self.in_force.iter().find(|force| force.affected.holds(*at)) {
-                return Err(Exit::Inconclusive.with_message(format!("{name} is already affected by fault {}: {}", holder.id, holder.fault)));
+                return Err(Exit::Inconclusive.with_message(format!(
+                    "{name} is already affected by fault {}: {}",
+                    holder.id, holder.fault
+                )));
             }
             if self.nodes[*at].state() != ProcessState::Running {
-                return Err(Exit::Inconclusive.with_message(format!("not running: {}", self.nodes[*at].last_words())));
+                return Err(Exit::Inconclusive
+                    .with_message(format!("not running: {}", self.nodes[*at].last_words())));
             }
         }
         Ok(hosts)
     }
 
-    /// A node is listed as affected whenever it may have been changed, so that it can be restored after an error, too.
-    fn break_nodes(&mut self, force: &mut ActiveFault, fault: ProcessFault, hosts: &[usize]) -> Result<(), Failure> {
+    /// A node is listed as affected whenever it may have been changed, so that it can be restored
+    /// after an error, too.
+    fn break_nodes(
+        &mut self,
+        force: &mut ActiveFault,
+        fault: ProcessFault,
+        hosts: &[usize],
+    ) -> Result<(), Failure> {
         let ActiveFault { id, affected, done, .. } = force;
         match affected {
             Affected::Links { .. } | Affected::Loop { .. } => {}
@@ -365,8 +425,12 @@ impl Cluster {
         if links.is_empty() {
             return Err(Exit::Usage.with_message("that affects no link of this cluster"));
         }
-        let before = links.iter().map(|(from, to)| self.network.counters(*from, *to)).collect::<Result<_, _>>()?;
-        let changes = links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to).and(policy)));
+        let before = links
+            .iter()
+            .map(|(from, to)| self.network.counters(*from, *to))
+            .collect::<Result<_, _>>()?;
+        let changes =
+            links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to).and(policy)));
         let changes: Vec<(usize, usize, Policy)> = changes.collect();
         self.network.set(&changes)?;
         Ok(Affected::Links { links, policy, before })
@@ -399,7 +463,9 @@ impl Cluster {
             Shape::Apart(target) => {
                 let group = self.resolve(target)?;
                 if group.iter().any(|at| *at >= self.options.nodes) {
-                    return Err(Exit::Usage.with_message("a partition is between nodes; `partition clients n1` cuts clients off"));
+                    return Err(Exit::Usage.with_message(
+                        "a partition is between nodes; `partition clients n1` cuts clients off",
+                    ));
                 }
                 let pairs = shape::apart(&group, &all);
                 (group, pairs)
@@ -413,13 +479,19 @@ impl Cluster {
             Shape::Bridge => {
                 let overview = self.overview()?;
                 let leader = overview.leader.map(|id| overview.name_of(id));
-                shape::off_the_bridge(&mut order, self.nodes.iter().position(|node| Some(&node.name) == leader.as_ref()));
+                shape::off_the_bridge(
+                    &mut order,
+                    self.nodes.iter().position(|node| Some(&node.name) == leader.as_ref()),
+                );
                 (order.clone(), shape::bridge(&order))
             }
             Shape::Clients(target) => {
                 let hosts = self.resolve(target)?;
                 let clients = self.options.nodes..self.options.nodes + self.options.clients;
-                let pairs = hosts.iter().flat_map(|node| clients.clone().map(move |client| (*node, client))).collect();
+                let pairs = hosts
+                    .iter()
+                    .flat_map(|node| clients.clone().map(move |client| (*node, client)))
+                    .collect();
                 (hosts, pairs)
             }
         };
@@ -431,7 +503,8 @@ impl Cluster {
     fn release(&mut self, force: &mut ActiveFault) -> Result<(), Failure> {
         if let Affected::Links { links, .. } = &force.affected {
             let effect = self.effect_until_now(force)?;
-            let changes: Vec<_> = links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to))).collect();
+            let changes: Vec<_> =
+                links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to))).collect();
             self.network.set(&changes)?;
             force.done = effect;
             return Ok(());
@@ -442,11 +515,13 @@ impl Cluster {
             Affected::Down { nodes } => self.start_all(nodes, done)?,
             Affected::Stopped { nodes } => {
                 while let Some((at, since)) = nodes.first().copied() {
-                    // Another program may have resumed or killed the process: then the duration of the pause is unknown.
+                    // Another program may have resumed or killed the process: then the duration of
+                    // the pause is unknown.
                     let stood = self.nodes[at].is_stopped();
                     self.nodes[at].resume()?;
                     if stood {
-                        done.stopped_ms += u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+                        done.stopped_ms +=
+                            u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
                     }
                     nodes.remove(0);
                 }
@@ -460,15 +535,19 @@ impl Cluster {
             Affected::Damaged { damages, down } => {
                 while let Some(damage) = damages.first() {
                     self.put_back(damage)?;
-                    // Not repeated, even if the node does not start: it may have used its files by then.
+                    // Not repeated, even if the node does not start: it may have used its files by
+                    // then.
                     let at = damages.remove(0).node;
                     if !down.contains(&at) {
                         down.push(at);
                     }
                 }
                 self.start_all(down, done)?;
-                // Otherwise the next fault could affect the last voters. During another fault new members may be unable to catch up.
-                if matches!(fault, Fault::Process(ProcessFault::Remove, _)) && self.in_force.is_empty() {
+                // Otherwise the next fault could affect the last voters. During another fault new
+                // members may be unable to catch up.
+                if matches!(fault, Fault::Process(ProcessFault::Remove, _))
+                    && self.in_force.is_empty()
+                {
                     self.await_voters()?;
                 }
             }
@@ -481,14 +560,20 @@ impl Cluster {
 fn affected_by(fault: ProcessFault, hosts: &[usize]) -> Affected {
     let now = Instant::now();
     match fault {
-        ProcessFault::Kill | ProcessFault::Restart | ProcessFault::Move | ProcessFault::Replace | ProcessFault::Recover => {
-            Affected::Down { nodes: hosts.to_vec() }
+        ProcessFault::Kill
+        | ProcessFault::Restart
+        | ProcessFault::Move
+        | ProcessFault::Replace
+        | ProcessFault::Recover => Affected::Down { nodes: hosts.to_vec() },
+        ProcessFault::CrashLoop => {
+            Affected::Loop { nodes: hosts.iter().map(|at| (*at, now)).collect() }
         }
-        ProcessFault::CrashLoop => Affected::Loop { nodes: hosts.iter().map(|at| (*at, now)).collect() },
         ProcessFault::Pause => Affected::Stopped { nodes: Vec::new() },
-        ProcessFault::Truncate(_) | ProcessFault::Flip | ProcessFault::DiskFull | ProcessFault::Wipe | ProcessFault::Remove => {
-            Affected::Damaged { damages: Vec::new(), down: hosts.to_vec() }
-        }
+        ProcessFault::Truncate(_)
+        | ProcessFault::Flip
+        | ProcessFault::DiskFull
+        | ProcessFault::Wipe
+        | ProcessFault::Remove => Affected::Damaged { damages: Vec::new(), down: hosts.to_vec() },
     }
 }
 
@@ -554,8 +639,12 @@ impl Affected {
         match self {
             Affected::Links { .. } => false,
             Affected::Down { nodes } => nodes.contains(&node),
-            Affected::Stopped { nodes } | Affected::Loop { nodes } => nodes.iter().any(|(at, _)| *at == node),
-            Affected::Damaged { damages, down } => damages.iter().any(|damage| damage.node == node) || down.contains(&node),
+            Affected::Stopped { nodes } | Affected::Loop { nodes } => {
+                nodes.iter().any(|(at, _)| *at == node)
+            }
+            Affected::Damaged { damages, down } => {
+                damages.iter().any(|damage| damage.node == node) || down.contains(&node)
+            }
         }
     }
 

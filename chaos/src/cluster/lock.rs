@@ -16,7 +16,8 @@ const LOOK: Duration = Duration::from_millis(10);
 /// Holds the lock until it is dropped.
 pub(crate) struct Lock(#[expect(dead_code, reason = "held, not used")] Flock<File>);
 
-/// Takes the lock. `None`: another process held it for the whole time. A killed process needs a while until its interfaces are removed.
+/// Takes the lock. `None`: another process held it for the whole time. A killed process needs a
+/// while until its interfaces are removed.
 pub(crate) fn take(dir: &Path, wait: Duration) -> io::Result<Option<Lock>> {
     let deadline = Instant::now() + wait;
     let mut file = OpenOptions::new().create(true).append(true).open(dir.join(LOCK))?;
@@ -32,22 +33,29 @@ pub(crate) fn take(dir: &Path, wait: Duration) -> io::Result<Option<Lock>> {
     }
 }
 
-/// Whether this process holds the lock, according to the kernel. /proc/locks does not tell: the kernel returns it in pieces, and when other locks
-/// are released in between, lines are missing.
+/// Whether this process holds the lock, according to the kernel. /proc/locks does not tell: the
+/// kernel returns it in pieces, and when other locks are released in between, lines are missing.
 pub(crate) fn is_held_by(dir: &Path, pid: i32) -> io::Result<bool> {
     let inode = std::fs::metadata(dir.join(LOCK))?.ino();
-    let Ok(files) = std::fs::read_dir(format!("/proc/{pid}/fdinfo")) else { return Ok(false) }; // it has ended, or belongs to another user
-    let mut open_files = files.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
+    // it has ended, or belongs to another user
+    let Ok(files) = std::fs::read_dir(format!("/proc/{pid}/fdinfo")) else { return Ok(false) };
+    let mut open_files =
+        files.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
     Ok(open_files.any(|file| file.lines().any(|line| names(line, pid, inode))))
 }
 
-/// Whether a line of /proc/PID/fdinfo/FD is a lock of this process on this inode. The device is ignored: some file systems show another one there than
-/// elsewhere, and a process hardly ever holds a lock on another file with the same inode number.
+/// Whether a line of /proc/PID/fdinfo/FD is a lock of this process on this inode. The device is
+/// ignored: some file systems show another one there than elsewhere, and a process hardly ever
+/// holds a lock on another file with the same inode number.
 fn names(line: &str, pid: i32, inode: u64) -> bool {
     // lock:	1: FLOCK  ADVISORY  WRITE 29731 fe:00:8751219 0 EOF
     let words: Vec<&str> = line.split_whitespace().collect();
-    let of_file = |word: &str| word.rsplit(':').next().is_some_and(|number| number == inode.to_string());
-    matches!(words[..], ["lock:", _, "FLOCK", _, "WRITE", who, file, ..] if who == pid.to_string() && of_file(file))
+    let of_file =
+        |word: &str| word.rsplit(':').next().is_some_and(|number| number == inode.to_string());
+    matches!(
+        words[..],
+        ["lock:", _, "FLOCK", _, "WRITE", who, file, ..] if who == pid.to_string() && of_file(file)
+    )
 }
 
 #[cfg(test)]
@@ -66,7 +74,12 @@ mod tests {
         drop(held);
         assert!(!is_held_by(dir.path(), us).unwrap());
         let line = "lock:\t2: FLOCK  ADVISORY  WRITE 42 fe:00:77 0 EOF";
-        assert!(names(line, 42, 77) && !names(line, 4, 77) && !names(line, 42, 7) && !names(&line.replace("FLOCK", "POSIX"), 42, 77));
+        assert!(
+            names(line, 42, 77)
+                && !names(line, 4, 77)
+                && !names(line, 42, 7)
+                && !names(&line.replace("FLOCK", "POSIX"), 42, 77)
+        );
     }
     #[test]
     fn the_holder_is_found_although_other_locks_come_and_go() {
@@ -83,7 +96,9 @@ mod tests {
                     }
                 });
             }
-            let misses = (0..1000).filter(|_| !is_held_by(dir.path(), std::process::id().cast_signed()).unwrap()).count();
+            let misses = (0..1000)
+                .filter(|_| !is_held_by(dir.path(), std::process::id().cast_signed()).unwrap())
+                .count();
             is_over.store(true, Ordering::Relaxed);
             assert_eq!(misses, 0);
         });

@@ -24,18 +24,21 @@ const END_WAIT: Duration = Duration::from_secs(5);
 const SIGNAL_WAIT: Duration = Duration::from_secs(5);
 /// The number of log lines in an error message.
 const QUOTED_LINES: usize = 6;
-/// Keeps disk usage low by default: segments are a quarter of this, and are filled with zeros in advance.
+/// Keeps disk usage low by default: segments are a quarter of this, and are filled with zeros in
+/// advance.
 const RUN_ARGS: [&str; 2] = ["--max-log-bytes", "16MiB"];
 /// Filled by some seconds of calls.
 const SHORT_LOG: [&str; 2] = ["--max-log-bytes", "256KiB"];
 
-/// A member of the cluster: a [`launcher::Node`] with a pid file, which is kept up to date by all that starts or ends the process.
+/// A member of the cluster: a [`launcher::Node`] with a pid file, which is kept up to date by all
+/// that starts or ends the process.
 #[derive(Debug)]
 pub(crate) struct Node {
     node: launcher::Node,
     /// The program for its next start, if there are two versions.
     other_kvnode: Option<PathBuf>,
-    /// The file for its trace of applied entries, if wanted. It is outside the data directory, where no fault changes it.
+    /// The file for its trace of applied entries, if wanted. It is outside the data directory,
+    /// where no fault changes it.
     pub(crate) apply_trace: Option<PathBuf>,
     /// Holds the process id while the process runs, for other programs.
     pid_file: PathBuf,
@@ -59,7 +62,13 @@ impl Node {
     pub(super) fn new(host: &Host, options: &Options, mark: &str) -> Node {
         let kvnode = options.kvnode.as_deref().expect("found when the cluster started");
         let address = |port| format!("{}:{port}", host.address);
-        let mut node = launcher::Node::new(kvnode, &options.dir, &host.name, address(CLIENT_PORT), address(PEER_PORT));
+        let mut node = launcher::Node::new(
+            kvnode,
+            &options.dir,
+            &host.name,
+            address(CLIENT_PORT),
+            address(PEER_PORT),
+        );
         let has_short_log = options.short_logs && host.name.ends_with(['1', '3', '5', '7', '9']);
         node.run_args = match options.run_args.as_slice() {
             [] if has_short_log => SHORT_LOG.map(String::from).into(),
@@ -71,7 +80,9 @@ impl Node {
             peer_args: Vec::new(),
             node,
             other_kvnode: options.other_kvnode.clone(),
-            apply_trace: options.apply_traces.then(|| options.dir.join(format!("{}.applied.jsonl", host.name))),
+            apply_trace: options
+                .apply_traces
+                .then(|| options.dir.join(format!("{}.applied.jsonl", host.name))),
             pid_file: options.dir.join(format!("{}.pid", host.name)),
             mark: mark.to_owned(),
             down_since: None,
@@ -84,7 +95,10 @@ impl Node {
 
     /// How the process ended, and the end of its log.
     pub(crate) fn last_words(&self) -> String {
-        let ended = self.failed().map_or_else(|| "runs".to_owned(), |status| format!("ended with {}", describe_exit(status)));
+        let ended = self.failed().map_or_else(
+            || "runs".to_owned(),
+            |status| format!("ended with {}", describe_exit(status)),
+        );
         format!("{} {ended}{}", self.name, self.log_end(QUOTED_LINES))
     }
 
@@ -93,22 +107,35 @@ impl Node {
         format!("{}={}", self.name, self.first_peer_addr)
     }
 
-    /// Changes its address for peers from the next start on. `known`: where another node is, for the option `--peer`.
+    /// Changes its address for peers from the next start on. `known`: where another node is, for
+    /// the option `--peer`.
     pub(super) fn change_address(&mut self, known: Option<String>) {
         let old: SocketAddr = self.peer_addr.parse().expect("IP:PORT");
-        let address = SocketAddr::new(old.ip(), old.port().checked_add(1).expect("not the last port")).to_string();
+        let address =
+            SocketAddr::new(old.ip(), old.port().checked_add(1).expect("not the last port"))
+                .to_string();
         self.peer_args = vec!["--listen-peer".to_owned(), address.clone()];
         self.peer_args.extend(known.into_iter().flat_map(|known| ["--peer".to_owned(), known]));
         self.node.peer_addr = address;
     }
 
     /// `kvnode init`.
-    pub(super) fn init(&self, processes: &Processes, host: &Host, members: &str) -> Result<(), Failure> {
+    pub(super) fn init(
+        &self,
+        processes: &Processes,
+        host: &Host,
+        members: &str,
+    ) -> Result<(), Failure> {
         self.run_to_end(processes, host, self.init_command(members))
     }
 
     /// `kvnode init --join`, with the address of any member.
-    pub(super) fn join(&self, processes: &Processes, host: &Host, member: &str) -> Result<(), Failure> {
+    pub(super) fn join(
+        &self,
+        processes: &Processes,
+        host: &Host,
+        member: &str,
+    ) -> Result<(), Failure> {
         self.run_to_end(processes, host, self.join_command(member))
     }
 
@@ -120,25 +147,41 @@ impl Node {
         self.run_to_end(processes, host, command)
     }
 
-    fn run_to_end(&self, processes: &Processes, host: &Host, mut command: Command) -> Result<(), Failure> {
+    fn run_to_end(
+        &self,
+        processes: &Processes,
+        host: &Host,
+        mut command: Command,
+    ) -> Result<(), Failure> {
         command.env(MARK, &self.mark).stdout(Stdio::null()).stderr(Stdio::piped());
-        let output = processes.spawn(&host.network, command).and_then(Child::wait_with_output).map_err(self.cannot("run kvnode"))?;
+        let output = processes
+            .spawn(&host.network, command)
+            .and_then(Child::wait_with_output)
+            .map_err(self.cannot("run kvnode"))?;
         if output.status.success() {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&output.stderr);
-        Err(Exit::Io.with_message(format!("{}: kvnode ended with {}: {}", self.name, describe_exit(output.status), said.trim())))
+        Err(Exit::Io.with_message(format!(
+            "{}: kvnode ended with {}: {}",
+            self.name,
+            describe_exit(output.status),
+            said.trim()
+        )))
     }
 
     /// `kvnode run`. Appends to the existing log file.
     pub(super) fn start(&mut self, processes: &Processes, host: &Host) -> Result<(), Failure> {
         let mut command = self.run_command();
-        // Nobody else is in this network. Older versions have no such option, and ignore the variable.
+        // Nobody else is in this network. Older versions have no such option, and ignore the
+        // variable.
         command.env(MARK, &self.mark).env("KVNODE_INSECURE", "true").args(&self.peer_args);
         if let Some(trace) = &self.apply_trace {
             command.arg("--apply-trace").arg(trace);
         }
-        self.node.start(command, |command| processes.spawn(&host.network, command)).map_err(self.cannot("run kvnode"))?;
+        self.node
+            .start(command, |command| processes.spawn(&host.network, command))
+            .map_err(self.cannot("run kvnode"))?;
         if let Some(other) = &mut self.other_kvnode {
             std::mem::swap(other, &mut self.node.kvnode);
         }
@@ -171,7 +214,8 @@ impl Node {
         self.wait_for_stopped(true)
     }
 
-    /// Sends SIGCONT and waits until the process runs. It is no error if the node runs already or has ended.
+    /// Sends SIGCONT and waits until the process runs. It is no error if the node runs already or
+    /// has ended.
     pub(super) fn resume(&mut self) -> Result<(), Failure> {
         self.node.resume().map_err(self.cannot("signal it"))?;
         self.wait_for_stopped(false)
@@ -186,7 +230,11 @@ impl Node {
         let deadline = Instant::now() + SIGNAL_WAIT;
         while self.is_stopped() != stopped {
             if Instant::now() > deadline {
-                return Err(Exit::Io.with_message(format!("{} does not {}", self.name, if stopped { "stop" } else { "continue" })));
+                return Err(Exit::Io.with_message(format!(
+                    "{} does not {}",
+                    self.name,
+                    if stopped { "stop" } else { "continue" }
+                )));
             }
             std::thread::yield_now();
         }
@@ -195,12 +243,14 @@ impl Node {
 
     /// Sends SIGTERM, also to a stopped process.
     pub(super) fn ask_to_end(&mut self) {
-        let _ = self.node.terminate(); // it fails only if the process has ended, which is what we want
+        // it fails only if the process has ended, which is what we want
+        let _ = self.node.terminate();
     }
 
     /// Waits for the end of a process that got SIGTERM.
     pub(super) fn wait_end(&mut self) {
-        let _ = self.node.wait_until(Instant::now() + END_WAIT); // what still runs is killed with the pid namespace
+        // what still runs is killed with the pid namespace
+        let _ = self.node.wait_until(Instant::now() + END_WAIT);
         self.notice_down();
     }
 
@@ -213,7 +263,8 @@ impl Node {
     fn notice_down(&mut self) {
         if self.state() == ProcessState::Down && self.down_since.is_none() {
             self.down_since = Some(Instant::now());
-            let _ = std::fs::remove_file(&self.pid_file); // it says where a process is, and there is none
+            // it says where a process is, and there is none
+            let _ = std::fs::remove_file(&self.pid_file);
         }
     }
 

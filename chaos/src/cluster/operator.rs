@@ -1,4 +1,5 @@
-//! What an operator does in a cluster that works: transfers of leadership, and members that leave and return.
+//! What an operator does in a cluster that works: transfers of leadership, and members that leave
+//! and return.
 
 use std::time::Duration;
 
@@ -16,28 +17,40 @@ const CHANGE_WAIT: Duration = Duration::from_secs(10);
 const VOTERS_WAIT: Duration = Duration::from_secs(20);
 
 impl Cluster {
-    /// Hands leadership to this node, or to one that the leader chooses. Returns the leader, and whether it is another one than before.
+    /// Hands leadership to this node, or to one that the leader chooses. Returns the leader, and
+    /// whether it is another one than before.
     pub(super) fn transfer(&mut self, to: Option<&Target>) -> Result<(usize, bool), Failure> {
         let to = match to.map(|to| self.resolve(to)).transpose()?.as_deref() {
             None => None,
             Some([at]) if *at < self.nodes.len() => Some(self.nodes[*at].name.clone()),
-            Some(_) => return Err(Exit::Usage.with_message("leadership is transferred to one node")),
+            Some(_) => {
+                return Err(Exit::Usage.with_message("leadership is transferred to one node"));
+            }
         };
         let before = self.leader()?;
         let transferred = self.clerk_for(CHANGE_WAIT)?.transfer_leader(to.as_deref());
-        let leader = transferred.map_err(|error| not_possible("leadership was not transferred", &error))?;
+        let leader =
+            transferred.map_err(|error| not_possible("leadership was not transferred", &error))?;
         let name = self.overview()?.name_of(leader);
         let after = self.nodes.iter().position(|node| node.name == name);
-        let after = after.ok_or_else(|| Exit::Inconclusive.with_message(format!("{name} leads, which is not a node of this cluster")))?;
+        let after = after.ok_or_else(|| {
+            Exit::Inconclusive
+                .with_message(format!("{name} leads, which is not a node of this cluster"))
+        })?;
         Ok((after, after != before))
     }
 
-    /// Removes a running member. Its process keeps running. A removal that has or may have happened is added to `damages`.
+    /// Removes a running member. Its process keeps running. A removal that has or may have happened
+    /// is added to `damages`.
     pub(super) fn remove(&mut self, at: usize, damages: &mut Vec<Damage>) -> Result<(), Failure> {
         let name = self.nodes[at].name.clone();
-        let removed = self.clerk_for(CHANGE_WAIT)?.change_members(MemberChange::Remove { name: name.clone(), force: false });
-        // Undoing a removal kills the node, which the majority may need if the removal was declined.
-        let is_unchanged = matches!(removed, Err(ClerkError::Declined { .. } | ClerkError::NotDone { .. }));
+        let removed = self
+            .clerk_for(CHANGE_WAIT)?
+            .change_members(MemberChange::Remove { name: name.clone(), force: false });
+        // Undoing a removal kills the node, which the majority may need if the removal was
+        // declined.
+        let is_unchanged =
+            matches!(removed, Err(ClerkError::Declined { .. } | ClerkError::NotDone { .. }));
         if !is_unchanged {
             damages.push(Damage { node: at, how: DamageKind::Removed });
         }
@@ -49,11 +62,20 @@ impl Cluster {
     pub(super) fn add_again(&mut self, at: usize) -> Result<(), Failure> {
         let node = &self.nodes[at];
         let overview = self.overview()?;
-        // It is still a member if a removal of unknown outcome has failed, and again one if an earlier attempt to add it stopped halfway.
-        if overview.rows.iter().any(|row| row.member.as_ref().is_some_and(|member| member.name == node.name)) {
+        // It is still a member if a removal of unknown outcome has failed, and again one if an
+        // earlier attempt to add it stopped halfway.
+        if overview
+            .rows
+            .iter()
+            .any(|row| row.member.as_ref().is_some_and(|member| member.name == node.name))
+        {
             return self.replace(at, &mut Effect::default());
         }
-        let change = MemberChange::Add { name: node.name.clone(), peer_addr: node.peer_addr.clone(), learner: false };
+        let change = MemberChange::Add {
+            name: node.name.clone(),
+            peer_addr: node.peer_addr.clone(),
+            learner: false,
+        };
         let member = self.running()?;
         self.begin_anew(at, change, member, &mut Effect::default())
     }
@@ -62,9 +84,19 @@ impl Cluster {
     pub(super) fn await_voters(&mut self) -> Result<(), Failure> {
         self.await_for(VOTERS_WAIT, |cluster| {
             let overview = cluster.overview()?;
-            let voters = overview.rows.iter().filter_map(|row| row.status()).filter(|status| status.voter).count();
+            let voters = overview
+                .rows
+                .iter()
+                .filter_map(|row| row.status())
+                .filter(|status| status.voter)
+                .count();
             let are_all = voters == cluster.nodes.len();
-            Ok(if are_all { Ok(()) } else { Err(Exit::Late.with_message(format!("only {voters} of {} nodes vote", cluster.nodes.len()))) })
+            Ok(if are_all {
+                Ok(())
+            } else {
+                Err(Exit::Late
+                    .with_message(format!("only {voters} of {} nodes vote", cluster.nodes.len())))
+            })
         })
     }
 }

@@ -1,4 +1,5 @@
-//! `faults.jsonl`: a record of all faults and their effects. One line when a fault begins, one when it ends.
+//! `faults.jsonl`: a record of all faults and their effects. One line when a fault begins, one when
+//! it ends.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -59,7 +60,8 @@ impl Record {
     }
 
     pub(super) fn write(&mut self, at: Instant, line: &Line<'_>) -> io::Result<()> {
-        let at_ns = u64::try_from(at.saturating_duration_since(self.epoch).as_nanos()).unwrap_or(u64::MAX);
+        let at_ns =
+            u64::try_from(at.saturating_duration_since(self.epoch).as_nanos()).unwrap_or(u64::MAX);
         journal::append(&mut self.file, &serde_json::to_string(&Timed { at_ns, line })?)
     }
 }

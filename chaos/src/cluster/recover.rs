@@ -1,6 +1,8 @@
-//! `recover`: all nodes but one are lost for good. The one that is left begins a new cluster, which new members join.
+//! `recover`: all nodes but one are lost for good. The one that is left begins a new cluster, which
+//! new members join.
 //!
-//! If it was the leader, it has every acknowledged write. So a history may contain such a loss: it must stay linearizable.
+//! If it was the leader, it has every acknowledged write. So a history may contain such a loss: it
+//! must stay linearizable.
 
 use clerk::MemberChange;
 
@@ -10,17 +12,27 @@ use crate::fault::effect::Effect;
 
 impl Cluster {
     /// `down`: the nodes to be started if this fails halfway.
-    pub(super) fn recover(&mut self, survivor: usize, down: &mut Vec<usize>, effect: &mut Effect) -> Result<(), Failure> {
+    pub(super) fn recover(
+        &mut self,
+        survivor: usize,
+        down: &mut Vec<usize>,
+        effect: &mut Effect,
+    ) -> Result<(), Failure> {
         let others: Vec<usize> = (0..self.nodes.len()).filter(|at| *at != survivor).collect();
         down.extend(&others);
-        // The survivor ends last: otherwise the others could elect another leader, and acknowledge writes that it does not have.
+        // The survivor ends last: otherwise the others could elect another leader, and acknowledge
+        // writes that it does not have.
         effect.killed += self.kill_all(&others)? + self.kill_all(&[survivor])?;
         self.nodes[survivor].found_cluster(&self.processes, &self.network.hosts()[survivor])?;
         effect.down_ms += self.start_after(survivor)?;
         down.retain(|at| *at != survivor);
         for at in others {
             let node = &self.nodes[at];
-            let change = MemberChange::Add { name: node.name.clone(), peer_addr: node.peer_addr.clone(), learner: false };
+            let change = MemberChange::Add {
+                name: node.name.clone(),
+                peer_addr: node.peer_addr.clone(),
+                learner: false,
+            };
             self.begin_anew(at, change, survivor, effect)?;
             effect.down_ms += self.start_after(at)?;
             down.retain(|other| *other != at);

@@ -55,7 +55,8 @@ pub(super) struct Node {
 impl Nodes {
     pub(super) fn read(path: &Path) -> Result<Nodes, Failure> {
         let shown = path.display();
-        let text = std::fs::read_to_string(path).map_err(|error| Exit::Usage.with_message(format!("{shown}: {error}")))?;
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| Exit::Usage.with_message(format!("{shown}: {error}")))?;
         Nodes::parse(&text).map_err(|why| Exit::Usage.with_message(format!("{shown}: {why}")))
     }
 
@@ -83,7 +84,9 @@ impl Node {
     pub(super) fn pid(&self) -> Result<i32, Failure> {
         let name = &self.name;
         if self.pid_file.is_none() && self.unit.is_none() {
-            return Err(Exit::Usage.with_message(format!("{name}: it has neither pid_file nor unit, so its process is unknown")));
+            return Err(Exit::Usage.with_message(format!(
+                "{name}: it has neither pid_file nor unit, so its process is unknown"
+            )));
         }
         let pid = pid_of(self.pid_file.as_deref(), self.unit.as_deref());
         let pid = pid.map_err(|why| Exit::Inconclusive.with_message(format!("{name}: {why}")))?;
@@ -91,9 +94,14 @@ impl Node {
         // It has none for a moment, while its program is loaded.
         self.wait("start", || !line().is_empty() || begun(pid).is_none())?;
         let line = line();
-        let program = line.split(|byte| *byte == 0).next().map(|word| String::from_utf8_lossy(word).into_owned()).unwrap_or_default();
+        let program = line
+            .split(|byte| *byte == 0)
+            .next()
+            .map(|word| String::from_utf8_lossy(word).into_owned())
+            .unwrap_or_default();
         if program.rsplit('/').next() != Some("kvnode") {
-            return Err(Exit::Usage.with_message(format!("{name}: process {pid} is {program:?}, not kvnode")));
+            return Err(Exit::Usage
+                .with_message(format!("{name}: process {pid} is {program:?}, not kvnode")));
         }
         Ok(pid)
     }
@@ -104,7 +112,8 @@ impl Node {
             let why = "it has neither unit nor start, so it cannot be started again";
             return Err(Exit::Unsupported.with_message(format!("{}: {why}", self.name)));
         }
-        let (unit, pid_file, command) = (self.unit.clone(), self.pid_file.clone(), self.start.clone());
+        let (unit, pid_file, command) =
+            (self.unit.clone(), self.pid_file.clone(), self.start.clone());
         Ok(Undo::Start { unit, pid_file, command, since_ms: None })
     }
 
@@ -122,7 +131,9 @@ impl Node {
         let deadline = Instant::now() + END_WAIT;
         while !is_so() {
             if Instant::now() > deadline {
-                return Err(Exit::Io.with_message(format!("{}: its process does not {what}", self.name)));
+                return Err(
+                    Exit::Io.with_message(format!("{}: its process does not {what}", self.name))
+                );
             }
             // sleeps because there is no notification about a process that is not our child
             std::thread::sleep(Duration::from_millis(2));
@@ -136,7 +147,9 @@ pub(super) fn pid_of(pid_file: Option<&Path>, unit: Option<&str>) -> Result<i32,
     match (pid_file, unit) {
         (Some(file), _) => pid_in(file),
         (None, Some(unit)) => unit_pid(unit),
-        (None, None) => Err("it has neither a pid file nor a unit, so its process is unknown".to_owned()),
+        (None, None) => {
+            Err("it has neither a pid file nor a unit, so its process is unknown".to_owned())
+        }
     }
 }
 
@@ -145,11 +158,16 @@ fn pid_in(file: &Path) -> Result<i32, String> {
     let shown = file.display();
     let text = std::fs::read_to_string(file).map_err(|error| format!("{shown}: {error}"))?;
     let pid = text.trim().parse().map_err(|_| format!("{shown} contains no process id"))?;
-    if begun(pid).is_some() { Ok(pid) } else { Err(format!("process {pid} of {shown} does not run")) }
+    if begun(pid).is_some() {
+        Ok(pid)
+    } else {
+        Err(format!("process {pid} of {shown} does not run"))
+    }
 }
 
 fn unit_pid(unit: &str) -> Result<i32, String> {
-    let output = Command::new("systemctl").args(["show", "--property=MainPID", "--value", unit]).output();
+    let output =
+        Command::new("systemctl").args(["show", "--property=MainPID", "--value", unit]).output();
     let output = output.map_err(|error| format!("systemctl: {error}"))?;
     match String::from_utf8_lossy(&output.stdout).trim().parse() {
         Ok(0) | Err(_) => Err(format!("unit {unit} does not run")),
@@ -166,7 +184,8 @@ pub(super) fn begun(pid: i32) -> Option<String> {
 /// The same, in milliseconds since this machine started.
 pub(super) fn begun_ms(pid: i32) -> Option<u64> {
     let ticks: u64 = begun(pid)?.parse().ok()?;
-    let ticks_per_s = u64::try_from(nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK).ok()??).ok()?;
+    let ticks_per_s =
+        u64::try_from(nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK).ok()??).ok()?;
     Some(ticks * 1000 / ticks_per_s)
 }
 
@@ -175,7 +194,8 @@ pub(crate) fn is_stopped(pid: i32) -> bool {
     stat(pid).is_some_and(|fields| fields.first().is_some_and(|state| state == "T"))
 }
 
-/// The fields after the name in /proc/PID/stat. The name is the text between the first and the last parenthesis.
+/// The fields after the name in /proc/PID/stat. The name is the text between the first and the last
+/// parenthesis.
 fn stat(pid: i32) -> Option<Vec<String>> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned).collect())
@@ -214,6 +234,9 @@ mod tests {
 
     #[test]
     fn an_unknown_word_in_the_file_is_an_error() {
-        assert!(Nodes::parse("[[node]]\nname = \"n1\"\nclient = \"127.0.0.1:7117\"\npidfile = \"x\"").is_err());
+        assert!(
+            Nodes::parse("[[node]]\nname = \"n1\"\nclient = \"127.0.0.1:7117\"\npidfile = \"x\"")
+                .is_err()
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Rules in this host's firewall. Each has a comment that identifies it, so that only our own rules are changed.
+//! Rules in this host's firewall. Each has a comment that identifies it, so that only our own rules
+//! are changed.
 
 use std::net::IpAddr;
 
@@ -13,7 +14,9 @@ pub(super) fn rule(chain: &str, from: IpAddr, to: IpAddr, fault: LinkFault) -> U
     let comment = format!("chaos:{:016x}", fastrand::u64(..));
     let mut words = vec!["-s".to_owned(), from.to_string(), "-d".into(), to.to_string()];
     let what = match fault {
-        LinkFault::Loss(part) if part < 1.0 => format!("-m statistic --mode random --probability {part:.6} -j DROP"),
+        LinkFault::Loss(part) if part < 1.0 => {
+            format!("-m statistic --mode random --probability {part:.6} -j DROP")
+        }
         LinkFault::Reset => "-p tcp -j REJECT --reject-with tcp-reset".to_owned(),
         _ => "-j DROP".to_owned(),
     };
@@ -24,12 +27,15 @@ pub(super) fn rule(chain: &str, from: IpAddr, to: IpAddr, fault: LinkFault) -> U
 /// Inserts the rule before all others.
 pub(super) fn add(step: &Undo) -> Result<(), Failure> {
     let Undo::DropRule { chain, rule, .. } = step else { return Ok(()) };
-    iptables("-I", chain, rule).map(drop).map_err(|error| Exit::Unsupported.with_message(format!("this host's firewall: {error}")))
+    iptables("-I", chain, rule)
+        .map(drop)
+        .map_err(|error| Exit::Unsupported.with_message(format!("this host's firewall: {error}")))
 }
 
 /// Removes the rule, if it exists; returns its effect.
 pub(super) fn remove(chain: &str, rule: &[String], comment: &str) -> Result<Effect, Failure> {
-    let cannot = |error: std::io::Error| Exit::Io.with_message(format!("this host's firewall: {error}"));
+    let cannot =
+        |error: std::io::Error| Exit::Io.with_message(format!("this host's firewall: {error}"));
     let listed = programs::run("iptables-save", ["-c", "-t", "filter"], "").map_err(cannot)?;
     let Some(count) = packets(&listed, comment) else { return Ok(Effect::default()) };
     iptables("-D", chain, rule).map_err(cannot)?;
@@ -60,8 +66,9 @@ mod tests {
 
     #[test]
     fn a_rule_is_found_by_its_comment() {
-        let listed = "*filter\n:INPUT ACCEPT [9:9]\n[3:180] -A INPUT -s 10.0.0.9/32 -j DROP\n\
-            [12:720] -A INPUT -s 10.0.0.2/32 -d 10.0.0.1/32 -m comment --comment \"chaos:1f\" -j DROP\nCOMMIT\n";
+        let listed = "*filter\n:INPUT ACCEPT [9:9]\n[3:180] -A INPUT -s 10.0.0.9/32 -j \
+                      DROP\n[12:720] -A INPUT -s 10.0.0.2/32 -d 10.0.0.1/32 -m comment --comment \
+                      \"chaos:1f\" -j DROP\nCOMMIT\n";
         assert_eq!(packets(listed, "chaos:1f"), Some(12));
         assert_eq!(packets(listed, "chaos:2f"), None);
     }
@@ -74,7 +81,13 @@ mod tests {
         };
         let start = "-s 10.0.0.1 -d 10.0.0.2 -m comment --comment COMMENT";
         assert_eq!(words(LinkFault::Loss(1.0)), format!("{start} -j DROP"));
-        assert_eq!(words(LinkFault::Loss(0.25)), format!("{start} -m statistic --mode random --probability 0.250000 -j DROP"));
-        assert_eq!(words(LinkFault::Reset), format!("{start} -p tcp -j REJECT --reject-with tcp-reset"));
+        assert_eq!(
+            words(LinkFault::Loss(0.25)),
+            format!("{start} -m statistic --mode random --probability 0.250000 -j DROP")
+        );
+        assert_eq!(
+            words(LinkFault::Reset),
+            format!("{start} -p tcp -j REJECT --reject-with tcp-reset")
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The measured effect of a fault: packets, milliseconds, bytes. An exit status of 0 is no proof that a fault had an effect.
+//! The measured effect of a fault: packets, milliseconds, bytes. An exit status of 0 is no proof
+//! that a fault had an effect.
 
 use serde::Serialize;
 
@@ -57,7 +58,8 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Effect {
-    /// Adds the counters of a link that this policy can have caused: another fault may be active on the same link.
+    /// Adds the counters of a link that this policy can have caused: another fault may be active on
+    /// the same link.
     pub(crate) fn add_packets(&mut self, counters: Counters, policy: &Policy) {
         let if_it = |does: bool, count: u64| if does { count } else { 0 };
         let delays = !policy.delay.is_zero() || !policy.jitter.is_zero() || policy.rate.is_some();

@@ -11,7 +11,8 @@ pub(crate) enum Shape {
     Apart(Target),
     /// A random majority is separated from the minority.
     Halves,
-    /// Every node reaches a majority, and no two nodes the same one: each reaches only its neighbours in a ring.
+    /// Every node reaches a majority, and no two nodes the same one: each reaches only its
+    /// neighbours in a ring.
     Ring,
     /// Two groups, and one node that reaches both. The leader, if there is one, is never that node.
     Bridge,
@@ -48,23 +49,31 @@ impl fmt::Display for Shape {
     }
 }
 
-/// The pairs that are cut, smaller number first, if each node reaches only its nearest neighbours in this ring, just enough for a majority.
+/// The pairs that are cut, smaller number first, if each node reaches only its nearest neighbours
+/// in this ring, just enough for a majority.
 pub(crate) fn ring(circle: &[usize]) -> Vec<(usize, usize)> {
     let count = circle.len();
     // The other members of a majority, half of them on either side.
     let reach = (count / 2).div_ceil(2);
     let distance = |a: usize, b: usize| (b - a).min(count - (b - a));
-    pairs(count).filter(|(a, b)| distance(*a, *b) > reach).map(|(a, b)| ordered(circle[a], circle[b])).collect()
+    pairs(count)
+        .filter(|(a, b)| distance(*a, *b) > reach)
+        .map(|(a, b)| ordered(circle[a], circle[b]))
+        .collect()
 }
 
-/// The pairs that are cut if the node in the middle of this order reaches all, and those before it do not reach those after it.
+/// The pairs that are cut if the node in the middle of this order reaches all, and those before it
+/// do not reach those after it.
 pub(crate) fn bridge(order: &[usize]) -> Vec<(usize, usize)> {
     let middle = order.len() / 2;
-    pairs(order.len()).filter(|(a, b)| *a < middle && middle < *b).map(|(a, b)| ordered(order[a], order[b])).collect()
+    pairs(order.len())
+        .filter(|(a, b)| *a < middle && middle < *b)
+        .map(|(a, b)| ordered(order[a], order[b]))
+        .collect()
 }
 
-/// Moves the leader, if there is one, away from the middle. A leader in the middle would reach all nodes, and since followers send little to
-/// each other, the partition would have no effect.
+/// Moves the leader, if there is one, away from the middle. A leader in the middle would reach all
+/// nodes, and since followers send little to each other, the partition would have no effect.
 pub(crate) fn off_the_bridge(order: &mut [usize], leader: Option<usize>) {
     let middle = order.len() / 2;
     if leader.is_some() && order.get(middle).copied() == leader {
@@ -101,7 +110,10 @@ mod tests {
         for count in [5, 7, 9] {
             let circle: Vec<usize> = (0..count).rev().collect();
             let mut seen = seen(count, &ring(&circle));
-            assert!(seen.iter().all(|seen| seen.len() > count / 2 && seen.len() < count), "{seen:?}");
+            assert!(
+                seen.iter().all(|seen| seen.len() > count / 2 && seen.len() < count),
+                "{seen:?}"
+            );
             seen.sort();
             seen.dedup();
             assert_eq!(seen.len(), count, "no two see the same");
@@ -111,7 +123,10 @@ mod tests {
     #[test]
     fn a_bridge_node_sees_all_and_the_two_sides_do_not_see_each_other() {
         let seen = seen(5, &bridge(&[4, 2, 0, 1, 3]));
-        assert_eq!(seen, [vec![0, 1, 2, 3, 4], vec![0, 1, 3], vec![0, 2, 4], vec![0, 1, 3], vec![0, 2, 4]]);
+        assert_eq!(
+            seen,
+            [vec![0, 1, 2, 3, 4], vec![0, 1, 3], vec![0, 2, 4], vec![0, 1, 3], vec![0, 2, 4]]
+        );
     }
 
     #[test]
@@ -121,7 +136,10 @@ mod tests {
             off_the_bridge(&mut order, leader);
             assert_eq!(order, if leader == Some(3) { [3, 2, 4, 1, 0] } else { [4, 2, 3, 1, 0] });
             let cut = bridge(&order);
-            assert!(leader.is_none_or(|leader| cut.iter().any(|(a, b)| [*a, *b].contains(&leader))), "it is cut off from somebody");
+            assert!(
+                leader.is_none_or(|leader| cut.iter().any(|(a, b)| [*a, *b].contains(&leader))),
+                "it is cut off from somebody"
+            );
         }
     }
 

@@ -44,7 +44,11 @@ impl Target {
     }
 
     /// The names of the hosts, in order; an error if there is none.
-    pub(crate) fn resolve(&self, scene: &Topology<'_>, random: &mut Rng) -> Result<Vec<String>, String> {
+    pub(crate) fn resolve(
+        &self,
+        scene: &Topology<'_>,
+        random: &mut Rng,
+    ) -> Result<Vec<String>, String> {
         let nodes = scene.nodes;
         let mut drawn = |count: usize| {
             let mut numbers: Vec<usize> = (0..nodes.len()).collect();
@@ -58,7 +62,12 @@ impl Target {
             Target::Leader => vec![nodes[leader()?].clone()],
             Target::Follower => {
                 let leader = leader()?;
-                let others: Vec<&String> = nodes.iter().enumerate().filter(|(number, _)| *number != leader).map(|(_, name)| name).collect();
+                let others: Vec<&String> = nodes
+                    .iter()
+                    .enumerate()
+                    .filter(|(number, _)| *number != leader)
+                    .map(|(_, name)| name)
+                    .collect();
                 random.choice(others).cloned().into_iter().collect()
             }
             Target::One => drawn(1),
@@ -69,11 +78,20 @@ impl Target {
             Target::Named(names) => {
                 let known = |name: &&String| !nodes.contains(name) && !scene.clients.contains(name);
                 if let Some(unknown) = names.iter().find(known) {
-                    let known: Vec<&str> = nodes.iter().chain(scene.clients).map(String::as_str).collect();
-                    return Err(format!("no host {unknown}: there are {}; or {WORDS}", known.join(", ")));
+                    let known: Vec<&str> =
+                        nodes.iter().chain(scene.clients).map(String::as_str).collect();
+                    return Err(format!(
+                        "no host {unknown}: there are {}; or {WORDS}",
+                        known.join(", ")
+                    ));
                 }
                 // In the order of the cluster, and each host only once, even if it is named twice.
-                nodes.iter().chain(scene.clients).filter(|name| names.contains(name)).cloned().collect()
+                nodes
+                    .iter()
+                    .chain(scene.clients)
+                    .filter(|name| names.contains(name))
+                    .cloned()
+                    .collect()
             }
         };
         if found.is_empty() { Err(format!("{self}: there is no such host")) } else { Ok(found) }
@@ -94,7 +112,8 @@ impl FromStr for Target {
             "clients" => Target::Clients,
             names => {
                 let names: Vec<String> = names.split(',').map(str::to_owned).collect();
-                // Names are checked when they are resolved: nodes that chaos did not start may have any names.
+                // Names are checked when they are resolved: nodes that chaos did not start may have
+                // any names.
                 if names.iter().any(String::is_empty) {
                     return Err(format!("{:?} contains an empty name", names.join(",")));
                 }
@@ -126,7 +145,9 @@ mod tests {
     fn resolve(target: &str, leader: Option<usize>) -> Result<Vec<String>, String> {
         let nodes: Vec<String> = (1..=5).map(|number| format!("n{number}")).collect();
         let clients = ["c1".to_owned()];
-        target.parse::<Target>()?.resolve(&Topology { nodes: &nodes, clients: &clients, leader }, &mut Rng::with_seed(3))
+        target
+            .parse::<Target>()?
+            .resolve(&Topology { nodes: &nodes, clients: &clients, leader }, &mut Rng::with_seed(3))
     }
 
     #[test]
@@ -146,7 +167,15 @@ mod tests {
     fn a_target_that_does_not_exist_is_an_error() {
         assert_eq!(resolve("leader", None).unwrap_err(), "there is no leader");
         assert!(resolve("n9", None).unwrap_err().contains("no host n9: there are n1, "));
-        assert!(resolve("leadr", None).unwrap_err().contains("no host leadr: there are n1, n2, n3, n4, n5, c1; or leader, follower, "));
-        assert!(resolve("n0", None).is_err() && resolve("n", None).is_err() && resolve("n1,", None).is_err());
+        assert!(
+            resolve("leadr", None)
+                .unwrap_err()
+                .contains("no host leadr: there are n1, n2, n3, n4, n5, c1; or leader, follower, ")
+        );
+        assert!(
+            resolve("n0", None).is_err()
+                && resolve("n", None).is_err()
+                && resolve("n1,", None).is_err()
+        );
     }
 }

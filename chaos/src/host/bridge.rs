@@ -1,6 +1,8 @@
-//! The network without TUN devices: the kernel switches packets, and the firewall of each host drops or rejects incoming ones.
+//! The network without TUN devices: the kernel switches packets, and the firewall of each host
+//! drops or rejects incoming ones.
 //!
-//! The rules are on the receiving host, so every link can be cut in one direction. They cannot hold packets back: no delay, no reordering.
+//! The rules are on the receiving host, so every link can be cut in one direction. They cannot hold
+//! packets back: no delay, no reordering.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -27,7 +29,10 @@ pub(crate) struct Bridge {
 impl Bridge {
     /// Creates the switch in the namespace of the calling thread, which gets this address.
     pub(crate) fn make(address: Ipv4Addr) -> io::Result<()> {
-        programs::ip(&format!("link set lo up\nlink add {BRIDGE} type bridge\naddr add {address}/24 dev {BRIDGE}\nlink set {BRIDGE} up\n"))
+        programs::ip(&format!(
+            "link set lo up\nlink add {BRIDGE} type bridge\naddr add {address}/24 dev \
+             {BRIDGE}\nlink set {BRIDGE} up\n"
+        ))
     }
 
     /// Creates a host and connects it to the switch.
@@ -35,9 +40,12 @@ impl Bridge {
         let (network, ()) = NetNs::make(|| programs::ip("link set lo up\n"))?;
         let there = network.path();
         programs::ip(&format!(
-            "link add kv{number} type veth peer name kv0 netns {there}\nlink set kv{number} master {BRIDGE}\nlink set kv{number} up\n"
+            "link add kv{number} type veth peer name kv0 netns {there}\nlink set kv{number} \
+             master {BRIDGE}\nlink set kv{number} up\n"
         ))?;
-        network.inside(move || programs::ip(&format!("addr add {address}/24 dev kv0\nlink set kv0 up\n")))?;
+        network.inside(move || {
+            programs::ip(&format!("addr add {address}/24 dev kv0\nlink set kv0 up\n"))
+        })?;
         Ok(network)
     }
 
@@ -55,10 +63,16 @@ impl Bridge {
     }
 
     /// See [`super::network::Network::set`].
-    pub(crate) fn set(&mut self, hosts: &[Host], changes: &[(usize, usize, Policy)]) -> Result<(), Failure> {
+    pub(crate) fn set(
+        &mut self,
+        hosts: &[Host],
+        changes: &[(usize, usize, Policy)],
+    ) -> Result<(), Failure> {
         if changes.iter().any(|(_, _, policy)| !policy.is_filter()) {
             let needed = "delay, jitter, reorder, duplicate and rate need TUN devices";
-            return Err(Exit::Unsupported.with_message(format!("{needed}, which this cluster does not have (`chaos doctor` says why)")));
+            return Err(Exit::Unsupported.with_message(format!(
+                "{needed}, which this cluster does not have (`chaos doctor` says why)"
+            )));
         }
         let mut at: Vec<usize> = changes.iter().map(|(_, to, _)| *to).collect();
         at.sort_unstable();
@@ -79,7 +93,12 @@ impl Bridge {
     }
 
     /// See [`super::network::Network::counters`]. Packets that pass are not counted here.
-    pub(crate) fn counters(&mut self, hosts: &[Host], from: usize, to: usize) -> Result<Counters, Failure> {
+    pub(crate) fn counters(
+        &mut self,
+        hosts: &[Host],
+        from: usize,
+        to: usize,
+    ) -> Result<Counters, Failure> {
         let now = counters_of(&hosts[to], hosts).map_err(failed)?;
         let before = self.counted.get(&(from, to)).copied().unwrap_or_default();
         Ok(before.plus(now.get(&from).copied().unwrap_or_default()))
@@ -111,7 +130,11 @@ fn rules(policies: &BTreeMap<(usize, usize), Policy>, hosts: &[Host], to: usize)
             let _ = writeln!(text, "-A INPUT -s {from} -p tcp -j REJECT --reject-with tcp-reset");
         }
         if policy.loss > 0.0 {
-            let _ = writeln!(text, "-A INPUT -s {from} -m statistic --mode random --probability {:.6} -j DROP", policy.loss);
+            let _ = writeln!(
+                text,
+                "-A INPUT -s {from} -m statistic --mode random --probability {:.6} -j DROP",
+                policy.loss
+            );
         }
     }
     text.push_str("COMMIT\n");
@@ -129,12 +152,22 @@ fn counters_of(host: &Host, hosts: &[Host]) -> io::Result<BTreeMap<usize, Counte
 }
 
 /// The counters by source host.
-fn parse_counters(listed: &str, addresses: impl Iterator<Item = Ipv4Addr> + Clone) -> BTreeMap<usize, Counters> {
+fn parse_counters(
+    listed: &str,
+    addresses: impl Iterator<Item = Ipv4Addr> + Clone,
+) -> BTreeMap<usize, Counters> {
     let mut counters: BTreeMap<usize, Counters> = BTreeMap::new();
     for line in listed.lines() {
         // [12:720] -A INPUT -s 10.117.0.2/32 -j DROP
-        let Some((count, rule)) = line.strip_prefix('[').and_then(|line| line.split_once(':')) else { continue };
-        let Some(source) = rule.split_once("-s ").and_then(|(_, rest)| rest.split(['/', ' ']).next()) else { continue };
+        let Some((count, rule)) = line.strip_prefix('[').and_then(|line| line.split_once(':'))
+        else {
+            continue;
+        };
+        let Some(source) =
+            rule.split_once("-s ").and_then(|(_, rest)| rest.split(['/', ' ']).next())
+        else {
+            continue;
+        };
         let from = addresses.clone().position(|address| address.to_string() == source);
         let (Some(from), Ok(count)) = (from, count.parse::<u64>()) else { continue };
         let counters = counters.entry(from).or_default();
@@ -147,10 +180,13 @@ fn parse_counters(listed: &str, addresses: impl Iterator<Item = Ipv4Addr> + Clon
     counters
 }
 
-/// Runs iptables with its own lock file: old versions lock a file of the whole machine, which an ordinary user may not open.
+/// Runs iptables with its own lock file: old versions lock a file of the whole machine, which an
+/// ordinary user may not open.
 pub(crate) fn firewall(program: &str, args: &[&str], input: &str) -> io::Result<String> {
     let lock = std::env::temp_dir().join(format!("chaos-xtables-{}.lock", std::process::id()));
-    let tool = programs::tool(program).ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("{program} is not installed")))?;
+    let tool = programs::tool(program).ok_or_else(|| {
+        io::Error::new(io::ErrorKind::NotFound, format!("{program} is not installed"))
+    })?;
     let mut command = Command::new(tool);
     command.args(args).env("XTABLES_LOCKFILE", &lock);
     let output = programs::finish(command, input);
@@ -165,11 +201,15 @@ mod tests {
     #[test]
     fn counters_are_separate_for_each_source_and_rule() {
         let addresses = (1..=3).map(|last| Ipv4Addr::new(10, 117, 0, last));
-        let listed = "*filter\n:INPUT ACCEPT [99:9900]\n[12:720] -A INPUT -s 10.117.0.2/32 -j DROP\n\
-            [3:180] -A INPUT -s 10.117.0.2/32 -p tcp -j REJECT --reject-with tcp-reset\n\
-            [7:420] -A INPUT -s 10.117.0.3/32 -m statistic --mode random --probability 0.10000000009 -j DROP\nCOMMIT\n";
+        let listed = "*filter\n:INPUT ACCEPT [99:9900]\n[12:720] -A INPUT -s 10.117.0.2/32 -j \
+                      DROP\n[3:180] -A INPUT -s 10.117.0.2/32 -p tcp -j REJECT --reject-with \
+                      tcp-reset\n[7:420] -A INPUT -s 10.117.0.3/32 -m statistic --mode random \
+                      --probability 0.10000000009 -j DROP\nCOMMIT\n";
         let counters = parse_counters(listed, addresses);
-        let expected = [(1, Counters { cut: 12, reset: 3, ..Counters::default() }), (2, Counters { lost: 7, ..Counters::default() })];
+        let expected = [
+            (1, Counters { cut: 12, reset: 3, ..Counters::default() }),
+            (2, Counters { lost: 7, ..Counters::default() }),
+        ];
         assert_eq!(counters, BTreeMap::from(expected));
     }
 }

@@ -1,6 +1,7 @@
 //! Connects all hosts through our own switch, and sets the policies of their links.
 //!
-//! A new policy takes effect between two packets, on all links at once. Random choices come from a seed; the arrival times of packets do not.
+//! A new policy takes effect between two packets, on all links at once. Random choices come from a
+//! seed; the arrival times of packets do not.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,8 +26,12 @@ impl Fabric {
         let (addresses, tuns): (Vec<_>, Vec<_>) = ports.into_iter().unzip();
         let links = Arc::new(Mutex::new(Links::new(addresses, seed)));
         let watched = Arc::downgrade(&links);
-        let switch = thread::Builder::new().name("fabric".into()).spawn(move || Switch::new(tuns).work(&watched));
-        switch.map_err(|error| Exit::Unsupported.with_message(format!("no thread for the network: {error}")))?;
+        let switch = thread::Builder::new()
+            .name("fabric".into())
+            .spawn(move || Switch::new(tuns).work(&watched));
+        switch.map_err(|error| {
+            Exit::Unsupported.with_message(format!("no thread for the network: {error}"))
+        })?;
         Ok(Fabric { links })
     }
 
@@ -44,6 +49,7 @@ impl Fabric {
     }
 
     fn links(&self) -> MutexGuard<'_, Links> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner) // a panic cannot leave these numbers inconsistent
+        // a panic cannot leave these numbers inconsistent
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -15,7 +15,8 @@ pub(crate) struct Policy {
     pub(crate) loss: f64,
     /// The share of packets that are duplicated.
     pub(crate) duplicate: f64,
-    /// The share of packets that are held back, each for a random time up to [`REORDER_HOLD`], so that later ones overtake them.
+    /// The share of packets that are held back, each for a random time up to [`REORDER_HOLD`], so
+    /// that later ones overtake them.
     pub(crate) reorder: f64,
     /// An additional delay of all packets.
     pub(crate) delay: Duration,
@@ -53,7 +54,8 @@ impl Policy {
         self.delay > other.delay || self.jitter > other.jitter || rate(self) < rate(other)
     }
 
-    /// Whether a packet filter can implement it: it can drop and reject packets, but not delay them.
+    /// Whether a packet filter can implement it: it can drop and reject packets, but not delay
+    /// them.
     pub(crate) fn is_filter(&self) -> bool {
         Policy { cut: false, reset: false, loss: 0.0, ..*self } == Policy::default()
     }
@@ -118,10 +120,19 @@ mod tests {
 
     #[test]
     fn two_faults_on_a_link_are_combined() {
-        let a = Policy { loss: 0.5, delay: Duration::from_millis(10), rate: Some(1000), ..Policy::default() };
-        let b = Policy { loss: 0.5, delay: Duration::from_millis(5), cut: true, ..Policy::default() };
+        let a = Policy {
+            loss: 0.5,
+            delay: Duration::from_millis(10),
+            rate: Some(1000),
+            ..Policy::default()
+        };
+        let b =
+            Policy { loss: 0.5, delay: Duration::from_millis(5), cut: true, ..Policy::default() };
         let both = a.and(b);
-        assert_eq!((both.loss, both.delay, both.rate, both.cut), (0.75, Duration::from_millis(15), Some(1000), true));
+        assert_eq!(
+            (both.loss, both.delay, both.rate, both.cut),
+            (0.75, Duration::from_millis(15), Some(1000), true)
+        );
         assert_eq!(Policy::default().and(Policy::default()), Policy::default());
     }
 

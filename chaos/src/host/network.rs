@@ -1,7 +1,7 @@
 //! Hosts, their addresses, and the links between them.
 //!
-//! Nodes have the addresses 10.117.0.1 and so on, clients 10.117.0.101 and so on. This process has an address too, so that it can always query
-//! the nodes; its own links never have faults.
+//! Nodes have the addresses 10.117.0.1 and so on, clients 10.117.0.101 and so on. This process has
+//! an address too, so that it can always query the nodes; its own links never have faults.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -27,7 +27,8 @@ const INTERFACE: &str = "kv0";
 pub(crate) enum Backend {
     /// `chaos` switches every packet (TUN devices): supports all faults.
     Tun,
-    /// The kernel switches (a bridge), iptables drops and refuses: no delay, jitter, duplication, reordering, rate.
+    /// The kernel switches (a bridge), iptables drops and refuses: no delay, jitter, duplication,
+    /// reordering, rate.
     Iptables,
 }
 
@@ -45,13 +46,26 @@ enum Links {
 }
 
 impl Network {
-    /// Creates the hosts. The calling thread must be in the run's own network namespace, which becomes the host `chaos`.
-    pub(crate) fn make(nodes: usize, clients: usize, backend: Backend, seed: u64) -> Result<Network, Failure> {
+    /// Creates the hosts. The calling thread must be in the run's own network namespace, which
+    /// becomes the host `chaos`.
+    pub(crate) fn make(
+        nodes: usize,
+        clients: usize,
+        backend: Backend,
+        seed: u64,
+    ) -> Result<Network, Failure> {
         assert!(nodes <= HOSTS_MAX && clients <= HOSTS_MAX);
-        let cannot = |error: io::Error| Exit::Unsupported.with_message(format!("cannot create a network namespace: {error}"));
-        let name = |prefix: &'static str| move |(number, address)| (format!("{prefix}{}", number + 1), address);
+        let cannot = |error: io::Error| {
+            Exit::Unsupported.with_message(format!("cannot create a network namespace: {error}"))
+        };
+        let name = |prefix: &'static str| {
+            move |(number, address)| (format!("{prefix}{}", number + 1), address)
+        };
         let addresses = |first: u8| (first..).map(|last| Ipv4Addr::new(10, 117, 0, last));
-        let named = (0..nodes).zip(addresses(1)).map(name("n")).chain((0..clients).zip(addresses(101)).map(name("c")));
+        let named = (0..nodes)
+            .zip(addresses(1))
+            .map(name("n"))
+            .chain((0..clients).zip(addresses(101)).map(name("c")));
         let named: Vec<(String, Ipv4Addr)> = named.collect();
         let us = ("chaos".to_owned(), Ipv4Addr::new(10, 117, 0, 254));
 
@@ -65,7 +79,11 @@ impl Network {
                     hosts.push(Host { name, address, network });
                 }
                 ports.push((us.1, plug_in(us.1).map_err(cannot)?));
-                hosts.push(Host { name: us.0, address: us.1, network: NetNs::current().map_err(cannot)? });
+                hosts.push(Host {
+                    name: us.0,
+                    address: us.1,
+                    network: NetNs::current().map_err(cannot)?,
+                });
                 Links::Fabric(Fabric::start(ports, seed)?)
             }
             Backend::Iptables => {
@@ -74,7 +92,11 @@ impl Network {
                     let network = Bridge::attach(number, address).map_err(cannot)?;
                     hosts.push(Host { name, address, network });
                 }
-                hosts.push(Host { name: us.0, address: us.1, network: NetNs::current().map_err(cannot)? });
+                hosts.push(Host {
+                    name: us.0,
+                    address: us.1,
+                    network: NetNs::current().map_err(cannot)?,
+                });
                 Links::Bridge(Box::new(Bridge::of(&hosts).map_err(cannot)?))
             }
         };
@@ -91,7 +113,8 @@ impl Network {
         self.hosts.iter().position(|host| host.name == name)
     }
 
-    /// Sets the policies of these links (from, to): all of them, or none if the backend does not support one.
+    /// Sets the policies of these links (from, to): all of them, or none if the backend does not
+    /// support one.
     pub(crate) fn set(&mut self, changes: &[(usize, usize, Policy)]) -> Result<(), Failure> {
         match &mut self.links {
             Links::Fabric(fabric) => {
@@ -122,6 +145,9 @@ impl Network {
 fn plug_in(address: Ipv4Addr) -> io::Result<Tun> {
     let tun = Tun::create(INTERFACE)?;
     // The queue holds some thousand packets: a busy machine must not look like a lossy network.
-    programs::ip(&format!("link set lo up\naddr add {address}/24 dev {INTERFACE}\nlink set {INTERFACE} mtu 1500 txqueuelen 5000 up\n"))?;
+    programs::ip(&format!(
+        "link set lo up\naddr add {address}/24 dev {INTERFACE}\nlink set {INTERFACE} mtu 1500 \
+         txqueuelen 5000 up\n"
+    ))?;
     Ok(tun)
 }

@@ -1,4 +1,5 @@
-//! The parts of IPv4 and TCP that the switch needs: the destination of a packet, and how to reset its connection.
+//! The parts of IPv4 and TCP that the switch needs: the destination of a packet, and how to reset
+//! its connection.
 
 use std::net::Ipv4Addr;
 
@@ -11,7 +12,8 @@ pub(super) fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     Ipv4HeaderSlice::from_slice(packet).ok().map(|header| header.destination_addr())
 }
 
-/// The two resets that end a packet's connection: one for its sender, one for its receiver. `None`: there is no connection to end.
+/// The two resets that end a packet's connection: one for its sender, one for its receiver. `None`:
+/// there is no connection to end.
 pub(super) fn resets(packet: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
     let ip = Ipv4Slice::from_slice(packet).ok()?;
     if ip.payload().ip_number != ip_number::TCP || ip.payload().fragmented {
@@ -22,15 +24,21 @@ pub(super) fn resets(packet: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
         return None; // resets are not answered, or they would go on for ever
     }
     let (from, to) = (ip.header().source(), ip.header().destination());
-    // A reset is accepted only with the expected sequence number: the packet's acknowledgement number, if it has one.
+    // A reset is accepted only with the expected sequence number: the packet's acknowledgement
+    // number, if it has one.
     let seq = if tcp.ack() { tcp.acknowledgment_number() } else { 0 };
-    let mut back = PacketBuilder::ipv4(to, from, TTL).tcp(tcp.destination_port(), tcp.source_port(), seq, 0).rst();
+    let mut back = PacketBuilder::ipv4(to, from, TTL)
+        .tcp(tcp.destination_port(), tcp.source_port(), seq, 0)
+        .rst();
     if !tcp.ack() {
         // SYN and FIN count as one byte each in sequence numbers.
-        let len = u32::try_from(tcp.payload().len()).ok()? + u32::from(tcp.syn()) + u32::from(tcp.fin());
+        let len =
+            u32::try_from(tcp.payload().len()).ok()? + u32::from(tcp.syn()) + u32::from(tcp.fin());
         back = back.ack(tcp.sequence_number().wrapping_add(len));
     }
-    let forth = PacketBuilder::ipv4(from, to, TTL).tcp(tcp.source_port(), tcp.destination_port(), tcp.sequence_number(), 0).rst();
+    let forth = PacketBuilder::ipv4(from, to, TTL)
+        .tcp(tcp.source_port(), tcp.destination_port(), tcp.sequence_number(), 0)
+        .rst();
     // If the first packet was dropped, the receiver has no connection to reset.
     let is_first = tcp.syn() && !tcp.ack();
     Some((written(back)?, if is_first { None } else { Some(written(forth)?) }))
@@ -53,12 +61,16 @@ mod tests {
     /// A packet from port 4000 to 7117, as `with` completes it.
     fn packet(with: impl FnOnce(Packet) -> Packet, data: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
-        with(PacketBuilder::ipv4([10, 0, 0, 1], [10, 0, 0, 2], TTL).tcp(4000, 7117, 100, 0)).write(&mut bytes, data).unwrap();
+        with(PacketBuilder::ipv4([10, 0, 0, 1], [10, 0, 0, 2], TTL).tcp(4000, 7117, 100, 0))
+            .write(&mut bytes, data)
+            .unwrap();
         bytes
     }
 
     fn header(packet: &[u8]) -> TcpHeader {
-        TcpSlice::from_slice(Ipv4Slice::from_slice(packet).unwrap().payload().payload).unwrap().to_header()
+        TcpSlice::from_slice(Ipv4Slice::from_slice(packet).unwrap().payload().payload)
+            .unwrap()
+            .to_header()
     }
 
     #[test]
@@ -66,10 +78,19 @@ mod tests {
         let (back, forth) = resets(&packet(|packet| packet.ack(500), b"hello")).unwrap();
         assert_eq!(destination(&back), Some(Ipv4Addr::new(10, 0, 0, 1)));
         let back = header(&back);
-        assert_eq!((back.source_port, back.destination_port, back.sequence_number, back.rst, back.ack), (7117, 4000, 500, true, false));
+        assert_eq!(
+            (back.source_port, back.destination_port, back.sequence_number, back.rst, back.ack),
+            (7117, 4000, 500, true, false)
+        );
         let forth = header(&forth.unwrap());
         assert_eq!(
-            (forth.source_port, forth.destination_port, forth.sequence_number, forth.rst, forth.ack),
+            (
+                forth.source_port,
+                forth.destination_port,
+                forth.sequence_number,
+                forth.rst,
+                forth.ack
+            ),
             (4000, 7117, 100, true, false)
         );
     }
@@ -78,7 +99,10 @@ mod tests {
     fn a_new_connection_is_refused_with_a_reset() {
         let (back, forth) = resets(&packet(Packet::syn, b"")).unwrap();
         let back = header(&back);
-        assert_eq!((back.sequence_number, back.acknowledgment_number, back.rst, back.ack), (0, 101, true, true));
+        assert_eq!(
+            (back.sequence_number, back.acknowledgment_number, back.rst, back.ack),
+            (0, 101, true, true)
+        );
         assert_eq!(forth, None, "there is nothing at the other end yet");
     }
 

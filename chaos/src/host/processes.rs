@@ -1,8 +1,9 @@
-//! The processes of a run. They run in a pid namespace. Its first process, the *holder*, ends with this process, and then the kernel kills all
-//! others.
+//! The processes of a run. They run in a pid namespace. Its first process, the *holder*, ends with
+//! this process, and then the kernel kills all others.
 //!
-//! This works in whatever way this process ends, and also for grandchildren and stopped processes, which a parent-death signal would not
-//! reach. From outside they are ordinary processes with ordinary pids.
+//! This works in whatever way this process ends, and also for grandchildren and stopped processes,
+//! which a parent-death signal would not reach. From outside they are ordinary processes with
+//! ordinary pids.
 
 use std::io::{
     Read as _, {self},
@@ -27,7 +28,8 @@ type Order = (NetNs, Command, Sender<io::Result<Child>>);
 
 /// Starts processes. Dropping the last clone ends them all.
 ///
-/// One thread starts all of them: only its children are created in the pid namespace, and such a thread may not start threads.
+/// One thread starts all of them: only its children are created in the pid namespace, and such a
+/// thread may not start threads.
 #[derive(Clone, Debug)]
 pub(crate) struct Processes {
     orders: Sender<Order>,
@@ -54,8 +56,14 @@ impl Processes {
             drop(holder.stdin.take());
             let _ = holder.wait();
         };
-        thread::Builder::new().name("processes".into()).spawn(work).map_err(|error| no_processes(&error))?;
-        let holder = told.recv().map_err(|error| no_processes(&error))?.map_err(|error| no_processes(&error))?;
+        thread::Builder::new()
+            .name("processes".into())
+            .spawn(work)
+            .map_err(|error| no_processes(&error))?;
+        let holder = told
+            .recv()
+            .map_err(|error| no_processes(&error))?
+            .map_err(|error| no_processes(&error))?;
         Ok(Processes { orders, holder, mark: mark.to_owned() })
     }
 
@@ -82,7 +90,13 @@ fn hold(mark: &str) -> io::Result<Child> {
     unshare(CloneFlags::CLONE_NEWPID)?;
     // The link itself, not its target: the file may have been replaced since this process started.
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("chaos").args(["internal", "hold"]).env(MARK, mark).stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
+    command
+        .arg0("chaos")
+        .args(["internal", "hold"])
+        .env(MARK, mark)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .process_group(0);
     command.spawn()
 }
 
@@ -92,12 +106,14 @@ fn no_processes(error: &dyn std::fmt::Display) -> Failure {
 
 /// The work of the holder: it reaps orphans until its parent has ended.
 pub(crate) fn hold_until_alone() -> Result<Exit, Failure> {
-    let _ = set_pdeathsig(Signal::SIGKILL); // the end of stdin has the same effect, unless another process has inherited the other end
+    // the end of stdin has the same effect, unless another process has inherited the other end
+    let _ = set_pdeathsig(Signal::SIGKILL);
     thread::spawn(|| {
         loop {
             match waitpid(None, None) {
                 Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => {
-                    // sleeps because there is no child to wait for, and no notification when there is one
+                    // sleeps because there is no child to wait for, and no notification when there
+                    // is one
                     thread::sleep(std::time::Duration::from_secs(1));
                 }
                 _ => {}

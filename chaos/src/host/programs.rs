@@ -1,7 +1,8 @@
 //! The programs that chaos runs: `kvnode` and the system's tools.
 //!
-//! Interfaces and rules are created with `ip` and `iptables`, once per host and fault: a netlink crate would bring an async runtime or a
-//! hundred message types for a dozen lines that every administrator can read, and iptables has no stable interface but its command.
+//! Interfaces and rules are created with `ip` and `iptables`, once per host and fault: a netlink
+//! crate would bring an async runtime or a hundred message types for a dozen lines that every
+//! administrator can read, and iptables has no stable interface but its command.
 
 use std::ffi::OsStr;
 use std::io::{
@@ -23,14 +24,21 @@ pub(crate) fn ours(name: &str) -> Result<PathBuf, Failure> {
 pub(crate) fn given(path: &Path) -> Result<PathBuf, Failure> {
     let absolute = absolute(path)?;
     if !absolute.is_file() || access(&absolute, AccessFlags::X_OK).is_err() {
-        return Err(Exit::Usage.with_message(format!("{}: not an executable program", path.display())));
+        return Err(
+            Exit::Usage.with_message(format!("{}: not an executable program", path.display()))
+        );
     }
     Ok(absolute)
 }
 
 /// A path as text. Records and the undo journal hold paths, and they are JSON.
 pub(crate) fn text(path: &Path) -> Result<&str, Failure> {
-    path.to_str().ok_or_else(|| Exit::Usage.with_message(format!("{}: the path of a cluster's directory must be UTF-8", path.display())))
+    path.to_str().ok_or_else(|| {
+        Exit::Usage.with_message(format!(
+            "{}: the path of a cluster's directory must be UTF-8",
+            path.display()
+        ))
+    })
 }
 
 /// The program that the user has named, which must exist; otherwise the one found by [`ours`].
@@ -38,14 +46,22 @@ pub(crate) fn given_or_ours(given: Option<&Path>, name: &str) -> Result<PathBuf,
     given.map_or_else(|| ours(name), self::given)
 }
 
-/// A tool of the system: in `PATH`, or in the directories for root's programs, which many users do not have in `PATH`.
+/// A tool of the system: in `PATH`, or in the directories for root's programs, which many users do
+/// not have in `PATH`.
 pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).map(|dir| dir.join(name)).find(|path| path.is_file())
+    std::env::split_paths(&path)
+        .chain(["/usr/sbin".into(), "/sbin".into()])
+        .map(|dir| dir.join(name))
+        .find(|path| path.is_file())
 }
 
 /// Runs a tool with this input; returns its output. An error contains its error message.
-pub(crate) fn run<A: AsRef<OsStr>>(name: &str, args: impl IntoIterator<Item = A>, input: &str) -> io::Result<String> {
+pub(crate) fn run<A: AsRef<OsStr>>(
+    name: &str,
+    args: impl IntoIterator<Item = A>,
+    input: &str,
+) -> io::Result<String> {
     let not_found = || io::Error::new(io::ErrorKind::NotFound, format!("{name} is not installed"));
     let mut command = Command::new(tool(name).ok_or_else(not_found)?);
     command.args(args);
@@ -62,7 +78,12 @@ pub(crate) fn finish(mut command: Command, input: &str) -> io::Result<String> {
     let output = child.wait_with_output()?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        return Err(io::Error::other(format!("{}: {} ({})", command.get_program().display(), said.trim(), output.status)));
+        return Err(io::Error::other(format!(
+            "{}: {} ({})",
+            command.get_program().display(),
+            said.trim(),
+            output.status
+        )));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -74,7 +95,8 @@ pub(crate) fn ip(lines: &str) -> io::Result<()> {
 
 /// The absolute path of a file that exists, for a process that will be somewhere else.
 pub(crate) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
-    path.canonicalize().map_err(|error| Exit::Usage.with_message(format!("{}: {error}", path.display())))
+    path.canonicalize()
+        .map_err(|error| Exit::Usage.with_message(format!("{}: {error}", path.display())))
 }
 
 #[cfg(test)]

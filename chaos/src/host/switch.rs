@@ -41,18 +41,25 @@ impl Switch {
             while let Some(flight) = links.land(now) {
                 self.tuns[flight.to].send(&flight.packet);
             }
-            // Another thread may release waiting packets in the meantime: they are noticed after the idle time at the latest.
-            timeout = links.flights.peek().map_or(IDLE, |Reverse(first)| first.due.saturating_duration_since(now).min(IDLE));
+            // Another thread may release waiting packets in the meantime: they are noticed after
+            // the idle time at the latest.
+            timeout = links
+                .flights
+                .peek()
+                .map_or(IDLE, |Reverse(first)| first.due.saturating_duration_since(now).min(IDLE));
         }
     }
 
     /// Waits for packets until the timeout; returns the hosts that have sent some.
     fn wait(&self, timeout: Duration) -> Vec<usize> {
-        let mut descriptors: Vec<PollFd<'_>> = self.tuns.iter().map(|tun| PollFd::new(as_fd(tun), PollFlags::POLLIN)).collect();
+        let mut descriptors: Vec<PollFd<'_>> =
+            self.tuns.iter().map(|tun| PollFd::new(as_fd(tun), PollFlags::POLLIN)).collect();
         if ppoll(&mut descriptors, Some(TimeSpec::from_duration(timeout)), None).is_err() {
             return Vec::new(); // interrupted
         }
-        let has_sent = |(number, descriptor): (usize, &PollFd<'_>)| descriptor.any().unwrap_or(false).then_some(number);
+        let has_sent = |(number, descriptor): (usize, &PollFd<'_>)| {
+            descriptor.any().unwrap_or(false).then_some(number)
+        };
         descriptors.iter().enumerate().filter_map(has_sent).collect()
     }
 
@@ -62,7 +69,9 @@ impl Switch {
             let packet = &self.buffer[..len];
             let Some(address) = packet::destination(packet) else { continue };
             // Multicast and the like: no host uses it.
-            let Some(to) = links.addresses.iter().position(|known| *known == address) else { continue };
+            let Some(to) = links.addresses.iter().position(|known| *known == address) else {
+                continue;
+            };
             match links.accept(from, to, packet, Instant::now()) {
                 ImmediateAction::Nothing => {}
                 ImmediateAction::Reset => {
@@ -70,7 +79,9 @@ impl Switch {
                     self.tuns[from].send(&back);
                     forth.iter().for_each(|packet| self.tuns[to].send(packet));
                 }
-                ImmediateAction::Arrives { times } => (0..times).for_each(|_| self.tuns[to].send(packet)),
+                ImmediateAction::Arrives { times } => {
+                    (0..times).for_each(|_| self.tuns[to].send(packet))
+                }
             }
         }
     }

@@ -1,4 +1,5 @@
-//! The packets in transit on all links: delays, drops, duplicates and reorders them by the policy of each link. It does no I/O.
+//! The packets in transit on all links: delays, drops, duplicates and reorders them by the policy
+//! of each link. It does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -48,7 +49,14 @@ enum PacketAction {
 impl Links {
     pub(super) fn new(addresses: Vec<Ipv4Addr>, seed: u64) -> Links {
         let now = Instant::now();
-        let link = Link { policy: Policy::default(), counters: Counters::default(), last_due: now, sent_at: now, flying: 0, newest: 0 };
+        let link = Link {
+            policy: Policy::default(),
+            counters: Counters::default(),
+            last_due: now,
+            sent_at: now,
+            flying: 0,
+            newest: 0,
+        };
         let all = vec![link; addresses.len() * addresses.len()];
         Links { addresses, all, flights: BinaryHeap::new(), count: 0, random: Rng::with_seed(seed) }
     }
@@ -57,7 +65,8 @@ impl Links {
         from * self.addresses.len() + to
     }
 
-    /// Sets the policy of a link. Packets that wait only because of the old policy are released, and so are those behind them.
+    /// Sets the policy of a link. Packets that wait only because of the old policy are released,
+    /// and so are those behind them.
     pub(super) fn set(&mut self, from: usize, to: usize, policy: Policy, now: Instant) {
         let at = self.at(from, to);
         let link = &mut self.all[at];
@@ -69,8 +78,11 @@ impl Links {
         let latest = now + policy.delay;
         (link.last_due, link.sent_at) = (link.last_due.min(latest), link.sent_at.min(now));
         let mut flights = std::mem::take(&mut self.flights).into_vec();
-        for Reverse(flight) in flights.iter_mut().filter(|Reverse(flight)| (flight.from, flight.to) == (from, to)) {
-            flight.due = flight.due.min(latest); // the order is kept: of two packets due at once, the first sent arrives first
+        for Reverse(flight) in
+            flights.iter_mut().filter(|Reverse(flight)| (flight.from, flight.to) == (from, to))
+        {
+            // the order is kept: of two packets due at once, the first sent arrives first
+            flight.due = flight.due.min(latest);
         }
         self.flights = flights.into();
     }
@@ -78,13 +90,23 @@ impl Links {
     /// The counters since the beginning. The delay of packets in transit counts up to now.
     pub(super) fn counters(&self, from: usize, to: usize, now: Instant) -> Counters {
         let mut counters = self.all[self.at(from, to)].counters;
-        let flying = self.flights.iter().filter(|Reverse(flight)| (flight.from, flight.to) == (from, to));
-        flying.for_each(|Reverse(flight)| counters.add_delay(now.saturating_duration_since(flight.sent)));
+        let flying =
+            self.flights.iter().filter(|Reverse(flight)| (flight.from, flight.to) == (from, to));
+        flying.for_each(|Reverse(flight)| {
+            counters.add_delay(now.saturating_duration_since(flight.sent))
+        });
         counters
     }
 
-    /// Accepts a packet from a host. Returns the immediate action: nothing, if the packet is dropped or has to wait.
-    pub(super) fn accept(&mut self, from: usize, to: usize, packet: &[u8], now: Instant) -> ImmediateAction {
+    /// Accepts a packet from a host. Returns the immediate action: nothing, if the packet is
+    /// dropped or has to wait.
+    pub(super) fn accept(
+        &mut self,
+        from: usize,
+        to: usize,
+        packet: &[u8],
+        now: Instant,
+    ) -> ImmediateAction {
         let times = match self.fate(from, to, packet, now) {
             PacketAction::Dropped => return ImmediateAction::Nothing,
             PacketAction::Reset => return ImmediateAction::Reset,
@@ -98,12 +120,22 @@ impl Links {
             return ImmediateAction::Arrives { times: times.len() };
         }
         self.all[at].flying += times.len();
-        let flight = |due| Reverse(Flight { due, number: self.count, sent: now, from, to, packet: packet.to_vec() });
+        let flight = |due| {
+            Reverse(Flight {
+                due,
+                number: self.count,
+                sent: now,
+                from,
+                to,
+                packet: packet.to_vec(),
+            })
+        };
         self.flights.extend(times.into_iter().map(flight));
         ImmediateAction::Nothing
     }
 
-    /// Removes the next packet that is due. Returns it unless the link has been cut since: a cut affects packets in transit too.
+    /// Removes the next packet that is due. Returns it unless the link has been cut since: a cut
+    /// affects packets in transit too.
     pub(super) fn land(&mut self, now: Instant) -> Option<Flight> {
         loop {
             if self.flights.peek().is_none_or(|Reverse(flight)| flight.due > now) {
@@ -152,10 +184,12 @@ impl Links {
             *sent_at = now + waits + time_to_send(packet.len(), rate);
             due = *sent_at;
         }
-        due += policy.delay + policy.jitter.mul_f64(if policy.jitter.is_zero() { 0.0 } else { random.f64() });
+        due += policy.delay
+            + policy.jitter.mul_f64(if policy.jitter.is_zero() { 0.0 } else { random.f64() });
         due = due.max(*last_due);
         if is_held {
-            // Each has its own delay, so that these packets overtake each other too. `last_due` stays, so that later ones overtake them.
+            // Each has its own delay, so that these packets overtake each other too. `last_due`
+            // stays, so that later ones overtake them.
             due += REORDER_HOLD.mul_f64(random.f64());
         } else {
             *last_due = due;
@@ -207,14 +241,19 @@ mod tests {
         (links, Instant::now())
     }
 
-    /// The arrival times of packets of a thousand bytes, sent a millisecond apart; in milliseconds, in order of sending.
+    /// The arrival times of packets of a thousand bytes, sent a millisecond apart; in milliseconds,
+    /// in order of sending.
     fn arrivals(policy: Policy, count: u32) -> (Vec<Vec<u128>>, Counters) {
         let (mut links, start) = links(policy);
         let due = |(fate, _)| match fate {
-            PacketAction::Due(times) => times.into_iter().map(|due| (due - start).as_millis()).collect(),
+            PacketAction::Due(times) => {
+                times.into_iter().map(|due| (due - start).as_millis()).collect()
+            }
             PacketAction::Dropped | PacketAction::Reset => Vec::new(),
         };
-        let fates: Vec<_> = (0..count).map(|number| (links.fate(0, 1, &[0; 1000], start + MS * number), number)).collect();
+        let fates: Vec<_> = (0..count)
+            .map(|number| (links.fate(0, 1, &[0; 1000], start + MS * number), number))
+            .collect();
         (fates.into_iter().map(due).collect(), links.all[1].counters)
     }
 
@@ -229,7 +268,10 @@ mod tests {
     fn a_cut_is_one_way_and_counted() {
         let (mut links, now) = links(Policy { cut: true, ..Policy::default() });
         assert_eq!(links.fate(0, 1, &[0; 40], now), PacketAction::Dropped);
-        assert_eq!(links.fate(1, 0, &[0; 40], now), PacketAction::Due(vec![now.max(links.all[2].last_due)]));
+        assert_eq!(
+            links.fate(1, 0, &[0; 40], now),
+            PacketAction::Due(vec![now.max(links.all[2].last_due)])
+        );
         assert_eq!((links.all[1].counters.cut, links.all[2].counters.passed), (1, 1));
     }
 
@@ -237,7 +279,8 @@ mod tests {
     fn delay_and_jitter_keep_the_order() {
         let (times, _) = arrivals(Policy { delay: 30 * MS, ..Policy::default() }, 3);
         assert_eq!(times, [[30], [31], [32]]);
-        let (times, counters) = arrivals(Policy { delay: 30 * MS, jitter: 50 * MS, ..Policy::default() }, 200);
+        let (times, counters) =
+            arrivals(Policy { delay: 30 * MS, jitter: 50 * MS, ..Policy::default() }, 200);
         let times: Vec<u128> = times.into_iter().flatten().collect();
         assert!(times.is_sorted() && times.len() == 200, "{times:?}");
         let extra = |(number, time): (u128, &u128)| time - 30 - number;
@@ -254,20 +297,30 @@ mod tests {
     fn healing_a_long_delay_releases_the_delayed_packets() {
         let (mut links, start) = links(Policy { delay: 40_000 * MS, ..Policy::default() });
         for number in 0..3 {
-            assert!(matches!(links.accept(0, 1, &[number], start + MS * u32::from(number)), ImmediateAction::Nothing));
+            assert!(matches!(
+                links.accept(0, 1, &[number], start + MS * u32::from(number)),
+                ImmediateAction::Nothing
+            ));
         }
         assert!(landed(&mut links, start + 3000 * MS).is_empty());
         let counted = |links: &Links, after: u32| {
             let Counters { delayed, delayed_us, .. } = links.counters(0, 1, start + MS * after);
             (delayed, delayed_us / 1000)
         };
-        assert_eq!(counted(&links, 3000), (3, 3000 + 2999 + 2998), "not what it might have come to");
+        assert_eq!(
+            counted(&links, 3000),
+            (3, 3000 + 2999 + 2998),
+            "not what it might have come to"
+        );
 
         links.set(0, 1, Policy::default(), start + 3000 * MS);
         // A packet that arrives before the switch has delivered them waits behind them.
         assert!(matches!(links.accept(0, 1, &[3], start + 3001 * MS), ImmediateAction::Nothing));
         assert_eq!(landed(&mut links, start + 3001 * MS), [0, 1, 2, 3]);
-        assert!(matches!(links.accept(0, 1, &[4], start + 3002 * MS), ImmediateAction::Arrives { times: 1 }));
+        assert!(matches!(
+            links.accept(0, 1, &[4], start + 3002 * MS),
+            ImmediateAction::Arrives { times: 1 }
+        ));
         assert_eq!(counted(&links, 60_000), (3, 3001 + 3000 + 2999));
     }
 
@@ -289,7 +342,10 @@ mod tests {
         links.accept(0, 1, &[0; 1000], start);
         links.set(0, 1, Policy::default(), start + MS);
         assert_eq!(landed(&mut links, start + MS), [0]);
-        assert!(matches!(links.accept(0, 1, &[1; 1000], start + MS), ImmediateAction::Arrives { times: 1 }));
+        assert!(matches!(
+            links.accept(0, 1, &[1; 1000], start + MS),
+            ImmediateAction::Arrives { times: 1 }
+        ));
         links.set(0, 1, Policy { rate: Some(1_000_000), ..Policy::default() }, start + 2 * MS);
         links.accept(0, 1, &[2; 1000], start + 2 * MS);
         assert_eq!(landed(&mut links, start + 3 * MS), [2], "nor does what is sent later");
@@ -305,7 +361,8 @@ mod tests {
         assert_eq!((counters.cut, counters.delayed_us), (1, 10_000));
     }
 
-    /// The arrival order of packets that are sent a millisecond apart, and the counter of overtaken ones.
+    /// The arrival order of packets that are sent a millisecond apart, and the counter of overtaken
+    /// ones.
     fn order(part: f64, count: u8) -> (Vec<u8>, u64) {
         let (mut links, start) = links(Policy { reorder: part, ..Policy::default() });
         let mut order = Vec::new();
@@ -324,7 +381,9 @@ mod tests {
     fn reordered_packets_are_overtaken_and_counted() {
         for part in [0.1, 1.0] {
             let (order, reordered) = order(part, 200);
-            let overtaken = (0..order.len()).filter(|place| order[..*place].iter().any(|before| *before > order[*place])).count();
+            let overtaken = (0..order.len())
+                .filter(|place| order[..*place].iter().any(|before| *before > order[*place]))
+                .count();
             assert_eq!(reordered, overtaken as u64, "{part}: {order:?}");
             let expected = if part < 0.5 { 5..50 } else { 100..200 };
             assert!(expected.contains(&overtaken), "{part}: {overtaken} were overtaken");
@@ -339,10 +398,14 @@ mod tests {
 
     #[test]
     fn loss_and_duplication_have_the_requested_rate() {
-        let (times, counters) = arrivals(Policy { loss: 0.3, duplicate: 0.5, ..Policy::default() }, 1000);
+        let (times, counters) =
+            arrivals(Policy { loss: 0.3, duplicate: 0.5, ..Policy::default() }, 1000);
         let lost = times.iter().filter(|times| times.is_empty()).count();
         let twice = times.iter().filter(|times| times.len() == 2).count();
-        assert!((250..350).contains(&lost) && (280..420).contains(&twice), "{lost} lost, {twice} twice");
+        assert!(
+            (250..350).contains(&lost) && (280..420).contains(&twice),
+            "{lost} lost, {twice} twice"
+        );
         assert_eq!((counters.lost, counters.duplicated), (lost as u64, twice as u64));
     }
 
@@ -353,7 +416,10 @@ mod tests {
         assert_eq!(times[..3], [[10], [20], [30]]);
         let bound = RATE_QUEUE.as_millis() + 10 + 100;
         assert!(times.iter().flatten().all(|time| *time <= bound), "{times:?}");
-        assert!(counters.queue_full > 0 && counters.queue_full + counters.passed == 100, "{counters:?}");
+        assert!(
+            counters.queue_full > 0 && counters.queue_full + counters.passed == 100,
+            "{counters:?}"
+        );
     }
 
     #[test]

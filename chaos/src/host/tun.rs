@@ -1,4 +1,5 @@
-//! A network interface whose other end is a descriptor: packets that the host sends are read from it, packets written to it reach the host.
+//! A network interface whose other end is a descriptor: packets that the host sends are read from
+//! it, packets written to it reach the host.
 
 use std::fs::{File, OpenOptions};
 use std::io::{
@@ -19,7 +20,11 @@ pub(crate) struct Tun {
 impl Tun {
     /// Creates an interface in the network namespace of the calling thread.
     pub(crate) fn create(name: &str) -> io::Result<Tun> {
-        let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(DEVICE)?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .custom_flags(libc::O_NONBLOCK)
+            .open(DEVICE)?;
         // Whole IP packets, with nothing in front.
         let flags = libc::IFF_TUN | libc::IFF_NO_PI;
         attach(&file, name, libc::c_short::try_from(flags).map_err(io::Error::other)?)?;
@@ -52,9 +57,15 @@ fn attach(file: &File, name: &str, flags: libc::c_short) -> io::Result<()> {
     for (to, from) in ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()) {
         *to = from.cast_signed();
     }
-    let request = libc::ifreq { ifr_name, ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: flags } };
-    #[expect(unsafe_code, reason = "an interface can only be named by an ioctl, which the standard library does not have")]
-    // SAFETY: TUNSETIFF reads and writes one `ifreq`, which `request` is and which outlives the call; the descriptor is open.
+    let request =
+        libc::ifreq { ifr_name, ifr_ifru: libc::__c_anonymous_ifr_ifru { ifru_flags: flags } };
+    #[expect(
+        unsafe_code,
+        reason = "an interface can only be named by an ioctl, which the standard library does not \
+                  have"
+    )]
+    // SAFETY: TUNSETIFF reads and writes one `ifreq`, which `request` is and which outlives the
+    // call; the descriptor is open.
     let result = unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &raw const request) };
     nix::errno::Errno::result(result).map(drop).map_err(io::Error::from)
 }

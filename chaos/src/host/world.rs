@@ -20,7 +20,8 @@ pub(crate) enum Rights {
     UserNamespace,
 }
 
-/// Moves this process into its own network and mount namespaces, and into a user namespace if that is necessary.
+/// Moves this process into its own network and mount namespaces, and into a user namespace if that
+/// is necessary.
 ///
 /// The process must have only one thread: the kernel moves only the calling one.
 pub(crate) fn enter() -> Result<Rights, Failure> {
@@ -36,7 +37,8 @@ pub(crate) fn enter() -> Result<Rights, Failure> {
         Err(errno) => return Err(no_world(&errno)),
     };
     // Otherwise our mounts would appear outside as well.
-    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).map_err(|errno| no_world(&errno))?;
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
+        .map_err(|errno| no_world(&errno))?;
     Ok(rights)
 }
 
@@ -48,7 +50,10 @@ fn become_root(user: u32, group: u32) -> io::Result<()> {
 }
 
 fn no_world(error: &dyn std::fmt::Display) -> Failure {
-    Exit::Unsupported.with_message(format!("cannot create namespaces ({error}): this needs root, or a kernel that lets users create them"))
+    Exit::Unsupported.with_message(format!(
+        "cannot create namespaces ({error}): this needs root, or a kernel that lets users create \
+         them"
+    ))
 }
 
 /// The network namespace of one host. It ends with the last descriptor and the last process in it.
@@ -59,7 +64,9 @@ pub(crate) struct NetNs {
 
 impl NetNs {
     /// Creates a namespace, runs `setup` inside, and returns both.
-    pub(crate) fn make<T: Send + 'static>(setup: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<(NetNs, T)> {
+    pub(crate) fn make<T: Send + 'static>(
+        setup: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<(NetNs, T)> {
         on_a_thread(move || {
             unshare(CloneFlags::CLONE_NEWNET)?;
             let file = File::open("/proc/thread-self/ns/net")?;
@@ -78,7 +85,10 @@ impl NetNs {
     }
 
     /// Runs `work` inside, on a temporary thread.
-    pub(crate) fn inside<T: Send + 'static>(&self, work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    pub(crate) fn inside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         let there = self.try_clone()?;
         on_a_thread(move || {
             there.enter()?;
@@ -98,7 +108,9 @@ impl NetNs {
     }
 }
 
-fn on_a_thread<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+fn on_a_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     thread::spawn(work).join().map_err(|_| io::Error::other("a thread panicked"))?
 }
 

@@ -1,4 +1,5 @@
-//! M-R3 and M-R4: a counter that all clients increment, without its leader. The counter is a key's version: it counts appends.
+//! M-R3 and M-R4: a counter that all clients increment, without its leader. The counter is a key's
+//! version: it counts appends.
 
 use std::time::{Duration, Instant};
 
@@ -30,14 +31,20 @@ fn wait_counter(stage: &mut Stage, nodes: &[String], count: u64) -> Result<(), F
     for name in nodes {
         let node = stage.cluster.nodes().iter().find(|node| node.name == *name).expect("a node");
         let options = Options { timeout: Duration::from_secs(1), ..Options::default() };
-        let clerk = Clerk::new([node.client_addr.clone()], options).map_err(|error| Exit::Internal.with_message(error))?;
+        let clerk = Clerk::new([node.client_addr.clone()], options)
+            .map_err(|error| Exit::Internal.with_message(error))?;
         loop {
-            let found = clerk.get_stale(COUNTER).map(|reading| reading.value.map_or(0, |value| value.version));
+            let found = clerk
+                .get_stale(COUNTER)
+                .map(|reading| reading.value.map_or(0, |value| value.version));
             match found {
                 Ok(found) if found == count => break,
-                Ok(found) if found > count => return Err(broken(format!("{name} counts {found} after {count} increments"))),
+                Ok(found) if found > count => {
+                    return Err(broken(format!("{name} counts {found} after {count} increments")));
+                }
                 _ if Instant::now() > deadline => {
-                    return Err(Exit::Late.with_message(format!("{name} does not count to {count}: {found:?}")));
+                    return Err(Exit::Late
+                        .with_message(format!("{name} does not count to {count}: {found:?}")));
                 }
                 _ => stage.pass(Duration::from_millis(10))?,
             }
@@ -74,8 +81,13 @@ pub(crate) fn leader_partition(seed: u64) -> Result<String, Failure> {
     let leader = stage.leader()?;
     let names = stage.names();
     let others: Vec<String> = names.iter().filter(|name| **name != leader).cloned().collect();
-    let address: Vec<String> =
-        stage.cluster.nodes().iter().filter(|node| node.name == leader).map(|node| node.client_addr.clone()).collect();
+    let address: Vec<String> = stage
+        .cluster
+        .nodes()
+        .iter()
+        .filter(|node| node.name == leader)
+        .map(|node| node.client_addr.clone())
+        .collect();
     // Clients of c2 reach only the leader, and the leader reaches no other node.
     let mut faults = vec![stage.inject(&format!("partition {leader}"))?];
     faults.push(stage.inject(&format!("one-way c2 {}", others.join(",")))?);
@@ -84,14 +96,20 @@ pub(crate) fn leader_partition(seed: u64) -> Result<String, Failure> {
     for number in 0..DECREMENTS {
         let mut client = stage.client_of(1 + number, address.clone(), TIMEOUT);
         burst.push(stage.spawn("c2", move || {
-            Ok(client.call(Call::Append { key: "never".into(), value: format!("-{number};").into_bytes() })?.outcome)
+            Ok(client
+                .call(Call::Append {
+                    key: "never".into(),
+                    value: format!("-{number};").into_bytes(),
+                })?
+                .outcome)
         })?);
     }
     stage.pass(Duration::from_millis(10))?;
     client.hang_up();
     let count = stage.spawn("c1", move || increment(&mut client))?.end()?;
-    // Our clients retry at the node that the old leader names after it has stepped down, which they cannot reach. So their calls end at the
-    // timeout, or succeed at the new leader after the partition. The labs' leader keeps the calls waiting and fails them afterwards.
+    // Our clients retry at the node that the old leader names after it has stepped down, which they
+    // cannot reach. So their calls end at the timeout, or succeed at the new leader after the
+    // partition. The labs' leader keeps the calls waiting and fails them afterwards.
     let mut answered = 0;
     for outcome in stage.finish(burst)? {
         match outcome {
@@ -105,7 +123,9 @@ pub(crate) fn leader_partition(seed: u64) -> Result<String, Failure> {
     stage.converge()?;
     wait_counter(&mut stage, &names, 2)?;
     if let Some(found) = stage.client(1000).get("never")? {
-        return Err(broken(format!("decrements that the minority had accepted took effect: {found:?}")));
+        return Err(broken(format!(
+            "decrements that the minority had accepted took effect: {found:?}"
+        )));
     }
     stage.judge()?;
     Ok(format!("{answered} decrements answered, none succeeded; every node counts {count}"))

@@ -1,5 +1,6 @@
-//! The labs' common driver of K-A and K-B: clients append and read for three rounds; at the end every acknowledged append must be present once
-//! and in order. Also K-A5, where all clients append to one key.
+//! The labs' common driver of K-A and K-B: clients append and read for three rounds; at the end
+//! every acknowledged append must be present once and in order. Also K-A5, where all clients append
+//! to one key.
 
 use checker::{Call, Outcome};
 use fastrand::Rng;
@@ -12,14 +13,22 @@ use crate::exit::Failure;
 const WRITES_MIN: usize = 2;
 
 pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<String, Failure> {
-    let mut stage = Stage::new(parameters.servers, parameters.unreliable, parameters.max_log, seed)?;
+    let mut stage =
+        Stage::new(parameters.servers, parameters.unreliable, parameters.max_log, seed)?;
     let mut appends = 0;
     for round in 0..length.rounds {
         let stop = Stop::default();
         let mut clients = Vec::new();
         for number in 0..parameters.clients {
             let random = Rng::with_seed(seed ^ (round << 32) ^ number as u64);
-            let client = Client { caller: stage.client(number), number, all: parameters.clients, random, stop: stop.clone(), written: 0 };
+            let client = Client {
+                caller: stage.client(number),
+                number,
+                all: parameters.clients,
+                random,
+                stop: stop.clone(),
+                written: 0,
+            };
             let random_keys = parameters.random_keys;
             let work = move || if random_keys { client.any_key() } else { client.own_key() };
             clients.push(stage.spawn(["c1", "c2"][number % 2], work)?);
@@ -30,13 +39,19 @@ pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<
             let value = read(&mut independent, &client.to_string())?;
             appends += written;
             if !parameters.random_keys && value != tokens(client, *written) {
-                return Err(broken(format!("client {client} has appended {written} tokens, and its key holds {value:?}")));
+                return Err(broken(format!(
+                    "client {client} has appended {written} tokens, and its key holds {value:?}"
+                )));
             }
         }
     }
     stage.converge()?;
     let calls = stage.judge()?;
-    Ok(format!("{} rounds, {calls} calls, {appends} appends, longest log {} bytes", length.rounds, stage.longest_log()))
+    Ok(format!(
+        "{} rounds, {calls} calls, {appends} appends, longest log {} bytes",
+        length.rounds,
+        stage.longest_log()
+    ))
 }
 
 /// K-A5: five clients append ten tokens each to one key, on a network that loses and delays.
@@ -51,7 +66,12 @@ pub(crate) fn one_key(seed: u64) -> Result<String, Failure> {
     for number in 0..CLIENTS {
         let mut caller = stage.client(number);
         let work = move || {
-            let mut append = |count| write(&mut caller, Call::Append { key: KEY.into(), value: token(number, count).into_bytes() });
+            let mut append = |count| {
+                write(
+                    &mut caller,
+                    Call::Append { key: KEY.into(), value: token(number, count).into_bytes() },
+                )
+            };
             (0..APPENDS).try_for_each(&mut append)
         };
         clients.push(stage.spawn(["c1", "c2"][number % 2], work)?);
@@ -61,7 +81,9 @@ pub(crate) fn one_key(seed: u64) -> Result<String, Failure> {
     for client in 0..CLIENTS {
         let places: Vec<_> = (0..APPENDS).map(|count| value.find(&token(client, count))).collect();
         if places.contains(&None) || !places.is_sorted() {
-            return Err(broken(format!("the appends of client {client} are not all there in order: {value:?}")));
+            return Err(broken(format!(
+                "the appends of client {client} are not all there in order: {value:?}"
+            )));
         }
     }
     if value.matches('y').count() != CLIENTS * APPENDS {
@@ -102,7 +124,8 @@ struct Client {
 }
 
 impl Client {
-    /// Half appends to its own key, half reads, which must show all its appends so far. Returns the number of appends.
+    /// Half appends to its own key, half reads, which must show all its appends so far. Returns the
+    /// number of appends.
     fn own_key(mut self) -> Result<usize, Failure> {
         let key = self.number.to_string();
         write(&mut self.caller, Call::Put { key: key.clone().into(), value: Vec::new() })?;
@@ -110,16 +133,21 @@ impl Client {
             if self.random.bool() {
                 self.append(&key)?;
             } else {
-                let (value, expected) = (read(&mut self.caller, &key)?, tokens(self.number, self.written));
+                let (value, expected) =
+                    (read(&mut self.caller, &key)?, tokens(self.number, self.written));
                 if value != expected {
-                    return Err(broken(format!("client {} reads {value:?} and has written {expected:?}", self.number)));
+                    return Err(broken(format!(
+                        "client {} reads {value:?} and has written {expected:?}",
+                        self.number
+                    )));
                 }
             }
         }
         Ok(self.written)
     }
 
-    /// 50 % appends, 5 % puts, 45 % reads, of all clients' keys: only the history can be judged. Returns the number of appends.
+    /// 50 % appends, 5 % puts, 45 % reads, of all clients' keys: only the history can be judged.
+    /// Returns the number of appends.
     fn any_key(mut self) -> Result<usize, Failure> {
         while self.goes_on() {
             let key = self.random.usize(..self.all).to_string();
@@ -136,7 +164,8 @@ impl Client {
         Ok(self.written)
     }
 
-    /// A client goes on until the end of the load, and on a slow machine until it has made the minimum of writes.
+    /// A client goes on until the end of the load, and on a slow machine until it has made the
+    /// minimum of writes.
     fn goes_on(&self) -> bool {
         !self.stop.came() || self.written < WRITES_MIN
     }

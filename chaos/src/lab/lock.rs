@@ -1,4 +1,5 @@
-//! M-L: a lock made only of conditional puts: a key that names the holder of the lock, if there is one.
+//! M-L: a lock made only of conditional puts: a key that names the holder of the lock, if there is
+//! one.
 
 use std::time::Duration;
 
@@ -13,13 +14,20 @@ const LOCK: &str = "lock";
 const GUARD: &str = "guard";
 const HOLD: Duration = Duration::from_millis(10);
 
-pub(crate) fn lock(clients: usize, unreliable: bool, load: Duration, seed: u64) -> Result<String, Failure> {
+pub(crate) fn lock(
+    clients: usize,
+    unreliable: bool,
+    load: Duration,
+    seed: u64,
+) -> Result<String, Failure> {
     let mut stage = Stage::new(3, unreliable, NEVER, seed)?;
     let stop = Stop::default();
     let mut works = Vec::new();
     for number in 0..clients {
         let (caller, stop) = (stage.client(number), stop.clone());
-        works.push(stage.spawn(["c1", "c2"][number % 2], move || Holder { caller, number, writes: 0, entries: 0 }.work(&stop))?);
+        works.push(stage.spawn(["c1", "c2"][number % 2], move || {
+            Holder { caller, number, writes: 0, entries: 0 }.work(&stop)
+        })?);
     }
     stage.pass(load)?;
     stop.now();
@@ -28,7 +36,9 @@ pub(crate) fn lock(clients: usize, unreliable: bool, load: Duration, seed: u64) 
     for key in [LOCK, GUARD] {
         let version = independent.get(key)?.map_or(0, |(version, _)| version);
         if version != 2 * entries {
-            return Err(broken(format!("{key} was written {version} times while the lock was taken {entries} times")));
+            return Err(broken(format!(
+                "{key} was written {version} times while the lock was taken {entries} times"
+            )));
         }
     }
     stage.converge()?;
@@ -56,7 +66,8 @@ impl Holder {
         Ok(self.entries)
     }
 
-    /// Clients go on until the end of the load; one of them goes on until it has held the lock, even on a slow machine.
+    /// Clients go on until the end of the load; one of them goes on until it has held the lock,
+    /// even on a slow machine.
     fn goes_on(&self, stop: &Stop) -> bool {
         !stop.came() || (self.number == 0 && self.entries == 0)
     }
@@ -78,25 +89,37 @@ impl Holder {
         Ok(false)
     }
 
-    /// Every value is unique, so that the history shows which client wrote it: `free 3 17`, `held 3 18`.
+    /// Every value is unique, so that the history shows which client wrote it: `free 3 17`,
+    /// `held 3 18`.
     fn value(&mut self, state: &str) -> Vec<u8> {
         self.writes += 1;
         format!("{state} {} {}", self.number, self.writes).into_bytes()
     }
 
-    /// Changes a key that no other client may change at this moment; it must have the expected value.
+    /// Changes a key that no other client may change at this moment; it must have the expected
+    /// value.
     fn write(&mut self, key: &str, expected: &str, enter: bool) -> Result<(), Failure> {
         let seen = self.caller.get(key)?;
-        let text = seen.as_ref().map(|(_, value)| String::from_utf8_lossy(value).into_owned()).unwrap_or_default();
+        let text = seen
+            .as_ref()
+            .map(|(_, value)| String::from_utf8_lossy(value).into_owned())
+            .unwrap_or_default();
         let is_mine = |state: &str| text.starts_with(&format!("{state} {} ", self.number));
-        let fits = if enter { text.is_empty() || text.starts_with("free") } else { is_mine(expected) };
+        let fits =
+            if enter { text.is_empty() || text.starts_with("free") } else { is_mine(expected) };
         if !fits {
-            return Err(broken(format!("client {} holds the lock, and {key} is {text:?}", self.number)));
+            return Err(broken(format!(
+                "client {} holds the lock, and {key} is {text:?}",
+                self.number
+            )));
         }
         let value = self.value(if enter { "inside" } else { "free" });
         match self.caller.put_at(key, seen, value)?.outcome {
             Outcome::Ok(Answer::Flag(true)) => Ok(()),
-            other => Err(broken(format!("client {} holds the lock, but another client changed {key}: {other:?}", self.number))),
+            other => Err(broken(format!(
+                "client {} holds the lock, but another client changed {key}: {other:?}",
+                self.number
+            ))),
         }
     }
 }

@@ -9,8 +9,9 @@ use super::stage::{Caller, Stage, Work, broken};
 use crate::exit::Failure;
 
 const KEY: &str = "1";
-/// How long the minority is watched, as in the labs. The labs' limit of 3 s for the calls after the partition is tested in virtual time: here
-/// it would depend on TCP's retransmissions and on the load of the machine.
+/// How long the minority is watched, as in the labs. The labs' limit of 3 s for the calls after the
+/// partition is tested in virtual time: here it would depend on TCP's retransmissions and on the
+/// load of the machine.
 const SILENT: Duration = Duration::from_secs(1);
 /// The timeout of calls that must not finish before the end of the partition.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,10 +24,14 @@ pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Fail
 
     let leader = stage.leader()?;
     let names = stage.names();
-    let minority: Vec<String> = [leader.clone()].into_iter().chain(names.iter().filter(|name| **name != leader).take(1).cloned()).collect();
+    let minority: Vec<String> = [leader.clone()]
+        .into_iter()
+        .chain(names.iter().filter(|name| **name != leader).take(1).cloned())
+        .collect();
     let majority: Vec<String> = names.into_iter().filter(|name| !minority.contains(name)).collect();
     let cut = stage.inject(&format!("partition {}", minority.join(",")))?;
-    // The clients of host c2 reach only the minority, those of c1 only the majority. One direction is enough to stop TCP.
+    // The clients of host c2 reach only the minority, those of c1 only the majority. One direction
+    // is enough to stop TCP.
     let mut ways = vec![stage.inject(&format!("one-way c2 {}", majority.join(",")))?];
     ways.push(stage.inject(&format!("one-way c1 {}", minority.join(",")))?);
 
@@ -43,13 +48,15 @@ pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Fail
     let seen = on_c1_get(&stage, &mut of_majority)?;
     let put_15: Work<Outcome> = stage.spawn("c2", move || {
         let ended = match conditional {
-            // It expects the version that the key will have after the partition: one more put follows.
+            // It expects the version that the key will have after the partition: one more put
+            // follows.
             true => writer.put_at(KEY, Some((seen + 1, b"16".to_vec())), b"15".to_vec())?,
             false => writer.call(Call::Put { key: KEY.into(), value: b"15".to_vec() })?,
         };
         Ok(ended.outcome)
     })?;
-    let get: Work<Outcome> = stage.spawn("c2", move || Ok(reader.call(Call::Get { key: KEY.into() })?.outcome))?;
+    let get: Work<Outcome> =
+        stage.spawn("c2", move || Ok(reader.call(Call::Get { key: KEY.into() })?.outcome))?;
     stage.pass(SILENT)?;
     if put_15.is_over() || get.is_over() {
         return Err(broken("a call to the minority was answered while it was cut off"));
@@ -77,11 +84,20 @@ pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Fail
     expect(&mut stage.client(4), "15")?;
     stage.converge()?;
     let calls = stage.judge()?;
-    Ok(format!("{calls} calls; the minority's were answered {} ms after the partition", took.as_millis()))
+    Ok(format!(
+        "{calls} calls; the minority's were answered {} ms after the partition",
+        took.as_millis()
+    ))
 }
 
 fn addresses(stage: &Stage, names: &[String]) -> Vec<String> {
-    stage.cluster.nodes().iter().filter(|node| names.contains(&node.name)).map(|node| node.client_addr.clone()).collect()
+    stage
+        .cluster
+        .nodes()
+        .iter()
+        .filter(|node| names.contains(&node.name))
+        .map(|node| node.client_addr.clone())
+        .collect()
 }
 
 /// Runs `work` on host c1 with this client.
@@ -120,5 +136,9 @@ fn put(client: &mut Caller, conditional: bool, value: &str) -> Result<(), Failur
 
 fn expect(client: &mut Caller, expected: &str) -> Result<(), Failure> {
     let found = client.get(KEY)?.map(|(_, value)| value);
-    if found.as_deref() == Some(expected.as_bytes()) { Ok(()) } else { Err(broken(format!("{found:?} was read instead of {expected}"))) }
+    if found.as_deref() == Some(expected.as_bytes()) {
+        Ok(())
+    } else {
+        Err(broken(format!("{found:?} was read instead of {expected}")))
+    }
 }

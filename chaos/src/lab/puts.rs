@@ -19,7 +19,8 @@ struct PutCounts {
 }
 
 pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<String, Failure> {
-    let mut stage = Stage::new(parameters.servers, parameters.unreliable, parameters.max_log, seed)?;
+    let mut stage =
+        Stage::new(parameters.servers, parameters.unreliable, parameters.max_log, seed)?;
     let keys = if parameters.random_keys { KEYS } else { 1 };
     let mut all = PutCounts::default();
     for round in 0..length.rounds {
@@ -27,11 +28,21 @@ pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<
         let mut clients = Vec::new();
         for number in 0..parameters.clients {
             let random = Rng::with_seed(seed ^ (round << 32) ^ number as u64);
-            let client = Client { caller: stage.client(number), name: format!("{round} {number}"), keys, random, stop: stop.clone() };
+            let client = Client {
+                caller: stage.client(number),
+                name: format!("{round} {number}"),
+                keys,
+                random,
+                stop: stop.clone(),
+            };
             clients.push(stage.spawn(["c1", "c2"][number % 2], move || client.fight())?);
         }
         for told in stage.round(parameters, length.load, &stop, clients)? {
-            all = PutCounts { done: all.done + told.done, refused: all.refused + told.refused, maybe: all.maybe + told.maybe };
+            all = PutCounts {
+                done: all.done + told.done,
+                refused: all.refused + told.refused,
+                maybe: all.maybe + told.maybe,
+            };
         }
         let mut independent = stage.client(parameters.clients);
         let mut versions = 0;
@@ -39,7 +50,10 @@ pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<
             versions += independent.get(&name(key))?.map_or(0, |(version, _)| version);
         }
         if versions < all.done || versions > all.done + all.maybe {
-            return Err(broken(format!("{} puts succeeded, {} maybe, and the versions add up to {versions}", all.done, all.maybe)));
+            return Err(broken(format!(
+                "{} puts succeeded, {} maybe, and the versions add up to {versions}",
+                all.done, all.maybe
+            )));
         }
         stage.judge()?;
     }
@@ -47,7 +61,11 @@ pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<
     let calls = stage.judge()?;
     let PutCounts { done, refused, maybe } = all;
     let log = stage.longest_log();
-    Ok(format!("{} rounds, {calls} calls, {done} puts, {refused} refused, {maybe} maybe, longest log {log} bytes", length.rounds))
+    Ok(format!(
+        "{} rounds, {calls} calls, {done} puts, {refused} refused, {maybe} maybe, longest log \
+         {log} bytes",
+        length.rounds
+    ))
 }
 
 fn name(key: usize) -> String {
@@ -78,19 +96,29 @@ impl Client {
                 Outcome::Ok(Answer::Flag(true)) => {
                     told.done += 1;
                     if ended.version != Some(version + 1) {
-                        return Err(broken(format!("a put at version {version} made version {:?}", ended.version)));
+                        return Err(broken(format!(
+                            "a put at version {version} made version {:?}",
+                            ended.version
+                        )));
                     }
                     // A client that reads this version must read this value.
                     if let Some((found, value)) = self.caller.get(&key)?
                         && found == version + 1
                         && value != mine
                     {
-                        return Err(broken(format!("version {found} is {value:?}, and {mine:?} was put as that")));
+                        return Err(broken(format!(
+                            "version {found} is {value:?}, and {mine:?} was put as that"
+                        )));
                     }
                 }
                 Outcome::Ok(Answer::Flag(false)) => told.refused += 1,
                 Outcome::Unknown => told.maybe += 1,
-                other => return Err(broken(format!("client {}: a put did not finish by retrying: {other:?}", self.name))),
+                other => {
+                    return Err(broken(format!(
+                        "client {}: a put did not finish by retrying: {other:?}",
+                        self.name
+                    )));
+                }
             }
         }
         Ok(told)

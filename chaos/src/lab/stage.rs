@@ -1,4 +1,5 @@
-//! A cluster for one case, with the labs' network, clients on their own hosts, and one history of all calls.
+//! A cluster for one case, with the labs' network, clients on their own hosts, and one history of
+//! all calls.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -38,8 +39,14 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    pub(crate) fn new(servers: usize, unreliable: bool, max_log: MaxLog, seed: u64) -> Result<Stage, Failure> {
-        let dir = tempfile::tempdir().map_err(|error| Exit::Io.with_message(format!("no temporary directory: {error}")))?;
+    pub(crate) fn new(
+        servers: usize,
+        unreliable: bool,
+        max_log: MaxLog,
+        seed: u64,
+    ) -> Result<Stage, Failure> {
+        let dir = tempfile::tempdir()
+            .map_err(|error| Exit::Io.with_message(format!("no temporary directory: {error}")))?;
         let start = Instant::now();
         let max_log_bytes = max_log.map_or("-1".to_owned(), |bytes| bytes.to_string());
         let mut cluster = Cluster::start(Options {
@@ -67,7 +74,8 @@ impl Stage {
             _dir: dir,
         };
         if unreliable {
-            // The labs' values, in each direction: up to 26 ms delay, and a tenth of the packets is lost.
+            // The labs' values, in each direction: up to 26 ms delay, and a tenth of the packets is
+            // lost.
             stage.inject("jitter 26ms all")?;
             stage.inject("loss 10% all")?;
         }
@@ -76,7 +84,8 @@ impl Stage {
 
     /// Injects a fault; returns its number.
     pub(crate) fn inject(&mut self, words: &str) -> Result<u64, Failure> {
-        let fault = Fault::parse(&words.split(' ').collect::<Vec<_>>()).map_err(|error| Exit::Internal.with_message(error))?;
+        let fault = Fault::parse(&words.split(' ').collect::<Vec<_>>())
+            .map_err(|error| Exit::Internal.with_message(error))?;
         Ok(self.cluster.inject(&fault, None)?.id)
     }
 
@@ -93,7 +102,8 @@ impl Stage {
         Ok(overview.leader.map(|id| overview.name_of(id)).expect("a healthy cluster has one"))
     }
 
-    /// Lets time pass, and checks the size of the logs meanwhile. The labs check it only when there is no load.
+    /// Lets time pass, and checks the size of the logs meanwhile. The labs check it only when there
+    /// is no load.
     pub(crate) fn pass(&mut self, time: Duration) -> Result<(), Failure> {
         let end = Instant::now() + time;
         while Instant::now() < end {
@@ -110,13 +120,24 @@ impl Stage {
     }
 
     fn sample(&mut self, overview: &Overview) -> Result<(), Failure> {
-        for (row, status) in overview.rows.iter().filter_map(|row| row.status().map(|status| (row, status))) {
+        for (row, status) in
+            overview.rows.iter().filter_map(|row| row.status().map(|status| (row, status)))
+        {
             self.longest_log = self.longest_log.max(status.log_bytes);
             match self.max_log {
                 Some(max) if status.log_bytes > 8 * max => {
-                    return Err(broken(format!("{} has a log of {} bytes, more than 8 x {max}", row.name(), status.log_bytes)));
+                    return Err(broken(format!(
+                        "{} has a log of {} bytes, more than 8 x {max}",
+                        row.name(),
+                        status.log_bytes
+                    )));
                 }
-                None if status.snapshot_bytes > 0 => return Err(broken(format!("{} has a snapshot, but should have none", row.name()))),
+                None if status.snapshot_bytes > 0 => {
+                    return Err(broken(format!(
+                        "{} has a snapshot, but should have none",
+                        row.name()
+                    )));
+                }
                 _ => {}
             }
         }
@@ -130,12 +151,14 @@ impl Stage {
         self.heal(id)
     }
 
-    /// Every 1000 to 1199 ms, puts each server on a random one of two sides. Ends the partition after `time`.
+    /// Every 1000 to 1199 ms, puts each server on a random one of two sides. Ends the partition
+    /// after `time`.
     pub(crate) fn partition_for(&mut self, time: Duration) -> Result<(), Failure> {
         let end = Instant::now() + time;
         let mut cut = None;
         while Instant::now() < end {
-            let side: Vec<String> = self.names().into_iter().filter(|_| self.random.bool()).collect();
+            let side: Vec<String> =
+                self.names().into_iter().filter(|_| self.random.bool()).collect();
             if let Some(id) = cut.take() {
                 self.heal(id)?;
             }
@@ -148,8 +171,9 @@ impl Stage {
         cut.map_or(Ok(()), |id| self.heal(id))
     }
 
-    /// A round of the common drivers. The clients run already. They load the nodes for a while, with partitions if the case has them, and are then
-    /// stopped. Then all nodes are restarted if the case says so; pending calls are retried until they succeed.
+    /// A round of the common drivers. The clients run already. They load the nodes for a while,
+    /// with partitions if the case has them, and are then stopped. Then all nodes are restarted if
+    /// the case says so; pending calls are retried until they succeed.
     pub(crate) fn round<T>(
         &mut self,
         parameters: &Parameters,
@@ -179,7 +203,8 @@ impl Stage {
         for client in clients {
             while !client.is_over() {
                 if Instant::now() >= deadline {
-                    return Err(Exit::Late.with_message(format!("a client has not finished within {FINISH_MAX:?}")));
+                    return Err(Exit::Late
+                        .with_message(format!("a client has not finished within {FINISH_MAX:?}")));
                 }
                 self.pass(Duration::from_millis(20))?;
             }
@@ -190,14 +215,27 @@ impl Stage {
 
     /// A client that tries the nodes in its own random order.
     pub(crate) fn client(&mut self, number: usize) -> Caller {
-        let mut endpoints: Vec<String> = self.cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
+        let mut endpoints: Vec<String> =
+            self.cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
         self.random.shuffle(&mut endpoints);
         self.client_of(number, endpoints, CALL_MAX)
     }
 
     /// The same with only these nodes and its own timeout.
-    pub(crate) fn client_of(&mut self, number: usize, endpoints: Vec<String>, timeout: Duration) -> Caller {
-        Caller { number, endpoints, timeout, start: self.start, ops: Arc::clone(&self.ops), clerk: None }
+    pub(crate) fn client_of(
+        &mut self,
+        number: usize,
+        endpoints: Vec<String>,
+        timeout: Duration,
+    ) -> Caller {
+        Caller {
+            number,
+            endpoints,
+            timeout,
+            start: self.start,
+            ops: Arc::clone(&self.ops),
+            clerk: None,
+        }
     }
 
     /// Runs a client's work on a thread in the namespace of its host (`c1` or `c2`).
@@ -206,11 +244,15 @@ impl Stage {
         host: &str,
         work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
     ) -> Result<Work<T>, Failure> {
-        let cannot = |error: std::io::Error| Exit::Internal.with_message(format!("cannot start a client: {error}"));
+        let cannot = |error: std::io::Error| {
+            Exit::Internal.with_message(format!("cannot start a client: {error}"))
+        };
         let at = self.cluster.network().find(host).expect("a host of this cluster");
         let network = self.cluster.network().hosts()[at].network.try_clone().map_err(cannot)?;
         let thread = std::thread::spawn(move || {
-            network.enter().map_err(|error| Exit::Internal.with_message(format!("cannot enter a client's network: {error}")))?;
+            network.enter().map_err(|error| {
+                Exit::Internal.with_message(format!("cannot enter a client's network: {error}"))
+            })?;
             work()
         });
         Ok(Work(thread))
@@ -251,7 +293,9 @@ impl<T> Work<T> {
     }
 
     pub(crate) fn end(self) -> Result<T, Failure> {
-        self.0.join().unwrap_or_else(|_| Err(Exit::Internal.with_message("a client's thread panicked")))
+        self.0
+            .join()
+            .unwrap_or_else(|_| Err(Exit::Internal.with_message("a client's thread panicked")))
     }
 }
 
@@ -286,22 +330,32 @@ impl Caller {
         self.record(call, |clerk, call| perform(clerk, call, timeout))
     }
 
-    /// Writes if the key has not changed since it was read: compared by version, as in the labs. Values are unique, so the history names the value.
-    pub(crate) fn put_at(&mut self, key: &str, seen: Option<(u64, Vec<u8>)>, value: Vec<u8>) -> Result<Ended, Failure> {
+    /// Writes if the key has not changed since it was read: compared by version, as in the labs.
+    /// Values are unique, so the history names the value.
+    pub(crate) fn put_at(
+        &mut self,
+        key: &str,
+        seen: Option<(u64, Vec<u8>)>,
+        value: Vec<u8>,
+    ) -> Result<Ended, Failure> {
         let timeout = self.timeout;
         let (expect, old) = match seen {
             Some((version, old)) => (Expect::Version(version), Some(old)),
             None => (Expect::Absent, None),
         };
         let request = Request::from(wire::Op::Cas { key: key.as_bytes(), expect, value: &value });
-        self.record(Call::Cas { key: key.into(), expect: old, value }, |clerk, _| perform_ask(clerk, request, timeout))
+        self.record(Call::Cas { key: key.into(), expect: old, value }, |clerk, _| {
+            perform_ask(clerk, request, timeout)
+        })
     }
 
     /// The version and value of a key.
     pub(crate) fn get(&mut self, key: &str) -> Result<Option<(u64, Vec<u8>)>, Failure> {
         let ended = self.call(Call::Get { key: key.into() })?;
         match (ended.outcome, ended.version) {
-            (Outcome::Ok(Answer::Value(value)), Some(version)) => Ok(value.map(|value| (version, value))),
+            (Outcome::Ok(Answer::Value(value)), Some(version)) => {
+                Ok(value.map(|value| (version, value)))
+            }
             (other, _) => Err(broken(format!("a read of {key} did not finish: {other:?}"))),
         }
     }
@@ -314,15 +368,29 @@ impl Caller {
     /// Another client with the same options.
     pub(crate) fn clone_idle(&self) -> Caller {
         let Caller { number, endpoints, timeout, start, ops, clerk: _ } = self;
-        Caller { number: number + 100, endpoints: endpoints.clone(), timeout: *timeout, start: *start, ops: Arc::clone(ops), clerk: None }
+        Caller {
+            number: number + 100,
+            endpoints: endpoints.clone(),
+            timeout: *timeout,
+            start: *start,
+            ops: Arc::clone(ops),
+            clerk: None,
+        }
     }
 
-    fn record(&mut self, call: Call, make: impl FnOnce(&Clerk, &Call) -> Ended) -> Result<Ended, Failure> {
+    fn record(
+        &mut self,
+        call: Call,
+        make: impl FnOnce(&Clerk, &Call) -> Ended,
+    ) -> Result<Ended, Failure> {
         let clerk = match &mut self.clerk {
             Some(clerk) => clerk,
             none => {
                 let options = ClerkOptions { timeout: self.timeout, ..ClerkOptions::default() };
-                none.insert(Clerk::new(self.endpoints.clone(), options).map_err(|error| Exit::Internal.with_message(error))?)
+                none.insert(
+                    Clerk::new(self.endpoints.clone(), options)
+                        .map_err(|error| Exit::Internal.with_message(error))?,
+                )
             }
         };
         let mut op = Op::new(self.number as u64, call, now_ns(self.start));

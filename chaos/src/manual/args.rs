@@ -14,14 +14,16 @@ const WHILE_UP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Commands of this part.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Show what this host supports, and which faults are not possible. Exits 5 if no cluster can be started.
+    /// Show what this host supports, and which faults are not possible. Exits 5 if no cluster can
+    /// be started.
     Doctor(DoctorArgs),
     /// Start a cluster of real nodes, each on its own host, and leave it running.
     ///
-    /// Hosts are network namespaces: the network of this machine is not changed, and nothing is left when the cluster ends, in whatever
-    /// way. Waits until all nodes follow one leader. Nodes that already have data in DIR continue with it.
-    #[command(after_help = "Example:\n  chaos up -n 5\n  \
-        chaos exec -- kvcli put greeting hello\n  chaos inject pause leader --for 5s\n  chaos down")]
+    /// Hosts are network namespaces: the network of this machine is not changed, and nothing is
+    /// left when the cluster ends, in whatever way. Waits until all nodes follow one leader. Nodes
+    /// that already have data in DIR continue with it.
+    #[command(after_help = "Example:\n  chaos up -n 5\n  chaos exec -- kvcli put greeting \
+                            hello\n  chaos inject pause leader --for 5s\n  chaos down")]
     Up(UpArgs),
     /// Run a command on a client's host, with KVCLI_ENDPOINTS set. Exits as the command does.
     Exec(ExecArgs),
@@ -29,8 +31,8 @@ pub(crate) enum Command {
     Shell(ShellArgs),
     /// Inject a fault, which lasts until it is healed.
     ///
-    /// WHO is leader, follower, one, minority, majority, all, n1, or n1,n2. Exits 4 if there is no target at the moment, 5 if this
-    /// host does not support the fault.
+    /// WHO is leader, follower, one, minority, majority, all, n1, or n1,n2. Exits 4 if there is no
+    /// target at the moment, 5 if this host does not support the fault.
     #[command(after_help = inject_help())]
     Inject(InjectArgs),
     /// Undo faults: all of them, or one by its number. Prints what each has done.
@@ -128,7 +130,8 @@ pub(crate) struct InjectArgs {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Inject the fault into nodes of this file, which run on this host and were not started by chaos. See docs/testing/chaos.md.
+    /// Inject the fault into nodes of this file, which run on this host and were not started by
+    /// chaos. See docs/testing/chaos.md.
     #[arg(long, value_name = "FILE")]
     pub(crate) nodes: Option<PathBuf>,
     /// With --nodes: allow chaos to stop processes and to change the firewall of this host.
@@ -176,18 +179,31 @@ pub(crate) enum Internal {
 }
 
 fn count(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|count| (1..=HOSTS_MAX).contains(count)).ok_or_else(|| format!("a number from 1 to {HOSTS_MAX}"))
+    text.parse()
+        .ok()
+        .filter(|count| (1..=HOSTS_MAX).contains(count))
+        .ok_or_else(|| format!("a number from 1 to {HOSTS_MAX}"))
 }
 
-/// Parses a duration in a running cluster. It is bounded, so that adding it to a clock cannot overflow.
+/// Parses a duration in a running cluster. It is bounded, so that adding it to a clock cannot
+/// overflow.
 fn while_up(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    if !time.is_zero() && time <= WHILE_UP_MAX { Ok(time) } else { Err("a time above 0 and up to 365d".to_owned()) }
+    if !time.is_zero() && time <= WHILE_UP_MAX {
+        Ok(time)
+    } else {
+        Err("a time above 0 and up to 365d".to_owned())
+    }
 }
 
 fn inject_help() -> String {
-    let lines: Vec<String> = crate::fault::ALL.iter().map(|(_, usage)| format!("  {usage}")).collect();
-    format!("Faults:\n{}\n\nExamples:\n  chaos inject partition n1,n2\n  chaos inject loss 10% n2 --for 30s", lines.join("\n"))
+    let lines: Vec<String> =
+        crate::fault::ALL.iter().map(|(_, usage)| format!("  {usage}")).collect();
+    format!(
+        "Faults:\n{}\n\nExamples:\n  chaos inject partition n1,n2\n  chaos inject loss 10% n2 \
+         --for 30s",
+        lines.join("\n")
+    )
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! `chaos clean`: removes what a killed `chaos` may have left.
 //!
-//! Namespaces, interfaces, rules and mounts end with the processes in them. So processes are killed first, then files are restored.
+//! Namespaces, interfaces, rules and mounts end with the processes in them. So processes are killed
+//! first, then files are restored.
 
 use std::io::{
     Write as _, {self},
@@ -31,15 +32,24 @@ const END_WAIT: Duration = Duration::from_secs(30);
 pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     let dir = &args.dir.dir;
     let shown = &quote(dir.as_os_str().as_encoded_bytes());
-    let cannot = |what: &'static str| move |error: io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"));
+    let cannot = |what: &'static str| {
+        move |error: io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"))
+    };
     if !dir.is_dir() {
         return Err(Exit::Usage.with_message(format!("{shown}: no such directory")));
     }
     // Every chaos writes its journal first: without one, no file in this directory is ours.
     if !dir.join(journal::FILE).is_file() {
-        return Err(Exit::Usage.with_message(format!("{shown} is not a directory of chaos: it has no {}", journal::FILE)));
+        return Err(Exit::Usage.with_message(format!(
+            "{shown} is not a directory of chaos: it has no {}",
+            journal::FILE
+        )));
     }
-    let is_up = || Exit::Usage.with_message(format!("the cluster in {shown} is up: run `chaos down --dir {shown}`, or add --force"));
+    let is_up = || {
+        Exit::Usage.with_message(format!(
+            "the cluster in {shown} is up: run `chaos down --dir {shown}`, or add --force"
+        ))
+    };
     if args.force {
         kill_supervisor(dir)?;
     } else if answers(dir) {
@@ -77,11 +87,15 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
         match undo {
             Undo::EndMarked(_) => {}
             Undo::MoveBack { to, .. } => writeln!(out, "restored {}", to.display())?,
-            Undo::PutBack { file, .. } => writeln!(out, "restored the content of {}", file.display())?,
-            Undo::GoOn { pid, .. } => writeln!(out, "resumed process {pid}")?,
-            Undo::Start { unit, command, .. } => {
-                writeln!(out, "started {}", unit.as_ref().or(command.as_ref()).map_or("", String::as_str))?
+            Undo::PutBack { file, .. } => {
+                writeln!(out, "restored the content of {}", file.display())?
             }
+            Undo::GoOn { pid, .. } => writeln!(out, "resumed process {pid}")?,
+            Undo::Start { unit, command, .. } => writeln!(
+                out,
+                "started {}",
+                unit.as_ref().or(command.as_ref()).map_or("", String::as_str)
+            )?,
             Undo::DropRule { comment, .. } => writeln!(out, "removed the firewall rule {comment}")?,
         }
         journal.end(*id).map_err(cannot("write the undo journal"))?;
@@ -104,15 +118,22 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Whether this is the name of a runtime file of a cluster: its socket, its process id, those of its nodes.
+/// Whether this is the name of a runtime file of a cluster: its socket, its process id, those of
+/// its nodes.
 fn is_clusters(name: &str) -> bool {
     let node = name.strip_prefix('n').and_then(|rest| rest.strip_suffix(".pid"));
-    name == SOCKET || name == PID || node.is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
+    name == SOCKET
+        || name == PID
+        || node.is_some_and(|number| {
+            !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
+        })
 }
 
 /// Whether a supervisor is running. A killed one may still exist for a moment, but does not answer.
 fn answers(dir: &Path) -> bool {
-    Connection::to(dir).and_then(|mut connection| connection.ask(&Request::Host { name: "chaos".into() })).is_ok()
+    Connection::to(dir)
+        .and_then(|mut connection| connection.ask(&Request::Host { name: "chaos".into() }))
+        .is_ok()
 }
 
 /// Kills the supervisor, if there is one.
@@ -120,12 +141,22 @@ fn kill_supervisor(dir: &Path) -> Result<(), Failure> {
     if lock::take(dir, Duration::ZERO).is_ok_and(|lock| lock.is_some()) {
         return Ok(());
     }
-    let pid = std::fs::read_to_string(dir.join(PID)).ok().and_then(|text| text.trim().parse::<i32>().ok());
-    let pid = pid.ok_or_else(|| Exit::Io.with_message("the cluster is up, but its pid file has no process id"))?;
+    let pid = std::fs::read_to_string(dir.join(PID))
+        .ok()
+        .and_then(|text| text.trim().parse::<i32>().ok());
+    let pid = pid.ok_or_else(|| {
+        Exit::Io.with_message("the cluster is up, but its pid file has no process id")
+    })?;
     // A pid file can be stale, and its process id can belong to another program by now.
-    let cannot = |error: io::Error| Exit::Io.with_message(format!("cannot determine which process uses {}: {error}", dir.display()));
+    let cannot = |error: io::Error| {
+        Exit::Io
+            .with_message(format!("cannot determine which process uses {}: {error}", dir.display()))
+    };
     if !lock::is_held_by(dir, pid).map_err(cannot)? {
-        return Err(Exit::Io.with_message(format!("{} is in use, but not by process {pid} of its pid file", dir.display())));
+        return Err(Exit::Io.with_message(format!(
+            "{} is in use, but not by process {pid} of its pid file",
+            dir.display()
+        )));
     }
     match kill(Pid::from_raw(pid), Signal::SIGKILL) {
         Ok(()) | Err(Errno::ESRCH) => Ok(()),
@@ -138,7 +169,8 @@ fn end_marked(mark: &str, deadline: Instant) -> Result<usize, Failure> {
     let wanted = format!("{MARK}={mark}");
     let mut seen = std::collections::BTreeSet::new();
     loop {
-        let marked = marked(&wanted).map_err(|error| Exit::Io.with_message(format!("cannot read /proc: {error}")))?;
+        let marked = marked(&wanted)
+            .map_err(|error| Exit::Io.with_message(format!("cannot read /proc: {error}")))?;
         if marked.is_empty() {
             return Ok(seen.len());
         }
@@ -149,19 +181,25 @@ fn end_marked(mark: &str, deadline: Instant) -> Result<usize, Failure> {
             seen.insert(pid);
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL); // it may have ended meanwhile
         }
-        // sleeps because nobody tells when a process that is not our child ends, or has started another
+        // sleeps because nobody tells when a process that is not our child ends, or has started
+        // another
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// Processes with this text in their environment. Processes of other users are skipped: we may not read theirs, and none is ours.
+/// Processes with this text in their environment. Processes of other users are skipped: we may not
+/// read theirs, and none is ours.
 fn marked(wanted: &str) -> io::Result<Vec<i32>> {
     let mut marked = Vec::new();
     for entry in std::fs::read_dir("/proc")? {
         let entry = entry?;
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
+        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else {
+            continue;
+        };
         let Ok(environment) = std::fs::read(entry.path().join("environ")) else { continue };
-        if environment.split(|byte| *byte == 0).any(|variable| variable == wanted.as_bytes()) && pid != std::process::id().cast_signed() {
+        if environment.split(|byte| *byte == 0).any(|variable| variable == wanted.as_bytes())
+            && pid != std::process::id().cast_signed()
+        {
             marked.push(pid);
         }
     }
@@ -177,7 +215,17 @@ mod tests {
         for ours in ["control", "pid", "n1.pid", "n12.pid"] {
             assert!(is_clusters(ours), "{ours}");
         }
-        for other in ["sshd.pid", "n.pid", "n1x.pid", "n1.pid.old", "n-1.pid", "control.pid", "pids", "undo.jsonl", "n1"] {
+        for other in [
+            "sshd.pid",
+            "n.pid",
+            "n1x.pid",
+            "n1.pid.old",
+            "n-1.pid",
+            "control.pid",
+            "pids",
+            "undo.jsonl",
+            "n1",
+        ] {
             assert!(!is_clusters(other), "{other}");
         }
     }

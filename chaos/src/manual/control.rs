@@ -1,4 +1,5 @@
-//! The protocol between commands and the supervisor: one JSON line each way, over a socket in the cluster's directory.
+//! The protocol between commands and the supervisor: one JSON line each way, over a socket in the
+//! cluster's directory.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
@@ -45,7 +46,9 @@ impl Reply {
     pub(super) fn of(outcome: Result<Value, Failure>) -> Reply {
         match outcome {
             Ok(value) => Reply::Done(value),
-            Err(failure) => Reply::Failed { code: failure.exit as u8, message: failure.to_string() },
+            Err(failure) => {
+                Reply::Failed { code: failure.exit as u8, message: failure.to_string() }
+            }
         }
     }
 
@@ -71,7 +74,11 @@ impl Connection {
     /// Connects to the supervisor of this directory.
     pub(super) fn to(dir: &Path) -> Result<Connection, Failure> {
         let shown = quote(dir.as_os_str().as_encoded_bytes());
-        let none = || Exit::Usage.with_message(format!("no cluster is up in {shown}: `chaos up --dir {shown}` starts one"));
+        let none = || {
+            Exit::Usage.with_message(format!(
+                "no cluster is up in {shown}: `chaos up --dir {shown}` starts one"
+            ))
+        };
         let directory = File::open(dir).map_err(|_| none())?;
         // The path of a socket may not be longer than 107 bytes, that of a directory may.
         let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
@@ -84,8 +91,11 @@ impl Connection {
 
     /// Sends a request and waits for the reply.
     pub(super) fn ask(&mut self, request: &Request) -> Result<Value, Failure> {
-        let lost = |error: std::io::Error| Exit::Io.with_message(format!("the supervisor does not answer: {error}"));
-        let mut line = serde_json::to_string(request).map_err(|error| Exit::Internal.with_message(error))?;
+        let lost = |error: std::io::Error| {
+            Exit::Io.with_message(format!("the supervisor does not answer: {error}"))
+        };
+        let mut line =
+            serde_json::to_string(request).map_err(|error| Exit::Internal.with_message(error))?;
         line.push('\n');
         self.stream.get_mut().write_all(line.as_bytes()).map_err(lost)?;
         let mut answer = String::new();
@@ -101,7 +111,8 @@ impl Connection {
 
 /// Decodes a reply.
 pub(super) fn parse(line: &str) -> Result<Value, Failure> {
-    let reply: Reply = serde_json::from_str(line).map_err(|_| Exit::Io.with_message("the supervisor has ended; its log is chaos.log"))?;
+    let reply: Reply = serde_json::from_str(line)
+        .map_err(|_| Exit::Io.with_message("the supervisor has ended; its log is chaos.log"))?;
     reply.outcome()
 }
 

@@ -1,4 +1,5 @@
-//! `chaos doctor`: checks what this host supports by trying it. Each test runs in its own process, which takes everything with it when it ends.
+//! `chaos doctor`: checks what this host supports by trying it. Each test runs in its own process,
+//! which takes everything with it when it ends.
 
 use std::io::{
     Write as _, {self},
@@ -35,7 +36,11 @@ const PROBES: [Probe; 9] = [
     Probe { name: "processes", lost: "everything: no cluster can be started", try_it: processes },
     Probe { name: "tun", lost: "delay, jitter, reorder, duplicate, rate", try_it: tun },
     Probe { name: "bridge", lost: "clusters without TUN devices", try_it: bridge },
-    Probe { name: "iptables", lost: "partition, one-way and reset without TUN devices", try_it: iptables },
+    Probe {
+        name: "iptables",
+        lost: "partition, one-way and reset without TUN devices",
+        try_it: iptables,
+    },
     Probe { name: "iptables-statistic", lost: "loss without TUN devices", try_it: statistic },
     Probe { name: "netem", lost: "nothing: packets are delayed with TUN devices", try_it: netem },
     Probe { name: "tbf", lost: "nothing: links are slowed down with TUN devices", try_it: tbf },
@@ -57,7 +62,12 @@ pub(super) fn doctor(args: &DoctorArgs) -> Result<Exit, Failure> {
     let mut out = io::stdout().lock();
     for finding in &findings {
         if args.json {
-            writeln!(out, "{}", serde_json::to_string(finding).map_err(|error| Exit::Internal.with_message(error))?)?;
+            writeln!(
+                out,
+                "{}",
+                serde_json::to_string(finding)
+                    .map_err(|error| Exit::Internal.with_message(error))?
+            )?;
             continue;
         }
         let Finding { name, works, found, lost } = finding;
@@ -65,7 +75,8 @@ pub(super) fn doctor(args: &DoctorArgs) -> Result<Exit, Failure> {
         writeln!(out, "{name:<18}  {:<3}  {found}{lost}", if *works { "yes" } else { "no" })?;
     }
     let has = |name: &str| findings.iter().any(|finding| finding.name == name && finding.works);
-    let can = ["namespaces", "processes", "kvnode"].into_iter().all(has) && (has("tun") || (has("bridge") && has("iptables")));
+    let can = ["namespaces", "processes", "kvnode"].into_iter().all(has)
+        && (has("tun") || (has("bridge") && has("iptables")));
     Ok(if can { Exit::Passed } else { Exit::Unsupported })
 }
 
@@ -80,14 +91,24 @@ pub(crate) fn examine(kvnode: Option<&Path>) -> Vec<Finding> {
         Ok(found) => (true, found),
         Err(why) => (false, why),
     };
-    findings.push(Finding { name: "kvnode", works, found, lost: "everything: no cluster can be started" });
+    findings.push(Finding {
+        name: "kvnode",
+        works,
+        found,
+        lost: "everything: no cluster can be started",
+    });
     findings
 }
 
 fn program(kvnode: Option<&Path>) -> Result<String, String> {
-    let path = kvnode.map_or_else(|| programs::ours("kvnode"), programs::absolute).map_err(|failure| failure.to_string())?;
-    let version =
-        Command::new(&path).arg("--version").stdin(Stdio::null()).output().map_err(|error| format!("{}: {error}", path.display()))?;
+    let path = kvnode
+        .map_or_else(|| programs::ours("kvnode"), programs::absolute)
+        .map_err(|failure| failure.to_string())?;
+    let version = Command::new(&path)
+        .arg("--version")
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| format!("{}: {error}", path.display()))?;
     if !version.status.success() {
         return Err(format!("{} does not run: {}", path.display(), version.status));
     }
@@ -100,7 +121,13 @@ fn in_a_process(name: &str) -> (bool, String) {
     match command.output() {
         Ok(output) => {
             let said = if output.status.success() { output.stdout } else { output.stderr };
-            (output.status.success(), String::from_utf8_lossy(&said).trim().trim_start_matches("chaos: ").replace('\n', "; "))
+            (
+                output.status.success(),
+                String::from_utf8_lossy(&said)
+                    .trim()
+                    .trim_start_matches("chaos: ")
+                    .replace('\n', "; "),
+            )
         }
         Err(error) => (false, error.to_string()),
     }
@@ -108,7 +135,10 @@ fn in_a_process(name: &str) -> (bool, String) {
 
 /// Runs one test, in its own process.
 pub(super) fn probe(name: &str) -> Result<Exit, Failure> {
-    let probe = PROBES.iter().find(|probe| probe.name == name).ok_or_else(|| Exit::Usage.with_message(format!("no probe {name}")))?;
+    let probe = PROBES
+        .iter()
+        .find(|probe| probe.name == name)
+        .ok_or_else(|| Exit::Usage.with_message(format!("no probe {name}")))?;
     let found = (probe.try_it)().map_err(|why| Exit::Unsupported.with_message(why))?;
     writeln!(io::stdout(), "{found}")?;
     Ok(Exit::Passed)
@@ -160,7 +190,10 @@ fn firewall(rule: &str) -> Result<(), String> {
 }
 
 fn iptables() -> Result<String, String> {
-    firewall("-A INPUT -s 10.117.0.1 -j DROP\n-A INPUT -s 10.117.0.1 -p tcp -j REJECT --reject-with tcp-reset")?;
+    firewall(
+        "-A INPUT -s 10.117.0.1 -j DROP\n-A INPUT -s 10.117.0.1 -p tcp -j REJECT --reject-with \
+         tcp-reset",
+    )?;
     Ok("DROP, and REJECT with a reset".to_owned())
 }
 
@@ -171,19 +204,28 @@ fn statistic() -> Result<String, String> {
 
 fn netem() -> Result<String, String> {
     enter()?;
-    programs::run("tc", ["qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"], "").map_err(text)?;
+    programs::run("tc", ["qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"], "")
+        .map_err(text)?;
     Ok("the kernel could delay packets; not used".to_owned())
 }
 
 fn tbf() -> Result<String, String> {
     enter()?;
-    programs::run("tc", ["qdisc", "add", "dev", "lo", "root", "tbf", "rate", "1mbit", "burst", "10kb", "latency", "50ms"], "")
-        .map_err(text)?;
+    programs::run(
+        "tc",
+        [
+            "qdisc", "add", "dev", "lo", "root", "tbf", "rate", "1mbit", "burst", "10kb",
+            "latency", "50ms",
+        ],
+        "",
+    )
+    .map_err(text)?;
     Ok("the kernel could slow links down; not used".to_owned())
 }
 
 fn tmpfs() -> Result<String, String> {
     enter()?;
-    mount(Some("chaos"), "/tmp", Some("tmpfs"), MsFlags::empty(), Some("size=64k")).map_err(text)?;
+    mount(Some("chaos"), "/tmp", Some("tmpfs"), MsFlags::empty(), Some("size=64k"))
+        .map_err(text)?;
     Ok("small disks in memory, in a new mount namespace".to_owned())
 }

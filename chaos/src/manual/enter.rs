@@ -1,4 +1,5 @@
-//! `chaos exec` and `chaos shell`: a command on a host of the cluster. It ends with the cluster, if not before.
+//! `chaos exec` and `chaos shell`: a command on a host of the cluster. It ends with the cluster, if
+//! not before.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -31,17 +32,26 @@ fn run(dir: &Path, host: &str, command: &[OsString]) -> Result<Exit, Failure> {
     join(&way)?;
     // Another mount namespace begins at its root.
     if let Some(here) = here {
-        let _ = std::env::set_current_dir(here); // where we were may have been removed; then the root will do
+        // where we were may have been removed; then the root will do
+        let _ = std::env::set_current_dir(here);
     }
-    let (program, arguments) = command.split_first().ok_or_else(|| Exit::Usage.with_message("no command"))?;
+    let (program, arguments) =
+        command.split_first().ok_or_else(|| Exit::Usage.with_message("no command"))?;
     let mut child = Command::new(program);
-    child.args(arguments).env("KVCLI_ENDPOINTS", field("endpoints")).env("CHAOS_HOST", host).env(MARK, field("mark"));
-    let status = child.status().map_err(|error| Exit::Usage.with_message(format!("{}: {error}", OsStr::display(program))))?;
+    child
+        .args(arguments)
+        .env("KVCLI_ENDPOINTS", field("endpoints"))
+        .env("CHAOS_HOST", host)
+        .env(MARK, field("mark"));
+    let status = child.status().map_err(|error| {
+        Exit::Usage.with_message(format!("{}: {error}", OsStr::display(program)))
+    })?;
     // As a shell would say it.
     std::process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
 }
 
-/// Moves this process, which has one thread, to where the host is. Its children will be in the cluster's pid namespace.
+/// Moves this process, which has one thread, to where the host is. Its children will be in the
+/// cluster's pid namespace.
 fn join(way: &Value) -> Result<(), Failure> {
     // All are opened first: in another user namespace we might not be allowed to any more.
     let kinds = [
@@ -50,13 +60,17 @@ fn join(way: &Value) -> Result<(), Failure> {
         ("network", CloneFlags::CLONE_NEWNET),
         ("processes", CloneFlags::CLONE_NEWPID),
     ];
-    let cannot = |error: &dyn std::fmt::Display| Exit::Io.with_message(format!("cannot enter that host: {error}"));
+    let cannot = |error: &dyn std::fmt::Display| {
+        Exit::Io.with_message(format!("cannot enter that host: {error}"))
+    };
     let mut opened = Vec::new();
     for (kind, flag) in kinds {
         let path = way[kind].as_str().unwrap_or_default();
-        let is_ours = kind == "user" && std::fs::read_link(path).ok() == std::fs::read_link("/proc/self/ns/user").ok();
+        let is_ours = kind == "user"
+            && std::fs::read_link(path).ok() == std::fs::read_link("/proc/self/ns/user").ok();
         if !is_ours {
-            opened.push((File::open(path).map_err(|error| cannot(&error))?, flag)); // nobody may enter the user namespace it is in
+            // nobody may enter the user namespace it is in
+            opened.push((File::open(path).map_err(|error| cannot(&error))?, flag));
         }
     }
     opened.iter().try_for_each(|(file, flag)| setns(file, *flag)).map_err(|errno| cannot(&errno))

@@ -16,44 +16,72 @@ pub(super) fn backend(backend: Backend) -> &'static str {
 
 /// Nodes, then faults.
 pub(super) fn status(status: &Value) -> String {
-    let mut rows = vec![["NODE", "PROCESS", "ROLE", "TERM", "APPLIED", "PID", "CLIENTS AT"].map(String::from)];
+    let mut rows =
+        vec![["NODE", "PROCESS", "ROLE", "TERM", "APPLIED", "PID", "CLIENTS AT"].map(String::from)];
     for node in list(&status["nodes"]) {
         let process = match word(&node["ended"]).as_str() {
             "-" => word(&node["process"]),
             ended => format!("ended: {ended}"),
         };
         let [name, role, term, applied, pid, address] =
-            ["name", "role", "term", "applied_index", "pid", "client_addr"].map(|field| word(&node[field]));
+            ["name", "role", "term", "applied_index", "pid", "client_addr"]
+                .map(|field| word(&node[field]));
         rows.push([name, process, role, term, applied, pid, address]);
     }
     let mut text = text::table(&rows);
     let _ = writeln!(text, "{}", word(&status["headline"]));
     for fault in list(&status["faults"]) {
-        let ends = fault["ends_in_ms"].as_u64().map_or_else(String::new, |ms| format!(", {} left", seconds(ms)));
+        let ends = fault["ends_in_ms"]
+            .as_u64()
+            .map_or_else(String::new, |ms| format!(", {} left", seconds(ms)));
         let since = seconds(fault["for_ms"].as_u64().unwrap_or(0));
         let so_far = effect(&fault["effect"]).unwrap_or("nothing yet".into());
-        let _ = writeln!(text, "fault {}: {} ({}) for {since}{ends}: {so_far}", word(&fault["id"]), word(&fault["fault"]), names(fault));
+        let _ = writeln!(
+            text,
+            "fault {}: {} ({}) for {since}{ends}: {so_far}",
+            word(&fault["id"]),
+            word(&fault["fault"]),
+            names(fault)
+        );
     }
     text
 }
 
 /// A fault that has begun, and may be over.
 pub(super) fn injected(fault: &Value) -> String {
-    let over = if fault["over"].is_object() { format!(", done: {}", whole_effect(&fault["over"])) } else { String::new() };
+    let over = if fault["over"].is_object() {
+        format!(", done: {}", whole_effect(&fault["over"]))
+    } else {
+        String::new()
+    };
     format!("fault {}: {} ({}){over}", word(&fault["id"]), word(&fault["fault"]), names(fault))
 }
 
 /// A fault that is over.
 pub(super) fn healed(fault: &Value) -> String {
-    format!("healed {}: {} ({}): {}", word(&fault["id"]), word(&fault["fault"]), names(fault), whole_effect(&fault["effect"]))
+    format!(
+        "healed {}: {} ({}): {}",
+        word(&fault["id"]),
+        word(&fault["fault"]),
+        names(fault),
+        whole_effect(&fault["effect"])
+    )
 }
 
 /// A fault on nodes of this very host: in force, healed, or over by itself.
 pub(super) fn here(line: &Value) -> String {
-    let whom = if list(&line["targets"]).is_empty() { String::new() } else { format!(" ({})", names(line)) };
+    let whom = if list(&line["targets"]).is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", names(line))
+    };
     match (&line["effect"], &line["over"]) {
-        (Value::Null, Value::Null) => format!("in force: {}{whom}; `chaos heal` undoes it", word(&line["fault"])),
-        (Value::Null, done) => format!("done: {}{whom}: {}", word(&line["fault"]), whole_effect(done)),
+        (Value::Null, Value::Null) => {
+            format!("in force: {}{whom}; `chaos heal` undoes it", word(&line["fault"]))
+        }
+        (Value::Null, done) => {
+            format!("done: {}{whom}: {}", word(&line["fault"]), whole_effect(done))
+        }
         (done, _) => format!("healed: {}{whom}: {}", word(&line["fault"]), whole_effect(done)),
     }
 }
@@ -64,7 +92,12 @@ fn whole_effect(done: &Value) -> String {
 
 /// `None`: there is none.
 fn effect(effect: &Value) -> Option<String> {
-    let figures: Vec<String> = effect.as_object().into_iter().flatten().map(|(name, figure)| format!("{name} {figure}")).collect();
+    let figures: Vec<String> = effect
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, figure)| format!("{name} {figure}"))
+        .collect();
     (!figures.is_empty()).then(|| figures.join(", "))
 }
 
@@ -101,19 +134,32 @@ mod tests {
             "nodes": [
                 {"name": "n1", "process": "running", "role": "leader", "term": 3, "applied_index": 12, "pid": 7,
                  "client_addr": "10.117.0.1:7117"},
-                {"name": "n2", "process": "ended", "ended": "exit code 65", "client_addr": "10.117.0.2:7117"},
+                {
+                    "name": "n2",
+                    "process": "ended",
+                    "ended": "exit code 65",
+                    "client_addr": "10.117.0.2:7117"
+                },
             ],
             "headline": "degraded: 1/2 voters",
             "faults": [
-                {"id": 4, "fault": "pause leader", "targets": ["n1"], "for_ms": 1234, "ends_in_ms": 500, "effect": {"stopped_ms": 1230}},
+                {
+                    "id": 4,
+                    "fault": "pause leader",
+                    "targets": ["n1"],
+                    "for_ms": 1234,
+                    "ends_in_ms": 500,
+                    "effect": {"stopped_ms": 1230}
+                },
                 {"id": 5, "fault": "loss 1% n2", "targets": ["n2"], "for_ms": 200, "effect": {}},
             ],
         }));
-        let expected = "NODE  PROCESS              ROLE    TERM  APPLIED  PID  CLIENTS AT\n\
-            n1    running              leader  3     12       7    10.117.0.1:7117\n\
-            n2    ended: exit code 65  -       -     -        -    10.117.0.2:7117\n\
-            degraded: 1/2 voters\nfault 4: pause leader (n1) for 1.2 s, 0.5 s left: stopped_ms 1230\n\
-            fault 5: loss 1% n2 (n2) for 0.2 s: nothing yet\n";
+        let expected = "NODE  PROCESS              ROLE    TERM  APPLIED  PID  CLIENTS AT\nn1    \
+                        running              leader  3     12       7    10.117.0.1:7117\nn2    \
+                        ended: exit code 65  -       -     -        -    \
+                        10.117.0.2:7117\ndegraded: 1/2 voters\nfault 4: pause leader (n1) for 1.2 \
+                        s, 0.5 s left: stopped_ms 1230\nfault 5: loss 1% n2 (n2) for 0.2 s: \
+                        nothing yet\n";
         assert_eq!(shown, expected);
     }
 
@@ -131,9 +177,12 @@ mod tests {
 
     #[test]
     fn a_fault_without_an_effect_is_reported_as_such() {
-        let fault = json!({"id": 1, "fault": "loss 10% all", "targets": ["n1", "n2"], "effect": {}});
+        let fault =
+            json!({"id": 1, "fault": "loss 10% all", "targets": ["n1", "n2"], "effect": {}});
         assert_eq!(healed(&fault), "healed 1: loss 10% all (n1, n2): it had no effect");
-        let fault = json!({"id": 2, "fault": "restart n1", "targets": ["n1"], "over": {"killed": 1, "down_ms": 9}});
+        let fault = json!(
+            {"id": 2, "fault": "restart n1", "targets": ["n1"], "over": {"killed": 1, "down_ms": 9}}
+        );
         assert_eq!(injected(&fault), "fault 2: restart n1 (n1), done: down_ms 9, killed 1");
     }
 }

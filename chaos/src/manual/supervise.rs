@@ -43,7 +43,9 @@ struct Process {
 impl Process {
     fn of(pid: u32) -> Result<Process, Failure> {
         let stat = format!("/proc/{pid}/stat");
-        let begun = begun(&stat).ok_or_else(|| Exit::Usage.with_message(format!("--with {pid}: there is no such process")))?;
+        let begun = begun(&stat).ok_or_else(|| {
+            Exit::Usage.with_message(format!("--with {pid}: there is no such process"))
+        })?;
         Ok(Process { stat, begun })
     }
 
@@ -55,7 +57,8 @@ impl Process {
 /// The start time of a process; `None`: it has ended, even if its parent has not waited for it yet.
 fn begun(stat: &str) -> Option<String> {
     let stat = std::fs::read_to_string(stat).ok()?;
-    // 42 (name) S 1 ...: the name is whatever stands between the first and the last parenthesis; the start is the 22nd field.
+    // 42 (name) S 1 ...: the name is whatever stands between the first and the last parenthesis;
+    // the start is the 22nd field.
     let rest: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
     (rest[0] != "Z").then(|| rest.get(19).map(|field| (*field).to_owned()))?
 }
@@ -82,7 +85,9 @@ pub(super) fn supervise(args: UpArgs) -> Result<Exit, Failure> {
 }
 
 fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
-    let cannot = |what: &'static str| move |error: io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"));
+    let cannot = |what: &'static str| {
+        move |error: io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"))
+    };
     let with = args.with.map(Process::of).transpose()?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
     let mut cluster = Cluster::start(Options {
@@ -133,9 +138,11 @@ impl Supervisor {
     fn serve(&mut self, listener: &UnixListener, dir: &Path) -> Result<Exit, Failure> {
         loop {
             let mut descriptors = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
-            let _ = poll(&mut descriptors, PollTimeout::from(TURN_MS)); // interrupted or not, the next turn is due
+            // interrupted or not, the next turn is due
+            let _ = poll(&mut descriptors, PollTimeout::from(TURN_MS));
             if let Err(failure) = self.cluster.turn() {
-                let _ = writeln!(io::stderr(), "chaos: {failure}"); // and goes on: what is left can still be healed
+                // and goes on: what is left can still be healed
+                let _ = writeln!(io::stderr(), "chaos: {failure}");
             }
             if self.with.as_ref().is_some_and(Process::has_ended) {
                 self.cluster.stop()?;
@@ -161,7 +168,8 @@ impl Supervisor {
         let line = serde_json::to_string(&Reply::of(outcome)).unwrap_or_default();
         let _ = writeln!(&stream, "{line}"); // the client may have disconnected
         if is_over {
-            std::mem::forget(stream); // it is closed when we have ended, and with us everything else
+            // it is closed when we have ended, and with us everything else
+            std::mem::forget(stream);
         }
         is_over
     }
@@ -174,8 +182,12 @@ impl Supervisor {
                 let injected = self.cluster.inject(&fault, lasts_ms.map(Duration::from_millis))?;
                 serde_json::to_value(injected).map_err(internal)
             }
-            Request::Heal { id: Some(id) } => serde_json::to_value([self.cluster.heal(id)?]).map_err(internal),
-            Request::Heal { id: None } => serde_json::to_value(self.cluster.heal_all()?).map_err(internal),
+            Request::Heal { id: Some(id) } => {
+                serde_json::to_value([self.cluster.heal(id)?]).map_err(internal)
+            }
+            Request::Heal { id: None } => {
+                serde_json::to_value(self.cluster.heal_all()?).map_err(internal)
+            }
             Request::Status => self.status(),
             Request::Host { name } => self.way_to(&name),
             Request::Down => self.cluster.stop().map(|()| Value::Null),
@@ -191,10 +203,13 @@ impl Supervisor {
             let row = overview.rows.iter().find(|row| row.address == node.client_addr);
             let status = row.and_then(|row| row.status());
             let ended = node.failed().map(describe_exit);
-            let process = if ended.is_some() { "ended".to_owned() } else { node.state().to_string() };
+            let process =
+                if ended.is_some() { "ended".to_owned() } else { node.state().to_string() };
             json!({
-                "name": node.name, "process": process, "ended": ended, "pid": node.pid(), "address": host.address,
-                "client_addr": node.client_addr, "peer_addr": node.peer_addr, "log": node.log_file, "data": node.data_dir,
+                "name": node.name, "process": process, "ended": ended, "pid": node.pid(),
+                    "address": host.address,
+                "client_addr": node.client_addr, "peer_addr": node.peer_addr,
+                    "log": node.log_file, "data": node.data_dir,
                 "role": row.map(|row| row.role()), "term": status.map(|status| status.term.0),
                 "applied_index": status.map(|status| status.applied_index.0),
             })
@@ -203,8 +218,10 @@ impl Supervisor {
         Ok(json!({
             "nodes": nodes, "headline": overview.headline(), "verdict": overview.verdict.name(),
             "leader": overview.leader.map(|id| overview.name_of(id)), "faults": faults,
-            "endpoints": self.cluster.endpoints(), "backend": self.backend, "seed": self.seed, "pid": std::process::id(),
-            "clients": hosts.iter().map(|host| &host.name).filter(|name| name.starts_with('c') && *name != "chaos").collect::<Vec<_>>(),
+            "endpoints": self.cluster.endpoints(), "backend": self.backend, "seed": self.seed,
+                "pid": std::process::id(),
+            "clients": hosts.iter().map(|host| &host.name)
+                .filter(|name| name.starts_with('c') && *name != "chaos").collect::<Vec<_>>(),
         }))
     }
 
@@ -216,8 +233,10 @@ impl Supervisor {
         })?;
         let us = std::process::id();
         Ok(json!({
-            "user": format!("/proc/{us}/ns/user"), "mount": format!("/proc/{us}/ns/mnt"), "network": network.hosts()[found].network.path(),
-            "processes": format!("/proc/{}/ns/pid", self.cluster.holder()), "endpoints": self.cluster.endpoints(),
+            "user": format!("/proc/{us}/ns/user"), "mount": format!("/proc/{us}/ns/mnt"),
+                "network": network.hosts()[found].network.path(),
+            "processes": format!("/proc/{}/ns/pid", self.cluster.holder()),
+                "endpoints": self.cluster.endpoints(),
             "mark": self.cluster.mark(),
         }))
     }

@@ -1,4 +1,5 @@
-//! `chaos up`: starts the supervisor, waits until the nodes are ready, and prints how to reach them.
+//! `chaos up`: starts the supervisor, waits until the nodes are ready, and prints how to reach
+//! them.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::OpenOptions;
@@ -16,12 +17,18 @@ use crate::host::programs;
 pub(super) const LOG: &str = "chaos.log";
 
 pub(super) fn up(args: &UpArgs) -> Result<Exit, Failure> {
-    let cannot = |what: &'static str| move |error: std::io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"));
+    let cannot = |what: &'static str| {
+        move |error: std::io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"))
+    };
     // Before it is made.
     programs::text(&std::path::absolute(&args.dir).map_err(cannot("find the directory"))?)?;
     std::fs::create_dir_all(&args.dir).map_err(cannot("make the directory"))?;
     check_members(&args.dir, args.nodes)?;
-    let log = OpenOptions::new().create(true).append(true).open(args.dir.join(LOG)).map_err(cannot("write chaos.log"))?;
+    let log = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(args.dir.join(LOG))
+        .map_err(cannot("write chaos.log"))?;
     let mut command = Command::new("/proc/self/exe");
     command.arg0("chaos").args(["internal", "supervise"]).args(args.as_words());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
@@ -42,7 +49,9 @@ fn check_members(dir: &Path, nodes: usize) -> Result<(), Failure> {
         return Ok(());
     }
     let shown = dir.display();
-    Err(Exit::Usage.with_message(format!("{shown} has the data of {there} nodes: use -n {there}, or another --dir, or remove it")))
+    Err(Exit::Usage.with_message(format!(
+        "{shown} has the data of {there} nodes: use -n {there}, or another --dir, or remove it"
+    )))
 }
 
 impl UpArgs {

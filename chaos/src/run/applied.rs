@@ -1,12 +1,14 @@
 //! The nodes' traces of applied writes: they give positions to writes of unknown outcome.
 //!
-//! A write that took effect was applied by every node, except those that got it with a snapshot from a peer; and the node that took the snapshot
-//! had applied it. So a write that is in no trace has not taken effect by the end of the run, if the traces are complete. They need not be: a
-//! position is only a hint to the checker, which replays the order and compares it with the clock. No trace can make the checker accept an
-//! impossible history, and a write that is in no trace may still have happened at any time.
+//! A write that took effect was applied by every node, except those that got it with a snapshot
+//! from a peer; and the node that took the snapshot had applied it. So a write that is in no trace
+//! has not taken effect by the end of the run, if the traces are complete. They need not be: a
+//! position is only a hint to the checker, which replays the order and compares it with the clock.
+//! No trace can make the checker accept an impossible history, and a write that is in no trace may
+//! still have happened at any time.
 //!
-//! The traces are also checked themselves. It is a violation if two nodes applied different writes at one index, or if a write ran at two
-//! indexes, whether a client noticed it or not.
+//! The traces are also checked themselves. It is a violation if two nodes applied different writes
+//! at one index, or if a write ran at two indexes, whether a client noticed it or not.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -89,15 +91,20 @@ impl Applied {
         let mut applied = Applied::default();
         let mut log: HashMap<u64, Entry> = HashMap::new();
         for trace in traces {
-            let name = trace.as_ref().file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let name =
+                trace.as_ref().file_name().unwrap_or_default().to_string_lossy().into_owned();
             let mut lines = BufReader::new(File::open(trace)?);
             let mut line = String::new();
             while lines.read_line(&mut line)? > 0 {
                 // The last line of a killed node may be incomplete.
                 if line.ends_with('\n') {
-                    let (index, entry) = parse(&line).map_err(|error| io::Error::other(format!("{name}: {error}: {line}")))?;
+                    let (index, entry) = parse(&line)
+                        .map_err(|error| io::Error::other(format!("{name}: {error}: {line}")))?;
                     if *log.entry(index).or_insert(entry) != entry {
-                        applied.wrong(format!("{name}: {} at index {index}, where another node applied another entry", call(entry.call)));
+                        applied.wrong(format!(
+                            "{name}: {} at index {index}, where another node applied another entry",
+                            call(entry.call)
+                        ));
                     }
                     applied.runs(index, entry, &name);
                 }
@@ -132,7 +139,10 @@ impl Applied {
         }
         let first = *self.ran.entry(entry.call).or_insert(index);
         if first != index {
-            self.wrong(format!("{name}: {} ran twice, at index {first} and at {index}", call(entry.call)));
+            self.wrong(format!(
+                "{name}: {} ran twice, at index {first} and at {index}",
+                call(entry.call)
+            ));
         }
     }
 
@@ -164,7 +174,8 @@ fn call_of(op: &Op) -> Option<CallId> {
 }
 
 fn parse(line: &str) -> Result<(u64, Entry), String> {
-    let Line { index, term, session, seq, outcome } = serde_json::from_str(line).map_err(|error| error.to_string())?;
+    let Line { index, term, session, seq, outcome } =
+        serde_json::from_str(line).map_err(|error| error.to_string())?;
     let session = u128::from_str_radix(session, 16).map_err(|error| error.to_string())?;
     Ok((index, Entry { term, call: (session, seq), came: outcome }))
 }
@@ -176,7 +187,10 @@ mod tests {
     use super::*;
 
     fn line(index: u64, session: u128, seq: u64, outcome: &str) -> String {
-        format!("{{\"index\":{index},\"term\":2,\"session\":\"{session:032x}\",\"seq\":{seq},\"outcome\":\"{outcome}\"}}\n")
+        format!(
+            "{{\"index\":{index},\"term\":2,\"session\":\"{session:032x}\",\"seq\":{seq},\"\
+             outcome\":\"{outcome}\"}}\n"
+        )
     }
 
     fn put(session: u128, seq: u64) -> Op {
@@ -186,7 +200,10 @@ mod tests {
 
     fn read(traces: &[&str]) -> Applied {
         let dir = tempfile::tempdir().expect("a directory");
-        let files: Vec<_> = (1..).zip(traces).map(|(node, text)| (dir.path().join(format!("n{node}")), text)).collect();
+        let files: Vec<_> = (1..)
+            .zip(traces)
+            .map(|(node, text)| (dir.path().join(format!("n{node}")), text))
+            .collect();
         files.iter().for_each(|(path, text)| std::fs::write(path, text).expect("a file"));
         Applied::read(&files.iter().map(|(path, _)| path).collect::<Vec<_>>()).expect("good traces")
     }
@@ -196,19 +213,30 @@ mod tests {
         let answered = put(7, 4).ok(20, Answer::Done).at(3);
         let mut ops = [put(7, 1), put(7, 2), put(7, 3), put(8, 1), answered.clone(), put(9, 1)];
         let n1 = line(3, 7, 4, "done") + &line(5, 7, 1, "done") + &line(6, 7, 2, "expired");
-        let n2 = line(5, 7, 1, "done") + &line(8, 7, 1, "repeated") + &line(9, 8, 1, "not_swapped") + &line(10, 9, 1, "done")[..40];
+        let n2 = line(5, 7, 1, "done")
+            + &line(8, 7, 1, "repeated")
+            + &line(9, 8, 1, "not_swapped")
+            + &line(10, 9, 1, "done")[..40];
         let applied = read(&[&n1, &n2, ""]);
         assert_eq!(applied.wrong, Vec::<String>::new());
         assert_eq!(applied.place(&mut ops), 2);
-        assert_eq!(ops.clone().map(|op| op.position), [Some(5), None, None, Some(9), Some(3), None]);
+        assert_eq!(
+            ops.clone().map(|op| op.position),
+            [Some(5), None, None, Some(9), Some(3), None]
+        );
         assert_eq!(ops[4], answered);
     }
 
     #[test]
     fn all_writes_of_a_transaction_get_its_position_if_it_was_committed() {
         let mut ops = [put(7, 1), put(7, 1), put(7, 2), put(7, 2), put(7, 3)];
-        let applied = read(&[&(line(5, 7, 1, "committed") + &line(6, 7, 2, "check_failed") + &line(7, 7, 3, "write_failed"))]);
-        assert_eq!((applied.place(&mut ops), ops.map(|op| op.position)), (2, [Some(5), Some(5), None, None, None]));
+        let applied = read(&[&(line(5, 7, 1, "committed")
+            + &line(6, 7, 2, "check_failed")
+            + &line(7, 7, 3, "write_failed"))]);
+        assert_eq!(
+            (applied.place(&mut ops), ops.map(|op| op.position)),
+            (2, [Some(5), Some(5), None, None, None])
+        );
     }
 
     #[test]
@@ -219,7 +247,11 @@ mod tests {
         assert_eq!(wrong(&line(6, 7, 3, "done")).len(), 1, "another write");
         assert_eq!(wrong(&line(6, 7, 2, "repeated")).len(), 1, "it did not run there");
         assert_eq!(wrong(&line(6, 7, 2, "deleted")).len(), 1, "another state");
-        assert_eq!(wrong(&line(6, 7, 2, "done").replace("\"term\":2", "\"term\":3")).len(), 1, "another term");
+        assert_eq!(
+            wrong(&line(6, 7, 2, "done").replace("\"term\":2", "\"term\":3")).len(),
+            1,
+            "another term"
+        );
         assert_eq!(wrong(&line(7, 7, 2, "done")).len(), 1, "it ran twice");
         assert_eq!(wrong(&line(7, 7, 2, "repeated")), Vec::<String>::new());
     }

@@ -16,7 +16,8 @@ pub(crate) struct RunArgs {
     /// How long faults happen [default: 60s]
     #[arg(long)]
     pub(crate) time: Option<humantime::Duration>,
-    /// Kinds of faults to draw from, or `all` [default: kill,restart,crash-loop,pause,partition,one-way,loss,reset]
+    /// Kinds of faults to draw from, or `all` [default:
+    /// kill,restart,crash-loop,pause,partition,one-way,loss,reset]
     #[arg(long, value_delimiter = ',')]
     pub(crate) faults: Option<Vec<String>>,
     /// The operations of the clients [default: mixed]
@@ -37,7 +38,8 @@ pub(crate) struct RunArgs {
     /// The kvnode program [default: the one in the directory of chaos, or in PATH]
     #[arg(long)]
     pub(crate) kvnode: Option<PathBuf>,
-    /// Another version of kvnode: each node switches between the two at every restart, and the level is pinned
+    /// Another version of kvnode: each node switches between the two at every restart, and the
+    /// level is pinned
     #[arg(long, value_name = "KVNODE")]
     pub(crate) other_kvnode: Option<PathBuf>,
 }

@@ -32,9 +32,16 @@ impl Artifacts {
     /// Creates `OUT/TIME-seed-N` and makes `OUT/latest` a link to it.
     pub(crate) fn create(out: &Path, seed: u64) -> io::Result<Artifacts> {
         fs::create_dir_all(out)?;
-        let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(':', "");
+        let time =
+            humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(':', "");
         // Two runs with the same seed may begin within a second.
-        let names = (1..).map(|count: u32| if count == 1 { format!("{time}-seed-{seed}") } else { format!("{time}-seed-{seed}-{count}") });
+        let names = (1..).map(|count: u32| {
+            if count == 1 {
+                format!("{time}-seed-{seed}")
+            } else {
+                format!("{time}-seed-{seed}-{count}")
+            }
+        });
         let mut name = String::new();
         for candidate in names {
             match fs::create_dir(out.join(&candidate)) {
@@ -85,7 +92,8 @@ impl Artifacts {
     /// Rewrites the whole history after positions were added.
     pub(crate) fn rewrite(&mut self, ops: &[Op]) -> Result<(), Failure> {
         let (fresh, place) = (self.dir.join(".history.jsonl"), self.dir.join(HISTORY));
-        self.history = BufWriter::new(File::create(&fresh).map_err(|error| cannot_write(&fresh, &error))?);
+        self.history =
+            BufWriter::new(File::create(&fresh).map_err(|error| cannot_write(&fresh, &error))?);
         self.record(ops)?;
         self.flush()?;
         fs::rename(fresh, &place).map_err(|error| cannot_write(&place, &error))
@@ -105,18 +113,24 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_reported() {
-        let history = BufWriter::new(File::options().write(true).open("/dev/full").expect("every Linux has it"));
+        let history = BufWriter::new(
+            File::options().write(true).open("/dev/full").expect("every Linux has it"),
+        );
         let mut artifacts = Artifacts { dir: "runs/x".into(), history };
         let ops = vec![Op::new(1, Call::Get { key: b"k".into() }, 0); 1000];
         let failure = artifacts.record(&ops).expect_err("it takes nothing");
-        assert!(failure.to_string().starts_with("cannot write to runs/x/history.jsonl: "), "{failure}");
+        assert!(
+            failure.to_string().starts_with("cannot write to runs/x/history.jsonl: "),
+            "{failure}"
+        );
     }
 
     #[test]
     fn latest_points_to_the_last_run_and_no_run_is_overwritten() {
         let out = tempfile::tempdir().expect("a temporary directory");
         let out = out.path().join("runs");
-        let runs: Vec<Artifacts> = (0..3).map(|_| Artifacts::create(&out, 7).expect("a directory")).collect();
+        let runs: Vec<Artifacts> =
+            (0..3).map(|_| Artifacts::create(&out, 7).expect("a directory")).collect();
         assert_eq!(out.join("latest").canonicalize().expect("a link"), runs[2].dir());
         assert!(runs[0].dir() != runs[1].dir() && runs[1].dir() != runs[2].dir());
     }

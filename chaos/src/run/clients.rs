@@ -1,4 +1,5 @@
-//! The clients of a run. Each has its own thread and a real Clerk. They share one clock, and their calls go into one history.
+//! The clients of a run. Each has its own thread and a real Clerk. They share one clock, and their
+//! calls go into one history.
 
 mod cached; // clients that read from memory
 mod locks; // clients that take locks
@@ -85,7 +86,8 @@ impl Clients {
         Ok(Clients { threads, stop, settled, ops, events })
     }
 
-    /// The calls that have ended since the last call of this function. Waits for at most `wait` if there is none. `Err`: a local error of a client.
+    /// The calls that have ended since the last call of this function. Waits for at most `wait` if
+    /// there is none. `Err`: a local error of a client.
     pub(crate) fn take(&self, wait: Duration) -> Result<Vec<Op>, String> {
         let mut ops = Vec::new();
         if let Ok(first) = self.ops.recv_timeout(wait) {
@@ -97,8 +99,8 @@ impl Clients {
         Ok(ops)
     }
 
-    /// Waits until every client has finished its call and its unsettled writes. Returns these calls, the number of all settled writes, and all
-    /// events.
+    /// Waits until every client has finished its call and its unsettled writes. Returns these
+    /// calls, the number of all settled writes, and all events.
     pub(crate) fn stop(self) -> Result<(Vec<Op>, u64, Vec<Event>), String> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
@@ -136,20 +138,30 @@ struct Unsettled {
 
 /// The address of a node that answers soon, and says that it leads.
 fn leader_among(endpoints: &[String]) -> Option<String> {
-    let mut driver = clerk::Driver::new(endpoints, Options { timeout: Duration::from_millis(100), ..Options::default() }).ok()?;
-    endpoints.iter().find(|address| driver.status(address).is_ok_and(|status| status.leader == Some(status.id))).cloned()
+    let mut driver = clerk::Driver::new(
+        endpoints,
+        Options { timeout: Duration::from_millis(100), ..Options::default() },
+    )
+    .ok()?;
+    endpoints
+        .iter()
+        .find(|address| driver.status(address).is_ok_and(|status| status.leader == Some(status.id)))
+        .cloned()
 }
 
 impl Client {
     fn work(mut self) {
         if let Err(error) = self.try_work() {
-            let _ = self.ops.send(Err(format!("client {}: {error}", self.number))); // an error means that the run is over
+            // an error means that the run is over
+            let _ = self.ops.send(Err(format!("client {}: {error}", self.number)));
         }
     }
 
     fn try_work(&mut self) -> Result<(), String> {
-        (self.options.enter)(self.number).map_err(|error| format!("cannot enter the clients' network namespace: {error}"))?;
-        // With leases and locks every fourth client watches, two use them, and one reads and writes other keys.
+        (self.options.enter)(self.number)
+            .map_err(|error| format!("cannot enter the clients' network namespace: {error}"))?;
+        // With leases and locks every fourth client watches, two use them, and one reads and writes
+        // other keys.
         match (self.options.workload, self.number % 4) {
             (Workload::Registry, 1) => return self.watch_services(),
             (Workload::Registry, 2 | 3) => return self.serve(),
@@ -162,21 +174,26 @@ impl Client {
         while self.wait_until_due() {
             self.settle_due()?;
             if !knows_cluster {
-                self.script.forget(); // a new clerk may meet a recovered cluster, in which the same values have other versions
+                // a new clerk may meet a recovered cluster, in which the same values have other
+                // versions
+                self.script.forget();
             }
             let NextCall { call, request } = self.script.next();
             // A stale read may show the state of any earlier moment.
-            let begun = if is_stale(&request) { STALE_SINCE_NS } else { now_ns(self.options.start) };
+            let begun =
+                if is_stale(&request) { STALE_SINCE_NS } else { now_ns(self.options.start) };
             let ended = perform_ask(&clerk, request.clone(), self.options.timeout);
             let needs_new_clerk = ended.outcome == Outcome::Unknown || ended.is_refused;
-            knows_cluster = !needs_new_clerk && (knows_cluster || matches!(ended.outcome, Outcome::Ok(_)));
+            knows_cluster =
+                !needs_new_clerk && (knows_cluster || matches!(ended.outcome, Outcome::Ok(_)));
             self.record(Op::new(self.name().as_str(), call, begun), request, ended)?;
             if needs_new_clerk {
                 self.incarnation += 1;
                 clerk = self.clerk()?;
             }
         }
-        // All faults are healed, so the remaining writes can be settled now. After one without an answer the others are not tried.
+        // All faults are healed, so the remaining writes can be settled now. After one without an
+        // answer the others are not tried.
         let mut is_answered = true;
         for unsettled in std::mem::take(&mut self.unsettled) {
             if is_answered {
@@ -191,8 +208,10 @@ impl Client {
     /// Waits until the next call is due. Returns false if the run is over.
     fn wait_until_due(&mut self) -> bool {
         if let Some(rate) = self.options.rate {
-            // Calls are due at fixed times: a slow call delays the next ones, but does not lower the rate.
-            let pace = Duration::from_secs(1) * u32::try_from(self.options.clients).unwrap_or(1) / rate.max(1);
+            // Calls are due at fixed times: a slow call delays the next ones, but does not lower
+            // the rate.
+            let pace = Duration::from_secs(1) * u32::try_from(self.options.clients).unwrap_or(1)
+                / rate.max(1);
             let due = self.due.unwrap_or_else(|| Instant::now() + pace.mul_f64(self.rng.f64()));
             self.pause_until(due);
             self.due = Some((due + pace).max(Instant::now() - Duration::from_secs(1)));
@@ -200,11 +219,16 @@ impl Client {
         !self.is_over()
     }
 
-    /// A clerk with a new identity: a new session, and another order of the nodes. Every fourth client cannot reach the present leader.
+    /// A clerk with a new identity: a new session, and another order of the nodes. Every fourth
+    /// client cannot reach the present leader.
     fn clerk(&mut self) -> Result<Clerk, String> {
         let mut endpoints = self.options.endpoints.clone();
         self.rng.shuffle(&mut endpoints);
-        let excluded = Vec::from_iter((self.number % 4 == 3 && endpoints.len() >= 3).then(|| leader_among(&endpoints)).flatten());
+        let excluded = Vec::from_iter(
+            (self.number % 4 == 3 && endpoints.len() >= 3)
+                .then(|| leader_among(&endpoints))
+                .flatten(),
+        );
         let options = Options { timeout: self.options.timeout, excluded, ..Options::default() };
         Clerk::new(endpoints, options).map_err(|error: ClerkError| error.to_string())
     }
@@ -215,7 +239,11 @@ impl Client {
         }
         ended.close(&mut op, now_ns(self.options.start));
         if let Outcome::Ok(answer) = &op.outcome {
-            self.script.learn(&op.call, answer, op.version.as_ref().map_or(&ended.versions, std::slice::from_ref));
+            self.script.learn(
+                &op.call,
+                answer,
+                op.version.as_ref().map_or(&ended.versions, std::slice::from_ref),
+            );
         }
         match ended.token {
             Some(token) if self.options.workload.settles(&mut self.rng) && !op.call.is_read() => {
@@ -237,13 +265,18 @@ impl Client {
     }
 
     fn settle_due(&mut self) -> Result<(), String> {
-        let Some(place) = self.unsettled.iter().position(|unsettled| unsettled.due <= Instant::now()) else { return Ok(()) };
+        let Some(place) =
+            self.unsettled.iter().position(|unsettled| unsettled.due <= Instant::now())
+        else {
+            return Ok(());
+        };
         let unsettled = self.unsettled.swap_remove(place);
         let tries = unsettled.tries + 1;
         self.settle(unsettled, tries).map(drop)
     }
 
-    /// Another clerk, at another node, settles a write of unknown outcome. `tries`: the attempts so far. Returns whether there was an answer.
+    /// Another clerk, at another node, settles a write of unknown outcome. `tries`: the attempts so
+    /// far. Returns whether there was an answer.
     fn settle(&mut self, unsettled: Unsettled, tries: usize) -> Result<bool, String> {
         let Unsettled { mut op, request, token, .. } = unsettled;
         let ended = settle(&self.clerk()?, token, request.clone(), self.options.timeout);
@@ -268,8 +301,19 @@ impl Client {
     }
 
     /// `call_ns`: when the call began; `None` if the answer may be older.
-    fn tell(&self, call_ns: Option<u64>, position: Option<u64>, what: EventKind) -> Result<(), String> {
-        let event = Event { client: self.number, call_ns, return_ns: now_ns(self.options.start), position, what };
+    fn tell(
+        &self,
+        call_ns: Option<u64>,
+        position: Option<u64>,
+        what: EventKind,
+    ) -> Result<(), String> {
+        let event = Event {
+            client: self.number,
+            call_ns,
+            return_ns: now_ns(self.options.start),
+            position,
+            what,
+        };
         self.events.send(event).map_err(|_| "the run has ended".into())
     }
 
@@ -289,7 +333,9 @@ impl Client {
     fn pause_until(&self, end: Instant) {
         while !self.is_over() && Instant::now() < end {
             // sleeps because a client is idle between two calls; in pieces, to be stopped meanwhile
-            std::thread::sleep(end.saturating_duration_since(Instant::now()).min(Duration::from_millis(100)));
+            std::thread::sleep(
+                end.saturating_duration_since(Instant::now()).min(Duration::from_millis(100)),
+            );
         }
     }
 }

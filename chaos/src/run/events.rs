@@ -1,4 +1,5 @@
-//! What clients did and saw besides the calls of the history: the input of the checkers of `registry` and `locks`.
+//! What clients did and saw besides the calls of the history: the input of the checkers of
+//! `registry` and `locks`.
 
 use std::fmt;
 
@@ -14,7 +15,8 @@ pub(crate) struct Event {
     /// When the call began. `None`: the answer may show an older state.
     pub(crate) call_ns: Option<u64>,
     pub(crate) return_ns: u64,
-    /// The position of the answer. `None`: it had none, or there was no answer, and a write may have happened.
+    /// The position of the answer. `None`: it had none, or there was no answer, and a write may
+    /// have happened.
     pub(crate) position: Option<u64>,
     #[serde(flatten)]
     pub(crate) what: EventKind,
@@ -108,7 +110,13 @@ pub(crate) struct KeyState {
 impl Event {
     /// The keys and changes that the client received.
     pub(crate) fn keys(&self) -> &[KeyState] {
-        if let EventKind::Read { found: keys, .. } | EventKind::Changes { changes: keys, .. } = &self.what { keys } else { &[] }
+        if let EventKind::Read { found: keys, .. } | EventKind::Changes { changes: keys, .. } =
+            &self.what
+        {
+            keys
+        } else {
+            &[]
+        }
     }
 }
 
@@ -146,7 +154,8 @@ impl fmt::Display for Event {
     }
 }
 
-/// Shows when an entry of the log was applied: at the latest when any client received its position or a higher one.
+/// Shows when an entry of the log was applied: at the latest when any client received its position
+/// or a higher one.
 pub(crate) struct Known<'e> {
     /// The events with a position, in its order, each with the earliest of them from there on.
     events: Vec<(u64, &'e Event)>,
@@ -154,7 +163,8 @@ pub(crate) struct Known<'e> {
 
 impl<'e> Known<'e> {
     pub(crate) fn new(events: &'e [Event]) -> Known<'e> {
-        let mut events: Vec<(u64, &Event)> = events.iter().filter_map(|event| Some((event.position?, event))).collect();
+        let mut events: Vec<(u64, &Event)> =
+            events.iter().filter_map(|event| Some((event.position?, event))).collect();
         events.sort_by_key(|(position, _)| *position);
         for at in (1..events.len()).rev() {
             if events[at].1.return_ns < events[at - 1].1.return_ns {
@@ -172,9 +182,11 @@ impl<'e> Known<'e> {
 
 /// A call must not be answered with an older position than one that any client knew when it began.
 pub(crate) fn against_the_clock(events: &[Event]) -> Option<String> {
-    let mut by_return: Vec<&Event> = events.iter().filter(|event| event.position.is_some()).collect();
+    let mut by_return: Vec<&Event> =
+        events.iter().filter(|event| event.position.is_some()).collect();
     by_return.sort_by_key(|event| event.return_ns);
-    let mut by_call: Vec<&Event> = by_return.iter().copied().filter(|event| event.call_ns.is_some()).collect();
+    let mut by_call: Vec<&Event> =
+        by_return.iter().copied().filter(|event| event.call_ns.is_some()).collect();
     by_call.sort_by_key(|event| event.call_ns);
     let (mut returned, mut newest) = (by_return.into_iter().peekable(), None::<&Event>);
     by_call.into_iter().find_map(|event| {
@@ -188,7 +200,19 @@ pub(crate) fn against_the_clock(events: &[Event]) -> Option<String> {
 
 /// An event of a hand-written run.
 #[cfg(test)]
-pub(crate) fn event(client: usize, call_ms: Option<u64>, return_ms: u64, position: u64, what: EventKind) -> Event {
+pub(crate) fn event(
+    client: usize,
+    call_ms: Option<u64>,
+    return_ms: u64,
+    position: u64,
+    what: EventKind,
+) -> Event {
     let ns = |ms: u64| ms * 1_000_000;
-    Event { client, call_ns: call_ms.map(ns), return_ns: ns(return_ms), position: Some(position), what }
+    Event {
+        client,
+        call_ns: call_ms.map(ns),
+        return_ns: ns(return_ms),
+        position: Some(position),
+        what,
+    }
 }

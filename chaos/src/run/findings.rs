@@ -13,7 +13,8 @@ impl Findings {
         self.0.extend(why.into_iter().map(|why| (Exit::Violation, why)));
     }
 
-    /// Records a missed deadline, so that the run goes on: the history may show something worse. Other errors are not the cluster's and are returned.
+    /// Records a missed deadline, so that the run goes on: the history may show something worse.
+    /// Other errors are not the cluster's and are returned.
     pub(crate) fn late<T>(&mut self, outcome: Result<T, Failure>) -> Result<Option<T>, Failure> {
         match outcome {
             Ok(value) => Ok(Some(value)),
@@ -31,7 +32,9 @@ pub(crate) fn bugs(nodes: &[Node]) -> Vec<String> {
     let bug = |node: &Node| {
         let log = std::fs::read(&node.log_file).unwrap_or_default();
         let log = String::from_utf8_lossy(&log).into_owned();
-        log.lines().find(|line| line.contains("this is a bug")).map(|line| format!("{}: {line}", node.name))
+        log.lines()
+            .find(|line| line.contains("this is a bug"))
+            .map(|line| format!("{}: {line}", node.name))
     };
     nodes.iter().filter_map(bug).collect()
 }

@@ -1,5 +1,5 @@
-//! The checks after the last fault: the nodes must converge to the same state, and every key is read once more, through the leader and on every
-//! node.
+//! The checks after the last fault: the nodes must converge to the same state, and every key is
+//! read once more, through the leader and on every node.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -21,21 +21,32 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
     let began = Instant::now();
     let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
     loop {
-        let leases = clerk
-            .leases()
-            .map_err(|error| Exit::Late.with_message(format!("all faults are healed, but leases cannot be listed: {error}")))?;
-        let Some(last) = leases.iter().max_by_key(|status| status.remaining_ms) else { return Ok(()) };
+        let leases = clerk.leases().map_err(|error| {
+            Exit::Late.with_message(format!(
+                "all faults are healed, but leases cannot be listed: {error}"
+            ))
+        })?;
+        let Some(last) = leases.iter().max_by_key(|status| status.remaining_ms) else {
+            return Ok(());
+        };
         if began.elapsed() > limit {
-            return Err(Exit::Late.with_message(format!("lease {} has not ended within {limit:?}, although it is not renewed", last.lease)));
+            return Err(Exit::Late.with_message(format!(
+                "lease {} has not ended within {limit:?}, although it is not renewed",
+                last.lease
+            )));
         }
         // sleeps because a lease ends at its time and not before; it is deleted shortly after
         std::thread::sleep(Duration::from_millis(last.remaining_ms.clamp(10, 1_000)));
     }
 }
 
-/// Makes one more write, and kills all nodes as soon as it is acknowledged: they must still hold every acknowledged write. The final reads check
-/// that.
-pub(crate) fn kill_behind_a_write(cluster: &mut Cluster, endpoints: &[String], start: Instant) -> Result<Op, Failure> {
+/// Makes one more write, and kills all nodes as soon as it is acknowledged: they must still hold
+/// every acknowledged write. The final reads check that.
+pub(crate) fn kill_behind_a_write(
+    cluster: &mut Cluster,
+    endpoints: &[String],
+    start: Instant,
+) -> Result<Op, Failure> {
     let call = Call::Put { key: b"last".into(), value: b"acknowledged".into() };
     let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
     let mut op = Op::new("last", call.clone(), now_ns(start));
@@ -46,7 +57,8 @@ pub(crate) fn kill_behind_a_write(cluster: &mut Cluster, endpoints: &[String], s
     Ok(op)
 }
 
-/// Waits until the nodes have converged. Then reads every key, for the history, and the state of every node.
+/// Waits until the nodes have converged. Then reads every key, for the history, and the state of
+/// every node.
 pub(crate) fn finish(
     cluster: &mut Cluster,
     ops: &[Op],
@@ -65,11 +77,24 @@ pub(crate) fn finish(
     // Nodes that have not converged have different states; that is reported already.
     if have_converged && let Some(truth) = found.late(state("all nodes", endpoints, false))? {
         for (node, address) in cluster.nodes().iter().zip(endpoints) {
-            let Some(state) = found.late(state(&node.name, std::slice::from_ref(address), true))? else { continue };
+            let Some(state) = found.late(state(&node.name, std::slice::from_ref(address), true))?
+            else {
+                continue;
+            };
             if state != truth {
-                let key = truth.iter().zip(&state).find(|(a, b)| a != b).map(|(a, _)| String::from_utf8_lossy(&a.0).into_owned());
-                let place = key.map_or(format!("{} keys instead of {}", state.len(), truth.len()), |key| format!("first at key {key}"));
-                found.wrong([format!("{} has a different state than the leader: {place}", node.name)]);
+                let key = truth
+                    .iter()
+                    .zip(&state)
+                    .find(|(a, b)| a != b)
+                    .map(|(a, _)| String::from_utf8_lossy(&a.0).into_owned());
+                let place = key
+                    .map_or(format!("{} keys instead of {}", state.len(), truth.len()), |key| {
+                        format!("first at key {key}")
+                    });
+                found.wrong([format!(
+                    "{} has a different state than the leader: {place}",
+                    node.name
+                )]);
             }
         }
     }
@@ -77,7 +102,13 @@ pub(crate) fn finish(
 }
 
 /// Reads every key of the history. An error: a key cannot be read.
-fn read_all(ops: &[Op], endpoints: &[String], timeout: Duration, start: Instant, reads: &mut Vec<Op>) -> Result<(), Failure> {
+fn read_all(
+    ops: &[Op],
+    endpoints: &[String],
+    timeout: Duration,
+    start: Instant,
+    reads: &mut Vec<Op>,
+) -> Result<(), Failure> {
     let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
     let keys: BTreeSet<&[u8]> = ops.iter().flat_map(|op| op.call.keys()).collect();
     for key in keys {
@@ -92,7 +123,10 @@ fn read_all(ops: &[Op], endpoints: &[String], timeout: Duration, start: Instant,
         reads.push(op);
         if !is_ok {
             let key = String::from_utf8_lossy(key);
-            return Err(Exit::Late.with_message(format!("all faults are healed, but key {key} cannot be read at {}", endpoints.join(", "))));
+            return Err(Exit::Late.with_message(format!(
+                "all faults are healed, but key {key} cannot be read at {}",
+                endpoints.join(", ")
+            )));
         }
     }
     Ok(())
@@ -103,8 +137,10 @@ type Items = Vec<(Vec<u8>, Vec<u8>)>;
 /// All keys and values of `source`: the cluster, or one node.
 fn state(source: &str, endpoints: &[String], stale: bool) -> Result<Items, Failure> {
     let read = || scan(&clerk(endpoints)?, Range { stale, ..Range::default() });
-    let (_, state) =
-        read().map_err(|error| Exit::Late.with_message(format!("all faults are healed, but a scan of {source} fails: {error}")))?;
+    let (_, state) = read().map_err(|error| {
+        Exit::Late
+            .with_message(format!("all faults are healed, but a scan of {source} fails: {error}"))
+    })?;
     Ok(state)
 }
 
@@ -122,7 +158,8 @@ mod tests {
         let mut reads = Vec::new();
         // No process listens on this port.
         let (endpoints, timeout) = (["127.0.0.1:1".to_owned()], Duration::from_millis(50));
-        let failure = read_all(&ops, &endpoints, timeout, Instant::now(), &mut reads).expect_err("nobody answers");
+        let failure = read_all(&ops, &endpoints, timeout, Instant::now(), &mut reads)
+            .expect_err("nobody answers");
         assert_eq!((failure.exit, reads.len()), (Exit::Late, 1));
         assert!(failure.to_string().contains("key city cannot be read"), "{failure}");
     }

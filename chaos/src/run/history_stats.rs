@@ -1,4 +1,5 @@
-//! Statistics of a history: the number of calls, and whether there was enough concurrency for a violation to show.
+//! Statistics of a history: the number of calls, and whether there was enough concurrency for a
+//! violation to show.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,8 @@ pub(crate) struct HistoryStats {
     pub(crate) unknown_applied: usize,
     /// Transactions that have taken effect.
     pub(crate) committed: usize,
-    /// Reads that were concurrent with a write of the same key, and scans that were concurrent with any write.
+    /// Reads that were concurrent with a write of the same key, and scans that were concurrent with
+    /// any write.
     pub(crate) contended_reads: usize,
     /// Reads that a client answered from its own memory.
     pub(crate) from_memory: usize,
@@ -29,13 +31,19 @@ pub(crate) struct HistoryStats {
 
 impl HistoryStats {
     pub(crate) fn of(history: &History) -> HistoryStats {
-        let mut stats = HistoryStats { contended_reads: contended_reads(history.ops()), ..HistoryStats::default() };
+        let mut stats = HistoryStats {
+            contended_reads: contended_reads(history.ops()),
+            ..HistoryStats::default()
+        };
         let mut ends: Vec<u64> = Vec::new();
         for op in history.ops() {
             match &op.outcome {
                 Outcome::Ok(answer) => {
                     stats.ok += 1;
-                    stats.committed += usize::from(matches!((&op.call, answer), (Call::Transaction { .. }, Answer::Done)));
+                    stats.committed += usize::from(matches!(
+                        (&op.call, answer),
+                        (Call::Transaction { .. }, Answer::Done)
+                    ));
                     stats.from_memory += usize::from(is_from_memory(op));
                     ends.extend(op.return_ns);
                 }
@@ -47,17 +55,22 @@ impl HistoryStats {
             }
         }
         ends.sort_unstable();
-        stats.longest_gap_ms = ends.windows(2).map(|pair| (pair[1] - pair[0]) / 1_000_000).max().unwrap_or(0);
+        stats.longest_gap_ms =
+            ends.windows(2).map(|pair| (pair[1] - pair[0]) / 1_000_000).max().unwrap_or(0);
         stats
     }
 }
 
 fn contended_reads(ops: &[Op]) -> usize {
-    // A write of unknown outcome may happen at any time, but counts as concurrent only until the end of its call.
+    // A write of unknown outcome may happen at any time, but counts as concurrent only until the
+    // end of its call.
     let mut writes: BTreeMap<&[u8], Vec<(u64, u64)>> = BTreeMap::new();
     for op in ops.iter().filter(|op| !op.call.is_read()) {
         if let Some(end) = op.return_ns {
-            op.call.keys().into_iter().for_each(|key| writes.entry(key).or_default().push((op.call_ns, end)));
+            op.call
+                .keys()
+                .into_iter()
+                .for_each(|key| writes.entry(key).or_default().push((op.call_ns, end)));
         }
     }
     // In the order of the calls, each with the latest end of all writes up to it.
@@ -71,15 +84,23 @@ fn contended_reads(ops: &[Op]) -> usize {
         latest.insert(key, ends.collect());
     }
     let overlaps = |key: &[u8], from: u64, to: u64| {
-        let begun = writes.get(key).map_or(0, |writes| writes.partition_point(|(call, _)| *call <= to));
+        let begun =
+            writes.get(key).map_or(0, |writes| writes.partition_point(|(call, _)| *call <= to));
         begun > 0 && latest[key][begun - 1] >= from
     };
     let is_contended = |op: &&Op| {
         let Some(end) = op.return_ns.filter(|_| op.call_ns > STALE_SINCE_NS) else { return false };
-        let read = if let Call::Scan { .. } = op.call { writes.keys().copied().collect() } else { op.call.keys() };
+        let read = if let Call::Scan { .. } = op.call {
+            writes.keys().copied().collect()
+        } else {
+            op.call.keys()
+        };
         read.into_iter().any(|key| overlaps(key, op.call_ns, end))
     };
-    ops.iter().filter(|op| op.call.is_read() && matches!(op.outcome, Outcome::Ok(_))).filter(is_contended).count()
+    ops.iter()
+        .filter(|op| op.call.is_read() && matches!(op.outcome, Outcome::Ok(_)))
+        .filter(is_contended)
+        .count()
 }
 
 #[cfg(test)]
@@ -114,7 +135,8 @@ mod tests {
             let ops: Vec<Op> = writes.iter().cloned().chain([read.clone()]).collect();
             assert_eq!(stats(&ops).contended_reads, usize::from(is_contended), "{read:?}");
         }
-        let scan = Op::new(3, Call::Scan { from: None, to: None, limit: None }, 15).ok(16, Answer::List(Vec::new()));
+        let scan = Op::new(3, Call::Scan { from: None, to: None, limit: None }, 15)
+            .ok(16, Answer::List(Vec::new()));
         assert_eq!(stats(&[put(10, 20), scan]).contended_reads, 1);
     }
 

@@ -1,7 +1,9 @@
-//! Checks the workload `registry`: no key ends before its lease, every watcher receives every change once and in order, and all answers agree on which
-//! keys there were at each position of the log.
+//! Checks the workload `registry`: no key ends before its lease, every watcher receives every
+//! change once and in order, and all answers agree on which keys there were at each position of the
+//! log.
 //!
-//! A lease has ended too early if an entry that ended it was known before the lease's TTL had passed since the beginning of the last call that renewed it.
+//! A lease has ended too early if an entry that ended it was known before the lease's TTL had
+//! passed since the beginning of the last call that renewed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,13 +24,18 @@ pub(crate) struct Tested {
 impl fmt::Display for Tested {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Tested { renewals, changes, expired } = self;
-        write!(f, "registry: {renewals} renewals of leases, {expired} keys expired, {changes} changes told to watchers")
+        write!(
+            f,
+            "registry: {renewals} renewals of leases, {expired} keys expired, {changes} changes \
+             told to watchers"
+        )
     }
 }
 
 pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     let judge = Judge::new(events);
-    let mut tested = Tested { renewals: judge.renewals.values().map(Vec::len).sum(), ..Tested::default() };
+    let mut tested =
+        Tested { renewals: judge.renewals.values().map(Vec::len).sum(), ..Tested::default() };
     let mut wrong: Vec<String> = against_the_clock(events).into_iter().collect();
     wrong.extend(judge.changes(&mut tested));
     wrong.extend(judge.states());
@@ -44,7 +51,8 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
 struct Judge<'e> {
     events: &'e [Event],
     known: Known<'e>,
-    /// The successful grants and renewals of each lease: position, the time before which it may not end, and the event.
+    /// The successful grants and renewals of each lease: position, the time before which it may not
+    /// end, and the event.
     renewals: BTreeMap<u64, Vec<(u64, u64, &'e Event)>>,
     /// When the first attempt to revoke a lease began.
     revoked_ns: BTreeMap<u64, u64>,
@@ -85,20 +93,35 @@ impl<'e> Judge<'e> {
             let call_ns = event.call_ns.unwrap_or_default();
             match (&event.what, event.position) {
                 (EventKind::Grant { ttl_ms }, Some(at)) => judge.renewed(at, at, *ttl_ms, event),
-                (EventKind::Keep { lease, ttl_ms }, Some(at)) => judge.renewed(*lease, at, *ttl_ms, event),
-                (EventKind::PutWithTtl { ttl_ms, .. }, Some(at)) => judge.renewed(at, at, *ttl_ms, event),
-                (EventKind::Put { value, lease, .. }, _) => drop(judge.lease_of.insert(value, *lease)),
-                (EventKind::Revoke { lease }, _) => drop(judge.revoked_ns.entry(*lease).or_insert(call_ns)),
+                (EventKind::Keep { lease, ttl_ms }, Some(at)) => {
+                    judge.renewed(*lease, at, *ttl_ms, event)
+                }
+                (EventKind::PutWithTtl { ttl_ms, .. }, Some(at)) => {
+                    judge.renewed(at, at, *ttl_ms, event)
+                }
+                (EventKind::Put { value, lease, .. }, _) => {
+                    judge.lease_of.insert(value, *lease);
+                }
+                (EventKind::Revoke { lease }, _) => {
+                    judge.revoked_ns.entry(*lease).or_insert(call_ns);
+                }
                 _ => {}
             }
             for KeyState { key, position, version, value } in event.keys() {
                 if let Some(value) = value {
-                    judge.writes.entry((key, *position)).or_insert(Write { version: Some(*version), value, by: event });
+                    judge.writes.entry((key, *position)).or_insert(Write {
+                        version: Some(*version),
+                        value,
+                        by: event,
+                    });
                 }
             }
         }
         for event in events {
-            if let (EventKind::Put { key, value, .. } | EventKind::PutWithTtl { key, value, .. }, Some(at)) = (&event.what, event.position)
+            if let (
+                EventKind::Put { key, value, .. } | EventKind::PutWithTtl { key, value, .. },
+                Some(at),
+            ) = (&event.what, event.position)
             {
                 judge.writes.entry((key, at)).or_insert(Write { version: None, value, by: event });
             }
@@ -122,7 +145,8 @@ impl<'e> Judge<'e> {
         };
         for (event, _, changes) in updates() {
             for of_entry in changes.chunk_by(|a, b| a.position == b.position) {
-                log.entry(of_entry[0].position).or_insert_with(|| (event, of_entry.iter().collect()));
+                log.entry(of_entry[0].position)
+                    .or_insert_with(|| (event, of_entry.iter().collect()));
             }
         }
         tested.changes = log.values().map(|(_, changes)| changes.len()).sum();
@@ -130,9 +154,14 @@ impl<'e> Judge<'e> {
             let to = event.position.filter(|to| since < *to);
             let Some(to) = to else { return Some(format!("{event} comes after position {since}")) };
             let mut told = changes.iter();
-            let missing = log.range(since + 1..=to).find(|(_, (_, expected))| !expected.iter().all(|change| told.next() == Some(change)));
+            let missing = log.range(since + 1..=to).find(|(_, (_, expected))| {
+                !expected.iter().all(|change| told.next() == Some(change))
+            });
             if let Some((position, (other, expected))) = missing {
-                return Some(format!("{event}, after {since}: the changes at {position} are wrong; {other} has {expected:?}"));
+                return Some(format!(
+                    "{event}, after {since}: the changes at {position} are wrong; {other} has \
+                     {expected:?}"
+                ));
             }
             told.next().map(|change| format!("{event}, after {since}, also has {change:?}"))
         })
@@ -140,13 +169,18 @@ impl<'e> Judge<'e> {
 
     /// The last write of a key up to this position.
     fn last_write<'a>(&'a self, key: &'a str, position: u64) -> Option<(u64, &'a Write<'a>)> {
-        self.writes.range((key, 0)..=(key, position)).next_back().map(|((_, at), write)| (*at, write))
+        self.writes
+            .range((key, 0)..=(key, position))
+            .next_back()
+            .map(|((_, at), write)| (*at, write))
     }
 
-    /// Every write of a key is there from its position up to the end of the key or the next write, and all answers agree on that.
+    /// Every write of a key is there from its position up to the end of the key or the next write,
+    /// and all answers agree on that.
     fn states(&self) -> Vec<String> {
         let mut wrong = Vec::new();
-        // For each write the last position at which the key was found with it, and the first one at which it was gone.
+        // For each write the last position at which the key was found with it, and the first one at
+        // which it was gone.
         let (mut there, mut gone) = (Observations::new(), Observations::new());
         let mut is_there = |key: &'e str, write: u64, position: u64, event: &'e Event| {
             let last = there.entry((key, write)).or_insert((position, event));
@@ -161,7 +195,9 @@ impl<'e> Judge<'e> {
             match &event.what {
                 EventKind::Put { key, value, .. } | EventKind::PutWithTtl { key, value, .. } => {
                     match self.writes.get(&(key.as_str(), position)) {
-                        Some(write) if write.value != value => wrong.push(format!("{event}: {} has another value there", write.by)),
+                        Some(write) if write.value != value => {
+                            wrong.push(format!("{event}: {} has another value there", write.by))
+                        }
                         _ => {}
                     }
                 }
@@ -169,18 +205,26 @@ impl<'e> Judge<'e> {
                     for state in found {
                         match self.last_write(&state.key, position) {
                             Some((at, write))
-                                if at == state.position && write.is(state.version) && Some(write.value) == state.value.as_deref() =>
+                                if at == state.position
+                                    && write.is(state.version)
+                                    && Some(write.value) == state.value.as_deref() =>
                             {
                                 is_there(&state.key, at, position, event);
                             }
                             last => {
-                                let last = last.map_or("later".into(), |(at, write)| format!("at {at} by {}", write.by));
-                                wrong.push(format!("{event} shows {state:?}, but the last write was {last}"));
+                                let last = last.map_or("later".into(), |(at, write)| {
+                                    format!("at {at} by {}", write.by)
+                                });
+                                wrong.push(format!(
+                                    "{event} shows {state:?}, but the last write was {last}"
+                                ));
                             }
                         }
                     }
                     let keys = key.as_deref().map_or_else(|| self.keys(), |key| vec![key]);
-                    for key in keys.into_iter().filter(|key| found.iter().all(|state| state.key != *key)) {
+                    for key in
+                        keys.into_iter().filter(|key| found.iter().all(|state| state.key != *key))
+                    {
                         if let Some((at, _)) = self.last_write(key, position) {
                             is_gone(key, at, position, event);
                         }
@@ -193,7 +237,10 @@ impl<'e> Judge<'e> {
                                 is_there(&change.key, at, change.position - 1, event);
                                 is_gone(&change.key, at, change.position, event);
                             }
-                            _ => wrong.push(format!("{event}: no client has seen the version that has ended: {change:?}")),
+                            _ => wrong.push(format!(
+                                "{event}: no client has seen the version that has ended: \
+                                 {change:?}"
+                            )),
                         }
                     }
                 }
@@ -202,7 +249,12 @@ impl<'e> Judge<'e> {
         }
         wrong.extend(there.into_iter().filter_map(|((key, write), (last, sees))| {
             let (first, misses) = gone.get(&(key, write))?;
-            (*first <= last).then(|| format!("{key}, written at {write}, is there at {last} ({sees}), but was gone at {first} ({misses})"))
+            (*first <= last).then(|| {
+                format!(
+                    "{key}, written at {write}, is there at {last} ({sees}), but was gone at \
+                     {first} ({misses})"
+                )
+            })
         }));
         wrong
     }
@@ -218,17 +270,23 @@ impl<'e> Judge<'e> {
         let (mut wrong, mut expired) = (BTreeMap::new(), BTreeSet::new());
         for event in self.events {
             if let (EventKind::Refused { lease }, Some(position)) = (&event.what, event.position) {
-                wrong.extend(self.ended_early(*lease, position).map(|why| ((*lease, position), why)));
+                wrong.extend(
+                    self.ended_early(*lease, position).map(|why| ((*lease, position), why)),
+                );
             }
             let EventKind::Changes { changes, .. } = &event.what else { continue };
             for change in changes.iter().filter(|change| change.value.is_none()) {
-                let Some((at, write)) = self.last_write(&change.key, change.position - 1) else { continue };
+                let Some((at, write)) = self.last_write(&change.key, change.position - 1) else {
+                    continue;
+                };
                 let lease = self.lease_of.get(write.value).copied().unwrap_or(at);
                 if !self.revoked_ns.contains_key(&lease) {
                     expired.insert((&change.key, change.position));
                 }
                 let why = self.ended_early(lease, change.position);
-                wrong.extend(why.map(|why| ((lease, change.position), format!("{}: {why}", change.key))));
+                wrong.extend(
+                    why.map(|why| ((lease, change.position), format!("{}: {why}", change.key))),
+                );
             }
         }
         tested.expired = expired.len();
@@ -239,15 +297,19 @@ impl<'e> Judge<'e> {
     fn ended_early(&self, lease: u64, position: u64) -> Option<String> {
         let renewals = self.renewals.get(&lease)?;
         if let Some((_, _, late)) = renewals.iter().find(|(at, ..)| position < *at) {
-            return Some(format!("lease {lease} had ended at position {position}, but was renewed: {late}"));
+            return Some(format!(
+                "lease {lease} had ended at position {position}, but was renewed: {late}"
+            ));
         }
         let (_, end_ns, renewal) = renewals.iter().max_by_key(|(_, end_ns, _)| *end_ns)?;
         let known = self.known.first(position);
-        let is_revoked = self.revoked_ns.get(&lease).is_some_and(|revoked_ns| *revoked_ns <= known.return_ns);
+        let is_revoked =
+            self.revoked_ns.get(&lease).is_some_and(|revoked_ns| *revoked_ns <= known.return_ns);
         let early_ms = end_ns.saturating_sub(known.return_ns) as f64 / 1e6;
         (known.return_ns < *end_ns && !is_revoked).then(|| {
             format!(
-                "lease {lease} had ended at position {position}, {early_ms:.3} ms too early: last renewed by {renewal}; known from {known}"
+                "lease {lease} had ended at position {position}, {early_ms:.3} ms too early: last \
+                 renewed by {renewal}; known from {known}"
             )
         })
     }
@@ -264,16 +326,44 @@ mod tests {
         KeyState { key: KEY.into(), position, version: 1, value: value.map(str::to_owned) }
     }
 
-    /// A lease of a second, renewed after half of it. Two watchers see its key come and go, and then a read finds nothing.
+    /// A lease of a second, renewed after half of it. Two watchers see its key come and go, and
+    /// then a read finds nothing.
     fn good() -> Vec<Event> {
         let read = |found| EventKind::Read { key: Some(KEY.into()), found };
         vec![
             event(1, Some(0), 1, 5, EventKind::Grant { ttl_ms: 1_000 }),
-            event(1, Some(2), 3, 6, EventKind::Put { key: KEY.into(), value: "up".into(), lease: 5 }),
+            event(
+                1,
+                Some(2),
+                3,
+                6,
+                EventKind::Put { key: KEY.into(), value: "up".into(), lease: 5 },
+            ),
             event(1, Some(500), 510, 7, EventKind::Keep { lease: 5, ttl_ms: 1_000 }),
-            event(2, None, 511, 7, EventKind::Changes { since: 4, changes: vec![state(6, Some("up"))] }),
-            event(3, None, 1_501, 9, EventKind::Changes { since: 4, changes: vec![state(6, Some("up")), state(9, None)] }),
-            event(2, None, 1_502, 9, EventKind::Changes { since: 7, changes: vec![state(9, None)] }),
+            event(
+                2,
+                None,
+                511,
+                7,
+                EventKind::Changes { since: 4, changes: vec![state(6, Some("up"))] },
+            ),
+            event(
+                3,
+                None,
+                1_501,
+                9,
+                EventKind::Changes {
+                    since: 4,
+                    changes: vec![state(6, Some("up")), state(9, None)],
+                },
+            ),
+            event(
+                2,
+                None,
+                1_502,
+                9,
+                EventKind::Changes { since: 7, changes: vec![state(9, None)] },
+            ),
             event(4, Some(1_503), 1_504, 9, read(vec![])),
             event(4, None, 1_505, 8, read(vec![state(6, Some("up"))])),
             event(1, Some(1_506), 1_507, 10, EventKind::Refused { lease: 5 }),
@@ -305,17 +395,46 @@ mod tests {
                 |events| events[8].what = EventKind::Keep { lease: 5, ttl_ms: 1_000 },
                 "lease 5 had ended at position 9, but was renewed: keep of client 1",
             ),
-            (|events| events[5].what = EventKind::Changes { since: 7, changes: vec![] }, "the changes at 9 are wrong"),
             (
-                |events| events[5].what = EventKind::Changes { since: 6, changes: vec![state(6, Some("up")), state(9, None)] },
+                |events| events[5].what = EventKind::Changes { since: 7, changes: vec![] },
                 "the changes at 9 are wrong",
             ),
-            (|events| events[5].what = EventKind::Changes { since: 7, changes: vec![state(9, None); 2] }, "also has"),
-            (|events| events[5].what = EventKind::Changes { since: 9, changes: vec![] }, "comes after position 9"),
+            (
+                |events| {
+                    events[5].what = EventKind::Changes {
+                        since: 6,
+                        changes: vec![state(6, Some("up")), state(9, None)],
+                    }
+                },
+                "the changes at 9 are wrong",
+            ),
+            (
+                |events| {
+                    events[5].what =
+                        EventKind::Changes { since: 7, changes: vec![state(9, None); 2] }
+                },
+                "also has",
+            ),
+            (
+                |events| events[5].what = EventKind::Changes { since: 9, changes: vec![] },
+                "comes after position 9",
+            ),
             (|events| events[7].position = Some(9), "is there at 9"),
-            (|events| events[6].position = Some(8), "is older than what was known when it was called"),
-            (|events| events[7].what = EventKind::Read { key: None, found: vec![state(6, Some("down"))] }, "but the last write was"),
-            (|events| events[7].what = EventKind::Read { key: None, found: vec![] }, "is there at 8 (watch of client 3"),
+            (
+                |events| events[6].position = Some(8),
+                "is older than what was known when it was called",
+            ),
+            (
+                |events| {
+                    events[7].what =
+                        EventKind::Read { key: None, found: vec![state(6, Some("down"))] }
+                },
+                "but the last write was",
+            ),
+            (
+                |events| events[7].what = EventKind::Read { key: None, found: vec![] },
+                "is there at 8 (watch of client 3",
+            ),
         ];
         for (number, (change, with_message)) in cases.into_iter().enumerate() {
             let mut events = good();

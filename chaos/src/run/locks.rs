@@ -1,7 +1,10 @@
-//! Checks the workload `locks`: one client at a time holds a lock, or several that share it, and no client loses a lock early.
+//! Checks the workload `locks`: one client at a time holds a lock, or several that share it, and no
+//! client loses a lock early.
 //!
-//! A claim held its lock at the position of its token, if the lock was free, and at the position of every write that checked the token. In the order of the
-//! log the tokens must not fall; only shared claims may alternate. So a claim has ended once a later one holds the lock, unless both are shared.
+//! A claim held its lock at the position of its token, if the lock was free, and at the position of
+//! every write that checked the token. In the order of the log the tokens must not fall; only
+//! shared claims may alternate. So a claim has ended once a later one holds the lock, unless both
+//! are shared.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,7 +26,11 @@ pub(crate) struct Tested {
 impl fmt::Display for Tested {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Tested { held, renewals, refused } = self;
-        write!(f, "locks: held {held} times, {renewals} renewals, {refused} writes refused because the lock had ended")
+        write!(
+            f,
+            "locks: held {held} times, {renewals} renewals, {refused} writes refused because the \
+             lock had ended"
+        )
     }
 }
 
@@ -43,7 +50,10 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
         refused: count(|step| matches!(step, LockStep::Write { is_refused: true })),
     };
     if tested.held == 0 || tested.renewals == 0 || tested.refused == 0 {
-        found.0.push((Exit::Inconclusive, "no lock was held, or none was renewed, or no write was refused".into()));
+        found.0.push((
+            Exit::Inconclusive,
+            "no lock was held, or none was renewed, or no write was refused".into(),
+        ));
     }
     tested
 }
@@ -61,7 +71,8 @@ fn steps(events: &[Event]) -> impl Iterator<Item = (ClaimId<'_>, &LockStep, &Eve
 struct Judge<'e> {
     events: &'e [Event],
     claims: BTreeMap<ClaimId<'e>, Claim<'e>>,
-    /// By lock and position: the token of a claim that held the lock there, and an event that shows it.
+    /// By lock and position: the token of a claim that held the lock there, and an event that shows
+    /// it.
     holders: BTreeMap<(&'e str, u64), (u64, &'e Event)>,
 }
 
@@ -93,13 +104,18 @@ impl<'e> Judge<'e> {
         for (id, step, event) in steps(events) {
             if let LockStep::Claim { shared, until_ns, .. } = step {
                 let until = (*until_ns, event);
-                judge.claims.insert(id, Claim { shared: *shared, until, released_ns: None, held: None, ended: None });
+                judge.claims.insert(
+                    id,
+                    Claim { shared: *shared, until, released_ns: None, held: None, ended: None },
+                );
             }
         }
         for (id, step, event) in steps(events) {
             let Some(claim) = judge.claims.get_mut(&id) else { continue };
             match step {
-                LockStep::Renew { until_ns } if claim.until.0 < *until_ns => claim.until = (*until_ns, event),
+                LockStep::Renew { until_ns } if claim.until.0 < *until_ns => {
+                    claim.until = (*until_ns, event)
+                }
                 LockStep::Hold => note(&mut claim.held, Some(event)),
                 LockStep::Write { is_refused: true } => note(&mut claim.ended, Some(event)),
                 LockStep::Release { existed } => {
@@ -107,12 +123,15 @@ impl<'e> Judge<'e> {
                     note(&mut claim.ended, existed.map(|_| event));
                 }
                 LockStep::Claim { held: true, .. } | LockStep::Write { is_refused: false } => {
-                    judge.holders.extend(event.position.map(|position| ((id.0, position), (id.1, event))));
+                    judge
+                        .holders
+                        .extend(event.position.map(|position| ((id.0, position), (id.1, event))));
                 }
                 LockStep::Claim { .. } | LockStep::Renew { .. } | LockStep::GiveUp => {}
             }
         }
-        // The value is the token of the writer. So watchers also show the writes whose clients got no answer.
+        // The value is the token of the writer. So watchers also show the writes whose clients got
+        // no answer.
         for event in events {
             for state in event.keys() {
                 if let Some(token) = state.value.as_ref().and_then(|value| value.parse().ok()) {
@@ -142,14 +161,23 @@ impl<'e> Judge<'e> {
         }
     }
 
-    /// In the order of the log no lock goes back to a lower token, unless both claims are shared. Each claim is reported once.
+    /// In the order of the log no lock goes back to a lower token, unless both claims are shared.
+    /// Each claim is reported once.
     fn order(&self) -> impl Iterator<Item = String> {
-        let (mut wrong, mut highest) = (BTreeMap::new(), BTreeMap::<(&str, bool), (u64, &Event)>::new());
+        let (mut wrong, mut highest) =
+            (BTreeMap::new(), BTreeMap::<(&str, bool), (u64, &Event)>::new());
         for ((lock, position), (token, event)) in &self.holders {
             let Some(claim) = self.claims.get(&(*lock, *token)) else { continue };
-            let mut others = excluded_by(claim.shared).iter().filter_map(|shared| highest.get(&(*lock, *shared)));
+            let mut others = excluded_by(claim.shared)
+                .iter()
+                .filter_map(|shared| highest.get(&(*lock, *shared)));
             if let Some((later, other)) = others.find(|(later, _)| token < later) {
-                let why = || format!("{lock}: token {token} held it at position {position} ({event}), after token {later} ({other})");
+                let why = || {
+                    format!(
+                        "{lock}: token {token} held it at position {position} ({event}), after \
+                         token {later} ({other})"
+                    )
+                };
                 wrong.entry((lock, token)).or_insert_with(why);
             }
             let last = highest.entry((lock, claim.shared)).or_insert((*token, event));
@@ -160,10 +188,13 @@ impl<'e> Judge<'e> {
 
     /// No claim is renewed after its end, and no write succeeds with its token.
     fn uses_after_the_end(&self) -> Vec<String> {
-        let uses = steps(self.events).filter(|(_, step, _)| matches!(step, LockStep::Renew { .. } | LockStep::Write { is_refused: false }));
+        let uses = steps(self.events).filter(|(_, step, _)| {
+            matches!(step, LockStep::Renew { .. } | LockStep::Write { is_refused: false })
+        });
         let wrong = uses.filter_map(|(id, _, event)| {
             let ended = self.claims.get(&id)?.ended?;
-            (Some(ended.return_ns) < event.call_ns).then(|| format!("{event}, but the claim had ended: {ended}"))
+            (Some(ended.return_ns) < event.call_ns)
+                .then(|| format!("{event}, but the claim had ended: {ended}"))
         });
         wrong.collect()
     }
@@ -172,20 +203,28 @@ impl<'e> Judge<'e> {
     fn early_ends(&self) -> Vec<String> {
         let wrong = self.claims.iter().filter_map(|((lock, token), claim)| {
             let ((until_ns, renewal), ended) = (claim.until, claim.ended?);
-            let is_released = claim.released_ns.is_some_and(|released_ns| released_ns <= ended.return_ns);
+            let is_released =
+                claim.released_ns.is_some_and(|released_ns| released_ns <= ended.return_ns);
             let early_ms = until_ns.saturating_sub(ended.return_ns) as f64 / 1e6;
-            (ended.return_ns < until_ns && !is_released)
-                .then(|| format!("{lock}, token {token}: ended {early_ms:.3} ms too early: last renewed by {renewal}; known from {ended}"))
+            (ended.return_ns < until_ns && !is_released).then(|| {
+                format!(
+                    "{lock}, token {token}: ended {early_ms:.3} ms too early: last renewed by \
+                     {renewal}; known from {ended}"
+                )
+            })
         });
         wrong.collect()
     }
 
     /// A client that waits and renews its claim gets the lock in the end.
     fn vain_waits(&self) -> impl Iterator<Item = String> {
-        steps(self.events).filter(|(_, step, _)| matches!(step, LockStep::GiveUp)).filter_map(|(id, _, event)| {
-            let (until_ns, renewal) = self.claims.get(&id)?.until;
-            (event.return_ns < until_ns).then(|| format!("{event}, although the claim was renewed: {renewal}"))
-        })
+        steps(self.events).filter(|(_, step, _)| matches!(step, LockStep::GiveUp)).filter_map(
+            |(id, _, event)| {
+                let (until_ns, renewal) = self.claims.get(&id)?.until;
+                (event.return_ns < until_ns)
+                    .then(|| format!("{event}, although the claim was renewed: {renewal}"))
+            },
+        )
     }
 }
 
@@ -209,11 +248,18 @@ mod tests {
 
     /// A call that was answered after a millisecond. Position 0: with none.
     fn step(client: usize, call_ms: u64, position: u64, token: u64, step: LockStep) -> Event {
-        let event = event(client, Some(call_ms), call_ms + 1, position, EventKind::Lock { lock: LOCK.into(), token, step });
+        let event = event(
+            client,
+            Some(call_ms),
+            call_ms + 1,
+            position,
+            EventKind::Lock { lock: LOCK.into(), token, step },
+        );
         Event { position: event.position.filter(|position| *position > 0), ..event }
     }
 
-    /// Client 1 releases the lock, and client 2 gets it. That one stands still until its time is over, and clients 3 and 4 share the lock.
+    /// Client 1 releases the lock, and client 2 gets it. That one stands still until its time is
+    /// over, and clients 3 and 4 share the lock.
     fn good() -> Vec<Event> {
         vec![
             step(1, 0, 5, 5, claim(false, true, 1_000)),
@@ -278,8 +324,12 @@ mod tests {
 
     #[test]
     fn a_late_write_that_only_a_watcher_has_seen_is_wrong() {
-        let state = KeyState { key: LOCK.into(), position: 15, version: 4, value: Some("5".into()) };
-        let all = with([(NEW, event(5, None, 600, 16, EventKind::Changes { since: 14, changes: vec![state] }))]);
+        let state =
+            KeyState { key: LOCK.into(), position: 15, version: 4, value: Some("5".into()) };
+        let all = with([(
+            NEW,
+            event(5, None, 600, 16, EventKind::Changes { since: 14, changes: vec![state] }),
+        )]);
         assert!(all.contains("lock/0: token 5 held it at position 15 (watch of client 5"), "{all}");
     }
 
@@ -288,7 +338,8 @@ mod tests {
         let release = || (NEW, step(4, 1_040, 0, 13, RELEASE));
         let all = with([release(), (NEW, step(4, 1_050, 30, 13, WRITE))]);
         assert!(
-            all.starts_with("lock/0, token 13: write of client 4") && all.contains("but the claim had ended: lock/0, token 13: release"),
+            all.starts_with("lock/0, token 13: write of client 4")
+                && all.contains("but the claim had ended: lock/0, token 13: release"),
             "{all}"
         );
         let all = with([release(), (NEW, step(4, 1_050, 0, 13, renew(2_050)))]);
@@ -299,7 +350,13 @@ mod tests {
     fn a_lock_that_goes_to_another_client_before_its_time_is_wrong() {
         // Client 2 had renewed the lock, which clients 3 and 4 got nevertheless.
         let all = with([(NEW, step(2, 600, 0, 7, renew(1_600)))]);
-        assert!(all.starts_with("lock/0, token 7: ended 569.000 ms too early: last renewed by lock/0, token 7: renewal"), "{all}");
+        assert!(
+            all.starts_with(
+                "lock/0, token 7: ended 569.000 ms too early: last renewed by lock/0, token 7: \
+                 renewal"
+            ),
+            "{all}"
+        );
         // Client 1 had not released it yet.
         let all = with([(4, step(1, 403, 0, 5, RELEASE))]);
         assert!(all.starts_with("lock/0, token 5: ended 898.000 ms too early"), "{all}");
@@ -320,7 +377,11 @@ mod tests {
         events.push(step(5, 31_999, 0, 31, LockStep::GiveUp));
         assert_eq!(wrong(&events), [""; 0], "its claim had ended");
         events.push(step(5, 31_500, 0, 31, renew(32_500)));
-        assert!(wrong(&events)[0].starts_with("lock/0, token 31: vain wait of client 5"), "{:?}", wrong(&events));
+        assert!(
+            wrong(&events)[0].starts_with("lock/0, token 31: vain wait of client 5"),
+            "{:?}",
+            wrong(&events)
+        );
     }
 
     #[test]
@@ -333,8 +394,16 @@ mod tests {
     fn a_run_without_a_refused_write_has_tested_nothing() {
         let events: Vec<Event> = good()
             .into_iter()
-            .filter(|event| !matches!(&event.what, EventKind::Lock { step: LockStep::Write { is_refused: true }, .. }))
+            .filter(|event| {
+                !matches!(
+                    &event.what,
+                    EventKind::Lock { step: LockStep::Write { is_refused: true }, .. }
+                )
+            })
             .collect();
-        assert_eq!(wrong(&events), ["no lock was held, or none was renewed, or no write was refused"]);
+        assert_eq!(
+            wrong(&events),
+            ["no lock was held, or none was renewed, or no write was refused"]
+        );
     }
 }

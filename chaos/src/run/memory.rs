@@ -1,7 +1,8 @@
 //! Positions for reads that clients answered from their own memory.
 //!
-//! Such a read has the position at which the memory was filled, perhaps long before. No write of these keys takes effect while a client reads them from
-//! memory, so they must still be the same at the latest position that any client knew when the read began. There the checker compares them.
+//! Such a read has the position at which the memory was filled, perhaps long before. No write of
+//! these keys takes effect while a client reads them from memory, so they must still be the same at
+//! the latest position that any client knew when the read began. There the checker compares them.
 
 use checker::Op;
 
@@ -15,7 +16,8 @@ pub(crate) fn is_from_memory(op: &Op) -> bool {
 
 /// Moves all such reads to the latest position that they must agree with. Returns their number.
 pub(crate) fn place(ops: &mut [Op]) -> usize {
-    let mut known: Vec<(u64, u64)> = ops.iter().filter_map(|op| Some((op.return_ns?, op.position?))).collect();
+    let mut known: Vec<(u64, u64)> =
+        ops.iter().filter_map(|op| Some((op.return_ns?, op.position?))).collect();
     known.sort_unstable();
     let mut latest = 0;
     for (_, position) in &mut known {
@@ -38,7 +40,9 @@ mod tests {
     use super::*;
 
     fn get(key: &str, value: Option<&str>, [call, end, position]: [u64; 3]) -> Op {
-        Op::new(call, Call::Get { key: key.into() }, call).ok(end, Answer::Value(value.map(Into::into))).at(position)
+        Op::new(call, Call::Get { key: key.into() }, call)
+            .ok(end, Answer::Value(value.map(Into::into)))
+            .at(position)
     }
 
     fn from_memory(op: Op) -> Op {
@@ -48,7 +52,9 @@ mod tests {
     /// A write of `a` at position 5 and one of `b` at 7, then these reads.
     fn is_linearizable(reads: &[Op]) -> bool {
         let put = |key: &str, [call, end, position]: [u64; 3]| {
-            Op::new(call, Call::Put { key: key.into(), value: b"v".into() }, call).ok(end, Answer::Done).at(position)
+            Op::new(call, Call::Put { key: key.into(), value: b"v".into() }, call)
+                .ok(end, Answer::Done)
+                .at(position)
         };
         let mut ops = [&[put("a", [10, 20, 5]), put("b", [30, 40, 7])], reads].concat();
         assert_eq!(place(&mut ops), reads.iter().filter(|op| is_from_memory(op)).count());
@@ -58,14 +64,21 @@ mod tests {
     }
 
     #[test]
-    fn a_read_from_memory_may_be_filled_before_writes_of_other_keys_but_not_before_one_of_its_own() {
+    fn a_read_from_memory_may_be_filled_before_writes_of_other_keys_but_not_before_one_of_its_own()
+    {
         let filled_early = |key, value| from_memory(get(key, value, [50, 51, 5]));
         assert!(is_linearizable(&[filled_early("a", Some("v"))]));
         assert!(!is_linearizable(&[filled_early("b", None)]));
-        assert!(is_linearizable(&[from_memory(get("b", None, [35, 36, 5]))]), "the write may come later");
+        assert!(
+            is_linearizable(&[from_memory(get("b", None, [35, 36, 5]))]),
+            "the write may come later"
+        );
         // Filled during the call, and with a later state than anybody else knew.
         assert!(is_linearizable(&[from_memory(get("b", Some("v"), [35, 50, 7]))]));
         // A read of another client has shown that the write is over.
-        assert!(!is_linearizable(&[get("b", Some("v"), [31, 33, 7]), from_memory(get("b", None, [35, 36, 5]))]));
+        assert!(!is_linearizable(&[
+            get("b", Some("v"), [31, 33, 7]),
+            from_memory(get("b", None, [35, 36, 5]))
+        ]));
     }
 }

@@ -51,7 +51,8 @@ impl Observer {
                         all.push(seen);
                     }
                 } else if let Ok(another) = new_clerk() {
-                    clerk = another; // `recover` has made another cluster, which refuses the old one
+                    // `recover` has made another cluster, which refuses the old one
+                    clerk = another;
                 }
                 // sleeps because there is no notification when a leader is elected
                 std::thread::sleep(LOOK);

@@ -1,4 +1,5 @@
-//! The schedule of faults, drawn from the seed before the run begins. The effects are recorded in `faults.jsonl`.
+//! The schedule of faults, drawn from the seed before the run begins. The effects are recorded in
+//! `faults.jsonl`.
 
 use std::time::Duration;
 
@@ -41,16 +42,29 @@ pub(crate) struct Kind {
     pub(crate) name: &'static str,
     /// Its variants.
     forms: &'static [&'static str],
-    /// Whether it disables so much of the cluster that another fault at the same time would prove nothing.
+    /// Whether it disables so much of the cluster that another fault at the same time would prove
+    /// nothing.
     alone: bool,
 }
 
 /// In the order of the help.
 pub(crate) const KINDS: [Kind; 22] = [
-    Kind { name: "kill", forms: &["kill leader", "kill leader", "kill follower", "kill minority", "kill all"], alone: true },
-    Kind { name: "restart", forms: &["restart leader", "restart one", "restart all", "restart all"], alone: true },
+    Kind {
+        name: "kill",
+        forms: &["kill leader", "kill leader", "kill follower", "kill minority", "kill all"],
+        alone: true,
+    },
+    Kind {
+        name: "restart",
+        forms: &["restart leader", "restart one", "restart all", "restart all"],
+        alone: true,
+    },
     Kind { name: "crash-loop", forms: &["crash-loop one", "crash-loop leader"], alone: true },
-    Kind { name: "pause", forms: &["pause leader", "pause leader", "pause follower", "pause minority"], alone: false },
+    Kind {
+        name: "pause",
+        forms: &["pause leader", "pause leader", "pause follower", "pause minority"],
+        alone: false,
+    },
     Kind {
         name: "partition",
         forms: &[
@@ -63,7 +77,11 @@ pub(crate) const KINDS: [Kind; 22] = [
         ],
         alone: false,
     },
-    Kind { name: "one-way", forms: &["one-way leader follower", "one-way follower leader"], alone: false },
+    Kind {
+        name: "one-way",
+        forms: &["one-way leader follower", "one-way follower leader"],
+        alone: false,
+    },
     Kind { name: "loss", forms: &["loss 5% all", "loss 30% one", "loss 100% c1"], alone: false },
     Kind { name: "reset", forms: &["reset one", "reset leader"], alone: false },
     Kind { name: "delay", forms: &["delay 20ms all", "delay 100ms one"], alone: false },
@@ -71,20 +89,33 @@ pub(crate) const KINDS: [Kind; 22] = [
     Kind { name: "reorder", forms: &["reorder 10% all"], alone: false },
     Kind { name: "duplicate", forms: &["duplicate 10% all"], alone: false },
     Kind { name: "rate", forms: &["rate 128KiB one"], alone: false },
-    Kind { name: "truncate", forms: &["truncate follower", "truncate leader", "truncate one 20000"], alone: true },
+    Kind {
+        name: "truncate",
+        forms: &["truncate follower", "truncate leader", "truncate one 20000"],
+        alone: true,
+    },
     Kind { name: "flip", forms: &["flip follower", "flip leader"], alone: true },
     Kind { name: "disk-full", forms: &["disk-full one", "disk-full leader"], alone: true },
     Kind { name: "wipe", forms: &["wipe follower"], alone: true },
     Kind { name: "move", forms: &["move leader", "move minority", "move all"], alone: true },
-    Kind { name: "replace", forms: &["replace leader", "replace follower", "replace minority"], alone: true },
-    Kind { name: "remove", forms: &["remove leader", "remove follower", "remove minority"], alone: true },
+    Kind {
+        name: "replace",
+        forms: &["replace leader", "replace follower", "replace minority"],
+        alone: true,
+    },
+    Kind {
+        name: "remove",
+        forms: &["remove leader", "remove follower", "remove minority"],
+        alone: true,
+    },
     // Any other node may lack acknowledged writes.
     Kind { name: "recover", forms: &["recover leader"], alone: true },
     Kind { name: "transfer", forms: &["transfer"], alone: false },
 ];
 
 /// The default kinds: faults of processes and connections that every host supports.
-pub(crate) const DEFAULT_KINDS: [&str; 8] = ["kill", "restart", "crash-loop", "pause", "partition", "one-way", "loss", "reset"];
+pub(crate) const DEFAULT_KINDS: [&str; 8] =
+    ["kill", "restart", "crash-loop", "pause", "partition", "one-way", "loss", "reset"];
 /// Stands for every kind that is possible in this cluster and on this host.
 pub(crate) const ALL: &str = "all";
 /// The kinds that a bridge and iptables do not support.
@@ -95,10 +126,13 @@ pub(crate) fn named(names: Vec<String>, nodes: usize, backend: Backend) -> Vec<S
     if !names.iter().any(|name| name == ALL) {
         return names;
     }
-    let can = |kind: &&Kind| kind.fits(nodes) && (backend == Backend::Tun || !ONLY_WITH_TUN.contains(&kind.name));
+    let can = |kind: &&Kind| {
+        kind.fits(nodes) && (backend == Backend::Tun || !ONLY_WITH_TUN.contains(&kind.name))
+    };
     let mut all: Vec<String> = KINDS.iter().filter(can).map(|kind| kind.name.to_owned()).collect();
     // Other names that are not among these are kept, so that they are refused with a reason.
-    let others: Vec<String> = names.into_iter().filter(|name| name != ALL && !all.contains(name)).collect();
+    let others: Vec<String> =
+        names.into_iter().filter(|name| name != ALL && !all.contains(name)).collect();
     all.extend(others);
     all
 }
@@ -116,7 +150,9 @@ const AFTERWARDS: Duration = Duration::from_secs(1);
 impl Kind {
     /// The variants that are possible with this many nodes.
     fn faults(&self, nodes: usize) -> Vec<Fault> {
-        let fault = |form: &&str| Fault::parse(&form.split(' ').collect::<Vec<_>>()).expect("our own words");
+        let fault = |form: &&str| {
+            Fault::parse(&form.split(' ').collect::<Vec<_>>()).expect("our own words")
+        };
         self.forms.iter().map(fault).filter(|fault| fault.check(nodes, 1).is_ok()).collect()
     }
 
@@ -162,8 +198,13 @@ pub(crate) fn draw(names: &[String], nodes: usize, time: Duration, seed: u64) ->
         let fault = rng.choice(faults).expect("only such kinds are drawn").clone();
         steps.push(Step { at, hold, fault });
         // Sometimes the next begins before this has ended.
-        let overlaps = !drawn.alone && deck.last().is_some_and(|(next, _)| !next.alone) && rng.u32(..3) == 0;
-        at += if overlaps { hold / 2 } else { hold + Duration::from_millis(rng.u64(200..1_500)).min(time / 16).min(share / 3) };
+        let overlaps =
+            !drawn.alone && deck.last().is_some_and(|(next, _)| !next.alone) && rng.u32(..3) == 0;
+        at += if overlaps {
+            hold / 2
+        } else {
+            hold + Duration::from_millis(rng.u64(200..1_500)).min(time / 16).min(share / 3)
+        };
     }
     steps
 }
@@ -190,7 +231,11 @@ mod tests {
         assert!(!names(1, Backend::Tun).contains(&"one-way".to_owned()));
         let some = vec!["kill".to_owned()];
         assert_eq!(named(some.clone(), 5, Backend::Tun), some);
-        assert!(named(vec!["all".to_owned(), "kil".to_owned()], 3, Backend::Tun).contains(&"kil".to_owned()), "a slip is not passed over");
+        assert!(
+            named(vec!["all".to_owned(), "kil".to_owned()], 3, Backend::Tun)
+                .contains(&"kil".to_owned()),
+            "a slip is not passed over"
+        );
     }
 
     #[test]
@@ -204,7 +249,11 @@ mod tests {
     fn every_kind_of_fault_is_drawn_and_every_drawn_fault_is_valid() {
         let steps = draw(&all(), 5, Duration::from_secs(120), 7);
         for kind in &KINDS {
-            assert!(steps.iter().any(|step| step.fault.kind() == kind.name), "{} in {steps:?}", kind.name);
+            assert!(
+                steps.iter().any(|step| step.fault.kind() == kind.name),
+                "{} in {steps:?}",
+                kind.name
+            );
             for form in kind.forms {
                 Fault::parse(&form.split(' ').collect::<Vec<_>>()).expect(form);
             }
@@ -213,11 +262,16 @@ mod tests {
 
     #[test]
     fn a_run_that_is_long_enough_contains_every_kind_of_fault() {
-        for (count, seed) in (1..=KINDS.len()).flat_map(|count| (0..50).map(move |seed| (count, seed))) {
+        for (count, seed) in
+            (1..=KINDS.len()).flat_map(|count| (0..50).map(move |seed| (count, seed)))
+        {
             let (names, time) = (&all()[..count], time_min(count).max(Duration::from_secs(5)));
             let steps = draw(names, 5, time, seed);
             for name in names {
-                assert!(steps.iter().any(|step| step.fault.kind() == name), "{name} in {time:?} from seed {seed}: {steps:?}");
+                assert!(
+                    steps.iter().any(|step| step.fault.kind() == name),
+                    "{name} in {time:?} from seed {seed}: {steps:?}"
+                );
             }
             assert!(steps.iter().all(|step| step.hold >= HOLD_MIN), "{steps:?}");
         }
@@ -229,7 +283,12 @@ mod tests {
             let time = Duration::from_secs(5 + seed % 60);
             let steps = draw(&all(), 1 + usize::try_from(seed % 7).expect("a few"), time, seed);
             assert!(!steps.is_empty(), "{time:?}");
-            assert!(steps.iter().all(|step| step.at >= QUIET && step.at + step.hold <= time - AFTERWARDS), "{steps:?}");
+            assert!(
+                steps
+                    .iter()
+                    .all(|step| step.at >= QUIET && step.at + step.hold <= time - AFTERWARDS),
+                "{steps:?}"
+            );
         }
     }
 

@@ -83,23 +83,31 @@ impl Scenario {
         let given = |words: &Option<String>, default| words.as_deref().map_or(Ok(default), time);
         let steps = file.fault.iter().map(step).collect::<Result<Vec<Step>, Failure>>()?;
         let nodes = args.nodes.or(file.nodes).unwrap_or(5);
-        let drawn = if steps.is_empty() { plan::DEFAULT_KINDS.map(String::from).into() } else { Vec::new() };
+        let drawn = if steps.is_empty() {
+            plan::DEFAULT_KINDS.map(String::from).into()
+        } else {
+            Vec::new()
+        };
         let workload = args.workload.or(file.workload).unwrap_or(Workload::Mixed);
         let named = args.faults.clone().or(file.faults).unwrap_or(drawn);
         let mut faults = plan::named(named.clone(), nodes, best_backend());
         if matches!(workload, Workload::Registry | Workload::Locks | Workload::Cached) {
             if named.iter().any(|name| name == "recover") || steps.iter().any(Step::recovers) {
                 let why = "it ends locks and caches, and renumbers keys";
-                return Err(
-                    Exit::Usage.with_message(format!("recover: {why}, which the workload {} forbids. Use mixed or bank", workload.name()))
-                );
+                return Err(Exit::Usage.with_message(format!(
+                    "recover: {why}, which the workload {} forbids. Use mixed or bank",
+                    workload.name()
+                )));
             }
             faults.retain(|name| name != "recover");
         }
         let scenario = Scenario {
             name: file.name.unwrap_or_else(|| "default".into()),
             nodes,
-            time: args.time.map_or_else(|| given(&file.time, Duration::from_secs(60)), |time| Ok(time.into()))?,
+            time: args.time.map_or_else(
+                || given(&file.time, Duration::from_secs(60)),
+                |time| Ok(time.into()),
+            )?,
             workload,
             clients: args.clients.or(file.clients).unwrap_or(16),
             rate: args.rate.or(file.rate).unwrap_or(2000),
@@ -121,10 +129,15 @@ impl Scenario {
             return wrong(format!("{} clients: there may be 1 to {CLIENTS_MAX}", self.clients));
         }
         if self.time < TIME_MIN {
-            return wrong(format!("a run of {:?} is too short for faults: use at least {TIME_MIN:?}", self.time));
+            return wrong(format!(
+                "a run of {:?} is too short for faults: use at least {TIME_MIN:?}",
+                self.time
+            ));
         }
         let holds = self.fault.iter().map(|step| step.hold);
-        if let Some(long) = [self.time, self.timeout].into_iter().chain(holds).find(|time| *time > TIME_MAX) {
+        if let Some(long) =
+            [self.time, self.timeout].into_iter().chain(holds).find(|time| *time > TIME_MAX)
+        {
             return wrong(format!("{long:?} is too long: a run may take {TIME_MAX:?}"));
         }
         if !self.faults.is_empty() && !self.fault.is_empty() {
@@ -132,7 +145,11 @@ impl Scenario {
         }
         if let Some(unknown) = self.faults.iter().find(|name| plan::kind(name).is_none()) {
             let known: Vec<&str> = plan::KINDS.iter().map(|kind| kind.name).collect();
-            return wrong(format!("no fault {unknown}: there are {}, or {}", known.join(", "), plan::ALL));
+            return wrong(format!(
+                "no fault {unknown}: there are {}, or {}",
+                known.join(", "),
+                plan::ALL
+            ));
         }
         let fits = |name: &&String| plan::kind(name).is_some_and(|kind| kind.fits(self.nodes));
         if let Some(vain) = self.faults.iter().find(|name| !fits(name)) {
@@ -142,16 +159,22 @@ impl Scenario {
         if self.time < time_min {
             let kinds = self.faults.len();
             return wrong(format!(
-                "a run of {:?} is too short for {kinds} kinds of faults: use at least {time_min:?}, or fewer kinds",
+                "a run of {:?} is too short for {kinds} kinds of faults: use at least \
+                 {time_min:?}, or fewer kinds",
                 self.time
             ));
         }
         let clients = self.clients.min(CLIENT_HOSTS_MAX);
         for Step { fault, .. } in &self.fault {
-            fault.check(self.nodes, clients).map_err(|why| Exit::Usage.with_message(format!("`{fault}`: {why}")))?;
+            fault
+                .check(self.nodes, clients)
+                .map_err(|why| Exit::Usage.with_message(format!("`{fault}`: {why}")))?;
         }
         if let Some(late) = self.fault.iter().find(|step| step.at >= self.time) {
-            return wrong(format!("`{}` would begin {:?} into a run of {:?}", late.fault, late.at, self.time));
+            return wrong(format!(
+                "`{}` would begin {:?} into a run of {:?}",
+                late.fault, late.at, self.time
+            ));
         }
         Ok(())
     }
@@ -159,7 +182,8 @@ impl Scenario {
 
 fn read(path: &Path) -> Result<File, Failure> {
     let name = path.display();
-    let text = std::fs::read_to_string(path).map_err(|error| Exit::Usage.with_message(format!("cannot read {name}: {error}")))?;
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| Exit::Usage.with_message(format!("cannot read {name}: {error}")))?;
     toml::from_str(&text).map_err(|error| Exit::Usage.with_message(format!("{name}: {error}")))
 }
 
@@ -170,8 +194,9 @@ fn step(step: &FileStep) -> Result<Step, Failure> {
 }
 
 fn time(words: &str) -> Result<Duration, Failure> {
-    humantime::parse_duration(words)
-        .map_err(|error| Exit::Usage.with_message(format!("{words}: not a duration such as 300ms or 5s: {error}")))
+    humantime::parse_duration(words).map_err(|error| {
+        Exit::Usage.with_message(format!("{words}: not a duration such as 300ms or 5s: {error}"))
+    })
 }
 
 fn as_words<S: serde::Serializer>(time: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
@@ -198,9 +223,19 @@ mod tests {
 
     #[test]
     fn settings_come_from_the_file_from_options_and_from_defaults() {
-        let scenario = scenario("nodes = 3\ntime = \"20s\"\nfaults = [\"pause\"]\n", &["--time", "30s", "--clients", "4"]).expect("good");
-        assert_eq!((scenario.nodes, scenario.time, scenario.clients), (3, Duration::from_secs(30), 4));
-        assert_eq!((scenario.faults, scenario.workload, scenario.rate), (vec!["pause".to_owned()], Workload::Mixed, 2000));
+        let scenario = scenario(
+            "nodes = 3\ntime = \"20s\"\nfaults = [\"pause\"]\n",
+            &["--time", "30s", "--clients", "4"],
+        )
+        .expect("good");
+        assert_eq!(
+            (scenario.nodes, scenario.time, scenario.clients),
+            (3, Duration::from_secs(30), 4)
+        );
+        assert_eq!(
+            (scenario.faults, scenario.workload, scenario.rate),
+            (vec!["pause".to_owned()], Workload::Mixed, 2000)
+        );
     }
 
     #[test]
@@ -222,17 +257,45 @@ mod tests {
         with_message("time = \"1s\"", &[], "too short");
         with_message("", &["--time", "10000000000000000000s"], "is too long");
         with_message("timeout = \"10000000000000000000s\"", &[], "is too long");
-        with_message("[[fault]]\nat = \"9s\"\nfor = \"10000000000000000000s\"\ninject = \"kill n1\"\n", &[], "is too long");
-        with_message("nodes = 1", &["--faults", "pause,one-way"], "one-way: it has no target in a cluster of 1 nodes");
-        with_message("[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n6\"\n", &[], "`kill n6`: no host n6");
+        with_message(
+            "[[fault]]\nat = \"9s\"\nfor = \"10000000000000000000s\"\ninject = \"kill n1\"\n",
+            &[],
+            "is too long",
+        );
+        with_message(
+            "nodes = 1",
+            &["--faults", "pause,one-way"],
+            "one-way: it has no target in a cluster of 1 nodes",
+        );
+        with_message(
+            "[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n6\"\n",
+            &[],
+            "`kill n6`: no host n6",
+        );
         let all = plan::KINDS.map(|kind| kind.name).join(",");
-        with_message("time = \"9s\"", &["--faults", &all], "too short for 22 kinds of faults: use at least 12.9s");
+        with_message(
+            "time = \"9s\"",
+            &["--faults", &all],
+            "too short for 22 kinds of faults: use at least 12.9s",
+        );
         with_message("nodes = 0", &[], "0 nodes");
         with_message("", &["--clients", "0"], "0 clients");
         with_message("faults = [\"meteor\"]", &[], "no fault meteor: there are kill, ");
         with_message("workload = \"dance\"", &[], "dance");
-        with_message("[[fault]]\nat = \"99s\"\nfor = \"2s\"\ninject = \"kill n1\"\n", &[], "`kill n1` would begin 99s into a run of 60s");
-        with_message("[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kil n1\"\n", &[], "no fault kil");
-        with_message("faults = [\"kill\"]\n[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n1\"\n", &[], "cannot be used together");
+        with_message(
+            "[[fault]]\nat = \"99s\"\nfor = \"2s\"\ninject = \"kill n1\"\n",
+            &[],
+            "`kill n1` would begin 99s into a run of 60s",
+        );
+        with_message(
+            "[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kil n1\"\n",
+            &[],
+            "no fault kil",
+        );
+        with_message(
+            "faults = [\"kill\"]\n[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n1\"\n",
+            &[],
+            "cannot be used together",
+        );
     }
 }

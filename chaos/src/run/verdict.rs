@@ -45,7 +45,8 @@ impl Broken<'_> {
         let mut lines: BTreeMap<String, FaultLine> = BTreeMap::new();
         for (step, outcome) in self.each() {
             let fault = step.fault.to_string();
-            let line = lines.entry(fault.clone()).or_insert(FaultLine { fault, ..FaultLine::default() });
+            let line =
+                lines.entry(fault.clone()).or_insert(FaultLine { fault, ..FaultLine::default() });
             match outcome {
                 Outcome::NotBegun => line.not_begun += 1,
                 Outcome::NotPossible(_) => line.not_possible += 1,
@@ -112,13 +113,19 @@ impl Result {
         let Findings(mut reasons) = found;
         match judged {
             Verdict::Linearizable => {}
-            Verdict::Violation(violation) => reasons.insert(0, (Exit::Violation, violation.to_string())),
+            Verdict::Violation(violation) => {
+                reasons.insert(0, (Exit::Violation, violation.to_string()))
+            }
             Verdict::Unknown(why) => reasons.push((Exit::Unknown, why.to_string())),
         }
         if scenario.workload == Workload::Bank {
             reasons.extend(wrong_total(history).map(|why| (Exit::Violation, why)));
         }
-        reasons.extend(vacuous(scenario, broken, leaders, settled, &stats).into_iter().map(|why| (Exit::Inconclusive, why)));
+        reasons.extend(
+            vacuous(scenario, broken, leaders, settled, &stats)
+                .into_iter()
+                .map(|why| (Exit::Inconclusive, why)),
+        );
         // The exit codes are ordered by severity: violation, unknown, late, inconclusive.
         reasons.sort_by_key(|(exit, _)| *exit as u8);
         let exit = reasons.first().map_or(Exit::Passed, |(exit, _)| *exit);
@@ -148,17 +155,28 @@ impl Result {
     }
 }
 
-/// The first read that shows another sum of all accounts. The checker finds that, too, but may give up.
+/// The first read that shows another sum of all accounts. The checker finds that, too, but may give
+/// up.
 fn wrong_total(history: &History) -> Option<String> {
     history.ops().iter().find_map(|op| {
-        let (Call::GetMany { .. }, checker::Outcome::Ok(Answer::List(items))) = (&op.call, &op.outcome) else { return None };
+        let (Call::GetMany { .. }, checker::Outcome::Ok(Answer::List(items))) =
+            (&op.call, &op.outcome)
+        else {
+            return None;
+        };
         let why = sim::wrong_total(items.iter().map(|(_, value)| &value[..]))?;
         Some(format!("client {}, called at {:.3} s: {why}", op.client, op.call_ns as f64 / 1e9))
     })
 }
 
 /// The reasons why the run has proved nothing, if there are any.
-fn vacuous(scenario: &Scenario, broken: &Broken<'_>, leaders: usize, settled: u64, stats: &HistoryStats) -> Vec<String> {
+fn vacuous(
+    scenario: &Scenario,
+    broken: &Broken<'_>,
+    leaders: usize,
+    settled: u64,
+    stats: &HistoryStats,
+) -> Vec<String> {
     let mut why = Vec::new();
     if stats.ok == 0 {
         why.push("no call succeeded".to_owned());
@@ -178,15 +196,29 @@ fn vacuous(scenario: &Scenario, broken: &Broken<'_>, leaders: usize, settled: u6
     if scenario.workload == Workload::Session && settled == 0 {
         why.push("no write of unknown outcome was settled later".to_owned());
     }
-    let had_effect = |outcome: &Outcome| matches!(outcome, Outcome::Did(effect) if !effect.is_nothing());
-    // Of drawn faults each kind must have had an effect; of faults in a scenario file each single one.
-    let had_kind = |name: &String| broken.each().any(|(step, outcome)| step.fault.kind() == name && had_effect(outcome));
-    why.extend(scenario.faults.iter().filter(|name| !had_kind(name)).map(|name| format!("no {name} had any effect")));
+    let had_effect =
+        |outcome: &Outcome| matches!(outcome, Outcome::Did(effect) if !effect.is_nothing());
+    // Of drawn faults each kind must have had an effect; of faults in a scenario file each single
+    // one.
+    let had_kind = |name: &String| {
+        broken.each().any(|(step, outcome)| step.fault.kind() == name && had_effect(outcome))
+    };
+    why.extend(
+        scenario
+            .faults
+            .iter()
+            .filter(|name| !had_kind(name))
+            .map(|name| format!("no {name} had any effect")),
+    );
     if scenario.faults.is_empty() {
-        for (Step { at, fault, .. }, outcome) in broken.each().filter(|(_, outcome)| !had_effect(outcome)) {
+        for (Step { at, fault, .. }, outcome) in
+            broken.each().filter(|(_, outcome)| !had_effect(outcome))
+        {
             why.push(match outcome {
                 Outcome::Did(_) => format!("`{fault}` at {at:?} had no effect"),
-                Outcome::NotPossible(reason) => format!("`{fault}` at {at:?} was not possible: {reason}"),
+                Outcome::NotPossible(reason) => {
+                    format!("`{fault}` at {at:?} was not possible: {reason}")
+                }
                 Outcome::NotBegun => format!("`{fault}` at {at:?} was never injected"),
             });
         }
@@ -196,7 +228,9 @@ fn vacuous(scenario: &Scenario, broken: &Broken<'_>, leaders: usize, settled: u6
 
 /// An effect as text: `stopped_ms 2900, killed 1`.
 pub(crate) fn in_words(effect: &Effect) -> String {
-    let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(effect) else { return String::new() };
+    let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(effect) else {
+        return String::new();
+    };
     let words: Vec<String> = fields.iter().map(|(name, value)| format!("{name} {value}")).collect();
     if words.is_empty() { "no effect".into() } else { words.join(", ") }
 }
@@ -204,19 +238,44 @@ pub(crate) fn in_words(effect: &Effect) -> String {
 impl fmt::Display for Result {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for line in &self.faults {
-            write!(f, "  {:<28} {:>3} x, {:>3} with effect: {}", line.fault, line.injected, line.had_effect, in_words(&line.effect))?;
+            write!(
+                f,
+                "  {:<28} {:>3} x, {:>3} with effect: {}",
+                line.fault,
+                line.injected,
+                line.had_effect,
+                in_words(&line.effect)
+            )?;
             match line.not_possible + line.not_begun {
                 0 => writeln!(f)?,
                 vain => writeln!(f, "; {vain} were not possible")?,
             }
         }
-        let HistoryStats { ok, fail, unknown, unknown_applied, committed, contended_reads, from_memory, longest_gap_ms } = &self.stats;
-        writeln!(f, "{} operations: {ok} ok, {fail} failed, {unknown} unknown ({unknown_applied} of them applied)", self.operations)?;
+        let HistoryStats {
+            ok,
+            fail,
+            unknown,
+            unknown_applied,
+            committed,
+            contended_reads,
+            from_memory,
+            longest_gap_ms,
+        } = &self.stats;
+        writeln!(
+            f,
+            "{} operations: {ok} ok, {fail} failed, {unknown} unknown ({unknown_applied} of them \
+             applied)",
+            self.operations
+        )?;
         writeln!(f, "{committed} transactions committed, {contended_reads} contended reads")?;
         if *from_memory > 0 {
             writeln!(f, "{from_memory} reads from the memory of clients")?;
         }
-        writeln!(f, "{} leaders seen; longest time without success {longest_gap_ms} ms; checked in {} ms", self.leaders, self.checked_ms)?;
+        writeln!(
+            f,
+            "{} leaders seen; longest time without success {longest_gap_ms} ms; checked in {} ms",
+            self.leaders, self.checked_ms
+        )?;
         if self.settled > 0 {
             writeln!(f, "{} writes of unknown outcome were settled later", self.settled)?;
         }
@@ -269,7 +328,13 @@ mod tests {
         Step { at: Duration::from_secs(2), hold: Duration::from_millis(500), fault }
     }
 
-    fn judged(scenario: &Scenario, value: &[u8], broken: &Broken<'_>, settled: u64, found: Findings) -> (Exit, String) {
+    fn judged(
+        scenario: &Scenario,
+        value: &[u8],
+        broken: &Broken<'_>,
+        settled: u64,
+        found: Findings,
+    ) -> (Exit, String) {
         let result = Result::of(scenario, 7, &history(value), broken, 1, settled, found);
         (result.exit(), result.reasons.join("; "))
     }
@@ -280,10 +345,19 @@ mod tests {
     fn the_worst_finding_decides_and_a_timeout_hides_no_violation() {
         let scenario = scenario(&[], &[], Workload::Register);
         let late = || Findings(vec![(Exit::Late, "not healthy after 30s".into())]);
-        assert_eq!(judged(&scenario, b"v", &NOTHING, 0, Findings::default()), (Exit::Passed, String::new()));
-        assert_eq!(judged(&scenario, b"v", &NOTHING, 0, late()), (Exit::Late, "not healthy after 30s".into()));
+        assert_eq!(
+            judged(&scenario, b"v", &NOTHING, 0, Findings::default()),
+            (Exit::Passed, String::new())
+        );
+        assert_eq!(
+            judged(&scenario, b"v", &NOTHING, 0, late()),
+            (Exit::Late, "not healthy after 30s".into())
+        );
         let (exit, reasons) = judged(&scenario, b"phantom", &NOTHING, 0, late());
-        assert!(exit == Exit::Violation && reasons.ends_with("; not healthy after 30s"), "{exit:?}: {reasons}");
+        assert!(
+            exit == Exit::Violation && reasons.ends_with("; not healthy after 30s"),
+            "{exit:?}: {reasons}"
+        );
         let mut bug = late();
         bug.wrong(["n1: panicked: this is a bug".to_owned()]);
         assert_eq!(judged(&scenario, b"v", &NOTHING, 0, bug).0, Exit::Violation);
@@ -294,9 +368,16 @@ mod tests {
         let scenario = scenario(&["kill", "loss"], &[], Workload::Register);
         let steps = [step("kill leader"), step("kill follower")];
         let did = Outcome::Did(Effect { killed: 1, ..Effect::default() });
-        let broken = Broken { steps: &steps, outcomes: &[did, Outcome::NotPossible("no leader to aim at".into())] };
-        assert_eq!(judged(&scenario, b"v", &broken, 0, Findings::default()), (Exit::Inconclusive, "no loss had any effect".into()));
-        let table: Vec<(usize, usize)> = broken.lines().iter().map(|line| (line.had_effect, line.not_possible)).collect();
+        let broken = Broken {
+            steps: &steps,
+            outcomes: &[did, Outcome::NotPossible("no leader to aim at".into())],
+        };
+        assert_eq!(
+            judged(&scenario, b"v", &broken, 0, Findings::default()),
+            (Exit::Inconclusive, "no loss had any effect".into())
+        );
+        let table: Vec<(usize, usize)> =
+            broken.lines().iter().map(|line| (line.had_effect, line.not_possible)).collect();
         assert_eq!(table, [(0, 1), (1, 0)]);
     }
 
@@ -304,10 +385,18 @@ mod tests {
     fn each_scheduled_fault_must_have_an_effect() {
         let steps = [step("kill n1"), step("kill n2"), step("kill n3"), step("kill n1")];
         let did = |killed: u64| Outcome::Did(Effect { killed, ..Effect::default() });
-        let outcomes = [did(1), did(0), Outcome::NotPossible("it is down".into()), Outcome::NotBegun];
+        let outcomes =
+            [did(1), did(0), Outcome::NotPossible("it is down".into()), Outcome::NotBegun];
         let scenario = scenario(&[], &steps, Workload::Register);
-        let (exit, reasons) = judged(&scenario, b"v", &Broken { steps: &steps, outcomes: &outcomes }, 0, Findings::default());
-        let expected = "`kill n2` at 2s had no effect; `kill n3` at 2s was not possible: it is down; `kill n1` at 2s was never injected";
+        let (exit, reasons) = judged(
+            &scenario,
+            b"v",
+            &Broken { steps: &steps, outcomes: &outcomes },
+            0,
+            Findings::default(),
+        );
+        let expected = "`kill n2` at 2s had no effect; `kill n3` at 2s was not possible: it is \
+                        down; `kill n1` at 2s was never injected";
         assert_eq!((exit, reasons.as_str()), (Exit::Inconclusive, expected));
     }
 
@@ -315,7 +404,10 @@ mod tests {
     fn a_run_of_the_sessions_workload_that_settles_nothing_is_inconclusive() {
         let scenario = scenario(&[], &[], Workload::Session);
         let (exit, reasons) = judged(&scenario, b"v", &NOTHING, 0, Findings::default());
-        assert_eq!((exit, reasons.as_str()), (Exit::Inconclusive, "no write of unknown outcome was settled later"));
+        assert_eq!(
+            (exit, reasons.as_str()),
+            (Exit::Inconclusive, "no write of unknown outcome was settled later")
+        );
         assert_eq!(judged(&scenario, b"v", &NOTHING, 1, Findings::default()).0, Exit::Passed);
     }
 }

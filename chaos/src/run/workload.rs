@@ -1,4 +1,5 @@
-//! The calls of a client. Every value is written only once, so that a read shows which write it has seen.
+//! The calls of a client. Every value is written only once, so that a read shows which write it has
+//! seen.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +11,9 @@ use clap::ValueEnum;
 use clerk::{Expect, Op, Range, Request};
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
-use sim::{Account, COUNTER, Change, KEY_LEN_MAX, STROKE, VALUE_LEN_MAX, accounts, long_len, shorten, word};
+use sim::{
+    Account, COUNTER, Change, KEY_LEN_MAX, STROKE, VALUE_LEN_MAX, accounts, long_len, shorten, word,
+};
 
 use super::perform::request_for;
 
@@ -26,21 +29,25 @@ pub(crate) enum Workload {
     Cas,
     /// Every operation, on short and long keys and values.
     Mixed,
-    /// Transfers between accounts, each a transaction, and reads of all accounts at one moment. Their sum must never change.
+    /// Transfers between accounts, each a transaction, and reads of all accounts at one moment.
+    /// Their sum must never change.
     Bank,
-    /// Services whose keys end with their leases, and clients that watch them; also puts and reads of other keys.
+    /// Services whose keys end with their leases, and clients that watch them; also puts and reads
+    /// of other keys.
     Registry,
-    /// Clients that take locks in turns and write under them, also after they have lost them; also puts and reads of other keys.
+    /// Clients that take locks in turns and write under them, also after they have lost them; also
+    /// puts and reads of other keys.
     Locks,
-    /// Clients that read a few keys from their memory, and write them now and then; others do so without a cache.
+    /// Clients that read a few keys from their memory, and write them now and then; others do so
+    /// without a cache.
     Cached,
     /// Appends; one whose outcome is unknown is settled later, by another client, at another node.
     Session,
 }
 
 impl Workload {
-    /// The timeout of a call, unless the scenario sets one. It is shorter than most faults: some outcomes must be unknown, especially in workloads that test
-    /// how they are settled.
+    /// The timeout of a call, unless the scenario sets one. It is shorter than most faults: some
+    /// outcomes must be unknown, especially in workloads that test how they are settled.
     pub(crate) fn timeout(self) -> Duration {
         match self {
             Workload::Session => Duration::from_millis(400),
@@ -65,7 +72,12 @@ impl Workload {
         match self {
             Workload::Session => true,
             Workload::Mixed | Workload::Bank => rng.bool(),
-            Workload::Append | Workload::Register | Workload::Cas | Workload::Registry | Workload::Locks | Workload::Cached => false,
+            Workload::Append
+            | Workload::Register
+            | Workload::Cas
+            | Workload::Registry
+            | Workload::Locks
+            | Workload::Cached => false,
         }
     }
 }
@@ -91,7 +103,11 @@ impl Rotation {
     /// The current key of a slot. `adds`: this call appends to it.
     fn key(&self, prefix: &str, slot: usize, adds: bool) -> Vec<u8> {
         let counter = &self.0[slot];
-        let count = if adds { counter.fetch_add(1, Ordering::Relaxed) } else { counter.load(Ordering::Relaxed) };
+        let count = if adds {
+            counter.fetch_add(1, Ordering::Relaxed)
+        } else {
+            counter.load(Ordering::Relaxed)
+        };
         format!("{prefix}{slot}.{}", count / APPENDS_PER_KEY).into_bytes()
     }
 }
@@ -125,7 +141,12 @@ struct Seen {
 }
 
 impl Script {
-    pub(crate) fn new(workload: Workload, client: usize, seed: u64, rotation: Arc<Rotation>) -> Script {
+    pub(crate) fn new(
+        workload: Workload,
+        client: usize,
+        seed: u64,
+        rotation: Arc<Rotation>,
+    ) -> Script {
         let rng = Rng::with_seed(seed ^ (client as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         Script { workload, client, rng, rotation, writes: 0, seen: BTreeMap::new() }
     }
@@ -136,12 +157,25 @@ impl Script {
         }
         let call = self.call();
         let request = match (request_for(&call), &call) {
-            (Request::Get { key }, _) if self.is_mixed() && self.rng.u32(..8) == 0 => Request::GetStale { key },
-            (Request::Scan(range), _) if self.rng.u32(..4) == 0 => Request::Scan(Range { stale: true, ..range }),
-            // No value and no version occurs twice, so expecting a value is equivalent to expecting its version.
-            (request, Call::Cas { key: short, expect: Some(_), .. }) if self.is_mixed() && self.rng.bool() => {
-                let version = self.seen.get(short).and_then(|seen| seen.version).expect("it comes with the value");
-                let Some(Op::Cas { key, value, .. }) = request.op() else { unreachable!("no compare-and-swap: {request:?}") };
+            (Request::Get { key }, _) if self.is_mixed() && self.rng.u32(..8) == 0 => {
+                Request::GetStale { key }
+            }
+            (Request::Scan(range), _) if self.rng.u32(..4) == 0 => {
+                Request::Scan(Range { stale: true, ..range })
+            }
+            // No value and no version occurs twice, so expecting a value is equivalent to expecting
+            // its version.
+            (request, Call::Cas { key: short, expect: Some(_), .. })
+                if self.is_mixed() && self.rng.bool() =>
+            {
+                let version = self
+                    .seen
+                    .get(short)
+                    .and_then(|seen| seen.version)
+                    .expect("it comes with the value");
+                let Some(Op::Cas { key, value, .. }) = request.op() else {
+                    unreachable!("no compare-and-swap: {request:?}")
+                };
                 Op::Cas { key, expect: Expect::Version(version), value }.into()
             }
             (request, _) => request,
@@ -160,14 +194,22 @@ impl Script {
             let Seen { value, version } = self.seen.get(key)?;
             Some(Account { value: value.clone()?, version: *version })
         };
-        let changes = sim::transfer(seen, &format!("c{}w{}", self.client, self.writes), &mut self.rng);
+        let changes =
+            sim::transfer(seen, &format!("c{}w{}", self.client, self.writes), &mut self.rng);
         let request = Op::Transaction(sim::transaction(&changes, &mut self.rng).borrow()).into();
-        let checks = changes.iter().map(|change| (change.key.clone(), change.found.as_ref().map(|found| found.value.clone()))).collect();
-        let writes = changes.into_iter().map(|Change { key, value, .. }| Call::Put { key, value }).collect();
+        let checks = changes
+            .iter()
+            .map(|change| {
+                (change.key.clone(), change.found.as_ref().map(|found| found.value.clone()))
+            })
+            .collect();
+        let writes =
+            changes.into_iter().map(|Change { key, value, .. }| Call::Put { key, value }).collect();
         NextCall { call: Call::Transaction { checks, writes }, request }
     }
 
-    /// Writes two keys and a counter. Some check one of the keys: with many clients most of these checks fail.
+    /// Writes two keys and a counter. Some check one of the keys: with many clients most of these
+    /// checks fail.
     fn transaction(&mut self) -> Call {
         let slot = self.rng.usize(..SLOTS);
         let other = format!("m{}", (slot + self.rng.usize(1..SLOTS)) % SLOTS).into_bytes();
@@ -177,7 +219,11 @@ impl Script {
         let checks = if self.rng.u32(..4) == 0 { vec![(key.clone(), seen)] } else { Vec::new() };
         let writes = vec![
             Call::Put { key, value: self.value() },
-            if self.rng.u32(..4) == 0 { Call::Delete { key: other } } else { Call::Append { key: other, value: self.value() } },
+            if self.rng.u32(..4) == 0 {
+                Call::Delete { key: other }
+            } else {
+                Call::Append { key: other, value: self.value() }
+            },
             Call::Append { key: counter, value: STROKE.to_vec() },
         ];
         Call::Transaction { checks, writes }
@@ -209,8 +255,9 @@ impl Script {
         }
     }
 
-    /// Few calls write, because each write ends the claims of all others. Most writes come from clients without a cache, so that some of those with one only read
-    /// while they are cut off. The first writes come sooner, so that a short run has some, too.
+    /// Few calls write, because each write ends the claims of all others. Most writes come from
+    /// clients without a cache, so that some of those with one only read while they are cut off.
+    /// The first writes come sooner, so that a short run has some, too.
     fn cached(&mut self, slot: usize) -> Call {
         let key = |slot: usize| format!("{CACHED}{slot}").into_bytes();
         let calls_per_write = match self.writes {
@@ -234,28 +281,41 @@ impl Script {
             _ => {
                 let seen = self.seen.get(&key(slot)).and_then(|seen| seen.value.clone());
                 let other = key((slot + self.rng.usize(1..SLOTS)) % SLOTS);
-                Call::Transaction { checks: vec![(key(slot), seen)], writes: vec![Call::Put { key: other, value: self.value() }] }
+                Call::Transaction {
+                    checks: vec![(key(slot), seen)],
+                    writes: vec![Call::Put { key: other, value: self.value() }],
+                }
             }
         }
     }
 
-    /// Every operation. Few calls use long keys or values: a megabyte takes as long as hundreds of them.
+    /// Every operation. Few calls use long keys or values: a megabyte takes as long as hundreds of
+    /// them.
     fn anything(&mut self, slot: usize) -> Call {
         match self.rng.u32(..32) {
             0 | 1 => return self.transaction(),
-            2 => return Call::GetMany { keys: (0..=slot).map(|slot| format!("m{slot}").into_bytes()).collect() },
+            2 => {
+                return Call::GetMany {
+                    keys: (0..=slot).map(|slot| format!("m{slot}").into_bytes()).collect(),
+                };
+            }
             _ => {}
         }
         let few = slot % 2; // of each length, so that they are read before they are written again
         let (key, longest) = match self.rng.u32(..1000) {
-            0 => return Call::Scan { from: None, to: None, limit: None }, // many pages, because of the long values
+            // many pages, because of the long values
+            0 => return Call::Scan { from: None, to: None, limit: None },
             1..4 => (format!("long{few}"), Some(VALUE_LEN_MAX)),
             4 => (format!("m:{};{few}", KEY_LEN_MAX - 1), None),
             5..50 => (format!("m:300;{few}"), None),
             50..100 => {
                 let is_write = self.rng.bool();
                 let key = self.rotation.key(COUNTER, few, is_write);
-                return if is_write { Call::Append { key, value: STROKE.to_vec() } } else { Call::Get { key } };
+                return if is_write {
+                    Call::Append { key, value: STROKE.to_vec() }
+                } else {
+                    Call::Get { key }
+                };
             }
             _ => (format!("m{slot}"), None),
         };
@@ -278,7 +338,9 @@ impl Script {
     /// A value of about this length; short if there is none.
     fn value_of(&mut self, len: Option<usize>) -> Vec<u8> {
         self.writes += 1;
-        let len = len.or_else(|| (self.is_mixed() && self.rng.u32(..32) == 0).then(|| self.rng.usize(..1000)));
+        let len = len.or_else(|| {
+            (self.is_mixed() && self.rng.u32(..32) == 0).then(|| self.rng.usize(..1000))
+        });
         let name = format!("c{}w{}", self.client, self.writes);
         shorten(&word(&name, len.unwrap_or(0)))
     }
@@ -302,13 +364,18 @@ impl Script {
         match (call, answer) {
             (Call::GetMany { .. }, Answer::List(items)) => {
                 for ((key, value), version) in items.iter().zip(versions) {
-                    self.seen.insert(key.clone(), Seen { value: Some(value.clone()), version: Some(*version) });
+                    self.seen.insert(
+                        key.clone(),
+                        Seen { value: Some(value.clone()), version: Some(*version) },
+                    );
                 }
             }
             (Call::Transaction { writes, .. }, Answer::Done) if self.workload == Workload::Bank => {
                 writes.iter().for_each(|write| self.learn(write, answer, &[]));
             }
-            (Call::Get { key }, Answer::Value(value)) => drop(self.seen.insert(key.clone(), Seen { value: value.clone(), version })),
+            (Call::Get { key }, Answer::Value(value)) => {
+                drop(self.seen.insert(key.clone(), Seen { value: value.clone(), version }))
+            }
             (Call::Put { key, value }, _) | (Call::Cas { key, value, .. }, Answer::Flag(true)) => {
                 self.seen.insert(key.clone(), Seen { value: Some(value.clone()), version });
             }
@@ -324,7 +391,8 @@ mod tests {
     /// All calls; of transactions the writes.
     fn calls(workload: Workload, client: usize) -> Vec<Call> {
         let mut script = Script::new(workload, client, 7, Arc::default());
-        let writes = |call| if let Call::Transaction { writes, .. } = call { writes } else { vec![call] };
+        let writes =
+            |call| if let Call::Transaction { writes, .. } = call { writes } else { vec![call] };
         (0..1000).flat_map(|_| writes(script.next().call)).collect()
     }
 
@@ -345,12 +413,19 @@ mod tests {
                 .into_iter()
                 .filter_map(|call| match call {
                     Call::Append { value, .. } if value == STROKE => None,
-                    Call::Put { key, value } | Call::Append { key, value } | Call::Cas { key, value, .. } => Some((key, value)),
+                    Call::Put { key, value }
+                    | Call::Append { key, value }
+                    | Call::Cas { key, value, .. } => Some((key, value)),
                     _ => None,
                 })
                 .collect();
             let different: std::collections::BTreeSet<_> = values.iter().collect();
-            assert!(different.len() == values.len() && values.len() > 500, "{workload:?}: {} of {}", different.len(), values.len());
+            assert!(
+                different.len() == values.len() && values.len() > 500,
+                "{workload:?}: {} of {}",
+                different.len(),
+                values.len()
+            );
         }
     }
 
@@ -374,30 +449,51 @@ mod tests {
     fn the_mixed_workload_contains_every_operation() {
         let mut script = Script::new(Workload::Mixed, 3, 7, Arc::default());
         let mut kinds = std::collections::HashSet::new();
-        let (mut longest_key, mut longest_value, mut stale, mut by_version, mut transactions) = (0, 0, 0, 0, 0);
+        let (mut longest_key, mut longest_value, mut stale, mut by_version, mut transactions) =
+            (0, 0, 0, 0, 0);
         let mut counters: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
         for _ in 0..120_000 {
             let NextCall { call, request } = script.next();
-            for write in if let Call::Transaction { writes, .. } = &call { writes } else { std::slice::from_ref(&call) } {
+            for write in if let Call::Transaction { writes, .. } = &call {
+                writes
+            } else {
+                std::slice::from_ref(&call)
+            } {
                 if matches!(write, Call::Append { value, .. } if value == STROKE) {
-                    *counters.entry(write.key().expect("an append has one").to_vec()).or_default() += 1;
+                    *counters
+                        .entry(write.key().expect("an append has one").to_vec())
+                        .or_default() += 1;
                 }
             }
             let call = &call;
             transactions += usize::from(matches!(call, Call::Transaction { .. }));
             kinds.insert(std::mem::discriminant(call));
             stale += usize::from(is_stale(&request));
-            by_version += usize::from(matches!(request.op(), Some(Op::Cas { expect: Expect::Version(_), .. })));
+            by_version += usize::from(matches!(
+                request.op(),
+                Some(Op::Cas { expect: Expect::Version(_), .. })
+            ));
             if let Some(Op::Put { key, value }) = request.op() {
-                (longest_key, longest_value) = (longest_key.max(key.len()), longest_value.max(value.len()));
+                (longest_key, longest_value) =
+                    (longest_key.max(key.len()), longest_value.max(value.len()));
                 script.learn(call, &Answer::Done, &[1]);
             }
         }
-        assert!(kinds.len() == 8 && stale > 1000 && by_version > 1000, "{} {stale} {by_version}", kinds.len());
+        assert!(
+            kinds.len() == 8 && stale > 1000 && by_version > 1000,
+            "{} {stale} {by_version}",
+            kinds.len()
+        );
         assert!(transactions > 1000, "{transactions}");
         // In a history a counter is as long as its number: in hours it must not grow without end.
-        assert!(counters.len() > 2 && counters.values().all(|count| *count <= APPENDS_PER_KEY), "{counters:?}");
-        assert!(longest_key == KEY_LEN_MAX && longest_value > VALUE_LEN_MAX / 2, "{longest_key} {longest_value}");
+        assert!(
+            counters.len() > 2 && counters.values().all(|count| *count <= APPENDS_PER_KEY),
+            "{counters:?}"
+        );
+        assert!(
+            longest_key == KEY_LEN_MAX && longest_value > VALUE_LEN_MAX / 2,
+            "{longest_key} {longest_value}"
+        );
     }
 
     #[test]
@@ -405,9 +501,14 @@ mod tests {
         let mut script = Script::new(Workload::Cas, 1, 7, Arc::default());
         let key = b"x3".to_vec();
         script.learn(&Call::Get { key: key.clone() }, &Answer::Value(Some(b"seen".into())), &[3]);
-        assert!(matches!(script.cas(key.clone(), None), Call::Cas { expect: Some(value), .. } if value == b"seen"));
+        assert!(matches!(
+            script.cas(key.clone(), None),
+            Call::Cas { expect: Some(value), .. } if value == b"seen"
+        ));
         let call = Call::Cas { key: key.clone(), expect: None, value: b"lost".into() };
         script.learn(&call, &Answer::Flag(false), &[3]);
-        assert!(matches!(script.cas(key, None), Call::Cas { expect: Some(value), .. } if value == b"seen"));
+        assert!(matches!(
+            script.cas(key, None), Call::Cas { expect: Some(value), .. } if value == b"seen"
+        ));
     }
 }

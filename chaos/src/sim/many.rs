@@ -23,12 +23,25 @@ const TWICE_EVERY: u64 = 20;
 const STATUS_EVERY: u64 = 100;
 const STATUS_AFTER: Duration = Duration::from_secs(1);
 
-pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &mut impl Write) -> Result<Exit, Failure> {
-    let seeds = args.seeds.unwrap_or_else(|| Seeds { first: fastrand::u64(1..1_000_000_000), last: None });
+pub(crate) fn run(
+    recipe: &Recipe,
+    args: &SimArgs,
+    interrupt: &Interrupt,
+    out: &mut impl Write,
+) -> Result<Exit, Failure> {
+    let seeds =
+        args.seeds.unwrap_or_else(|| Seeds { first: fastrand::u64(1..1_000_000_000), last: None });
     let time = args.time.or_else(|| seeds.last.is_none().then_some(TIME));
-    let jobs = args.jobs.map_or_else(|| std::thread::available_parallelism().map_or(1, usize::from), usize::from);
-    let for_time = time.map_or_else(String::new, |time| format!(" for={}", humantime::format_duration(time)));
-    writeln!(out, "seeds={seeds}{for_time} nodes={} profile={} jobs={jobs}", recipe.node_count, recipe.profile)?;
+    let jobs = args
+        .jobs
+        .map_or_else(|| std::thread::available_parallelism().map_or(1, usize::from), usize::from);
+    let for_time =
+        time.map_or_else(String::new, |time| format!(" for={}", humantime::format_duration(time)));
+    writeln!(
+        out,
+        "seeds={seeds}{for_time} nodes={} profile={} jobs={jobs}",
+        recipe.node_count, recipe.profile
+    )?;
     out.flush()?;
 
     let began = Stopwatch::now();
@@ -39,7 +52,13 @@ pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &
         let is_repeated = (seed - seeds.first).is_multiple_of(TWICE_EVERY);
         (seed, is_repeated, if is_repeated { sim::run_twice(&plan) } else { sim::run(&plan) })
     };
-    let mut range = Range { totals: Totals::default(), undecided: 0, interrupted: false, last: None, failure: None };
+    let mut range = Range {
+        totals: Totals::default(),
+        undecided: 0,
+        interrupted: false,
+        last: None,
+        failure: None,
+    };
     let mut status = Status { for_people: std::io::stdout().is_terminal(), last: Instant::now() };
     let mut printed = Ok(());
     pool::in_order(jobs, seeds.iter().take_while(in_time), work, |result| {
@@ -50,12 +69,23 @@ pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &
             }
         }
         range.interrupted |= interrupt.came();
-        if range.interrupted || range.failure.is_some() || printed.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if range.interrupted || range.failure.is_some() || printed.is_err() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
     });
     printed?;
 
     let totals = &range.totals;
-    writeln!(out, "{totals}\n{}\n{}\n{}\n{}", totals.faults(), totals.rates(), totals.sizes(), totals.alone())?;
+    writeln!(
+        out,
+        "{totals}\n{}\n{}\n{}\n{}",
+        totals.faults(),
+        totals.rates(),
+        totals.sizes(),
+        totals.alone()
+    )?;
     writeln!(out, "{}", totals.speed(&began.spent()))?;
     let done = match range.last {
         Some(last) => format!("seeds={}..{last}", seeds.first),
@@ -77,7 +107,11 @@ pub(crate) fn run(recipe: &Recipe, args: &SimArgs, interrupt: &Interrupt, out: &
         return Ok(Exit::Inconclusive);
     }
     if range.undecided > 0 {
-        writeln!(out, "undecided: {} of {} histories; no other failure in {done}", range.undecided, range.totals.seeds)?;
+        writeln!(
+            out,
+            "undecided: {} of {} histories; no other failure in {done}",
+            range.undecided, range.totals.seeds
+        )?;
         return Ok(Exit::Unknown);
     }
     writeln!(out, "{done} passed")?;

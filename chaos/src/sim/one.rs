@@ -1,5 +1,5 @@
-//! Runs a single seed and prints a line per simulated second with a column per node, or every event. Then the run is repeated without output, and
-//! must be equal.
+//! Runs a single seed and prints a line per simulated second with a column per node, or every
+//! event. Then the run is repeated without output, and must be equal.
 
 use std::io::Write;
 
@@ -14,7 +14,13 @@ use crate::sim::totals::{Stopwatch, Totals};
 
 const SECOND_US: u64 = 1_000_000;
 
-pub(crate) fn run(recipe: &Recipe, seed: u64, args: &SimArgs, interrupt: &Interrupt, out: &mut impl Write) -> Result<Exit, Failure> {
+pub(crate) fn run(
+    recipe: &Recipe,
+    seed: u64,
+    args: &SimArgs,
+    interrupt: &Interrupt,
+    out: &mut impl Write,
+) -> Result<Exit, Failure> {
     let (plan, began, trace) = (recipe.plan(seed), Stopwatch::now(), args.trace);
     writeln!(out, "seed={seed} nodes={} profile={}", recipe.node_count, recipe.profile)?;
     let mut run = Run::new(&plan);
@@ -30,7 +36,11 @@ pub(crate) fn run(recipe: &Recipe, seed: u64, args: &SimArgs, interrupt: &Interr
         if trace {
             run.take_events().iter().try_for_each(|event| writeln!(out, "{event}"))?;
         } else {
-            let nodes: Vec<String> = run.nodes().iter().map(|node| node.map_or("-".into(), |node| node.to_string())).collect();
+            let nodes: Vec<String> = run
+                .nodes()
+                .iter()
+                .map(|node| node.map_or("-".into(), |node| node.to_string()))
+                .collect();
             writeln!(out, "{}", columns(&format!("{:.1}", run.now_us() as f64 / 1e6), &nodes))?;
         }
         match advanced {
@@ -63,17 +73,30 @@ pub(crate) fn run(recipe: &Recipe, seed: u64, args: &SimArgs, interrupt: &Interr
     }
 }
 
-fn summary(report: &Report, is_repeated: bool, began: &Stopwatch, out: &mut impl Write) -> Result<(), Failure> {
+fn summary(
+    report: &Report,
+    is_repeated: bool,
+    began: &Stopwatch,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
     let mut totals = Totals::default();
     totals.add(report);
     if is_repeated {
         totals.repeated(report);
     }
-    writeln!(out, "{totals}\n{}\n{}\n{}", totals.faults(), totals.rates(), totals.speed(&began.spent()))?;
+    writeln!(
+        out,
+        "{totals}\n{}\n{}\n{}",
+        totals.faults(),
+        totals.rates(),
+        totals.speed(&began.spent())
+    )?;
     Ok(())
 }
 
 fn columns(first: &str, nodes: &[String]) -> String {
-    let line = nodes.iter().fold(format!("{first:>5}"), |line, node| format!("{line}  {node:<width$}", width = NodeView::WIDTH));
+    let line = nodes.iter().fold(format!("{first:>5}"), |line, node| {
+        format!("{line}  {node:<width$}", width = NodeView::WIDTH)
+    });
     line.trim_end().to_owned()
 }

@@ -1,5 +1,5 @@
-//! Runs work on several threads and returns the results in the order of the work: so a range always fails at its first failing seed, on any number
-//! of cores.
+//! Runs work on several threads and returns the results in the order of the work: so a range always
+//! fails at its first failing seed, on any number of cores.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -13,8 +13,9 @@ use std::time::Duration;
 /// The interval at which a wait for a result checks whether to go on.
 const LOOK_UP_EVERY: Duration = Duration::from_millis(50);
 
-/// Runs `work` for every item on `threads` threads and passes the results to `take` in order, and `None` at intervals. When `take` breaks, no
-/// further item is begun. An item is taken from `items` only when a thread is free for it.
+/// Runs `work` for every item on `threads` threads and passes the results to `take` in order, and
+/// `None` at intervals. When `take` breaks, no further item is begun. An item is taken from `items`
+/// only when a thread is free for it.
 pub(crate) fn in_order<I: Send, T: Send>(
     threads: usize,
     items: impl Iterator<Item = I> + Send,
@@ -31,7 +32,10 @@ pub(crate) fn in_order<I: Send, T: Send>(
                 let send = send;
                 while !stopped.load(Ordering::Relaxed) {
                     // A thread that panics ends the process: no lock is ever poisoned.
-                    let Some((number, item)) = items.lock().expect("nobody panics with it").next() else { break };
+                    let Some((number, item)) = items.lock().expect("nobody panics with it").next()
+                    else {
+                        break;
+                    };
                     if send.send((number, work(item))).is_err() {
                         break;
                     }

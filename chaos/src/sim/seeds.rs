@@ -20,15 +20,22 @@ impl FromStr for Seeds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Seeds, String> {
-        let (first, last) = text.split_once("..").ok_or("a range looks like 1..1000: the first seed, two dots, the last")?;
+        let (first, last) = text
+            .split_once("..")
+            .ok_or("a range looks like 1..1000: the first seed, two dots, the last")?;
         let number = |text: &str| match text.parse::<u64>() {
             Ok(number) => Ok(number),
             Err(_) if text.is_empty() => Err("the first seed is missing".to_owned()),
             Err(error) => Err(format!("{text:?} is not a seed: {error}")),
         };
-        let seeds = Seeds { first: number(first)?, last: if last.is_empty() { None } else { Some(number(last)?) } };
+        let seeds = Seeds {
+            first: number(first)?,
+            last: if last.is_empty() { None } else { Some(number(last)?) },
+        };
         match seeds.last {
-            Some(last) if last < seeds.first => Err(format!("{first}..{last} is empty: the smaller seed comes first")),
+            Some(last) if last < seeds.first => {
+                Err(format!("{first}..{last} is empty: the smaller seed comes first"))
+            }
             _ => Ok(seeds),
         }
     }

@@ -9,7 +9,12 @@ use crate::interrupt::Interrupt;
 use crate::sim::recipe::Recipe;
 
 /// Prints the smaller run and the command that repeats it.
-pub(crate) fn find(failure: &sim::Failure, recipe: &Recipe, interrupt: &Interrupt, out: &mut impl Write) -> Result<(), Failure> {
+pub(crate) fn find(
+    failure: &sim::Failure,
+    recipe: &Recipe,
+    interrupt: &Interrupt,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
     writeln!(out, "shrinking ...")?;
     out.flush()?;
     let (drawn, before) = (recipe.drawn(failure.seed), recipe.plan(failure.seed));
@@ -32,13 +37,21 @@ pub(crate) fn find(failure: &sim::Failure, recipe: &Recipe, interrupt: &Interrup
     let stopped = if interrupted { ", interrupted" } else { "" };
     writeln!(
         out,
-        "{} plans tried{stopped}: {faults} of {faults_before} faults and {clerks} of {clerks_before} clients are enough",
+        "{} plans tried{stopped}: {faults} of {faults_before} faults and {clerks} of \
+         {clerks_before} clients are enough",
         shrunk.tried
     )?;
-    for (number, planned) in smaller.omissions.happening(&drawn).map(|number| (number, &drawn.faults[number])) {
+    for (number, planned) in
+        smaller.omissions.happening(&drawn).map(|number| (number, &drawn.faults[number]))
+    {
         writeln!(out, "  {:.6} s, fault {number}: {}", planned.at_us as f64 / 1e6, planned.fault)?;
     }
-    writeln!(out, "it fails with: {}: {}", shrunk.failure.rule, shrunk.failure.detail.lines().next().unwrap_or_default())?;
+    writeln!(
+        out,
+        "it fails with: {}: {}",
+        shrunk.failure.rule,
+        shrunk.failure.detail.lines().next().unwrap_or_default()
+    )?;
     writeln!(out, "replay: {}", smaller.command(failure.seed))?;
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! The totals of a range of seeds. If something never happened in a range, the range has not tested it.
+//! The totals of a range of seeds. If something never happened in a range, the range has not tested
+//! it.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -25,7 +26,8 @@ const FAULTS: [Effect; 10] = [
 ];
 
 /// Such a range must also have each of these effects.
-const MUST_HAPPEN: [Effect; 3] = [Effect::AddressChanged, Effect::LevelRaised, Effect::ClusterRecovered];
+const MUST_HAPPEN: [Effect; 3] =
+    [Effect::AddressChanged, Effect::LevelRaised, Effect::ClusterRecovered];
 
 /// The sums of many reports.
 #[derive(Default)]
@@ -70,7 +72,8 @@ impl Totals {
         self.leader_changes += report.leader_changes.saturating_sub(1);
         self.installs += report.installs;
         self.leader_transfers += report.effects[Effect::LeaderTransferred];
-        self.member_changes += report.effects[Effect::MemberReplaced] + report.effects[Effect::MemberAdded];
+        self.member_changes +=
+            report.effects[Effect::MemberReplaced] + report.effects[Effect::MemberAdded];
         self.committed += report.acknowledged;
         self.transactions += report.committed;
         self.checks_failed += report.checks_failed;
@@ -108,12 +111,23 @@ impl Totals {
             has(FaultKind::Transfers),
             has(FaultKind::Replacements) || has(FaultKind::Removals),
         ];
-        let counts = self.counts().into_iter().zip(must).filter(|((_, count), must)| *must && *count == 0).map(|((name, _), _)| name);
+        let counts = self
+            .counts()
+            .into_iter()
+            .zip(must)
+            .filter(|((_, count), must)| *must && *count == 0)
+            .map(|((name, _), _)| name);
         let is_long = profile == Profile::Default && self.seeds >= SEEDS_FOR_RARE_PATHS;
         // Four keys of five must be decided. A search that gives up proves nothing.
-        let alone = (self.keys_alone <= 4 * self.keys_given_up).then_some("enough keys decided without positions");
-        let effects = MUST_HAPPEN.into_iter().filter(|effect| self.effects[*effect] == 0).map(Effect::name);
-        counts.chain(alone.into_iter().chain(effects).chain(self.reached.missing()).filter(|_| is_long)).collect()
+        let alone = (self.keys_alone <= 4 * self.keys_given_up)
+            .then_some("enough keys decided without positions");
+        let effects =
+            MUST_HAPPEN.into_iter().filter(|effect| self.effects[*effect] == 0).map(Effect::name);
+        counts
+            .chain(
+                alone.into_iter().chain(effects).chain(self.reached.missing()).filter(|_| is_long),
+            )
+            .collect()
     }
 
     fn counts(&self) -> [(&'static str, u64); 7] {
@@ -133,7 +147,8 @@ impl Totals {
         let simulated = (self.simulated_us + self.repeated_us) as f64 / 1e6;
         let (wall, cpu) = (spent.wall.as_secs_f64(), spent.cpu.as_secs_f64());
         format!(
-            "simulated {simulated:.0} s in {wall:.1} s: {:.0} x, per core {:.0} x; {:.0} committed operations per core-second",
+            "simulated {simulated:.0} s in {wall:.1} s: {:.0} x, per core {:.0} x; {:.0} \
+             committed operations per core-second",
             simulated / wall.max(1e-6),
             simulated / cpu.max(1e-6),
             self.committed as f64 / cpu.max(1e-6),
@@ -145,7 +160,8 @@ impl Totals {
         let seconds = (self.simulated_us as f64 / 1e6).max(1e-6);
         let faults: u64 = FAULTS.iter().map(|effect| self.effects[*effect]).sum();
         format!(
-            "{:.1} operations and {:.1} faults per simulated second; a majority served at most {:.1} s after the end of its faults",
+            "{:.1} operations and {:.1} faults per simulated second; a majority served at most \
+             {:.1} s after the end of its faults",
             self.operations as f64 / seconds,
             faults as f64 / seconds,
             self.core_us_max as f64 / 1e6
@@ -155,24 +171,39 @@ impl Totals {
     /// The longest key and value, scans and transactions.
     pub(crate) fn sizes(&self) -> String {
         let Totals {
-            scans, pages, followed, cached_reads, buffered_writes, transactions, checks_failed, longest_key, longest_value, ..
+            scans,
+            pages,
+            followed,
+            cached_reads,
+            buffered_writes,
+            transactions,
+            checks_failed,
+            longest_key,
+            longest_value,
+            ..
         } = self;
         format!(
-            "longest key {longest_key} bytes, longest value {longest_value} bytes; {scans} scans of {pages} pages; \
-             {followed} updates of followers; {cached_reads} reads from memory, {buffered_writes} writes in memory; \
-             {transactions} transactions, {checks_failed} more refused by a check"
+            "longest key {longest_key} bytes, longest value {longest_value} bytes; {scans} scans \
+             of {pages} pages; {followed} updates of followers; {cached_reads} reads from memory, \
+             {buffered_writes} writes in memory; {transactions} transactions, {checks_failed} \
+             more refused by a check"
         )
     }
 
     /// The number of keys that were also checked without positions.
     pub(crate) fn alone(&self) -> String {
-        format!("checked again without positions: {} keys, {} undecided", self.keys_alone, self.keys_given_up)
+        format!(
+            "checked again without positions: {} keys, {} undecided",
+            self.keys_alone, self.keys_given_up
+        )
     }
 
     /// The number of faults by kind.
     pub(crate) fn faults(&self) -> String {
-        let effects = self.effects.iter().map(|(effect, count)| format!("{} {count}", effect.name()));
-        let counts: Vec<String> = effects.chain([format!("client faults {}", self.clerk_faults)]).collect();
+        let effects =
+            self.effects.iter().map(|(effect, count)| format!("{} {count}", effect.name()));
+        let counts: Vec<String> =
+            effects.chain([format!("client faults {}", self.clerk_faults)]).collect();
         format!("faults: {}", counts.join(", "))
     }
 }
@@ -180,7 +211,8 @@ impl Totals {
 /// `operations 12345, crashes 67, ...`
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let counts: Vec<String> = self.counts().iter().map(|(name, count)| format!("{name} {count}")).collect();
+        let counts: Vec<String> =
+            self.counts().iter().map(|(name, count)| format!("{name} {count}")).collect();
         f.write_str(&counts.join(", "))
     }
 }
@@ -222,18 +254,35 @@ mod tests {
     fn a_range_must_have_the_effects_that_its_profile_can_cause() {
         let mut totals = Totals::default();
         let changes = ["leader changes", "installs", "leader transfers", "member changes"];
-        assert_eq!(totals.missing(Profile::Default), [&["operations", "crashes", "lost writes"][..], &changes].concat());
+        assert_eq!(
+            totals.missing(Profile::Default),
+            [&["operations", "crashes", "lost writes"][..], &changes].concat()
+        );
         assert_eq!(totals.missing(Profile::Network), [&["operations"][..], &changes].concat());
         assert_eq!(totals.missing(Profile::Calm), ["operations"]);
         // The first leader does not count as a change.
-        let mut report = Report { calls: 1, leader_changes: 2, keys_alone: 5, keys_given_up: 1, ..Report::default() };
-        for effect in [Effect::Killed, Effect::LostSector, Effect::LeaderTransferred, Effect::MemberAdded].into_iter().chain(MUST_HAPPEN) {
+        let mut report = Report {
+            calls: 1,
+            leader_changes: 2,
+            keys_alone: 5,
+            keys_given_up: 1,
+            ..Report::default()
+        };
+        for effect in
+            [Effect::Killed, Effect::LostSector, Effect::LeaderTransferred, Effect::MemberAdded]
+                .into_iter()
+                .chain(MUST_HAPPEN)
+        {
             report.effects[effect] = 1;
         }
         (1..SEEDS_FOR_RARE_PATHS).for_each(|_| totals.add(&report));
         assert_eq!(totals.missing(Profile::Default), ["installs"]);
         totals.add(&Report { installs: 1, ..report });
-        assert_eq!(totals.missing(Profile::Default), sim::RARE_PATHS, "so many seeds must take them all");
+        assert_eq!(
+            totals.missing(Profile::Default),
+            sim::RARE_PATHS,
+            "so many seeds must take them all"
+        );
         assert!(totals.missing(Profile::Network).is_empty(), "some of them need what it never has");
         totals.add(&Report { keys_given_up: SEEDS_FOR_RARE_PATHS / 2, ..Report::default() });
         assert_eq!(totals.missing(Profile::Default)[0], "enough keys decided without positions");

@@ -1,4 +1,5 @@
-//! If chaos is killed at any moment, it leaves nothing behind; and it never changes anything outside its own namespaces.
+//! If chaos is killed at any moment, it leaves nothing behind; and it never changes anything
+//! outside its own namespaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -16,7 +17,8 @@ use tests::{CommandOutput, host, place, process, programs};
 
 use crate::up::lacks;
 
-/// A simulated host: network and mount namespaces that only this test uses, so that every change in them is made by chaos.
+/// A simulated host: network and mount namespaces that only this test uses, so that every change in
+/// them is made by chaos.
 struct IsolatedHost {
     holder: Child,
 }
@@ -24,20 +26,28 @@ struct IsolatedHost {
 impl IsolatedHost {
     fn new() -> IsolatedHost {
         let mut command = Command::new("unshare");
-        // Shared mounts, as with systemd: mounts of chaos would appear here, unless it prevents that.
-        let setup = "mount --make-rshared / && ip link set lo up && echo ready && exec sleep infinity";
+        // Shared mounts, as with systemd: mounts of chaos would appear here, unless it prevents
+        // that.
+        let setup =
+            "mount --make-rshared / && ip link set lo up && echo ready && exec sleep infinity";
         command.args(["--net", "--mount", "sh", "-c", setup]);
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut holder = process::spawn(command).expect("unshare starts");
         let mut ready = String::new();
-        std::io::BufRead::read_line(&mut std::io::BufReader::new(holder.stdout.take().expect("a pipe")), &mut ready).expect("it says so");
+        std::io::BufRead::read_line(
+            &mut std::io::BufReader::new(holder.stdout.take().expect("a pipe")),
+            &mut ready,
+        )
+        .expect("it says so");
         assert_eq!(ready, "ready\n");
         IsolatedHost { holder }
     }
 
     fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = programs::command("nsenter");
-        command.args(["--target", &self.holder.id().to_string(), "--net", "--mount", "--"]).arg(program);
+        command
+            .args(["--target", &self.holder.id().to_string(), "--net", "--mount", "--"])
+            .arg(program);
         command
     }
 
@@ -48,9 +58,16 @@ impl IsolatedHost {
             command.args(args);
             String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text")
         };
-        let rules: String = show("iptables-save", &[]).lines().filter(|line| !line.starts_with('#')).collect();
-        [show("ip", &["-o", "link"]), show("ip", &["-o", "addr"]), show("ip", &["route"]), rules, show("cat", &["/proc/self/mountinfo"])]
-            .join("\n--\n")
+        let rules: String =
+            show("iptables-save", &[]).lines().filter(|line| !line.starts_with('#')).collect();
+        [
+            show("ip", &["-o", "link"]),
+            show("ip", &["-o", "addr"]),
+            show("ip", &["route"]),
+            rules,
+            show("cat", &["/proc/self/mountinfo"]),
+        ]
+        .join("\n--\n")
     }
 }
 
@@ -72,18 +89,30 @@ fn up_words() -> [String; 3] {
     [format!("--kvnode={}", programs::kvnode().display()), crate::up::with_us(), "--seed=7".into()]
 }
 
-/// The processes of the runs in a directory: those with a mark from its journal, and those with the directory on their command line.
+/// The processes of the runs in a directory: those with a mark from its journal, and those with the
+/// directory on their command line.
 fn processes(dir: &Path) -> Vec<String> {
     let journal = std::fs::read_to_string(dir.join("undo.jsonl")).unwrap_or_default();
-    let mark = |line: &str| line.split("\"end_marked\":\"").nth(1).and_then(|rest| rest.split('"').next()).map(str::to_owned);
+    let mark = |line: &str| {
+        line.split("\"end_marked\":\"")
+            .nth(1)
+            .and_then(|rest| rest.split('"').next())
+            .map(str::to_owned)
+    };
     let marks: BTreeSet<String> = journal.lines().filter_map(mark).collect();
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/proc").expect("/proc") {
         let path = entry.expect("an entry").path();
-        let read =
-            |name: &str| std::fs::read(path.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
+        let read = |name: &str| {
+            std::fs::read(path.join(name))
+                .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+                .unwrap_or_default()
+        };
         let (environment, line) = (read("environ"), read("cmdline"));
-        let is_marked = environment.split('\0').filter_map(|variable| variable.strip_prefix("CHAOS_RUN=")).any(|mark| marks.contains(mark));
+        let is_marked = environment
+            .split('\0')
+            .filter_map(|variable| variable.strip_prefix("CHAOS_RUN="))
+            .any(|mark| marks.contains(mark));
         let is_ours = line.contains(dir.to_str().expect("text")) && line.contains("supervise");
         if is_marked || is_ours {
             found.push(format!("{}: {}", path.display(), line.replace('\0', " ")));
@@ -92,7 +121,8 @@ fn processes(dir: &Path) -> Vec<String> {
     found
 }
 
-/// Network namespaces by inode number. They are held open, so that the kernel does not reuse a number for another test.
+/// Network namespaces by inode number. They are held open, so that the kernel does not reuse a
+/// number for another test.
 type Networks = BTreeMap<String, File>;
 
 /// The namespaces that another process still uses or holds open.
@@ -101,7 +131,8 @@ fn still_there(networks: &Networks) -> Vec<String> {
     for entry in std::fs::read_dir("/proc").expect("/proc") {
         let path = entry.expect("an entry").path();
         let pid = path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
-        let link = |path: &Path| std::fs::read_link(path).map(|link| link.to_string_lossy().into_owned());
+        let link =
+            |path: &Path| std::fs::read_link(path).map(|link| link.to_string_lossy().into_owned());
         seen.extend(link(&path.join("ns/net")));
         if pid.is_some_and(|pid| pid != std::process::id()) {
             let descriptors = std::fs::read_dir(path.join("fd")).into_iter().flatten().flatten();
@@ -114,7 +145,8 @@ fn still_there(networks: &Networks) -> Vec<String> {
 
 /// The network namespaces of the supervisor and the nodes of a directory.
 fn networks_of(dir: &Path) -> Networks {
-    let pid_files = ["pid", "n1.pid", "n2.pid", "n3.pid"].map(|name| std::fs::read_to_string(dir.join(name)));
+    let pid_files =
+        ["pid", "n1.pid", "n2.pid", "n3.pid"].map(|name| std::fs::read_to_string(dir.join(name)));
     let network = |pid: String| {
         let file = File::open(format!("/proc/{}/ns/net", pid.trim())).ok()?;
         let link = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
@@ -147,7 +179,8 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
         let dir = place::directory();
         let dir = dir.path();
         let backend = if random.bool() { "--net=tun" } else { "--net=iptables" };
-        let mut command = chaos(&outside, dir, &["up", "--nodes=3", &kvnode, &with, &seed, backend]);
+        let mut command =
+            chaos(&outside, dir, &["up", "--nodes=3", &kvnode, &with, &seed, backend]);
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let mut starting = process::spawn(command).expect("chaos up starts");
         // Half of the clusters are killed while they start, the others while a fault is injected.
@@ -161,11 +194,22 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
         } else {
             assert!(starting.wait().expect("a child").success());
             lived_in.extend(networks_of(dir));
-            assert!(lived_in.len() == 4 && outside.look() == before, "hosts of their own, and nothing of it outside: {lived_in:?}");
+            assert!(
+                lived_in.len() == 4 && outside.look() == before,
+                "hosts of their own, and nothing of it outside: {lived_in:?}"
+            );
             let mut others = Vec::new();
             // Also a long-running command of the user, and its child.
             let words = ["exec", "--", "sh", "-c", "sleep 1000 & exec sleep 1001"];
-            let faults = ["wipe one", "disk-full one", "truncate one", "partition halves", "pause all", "crash-loop all", "loss 10%"];
+            let faults = [
+                "wipe one",
+                "disk-full one",
+                "truncate one",
+                "partition halves",
+                "pause all",
+                "crash-loop all",
+                "loss 10%",
+            ];
             for words in [&words[..], &["inject"]] {
                 let mut words = words.to_vec();
                 if words == ["inject"] {
@@ -188,22 +232,39 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
             wait_until("all processes have ended", WAIT_MAX, || processes(dir).is_empty());
         }
         let cleaned = CommandOutput::run(chaos(&outside, dir, &["clean"]), b"").expect_code(0);
-        assert!(!ends_by_itself || !String::from_utf8_lossy(&cleaned.stdout).contains("processes"), "{cleaned}");
+        assert!(
+            !ends_by_itself || !String::from_utf8_lossy(&cleaned.stdout).contains("processes"),
+            "{cleaned}"
+        );
         assert_eq!(processes(dir), Vec::<String>::new());
         assert_eq!(outside.look(), before);
         lived_in.remove(&networks_of_holder(&outside));
         // Retried, because a child of another test inherits our open files between fork and exec.
-        wait_until("nobody lives in its network namespaces", WAIT_MAX, || still_there(&lived_in).is_empty());
-        let odd = |entry: &str| entry.contains("wiped") || entry.ends_with(".pid") || ["control", "pid"].contains(&entry);
-        let entries = std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").file_name());
-        let odd: Vec<String> = entries.map(|name| name.to_string_lossy().into_owned()).filter(|name| odd(name)).collect();
+        wait_until("nobody lives in its network namespaces", WAIT_MAX, || {
+            still_there(&lived_in).is_empty()
+        });
+        let odd = |entry: &str| {
+            entry.contains("wiped")
+                || entry.ends_with(".pid")
+                || ["control", "pid"].contains(&entry)
+        };
+        let entries = std::fs::read_dir(dir)
+            .expect("a directory")
+            .map(|entry| entry.expect("an entry").file_name());
+        let odd: Vec<String> = entries
+            .map(|name| name.to_string_lossy().into_owned())
+            .filter(|name| odd(name))
+            .collect();
         assert_eq!(odd, Vec::<String>::new());
     }
 }
 
 /// Before it has its own namespace, a supervisor is in that of its parent.
 fn networks_of_holder(outside: &IsolatedHost) -> String {
-    std::fs::read_link(format!("/proc/{}/ns/net", outside.holder.id())).expect("a namespace").to_string_lossy().into_owned()
+    std::fs::read_link(format!("/proc/{}/ns/net", outside.holder.id()))
+        .expect("a namespace")
+        .to_string_lossy()
+        .into_owned()
 }
 
 #[test]
@@ -219,7 +280,10 @@ fn a_cluster_ends_with_the_process_given_to_the_option_with() {
     })
     .expect("sleep starts");
     let mut command = crate::up::chaos(&["up", "--nodes=1", "--dir"]);
-    command.arg(dir.path()).arg(format!("--kvnode={}", programs::kvnode().display())).arg(format!("--with={}", sleeper.id()));
+    command
+        .arg(dir.path())
+        .arg(format!("--kvnode={}", programs::kvnode().display()))
+        .arg(format!("--with={}", sleeper.id()));
     CommandOutput::run(command, b"").expect_code(0);
     assert_eq!(processes(dir.path()).len(), 3, "a supervisor, the holder, a node");
     sleeper.kill().and_then(|()| sleeper.wait()).expect("it ends");
@@ -239,17 +303,36 @@ fn a_killed_run_leaves_no_processes_or_mounts() {
     for faults in ["kill,pause,partition", "crash-loop,wipe,disk-full"] {
         let out = place::directory();
         let mut command = outside.command(programs::chaos());
-        command.args(["run", "--nodes=3", "--time=60s", "--clients=2", "--rate=50", "--faults", faults, "--out"]).arg(out.path());
-        command.arg(format!("--kvnode={}", programs::kvnode().display())).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .args([
+                "run",
+                "--nodes=3",
+                "--time=60s",
+                "--clients=2",
+                "--rate=50",
+                "--faults",
+                faults,
+                "--out",
+            ])
+            .arg(out.path());
+        command
+            .arg(format!("--kvnode={}", programs::kvnode().display()))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         let mut run = process::spawn(command).expect("chaos run starts");
         let dir = || out.path().join("latest").canonicalize();
-        wait_until("its nodes run", WAIT_MAX, || dir().is_ok_and(|dir| dir.join("n3.pid").exists()));
+        wait_until("its nodes run", WAIT_MAX, || {
+            dir().is_ok_and(|dir| dir.join("n3.pid").exists())
+        });
         let dir = dir().expect("a link");
         let_pass(Duration::from_millis(random.u64(0..4000)));
         assert!(run.try_wait().expect("a child").is_none(), "it is not over yet");
         if faults.contains("kill") {
-            // `clean` does not touch a running supervisor. It waits for a while first, because a killed one needs time to end.
-            CommandOutput::run(chaos(&outside, &dir, &["clean"]), b"").expect_code(64).expect_output(&["is up"]);
+            // `clean` does not touch a running supervisor. It waits for a while first, because a
+            // killed one needs time to end.
+            CommandOutput::run(chaos(&outside, &dir, &["clean"]), b"")
+                .expect_code(64)
+                .expect_output(&["is up"]);
             assert!(run.try_wait().expect("a child").is_none());
         }
         run.kill().and_then(|()| run.wait()).expect("SIGKILL");
@@ -264,11 +347,16 @@ fn a_killed_run_leaves_no_processes_or_mounts() {
 fn clean_removes_only_files_of_a_cluster() {
     let dir = place::directory();
     let dir = dir.path();
-    let clean = || CommandOutput::run(crate::up::chaos(&["clean", "--dir", dir.to_str().expect("text")]), b"");
+    let clean = || {
+        CommandOutput::run(crate::up::chaos(&["clean", "--dir", dir.to_str().expect("text")]), b"")
+    };
     let all = ["control", "n1.pid", "n1x.pid", "pid", "sshd.pid"];
     let there = || {
-        let entries = std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").file_name());
-        let mut names: Vec<String> = entries.map(|name| name.into_string().expect("text")).collect();
+        let entries = std::fs::read_dir(dir)
+            .expect("a directory")
+            .map(|entry| entry.expect("an entry").file_name());
+        let mut names: Vec<String> =
+            entries.map(|name| name.into_string().expect("text")).collect();
         names.sort();
         names
     };
@@ -279,7 +367,10 @@ fn clean_removes_only_files_of_a_cluster() {
     assert_eq!(there(), all, "not even a lock is left");
     // A journal that contains only faults of other nodes does not make such files ours either.
     let journal = |lines: &str| std::fs::write(dir.join("undo.jsonl"), lines).expect("a file");
-    journal("{\"begin\":{\"id\":1,\"undo\":{\"go_on\":{\"pid\":4194304,\"begun\":\"1\",\"since_ms\":1}}}}\n");
+    journal(
+        "{\"begin\":{\"id\":1,\"undo\":{\"go_on\":{\"pid\":4194304,\"begun\":\"1\",\"since_ms\":\
+         1}}}}\n",
+    );
     clean().expect_code(0);
     assert!(all.iter().all(|name| dir.join(name).exists()), "{:?}", there());
     journal("{\"begin\":{\"id\":1,\"undo\":{\"end_marked\":\"0\"}}}\n{\"end\":{\"id\":1}}\n");
@@ -292,8 +383,11 @@ fn clean_removes_only_files_of_a_cluster() {
 fn clean_with_force_does_not_kill_the_process_named_by_a_stale_pid_file() {
     let dir = place::directory();
     let dir = dir.path();
-    std::fs::write(dir.join("undo.jsonl"), "{\"begin\":{\"id\":1,\"undo\":{\"end_marked\":\"0\"}}}\n{\"end\":{\"id\":1}}\n")
-        .expect("a file");
+    std::fs::write(
+        dir.join("undo.jsonl"),
+        "{\"begin\":{\"id\":1,\"undo\":{\"end_marked\":\"0\"}}}\n{\"end\":{\"id\":1}}\n",
+    )
+    .expect("a file");
     let mut command = Command::new("sleep");
     command.arg("1000");
     let mut unrelated = process::spawn(command).expect("sleep starts");

@@ -15,7 +15,10 @@ fn kills_leave_a_node_down_and_restarts_do_not() {
     let up = Up::start(3);
     let pids = BTreeMap::from(["n1", "n2", "n3"].map(|name| (name.to_owned(), up.pid(name))));
     for (name, pid) in &pids {
-        assert_eq!(std::fs::read_to_string(up.file(&format!("{name}.pid"))).expect("a pid file").trim(), pid.to_string());
+        assert_eq!(
+            std::fs::read_to_string(up.file(&format!("{name}.pid"))).expect("a pid file").trim(),
+            pid.to_string()
+        );
     }
     let leader = target(&up.inject("kill leader"));
     let (pid, pid_file) = (pids[&leader], up.file(&format!("{leader}.pid")));
@@ -66,14 +69,23 @@ fn a_paused_leader_is_replaced_and_returns_as_a_follower() {
     let leader = target(&up.inject("pause leader"));
     let paused = Instant::now();
     let pid = up.pid(&leader);
-    let state = || std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process").split(' ').nth(2).map(str::to_owned);
+    let state = || {
+        std::fs::read_to_string(format!("/proc/{pid}/stat"))
+            .expect("a process")
+            .split(' ')
+            .nth(2)
+            .map(str::to_owned)
+    };
     assert_eq!(state().as_deref(), Some("T"));
     assert_eq!(up.node(&leader)["process"], "paused");
     wait_until("the others elect another", WAIT_MAX, || up.leader() != leader);
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
     let at_least = paused.elapsed();
     let effect = up.heal();
-    assert!(u128::from(figure(&effect, "stopped_ms")) >= at_least.as_millis(), "all that time: {effect}");
+    assert!(
+        u128::from(figure(&effect, "stopped_ms")) >= at_least.as_millis(),
+        "all that time: {effect}"
+    );
     assert_ne!(state().as_deref(), Some("T"));
     up.wait_healthy();
     assert_eq!(up.pid(&leader), pid);
@@ -110,7 +122,8 @@ fn a_wiped_node_does_not_vote_until_it_has_its_disk_again() {
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
     up.inject("wipe n2");
     wait_until("it is refused", WAIT_MAX, || {
-        std::fs::read_to_string(up.file("n2.log")).is_ok_and(|log| log.to_lowercase().contains("disk"))
+        std::fs::read_to_string(up.file("n2.log"))
+            .is_ok_and(|log| log.to_lowercase().contains("disk"))
     });
     assert_ne!(up.status()["verdict"], "healthy");
     let leader = up.leader();
@@ -139,6 +152,9 @@ fn a_node_with_a_full_disk_does_not_stop_the_others_and_recovers() {
     assert!(figure(&effect, "bytes_filled") > 1 << 20, "{effect}");
     up.wait_healthy();
     let mounts = std::fs::read_to_string("/proc/mounts").expect("mounts");
-    assert!(!mounts.contains(up.path().to_str().expect("text")), "nothing is mounted for others to see");
+    assert!(
+        !mounts.contains(up.path().to_str().expect("text")),
+        "nothing is mounted for others to see"
+    );
     assert_eq!(up.kvcli(&["get", "k0"]).expect_code(0).stdout.len(), value.len());
 }

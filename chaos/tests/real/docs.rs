@@ -12,7 +12,11 @@ fn the_examples_of_the_documentation_work() {
         return;
     }
     let page = include_str!("../../../docs/testing/chaos.md");
-    let blocks: Vec<&str> = page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().expect("a text")).collect();
+    let blocks: Vec<&str> = page
+        .split("```sh\n")
+        .skip(1)
+        .map(|rest| rest.split("```").next().expect("a text"))
+        .collect();
     assert!(blocks.len() >= 4, "{} blocks", blocks.len());
     let dir = place::directory();
     // `set -e` checks the exit code of a command only if no other command follows in the same line.
@@ -24,10 +28,20 @@ fn the_examples_of_the_documentation_work() {
         .env_remove("CHAOS_DIR")
         .env("KVCLI_TIMEOUT", "60s")
         .env("CHAOS_WITH", &with_us()["--with=".len()..]);
-    command.env("PATH", format!("{}:{}", programs::all().display(), std::env::var("PATH").expect("a path")));
+    command.env(
+        "PATH",
+        format!("{}:{}", programs::all().display(), std::env::var("PATH").expect("a path")),
+    );
     let ran = CommandOutput::run(command, b"").expect_code(0);
     let text = String::from_utf8_lossy(&ran.stdout);
-    for words in ["hello", "still here", "healthy: 5/5 voters", "packets_cut", "stopped_ms", "chaos-run is clean"] {
+    for words in [
+        "hello",
+        "still here",
+        "healthy: 5/5 voters",
+        "packets_cut",
+        "stopped_ms",
+        "chaos-run is clean",
+    ] {
         assert!(text.contains(words), "no {words:?} in\n{text}\n{}", ran.stderr);
     }
 }

@@ -12,15 +12,37 @@ fn doctor_prints_every_feature_and_what_is_missing_without_it() {
     }
     let kvnode = format!("--kvnode={}", programs::kvnode().display());
     let ran = CommandOutput::run(chaos(&["doctor", "--json", &kvnode]), b"").expect_code(0);
-    let lines: Vec<Value> = ran.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect();
+    let lines: Vec<Value> = ran
+        .stdout
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| serde_json::from_slice(line).ok())
+        .collect();
     let names: Vec<&str> = lines.iter().filter_map(|line| line["name"].as_str()).collect();
-    let expected = ["namespaces", "processes", "tun", "bridge", "iptables", "iptables-statistic", "netem", "tbf", "tmpfs", "kvnode"];
+    let expected = [
+        "namespaces",
+        "processes",
+        "tun",
+        "bridge",
+        "iptables",
+        "iptables-statistic",
+        "netem",
+        "tbf",
+        "tmpfs",
+        "kvnode",
+    ];
     assert_eq!(names, expected);
     for line in &lines {
-        assert!(!line["found"].as_str().expect("a text").is_empty() && !line["lost"].as_str().expect("a text").is_empty(), "{line}");
+        assert!(
+            !line["found"].as_str().expect("a text").is_empty()
+                && !line["lost"].as_str().expect("a text").is_empty(),
+            "{line}"
+        );
     }
     let works = |name: &str| lines.iter().any(|line| line["name"] == name && line["works"] == true);
-    assert!(works("namespaces") && works("processes") && works("tun") && works("tmpfs"), "what this test needs is there: {lines:?}");
+    assert!(
+        works("namespaces") && works("processes") && works("tun") && works("tmpfs"),
+        "what this test needs is there: {lines:?}"
+    );
 }
 
 #[test]
@@ -45,15 +67,22 @@ fn without_namespaces_nothing_runs_and_no_run_passes() {
     let inside = |words: &[&str]| {
         let mut command = programs::command("unshare");
         let script = "echo 0 >/proc/sys/user/max_net_namespaces && exec \"$@\"";
-        command.args(["--user", "--map-root-user", "sh", "-c", script, "sh"]).arg(tests::programs::chaos()).args(words);
+        command
+            .args(["--user", "--map-root-user", "sh", "-c", script, "sh"])
+            .arg(tests::programs::chaos())
+            .args(words);
         CommandOutput::run(command, b"")
     };
     let kvnode = format!("--kvnode={}", programs::kvnode().display());
     let ran = inside(&["doctor", &kvnode]).expect_code(5);
     let text = String::from_utf8_lossy(&ran.stdout).into_owned();
-    assert!(text.lines().any(|line| line.starts_with("namespaces") && line.contains(" no ")), "{text}");
+    assert!(
+        text.lines().any(|line| line.starts_with("namespaces") && line.contains(" no ")),
+        "{text}"
+    );
     let dir = place::directory();
-    let (out, dir) = (format!("--out={}", dir.path().display()), format!("--dir={}", dir.path().display()));
+    let (out, dir) =
+        (format!("--out={}", dir.path().display()), format!("--dir={}", dir.path().display()));
     inside(&["up", &dir, &kvnode]).expect_code(5);
     inside(&["up", &dir, &kvnode]).expect_code(5); // and not: first clean up
     inside(&["run", &out, &kvnode, "--time=10s"]).expect_code(5);

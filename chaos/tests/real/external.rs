@@ -1,4 +1,5 @@
-//! Nodes that chaos did not start, on its own host. The host is a namespace, so that only the test's firewall is changed.
+//! Nodes that chaos did not start, on its own host. The host is a namespace, so that only the
+//! test's firewall is changed.
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
@@ -26,18 +27,24 @@ impl ExternalCluster {
         let held = File::open(format!("/proc/{}/ns/net", up.pid("n1"))).expect("a process");
         let network = format!("--net=/proc/{}/fd/{}", std::process::id(), held.as_raw_fd());
         let kvnode = programs::kvnode();
-        let start = format!("{} run --insecure --data-dir {}", kvnode.display(), up.file("n1").display());
+        let start =
+            format!("{} run --insecure --data-dir {}", kvnode.display(), up.file("n1").display());
         // The node is no child of this program, so a shell ends it when the test program has ended.
         let (pid_file, us) = (up.file("n1.pid"), std::process::id());
         let start = format!(
-            "exec >/dev/null 2>&1; {start} --listen-client 10.117.0.1:7117 & pid=$!; echo $pid >{}; \
-             (while kill -0 {us}; do sleep 0.2; done; kill -9 $pid) &",
+            "exec >/dev/null 2>&1; {start} --listen-client 10.117.0.1:7117 & pid=$!; echo $pid \
+             >{}; (while kill -0 {us}; do sleep 0.2; done; kill -9 $pid) &",
             pid_file.display()
         );
-        let mut text = format!("[[node]]\nname = \"n1\"\nclient = \"10.117.0.1:7117\"\npid_file = {:?}\n", up.file("n1.pid"));
+        let mut text = format!(
+            "[[node]]\nname = \"n1\"\nclient = \"10.117.0.1:7117\"\npid_file = {:?}\n",
+            up.file("n1.pid")
+        );
         text.push_str(&format!("start = {start:?}\n"));
         for number in [2, 3] {
-            text.push_str(&format!("[[node]]\nname = \"n{number}\"\nclient = \"10.117.0.{number}:7117\"\n"));
+            text.push_str(&format!(
+                "[[node]]\nname = \"n{number}\"\nclient = \"10.117.0.{number}:7117\"\n"
+            ));
         }
         std::fs::write(up.file("nodes.toml"), text).expect("a file");
         std::fs::create_dir(up.file("here")).expect("a directory");
@@ -46,7 +53,12 @@ impl ExternalCluster {
 
     fn command(&self, words: &[&str]) -> Command {
         let mut command = programs::command("nsenter");
-        command.arg(&self.network).arg(programs::chaos()).args(&words[..1]).arg("--dir").arg(self.up.file("here"));
+        command
+            .arg(&self.network)
+            .arg(programs::chaos())
+            .args(&words[..1])
+            .arg("--dir")
+            .arg(self.up.file("here"));
         if words[0] == "inject" {
             command.arg("--nodes").arg(self.up.file("nodes.toml")).arg("--yes-on-this-host");
         }
@@ -70,7 +82,8 @@ impl ExternalCluster {
 }
 
 fn is_stopped(pid: u64) -> bool {
-    std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process").split(' ').nth(2) == Some("T")
+    std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process").split(' ').nth(2)
+        == Some("T")
 }
 
 #[test]
@@ -110,7 +123,8 @@ fn a_node_on_this_host_is_isolated_paused_and_healed() {
 fn counted(foreign: &ExternalCluster) -> bool {
     let mut command = programs::command("nsenter");
     command.args([&foreign.network, "iptables-save", "-c", "-t", "filter"]);
-    let listed = String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text");
+    let listed =
+        String::from_utf8(CommandOutput::run(command, b"").expect_code(0).stdout).expect("text");
     listed.lines().any(|line| line.contains("chaos:") && !line.starts_with("[0:"))
 }
 
@@ -126,7 +140,8 @@ fn a_node_on_this_host_is_killed_and_started_with_its_configured_command() {
     let effect = foreign.heal();
     assert!(figure(&effect, "killed") == 1 && figure(&effect, "down_ms") > 0, "{effect}");
     foreign.up.wait_healthy();
-    let started = std::fs::read_to_string(foreign.up.file("n1.pid")).expect("a pid file").trim().to_owned();
+    let started =
+        std::fs::read_to_string(foreign.up.file("n1.pid")).expect("a pid file").trim().to_owned();
     assert_ne!(started, pid.to_string());
     // The supervisor does not know this process, so the test must end it.
     let pid = nix::unistd::Pid::from_raw(started.parse().expect("a number"));
@@ -150,7 +165,8 @@ fn after_chaos_was_killed_its_journal_heals_the_faults() {
     pausing.kill().and_then(|()| pausing.wait()).expect("it ends");
     let ran = foreign.chaos(&["clean"]).expect_code(0);
     assert!(String::from_utf8_lossy(&ran.stdout).contains("resumed process"), "{ran}");
-    let record = std::fs::read_to_string(foreign.up.file("here").join("faults.jsonl")).expect("a record");
+    let record =
+        std::fs::read_to_string(foreign.up.file("here").join("faults.jsonl")).expect("a record");
     let last: Value = serde_json::from_str(record.lines().last().expect("a line")).expect("JSON");
     assert!(last["event"] == "end" && figure(&last["effect"], "stopped_ms") > 0, "{record}");
     assert!(!is_stopped(pid));
@@ -173,10 +189,20 @@ fn faults_without_consent_or_on_other_hosts_are_refused() {
         CommandOutput::run(command, b"")
     };
     unasked(&nodes).expect_code(64).expect_output(&["--yes-on-this-host"]);
-    foreign.chaos(&["inject", "one-way", "n2", "n3"]).expect_code(5).expect_output(&["neither n2 nor n3"]);
-    foreign.chaos(&["inject", "partition", "n2"]).expect_code(5); // n2 and n3 again, though n1 is here
-    foreign.chaos(&["inject", "delay", "5ms", "n1"]).expect_code(5).expect_output(&["only to clusters that it started"]);
-    foreign.chaos(&["inject", "pause", "n2"]).expect_code(64).expect_output(&["neither pid_file nor unit"]);
+    foreign
+        .chaos(&["inject", "one-way", "n2", "n3"])
+        .expect_code(5)
+        .expect_output(&["neither n2 nor n3"]);
+    // n2 and n3 again, though n1 is here
+    foreign.chaos(&["inject", "partition", "n2"]).expect_code(5);
+    foreign
+        .chaos(&["inject", "delay", "5ms", "n1"])
+        .expect_code(5)
+        .expect_output(&["only to clusters that it started"]);
+    foreign
+        .chaos(&["inject", "pause", "n2"])
+        .expect_code(64)
+        .expect_output(&["neither pid_file nor unit"]);
     assert_eq!(foreign.rules(), before, "nothing was begun");
     foreign.up.wait_healthy();
 }

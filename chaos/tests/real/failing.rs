@@ -1,4 +1,5 @@
-//! Faults that cannot be injected, recorded or undone: they can always be healed later, and healed ones are not reported as active.
+//! Faults that cannot be injected, recorded or undone: they can always be healed later, and healed
+//! ones are not reported as active.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -14,14 +15,23 @@ use crate::up::{Up, chaos, lacks};
 
 /// The active faults.
 fn in_force(up: &Up) -> Vec<Value> {
-    up.status()["faults"].as_array().expect("faults").iter().map(|fault| fault["fault"].clone()).collect()
+    up.status()["faults"]
+        .as_array()
+        .expect("faults")
+        .iter()
+        .map(|fault| fault["fault"].clone())
+        .collect()
 }
 
 /// Processes that have this directory on their command line.
 fn processes_of(dir: &Path) -> usize {
     let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
     let lines = entries.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
-    lines.filter(|line| line.split(|byte| *byte == 0).any(|word| word == dir.as_os_str().as_encoded_bytes())).count()
+    lines
+        .filter(|line| {
+            line.split(|byte| *byte == 0).any(|word| word == dir.as_os_str().as_encoded_bytes())
+        })
+        .count()
 }
 
 #[test]
@@ -57,14 +67,20 @@ fn a_node_that_cannot_be_started_does_not_run_and_its_fault_stays_in_force() {
     // The last fault first; an error does not prevent the others.
     up.chaos(&["heal"]).expect_code(74).expect_output(&["n1: cannot write its pid file"]);
     assert_eq!(in_force(&up), ["kill n1"]);
-    assert_eq!((up.node("n1")["process"].clone(), processes_of(&up.file("n1"))), (json!("down"), 0));
+    assert_eq!(
+        (up.node("n1")["process"].clone(), processes_of(&up.file("n1"))),
+        (json!("down"), 0)
+    );
     assert_eq!(up.node("n3")["process"], "running");
     // `chaos down` reports it, and nothing is lost.
     up.chaos(&["down"]).expect_code(74).expect_output(&["n1: cannot write its pid file"]);
     assert_eq!(in_force(&up), ["kill n1"]);
     std::fs::remove_dir(up.file("n1.pid")).expect("ours");
     let effect = up.heal();
-    assert!(effect["killed"] == 1 && effect["down_ms"].as_u64().is_some_and(|ms| ms > 0), "{effect}");
+    assert!(
+        effect["killed"] == 1 && effect["down_ms"].as_u64().is_some_and(|ms| ms > 0),
+        "{effect}"
+    );
     up.wait_healthy();
 }
 
@@ -102,7 +118,9 @@ fn if_the_second_of_two_nodes_cannot_be_wiped_the_first_is_restored() {
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
     let in_the_way = up.file("n2.wiped-1").join("mine");
     std::fs::create_dir_all(&in_the_way).expect("a directory");
-    up.chaos(&["inject", "wipe", "n1,n2"]).expect_code(74).expect_output(&["n2: cannot move its directory"]);
+    up.chaos(&["inject", "wipe", "n1,n2"])
+        .expect_code(74)
+        .expect_output(&["n2: cannot move its directory"]);
     assert!(!up.file("n1.wiped-1").exists() && in_the_way.exists());
     assert_eq!(in_force(&up), Vec::<Value>::new());
     up.wait_healthy();
@@ -150,7 +168,9 @@ fn a_cluster_that_cannot_start_is_refused_before_anything_is_created() {
         command.arg(dir).arg("--kvnode").arg(kvnode);
         CommandOutput::run(command, b"")
     };
-    up(&dir.path().join("run"), &file).expect_code(64).expect_output(&["not an executable program"]);
+    up(&dir.path().join("run"), &file)
+        .expect_code(64)
+        .expect_output(&["not an executable program"]);
     assert!(!dir.path().join("run/n1").exists());
     let odd = dir.path().join(OsStr::from_bytes(b"\xff"));
     up(&odd, &programs::kvnode()).expect_code(64).expect_output(&["must be UTF-8"]);

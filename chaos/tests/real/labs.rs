@@ -1,5 +1,5 @@
-//! The teaching labs' cases on real processes, with packet loss, delays, partitions and restarts: a selection, with one round each.
-//! `cargo xtask labs` runs all of them at full length.
+//! The teaching labs' cases on real processes, with packet loss, delays, partitions and restarts: a
+//! selection, with one round each. `cargo xtask labs` runs all of them at full length.
 
 use tests::{CommandOutput, host};
 

@@ -21,7 +21,11 @@ fn an_isolated_leader_is_deposed_and_follows_after_healing() {
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
     // Clients still reach the old leader, which cannot reach a majority.
     let address = up.node(&old)["client_addr"].as_str().expect("an address").to_owned();
-    assert_eq!(up.kvcli(&["--endpoints", &address, "get", "city"]).expect_code(0).stdout, b"Turin", "it names the new one");
+    assert_eq!(
+        up.kvcli(&["--endpoints", &address, "get", "city"]).expect_code(0).stdout,
+        b"Turin",
+        "it names the new one"
+    );
     let effect = up.heal();
     assert!(figure(&effect, "packets_cut") > 0, "{effect}");
     up.wait_healthy();
@@ -61,7 +65,8 @@ impl Datagrams {
         }
     }
 
-    /// Waits for a datagram from this host; returns whether one has arrived from another host before.
+    /// Waits for a datagram from this host; returns whether one has arrived from another host
+    /// before.
     fn wait(&self, up: &Up, from: &str) -> bool {
         let mut others = false;
         wait_until(&format!("a datagram arrives from {from}"), WAIT_MAX, || {
@@ -75,7 +80,8 @@ impl Datagrams {
     }
 }
 
-/// Runs `work` on a thread in the network namespace of a process. A socket that it opens stays there.
+/// Runs `work` on a thread in the network namespace of a process. A socket that it opens stays
+/// there.
 fn on_host<T: Send>(pid: u64, work: impl FnOnce() -> T + Send) -> T {
     let enter = || {
         let network = File::open(format!("/proc/{pid}/ns/net")).expect("a process");
@@ -95,7 +101,10 @@ fn a_one_way_cut_is_one_way() {
     up.inject("one-way n1 n2");
     let to_n2 = Datagrams::to(&up, "n2");
     to_n2.send(&up, "n1", 20, b"n1");
-    assert!(!to_n2.wait(&up, "n3"), "what n1 sends does not arrive, and what n3 sends behind it does");
+    assert!(
+        !to_n2.wait(&up, "n3"),
+        "what n1 sends does not arrive, and what n3 sends behind it does"
+    );
     drop(to_n2);
     Datagrams::to(&up, "n1").wait(&up, "n2"); // the other way is well
     Datagrams::to(&up, "n3").wait(&up, "n1"); // and so is another link
@@ -113,8 +122,11 @@ fn bridges_halves_and_client_cuts_leave_a_majority_that_serves() {
     for words in ["partition halves", "partition minority", "partition bridge", "partition ring"] {
         up.inject(words);
         up.kvcli(&["put", "city", words]).expect_code(0);
-        // The write may not have used the cut links, but every node pings every other once per heartbeat interval.
-        wait_until(&format!("{words} cuts packets"), WAIT_MAX, || figure(&up.effect(), "packets_cut") > 0);
+        // The write may not have used the cut links, but every node pings every other once per
+        // heartbeat interval.
+        wait_until(&format!("{words} cuts packets"), WAIT_MAX, || {
+            figure(&up.effect(), "packets_cut") > 0
+        });
         let effect = up.heal();
         assert!(figure(&effect, "packets_cut") > 0, "{words}: {effect}");
         up.wait_healthy();
@@ -133,7 +145,8 @@ fn delay_jitter_and_rate_on_a_client_affect_only_that_client() {
     }
     let up = Up::start(3);
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
-    // With the longer delay the round trip exceeds the client's time limit for the first connection.
+    // With the longer delay the round trip exceeds the client's time limit for the first
+    // connection.
     for delay in [150, 400] {
         up.inject(&format!("delay {delay}ms c1"));
         // One round trip for the connection, and one for the request.
@@ -141,7 +154,10 @@ fn delay_jitter_and_rate_on_a_client_affect_only_that_client() {
         assert!(ran.stdout == b"Turin" && ran.took >= Duration::from_millis(4 * delay), "{ran}");
         up.kvcli(&["status"]).expect_code(0); // nobody is called unreachable
         let effect = up.heal();
-        assert!(figure(&effect, "packets_delayed") > 0 && figure(&effect, "delayed_ms") >= 4 * delay, "{effect}");
+        assert!(
+            figure(&effect, "packets_delayed") > 0 && figure(&effect, "delayed_ms") >= 4 * delay,
+            "{effect}"
+        );
     }
 
     up.inject("jitter 100ms c1");
@@ -151,7 +167,10 @@ fn delay_jitter_and_rate_on_a_client_affect_only_that_client() {
     up.inject("rate 64KiB c1");
     let value = "v".repeat(96 << 10);
     let took = up.kvcli(&["put", "long", &value]).expect_code(0).took;
-    assert!(took >= Duration::from_secs(1), "{took:?}: one and a half were enough for nothing else");
+    assert!(
+        took >= Duration::from_secs(1),
+        "{took:?}: one and a half were enough for nothing else"
+    );
     assert!(figure(&up.heal(), "packets_delayed") > 60, "that is how many packets it takes");
     up.wait_healthy();
 }
@@ -163,12 +182,15 @@ fn a_long_value_is_replicated_over_slow_links_and_blocks_no_other_write() {
         return;
     }
     let up = Up::start(3);
-    for (from, to) in [("n1", "n2"), ("n1", "n3"), ("n2", "n1"), ("n2", "n3"), ("n3", "n1"), ("n3", "n2")] {
+    for (from, to) in
+        [("n1", "n2"), ("n1", "n3"), ("n2", "n1"), ("n2", "n3"), ("n3", "n1"), ("n3", "n2")]
+    {
         up.inject(&format!("rate 512KiB {from} {to}"));
     }
     let file = up.file("long");
     std::fs::write(&file, vec![b'v'; 1 << 20]).expect("a file");
-    up.kvcli(&["--timeout", "30s", "put", "long", "--file", &file.to_string_lossy()]).expect_code(0);
+    up.kvcli(&["--timeout", "30s", "put", "long", "--file", &file.to_string_lossy()])
+        .expect_code(0);
     up.kvcli(&["--timeout", "30s", "put", "city", "Turin"]).expect_code(0);
 }
 
@@ -178,7 +200,11 @@ fn loss_duplicates_and_reordering_have_an_effect_and_change_no_data() {
         return;
     }
     let up = Up::start(3);
-    for (words, name) in [("loss 5%", "packets_lost"), ("duplicate 20%", "packets_duplicated"), ("reorder 20%", "packets_reordered")] {
+    for (words, name) in [
+        ("loss 5%", "packets_lost"),
+        ("duplicate 20%", "packets_duplicated"),
+        ("reorder 20%", "packets_reordered"),
+    ] {
         up.inject(words);
         for number in 0..5 {
             up.kvcli(&["append", name, &number.to_string()]).expect_code(0);
@@ -186,7 +212,11 @@ fn loss_duplicates_and_reordering_have_an_effect_and_change_no_data() {
         wait_until(&format!("{words} meets packets"), WAIT_MAX, || figure(&up.effect(), name) > 0);
         let effect = up.heal();
         assert!(figure(&effect, name) > 0, "{words}: {effect}");
-        assert_eq!(effect.as_object().map(serde_json::Map::len), Some(1), "{words} does nothing else: {effect}");
+        assert_eq!(
+            effect.as_object().map(serde_json::Map::len),
+            Some(1),
+            "{words} does nothing else: {effect}"
+        );
         assert_eq!(up.kvcli(&["get", name]).expect_code(0).stdout, b"01234");
     }
 }
@@ -203,7 +233,12 @@ fn resets_refuse_new_connections_and_end_existing_ones() {
     assert!(figure(&up.heal(), "packets_reset") > 0);
 
     let old = up.leader();
-    let lost = |up: &Up| std::fs::read_to_string(up.file(&format!("{old}.log"))).expect("a log").matches("is lost").count();
+    let lost = |up: &Up| {
+        std::fs::read_to_string(up.file(&format!("{old}.log")))
+            .expect("a log")
+            .matches("is lost")
+            .count()
+    };
     let before = lost(&up);
     up.inject(&format!("reset {old}"));
     wait_until("its connections end", WAIT_MAX, || lost(&up) > before);
@@ -232,7 +267,11 @@ fn without_tun_devices_the_firewall_provides_cuts_loss_and_resets_only() {
         return;
     }
     let up = Up::start_with(3, &["--net=iptables"]);
-    for (words, name) in [("partition leader", "packets_cut"), ("loss 20%", "packets_lost"), ("reset n1", "packets_reset")] {
+    for (words, name) in [
+        ("partition leader", "packets_cut"),
+        ("loss 20%", "packets_lost"),
+        ("reset n1", "packets_reset"),
+    ] {
         up.inject(words);
         up.kvcli(&["put", "city", "Turin"]).expect_code(0);
         wait_until(&format!("{words} meets packets"), WAIT_MAX, || figure(&up.effect(), name) > 0);

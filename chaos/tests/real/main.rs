@@ -1,5 +1,5 @@
-//! Tests of `chaos` with real processes: every fault has the effect of its name on the nodes and clients, and nothing is left behind. One
-//! program, so that it is linked once.
+//! Tests of `chaos` with real processes: every fault has the effect of its name on the nodes and
+//! clients, and nothing is left behind. One program, so that it is linked once.
 
 mod cleanup; // nothing is left after a kill at any moment
 mod damage; // faults of processes and their files

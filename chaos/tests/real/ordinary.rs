@@ -17,8 +17,13 @@ struct UnprivilegedUser {
 
 impl UnprivilegedUser {
     fn new() -> UnprivilegedUser {
-        let dir = tempfile::Builder::new().prefix("kvraft-ordinary-").tempdir_in("/tmp").expect("a directory");
-        let everybody = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("our file");
+        let dir = tempfile::Builder::new()
+            .prefix("kvraft-ordinary-")
+            .tempdir_in("/tmp")
+            .expect("a directory");
+        let everybody = |path: &Path, mode| {
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("our file")
+        };
         everybody(dir.path(), 0o777);
         for program in [&programs::chaos(), &programs::kvnode(), &programs::kvcli()] {
             let copy = dir.path().join(program.file_name().expect("a name"));
@@ -32,17 +37,21 @@ impl UnprivilegedUser {
         CommandOutput::run(self.command(Command::new("setpriv"), words), b"")
     }
 
-    /// The same with TUN devices for all users, as on most systems: with another device node in a separate mount namespace.
+    /// The same with TUN devices for all users, as on most systems: with another device node in a
+    /// separate mount namespace.
     fn run_with_tun(&self, words: &[&str]) -> CommandOutput {
         let mut command = Command::new("unshare");
-        let script = "mknod tun c 10 200 && chmod 666 tun && mount --bind tun /dev/net/tun && exec setpriv \"$@\"";
+        let script = "mknod tun c 10 200 && chmod 666 tun && mount --bind tun /dev/net/tun && \
+                      exec setpriv \"$@\"";
         command.args(["--mount", "sh", "-c", script, "sh"]);
         CommandOutput::run(self.command(command, words), b"")
     }
 
     fn command(&self, under: Command, words: &[&str]) -> Command {
         let mut command = under;
-        command.args(["--reuid=65534", "--regid=65534", "--clear-groups"]).arg(self.dir.path().join("chaos"));
+        command
+            .args(["--reuid=65534", "--regid=65534", "--clear-groups"])
+            .arg(self.dir.path().join("chaos"));
         command.args(words).current_dir(self.dir.path());
         command
     }
@@ -50,7 +59,16 @@ impl UnprivilegedUser {
     /// Writes a value with `kvcli`.
     fn put(&self, value: &str) -> CommandOutput {
         let kvcli = self.dir.path().join("kvcli");
-        self.run(&["exec", "--", kvcli.to_str().expect("text"), "--timeout", "60s", "put", "city", value])
+        self.run(&[
+            "exec",
+            "--",
+            kvcli.to_str().expect("text"),
+            "--timeout",
+            "60s",
+            "put",
+            "city",
+            value,
+        ])
     }
 }
 
@@ -71,11 +89,19 @@ fn an_unprivileged_user_can_start_a_cluster() {
     }
     let ordinary = UnprivilegedUser::new();
     let status = ordinary.run(&["doctor"]).expect_code(0);
-    assert!(String::from_utf8_lossy(&status.stdout).contains("inside a user namespace"), "{status}");
-    // The firewall works on every host where this test runs; TUN devices may be denied to ordinary users.
+    assert!(
+        String::from_utf8_lossy(&status.stdout).contains("inside a user namespace"),
+        "{status}"
+    );
+    // The firewall works on every host where this test runs; TUN devices may be denied to ordinary
+    // users.
     ordinary.run(&["up", "--net=iptables", &with_us()]).expect_code(0);
     ordinary.put("Turin").expect_code(0);
-    for words in [["inject", "partition", "leader"], ["inject", "pause", "one"], ["inject", "disk-full", "one"]] {
+    for words in [
+        ["inject", "partition", "leader"],
+        ["inject", "pause", "one"],
+        ["inject", "disk-full", "one"],
+    ] {
         ordinary.run(&words).expect_code(0);
         ordinary.run(&["heal"]).expect_code(0);
         ordinary.put(words[1]).expect_code(0);
@@ -116,14 +142,19 @@ fn a_node_that_an_unprivileged_user_may_not_kill_is_not_reported_as_killed() {
     let file = |name: &str| ordinary.dir.path().join(name);
     std::fs::write(file("its.pid"), node.id().to_string()).expect("a file");
     let pid_file = file("its.pid");
-    let entry = format!("[[node]]\nname = \"n1\"\nclient = \"127.0.0.1:7117\"\npid_file = {pid_file:?}\nstart = \"true\"\n");
+    let entry = format!(
+        "[[node]]\nname = \"n1\"\nclient = \"127.0.0.1:7117\"\npid_file = {pid_file:?}\nstart = \
+         \"true\"\n"
+    );
     std::fs::write(file("nodes.toml"), entry).expect("a file");
     for fault in ["kill", "pause", "restart"] {
-        let ran = ordinary.run(&["inject", "--nodes", "nodes.toml", "--yes-on-this-host", fault, "n1"]);
+        let ran =
+            ordinary.run(&["inject", "--nodes", "nodes.toml", "--yes-on-this-host", fault, "n1"]);
         ran.expect_code(74).expect_output(&["cannot send SIG", "EPERM"]);
     }
     assert!(node.try_wait().expect("a child").is_none());
-    let record = std::fs::read_to_string(file("chaos-run").join("faults.jsonl")).unwrap_or_default();
+    let record =
+        std::fs::read_to_string(file("chaos-run").join("faults.jsonl")).unwrap_or_default();
     assert!(!record.contains("killed") && !record.contains("stopped_ms"), "{record}");
     ordinary.run(&["heal"]).expect_code(64).expect_output(&["no cluster is up"]);
     node.kill().and_then(|()| node.wait()).expect("it ends");

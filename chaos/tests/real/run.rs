@@ -14,25 +14,35 @@ use crate::up::{chaos, lacks};
 
 /// Runs with these flags, in a directory of the test's own.
 fn run(out: &Path, flags: &[&str]) -> CommandOutput {
-    let (out, kvnode) = (format!("--out={}", out.display()), format!("--kvnode={}", programs::kvnode().display()));
+    let (out, kvnode) =
+        (format!("--out={}", out.display()), format!("--kvnode={}", programs::kvnode().display()));
     let mut words = vec!["run", &out, &kvnode];
     words.extend(flags);
     CommandOutput::run(chaos(&words), b"")
 }
 
-/// A machine that stalls can use up the few seconds of a run. So an attempt that lacks evidence says what is missing, and is repeated twice at most.
+/// A machine that stalls can use up the few seconds of a run. So an attempt that lacks evidence
+/// says what is missing, and is repeated twice at most.
 fn with_evidence<T>(attempt: impl Fn() -> Result<T, String>) -> T {
     let found = (0..2).find_map(|_| attempt().inspect_err(|missing| host::repeated(missing)).ok());
-    found.unwrap_or_else(|| attempt().unwrap_or_else(|missing| panic!("none of three runs has enough evidence: {missing}")))
+    found.unwrap_or_else(|| {
+        attempt()
+            .unwrap_or_else(|missing| panic!("none of three runs has enough evidence: {missing}"))
+    })
 }
 
-/// Returns the result of a run that passes and `suffices`. A violation, a checker that gives up and a late cluster fail at once.
+/// Returns the result of a run that passes and `suffices`. A violation, a checker that gives up and
+/// a late cluster fail at once.
 fn expect_pass_with(out: &Path, flags: &[&str], suffices: impl Fn(&Value) -> bool) -> Value {
     with_evidence(|| {
         let ran = run(out, flags).expect_one_of(&[0, 4]);
         assert!(out.join("latest/result.json").exists(), "the history was not judged\n{ran}");
         let result = result(out);
-        if ran.code == 0 && suffices(&result) { Ok(result) } else { Err(format!("too little evidence\n{ran}")) }
+        if ran.code == 0 && suffices(&result) {
+            Ok(result)
+        } else {
+            Err(format!("too little evidence\n{ran}"))
+        }
     })
 }
 
@@ -62,24 +72,55 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
     let dir = place::directory();
     let out = dir.path().join("runs");
     // This plan kills a leader, so the next one is elected without a timeout.
-    let flags = ["--nodes=3", "--time=10s", "--clients=6", "--rate=300", "--faults=kill,pause,partition", "--seed=10"];
+    let flags = [
+        "--nodes=3",
+        "--time=10s",
+        "--clients=6",
+        "--rate=300",
+        "--faults=kill,pause,partition",
+        "--seed=10",
+    ];
     let result = expect_pass_with(&out, &flags, |result| {
-        result["ok"].as_u64() > Some(300) && faults_of(result).all(|line| line["not_begun"] == 0 && line["not_possible"] == 0)
+        result["ok"].as_u64() > Some(300)
+            && faults_of(result).all(|line| line["not_begun"] == 0 && line["not_possible"] == 0)
     });
-    assert_eq!((result["verdict"].as_str(), result["exit_code"].as_u64()), (Some("passed"), Some(0)), "{result:#}");
+    assert_eq!(
+        (result["verdict"].as_str(), result["exit_code"].as_u64()),
+        (Some("passed"), Some(0)),
+        "{result:#}"
+    );
     assert!(result["contended_reads"].as_u64() > Some(0), "{result:#}");
     let history = lines(&out, "history.jsonl");
     assert_eq!(result["operations"].as_u64(), Some(history.len() as u64));
     // Every fault of the plan began and ended, and had an effect; so did the restart at the end.
     let (plan, faults) = (lines(&out, "plan.jsonl"), lines(&out, "faults.jsonl"));
-    assert!(plan.iter().any(|step| step["inject"] == "kill leader"), "another seed is needed: {plan:?}");
+    assert!(
+        plan.iter().any(|step| step["inject"] == "kill leader"),
+        "another seed is needed: {plan:?}"
+    );
     let of = |event: &str| faults.iter().filter(|line| line["event"] == event).collect::<Vec<_>>();
-    assert!(of("begin").len() == plan.len() + 1 && of("end").len() == plan.len() + 1, "{plan:?} {faults:?}");
-    assert!(of("end").iter().all(|line| line["effect"].as_object().is_some_and(|effect| !effect.is_empty())), "{faults:?}");
+    assert!(
+        of("begin").len() == plan.len() + 1 && of("end").len() == plan.len() + 1,
+        "{plan:?} {faults:?}"
+    );
+    assert!(
+        of("end")
+            .iter()
+            .all(|line| line["effect"].as_object().is_some_and(|effect| !effect.is_empty())),
+        "{faults:?}"
+    );
     // The saved history can be checked again.
-    CommandOutput::run(chaos(&["check", out.join("latest/history.jsonl").to_str().expect("text")]), b"").expect_code(0);
+    CommandOutput::run(
+        chaos(&["check", out.join("latest/history.jsonl").to_str().expect("text")]),
+        b"",
+    )
+    .expect_code(0);
     // At the end all nodes were killed after a write, which was found again.
-    assert_eq!(history.iter().filter(|op| op["key"] == "last" && op["outcome"] == "ok").count(), 2, "one write and one read");
+    assert_eq!(
+        history.iter().filter(|op| op["key"] == "last" && op["outcome"] == "ok").count(),
+        2,
+        "one write and one read"
+    );
     let log = std::fs::read_to_string(out.join("latest/n1.log")).expect("the log of n1");
     assert!(!log.is_empty());
 }
@@ -90,9 +131,15 @@ fn no_write_is_lost_while_one_machine_after_the_other_is_replaced() {
         return;
     }
     let dir = place::directory();
-    expect_pass(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=replace", "--seed=4"]);
+    expect_pass(
+        dir.path(),
+        &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=replace", "--seed=4"],
+    );
     let plan = lines(dir.path(), "plan.jsonl");
-    assert!(plan.len() > 2 && plan.iter().any(|step| step["inject"] == "replace leader"), "another seed is needed: {plan:?}");
+    assert!(
+        plan.len() > 2 && plan.iter().any(|step| step["inject"] == "replace leader"),
+        "another seed is needed: {plan:?}"
+    );
 }
 
 #[test]
@@ -101,10 +148,15 @@ fn nodes_find_each_other_after_any_number_of_them_has_moved() {
         return;
     }
     let dir = place::directory();
-    expect_pass(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=move", "--seed=4"]);
+    expect_pass(
+        dir.path(),
+        &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=move", "--seed=4"],
+    );
     let plan = lines(dir.path(), "plan.jsonl");
     assert!(
-        ["move leader", "move all"].iter().all(|fault| plan.iter().any(|step| step["inject"] == *fault)),
+        ["move leader", "move all"]
+            .iter()
+            .all(|fault| plan.iter().any(|step| step["inject"] == *fault)),
         "another seed is needed: {plan:?}"
     );
 }
@@ -115,9 +167,17 @@ fn a_new_cluster_of_the_leader_has_every_acknowledged_write() {
         return;
     }
     let dir = place::directory();
-    expect_pass(dir.path(), &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=recover", "--seed=4"]);
+    expect_pass(
+        dir.path(),
+        &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=recover", "--seed=4"],
+    );
     let faults = lines(dir.path(), "faults.jsonl");
-    assert!(faults.iter().any(|line| line["fault"] == "recover leader" && line["effect"]["killed"] == 3), "{faults:?}");
+    assert!(
+        faults
+            .iter()
+            .any(|line| line["fault"] == "recover leader" && line["effect"]["killed"] == 3),
+        "{faults:?}"
+    );
 }
 
 #[test]
@@ -126,14 +186,29 @@ fn no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred
         return;
     }
     let dir = place::directory();
-    let flags = ["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=remove,transfer", "--seed=4"];
+    let flags = [
+        "--nodes=3",
+        "--time=12s",
+        "--clients=6",
+        "--rate=300",
+        "--faults=remove,transfer",
+        "--seed=4",
+    ];
     expect_pass_with(dir.path(), &flags, |result| {
         let plan = lines(dir.path(), "plan.jsonl");
-        assert!(plan.iter().any(|step| step["inject"] == "remove leader"), "another seed is needed: {plan:?}");
-        faults_of(result).any(|line| line["fault"] == "remove leader" && line["injected"].as_u64() > Some(0))
+        assert!(
+            plan.iter().any(|step| step["inject"] == "remove leader"),
+            "another seed is needed: {plan:?}"
+        );
+        faults_of(result)
+            .any(|line| line["fault"] == "remove leader" && line["injected"].as_u64() > Some(0))
     });
     let faults = lines(dir.path(), "faults.jsonl");
-    let had = |name: &str, effect: &str| faults.iter().any(|line| line["fault"].as_str() == Some(name) && line["effect"][effect] == 1);
+    let had = |name: &str, effect: &str| {
+        faults
+            .iter()
+            .any(|line| line["fault"].as_str() == Some(name) && line["effect"][effect] == 1)
+    };
     assert!(had("remove leader", "killed") && had("transfer", "transferred"), "{faults:?}");
 }
 
@@ -144,9 +219,18 @@ fn clients_notice_nothing_while_nodes_change_between_two_versions() {
     }
     let dir = place::directory();
     let next = format!("--other-kvnode={}", programs::kvnode_next().display());
-    let flags = ["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=restart,kill", "--seed=4", &next];
+    let flags = [
+        "--nodes=3",
+        "--time=12s",
+        "--clients=6",
+        "--rate=300",
+        "--faults=restart,kill",
+        "--seed=4",
+        &next,
+    ];
     expect_pass(dir.path(), &flags);
-    let log = |name: &str| std::fs::read_to_string(dir.path().join("latest").join(name)).expect(name);
+    let log =
+        |name: &str| std::fs::read_to_string(dir.path().join("latest").join(name)).expect(name);
     let logs = ["n1.log", "n2.log", "n3.log"].map(log).concat();
     assert!(logs.contains(&format!("which supports level {}", wire::LEVEL_MAX + 1)), "{logs}");
 }
@@ -158,10 +242,20 @@ fn a_run_without_faults_and_contention_is_inconclusive() {
     }
     let dir = place::directory();
     // With a single client no read is contended, unless its workload settles writes later.
-    let flags = ["--nodes=1", "--time=5s", "--clients=1", "--rate=50", "--faults=pause", "--workload=register"];
+    let flags = [
+        "--nodes=1",
+        "--time=5s",
+        "--clients=1",
+        "--rate=50",
+        "--faults=pause",
+        "--workload=register",
+    ];
     let ran = run(dir.path(), &flags).expect_code(4);
     let text = String::from_utf8_lossy(&ran.stdout).into_owned();
-    assert!(text.contains("inconclusive\n  no read was concurrent with a write of its key"), "{text}");
+    assert!(
+        text.contains("inconclusive\n  no read was concurrent with a write of its key"),
+        "{text}"
+    );
     assert_eq!(result(dir.path())["verdict"], "inconclusive");
     // The trace of applied entries is kept, to explain the result.
     assert!(lines(dir.path(), "n1.applied.jsonl").iter().any(|line| line["outcome"] == "done"));
@@ -174,7 +268,9 @@ fn is_placed(op: &Value) -> bool {
 /// Writes a scenario in which requests reach the leader and its replies are lost. Returns the path.
 fn lost_replies(dir: &Path) -> String {
     let scenario = dir.join("scenario.toml");
-    let steps = ["1s", "3s", "5s"].map(|at| format!("[[fault]]\nat = \"{at}\"\nfor = \"1s\"\ninject = \"one-way leader clients\"\n"));
+    let steps = ["1s", "3s", "5s"].map(|at| {
+        format!("[[fault]]\nat = \"{at}\"\nfor = \"1s\"\ninject = \"one-way leader clients\"\n")
+    });
     std::fs::write(&scenario, format!("timeout = \"400ms\"\n{}", steps.concat())).expect("a file");
     scenario.to_str().expect("text").to_owned()
 }
@@ -186,17 +282,27 @@ fn an_applied_write_without_a_reply_gets_its_position() {
     }
     let dir = place::directory();
     let scenario = lost_replies(dir.path());
-    let flags = [&scenario, "--nodes=3", "--time=7s", "--clients=8", "--rate=200", "--workload=mixed"];
-    let result = expect_pass_with(dir.path(), &flags, |result| result["unknown_applied"].as_u64() > Some(0));
+    let flags =
+        [&scenario, "--nodes=3", "--time=7s", "--clients=8", "--rate=200", "--workload=mixed"];
+    let result =
+        expect_pass_with(dir.path(), &flags, |result| result["unknown_applied"].as_u64() > Some(0));
     let history = lines(dir.path(), "history.jsonl");
     let placed: Vec<&Value> = history.iter().filter(|op| is_placed(op)).collect();
     assert!(!placed.is_empty(), "requests arrived and answers did not: {result:#}");
-    assert!(placed.iter().all(|line| line["session"].is_string() && line["seq"].is_u64()), "{placed:#?}");
+    assert!(
+        placed.iter().all(|line| line["session"].is_string() && line["seq"].is_u64()),
+        "{placed:#?}"
+    );
     assert_eq!(result["unknown_applied"].as_u64(), Some(placed.len() as u64), "{result:#}");
     // The run has passed, so the traces were removed.
-    let left = ["n1", "n2", "n3"].map(|node| dir.path().join(format!("latest/{node}.applied.jsonl")).exists());
+    let left = ["n1", "n2", "n3"]
+        .map(|node| dir.path().join(format!("latest/{node}.applied.jsonl")).exists());
     assert_eq!(left, [false; 3]);
-    CommandOutput::run(chaos(&["check", dir.path().join("latest/history.jsonl").to_str().expect("text")]), b"").expect_code(0);
+    CommandOutput::run(
+        chaos(&["check", dir.path().join("latest/history.jsonl").to_str().expect("text")]),
+        b"",
+    )
+    .expect_code(0);
 }
 
 #[test]
@@ -206,8 +312,11 @@ fn every_workload_is_checked() {
     }
     // In parallel, because these runs mostly wait. The summary names a repeated run by its thread.
     thread::scope(|scope| {
-        for workload in effort::sample(["register", "cas", "mixed", "bank", "registry", "locks", "cached", "session"]) {
-            let named = thread::Builder::new().name(format!("run::every_workload_is_checked ({workload})"));
+        for workload in effort::sample([
+            "register", "cas", "mixed", "bank", "registry", "locks", "cached", "session",
+        ]) {
+            let named =
+                thread::Builder::new().name(format!("run::every_workload_is_checked ({workload})"));
             named.spawn_scoped(scope, move || is_judged(workload)).expect("a thread");
         }
     });
@@ -216,22 +325,34 @@ fn every_workload_is_checked() {
 fn is_judged(workload: &str) {
     let dir = place::directory();
     let workload = format!("--workload={workload}");
-    // First no node answers for longer than a call's timeout: some outcomes are unknown, and are settled later, at the latest after the last fault.
-    // Then a leader is killed: the next one is elected without a timeout.
+    // First no node answers for longer than a call's timeout: some outcomes are unknown, and are
+    // settled later, at the latest after the last fault. Then a leader is killed: the next one is
+    // elected without a timeout.
     let scenario = dir.path().join("scenario.toml");
     let silence = "[[fault]]\nat = \"1s\"\nfor = \"1500ms\"\ninject = \"pause all\"\n";
     let kill = "[[fault]]\nat = \"3s\"\nfor = \"3s\"\ninject = \"kill leader\"\n";
     std::fs::write(&scenario, format!("{silence}{kill}")).expect("a file");
     let scenario = scenario.to_str().expect("text").to_owned();
-    expect_pass(dir.path(), &[&scenario, "--nodes=3", "--time=7s", "--clients=16", "--rate=400", &workload]);
+    expect_pass(
+        dir.path(),
+        &[&scenario, "--nodes=3", "--time=7s", "--clients=16", "--rate=400", &workload],
+    );
     let result = result(dir.path());
     assert!(result["leaders"].as_u64() >= Some(2), "{workload}: {result:#}");
-    assert_eq!(result["from_memory"].as_u64() > Some(0), workload.ends_with("cached"), "{workload}: {result:#}");
+    assert_eq!(
+        result["from_memory"].as_u64() > Some(0),
+        workload.ends_with("cached"),
+        "{workload}: {result:#}"
+    );
     if workload.ends_with("mixed") || workload.ends_with("bank") {
         assert!(result["committed"].as_u64() > Some(0), "{workload}: {result:#}");
     } else {
         // Of those, half are settled.
-        assert_eq!(result["settled"].as_u64() > Some(0), workload.ends_with("session"), "{workload}: {result:#}");
+        assert_eq!(
+            result["settled"].as_u64() > Some(0),
+            workload.ends_with("session"),
+            "{workload}: {result:#}"
+        );
     }
 }
 
@@ -240,19 +361,36 @@ fn ctrl_c_heals_and_keeps_the_history() {
     if lacks("ctrl_c_heals_and_keeps_the_history") {
         return;
     }
-    with_evidence(|| interrupted_history().into_iter().find(is_placed).ok_or("no write without a reply has a position".into()));
+    with_evidence(|| {
+        interrupted_history()
+            .into_iter()
+            .find(is_placed)
+            .ok_or("no write without a reply has a position".into())
+    });
 }
 
 /// Interrupts a run in which replies are lost, and checks its history.
 fn interrupted_history() -> Vec<Value> {
     let dir = place::directory();
-    let (out, kvnode) = (format!("--out={}", dir.path().display()), format!("--kvnode={}", programs::kvnode().display()));
-    let mut command = chaos(&["run", &lost_replies(dir.path()), &out, &kvnode, "--nodes=3", "--time=60s", "--rate=500"]);
+    let (out, kvnode) = (
+        format!("--out={}", dir.path().display()),
+        format!("--kvnode={}", programs::kvnode().display()),
+    );
+    let mut command = chaos(&[
+        "run",
+        &lost_replies(dir.path()),
+        &out,
+        &kvnode,
+        "--nodes=3",
+        "--time=60s",
+        "--rate=500",
+    ]);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = process::spawn(command).expect("chaos starts");
     let history = dir.path().join("latest/history.jsonl");
     wait_until("a write has got no reply, or the faults are long over", WAIT_MAX, || {
-        std::fs::read_to_string(&history).is_ok_and(|text| text.contains("\"unknown\"") || text.lines().count() > 5000)
+        std::fs::read_to_string(&history)
+            .is_ok_and(|text| text.contains("\"unknown\"") || text.lines().count() > 5000)
     });
     process::signal(&child, Signal::SIGINT);
     let output = child.wait_with_output().expect("it ends");
@@ -269,22 +407,45 @@ fn the_history_is_checked_even_if_another_process_killed_a_node() {
     let dir = place::directory();
     let scenario = dir.path().join("scenario.toml");
     std::fs::write(&scenario, "faults = []\n").expect("a file");
-    let (out, kvnode) = (format!("--out={}", dir.path().display()), format!("--kvnode={}", programs::kvnode().display()));
-    let mut command = chaos(&["run", scenario.to_str().expect("text"), &out, &kvnode, "--nodes=3", "--time=8s", "--rate=500"]);
+    let (out, kvnode) = (
+        format!("--out={}", dir.path().display()),
+        format!("--kvnode={}", programs::kvnode().display()),
+    );
+    let mut command = chaos(&[
+        "run",
+        scenario.to_str().expect("text"),
+        &out,
+        &kvnode,
+        "--nodes=3",
+        "--time=8s",
+        "--rate=500",
+    ]);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = process::spawn(command).expect("chaos starts");
     let history = dir.path().join("latest/history.jsonl");
-    wait_until("clients have been answered", WAIT_MAX, || history.metadata().is_ok_and(|file| file.len() > 0));
+    wait_until("clients have been answered", WAIT_MAX, || {
+        history.metadata().is_ok_and(|file| file.len() > 0)
+    });
     let pid = std::fs::read_to_string(dir.path().join("latest/n1.pid")).expect("the pid of n1");
     kill(Pid::from_raw(pid.trim().parse().expect("a number")), Signal::SIGKILL).expect("it runs");
     let output = child.wait_with_output().expect("it ends");
     assert_eq!(output.status.code(), Some(3), "{output:?}");
     let result = result(dir.path());
-    assert_eq!((result["verdict"].as_str(), result["exit_code"].as_u64()), (Some("late"), Some(3)), "{result:#}");
+    assert_eq!(
+        (result["verdict"].as_str(), result["exit_code"].as_u64()),
+        (Some("late"), Some(3)),
+        "{result:#}"
+    );
     let reason = result["reasons"][0].as_str().expect("a reason");
-    assert!(reason.starts_with("n1 ended with SIGKILL") && result["ok"].as_u64() > Some(0), "{result:#}");
+    assert!(
+        reason.starts_with("n1 ended with SIGKILL") && result["ok"].as_u64() > Some(0),
+        "{result:#}"
+    );
     // The remaining two nodes have read every key once more.
-    assert!(lines(dir.path(), "history.jsonl").iter().any(|op| op["client"] == "final"), "no final read");
+    assert!(
+        lines(dir.path(), "history.jsonl").iter().any(|op| op["client"] == "final"),
+        "no final read"
+    );
 }
 
 #[test]

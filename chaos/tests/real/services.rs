@@ -14,21 +14,30 @@ const DIR: &str = "/tmp/here";
 /// Three services, and `chaos` on the same machine, which knows their units.
 fn machine() -> Machine {
     let machine = Machine::with_services();
-    machine.run(&format!("mkdir {DIR}; echo 'tls = \"/srv/certs/client-admin.pem\"' >{DIR}/nodes.toml"));
+    machine.run(&format!(
+        "mkdir {DIR}; echo 'tls = \"/srv/certs/client-admin.pem\"' >{DIR}/nodes.toml"
+    ));
     for number in 1..=3 {
-        let entry = format!("[[node]]\nname = \"n{number}\"\nclient = \"10.0.0.{number}:7117\"\nunit = \"kvnode@n{number}\"");
+        let entry = format!(
+            "[[node]]\nname = \"n{number}\"\nclient = \"10.0.0.{number}:7117\"\nunit = \
+             \"kvnode@n{number}\""
+        );
         machine.run(&format!("echo '{entry}' >>{DIR}/nodes.toml"));
     }
     machine
 }
 
 fn inject(machine: &Machine, words: &str) -> Value {
-    let ran = machine.run(&format!("chaos inject --dir {DIR} --nodes {DIR}/nodes.toml --yes-on-this-host --json {words}"));
+    let ran = machine.run(&format!(
+        "chaos inject --dir {DIR} --nodes {DIR}/nodes.toml --yes-on-this-host --json {words}"
+    ));
     serde_json::from_str(&ran).expect("JSON")
 }
 
 fn heal(machine: &Machine) -> Value {
-    let healed: Value = serde_json::from_str(&machine.run(&format!("chaos heal --dir {DIR} --json"))).expect("JSON");
+    let healed: Value =
+        serde_json::from_str(&machine.run(&format!("chaos heal --dir {DIR} --json")))
+            .expect("JSON");
     healed["effect"].clone()
 }
 
@@ -50,17 +59,24 @@ fn services_are_stopped_killed_and_started_by_their_units() {
     // The unit of the package has Restart=on-failure: systemd restarts the node before chaos does.
     let begun = Instant::now();
     inject(&machine, "kill n1");
-    wait_until("systemd has started it", WAIT_MAX, || machine.number("kvnode@n1", "NRestarts") == 1 && is_active(&machine, "n1"));
+    wait_until("systemd has started it", WAIT_MAX, || {
+        machine.number("kvnode@n1", "NRestarts") == 1 && is_active(&machine, "n1")
+    });
     let down_at_most = begun.elapsed() + Duration::from_millis(20);
     let_pass(Duration::from_secs(1));
     let effect = heal(&machine);
     let down = Duration::from_millis(figure(&effect, "down_ms"));
-    assert!(figure(&effect, "killed") == 1 && down > Duration::from_millis(500) && down < down_at_most, "{effect}, {down_at_most:?}");
+    assert!(
+        figure(&effect, "killed") == 1 && down > Duration::from_millis(500) && down < down_at_most,
+        "{effect}, {down_at_most:?}"
+    );
     machine.wait_healthy();
 
     // A unit without a restart by systemd.
     machine.run("mkdir /etc/systemd/system/kvnode@n3.service.d; systemctl stop kvnode@n3");
-    machine.run("install -m 0644 packaging/systemd/chaos.conf /etc/systemd/system/kvnode@n3.service.d/");
+    machine.run(
+        "install -m 0644 packaging/systemd/chaos.conf /etc/systemd/system/kvnode@n3.service.d/",
+    );
     machine.run("systemctl daemon-reload; systemctl start kvnode@n3");
     inject(&machine, "kill n3");
     wait_until("it is down", WAIT_MAX, || machine.property("kvnode@n3", "ActiveState") == "failed");

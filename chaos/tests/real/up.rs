@@ -28,10 +28,16 @@ pub(crate) fn target(injected: &Value) -> String {
     injected["targets"][0].as_str().expect("a name").to_owned()
 }
 
-/// A command for the program under test. A `kvcli` that it starts has a long timeout, because the speed of the machine does not matter here.
+/// A command for the program under test. A `kvcli` that it starts has a long timeout, because the
+/// speed of the machine does not matter here.
 pub(crate) fn chaos(words: &[&str]) -> Command {
     let mut command = programs::command(programs::chaos());
-    command.env_remove("CHAOS_DIR").env_remove("CHAOS_WITH").env("KVCLI_TIMEOUT", "60s").env("TMPDIR", host::temp_dir()).args(words);
+    command
+        .env_remove("CHAOS_DIR")
+        .env_remove("CHAOS_WITH")
+        .env("KVCLI_TIMEOUT", "60s")
+        .env("TMPDIR", host::temp_dir())
+        .args(words);
     command
 }
 
@@ -60,7 +66,8 @@ impl Up {
 
     /// `chaos up`.
     pub(crate) fn up(&self, nodes: usize, more: &[&str]) -> CommandOutput {
-        let (nodes, kvnode) = (format!("--nodes={nodes}"), format!("--kvnode={}", programs::kvnode().display()));
+        let (nodes, kvnode) =
+            (format!("--nodes={nodes}"), format!("--kvnode={}", programs::kvnode().display()));
         let mut words = vec!["up", &nodes, &kvnode];
         let with = with_us();
         words.push(&with);
@@ -81,7 +88,8 @@ impl Up {
         command
     }
 
-    /// Injects a fault, given as words separated by blanks. If the target is the leader, waits longer for one than `chaos` does.
+    /// Injects a fault, given as words separated by blanks. If the target is the leader, waits
+    /// longer for one than `chaos` does.
     pub(crate) fn inject(&self, words: &str) -> Value {
         if words.contains("leader") {
             self.leader();
@@ -123,7 +131,11 @@ impl Up {
     pub(crate) fn node(&self, name: &str) -> Value {
         let status = self.status();
         let nodes = status["nodes"].as_array().expect("nodes");
-        nodes.iter().find(|node| node["name"] == name).unwrap_or_else(|| panic!("no {name} in {status:#}")).clone()
+        nodes
+            .iter()
+            .find(|node| node["name"] == name)
+            .unwrap_or_else(|| panic!("no {name} in {status:#}"))
+            .clone()
     }
 
     /// The process id of a node.

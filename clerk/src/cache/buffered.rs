@@ -22,13 +22,16 @@ const FLUSH_AFTER: Duration = Duration::from_millis(50);
 /// Room for the check of the claim in a transaction, besides its key, in bytes.
 const CHECK_LEN: usize = 64;
 
-/// Keys with a prefix that only this client can write. Transactions run in memory, thousands of them between two writes to the cluster.
+/// Keys with a prefix that only this client can write. Transactions run in memory, thousands of
+/// them between two writes to the cluster.
 ///
-/// Their results are *buffered*: they are durable only after [`flush`](Buffered::flush). The buffer is also written automatically, all or nothing, within 50 ms
-/// and when another client wants to write these keys. If this process dies or cannot reach the cluster, the buffered writes are lost; no other client has seen
-/// them. Other clients only see states between two transactions.
+/// Their results are *buffered*: they are durable only after [`flush`](Buffered::flush). The buffer
+/// is also written automatically, all or nothing, within 50 ms and when another client wants to
+/// write these keys. If this process dies or cannot reach the cluster, the buffered writes are
+/// lost; no other client has seen them. Other clients only see states between two transactions.
 ///
-/// After [`ClerkError::BufferLost`] every further call fails with that error: create a new `Buffered`.
+/// After [`ClerkError::BufferLost`] every further call fails with that error: create a new
+/// `Buffered`.
 #[derive(Debug)]
 pub struct Buffered {
     cached: Cached,
@@ -49,49 +52,69 @@ struct Buffer {
     /// The claim under which they were made.
     token: Index,
     written: Writes,
-    /// Transactions that are written to the cluster at once. Transactions in memory would not see their writes.
+    /// Transactions that are written to the cluster at once. Transactions in memory would not see
+    /// their writes.
     direct_count: u32,
     /// Set if the last flush has failed, or its outcome is unknown.
     lost: Option<Lost>,
 }
 
 impl Clerk {
-    /// Claims the keys with this prefix for transactions that run in memory. It has its own connections, and two threads.
-    pub fn buffered(&self, prefix: impl AsRef<[u8]>, options: CacheOptions) -> Result<Buffered, ClerkError> {
+    /// Claims the keys with this prefix for transactions that run in memory. It has its own
+    /// connections, and two threads.
+    pub fn buffered(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        options: CacheOptions,
+    ) -> Result<Buffered, ClerkError> {
         let (events, received) = channel();
         let clerk = self.driver()?;
         let cached = Cached::new(clerk, prefix.as_ref().to_vec(), options, Some(events.clone()))?;
-        let mut buffered = Buffered { cached: cached.clone(), buffer: Arc::default(), events, thread: None };
+        let mut buffered =
+            Buffered { cached: cached.clone(), buffer: Arc::default(), events, thread: None };
         let buffer = buffered.buffer.clone();
-        let spawned = std::thread::Builder::new().name("buffer".into()).spawn(move || write_in_time(&cached, &buffer, &received));
+        let spawned = std::thread::Builder::new()
+            .name("buffer".into())
+            .spawn(move || write_in_time(&cached, &buffer, &received));
         buffered.thread = Some(spawned.map_err(local("starting a thread"))?);
         Ok(buffered)
     }
 }
 
 impl Buffered {
-    /// Runs `run` in memory, and keeps its writes in the buffer. One transaction runs at a time. If it uses other keys, or if others are writing these, it is written to the
-    /// cluster at once, like [`Clerk::transaction`], and may run more than once.
+    /// Runs `run` in memory, and keeps its writes in the buffer. One transaction runs at a time. If
+    /// it uses other keys, or if others are writing these, it is written to the cluster at once,
+    /// like [`Clerk::transaction`], and may run more than once.
     ///
-    /// [`ClerkError::BufferLost`]: this transaction has no effect, and earlier buffered ones are lost.
-    pub fn transaction<T>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>) -> Result<T, ClerkError> {
+    /// [`ClerkError::BufferLost`]: this transaction has no effect, and earlier buffered ones are
+    /// lost.
+    pub fn transaction<T>(
+        &self,
+        run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>,
+    ) -> Result<T, ClerkError> {
         self.try_transaction(run)
     }
 
     /// Like `transaction`, for a closure that can fail with an error of the application.
-    pub fn try_transaction<T, E: From<ClerkError>>(&self, mut run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
+    pub fn try_transaction<T, E: From<ClerkError>>(
+        &self,
+        mut run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
         let mut buffer = self.lock()?;
         if let Some(token) = self.cached.memory.token(now_us)
             && buffer.direct_count == 0
             && (buffer.written.is_empty() || buffer.token == token)
         {
-            let mut keys = InMemory { cached: &self.cached, written: &buffer.written, is_elsewhere: false };
+            let mut keys =
+                InMemory { cached: &self.cached, written: &buffer.written, is_elsewhere: false };
             let (result, written) = Transaction::run(&mut keys, &mut run);
             keys.is_elsewhere |= written.is_none(); // only the cluster can check a lock or lease
             let written = written.unwrap_or_default();
-            let is_here =
-                !keys.is_elsewhere && written.keys().all(|key| self.cached.has(key)) && self.cached.memory.token(now_us) == Some(token);
-            let is_small = len(&written) <= limits::TRANSACTION_LEN_MAX && written.len() < limits::KEYS_MAX;
+            let is_here = !keys.is_elsewhere
+                && written.keys().all(|key| self.cached.has(key))
+                && self.cached.memory.token(now_us) == Some(token);
+            let is_small =
+                len(&written) <= limits::TRANSACTION_LEN_MAX && written.len() < limits::KEYS_MAX;
             if is_here && is_small {
                 let result = result?;
                 if !has_room(&buffer.written, &written) {
@@ -101,7 +124,8 @@ impl Buffered {
                 buffer.token = token;
                 buffer.written.extend(written);
                 if was_empty && !buffer.written.is_empty() {
-                    let _ = self.events.send(BufferEvent::Written); // without its thread, the next call writes
+                    // without its thread, the next call writes
+                    let _ = self.events.send(BufferEvent::Written);
                 }
                 return Ok(result);
             }
@@ -160,10 +184,20 @@ impl Buffer {
         }
         let mut transaction = OwnedTransaction::default();
         for (key, value) in &written {
-            transaction.write(value.as_ref().map_or(KeyWrite::Delete { key }, |value| KeyWrite::Put { key, value }));
+            transaction.write(
+                value
+                    .as_ref()
+                    .map_or(KeyWrite::Delete { key }, |value| KeyWrite::Put { key, value }),
+            );
         }
-        let unknown = match cached.call(Call::WriteUnder(self.token, transaction, written.into_keys().collect())) {
-            Ok(Answer::Written(written)) if written.outcome == WriteOutcome::Committed => return Ok(()),
+        let unknown = match cached.call(Call::WriteUnder(
+            self.token,
+            transaction,
+            written.into_keys().collect(),
+        )) {
+            Ok(Answer::Written(written)) if written.outcome == WriteOutcome::Committed => {
+                return Ok(());
+            }
             Err(ClerkError::Unknown { .. } | ClerkError::Local { .. }) => true,
             _ => false,
         };
@@ -177,10 +211,11 @@ fn write_in_time(cached: &Cached, buffer: &FairLock<Buffer>, events: &Receiver<B
     let mut last = None;
     while last != Some(BufferEvent::Closed) {
         last = match last {
-            Some(BufferEvent::Written) => events
-                .recv_timeout(FLUSH_AFTER)
-                .map(Some)
-                .unwrap_or_else(|end| (end == RecvTimeoutError::Disconnected).then_some(BufferEvent::Closed)),
+            Some(BufferEvent::Written) => {
+                events.recv_timeout(FLUSH_AFTER).map(Some).unwrap_or_else(|end| {
+                    (end == RecvTimeoutError::Disconnected).then_some(BufferEvent::Closed)
+                })
+            }
             _ => events.recv().map_or(Some(BufferEvent::Closed), Some),
         };
         if last == Some(BufferEvent::Written) {
@@ -189,12 +224,14 @@ fn write_in_time(cached: &Cached, buffer: &FairLock<Buffer>, events: &Receiver<B
         let mut buffer = buffer.take();
         let _ = buffer.write(cached); // the next call returns the error
         if last == Some(BufferEvent::Unwanted) {
-            let _ = cached.send(Call::Leave).recv(); // before the next transaction begins under this claim
+            // before the next transaction begins under this claim
+            let _ = cached.send(Call::Leave).recv();
         }
     }
 }
 
-/// Reads the buffer, then the memory, then the cluster. No other client can write these keys meanwhile.
+/// Reads the buffer, then the memory, then the cluster. No other client can write these keys
+/// meanwhile.
 struct InMemory<'a> {
     cached: &'a Cached,
     written: &'a Writes,
@@ -206,10 +243,16 @@ impl Keys for InMemory<'_> {
     fn read(&mut self, key: Vec<u8>) -> Result<Option<Value>, ClerkError> {
         self.is_elsewhere |= !self.cached.has(&key);
         match self.written.get(&key) {
-            Some(value) => Ok(value.clone().map(|value| Value { value, version: 0, modified: Index(0), lease: None })),
+            Some(value) => Ok(value.clone().map(|value| Value {
+                value,
+                version: 0,
+                modified: Index(0),
+                lease: None,
+            })),
             None => {
                 let value = self.cached.get(key)?.value;
-                self.is_elsewhere |= value.as_ref().is_some_and(|value| value.lease.is_some()); // it may end at any moment
+                // it may end at any moment
+                self.is_elsewhere |= value.as_ref().is_some_and(|value| value.lease.is_some());
                 Ok(value)
             }
         }
@@ -226,11 +269,14 @@ impl Keys for InMemory<'_> {
 
 /// Whether both fit into one transaction that also checks the claim.
 fn has_room(buffer: &Writes, written: &Writes) -> bool {
-    buffer.len() + written.len() < limits::KEYS_MAX && len(buffer) + len(written) <= limits::TRANSACTION_LEN_MAX
+    buffer.len() + written.len() < limits::KEYS_MAX
+        && len(buffer) + len(written) <= limits::TRANSACTION_LEN_MAX
 }
 
 /// An upper bound of the encoded length, including the check of the claim.
 fn len(written: &Writes) -> usize {
-    let write = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| key.len() + value.as_ref().map_or(0, Vec::len) + 16;
+    let write = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| {
+        key.len() + value.as_ref().map_or(0, Vec::len) + 16
+    };
     CHECK_LEN + limits::KEY_LEN_MAX + written.iter().map(write).sum::<usize>()
 }

@@ -46,9 +46,11 @@ pub struct Listing {
     pub position: Index,
 }
 
-/// Keys with a prefix, read from memory when possible. A read sees every write, by any client, that finished before the read began.
+/// Keys with a prefix, read from memory when possible. A read sees every write, by any client, that
+/// finished before the read began.
 ///
-/// Clones share their memory, and the thread that keeps it up to date. Threads read at the same time without waiting for each other.
+/// Clones share their memory, and the thread that keeps it up to date. Threads read at the same
+/// time without waiting for each other.
 #[derive(Clone, Debug)]
 pub struct Cached {
     pub(super) memory: Arc<Memory>,
@@ -68,14 +70,20 @@ struct Handle {
 }
 
 impl Clerk {
-    /// Caches the keys with this prefix. The cache has its own connections, and a thread that uses them.
-    pub fn cached(&self, prefix: impl AsRef<[u8]>, options: CacheOptions) -> Result<Cached, ClerkError> {
+    /// Caches the keys with this prefix. The cache has its own connections, and a thread that uses
+    /// them.
+    pub fn cached(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        options: CacheOptions,
+    ) -> Result<Cached, ClerkError> {
         Cached::new(self.driver()?, prefix.as_ref().to_vec(), options, None)
     }
 }
 
 impl Cached {
-    /// `buffer`: the thread that writes under the claim before it ends. With it, the claim is exclusive.
+    /// `buffer`: the thread that writes under the claim before it ends. With it, the claim is
+    /// exclusive.
     pub(super) fn new(
         mut clerk: Driver,
         prefix: Vec<u8>,
@@ -88,17 +96,32 @@ impl Cached {
         let ttl_ms = micros(options.ttl) / 1000;
         let claim = Op::Lock(LockOp::Cache { prefix: &prefix, shared: true, ttl_ms });
         claim.validate().map_err(|reason| ClerkError::Rejected { reason })?;
-        let upkeep = Upkeep::new(prefix.clone(), buffer.is_none(), micros(options.ttl), options.bytes_max);
+        let upkeep =
+            Upkeep::new(prefix.clone(), buffer.is_none(), micros(options.ttl), options.bytes_max);
         let (memory, timeout) = (upkeep.memory.clone(), clerk.options.timeout);
         let (requests, received) = channel();
         let shared_prefix = prefix.as_slice().into();
-        let thread = Thread { clerk, prefix, upkeep, calls: BTreeMap::new(), received, wake: wake.clone(), buffer, was_unwanted: false };
+        let thread = Thread {
+            clerk,
+            prefix,
+            upkeep,
+            calls: BTreeMap::new(),
+            received,
+            wake: wake.clone(),
+            buffer,
+            was_unwanted: false,
+        };
         let spawned = std::thread::Builder::new().name("cache".into()).spawn(move || thread.run());
         let thread = Some(spawned.map_err(local("starting a thread"))?);
         Ok(Cached {
             memory,
             prefix: shared_prefix,
-            thread: Arc::new(Handle { requests: Some(requests), thread, wake, misses: AtomicU64::new(0) }),
+            thread: Arc::new(Handle {
+                requests: Some(requests),
+                thread,
+                wake,
+                misses: AtomicU64::new(0),
+            }),
             timeout,
         })
     }
@@ -132,12 +155,14 @@ impl Cached {
     /// Reads a range of keys. From memory, if all keys with the prefix were read before, and fit.
     pub fn scan(&self, range: Range) -> Result<Listing, ClerkError> {
         self.memory.set_used();
-        let ends_within = wire::prefix_end(&self.prefix).is_none_or(|end| range.to.as_ref().is_some_and(|to| *to <= end));
+        let ends_within = wire::prefix_end(&self.prefix)
+            .is_none_or(|end| range.to.as_ref().is_some_and(|to| *to <= end));
         if self.has(&range.from)
             && ends_within
             && range.limit.is_none()
             && !range.keys_only
-            && let Some((position, items)) = self.memory.scan(&range.from, range.to.as_deref(), now_us)
+            && let Some((position, items)) =
+                self.memory.scan(&range.from, range.to.as_deref(), now_us)
         {
             return Ok(Listing { items, position });
         }
@@ -161,7 +186,9 @@ impl Cached {
         let mut transaction = OwnedTransaction::default();
         transaction.write(write);
         let call = match write {
-            KeyWrite::Put { key, value } if transaction.borrow().encoded_len() > limits::TRANSACTION_LEN_MAX => {
+            KeyWrite::Put { key, value }
+                if transaction.borrow().encoded_len() > limits::TRANSACTION_LEN_MAX =>
+            {
                 Call::Plain(Op::Put { key, value }.into())
             }
             write => Call::Write(transaction, vec![write.key().to_vec()]),
@@ -173,21 +200,29 @@ impl Cached {
     }
 
     /// Like [`Clerk::transaction`], with reads from memory.
-    pub fn transaction<T>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>) -> Result<T, ClerkError> {
+    pub fn transaction<T>(
+        &self,
+        run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>,
+    ) -> Result<T, ClerkError> {
         self.try_transaction(run)
     }
 
     /// Like `transaction`, for a closure that can fail with an error of the application.
-    pub fn try_transaction<T, E: From<ClerkError>>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
+    pub fn try_transaction<T, E: From<ClerkError>>(
+        &self,
+        run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
         run_until_done(&mut self.clone(), self.timeout, run)
     }
 
-    /// The number of reads, by this cache and its clones, that had to ask the cluster. Those from memory are not counted, because that would slow them down.
+    /// The number of reads, by this cache and its clones, that had to ask the cluster. Those from
+    /// memory are not counted, because that would slow them down.
     pub fn misses(&self) -> u64 {
         self.thread.misses.load(Ordering::Relaxed)
     }
 
-    /// Passes a call to the thread. Returns the channel for its answer, which stays empty if the thread has ended.
+    /// Passes a call to the thread. Returns the channel for its answer, which stays empty if the
+    /// thread has ended.
     pub(super) fn send(&self, call: Call) -> Receiver<Result<Answer, ClerkError>> {
         if matches!(&call, Call::Plain(request) if !request.is_write()) {
             self.thread.misses.fetch_add(1, Ordering::Relaxed);
@@ -200,7 +235,9 @@ impl Cached {
     }
 
     pub(super) fn call(&self, call: Call) -> Result<Answer, ClerkError> {
-        self.send(call).recv().unwrap_or_else(|_| Err(local("using a cache")(std::io::Error::other("its thread has ended"))))
+        self.send(call).recv().unwrap_or_else(|_| {
+            Err(local("using a cache")(std::io::Error::other("its thread has ended")))
+        })
     }
 }
 
@@ -213,10 +250,16 @@ impl Keys for Cached {
         if keys.iter().all(|key| self.has(key))
             && let Some(found) = self.memory.get_many(keys.iter().map(Vec::as_slice), now_us)
         {
-            return Ok(keys.into_iter().zip(found).filter_map(|(key, reading)| Some((key, reading.value?.version))).collect());
+            return Ok(keys
+                .into_iter()
+                .zip(found)
+                .filter_map(|(key, reading)| Some((key, reading.value?.version)))
+                .collect());
         }
         match self.call(Call::Plain(Request::GetMany { keys, stale: false }))? {
-            Answer::Page { page, .. } => Ok(page.items.into_iter().map(|item| (item.key, item.version)).collect()),
+            Answer::Page { page, .. } => {
+                Ok(page.items.into_iter().map(|item| (item.key, item.version)).collect())
+            }
             _ => unreachable!("the core answers what was asked"),
         }
     }

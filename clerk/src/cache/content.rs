@@ -1,4 +1,5 @@
-//! The keys and values of a cache. Content is immutable and is replaced as a whole, so a reader that loads it once sees one point in time.
+//! The keys and values of a cache. Content is immutable and is replaced as a whole, so a reader
+//! that loads it once sees one point in time.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -61,9 +62,12 @@ impl Content {
         if !self.writing.is_empty() && self.writing.contains(key) {
             return None;
         }
-        let Some(known) = self.known.get(key) else { return self.is_whole.then_some(Reading { value: None, position: self.position }) };
+        let Some(known) = self.known.get(key) else {
+            return self.is_whole.then_some(Reading { value: None, position: self.position });
+        };
         if known.used.load(Ordering::Relaxed) != self.round {
-            known.used.store(self.round, Ordering::Relaxed); // only once, since readers on other processors have it in their caches, too
+            // only once, since readers on other processors have it in their caches, too
+            known.used.store(self.round, Ordering::Relaxed);
         }
         (!known.leased).then(|| Reading { value: known.value.clone(), position: self.position })
     }
@@ -76,7 +80,8 @@ impl Content {
         }
         let item = |key: &Arc<[u8]>| {
             let known = &self.known[key];
-            let Value { version, modified, value, .. } = known.value.clone().filter(|_| !known.leased)?;
+            let Value { version, modified, value, .. } =
+                known.value.clone().filter(|_| !known.leased)?;
             Some(Item { key: key.to_vec(), version, modified, value, lease: None })
         };
         self.ordered.range::<_, [u8]>(range).map(item).collect()
@@ -90,34 +95,49 @@ impl Content {
                 continue;
             }
             let before = self.known.get(&key[..]).map(|known| known.value.clone());
-            let new = |value| Some(Value { version: *version, modified: *modified, value, lease: None });
+            let new =
+                |value| Some(Value { version: *version, modified: *modified, value, lease: None });
             let value = match (kind, before) {
                 (ChangeKind::Delete | ChangeKind::Expire, _) => None,
                 (ChangeKind::Put, _) | (ChangeKind::Append, Some(None)) => new(value.clone()),
-                (ChangeKind::Append, Some(Some(before))) => new([&before.value[..], value].concat()),
+                (ChangeKind::Append, Some(Some(before))) => {
+                    new([&before.value[..], value].concat())
+                }
                 (ChangeKind::Append, None) if self.is_whole => new(value.clone()),
                 (ChangeKind::Append, None) => continue,
             };
-            // Another change of the key may follow in the same entry: its lease ends there, and it is written again.
+            // Another change of the key may follow in the same entry: its lease ends there, and it
+            // is written again.
             self.set(modified.prev(), key.clone(), value, *leased);
         }
     }
 
     /// The key has this value, or does not exist, after all its changes up to `position`.
-    pub(super) fn set(&mut self, position: Index, key: Vec<u8>, value: Option<Value>, leased: bool) {
+    pub(super) fn set(
+        &mut self,
+        position: Index,
+        key: Vec<u8>,
+        value: Option<Value>,
+        leased: bool,
+    ) {
         self.forget(&key);
         if value.is_some() || !self.is_whole {
-            self.bytes += KEY_BYTES + key.len() + value.as_ref().map_or(0, |value| value.value.len());
+            self.bytes +=
+                KEY_BYTES + key.len() + value.as_ref().map_or(0, |value| value.value.len());
             let key = Arc::<[u8]>::from(key);
             self.ordered.insert(key.clone());
-            self.known.insert(key, Arc::new(Known { value, position, leased, used: AtomicU32::new(self.round) }));
+            self.known.insert(
+                key,
+                Arc::new(Known { value, position, leased, used: AtomicU32::new(self.round) }),
+            );
         }
     }
 
     fn forget(&mut self, key: &[u8]) {
         if let Some(known) = self.known.remove(key) {
             self.ordered.remove(key);
-            self.bytes -= KEY_BYTES + key.len() + known.value.as_ref().map_or(0, |value| value.value.len());
+            self.bytes -=
+                KEY_BYTES + key.len() + known.value.as_ref().map_or(0, |value| value.value.len());
         }
     }
 
@@ -126,7 +146,12 @@ impl Content {
         self.clear();
         (self.is_whole, self.position) = (true, position);
         for Item { key, value, version, modified, lease } in items {
-            self.set(position, key, Some(Value { value, version, modified, lease: None }), lease.is_some());
+            self.set(
+                position,
+                key,
+                Some(Value { value, version, modified, lease: None }),
+                lease.is_some(),
+            );
         }
     }
 
@@ -140,7 +165,8 @@ impl Content {
         self.writing = keys.collect();
     }
 
-    /// Begins the next round. Above the limit, it evicts the least recently read keys until a tenth of the memory is free.
+    /// Begins the next round. Above the limit, it evicts the least recently read keys until a tenth
+    /// of the memory is free.
     pub(super) fn shrink(&mut self, bytes_max: usize) {
         self.round = self.round.wrapping_add(1);
         if self.bytes <= bytes_max {
@@ -148,7 +174,8 @@ impl Content {
         }
         let round = self.round;
         let age = |known: &Known| round.wrapping_sub(known.used.load(Ordering::Relaxed));
-        let mut keys: Vec<(u32, Arc<[u8]>)> = self.known.iter().map(|(key, known)| (age(known), key.clone())).collect();
+        let mut keys: Vec<(u32, Arc<[u8]>)> =
+            self.known.iter().map(|(key, known)| (age(known), key.clone())).collect();
         keys.sort_unstable_by(|one, other| other.cmp(one));
         for (_, key) in keys {
             if self.bytes <= bytes_max / 10 * 9 {
@@ -169,14 +196,20 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Replaces the content. `None` stops all reads from memory. The old content is valid for readers that loaded it before this call returned.
+    /// Replaces the content. `None` stops all reads from memory. The old content is valid for
+    /// readers that loaded it before this call returned.
     pub(super) fn replace(&self, content: Option<Content>) {
         self.content.store(content.map(Arc::new));
     }
 
-    /// Reads the content. `now_us` is called after it was loaded: a claim that holds then held before, too.
+    /// Reads the content. `now_us` is called after it was loaded: a claim that holds then held
+    /// before, too.
     #[inline]
-    fn read<T>(&self, now_us: impl FnOnce() -> u64, read: impl FnOnce(&Content) -> Option<T>) -> Option<T> {
+    fn read<T>(
+        &self,
+        now_us: impl FnOnce() -> u64,
+        read: impl FnOnce(&Content) -> Option<T>,
+    ) -> Option<T> {
         let content = self.content.load();
         let content = content.as_ref()?;
         let claim = content.claim.as_ref()?;
@@ -207,12 +240,21 @@ impl Memory {
     }
 
     /// Several keys at one position; `None`: ask the cluster.
-    pub(super) fn get_many<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, now_us: impl FnOnce() -> u64) -> Option<Vec<Reading>> {
+    pub(super) fn get_many<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a [u8]>,
+        now_us: impl FnOnce() -> u64,
+    ) -> Option<Vec<Reading>> {
         self.read(now_us, |content| keys.map(|key| content.get(key)).collect())
     }
 
     /// The keys in a range and their position; `None`: ask the cluster.
-    pub(super) fn scan(&self, from: &[u8], to: Option<&[u8]>, now_us: impl FnOnce() -> u64) -> Option<(Index, Vec<Item>)> {
+    pub(super) fn scan(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        now_us: impl FnOnce() -> u64,
+    ) -> Option<(Index, Vec<Item>)> {
         self.read(now_us, |content| Some((content.position, content.scan(from, to)?)))
     }
 }

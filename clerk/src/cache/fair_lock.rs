@@ -6,7 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[derive(Debug, Default)]
 pub(super) struct FairLock<T> {
     value: Mutex<T>,
-    /// Held while waiting for the value. Otherwise a busy thread could lock it again at once, and starve the others.
+    /// Held while waiting for the value. Otherwise a busy thread could lock it again at once, and
+    /// starve the others.
     next: Mutex<()>,
 }
 

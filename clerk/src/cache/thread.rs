@@ -18,7 +18,8 @@ use crate::keep_alive::since_boot;
 use crate::request::{Range, Request};
 use crate::transport::micros;
 
-/// The longest interval between two checks of the clock: a timeout does not advance while the machine is suspended.
+/// The longest interval between two checks of the clock: a timeout does not advance while the
+/// machine is suspended.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Events for the thread that writes the buffer.
@@ -110,17 +111,27 @@ impl Thread {
                 let call = self.clerk.submit(request, Duration::from_micros(timeout_us));
                 self.calls.insert(call, PendingCall::Job(job));
             }
-            if until.is_some_and(|until| self.calls.is_empty() && self.upkeep.has_ended() || until <= since_boot()) {
+            if until.is_some_and(|until| {
+                self.calls.is_empty() && self.upkeep.has_ended() || until <= since_boot()
+            }) {
                 return;
             }
             let is_unwanted = self.upkeep.is_unwanted();
             if is_unwanted && !self.was_unwanted {
                 // Without its thread, the claim ends by itself.
-                self.buffer.iter().for_each(|buffer| buffer.send(BufferEvent::Unwanted).unwrap_or_default());
+                self.buffer
+                    .iter()
+                    .for_each(|buffer| buffer.send(BufferEvent::Unwanted).unwrap_or_default());
             }
             self.was_unwanted = is_unwanted;
-            let due = self.upkeep.due_us().map(|due_us| Duration::from_micros(due_us.saturating_sub(now_us())));
-            let Ok(finished) = self.clerk.turn(due.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)) else { return }; // waiting callers see that the thread has ended
+            let due = self
+                .upkeep
+                .due_us()
+                .map(|due_us| Duration::from_micros(due_us.saturating_sub(now_us())));
+            // waiting callers see that the thread has ended
+            let Ok(finished) = self.clerk.turn(due.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)) else {
+                return;
+            };
             for (call, outcome) in finished {
                 if let Some(pending) = self.calls.remove(&call) {
                     self.finished(pending, outcome);
@@ -137,19 +148,30 @@ impl Thread {
 
     fn begin(&mut self, CacheCall { call, answer }: CacheCall) {
         match call {
-            Call::Plain(Request::Scan(range)) => self.submit(Request::Scan(range.clone()), PendingCall::Scan(range, Vec::new(), answer)),
-            Call::Plain(request) => self.submit(request.clone(), PendingCall::Plain(request, answer)),
+            Call::Plain(Request::Scan(range)) => self
+                .submit(Request::Scan(range.clone()), PendingCall::Scan(range, Vec::new(), answer)),
+            Call::Plain(request) => {
+                self.submit(request.clone(), PendingCall::Plain(request, answer))
+            }
             Call::Write(transaction, keys) => {
                 // Without room for the check, the cluster ends the claim first.
-                let token = if has_room(&transaction, &self.prefix) { self.upkeep.writes(&keys) } else { None };
+                let token = if has_room(&transaction, &self.prefix) {
+                    self.upkeep.writes(&keys)
+                } else {
+                    None
+                };
                 let Some(token) = token else {
                     let request = Request::from(Op::Transaction(transaction.borrow()));
                     return self.submit(request.clone(), PendingCall::Plain(request, answer));
                 };
-                let (mut checked, own_check) = (transaction.clone(), transaction.borrow().checks().len());
+                let (mut checked, own_check) =
+                    (transaction.clone(), transaction.borrow().checks().len());
                 checked.check(&self.prefix, Condition::Locked(token));
                 let write = OwnWrite { token, keys, own_check, again: Some(transaction) };
-                self.submit(Op::Transaction(checked.borrow()).into(), PendingCall::Write(write, answer));
+                self.submit(
+                    Op::Transaction(checked.borrow()).into(),
+                    PendingCall::Write(write, answer),
+                );
             }
             Call::WriteUnder(token, ..) if self.upkeep.token() != Some(token) => {
                 drop(answer.send(Err(ClerkError::BufferLost { unknown: false })))
@@ -159,7 +181,10 @@ impl Thread {
                 let own_check = transaction.borrow().checks().len();
                 transaction.check(&self.prefix, Condition::Locked(token));
                 let write = OwnWrite { token, keys, own_check, again: None };
-                self.submit(Op::Transaction(transaction.borrow()).into(), PendingCall::Write(write, answer));
+                self.submit(
+                    Op::Transaction(transaction.borrow()).into(),
+                    PendingCall::Write(write, answer),
+                );
             }
             Call::Leave => self.upkeep.leave(now_us()),
         }
@@ -172,18 +197,26 @@ impl Thread {
             (PendingCall::Scan(range, mut items, answer), Ok(Answer::Page { page, next })) => {
                 items.extend(page.items);
                 if let Some(cursor) = next {
-                    return self.submit(Request::ScanNext { cursor }, PendingCall::Scan(range, items, answer));
+                    return self.submit(
+                        Request::ScanNext { cursor },
+                        PendingCall::Scan(range, items, answer),
+                    );
                 }
                 if range == Range::prefix(&self.prefix[..]) {
                     self.upkeep.has_read_all(page.position, items.clone());
                 }
                 drop(answer.send(Ok(Answer::Page { page: Page { items, ..page }, next })));
             }
-            (PendingCall::Plain(Request::Get { key }, answer), Ok(Answer::Value { value, position })) => {
+            (
+                PendingCall::Plain(Request::Get { key }, answer),
+                Ok(Answer::Value { value, position }),
+            ) => {
                 self.upkeep.has_read(position, key, value.clone());
                 drop(answer.send(Ok(Answer::Value { value, position })));
             }
-            (PendingCall::Plain(_, answer) | PendingCall::Scan(_, _, answer), outcome) => drop(answer.send(outcome)),
+            (PendingCall::Plain(_, answer) | PendingCall::Scan(_, _, answer), outcome) => {
+                drop(answer.send(outcome))
+            }
             (PendingCall::Write(OwnWrite { token, keys, own_check, again }, answer), outcome) => {
                 let written = match &outcome {
                     Ok(Answer::Written(written)) => match written.outcome {
@@ -191,7 +224,10 @@ impl Thread {
                         WriteOutcome::CheckFailed(check) if usize::from(check) == own_check => {
                             self.upkeep.has_written(token, &keys, Err(())); // the claim has ended
                             return match again {
-                                Some(transaction) => self.begin(CacheCall { call: Call::Write(transaction, keys), answer }),
+                                Some(transaction) => self.begin(CacheCall {
+                                    call: Call::Write(transaction, keys),
+                                    answer,
+                                }),
                                 None => drop(answer.send(outcome)),
                             };
                         }
@@ -210,5 +246,6 @@ impl Thread {
 /// Whether the transaction has room for a check of the claim of this prefix.
 fn has_room(transaction: &OwnedTransaction, prefix: &[u8]) -> bool {
     let transaction = transaction.borrow();
-    transaction.checks().len() < limits::KEYS_MAX && transaction.encoded_len() + prefix.len() + 16 <= limits::TRANSACTION_LEN_MAX
+    transaction.checks().len() < limits::KEYS_MAX
+        && transaction.encoded_len() + prefix.len() + 16 <= limits::TRANSACTION_LEN_MAX
 }

@@ -1,5 +1,6 @@
-//! Keeps the content of a cache and the claim under which it may be read. It makes no calls itself: the caller submits them and returns their results. So the
-//! simulator runs the same code, with drifting clocks.
+//! Keeps the content of a cache and the claim under which it may be read. It makes no calls itself:
+//! the caller submits them and returns their results. So the simulator runs the same code, with
+//! drifting clocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use crate::error::ClerkError;
 use crate::request::{Range, Request};
 use crate::transport::micros;
 
-/// The shortest pause before an unwanted claim is made again: the writer may write several keys. If most claims soon become unwanted, the pause grows.
+/// The shortest pause before an unwanted claim is made again: the writer may write several keys. If
+/// most claims soon become unwanted, the pause grows.
 const UNWANTED_PAUSE_US: u64 = 10_000;
 /// The longest such pause.
 const UNWANTED_PAUSE_US_MAX: u64 = 1_000_000;
@@ -23,8 +25,8 @@ const UNWANTED_PAUSE_US_MAX: u64 = 1_000_000;
 const PAUSES_PER_CLAIM: u64 = 10;
 /// The pause after a call that has failed.
 const FAILED_PAUSE_US: u64 = 100_000;
-/// The client stops using a claim one part in this many before its TTL is over. So the claim ends here before it ends in the cluster, even if the clocks there
-/// run up to 5 % faster.
+/// The client stops using a claim one part in this many before its TTL is over. So the claim ends
+/// here before it ends in the cluster, even if the clocks there run up to 5 % faster.
 const MARGIN: u64 = 20;
 /// The leader answers after this time, even if no writer waits for the claim.
 const WAIT_MS: u32 = 1_000;
@@ -46,11 +48,13 @@ pub enum Job {
     Refresh,
 }
 
-/// A cache without I/O. Times are those of one clock that also runs while the machine is suspended, in microseconds.
+/// A cache without I/O. Times are those of one clock that also runs while the machine is suspended,
+/// in microseconds.
 #[derive(Debug)]
 pub struct Upkeep {
     prefix: Vec<u8>,
-    /// Others may cache the keys at the same time. Otherwise a buffer may have to be written before the claim ends: see `leave`.
+    /// Others may cache the keys at the same time. Otherwise a buffer may have to be written before
+    /// the claim ends: see `leave`.
     shared: bool,
     ttl_us: u64,
     bytes_max: usize,
@@ -64,7 +68,8 @@ pub struct Upkeep {
     left: BTreeMap<Index, u64>,
     /// The content is current from this position on.
     needed: Index,
-    /// By key: the number of this client's writes in flight, and the position that the content must reach after the last one.
+    /// By key: the number of this client's writes in flight, and the position that the content must
+    /// reach after the last one.
     writing: BTreeMap<Vec<u8>, (u32, Index)>,
     /// No new call before this time, except those that end a claim.
     paused_until_us: u64,
@@ -77,7 +82,8 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// For the keys with this prefix. A claim that is not renewed lasts for `ttl_us`. If it is not `shared`, no other client can cache these keys.
+    /// For the keys with this prefix. A claim that is not renewed lasts for `ttl_us`. If it is not
+    /// `shared`, no other client can cache these keys.
     pub fn new(prefix: Vec<u8>, shared: bool, ttl_us: u64, bytes_max: usize) -> Upkeep {
         Upkeep {
             prefix,
@@ -99,25 +105,39 @@ impl Upkeep {
         }
     }
 
-    /// The next call to submit, with its timeout in microseconds. Call it until it returns `None`, after every other method.
+    /// The next call to submit, with its timeout in microseconds. Call it until it returns `None`,
+    /// after every other method.
     pub fn next(&mut self, now_us: u64) -> Option<(Job, Request, u64)> {
         if let Some(token) = self.released.pop_first() {
             let request = Op::Lock(LockOp::Release { name: &self.prefix, token }).into();
             return self.submit(now_us, Job::Release(token), request, self.ttl_us);
         }
         self.left.retain(|_, until_us| now_us < *until_us);
-        if let Some((token, until_us)) = self.left.iter().find(|(token, _)| !self.jobs.contains_key(&Job::Leave(**token))) {
-            let request = Request::WaitLock { name: self.prefix.clone(), token: *token, wait_ms: WAIT_MS, unused: true };
+        if let Some((token, until_us)) =
+            self.left.iter().find(|(token, _)| !self.jobs.contains_key(&Job::Leave(**token)))
+        {
+            let request = Request::WaitLock {
+                name: self.prefix.clone(),
+                token: *token,
+                wait_ms: WAIT_MS,
+                unused: true,
+            };
             return self.submit(now_us, Job::Leave(*token), request, until_us - now_us);
         }
         let Some(claim) = self.content.claim.clone() else {
             if self.due_us().is_none_or(|due_us| now_us < due_us) {
                 return None;
             }
-            let request = Op::Lock(LockOp::Cache { prefix: &self.prefix, shared: self.shared, ttl_ms: self.ttl_us / 1000 }).into();
+            let request = Op::Lock(LockOp::Cache {
+                prefix: &self.prefix,
+                shared: self.shared,
+                ttl_ms: self.ttl_us / 1000,
+            })
+            .into();
             return self.submit(now_us, Job::Claim, request, self.ttl_us);
         };
-        let (token, left_us) = (claim.token, claim.until_us.load(Ordering::Relaxed).saturating_sub(now_us));
+        let (token, left_us) =
+            (claim.token, claim.until_us.load(Ordering::Relaxed).saturating_sub(now_us));
         if left_us == 0 {
             self.end_claim();
             return self.next(now_us);
@@ -125,7 +145,10 @@ impl Upkeep {
         if now_us < self.paused_until_us {
             return None;
         }
-        if !self.is_unwanted && left_us <= self.ttl_us / 3 * 2 && !self.jobs.contains_key(&Job::Renew(token)) {
+        if !self.is_unwanted
+            && left_us <= self.ttl_us / 3 * 2
+            && !self.jobs.contains_key(&Job::Renew(token))
+        {
             if !self.memory.is_used.swap(false, Ordering::Relaxed) {
                 // The cache is idle, so do not delay the writes of others.
                 self.is_unwanted = true;
@@ -134,20 +157,40 @@ impl Upkeep {
                 }
                 return self.next(now_us);
             }
-            return self.submit(now_us, Job::Renew(token), Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }).into(), left_us);
+            return self.submit(
+                now_us,
+                Job::Renew(token),
+                Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }).into(),
+                left_us,
+            );
         }
         if self.needs_refresh() {
-            let request = Request::Watch { range: Range::prefix(&self.prefix[..]), since: self.content.position, wait_ms: 0 };
+            let request = Request::Watch {
+                range: Range::prefix(&self.prefix[..]),
+                since: self.content.position,
+                wait_ms: 0,
+            };
             return self.submit(now_us, Job::Refresh, request, left_us);
         }
         if !self.is_unwanted && !self.jobs.contains_key(&Job::Wait(token)) {
-            let request = Request::WaitLock { name: self.prefix.clone(), token, wait_ms: WAIT_MS, unused: false };
+            let request = Request::WaitLock {
+                name: self.prefix.clone(),
+                token,
+                wait_ms: WAIT_MS,
+                unused: false,
+            };
             return self.submit(now_us, Job::Wait(token), request, left_us);
         }
         None
     }
 
-    fn submit(&mut self, now_us: u64, job: Job, request: Request, timeout_us: u64) -> Option<(Job, Request, u64)> {
+    fn submit(
+        &mut self,
+        now_us: u64,
+        job: Job,
+        request: Request,
+        timeout_us: u64,
+    ) -> Option<(Job, Request, u64)> {
         self.jobs.insert(job, now_us);
         Some((job, request, timeout_us))
     }
@@ -155,15 +198,20 @@ impl Upkeep {
     /// When to call `next` again if nothing else happens.
     pub fn due_us(&self) -> Option<u64> {
         let Some(claim) = &self.content.claim else {
-            let is_wanted = self.memory.is_used.load(Ordering::Relaxed) && !self.jobs.contains_key(&Job::Claim);
+            let is_wanted =
+                self.memory.is_used.load(Ordering::Relaxed) && !self.jobs.contains_key(&Job::Claim);
             return is_wanted.then_some(self.paused_until_us);
         };
         let until_us = claim.until_us.load(Ordering::Relaxed);
-        let renewal =
-            (!self.is_unwanted && !self.jobs.contains_key(&Job::Renew(claim.token))).then(|| until_us.saturating_sub(self.ttl_us / 3 * 2));
+        let renewal = (!self.is_unwanted && !self.jobs.contains_key(&Job::Renew(claim.token)))
+            .then(|| until_us.saturating_sub(self.ttl_us / 3 * 2));
         let waits = self.is_unwanted || self.jobs.contains_key(&Job::Wait(claim.token));
         let other = (self.needs_refresh() || !waits).then_some(0);
-        renewal.into_iter().chain(other).min().map_or(Some(until_us), |due_us| Some(until_us.min(due_us.max(self.paused_until_us))))
+        renewal
+            .into_iter()
+            .chain(other)
+            .min()
+            .map_or(Some(until_us), |due_us| Some(until_us.min(due_us.max(self.paused_until_us))))
     }
 
     fn needs_refresh(&self) -> bool {
@@ -177,9 +225,13 @@ impl Upkeep {
         let claim = self.content.claim.clone();
         let is_of = |token: Index| claim.as_ref().is_some_and(|claim| claim.token == token);
         match (job, outcome) {
-            // The cluster counts the time from the claim's entry, which came later than the first request.
+            // The cluster counts the time from the claim's entry, which came later than the first
+            // request.
             (Job::Claim, Ok(Answer::Written(written))) if written.outcome == WriteOutcome::Done => {
-                self.content.claim = Some(Arc::new(Claim { token: written.position, until_us: AtomicU64::new(until_us) }));
+                self.content.claim = Some(Arc::new(Claim {
+                    token: written.position,
+                    until_us: AtomicU64::new(until_us),
+                }));
                 self.claimed_us = began_us;
                 self.refusals = Backoff::default();
                 self.needed = self.needed.max(written.position);
@@ -190,7 +242,9 @@ impl Upkeep {
             }
             (Job::Renew(token), Ok(Answer::Written(written))) if is_of(token) => {
                 if written.outcome == WriteOutcome::Done {
-                    claim.iter().for_each(|claim| claim.until_us.store(until_us, Ordering::Release));
+                    claim
+                        .iter()
+                        .for_each(|claim| claim.until_us.store(until_us, Ordering::Release));
                 } else {
                     self.end_claim();
                 }
@@ -204,8 +258,12 @@ impl Upkeep {
                     self.left.insert(token, now_us + self.ttl_us);
                 }
             }
-            (Job::Wait(token), Ok(Answer::Claim(ClaimState::Ended))) if is_of(token) => self.end_claim(),
-            (Job::Leave(token), Ok(Answer::Claim(ClaimState::Ended))) => drop(self.left.remove(&token)),
+            (Job::Wait(token), Ok(Answer::Claim(ClaimState::Ended))) if is_of(token) => {
+                self.end_claim()
+            }
+            (Job::Leave(token), Ok(Answer::Claim(ClaimState::Ended))) => {
+                self.left.remove(&token);
+            }
             (Job::Refresh, Ok(Answer::Changes { position, changes })) => {
                 self.content.change(*position, changes);
                 self.writing.retain(|_, (count, until)| *count > 0 || *position < *until);
@@ -226,7 +284,8 @@ impl Upkeep {
         }
     }
 
-    /// Closes the cache: the next calls end the claim. Call it until no calls are left, since a request for a claim may be in flight.
+    /// Closes the cache: the next calls end the claim. Call it until no calls are left, since a
+    /// request for a claim may be in flight.
     pub fn end(&mut self) {
         self.end_claim();
         self.memory.is_used.store(false, Ordering::Relaxed);
@@ -237,7 +296,8 @@ impl Upkeep {
         self.content.claim.is_none() && self.released.is_empty() && self.left.is_empty()
     }
 
-    /// Whether the claim is not shared, and others want to write the keys: flush the buffer, then call `leave`.
+    /// Whether the claim is not shared, and others want to write the keys: flush the buffer, then
+    /// call `leave`.
     pub fn is_unwanted(&self) -> bool {
         self.is_unwanted
     }
@@ -248,7 +308,11 @@ impl Upkeep {
             self.end_claim();
             self.memory.is_used.store(false, Ordering::Relaxed);
             let is_short = now_us - self.claimed_us < PAUSES_PER_CLAIM * self.unwanted_pause_us;
-            self.unwanted_pause_us = if is_short { UNWANTED_PAUSE_US_MAX.min(2 * self.unwanted_pause_us) } else { UNWANTED_PAUSE_US };
+            self.unwanted_pause_us = if is_short {
+                UNWANTED_PAUSE_US_MAX.min(2 * self.unwanted_pause_us)
+            } else {
+                UNWANTED_PAUSE_US
+            };
             self.paused_until_us = now_us + self.unwanted_pause_us;
         }
     }
@@ -264,7 +328,8 @@ impl Upkeep {
 
     /// Lets readers see the content, if they may.
     fn publish(&mut self) {
-        let is_readable = self.content.claim.as_ref().is_some_and(|claim| claim.token <= self.content.position);
+        let is_readable =
+            self.content.claim.as_ref().is_some_and(|claim| claim.token <= self.content.position);
         self.content.set_writing(self.writing.keys().cloned());
         self.content.shrink(self.bytes_max);
         self.memory.replace(is_readable.then(|| self.content.clone()));
@@ -282,12 +347,17 @@ impl Upkeep {
 
     /// Whether a value that was read at `position` is still current.
     fn is_current(&self, position: Index) -> bool {
-        self.content.claim.is_some() && self.needed <= self.content.position && self.content.position <= position
+        self.content.claim.is_some()
+            && self.needed <= self.content.position
+            && self.content.position <= position
     }
 
     /// A linearizable read has returned this.
     pub fn has_read(&mut self, position: Index, key: Vec<u8>, value: Option<Value>) {
-        if self.is_current(position) && key.starts_with(&self.prefix) && !self.writing.contains_key(&key) {
+        if self.is_current(position)
+            && key.starts_with(&self.prefix)
+            && !self.writing.contains_key(&key)
+        {
             let leased = value.as_ref().is_some_and(|value| value.lease.is_some());
             self.content.set(position, key, value, leased);
             self.publish();
@@ -307,7 +377,8 @@ impl Upkeep {
         self.content.claim.as_ref().map(|claim| claim.token)
     }
 
-    /// This client is about to write these keys. Returns the token of the claim that the write must check, if there is one.
+    /// This client is about to write these keys. Returns the token of the claim that the write must
+    /// check, if there is one.
     pub fn writes(&mut self, keys: &[Vec<u8>]) -> Option<Index> {
         let token = self.token()?;
         keys.iter().for_each(|key| self.writing.entry(key.clone()).or_default().0 += 1);
@@ -315,8 +386,14 @@ impl Upkeep {
         Some(token)
     }
 
-    /// A write that checks the claim `token` has ended: at this position, or without an effect. `Err`: the outcome is unknown, so the claim must end.
-    pub fn has_written(&mut self, token: Index, keys: &[Vec<u8>], outcome: Result<Option<Index>, ()>) {
+    /// A write that checks the claim `token` has ended: at this position, or without an effect.
+    /// `Err`: the outcome is unknown, so the claim must end.
+    pub fn has_written(
+        &mut self,
+        token: Index,
+        keys: &[Vec<u8>],
+        outcome: Result<Option<Index>, ()>,
+    ) {
         let position = outcome.unwrap_or_default().unwrap_or_default();
         for key in keys {
             let (count, until) = self.writing.get_mut(key).expect("the write was announced");
@@ -326,7 +403,8 @@ impl Upkeep {
         self.needed = self.needed.max(position);
         let reached = self.content.position;
         self.writing.retain(|_, (count, until)| *count > 0 || reached < *until);
-        if outcome.is_err() && self.content.claim.as_ref().is_some_and(|claim| claim.token == token) {
+        if outcome.is_err() && self.content.claim.as_ref().is_some_and(|claim| claim.token == token)
+        {
             self.end_claim();
         } else {
             self.publish();
@@ -389,7 +467,11 @@ mod tests {
             leased: false,
         };
         let changes = changes.iter().map(change).collect();
-        upkeep.finished(0, Job::Refresh, &Ok(Answer::Changes { position: Index(position), changes }));
+        upkeep.finished(
+            0,
+            Job::Refresh,
+            &Ok(Answer::Changes { position: Index(position), changes }),
+        );
     }
 
     #[test]
@@ -398,11 +480,20 @@ mod tests {
         assert_eq!(jobs(&mut upkeep, 0), [Job::Claim]);
         upkeep.finished(1_000_000, Job::Claim, &written(WriteOutcome::Done, 5));
         upkeep.has_read(Index(5), b"a/k".to_vec(), value("v", 1));
-        assert_eq!((read(&upkeep, b"a/k", LASTS_US - 1), read(&upkeep, b"a/k", LASTS_US)), (text("v"), None));
+        assert_eq!(
+            (read(&upkeep, b"a/k", LASTS_US - 1), read(&upkeep, b"a/k", LASTS_US)),
+            (text("v"), None)
+        );
         // So does that of a renewal, which is due after a third.
         assert_eq!(jobs(&mut upkeep, 1_000_000), [Job::Renew(Index(5)), Job::Wait(Index(5))]);
         upkeep.finished(2_000_000, Job::Renew(Index(5)), &written(WriteOutcome::Done, 6));
-        assert_eq!((read(&upkeep, b"a/k", 1_000_000 + LASTS_US - 1), read(&upkeep, b"a/k", 1_000_000 + LASTS_US)), (text("v"), None));
+        assert_eq!(
+            (
+                read(&upkeep, b"a/k", 1_000_000 + LASTS_US - 1),
+                read(&upkeep, b"a/k", 1_000_000 + LASTS_US)
+            ),
+            (text("v"), None)
+        );
     }
 
     #[test]
@@ -494,8 +585,14 @@ mod tests {
         let scanned = upkeep.memory.scan(b"a/1", None, || 0).expect("all is known");
         assert_eq!(scanned.1, [item(1), item(2)]);
         upkeep.has_read_all(Index(5), (0..100).map(item).collect());
-        assert_eq!((read(&upkeep, b"a/none", 0), upkeep.memory.scan(b"a/1", None, || 0)), (None, None));
-        let known: Vec<Vec<u8>> = (0..100).map(|number| item(number).key).filter(|key| upkeep.get(key, 0).is_some()).collect();
+        assert_eq!(
+            (read(&upkeep, b"a/none", 0), upkeep.memory.scan(b"a/1", None, || 0)),
+            (None, None)
+        );
+        let known: Vec<Vec<u8>> = (0..100)
+            .map(|number| item(number).key)
+            .filter(|key| upkeep.get(key, 0).is_some())
+            .collect();
         assert!((20..40).contains(&known.len()), "{}", known.len());
         for number in 100..110 {
             assert!(upkeep.get(&known[0], 0).is_some(), "it is read all the time");
@@ -522,8 +619,13 @@ mod tests {
     fn a_key_with_a_lease_is_not_read_from_memory() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
-        let lease = Some(wire::KeyLease { lease: LeaseId::granted_at(Index(2)), remaining_ms: 60_000 });
-        upkeep.has_read(Index(5), b"a/k".to_vec(), value("v", 1).map(|value| Value { lease, ..value }));
+        let lease =
+            Some(wire::KeyLease { lease: LeaseId::granted_at(Index(2)), remaining_ms: 60_000 });
+        upkeep.has_read(
+            Index(5),
+            b"a/k".to_vec(),
+            value("v", 1).map(|value| Value { lease, ..value }),
+        );
         upkeep.has_read(Index(5), b"a/l".to_vec(), value("v", 1));
         assert_eq!((read(&upkeep, b"a/k", 0), read(&upkeep, b"a/l", 0)), (None, text("v")));
     }

@@ -66,7 +66,8 @@ pub(super) struct Attempt {
 pub(super) enum AttemptKind {
     /// The call itself.
     Call,
-    /// A request for the status of a node that has forgotten our session. The next session must be born at a later index.
+    /// A request for the status of a node that has forgotten our session. The next session must be
+    /// born at a later index.
     News,
 }
 
@@ -91,7 +92,9 @@ impl Call {
 
     /// Whether any attempt may have taken effect, or may yet.
     pub(super) fn maybe(&self) -> bool {
-        self.request.is_write() && (self.lost || self.attempts.values().any(|attempt| attempt.kind == AttemptKind::Call))
+        self.request.is_write()
+            && (self.lost
+                || self.attempts.values().any(|attempt| attempt.kind == AttemptKind::Call))
     }
 
     /// This attempt will not be answered any more.
@@ -112,16 +115,26 @@ impl Call {
         self.reasons.insert(server, reason);
     }
 
-    /// The oldest position from which a server can continue a watch, if some have said that they cannot continue this one.
+    /// The oldest position from which a server can continue a watch, if some have said that they
+    /// cannot continue this one.
     pub(super) fn oldest_kept(&self) -> Option<Index> {
-        self.reasons.values().filter_map(|reason| if let Reason::PositionGone(oldest) = reason { Some(*oldest) } else { None }).min()
+        self.reasons
+            .values()
+            .filter_map(|reason| {
+                if let Reason::PositionGone(oldest) = reason { Some(*oldest) } else { None }
+            })
+            .min()
     }
 
-    /// How long a server may wait for a change before it replies. Only the first one waits. If another takes its place, an immediate reply shows that it
-    /// is alive.
+    /// How long a server may wait for a change before it replies. Only the first one waits. If
+    /// another takes its place, an immediate reply shows that it is alive.
     pub(super) fn wait_ms(&self) -> u32 {
         match self.request {
-            Request::Watch { wait_ms, .. } | Request::WaitLock { wait_ms, .. } if self.reasons.is_empty() => wait_ms,
+            Request::Watch { wait_ms, .. } | Request::WaitLock { wait_ms, .. }
+                if self.reasons.is_empty() =>
+            {
+                wait_ms
+            }
             _ => 0,
         }
     }
@@ -135,10 +148,17 @@ impl Call {
     pub(super) fn next_due_us(&self, timeouts: &Timeouts) -> u64 {
         match self.phase {
             // Only this node has the next page, so wait for it to the end.
-            Phase::Waiting { .. } if matches!(self.request, Request::ScanNext { .. } | Request::Backup { cursor: Some(_) }) => {
+            Phase::Waiting { .. }
+                if matches!(
+                    self.request,
+                    Request::ScanNext { .. } | Request::Backup { cursor: Some(_) }
+                ) =>
+            {
                 self.deadline_us
             }
-            Phase::Waiting { since_us, .. } => self.deadline_us.min(since_us + self.reply_us(timeouts)),
+            Phase::Waiting { since_us, .. } => {
+                self.deadline_us.min(since_us + self.reply_us(timeouts))
+            }
             Phase::Pausing { until_us } => self.deadline_us.min(until_us),
             Phase::Joining(_) => self.deadline_us.min(self.joining_until_us),
             Phase::Choosing | Phase::Queued => self.deadline_us,

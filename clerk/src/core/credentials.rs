@@ -12,7 +12,8 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// The newest token. While the source has none, as a file that is being rewritten, the last one stays.
+    /// The newest token. While the source has none, as a file that is being rewritten, the last one
+    /// stays.
     pub(super) fn current(&mut self) -> &Option<AccessToken> {
         if let Some(token) = self.source.as_mut().and_then(|source| source()) {
             self.token = Some(token);

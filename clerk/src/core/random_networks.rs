@@ -1,7 +1,8 @@
 //! Random networks: a call always finishes once, with a true outcome.
 //!
-//! The model knows what the core cannot: whether each call took effect, and whether an attempt may still do so. Like real nodes, it answers a
-//! definite "no" only to an attempt that will never take effect.
+//! The model knows what the core cannot: whether each call took effect, and whether an attempt may
+//! still do so. Like real nodes, it answers a definite "no" only to an attempt that will never take
+//! effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,13 +75,18 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Kind::ScanNext),
     ];
     prop_oneof![
-        3 => (kind, prop_oneof![Just(50u64), Just(700), Just(3000)]).prop_map(|(kind, timeout_ms)| Step::Submit { kind, timeout_ms }),
-        4 => (any::<usize>(), prop_oneof![Just(None), (1u64..=3).prop_map(Some)]).prop_map(|(which, leader)| Step::Connect { which, leader }),
+        3 => (kind, prop_oneof![Just(50u64), Just(700), Just(3000)])
+            .prop_map(|(kind, timeout_ms)| Step::Submit { kind, timeout_ms }),
+        4 => (
+            any::<usize>(), prop_oneof![Just(None), (1u64..=3).prop_map(Some)]
+        ).prop_map(|(which, leader)| Step::Connect { which, leader }),
         1 => any::<usize>().prop_map(|which| Step::Fail { which }),
         1 => any::<usize>().prop_map(|which| Step::End { which }),
         6 => (any::<usize>(), how).prop_map(|(which, how)| Step::Answer { which, how }),
         1 => any::<usize>().prop_map(|which| Step::Repeat { which }),
-        3 => prop_oneof![Just(1u64), Just(20), Just(300), Just(500)].prop_map(|ms| Step::Pass { ms }),
+        3 => prop_oneof![
+            Just(1u64), Just(20), Just(300), Just(500)
+        ].prop_map(|ms| Step::Pass { ms }),
         1 => any::<usize>().prop_map(|which| Step::GiveUp { which }),
     ]
 }
@@ -123,12 +129,17 @@ impl Walk {
                 (Ok(Answer::Written(_)), Some(truth)) => assert!(truth.done, "a false success"),
                 (Ok(Answer::Value { .. }), None) => assert_eq!(*kind, Kind::Get),
                 (Ok(Answer::StaleValue { .. }), None) => assert_eq!(*kind, Kind::GetStale),
-                (Ok(Answer::Page { .. }), None) => assert!(matches!(kind, Kind::Scan | Kind::ScanNext)),
-                (Err(ClerkError::ScanLost { .. }), None) => assert_eq!(*kind, Kind::ScanNext, "a first page is asked for elsewhere"),
+                (Ok(Answer::Page { .. }), None) => {
+                    assert!(matches!(kind, Kind::Scan | Kind::ScanNext))
+                }
+                (Err(ClerkError::ScanLost { .. }), None) => {
+                    assert_eq!(*kind, Kind::ScanNext, "a first page is asked for elsewhere")
+                }
                 (Err(ClerkError::NotDone { .. }), Some(truth)) => {
                     assert!(!truth.done && truth.open_attempts == 0, "not done, but {truth:?}");
                 }
-                (Err(ClerkError::NotDone { .. }), None) => assert_ne!(*kind, Kind::ScanNext), // a read, or a write that was never sent
+                // a read, or a write that was never sent
+                (Err(ClerkError::NotDone { .. }), None) => assert_ne!(*kind, Kind::ScanNext),
                 (Err(ClerkError::Unknown { resume, .. }), Some(truth)) => {
                     assert!(resume.is_some(), "a token for {truth:?}");
                 }
@@ -147,9 +158,13 @@ impl Walk {
                 let (kind, request) = match (kind, self.cursor()) {
                     (Kind::Write, _) => (kind, put(&key)),
                     (Kind::Get, _) => (kind, get(&key)),
-                    (Kind::GetStale, _) => (kind, Request::GetStale { key: key.clone().into_bytes() }),
+                    (Kind::GetStale, _) => {
+                        (kind, Request::GetStale { key: key.clone().into_bytes() })
+                    }
                     (Kind::ScanNext, Some(cursor)) => (kind, Request::ScanNext { cursor }),
-                    (Kind::Scan | Kind::ScanNext, _) => (Kind::Scan, Request::Scan(Range::default())),
+                    (Kind::Scan | Kind::ScanNext, _) => {
+                        (Kind::Scan, Request::Scan(Range::default()))
+                    }
                 };
                 let call = self.script.submit_for(request, timeout_ms * MS);
                 self.calls.push((call, key.into_bytes(), kind));
@@ -208,7 +223,11 @@ impl Walk {
         for seen in std::mem::take(&mut self.script.asked) {
             if let RequestKind::Write { call: CallId { session, seq, .. }, key } = &seen.what {
                 let id = (*session, *seq);
-                let truth = self.truth.entry(key.clone()).or_insert(ActualOutcome { id, done: false, open_attempts: 0 });
+                let truth = self.truth.entry(key.clone()).or_insert(ActualOutcome {
+                    id,
+                    done: false,
+                    open_attempts: 0,
+                });
                 assert_eq!(truth.id, id, "a retry under another number can take effect twice");
                 truth.open_attempts += 1;
             }
@@ -240,7 +259,11 @@ impl Walk {
                 Behaviour::NotLeader(leader) => not_leader(leader),
                 Behaviour::LostAfterAll | Behaviour::LostAndDone => Reply::LeadershipLost,
                 Behaviour::Busy => Reply::Busy { reason: BusyReason::Waiting },
-                Behaviour::Replaced if matches!(seen.what, RequestKind::Scan { .. } | RequestKind::ScanNext(_)) => Reply::ScanLost,
+                Behaviour::Replaced
+                    if matches!(seen.what, RequestKind::Scan { .. } | RequestKind::ScanNext(_)) =>
+                {
+                    Reply::ScanLost
+                }
                 Behaviour::Done | Behaviour::Forming | Behaviour::Replaced => self.read(seen),
             };
         };
@@ -250,9 +273,14 @@ impl Walk {
                 truth.done = true;
                 truth.open_attempts -= 1;
                 self.position += 1;
-                Reply::Written(wire::Written { outcome: WriteOutcome::Done, version: 1, position: Index(self.position) })
+                Reply::Written(wire::Written {
+                    outcome: WriteOutcome::Done,
+                    version: 1,
+                    position: Index(self.position),
+                })
             }
-            Behaviour::LostAfterAll => Reply::LeadershipLost, // the attempt may take effect at any time
+            // the attempt may take effect at any time
+            Behaviour::LostAfterAll => Reply::LeadershipLost,
             Behaviour::LostAndDone => {
                 truth.done = true;
                 Reply::LeadershipLost
@@ -281,7 +309,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn every_call_finishes_once_with_a_correct_outcome(steps in proptest::collection::vec(step(), 0..120)) {
+    fn every_call_finishes_once_with_a_correct_outcome(
+        steps in proptest::collection::vec(step(), 0..120)
+    ) {
         Walk::run(&steps);
     }
 }

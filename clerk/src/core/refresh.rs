@@ -1,4 +1,5 @@
-//! Keeps the members and the leader up to date. A follower forwards writes, so replies to calls tell neither.
+//! Keeps the members and the leader up to date. A follower forwards writes, so replies to calls
+//! tell neither.
 
 use wire::{Reply, Request};
 
@@ -10,7 +11,8 @@ use crate::reason::Reason;
 const REFRESH_US: u64 = 2_000_000;
 /// The id of these requests. Those of calls count from 1.
 pub(super) const MEMBERS_REQUEST: RequestId = RequestId(u64::MAX);
-/// Failed sweeps of a call before it asks a load balancer for another node. They take about as long as an election.
+/// Failed sweeps of a call before it asks a load balancer for another node. They take about as long
+/// as an election.
 const SWEEPS_PER_CONNECTION: u32 = 12;
 
 #[derive(Default, Debug)]
@@ -52,7 +54,10 @@ impl Core {
                     wire::encode_request(MEMBERS_REQUEST.0, &Request::Members, &mut bytes);
                     self.actions.push(Action::Send { connection, bytes, call: None });
                 }
-                Some(asked_us) if self.calls.is_empty() && asked_us + self.timeouts.reply_max_us <= self.now_us => {
+                Some(asked_us)
+                    if self.calls.is_empty()
+                        && asked_us + self.timeouts.reply_max_us <= self.now_us =>
+                {
                     self.drop_server(id, Reason::NoReply);
                 }
                 Some(_) => {}
@@ -60,7 +65,10 @@ impl Core {
         }
         // Calls look for a working node by themselves.
         if !std::mem::take(&mut self.refresh.is_informed) && self.calls.is_empty() {
-            let down = self.servers.candidates().filter(|id| matches!(self.servers.get(*id).link, Link::Down));
+            let down = self
+                .servers
+                .candidates()
+                .filter(|id| matches!(self.servers.get(*id).link, Link::Down));
             if let Some(id) = down.min_by_key(|id| self.servers.get(*id).dialled_us) {
                 self.dial(id);
             }
@@ -77,17 +85,30 @@ impl Core {
         }
     }
 
-    /// Closes connections through a load balancer to a node that keeps failing this call. The next one may reach another node.
+    /// Closes connections through a load balancer to a node that keeps failing this call. The next
+    /// one may reach another node.
     pub(super) fn rebalance(&mut self, number: CallNumber) {
-        let Some(call) = self.calls.get(&number).filter(|call| call.sweeps >= SWEEPS_PER_CONNECTION) else { return };
+        let Some(call) =
+            self.calls.get(&number).filter(|call| call.sweeps >= SWEEPS_PER_CONNECTION)
+        else {
+            return;
+        };
         for (id, reason) in call.reasons.clone() {
             let server = self.servers.get(id);
             let is_stuck = server.is_alias
                 && server.link.is_ready()
                 && server.dialled_us + self.timeouts.reply_us <= self.now_us
-                && matches!(reason, Reason::NotLeader(_) | Reason::NotReady(_) | Reason::PositionGone(_));
+                && matches!(
+                    reason,
+                    Reason::NotLeader(_) | Reason::NotReady(_) | Reason::PositionGone(_)
+                );
             // The outcome of an unanswered write would become unknown.
-            if is_stuck && !self.calls.values().any(|call| call.request.is_write() && call.attempt_at(id).is_some()) {
+            if is_stuck
+                && !self
+                    .calls
+                    .values()
+                    .any(|call| call.request.is_write() && call.attempt_at(id).is_some())
+            {
                 self.drop_server(id, reason);
             }
         }

@@ -9,7 +9,10 @@ mod sessions;
 mod watches;
 
 use raft::Index;
-use wire::{BusyReason, NodeStatus, RefusedReason, RejectedReason, Reply, RoleName, WriteOutcome, encode_refused};
+use wire::{
+    BusyReason, NodeStatus, RefusedReason, RejectedReason, Reply, RoleName, WriteOutcome,
+    encode_refused,
+};
 
 use super::script::*;
 use super::*;

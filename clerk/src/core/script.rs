@@ -1,12 +1,13 @@
-//! A core with a scripted network: the test decides who connects and what is answered. Nodes are `n1:1`, `n2:1`, `n3:1`.
+//! A core with a scripted network: the test decides who connects and what is answered. Nodes are
+//! `n1:1`, `n2:1`, `n3:1`.
 
 use std::collections::BTreeMap;
 
 use raft::{ClusterId, Index, NodeId};
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    CallId, Command, FrameBuffer, Hello, Kind, MemberAddress, Op, Reply, SessionId, Welcome, WriteOutcome, Written, decode_hello,
-    decode_request, encode_reply, encode_welcome,
+    CallId, Command, FrameBuffer, Hello, Kind, MemberAddress, Op, Reply, SessionId, Welcome,
+    WriteOutcome, Written, decode_hello, decode_request, encode_reply, encode_welcome,
 };
 
 use super::*;
@@ -67,7 +68,13 @@ pub(super) fn written(position: u64) -> Reply {
 
 /// A page of scan 7 with this key.
 pub(super) fn page(key: &str, last: bool) -> Reply {
-    let item = wire::Item { key: key.into(), value: b"v".to_vec(), version: 1, modified: Index(1), lease: None };
+    let item = wire::Item {
+        key: key.into(),
+        value: b"v".to_vec(),
+        version: 1,
+        modified: Index(1),
+        lease: None,
+    };
     Reply::Page(wire::Page { scan: 7, position: Index(20), age_ms: None, last, items: vec![item] })
 }
 
@@ -77,7 +84,10 @@ pub(super) fn member(id: u64) -> MemberAddress {
 
 /// A refusal that names the leader.
 pub(super) fn not_leader(leader: Option<u64>) -> Reply {
-    Reply::NotLeader { leader: leader.map(NodeId), client_addr: leader.map_or_else(String::new, |id| format!("n{id}:1")) }
+    Reply::NotLeader {
+        leader: leader.map(NodeId),
+        client_addr: leader.map_or_else(String::new, |id| format!("n{id}:1")),
+    }
 }
 
 impl Script {
@@ -159,8 +169,18 @@ impl Script {
         connection
     }
 
-    pub(super) fn greet(&mut self, connection: ConnectionId, leader: Option<u64>, applied_index: u64) {
-        let node = self.open[&connection].trim_start_matches('n').split(':').next().and_then(|id| id.parse().ok()).map(NodeId);
+    pub(super) fn greet(
+        &mut self,
+        connection: ConnectionId,
+        leader: Option<u64>,
+        applied_index: u64,
+    ) {
+        let node = self.open[&connection]
+            .trim_start_matches('n')
+            .split(':')
+            .next()
+            .and_then(|id| id.parse().ok())
+            .map(NodeId);
         let members = (1..=3).map(member);
         let welcome = Welcome {
             origin: wire::Origin::Unknown,
@@ -202,12 +222,15 @@ impl Script {
 
     /// The result of a call that must have finished.
     pub(super) fn outcome(&mut self, call: CallNumber) -> Result<Answer, ClerkError> {
-        self.finished.remove(&call).unwrap_or_else(|| panic!("not over: {:?}", self.core.tried(call)))
+        self.finished
+            .remove(&call)
+            .unwrap_or_else(|| panic!("not over: {:?}", self.core.tried(call)))
     }
 
     /// Carries out the core's actions.
     pub(super) fn pump(&mut self) {
-        let by_looking_at_all = self.core.calls.values().map(|call| call.next_due_us(&self.core.timeouts)).min();
+        let by_looking_at_all =
+            self.core.calls.values().map(|call| call.next_due_us(&self.core.timeouts)).min();
         assert_eq!(self.core.timers.first_us(), by_looking_at_all, "when a call is due");
         for action in self.core.take_actions() {
             match action {
@@ -219,14 +242,18 @@ impl Script {
                     self.open.remove(&connection);
                 }
                 Action::Finished { call, outcome } => {
-                    assert!(self.finished.insert(call, outcome).is_none(), "{call:?} finished twice");
+                    assert!(
+                        self.finished.insert(call, outcome).is_none(),
+                        "{call:?} finished twice"
+                    );
                 }
             }
         }
     }
 
     fn read(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        let address = self.open.get(&connection).expect("bytes only for a connection that stands").clone();
+        let address =
+            self.open.get(&connection).expect("bytes only for a connection that stands").clone();
         let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
         let mut left = bytes;
         while !left.is_empty() {
@@ -237,33 +264,44 @@ impl Script {
             left = &left[count..];
             while let Some(frame) = buffer.next().expect("a good frame") {
                 if frame.kind == Kind::Hello {
-                    let Hello::Client { cluster_id, token, .. } = decode_hello(frame).expect("a hello") else { panic!("a client's hello") };
+                    let Hello::Client { cluster_id, token, .. } =
+                        decode_hello(frame).expect("a hello")
+                    else {
+                        panic!("a client's hello")
+                    };
                     self.hellos.push(cluster_id);
                     self.tokens.extend(token.map(|token| token.0));
                     continue;
                 }
                 let (id, request) = decode_request(frame).expect("a request");
                 let what = match request {
-                    wire::Request::Write { command } => match Command::decode(command).expect("a command") {
-                        Command::Write { call, op } => {
-                            RequestKind::Write { call, key: op.key().expect("the scripts run no transactions").to_vec() }
+                    wire::Request::Write { command } => {
+                        match Command::decode(command).expect("a command") {
+                            Command::Write { call, op } => RequestKind::Write {
+                                call,
+                                key: op.key().expect("the scripts run no transactions").to_vec(),
+                            },
+                            Command::Announce(_)
+                            | Command::SetLevel(_)
+                            | Command::Expire
+                            | Command::WriteBy { .. }
+                            | Command::EndCaches { .. }
+                            | Command::AddAdmin { .. } => {
+                                panic!("clients write")
+                            }
                         }
-                        Command::Announce(_)
-                        | Command::SetLevel(_)
-                        | Command::Expire
-                        | Command::WriteBy { .. }
-                        | Command::EndCaches { .. }
-                        | Command::AddAdmin { .. } => {
-                            panic!("clients write")
-                        }
-                    },
+                    }
                     wire::Request::Get { key } => RequestKind::Get(key.to_vec()),
                     wire::Request::GetStale { key } => RequestKind::GetStale(key.to_vec()),
-                    wire::Request::Scan(scan) => {
-                        RequestKind::Scan { from: scan.from.to_vec(), to: scan.to.map(<[u8]>::to_vec), stale: scan.stale }
-                    }
+                    wire::Request::Scan(scan) => RequestKind::Scan {
+                        from: scan.from.to_vec(),
+                        to: scan.to.map(<[u8]>::to_vec),
+                        stale: scan.stale,
+                    },
                     wire::Request::ScanNext { scan } => RequestKind::ScanNext(scan),
-                    wire::Request::Watch(watch) => RequestKind::Watch { since: watch.since, wait_ms: watch.wait_ms },
+                    wire::Request::Watch(watch) => {
+                        RequestKind::Watch { since: watch.since, wait_ms: watch.wait_ms }
+                    }
                     wire::Request::Status => RequestKind::Status,
                     wire::Request::PinLevel { .. } => RequestKind::PinLevel,
                     wire::Request::Members => {
@@ -280,6 +318,10 @@ impl Script {
 
     fn take_dial(&mut self, address: &str) -> ConnectionId {
         let at = self.dialling.iter().position(|(_, dialled)| dialled == address);
-        self.dialling.remove(at.unwrap_or_else(|| panic!("{address} is not dialled, but {:?}", self.dialling))).0
+        self.dialling
+            .remove(
+                at.unwrap_or_else(|| panic!("{address} is not dialled, but {:?}", self.dialling)),
+            )
+            .0
     }
 }

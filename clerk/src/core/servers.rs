@@ -11,7 +11,8 @@ use super::timeouts::Timeouts;
 use crate::core::ConnectionId;
 use crate::reason::Reason;
 
-/// An address is forgotten after so many lists of members without it. A single list may come from a node that lags.
+/// An address is forgotten after so many lists of members without it. A single list may come from a
+/// node that lags.
 const UNLISTED_MAX: u32 = 30;
 
 /// Servers are ordered as the clerk learnt of them: first its endpoints, then other members.
@@ -35,15 +36,18 @@ pub(super) struct Server {
     pub(super) link: Link,
     /// The token of our last greeting.
     pub(super) token: Option<AccessToken>,
-    /// Why its last greeting could not tell which cluster it serves. That connection is good only for its status.
+    /// Why its last greeting could not tell which cluster it serves. That connection is good only
+    /// for its status.
     pub(super) unformed: Option<Reason>,
     /// When and how it last failed.
     pub(super) failed: Option<(u64, Reason)>,
-    /// Consecutive connections closed without a greeting. Reset when it greets within the usual time.
+    /// Consecutive connections closed without a greeting. Reset when it greets within the usual
+    /// time.
     pub(super) failed_connections: u32,
     /// Consecutive connections closed without a reply. Reset when it replies within the usual time.
     pub(super) failed_requests: u32,
-    /// It was silent for longer than others take to answer. Until then it is used only if no other is left.
+    /// It was silent for longer than others take to answer. Until then it is used only if no other
+    /// is left.
     pub(super) avoided_until_us: Option<u64>,
 }
 
@@ -85,7 +89,9 @@ impl Link {
     pub(super) fn connection(&self) -> Option<ConnectionId> {
         match self {
             Link::Down => None,
-            Link::Dialling { connection, .. } | Link::Greeting { connection, .. } | Link::Ready { connection, .. } => Some(*connection),
+            Link::Dialling { connection, .. }
+            | Link::Greeting { connection, .. }
+            | Link::Ready { connection, .. } => Some(*connection),
         }
     }
 
@@ -99,8 +105,12 @@ impl Link {
 
     pub(super) fn awaited(&self) -> Option<PendingConnection> {
         match *self {
-            Link::Dialling { since_us, is_left, .. } => Some(PendingConnection { since_us, is_left, reason: Reason::ConnectTimeout }),
-            Link::Greeting { since_us, is_left, .. } => Some(PendingConnection { since_us, is_left, reason: Reason::NoGreeting }),
+            Link::Dialling { since_us, is_left, .. } => {
+                Some(PendingConnection { since_us, is_left, reason: Reason::ConnectTimeout })
+            }
+            Link::Greeting { since_us, is_left, .. } => {
+                Some(PendingConnection { since_us, is_left, reason: Reason::NoGreeting })
+            }
             Link::Down | Link::Ready { .. } => None,
         }
     }
@@ -148,7 +158,8 @@ impl Servers {
         for known in other.candidates().map(|id| other.get(id)) {
             let Some(id) = self.add(&known.address) else { continue };
             let server = self.get_mut(id);
-            (server.node, server.failed, server.failed_connections) = (known.node, known.failed.clone(), known.failed_connections);
+            (server.node, server.failed, server.failed_connections) =
+                (known.node, known.failed.clone(), known.failed_connections);
         }
         self.leader = other.leader.and_then(|id| self.find(&other.get(id).address));
     }
@@ -170,9 +181,14 @@ impl Servers {
         self.ids().filter(|id| self.get(*id).unlisted < UNLISTED_MAX)
     }
 
-    /// Whether the members are known, and each has a server for which `holds` is true. Other endpoints may be machines that were lost.
+    /// Whether the members are known, and each has a server for which `holds` is true. Other
+    /// endpoints may be machines that were lost.
     pub(super) fn all_members(&self, holds: impl Fn(ServerId) -> bool) -> bool {
-        !self.members.is_empty() && self.members.iter().all(|member| self.ids().any(|id| self.get(id).node == Some(*member) && holds(id)))
+        !self.members.is_empty()
+            && self
+                .members
+                .iter()
+                .all(|member| self.ids().any(|id| self.get(id).node == Some(*member) && holds(id)))
     }
 
     /// The server with this connection. `None`: it was closed already, and late events are ignored.
@@ -184,7 +200,8 @@ impl Servers {
         self.list.iter().position(|server| server.address == address).map(ServerId)
     }
 
-    /// Finds or adds the server at this address. `None` if the address is empty or there is no room.
+    /// Finds or adds the server at this address. `None` if the address is empty or there is no
+    /// room.
     pub(super) fn add(&mut self, address: &str) -> Option<ServerId> {
         if let Some(known) = self.find(address) {
             self.get_mut(known).unlisted = 0;
@@ -213,28 +230,40 @@ impl Servers {
             self.list.push(server);
             return Some(ServerId(self.list.len() - 1));
         }
-        let former = self.ids().filter(|id| self.get(*id).unlisted > 0 && matches!(self.get(*id).link, Link::Down));
+        let former = self
+            .ids()
+            .filter(|id| self.get(*id).unlisted > 0 && matches!(self.get(*id).link, Link::Down));
         let id = former.max_by_key(|id| self.get(*id).unlisted)?;
         *self.get_mut(id) = server;
         Some(id)
     }
 
-    /// The server of a member. An existing connection to the node takes precedence over its address: it may have another name here, and the address
-    /// that it announces may not be reachable.
+    /// The server of a member. An existing connection to the node takes precedence over its
+    /// address: it may have another name here, and the address that it announces may not be
+    /// reachable.
     pub(super) fn resolve(&mut self, node: Option<NodeId>, client_addr: &str) -> Option<ServerId> {
-        let connected = self.list.iter().position(|server| node.is_some() && server.node == node && server.link.is_ready());
+        let connected = self
+            .list
+            .iter()
+            .position(|server| node.is_some() && server.node == node && server.link.is_ready());
         connected.map(ServerId).or_else(|| self.add(client_addr))
     }
 
     /// A node has named the members. Returns the leader that it knows.
-    pub(super) fn learn(&mut self, from: ServerId, members: &[MemberAddress], leader: Option<NodeId>) -> Option<ServerId> {
+    pub(super) fn learn(
+        &mut self,
+        from: ServerId,
+        members: &[MemberAddress],
+        leader: Option<NodeId>,
+    ) -> Option<ServerId> {
         let server = self.get_mut(from);
         let node = server.node?;
         server.is_alias = !members.iter().any(|member| member.client_addr == server.address);
         for server in self.list.iter_mut().filter(|server| leader.is_some() && !server.is_given) {
-            let is_listed = members
-                .iter()
-                .any(|member| member.client_addr == server.address || server.link.is_ready() && server.node == Some(member.id));
+            let is_listed = members.iter().any(|member| {
+                member.client_addr == server.address
+                    || server.link.is_ready() && server.node == Some(member.id)
+            });
             server.unlisted = if is_listed { 0 } else { server.unlisted.saturating_add(1) };
         }
         if leader.is_some() {
@@ -262,7 +291,8 @@ impl Servers {
 
     /// How long a connection or a greeting may take before the attempt is aborted.
     pub(super) fn connect_timeout_us(&self, id: ServerId, timeouts: &Timeouts) -> u64 {
-        (timeouts.connect_us << self.get(id).failed_connections.min(16)).min(timeouts.connect_max_us)
+        (timeouts.connect_us << self.get(id).failed_connections.min(16))
+            .min(timeouts.connect_max_us)
     }
 
     /// The same for a reply.
@@ -279,7 +309,9 @@ impl Servers {
 
     /// Calls no longer wait for its connection.
     pub(super) fn leave(&mut self, id: ServerId) {
-        if let Link::Dialling { is_left, .. } | Link::Greeting { is_left, .. } = &mut self.get_mut(id).link {
+        if let Link::Dialling { is_left, .. } | Link::Greeting { is_left, .. } =
+            &mut self.get_mut(id).link
+        {
             *is_left = true;
         }
     }

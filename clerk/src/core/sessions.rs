@@ -1,4 +1,5 @@
-//! The sessions of a clerk: the sequence numbers of calls, and which replies the cluster may forget.
+//! The sessions of a clerk: the sequence numbers of calls, and which replies the cluster may
+//! forget.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use wire::limits::SESSION_WINDOW;
 /// The sessions with calls in flight, and the one for new writes.
 #[derive(Debug)]
 pub(super) struct Sessions {
-    /// 128 random bits; later sessions count up from here, since there is no random source in this crate.
+    /// 128 random bits; later sessions count up from here, since there is no random source in this
+    /// crate.
     next: SessionId,
     /// The highest index known to be applied: the birth index of the next session.
     known_index: Index,
@@ -24,7 +26,8 @@ struct Session {
     birth_index: Index,
     next_seq: u64,
     in_flight: BTreeSet<u64>,
-    /// Numbers of calls with an unknown outcome. Their replies must not be forgotten, or their tokens would be useless.
+    /// Numbers of calls with an unknown outcome. Their replies must not be forgotten, or their
+    /// tokens would be useless.
     given_up: BTreeSet<u64>,
 }
 
@@ -38,7 +41,13 @@ pub(super) struct CallSlot {
 
 impl Sessions {
     pub(super) fn new(first: SessionId) -> Sessions {
-        Sessions { next: first, known_index: Index(0), current: None, held: false, sessions: BTreeMap::new() }
+        Sessions {
+            next: first,
+            known_index: Index(0),
+            current: None,
+            held: false,
+            sessions: BTreeMap::new(),
+        }
     }
 
     /// Uses one session for all calls, unless the cluster forgets it.
@@ -46,7 +55,8 @@ impl Sessions {
         self.held = true;
     }
 
-    /// Ends that. If any call may have taken effect, or may yet, returns the number after all of them, which no other call gets.
+    /// Ends that. If any call may have taken effect, or may yet, returns the number after all of
+    /// them, which no other call gets.
     pub(super) fn leave(&mut self) -> Option<CallSlot> {
         self.held = false;
         let id = self.current?;
@@ -54,7 +64,8 @@ impl Sessions {
         if session.in_flight.is_empty() && session.given_up.is_empty() {
             return None;
         }
-        let slot = CallSlot { session: id, birth_index: session.birth_index, seq: session.next_seq };
+        let slot =
+            CallSlot { session: id, birth_index: session.birth_index, seq: session.next_seq };
         self.retire(id);
         Some(slot)
     }
@@ -69,12 +80,18 @@ impl Sessions {
         self.known_index = self.known_index.max(applied);
     }
 
-    /// A number for a new write. `None` if `SESSION_WINDOW` numbers lie between it and the oldest call in flight.
+    /// A number for a new write. `None` if `SESSION_WINDOW` numbers lie between it and the oldest
+    /// call in flight.
     pub(super) fn assign(&mut self) -> Option<CallSlot> {
         let id = *self.current.get_or_insert_with(|| {
             let id = self.next;
             self.next = SessionId(id.0.wrapping_add(1));
-            let session = Session { birth_index: self.known_index, next_seq: 1, in_flight: BTreeSet::new(), given_up: BTreeSet::new() };
+            let session = Session {
+                birth_index: self.known_index,
+                next_seq: 1,
+                in_flight: BTreeSet::new(),
+                given_up: BTreeSet::new(),
+            };
             self.sessions.insert(id, session);
             id
         });
@@ -97,15 +114,26 @@ impl Sessions {
     pub(super) fn call_id(&self, slot: CallSlot) -> CallId {
         let first_unanswered = match self.sessions.get(&slot.session) {
             Some(session) => session.first_unanswered(),
-            // Resumed from another process. There may be tokens for any call within the window, so forget none of their replies.
+            // Resumed from another process. There may be tokens for any call within the window, so
+            // forget none of their replies.
             None => (slot.seq + 1).saturating_sub(SESSION_WINDOW).max(1),
         };
-        CallId { session: slot.session, birth_index: slot.birth_index, seq: slot.seq, first_unanswered }
+        CallId {
+            session: slot.session,
+            birth_index: slot.birth_index,
+            seq: slot.seq,
+            first_unanswered,
+        }
     }
 
     /// The id for a call after which no older one of its session may take effect.
     pub(super) fn fence_id(slot: CallSlot) -> CallId {
-        CallId { session: slot.session, birth_index: slot.birth_index, seq: slot.seq, first_unanswered: slot.seq }
+        CallId {
+            session: slot.session,
+            birth_index: slot.birth_index,
+            seq: slot.seq,
+            first_unanswered: slot.seq,
+        }
     }
 
     /// The outcome of this call is known, so its reply may be forgotten.
@@ -116,8 +144,8 @@ impl Sessions {
         self.drop_if_done(slot.session);
     }
 
-    /// A call ends with an unknown outcome. Its session takes no new calls, so that its token stays valid for ever. A held session continues until
-    /// its window is full.
+    /// A call ends with an unknown outcome. Its session takes no new calls, so that its token stays
+    /// valid for ever. A held session continues until its window is full.
     pub(super) fn given_up(&mut self, slot: CallSlot) {
         if let Some(session) = self.sessions.get_mut(&slot.session) {
             session.in_flight.remove(&slot.seq);
@@ -137,7 +165,9 @@ impl Sessions {
     }
 
     fn drop_if_done(&mut self, id: SessionId) {
-        if self.current != Some(id) && self.sessions.get(&id).is_some_and(|session| session.in_flight.is_empty()) {
+        if self.current != Some(id)
+            && self.sessions.get(&id).is_some_and(|session| session.in_flight.is_empty())
+        {
             self.sessions.remove(&id);
         }
     }
@@ -149,7 +179,12 @@ impl Session {
     }
 
     fn first_unanswered(&self) -> u64 {
-        [self.in_flight.first(), self.given_up.first()].into_iter().flatten().min().copied().unwrap_or(self.next_seq)
+        [self.in_flight.first(), self.given_up.first()]
+            .into_iter()
+            .flatten()
+            .min()
+            .copied()
+            .unwrap_or(self.next_seq)
     }
 }
 
@@ -177,7 +212,8 @@ mod tests {
     #[test]
     fn the_window_advances_only_when_its_oldest_call_is_settled() {
         let mut sessions = sessions();
-        let slots: Vec<CallSlot> = (0..SESSION_WINDOW).map(|_| sessions.assign().unwrap()).collect();
+        let slots: Vec<CallSlot> =
+            (0..SESSION_WINDOW).map(|_| sessions.assign().unwrap()).collect();
         assert_eq!(sessions.assign(), None);
         sessions.settled(slots[1]);
         assert_eq!((sessions.room(), sessions.assign()), (0, None), "number 1 is still unanswered");
@@ -194,7 +230,10 @@ mod tests {
         let (first, second) = (sessions.assign().unwrap(), sessions.assign().unwrap());
         sessions.given_up(first);
         assert_eq!(sessions.call_id(second).first_unanswered, 1);
-        assert_eq!(sessions.assign().map(|slot| (slot.session, slot.seq)), Some((SessionId(101), 1)));
+        assert_eq!(
+            sessions.assign().map(|slot| (slot.session, slot.seq)),
+            Some((SessionId(101), 1))
+        );
         sessions.settled(second);
         assert_eq!(sessions.sessions.len(), 1, "the old session is forgotten with its last call");
     }
@@ -206,16 +245,28 @@ mod tests {
         sessions.hold();
         let (first, second) = (sessions.assign().unwrap(), sessions.assign().unwrap());
         sessions.given_up(second);
-        assert_eq!(sessions.assign().map(|slot| (slot.session, slot.seq)), Some((SessionId(100), 3)), "still the same");
+        assert_eq!(
+            sessions.assign().map(|slot| (slot.session, slot.seq)),
+            Some((SessionId(100), 3)),
+            "still the same"
+        );
         sessions.settled(first);
         for seq in 4..66 {
             assert_eq!(sessions.assign().map(|slot| slot.seq), Some(seq));
         }
-        assert_eq!(sessions.assign(), None, "the reply to number 2 is kept, and the window has an end");
+        assert_eq!(
+            sessions.assign(),
+            None,
+            "the reply to number 2 is kept, and the window has an end"
+        );
         let behind = sessions.leave().unwrap();
         assert_eq!(behind, CallSlot { session: SessionId(100), birth_index: Index(9), seq: 66 });
         assert_eq!(Sessions::fence_id(behind).first_unanswered, 66);
-        assert_eq!(sessions.assign().map(|slot| slot.session), Some(SessionId(101)), "nobody else gets that number");
+        assert_eq!(
+            sessions.assign().map(|slot| slot.session),
+            Some(SessionId(101)),
+            "nobody else gets that number"
+        );
     }
 
     #[test]
@@ -228,13 +279,21 @@ mod tests {
         let second = sessions.assign().unwrap();
         assert_eq!((second.session, second.seq), (SessionId(100), 2));
         sessions.given_up(second);
-        assert_eq!(sessions.assign().map(|slot| slot.session), Some(SessionId(101)), "and no longer held");
+        assert_eq!(
+            sessions.assign().map(|slot| slot.session),
+            Some(SessionId(101)),
+            "and no longer held"
+        );
     }
 
     #[test]
     fn a_resumed_call_lets_the_cluster_drop_no_reply_within_the_window() {
         let sessions = sessions();
-        let first_unanswered = |seq| sessions.call_id(CallSlot { session: SessionId(7), birth_index: Index(1), seq }).first_unanswered;
+        let first_unanswered = |seq| {
+            sessions
+                .call_id(CallSlot { session: SessionId(7), birth_index: Index(1), seq })
+                .first_unanswered
+        };
         assert_eq!([first_unanswered(1), first_unanswered(64), first_unanswered(65)], [1, 1, 2]);
     }
 }

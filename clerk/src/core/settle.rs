@@ -18,7 +18,8 @@ impl Core {
         if request == MEMBERS_REQUEST {
             return self.members_came(id, reply);
         }
-        let Some(number) = self.requests.remove(&request) else { return }; // answered by another server meanwhile, or timed out
+        // answered by another server meanwhile, or timed out
+        let Some(number) = self.requests.remove(&request) else { return };
         let Some(call) = self.calls.get_mut(&number) else { return };
         let Some(attempt) = call.attempts.remove(&request) else { return };
         if self.now_us < attempt.sent_us + call.reply_us(&self.timeouts) {
@@ -35,7 +36,10 @@ impl Core {
             (Request::GetStale { .. }, Reply::StaleValue { value, position, age_ms }) => {
                 self.finish(number, Ok(Answer::StaleValue { value, position, age_ms }));
             }
-            (Request::Scan(_) | Request::ScanNext { .. } | Request::GetMany { .. }, Reply::Page(page)) => {
+            (
+                Request::Scan(_) | Request::ScanNext { .. } | Request::GetMany { .. },
+                Reply::Page(page),
+            ) => {
                 self.sessions.learn(page.position);
                 let connection = self.servers.get(id).link.connection().filter(|_| !page.last);
                 let next = connection.map(|connection| Cursor { connection, scan: page.scan });
@@ -43,43 +47,70 @@ impl Core {
             }
             (Request::Backup { cursor }, Reply::Backup(part)) => {
                 let connection = self.servers.get(id).link.connection().filter(|_| !part.last);
-                let next = connection.map(|connection| Cursor { connection, scan: cursor.map_or(0, |cursor| cursor.scan) + 1 });
+                let next = connection.map(|connection| Cursor {
+                    connection,
+                    scan: cursor.map_or(0, |cursor| cursor.scan) + 1,
+                });
                 self.finish(number, Ok(Answer::Backup { part, next }));
             }
-            (Request::Scan(_) | Request::ScanNext { .. } | Request::Backup { .. }, Reply::ScanLost) => {
-                self.go_on(number, request, id, Reason::ScanLost)
-            }
+            (
+                Request::Scan(_) | Request::ScanNext { .. } | Request::Backup { .. },
+                Reply::ScanLost,
+            ) => self.go_on(number, request, id, Reason::ScanLost),
             (Request::Watch { .. }, Reply::Changes { position, changes }) => {
                 self.sessions.learn(position);
                 self.servers.watched = Some(id);
                 self.finish(number, Ok(Answer::Changes { position, changes }));
             }
-            (Request::Watch { .. }, Reply::PositionGone { oldest }) => self.go_on(number, request, id, Reason::PositionGone(oldest)),
+            (Request::Watch { .. }, Reply::PositionGone { oldest }) => {
+                self.go_on(number, request, id, Reason::PositionGone(oldest))
+            }
             (Request::WaitLock { .. }, Reply::Claim { position, state }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Claim(state)));
             }
             (Request::Locks { .. }, Reply::Locks { position, last, claims, holders, time_ms }) => {
                 self.sessions.learn(position);
-                self.finish(number, Ok(Answer::Locks { claims: Listed::all(claims, holders, time_ms), last }));
+                self.finish(
+                    number,
+                    Ok(Answer::Locks { claims: Listed::all(claims, holders, time_ms), last }),
+                );
             }
             // Other nodes may have room for another watch, or be newer.
             (Request::Watch { .. } | Request::WaitLock { .. }, Reply::Busy { reason }) => {
                 self.go_on(number, request, id, Reason::Busy(reason))
             }
-            (Request::Watch { .. } | Request::WaitLock { .. }, Reply::Rejected { reason: RejectedReason::Version }) => {
-                self.go_on(number, request, id, Reason::NotReady("its version does not know this request: upgrade it".into()));
+            (
+                Request::Watch { .. } | Request::WaitLock { .. },
+                Reply::Rejected { reason: RejectedReason::Version },
+            ) => {
+                self.go_on(
+                    number,
+                    request,
+                    id,
+                    Reason::NotReady("its version does not know this request: upgrade it".into()),
+                );
             }
-            (Request::Leases { .. }, Reply::Leases { position, last, leases, holders, time_ms }) => {
+            (
+                Request::Leases { .. },
+                Reply::Leases { position, last, leases, holders, time_ms },
+            ) => {
                 self.sessions.learn(position);
-                self.finish(number, Ok(Answer::Leases { leases: Listed::all(leases, holders, time_ms), last }));
+                self.finish(
+                    number,
+                    Ok(Answer::Leases { leases: Listed::all(leases, holders, time_ms), last }),
+                );
             }
-            (Request::WhoAmI, Reply::Caller { user, enforced }) => self.finish(number, Ok(Answer::Caller { user, enforced })),
+            (Request::WhoAmI, Reply::Caller { user, enforced }) => {
+                self.finish(number, Ok(Answer::Caller { user, enforced }))
+            }
             (Request::Users, Reply::Users { position, users }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Users(users)));
             }
-            (Request::Status { .. }, Reply::Status(status)) => self.finish(number, Ok(Answer::Status(status))),
+            (Request::Status { .. }, Reply::Status(status)) => {
+                self.finish(number, Ok(Answer::Status(status)))
+            }
             (Request::ChangeMembers(_) | Request::PinLevel { .. }, Reply::Changed { position }) => {
                 self.finish(number, Ok(Answer::Changed { position }))
             }
@@ -87,24 +118,31 @@ impl Core {
                 self.servers.leader = None;
                 self.finish(number, Ok(Answer::Transferred { leader }));
             }
-            (_, Reply::Refused { denied: true, .. }) if *self.credentials.current() != self.servers.get(id).token => {
+            (_, Reply::Refused { denied: true, .. })
+                if *self.credentials.current() != self.servers.get(id).token =>
+            {
                 self.drop_server(id, Reason::OldToken);
             }
-            // An operator's change that was made by an earlier attempt counts as a success, not as a refusal. A denial says nothing about it.
-            (request, Reply::Refused { message, denied }) => match call.maybe() && (denied || matches!(request, Request::Write(_))) {
-                false if denied => self.finish(number, Err(ClerkError::Denied { message })),
-                false => self.finish(number, Err(ClerkError::Declined { message })),
-                true => {
-                    call.reasons.insert(id, Reason::NotReady(message));
-                    let resume = self.token(number);
-                    self.finish_unknown(number, resume);
+            // An operator's change that was made by an earlier attempt counts as a success, not as
+            // a refusal. A denial says nothing about it.
+            (request, Reply::Refused { message, denied }) => {
+                match call.maybe() && (denied || matches!(request, Request::Write(_))) {
+                    false if denied => self.finish(number, Err(ClerkError::Denied { message })),
+                    false => self.finish(number, Err(ClerkError::Declined { message })),
+                    true => {
+                        call.reasons.insert(id, Reason::NotReady(message));
+                        let resume = self.token(number);
+                        self.finish_unknown(number, resume);
+                    }
                 }
-            },
+            }
             (Request::Write(_), Reply::Written(written)) => {
                 self.sessions.learn(written.position);
                 self.servers.leader.get_or_insert(id); // it leads, or forwards to the leader
                 let outcome = match written.outcome {
-                    WriteOutcome::ValueTooLong => Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }),
+                    WriteOutcome::ValueTooLong => {
+                        Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong })
+                    }
                     _ => Ok(Answer::Written(written)),
                 };
                 self.finish(number, outcome);
@@ -130,8 +168,12 @@ impl Core {
                 self.no_longer_leads(id);
                 self.go_on(number, request, id, Reason::Replaced);
             }
-            (_, Reply::Forming { missing }) => self.go_on(number, request, id, Reason::Forming(missing)),
-            (_, Reply::Unavailable { message }) => self.go_on(number, request, id, Reason::NotReady(message)),
+            (_, Reply::Forming { missing }) => {
+                self.go_on(number, request, id, Reason::Forming(missing))
+            }
+            (_, Reply::Unavailable { message }) => {
+                self.go_on(number, request, id, Reason::NotReady(message))
+            }
             (_, Reply::Busy { reason }) => {
                 call.reasons.insert(id, Reason::Busy(reason));
                 if matches!(reason, BusyReason::Full | BusyReason::NoSpace) && !call.maybe() {
@@ -143,7 +185,8 @@ impl Core {
             (Request::Write(_), Reply::SessionExpired) => {
                 call.reasons.insert(id, Reason::SessionExpired);
                 if call.maybe() {
-                    // An earlier attempt may have taken effect before the session was forgotten. That can no longer be found out.
+                    // An earlier attempt may have taken effect before the session was forgotten.
+                    // That can no longer be found out.
                     self.finish_unknown(number, None);
                 } else {
                     self.redraw(number, id);
@@ -159,10 +202,14 @@ impl Core {
                 }
             },
             (_, other) => {
-                // Keep it among the attempts that the closed connection loses: it is not known what this node did with it.
+                // Keep it among the attempts that the closed connection loses: it is not known what
+                // this node did with it.
                 call.attempts.insert(request, attempt);
                 self.requests.insert(request, number);
-                self.drop_server(id, Reason::Garbled(format!("an unexpected reply: {}", name_of(&other))));
+                self.drop_server(
+                    id,
+                    Reason::Garbled(format!("an unexpected reply: {}", name_of(&other))),
+                );
             }
         }
     }
@@ -170,7 +217,9 @@ impl Core {
     /// All servers were tried in this sweep.
     pub(super) fn end_sweep(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get(&number) else { return };
-        let all = |is: fn(&Reason) -> bool| self.servers.candidates().all(|id| call.reasons.get(&id).is_some_and(is));
+        let all = |is: fn(&Reason) -> bool| {
+            self.servers.candidates().all(|id| call.reasons.get(&id).is_some_and(is))
+        };
         // A node that has not reported the position as gone may still have the changes.
         let is_gone = |id| matches!(call.reasons.get(&id), Some(Reason::PositionGone(_)));
         let all_gone = self.servers.candidates().all(is_gone) || self.servers.all_members(is_gone);
@@ -186,9 +235,12 @@ impl Core {
     pub(super) fn time_out(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get(&number) else { return };
         let endpoints = self.tried_by(call);
-        let met_no_member = endpoints.iter().all(|tried| tried.reason.is_refusal() || tried.reason.is_before_greeting());
-        let refusal =
-            endpoints.iter().rev().find(|tried| tried.reason.is_refusal() && met_no_member && (call.resumed.is_some() || !call.maybe()));
+        let met_no_member = endpoints
+            .iter()
+            .all(|tried| tried.reason.is_refusal() || tried.reason.is_before_greeting());
+        let refusal = endpoints.iter().rev().find(|tried| {
+            tried.reason.is_refusal() && met_no_member && (call.resumed.is_some() || !call.maybe())
+        });
         let outcome = match refusal.map(|tried| tried.reason.clone()) {
             Some(Reason::Refused(wire::RefusedReason::WrongVersion, _)) if !call.maybe() => {
                 Err(ClerkError::Rejected { reason: RejectedReason::Version })
@@ -198,11 +250,19 @@ impl Core {
                 Err(ClerkError::Refused { message, resume, endpoints })
             }
             Some(other) => unreachable!("{other} is no refusal"),
-            None if let Some(oldest) = call.oldest_kept() => Err(ClerkError::PositionGone { oldest }),
-            None if matches!(call.request, Request::ScanNext { .. } | Request::Backup { cursor: Some(_) }) => {
+            None if let Some(oldest) = call.oldest_kept() => {
+                Err(ClerkError::PositionGone { oldest })
+            }
+            None if matches!(
+                call.request,
+                Request::ScanNext { .. } | Request::Backup { cursor: Some(_) }
+            ) =>
+            {
                 Err(ClerkError::ScanLost { endpoints })
             }
-            None if call.maybe() => Err(ClerkError::Unknown { resume: self.token(number), endpoints }),
+            None if call.maybe() => {
+                Err(ClerkError::Unknown { resume: self.token(number), endpoints })
+            }
             None => Err(ClerkError::NotDone { endpoints }),
         };
         self.finish(number, outcome);
@@ -218,11 +278,14 @@ impl Core {
         }
         if let Some(slot) = call.slot {
             match outcome {
-                Err(ClerkError::Unknown { .. } | ClerkError::Refused { resume: Some(_), .. }) => self.sessions.given_up(slot),
+                Err(ClerkError::Unknown { .. } | ClerkError::Refused { resume: Some(_), .. }) => {
+                    self.sessions.given_up(slot)
+                }
                 _ => self.sessions.settled(slot),
             }
         }
-        // Also after a write that never had a number: it may have been woken in the place of another.
+        // Also after a write that never had a number: it may have been woken in the place of
+        // another.
         if call.request.is_write() {
             self.dequeue();
         }
@@ -235,8 +298,8 @@ impl Core {
         self.finish(number, Err(ClerkError::Unknown { resume, endpoints }));
     }
 
-    /// The window may have moved, or a new session begun. Wakes only as many writes as can be sent: waking a hundred thousand with every reply would
-    /// take minutes.
+    /// The window may have moved, or a new session begun. Wakes only as many writes as can be sent:
+    /// waking a hundred thousand with every reply would take minutes.
     fn dequeue(&mut self) {
         for _ in 0..self.sessions.room() {
             let Some(number) = self.queued.pop_first() else { return };
@@ -263,17 +326,23 @@ impl Core {
 
     fn pause(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get_mut(&number) else { return };
-        let pause_us = (self.timeouts.pause_min_us << call.sweeps.min(16)).min(self.timeouts.pause_max_us);
+        let pause_us =
+            (self.timeouts.pause_min_us << call.sweeps.min(16)).min(self.timeouts.pause_max_us);
         call.sweeps += 1;
-        let until_us = self.now_us + self.random.u64(pause_us / 2..=pause_us); // random, so that clients do not retry together
-        // Do not send a write again shortly before its deadline: without a reply in time its outcome would become unknown.
-        let is_too_late = call.request.is_write() && !call.maybe() && call.deadline_us < until_us + pause_us;
-        call.phase = Phase::Pausing { until_us: if is_too_late { call.deadline_us } else { until_us } };
+        // random, so that clients do not retry together
+        let until_us = self.now_us + self.random.u64(pause_us / 2..=pause_us);
+        // Do not send a write again shortly before its deadline: without a reply in time its
+        // outcome would become unknown.
+        let is_too_late =
+            call.request.is_write() && !call.maybe() && call.deadline_us < until_us + pause_us;
+        call.phase =
+            Phase::Pausing { until_us: if is_too_late { call.deadline_us } else { until_us } };
         self.timers.set(number, call, &self.timeouts);
     }
 
-    /// The session was forgotten before any attempt of this call could take effect, so the call moves to a new session. That must be born after
-    /// everything that the cluster has forgotten. The node that refused has applied all of that.
+    /// The session was forgotten before any attempt of this call could take effect, so the call
+    /// moves to a new session. That must be born after everything that the cluster has forgotten.
+    /// The node that refused has applied all of that.
     fn redraw(&mut self, number: CallNumber, id: ServerId) {
         let Some(call) = self.calls.get_mut(&number) else { return };
         if let Some(slot) = call.slot.take() {
@@ -286,7 +355,8 @@ impl Core {
         let mut bytes = Vec::new();
         wire::encode_request(request.0, &wire::Request::Status, &mut bytes);
         self.requests.insert(request, number);
-        call.attempts.insert(request, Attempt { server: id, sent_us: self.now_us, kind: AttemptKind::News });
+        call.attempts
+            .insert(request, Attempt { server: id, sent_us: self.now_us, kind: AttemptKind::News });
         call.phase = Phase::Waiting { request, server: id, since_us: self.now_us };
         self.timers.set(number, call, &self.timeouts);
         self.actions.push(Action::Send { connection, bytes, call: Some(number) });
@@ -302,16 +372,27 @@ impl Core {
                     self.pause(number);
                 }
             }
-            other => self.drop_server(id, Reason::Garbled(format!("no status: {}", name_of(&other)))),
+            other => {
+                self.drop_server(id, Reason::Garbled(format!("no status: {}", name_of(&other))))
+            }
         }
     }
 
     fn token(&self, number: CallNumber) -> Option<Box<ResumeToken>> {
         let call = self.calls.get(&number)?;
-        let (op_digest, slot, cluster_id) = (ResumeToken::digest_of(&call.request)?, call.slot?, self.cluster_id?);
+        let (op_digest, slot, cluster_id) =
+            (ResumeToken::digest_of(&call.request)?, call.slot?, self.cluster_id?);
         let CallSlot { session, birth_index, seq } = slot;
         let purpose = call.resumed.unwrap_or(Purpose::Write);
-        Some(Box::new(ResumeToken { purpose, cluster_id, origin: self.origin, session, birth_index, seq, op_digest }))
+        Some(Box::new(ResumeToken {
+            purpose,
+            cluster_id,
+            origin: self.origin,
+            session,
+            birth_index,
+            seq,
+            op_digest,
+        }))
     }
 }
 

@@ -5,8 +5,8 @@ pub struct Timeouts {
     pub connect_us: u64,
     /// For a reply.
     pub reply_us: u64,
-    /// A connection attempt is aborted after `connect_us`, doubled with each failure in a row, up to this. When a server is back, a new connection
-    /// reaches it sooner than an old attempt.
+    /// A connection attempt is aborted after `connect_us`, doubled with each failure in a row, up
+    /// to this. When a server is back, a new connection reaches it sooner than an old attempt.
     pub connect_max_us: u64,
     /// A connection without a reply is closed after `reply_us`, doubled likewise, up to this.
     pub reply_max_us: u64,

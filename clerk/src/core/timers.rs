@@ -1,5 +1,6 @@
-//! When each call needs attention although nothing happens. Sorted, so that a turn costs nothing for calls that are not due: a hundred thousand may
-//! wait, and there is a turn for every few replies.
+//! When each call needs attention although nothing happens. Sorted, so that a turn costs nothing
+//! for calls that are not due: a hundred thousand may wait, and there is a turn for every few
+//! replies.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,11 @@ impl Timers {
 
     /// All calls that are due.
     pub(super) fn due(&self, now_us: u64) -> BTreeSet<CallNumber> {
-        self.0.iter().take_while(|(due_us, _)| *due_us <= now_us).map(|(_, number)| *number).collect()
+        self.0
+            .iter()
+            .take_while(|(due_us, _)| *due_us <= now_us)
+            .map(|(_, number)| *number)
+            .collect()
     }
 
     /// When the first one is due.

@@ -1,4 +1,5 @@
-//! Locks and leases as guards: they are renewed in the background, report their loss, and are released when they are dropped.
+//! Locks and leases as guards: they are renewed in the background, report their loss, and are
+//! released when they are dropped.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,7 +20,8 @@ pub type LockGuard = Guard<Fence>;
 /// A lease that is alive. Its keys are deleted when it ends.
 pub type LeaseGuard = Guard<LeaseId>;
 
-/// One tenure of a lock. A transaction can [require](crate::Transaction::require) it, also in another process.
+/// One tenure of a lock. A transaction can [require](crate::Transaction::require) it, also in
+/// another process.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fence {
     /// The name of the lock.
@@ -28,11 +30,14 @@ pub struct Fence {
     pub token: Index,
 }
 
-/// A lock or lease that is renewed after each third of its TTL. It is lost, for good, if no renewal succeeds within the TTL.
+/// A lock or lease that is renewed after each third of its TTL. It is lost, for good, if no renewal
+/// succeeds within the TTL.
 ///
-/// Dropping it releases it. The guard of a [`Clerk`] waits for that; that of an async client leaves it to the background thread.
+/// Dropping it releases it. The guard of a [`Clerk`] waits for that; that of an async client leaves
+/// it to the background thread.
 ///
-/// A process can be paused just after it has checked [`is_held`](Guard::is_held). Only a [`Fence`] protects against that.
+/// A process can be paused just after it has checked [`is_held`](Guard::is_held). Only a [`Fence`]
+/// protects against that.
 #[derive(Debug)]
 #[must_use = "dropping a guard releases it"]
 pub struct Guard<T> {
@@ -40,7 +45,8 @@ pub struct Guard<T> {
     registration: Registration,
 }
 
-/// The entry of a guard in the worker. It exists from the first request on, so that a dropped future leaves nothing behind.
+/// The entry of a guard in the worker. It exists from the first request on, so that a dropped
+/// future leaves nothing behind.
 #[derive(Debug)]
 struct Registration {
     worker: Arc<Worker>,
@@ -60,7 +66,8 @@ pub struct LockRequest<C = Clerk> {
 }
 
 impl Clerk {
-    /// Prepares a request for the lock with this name. Locks are granted in the order of the requests, and are not reentrant.
+    /// Prepares a request for the lock with this name. Locks are granted in the order of the
+    /// requests, and are not reentrant.
     pub fn lock(&self, name: impl AsRef<[u8]>) -> LockRequest {
         LockRequest::new(self.clone(), name.as_ref())
     }
@@ -82,9 +89,19 @@ impl AsyncClerk {
         self.acquire(KeepAlive::lease(ttl), self.timeout, LeaseId::granted_at).await
     }
 
-    async fn acquire<T>(&self, kept: KeepAlive, wait: Duration, held: impl FnOnce(Index) -> T) -> Result<Guard<T>, ClerkError> {
+    async fn acquire<T>(
+        &self,
+        kept: KeepAlive,
+        wait: Duration,
+        held: impl FnOnce(Index) -> T,
+    ) -> Result<Guard<T>, ClerkError> {
         let (id, kept) = (self.worker.new_id(), Arc::new(Mutex::new(kept)));
-        let registration = Registration { worker: self.worker.clone(), id, kept: kept.clone(), is_blocking: false };
+        let registration = Registration {
+            worker: self.worker.clone(),
+            id,
+            kept: kept.clone(),
+            is_blocking: false,
+        };
         match self.worker.order(|reply| Order::Acquire { id, kept, wait, reply }).await {
             Ok(token) => Ok(Guard { held: held(token), registration }),
             Err(error) => {
@@ -100,7 +117,8 @@ impl<C> LockRequest<C> {
         LockRequest { clerk, name: name.to_vec(), shared: false, ttl: DEFAULT_TTL }
     }
 
-    /// How long the lock lasts without a renewal, for example after this process has died. The default is 15 seconds.
+    /// How long the lock lasts without a renewal, for example after this process has died. The
+    /// default is 15 seconds.
     pub fn ttl(self, ttl: Duration) -> LockRequest<C> {
         LockRequest { ttl, ..self }
     }
@@ -111,19 +129,26 @@ impl<C> LockRequest<C> {
     }
 
     async fn send(&self, clerk: &AsyncClerk, wait: Duration) -> Result<LockGuard, ClerkError> {
-        clerk.acquire(KeepAlive::lock(&self.name, self.shared, self.ttl), wait, |token| Fence { name: self.name.clone(), token }).await
+        clerk
+            .acquire(KeepAlive::lock(&self.name, self.shared, self.ttl), wait, |token| Fence {
+                name: self.name.clone(),
+                token,
+            })
+            .await
     }
 }
 
 impl LockRequest<Clerk> {
-    /// Waits for the lock, and fails with [`ClerkError::LockHeld`] after `wait`. `Duration::ZERO` tries once; `Duration::MAX` waits for ever.
+    /// Waits for the lock, and fails with [`ClerkError::LockHeld`] after `wait`. `Duration::ZERO`
+    /// tries once; `Duration::MAX` waits for ever.
     pub fn acquire(self, wait: Duration) -> Result<LockGuard, ClerkError> {
         block_on(self.send(&self.clerk.0, wait)).map(Guard::blocking)
     }
 }
 
 impl LockRequest<AsyncClerk> {
-    /// Waits for the lock, and fails with [`ClerkError::LockHeld`] after `wait`. Dropping the future leaves the queue.
+    /// Waits for the lock, and fails with [`ClerkError::LockHeld`] after `wait`. Dropping the
+    /// future leaves the queue.
     pub async fn acquire(self, wait: Duration) -> Result<LockGuard, ClerkError> {
         self.send(&self.clerk, wait).await
     }
@@ -135,19 +160,25 @@ impl<T> Guard<T> {
         self
     }
 
-    /// Whether it is not known to be lost. If another client ends it, that is noticed with the next renewal.
+    /// Whether it is not known to be lost. If another client ends it, that is noticed with the next
+    /// renewal.
     pub fn is_held(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// The time before which it does not expire, if no clock of the cluster runs faster than this one.
+    /// The time before which it does not expire, if no clock of the cluster runs faster than this
+    /// one.
     pub fn remaining(&self) -> Duration {
         locked(&self.registration.kept).remaining()
     }
 
     /// Completes when it is lost.
     pub async fn lost(&self) {
-        let _ = self.registration.worker.order(|reply| Order::Observe(self.registration.id, reply)).await;
+        let _ = self
+            .registration
+            .worker
+            .order(|reply| Order::Observe(self.registration.id, reply))
+            .await;
     }
 
     /// Blocks until it is lost, or for this time. Returns whether it is lost.
@@ -155,7 +186,8 @@ impl<T> Guard<T> {
         block_within(wait, self.lost()).is_some() || !self.is_held()
     }
 
-    /// Releases it, and blocks until the answer. [`ClerkError::LockLost`], [`ClerkError::LeaseNotFound`]: it had ended before.
+    /// Releases it, and blocks until the answer. [`ClerkError::LockLost`],
+    /// [`ClerkError::LeaseNotFound`]: it had ended before.
     pub fn release(self) -> Result<(), ClerkError> {
         block_on(self.release_async())
     }

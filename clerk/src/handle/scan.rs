@@ -17,8 +17,9 @@ use crate::request::{Range, Request};
 
 /// Iterates over keys and values in byte order, all as of one point in time.
 ///
-/// The server keeps that point in time. It drops the scan if nothing is requested for 30 seconds, or if too much changes meanwhile. Then, or if the
-/// server is lost, the scan ends with [`ClerkError::ScanLost`], and the rest needs a new scan of a later point in time.
+/// The server keeps that point in time. It drops the scan if nothing is requested for 30 seconds,
+/// or if too much changes meanwhile. Then, or if the server is lost, the scan ends with
+/// [`ClerkError::ScanLost`], and the rest needs a new scan of a later point in time.
 ///
 /// At most two pages are in memory, some 256 KiB each.
 #[derive(Debug)]
@@ -35,7 +36,8 @@ pub struct AsyncScan {
 }
 
 impl Clerk {
-    /// Scans a range, with the effects of all calls that finished before this one began, unless the range is stale. The timeout applies to each page.
+    /// Scans a range, with the effects of all calls that finished before this one began, unless the
+    /// range is stale. The timeout applies to each page.
     pub fn scan(&self, range: Range) -> Result<Scan, ClerkError> {
         block_on(self.0.scan(range)).map(Scan)
     }
@@ -44,8 +46,15 @@ impl Clerk {
 impl AsyncClerk {
     /// See [`Clerk::scan`].
     pub async fn scan(&self, range: Range) -> Result<AsyncScan, ClerkError> {
-        let (Page { position, age_ms, items, .. }, cursor) = self.call(Request::Scan(range)).await?.page();
-        Ok(AsyncScan { clerk: self.clone(), position, age_ms, items: items.into(), next: self.prefetch(cursor) })
+        let (Page { position, age_ms, items, .. }, cursor) =
+            self.call(Request::Scan(range)).await?.page();
+        Ok(AsyncScan {
+            clerk: self.clone(),
+            position,
+            age_ms,
+            items: items.into(),
+            next: self.prefetch(cursor),
+        })
     }
 
     fn prefetch(&self, cursor: Option<Cursor>) -> Option<Pending> {
@@ -59,7 +68,8 @@ impl Scan {
         self.0.position()
     }
 
-    /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan began. `None`: not since it started.
+    /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan
+    /// began. `None`: not since it started.
     pub fn age_ms(&self) -> Option<u64> {
         self.0.age_ms()
     }

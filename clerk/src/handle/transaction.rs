@@ -1,4 +1,5 @@
-//! Transactions as a closure that reads and writes keys, and runs again if another client was faster.
+//! Transactions as a closure that reads and writes keys, and runs again if another client was
+//! faster.
 
 mod draft; // the reads and writes of one run
 
@@ -32,14 +33,16 @@ pub(crate) trait Keys {
     fn commit(&mut self, transaction: OwnedTransaction) -> Result<Written, ClerkError>;
 }
 
-/// The reads and writes of one run of the closure. Its writes are sent together, after it has returned.
+/// The reads and writes of one run of the closure. Its writes are sent together, after it has
+/// returned.
 pub struct Transaction<'a> {
     keys: &'a mut dyn Keys,
     draft: Draft,
 }
 
 impl<'a> Transaction<'a> {
-    /// Runs the closure once. Returns its result, and its writes unless they depend on a lock or lease.
+    /// Runs the closure once. Returns its result, and its writes unless they depend on a lock or
+    /// lease.
     pub(crate) fn run<T, E>(
         keys: &'a mut dyn Keys,
         run: &mut impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
@@ -61,8 +64,14 @@ impl<'a> Transaction<'a> {
         self.draft.write(key.as_ref(), Some(value.as_ref()), None);
     }
 
-    /// Sets the value of a key with a lease. If that has ended, the transaction fails with [`ClerkError::LeaseNotFound`].
-    pub fn put_leased(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>) {
+    /// Sets the value of a key with a lease. If that has ended, the transaction fails with
+    /// [`ClerkError::LeaseNotFound`].
+    pub fn put_leased(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: impl Into<NewLease>,
+    ) {
         self.draft.write(key.as_ref(), Some(value.as_ref()), Some(lease.into()));
     }
 
@@ -71,7 +80,8 @@ impl<'a> Transaction<'a> {
         self.draft.write(key.as_ref(), None, None);
     }
 
-    /// Commits only while this guard holds its lock. Otherwise the transaction fails with [`ClerkError::LockLost`].
+    /// Commits only while this guard holds its lock. Otherwise the transaction fails with
+    /// [`ClerkError::LockLost`].
     pub fn require(&mut self, guard: impl Into<Fence>) {
         self.draft.required.push(guard.into());
     }
@@ -100,7 +110,12 @@ impl AsyncTransaction {
     }
 
     /// See [`Transaction::put_leased`].
-    pub fn put_leased(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>) {
+    pub fn put_leased(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: impl Into<NewLease>,
+    ) {
         locked(&self.draft).write(key.as_ref(), Some(value.as_ref()), Some(lease.into()));
     }
 
@@ -132,11 +147,13 @@ impl AsyncClerk {
         let mut retries = Retries::new(self.timeout);
         loop {
             let shared = Arc::<Mutex<Draft>>::default();
-            let result = run(AsyncTransaction { clerk: self.clone(), draft: shared.clone() }).await?;
+            let result =
+                run(AsyncTransaction { clerk: self.clone(), draft: shared.clone() }).await?;
             let draft = std::mem::take(&mut *locked(&shared));
             let is_done = match draft.verify(|keys| self.versions(keys)).await? {
                 Some(is_unchanged) => is_unchanged,
-                None => draft.is_committed(self.attempt(Op::Transaction(draft.checked().borrow())).await?)?,
+                None => draft
+                    .is_committed(self.attempt(Op::Transaction(draft.checked().borrow())).await?)?,
             };
             if is_done {
                 return Ok(result);
@@ -146,24 +163,35 @@ impl AsyncClerk {
     }
 
     async fn versions(&self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError> {
-        Ok(self.get_many(keys).await?.items.into_iter().map(|item| (item.key, item.version)).collect())
+        Ok(self
+            .get_many(keys)
+            .await?
+            .items
+            .into_iter()
+            .map(|item| (item.key, item.version))
+            .collect())
     }
 }
 
 impl Clerk {
-    /// Runs `run`, and then writes everything that it has written, all or nothing, if no key that it has read has changed meanwhile. Otherwise it runs
-    /// again, with pauses, until the timeout of this clerk. So `run` must have no other side effects. If it fails, nothing is written.
+    /// Runs `run`, and then writes everything that it has written, all or nothing, if no key that
+    /// it has read has changed meanwhile. Otherwise it runs again, with pauses, until the timeout
+    /// of this clerk. So `run` must have no other side effects. If it fails, nothing is written.
     ///
-    /// The reads of `run` are consistent only if the transaction succeeds: a run that is repeated may have seen one key before and another one after a
-    /// change.
+    /// The reads of `run` are consistent only if the transaction succeeds: a run that is repeated
+    /// may have seen one key before and another one after a change.
     ///
-    /// After [`ClerkError::Unknown`] the writes may have happened: do not run the transaction again, but pass the token in the error to
-    /// [`Clerk::settle`].
+    /// After [`ClerkError::Unknown`] the writes may have happened: do not run the transaction
+    /// again, but pass the token in the error to [`Clerk::settle`].
     ///
     /// ```no_run
     /// # fn main() -> Result<(), clerk::ClerkError> {
     /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], clerk::Options::default())?;
-    /// let amount = |value: Option<Vec<u8>>| value.and_then(|text| String::from_utf8(text).ok()?.parse::<i64>().ok()).unwrap_or(0);
+    /// let amount = |value: Option<Vec<u8>>| {
+    ///     value
+    ///         .and_then(|text| String::from_utf8(text).ok()?.parse::<i64>().ok())
+    ///         .unwrap_or(0)
+    /// };
     /// let is_paid = clerk.transaction(|keys| {
     ///     let (alice, bob) = (amount(keys.get("alice")?), amount(keys.get("bob")?));
     ///     if alice < 5 {
@@ -176,12 +204,18 @@ impl Clerk {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn transaction<T>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>) -> Result<T, ClerkError> {
+    pub fn transaction<T>(
+        &self,
+        run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>,
+    ) -> Result<T, ClerkError> {
         self.try_transaction(run)
     }
 
     /// Like `transaction`, for a closure that can fail with an error of the application.
-    pub fn try_transaction<T, E: From<ClerkError>>(&self, run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>) -> Result<T, E> {
+    pub fn try_transaction<T, E: From<ClerkError>>(
+        &self,
+        run: impl FnMut(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
         run_until_done(&mut self.clone(), self.0.timeout, run)
     }
 }
@@ -210,7 +244,8 @@ pub(crate) fn run_until_done<T, E: From<ClerkError>>(
     loop {
         let mut transaction = Transaction { keys, draft: Draft::default() };
         let (result, draft) = (run(&mut transaction)?, transaction.draft);
-        let is_done = match block_on(draft.verify(|read| std::future::ready(keys.versions(read))))? {
+        let is_done = match block_on(draft.verify(|read| std::future::ready(keys.versions(read))))?
+        {
             Some(is_unchanged) => is_unchanged,
             None => draft.is_committed(keys.commit(draft.checked())?)?,
         };
@@ -231,7 +266,8 @@ impl Retries {
         Retries { until: Instant::now().checked_add(timeout), attempts: 0 }
     }
 
-    /// The pause after a conflict, so that not all clients try again at once. Fails if the time is over.
+    /// The pause after a conflict, so that not all clients try again at once. Fails if the time is
+    /// over.
     fn pause(&mut self) -> Result<Duration, ClerkError> {
         let random = fastrand::Rng::with_seed(getrandom::u64().unwrap_or_default()).f64();
         let pause = PAUSE_MAX.min(PAUSE_MIN * 2u32.saturating_pow(self.attempts)).mul_f64(random);
@@ -261,13 +297,19 @@ mod tests {
         }
 
         fn commit(&mut self, _: OwnedTransaction) -> Result<Written, ClerkError> {
-            Ok(Written { outcome: wire::WriteOutcome::CheckFailed(0), version: 0, position: raft::Index(1) })
+            Ok(Written {
+                outcome: wire::WriteOutcome::CheckFailed(0),
+                version: 0,
+                position: raft::Index(1),
+            })
         }
     }
 
     #[test]
     fn a_transaction_that_always_conflicts_pauses_and_ends_with_its_timeout() {
-        let result = run_until_done(&mut Contended, Duration::from_millis(50), |keys| keys.get("k").map(|_| keys.delete("k")));
+        let result = run_until_done(&mut Contended, Duration::from_millis(50), |keys| {
+            keys.get("k").map(|_| keys.delete("k"))
+        });
         assert!(matches!(result, Err(ClerkError::Conflict { attempts: 1..30 })), "{result:?}");
     }
 }

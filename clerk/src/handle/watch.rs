@@ -24,9 +24,11 @@ const IDLE_MS: u32 = 5_000;
 pub struct WatchOptions {
     /// The keys. With `keys_only` there are no values. `limit` has no effect.
     pub range: Range,
-    /// The position up to which all changes are known, such as an earlier [`Watch::position`]. `None`: from now on.
+    /// The position up to which all changes are known, such as an earlier [`Watch::position`].
+    /// `None`: from now on.
     pub since: Option<Index>,
-    /// Where there is no position to continue from, begin with the keys as they are: without `since`, and when the changes since then are no longer kept.
+    /// Where there is no position to continue from, begin with the keys as they are: without
+    /// `since`, and when the changes since then are no longer kept.
     pub with_state: bool,
 }
 
@@ -51,8 +53,8 @@ pub enum Update {
         /// This is the last page.
         last: bool,
     },
-    /// All changes after the last update, up to this position. If a watch from now on begins without the state, its first update has no changes, only
-    /// the position.
+    /// All changes after the last update, up to this position. If a watch from now on begins
+    /// without the state, its first update has no changes, only the position.
     Changes {
         /// There are no others up to here.
         position: Index,
@@ -61,7 +63,8 @@ pub enum Update {
     },
 }
 
-/// A watch without I/O: which call comes next, and what its answer means. [`Watch`] and the simulator carry out the calls.
+/// A watch without I/O: which call comes next, and what its answer means. [`Watch`] and the
+/// simulator carry out the calls.
 #[derive(Clone, Debug)]
 pub struct WatchState {
     options: WatchOptions,
@@ -98,12 +101,18 @@ impl WatchState {
             (Some(cursor), _) => Request::ScanNext { cursor },
             (None, Some(since)) => Request::Watch { range, since, wait_ms: IDLE_MS },
             // Without the state, a scan of no keys returns the present position.
-            (None, None) => Request::Scan(Range { limit: (!self.options.with_state).then_some(0), ..range }),
+            (None, None) => {
+                Request::Scan(Range { limit: (!self.options.with_state).then_some(0), ..range })
+            }
         }
     }
 
-    /// The update in an answer, if any. After an error, too, `request` continues after the last update.
-    pub fn take(&mut self, answer: Result<Answer, ClerkError>) -> Result<Option<Update>, ClerkError> {
+    /// The update in an answer, if any. After an error, too, `request` continues after the last
+    /// update.
+    pub fn take(
+        &mut self,
+        answer: Result<Answer, ClerkError>,
+    ) -> Result<Option<Update>, ClerkError> {
         match answer {
             Ok(Answer::Page { page: Page { items, position, .. }, next }) => {
                 let (first, last) = (self.next_page.is_none(), next.is_none());
@@ -135,7 +144,8 @@ impl WatchState {
 
 /// Returns every change of the watched keys, from any node.
 ///
-/// A lost node is replaced by another, without gaps or repeats. An error does not end the watch either: the next call pauses, and continues after the last update.
+/// A lost node is replaced by another, without gaps or repeats. An error does not end the watch
+/// either: the next call pauses, and continues after the last update.
 #[derive(Debug)]
 pub struct Watch(AsyncWatch);
 
@@ -159,7 +169,13 @@ impl Clerk {
 impl AsyncClerk {
     /// See [`Clerk::watch`].
     pub fn watch(&self, options: WatchOptions) -> AsyncWatch {
-        AsyncWatch { clerk: self.clone(), follow: WatchState::new(options), call: None, pause: None, backoff: Backoff::default() }
+        AsyncWatch {
+            clerk: self.clone(),
+            follow: WatchState::new(options),
+            call: None,
+            pause: None,
+            backoff: Backoff::default(),
+        }
     }
 }
 
@@ -169,7 +185,8 @@ impl Watch {
         block_within(wait, self.0.update()).transpose()
     }
 
-    /// All changes up to here were returned: the `since` of a later watch that continues this one. `None`: not all of the state was returned yet.
+    /// All changes up to here were returned: the `since` of a later watch that continues this one.
+    /// `None`: not all of the state was returned yet.
     pub fn position(&self) -> Option<Index> {
         self.0.position()
     }
@@ -212,10 +229,14 @@ impl AsyncWatch {
                 let _ = ready!(Pin::new(pause).poll(context)); // the call fails, too
                 self.pause = None;
             }
-            let call = self.call.get_or_insert_with(|| self.clerk.submit(self.follow.ask(), WatchState::timeout(self.clerk.timeout)));
+            let call = self.call.get_or_insert_with(|| {
+                self.clerk.submit(self.follow.ask(), WatchState::timeout(self.clerk.timeout))
+            });
             let taken = self.follow.take(ready!(Pin::new(call).poll(context)));
             self.call = None;
-            self.pause = Some(self.backoff.after(&taken)).filter(|pause| !pause.is_zero()).map(|pause| self.clerk.sleep(pause));
+            self.pause = Some(self.backoff.after(&taken))
+                .filter(|pause| !pause.is_zero())
+                .map(|pause| self.clerk.sleep(pause));
             if let Some(update) = taken.transpose() {
                 return Poll::Ready(update);
             }

@@ -1,5 +1,5 @@
-//! The thread behind a clerk and its clones. It makes their calls, and renews their locks and leases.
-//! It is a thread because a guard must be renewed while its owner computes or blocks.
+//! The thread behind a clerk and its clones. It makes their calls, and renews their locks and
+//! leases. It is a thread because a guard must be renewed while its owner computes or blocks.
 
 mod lanes; // spreads calls over connections
 
@@ -39,7 +39,8 @@ pub struct Pending<T = Answer>(Receiver<Result<T, ClerkError>>);
 type Reply<T> = Sender<Result<T, ClerkError>>;
 
 impl<T> Pending<T> {
-    /// Blocks until the call has finished. [`ClerkError::Local`]: its clerk was dropped before, and the outcome is unknown.
+    /// Blocks until the call has finished. [`ClerkError::Local`]: its clerk was dropped before, and
+    /// the outcome is unknown.
     pub fn wait(self) -> Result<T, ClerkError> {
         block_on(self)
     }
@@ -49,7 +50,11 @@ impl<T> Future for Pending<T> {
     type Output = Result<T, ClerkError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let ended = |_| Err(local("waiting for a call")(std::io::Error::other("the thread of its clerk has ended")));
+        let ended = |_| {
+            Err(local("waiting for a call")(std::io::Error::other(
+                "the thread of its clerk has ended",
+            )))
+        };
         Pin::new(&mut self.0).poll(context).map(|result| result.unwrap_or_else(ended))
     }
 }
@@ -103,11 +108,24 @@ impl Worker {
         let event = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
             .map_err(|error| local("making an eventfd")(error.into()))?;
         lanes.transport.watch(event.as_raw_fd()).map_err(local("watching a descriptor"))?;
-        let (bell, (orders, received)) = (Arc::new(Notifier { event, has_rung: AtomicBool::new(false) }), mpsc::channel());
-        let state = State { lanes, guards: BTreeMap::new(), due: BTreeSet::new(), sleepers: BTreeMap::new(), closes: None };
+        let (bell, (orders, received)) =
+            (Arc::new(Notifier { event, has_rung: AtomicBool::new(false) }), mpsc::channel());
+        let state = State {
+            lanes,
+            guards: BTreeMap::new(),
+            due: BTreeSet::new(),
+            sleepers: BTreeMap::new(),
+            closes: None,
+        };
         let heard = bell.clone();
-        let thread = thread::Builder::new().name("clerk".into()).spawn(move || state.run(&received, &heard));
-        Ok(Worker { orders, bell, thread: Some(thread.map_err(local("starting a thread"))?), next_id: AtomicU64::new(0) })
+        let thread =
+            thread::Builder::new().name("clerk".into()).spawn(move || state.run(&received, &heard));
+        Ok(Worker {
+            orders,
+            bell,
+            thread: Some(thread.map_err(local("starting a thread"))?),
+            next_id: AtomicU64::new(0),
+        })
     }
 
     pub(crate) fn order<T>(&self, order: impl FnOnce(Reply<T>) -> Order) -> Pending<T> {
@@ -129,7 +147,10 @@ impl Drop for Worker {
     fn drop(&mut self) {
         drop(self.order::<()>(|_| Order::Close));
         // The thread itself may drop the last clone, with a task that it has woken.
-        self.thread.take().filter(|worker| worker.thread().id() != thread::current().id()).map(JoinHandle::join);
+        self.thread
+            .take()
+            .filter(|worker| worker.thread().id() != thread::current().id())
+            .map(JoinHandle::join);
     }
 }
 
@@ -161,28 +182,46 @@ struct Guarded {
 impl State {
     fn run(mut self, orders: &mpsc::Receiver<Order>, bell: &Notifier) {
         loop {
-            bell.has_rung.swap(false, Ordering::SeqCst); // every write of the eventfd is a new event, so it is never read
+            // every write of the eventfd is a new event, so it is never read
+            bell.has_rung.swap(false, Ordering::SeqCst);
             orders.try_iter().for_each(|order| self.take(order));
             let now = since_boot();
             while let Some((_, id)) = self.due.first().copied().filter(|(due, _)| *due <= now) {
                 self.due.pop_first();
                 self.advance(id, None);
             }
-            while let Some(woken) = self.sleepers.first_entry().filter(|first| *first.key() <= now) {
+            while let Some(woken) = self.sleepers.first_entry().filter(|first| *first.key() <= now)
+            {
                 woken.remove().into_iter().for_each(|reply| drop(reply.send(Ok(()))));
             }
-            let is_releasing = || !self.guards.is_empty() || self.lanes.callers().any(|caller| matches!(caller, Caller::Release(_)));
+            let is_releasing = || {
+                !self.guards.is_empty()
+                    || self.lanes.callers().any(|caller| matches!(caller, Caller::Release(_)))
+            };
             if self.closes.is_some_and(|closes| closes <= now || !is_releasing()) {
                 return;
             }
-            let next =
-                [self.due.first().map(|(due, _)| *due), self.sleepers.keys().next().copied(), self.closes].into_iter().flatten().min();
-            let Ok(finished) = self.lanes.turn(next.map_or(SLEEP_MAX, |next| next.saturating_sub(now))) else { return };
+            let next = [
+                self.due.first().map(|(due, _)| *due),
+                self.sleepers.keys().next().copied(),
+                self.closes,
+            ]
+            .into_iter()
+            .flatten()
+            .min();
+            let Ok(finished) =
+                self.lanes.turn(next.map_or(SLEEP_MAX, |next| next.saturating_sub(now)))
+            else {
+                return;
+            };
             for (caller, outcome) in finished {
                 match caller {
                     Caller::User(reply) => drop(reply.send(outcome)),
                     Caller::Guard(id) => self.advance(id, Some(outcome)),
-                    Caller::Release(reply) => drop(reply.send(outcome.and_then(|answer| effective(answer.written())).map(drop))),
+                    Caller::Release(reply) => drop(
+                        reply
+                            .send(outcome.and_then(|answer| effective(answer.written())).map(drop)),
+                    ),
                 }
             }
         }
@@ -191,19 +230,34 @@ impl State {
     fn take(&mut self, order: Order) {
         match order {
             Order::Call { request, resumed: Some(token), reply, .. } if !token.is_of(&request) => {
-                drop(reply.send(Err(ClerkError::Declined { message: "the token was made for another write".into() })));
+                drop(reply.send(Err(ClerkError::Declined {
+                    message: "the token was made for another write".into(),
+                })));
             }
             Order::Call { request, resumed, timeout, reply } => {
                 self.lanes.submit(Kind::Plain, request, resumed, timeout, Caller::User(reply))
             }
-            Order::Sleep(time, reply) => self.sleepers.entry(since_boot() + time).or_default().push(reply),
+            Order::Sleep(time, reply) => {
+                self.sleepers.entry(since_boot() + time).or_default().push(reply)
+            }
             Order::Acquire { id, kept, wait, reply } => {
                 let acquiring = Some((since_boot().saturating_add(wait), reply));
-                self.guards.insert(id, Guarded { kept, acquiring, observers: Vec::new(), lacks_token: false, released: None });
+                self.guards.insert(
+                    id,
+                    Guarded {
+                        kept,
+                        acquiring,
+                        observers: Vec::new(),
+                        lacks_token: false,
+                        released: None,
+                    },
+                );
                 self.advance(id, None);
             }
             Order::Observe(id, reply) => {
-                if let Some(guard) = self.guards.get_mut(&id).filter(|guard| !locked(&guard.kept).has_ended()) {
+                if let Some(guard) =
+                    self.guards.get_mut(&id).filter(|guard| !locked(&guard.kept).has_ended())
+                {
                     guard.observers.retain(|observer| !observer.is_canceled());
                     guard.observers.push(reply);
                 }
@@ -231,13 +285,21 @@ impl State {
         if let Some(reply) = guard.released.take() {
             self.guards.remove(&id);
             return match kept.release(timeout) {
-                Some((request, timeout)) => self.lanes.submit(Kind::Upkeep, request, None, timeout, Caller::Release(reply)),
+                Some((request, timeout)) => {
+                    self.lanes.submit(Kind::Upkeep, request, None, timeout, Caller::Release(reply))
+                }
                 None => drop(reply.send(Ok(()))),
             };
         }
-        let wait = guard.acquiring.as_ref().filter(|_| !kept.is_held()).map_or(Duration::MAX, |(until, _)| until.saturating_sub(now));
+        let wait = guard
+            .acquiring
+            .as_ref()
+            .filter(|_| !kept.is_held())
+            .map_or(Duration::MAX, |(until, _)| until.saturating_sub(now));
         if kept.has_ended() || wait.is_zero() && kept.token() != Index(0) {
-            let error = error.unwrap_or_else(|| if kept.remaining().is_zero() { kept.loss() } else { ClerkError::LockHeld });
+            let error = error.unwrap_or_else(|| {
+                if kept.remaining().is_zero() { kept.loss() } else { ClerkError::LockHeld }
+            });
             drop(kept);
             guard.acquiring.take().map(|(_, reply)| reply.send(Err(error)));
             return guard.observers.clear();

@@ -1,5 +1,6 @@
-//! Looks up names without blocking. The system's resolver blocks, so each lookup runs on a short-lived thread of its own, and one that hangs does not
-//! delay the others. A name is looked up again for each connection. Its last addresses are used only if that fails or hangs.
+//! Looks up names without blocking. The system's resolver blocks, so each lookup runs on a
+//! short-lived thread of its own, and one that hangs does not delay the others. A name is looked up
+//! again for each connection. Its last addresses are used only if that fails or hangs.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -57,14 +58,19 @@ impl Resolver {
             waiting.push(socket);
             return Lookup::Pending;
         }
-        let (sender, waker, name) = (self.sender.clone(), Arc::clone(&self.waker), address.to_string());
-        let thread = thread::Builder::new().name("resolve".into()).stack_size(256 << 10).spawn(move || {
-            let result = name.parse::<Address>().map_err(io::Error::other).and_then(|address| address.look_up_all());
-            // The receiver may be gone.
-            if sender.send((name, result)).is_ok() {
-                let _ = waker.wake();
-            }
-        });
+        let (sender, waker, name) =
+            (self.sender.clone(), Arc::clone(&self.waker), address.to_string());
+        let thread =
+            thread::Builder::new().name("resolve".into()).stack_size(256 << 10).spawn(move || {
+                let result = name
+                    .parse::<Address>()
+                    .map_err(io::Error::other)
+                    .and_then(|address| address.look_up_all());
+                // The receiver may be gone.
+                if sender.send((name, result)).is_ok() {
+                    let _ = waker.wake();
+                }
+            });
         self.pending.insert(address.into(), (Instant::now(), vec![socket]));
         if let Err(error) = thread {
             let _ = self.sender.send((address.into(), Err(error)));
@@ -81,7 +87,8 @@ impl Resolver {
             if let Some(found) = result.ok().filter(|found| !found.is_empty()) {
                 self.known.entry(name.clone()).or_default().0 = found;
             }
-            let waiting = self.pending.remove(&name).map(|(_, waiting)| waiting).unwrap_or_default();
+            let waiting =
+                self.pending.remove(&name).map(|(_, waiting)| waiting).unwrap_or_default();
             all.push(Resolved { waiting, addresses: self.last_addresses(&name).ok_or(why) });
         }
         all
@@ -111,7 +118,8 @@ mod tests {
     #[test]
     fn a_known_name_is_looked_up_again_and_keeps_its_address_only_if_that_fails() {
         let mut poll = mio::Poll::new().unwrap();
-        let mut resolver = Resolver::new(Arc::new(Waker::new(poll.registry(), mio::Token(0)).unwrap()));
+        let mut resolver =
+            Resolver::new(Arc::new(Waker::new(poll.registry(), mio::Token(0)).unwrap()));
         let old = vec![SocketAddr::from(([192, 0, 2, 1], 1))];
         for (name, is_kept) in [("localhost:1", false), ("not a name", true)] {
             resolver.known.insert(name.into(), (old.clone(), 0));

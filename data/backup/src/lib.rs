@@ -1,8 +1,9 @@
 //! The file of `kvcli backup`: the state of a cluster at one log position.
 //!
-//! It has the format of a snapshot file (`data/src/snapshot.rs`): a header with cluster and position, then chunks with checksums, the last one marked. So a
-//! file that is truncated, changed or extended is detected. Its time is that of the machine that made it, in milliseconds since 1970, and its term is 0.
-//! The content of the chunks:
+//! It has the format of a snapshot file (`data/src/snapshot.rs`): a header with cluster and
+//! position, then chunks with checksums, the last one marked. So a file that is truncated, changed
+//! or extended is detected. Its time is that of the machine that made it, in milliseconds since
+//! 1970, and its term is 0. The content of the chunks:
 //!
 //! | offset | size | field   | meaning                                                           |
 //! |-------:|-----:|---------|-------------------------------------------------------------------|
@@ -10,7 +11,8 @@
 //! |      1 |    8 | time_ms | cluster time, little-endian: the ends of leases are relative to it |
 //! |      9 |      | records | the content of a snapshot (`wire/src/image.rs`)                   |
 //!
-//! The backup of a node that does not know `Request::Backup` has *keys only*: a record of type 3 for each, in byte order, and nothing else.
+//! The backup of a node that does not know `Request::Backup` has *keys only*: a record of type 3
+//! for each, in byte order, and nothing else.
 
 use std::io::{
     Read, {self},
@@ -29,7 +31,8 @@ const READ_LEN: u64 = 256 << 10;
 
 /// Whether a file that begins with these bytes is a backup, perhaps a damaged one.
 pub fn is_backup(beginning: &[u8]) -> bool {
-    BEGINNING.iter().zip(beginning).filter(|(expected, found)| expected == found).count() >= BEGINNING.len() - 2
+    BEGINNING.iter().zip(beginning).filter(|(expected, found)| expected == found).count()
+        >= BEGINNING.len() - 2
 }
 
 /// The properties of a backup.
@@ -52,12 +55,16 @@ pub struct Summary {
 /// Why a file is not a complete backup.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No checksum is wrong, but the bytes at this offset, or soon after it, are those of another kind of file.
+    /// No checksum is wrong, but the bytes at this offset, or soon after it, are those of another
+    /// kind of file.
     #[error("it is not a backup: unexpected content at offset {offset}")]
     NotABackup { offset: u64 },
     #[error("its format has version {0}, which this program does not know: use a later one")]
     Version(u32),
-    #[error("its cluster was at level {level}, which this program does not support: install version {version} or later")]
+    #[error(
+        "its cluster was at level {level}, which this program does not support: install version \
+         {version} or later"
+    )]
     Level { level: u16, version: String },
     #[error("it is truncated at offset {offset}")]
     CutOff { offset: u64 },
@@ -88,13 +95,24 @@ pub struct Writer {
 
 impl Writer {
     /// The arguments are those of [`Summary`].
-    pub fn new(cluster_id: ClusterId, position: Index, time_ms: u64, cluster_time_ms: Option<u64>) -> Writer {
+    pub fn new(
+        cluster_id: ClusterId,
+        position: Index,
+        time_ms: u64,
+        cluster_time_ms: Option<u64>,
+    ) -> Writer {
         let meta = SnapshotMeta { last: EntryId { index: position, term: Term(0) }, time_ms };
-        let preamble = cluster_time_ms.map_or(Vec::new(), |time_ms| [&[MARK][..], &time_ms.to_le_bytes()].concat());
-        Writer { encoder: SnapshotEncoder::new(cluster_id, meta), content: Content::new(cluster_id, meta), preamble }
+        let preamble = cluster_time_ms
+            .map_or(Vec::new(), |time_ms| [&[MARK][..], &time_ms.to_le_bytes()].concat());
+        Writer {
+            encoder: SnapshotEncoder::new(cluster_id, meta),
+            content: Content::new(cluster_id, meta),
+            preamble,
+        }
     }
 
-    /// Adds encoded records, and appends any completed chunks to `out`. Fails if a reader would refuse them.
+    /// Adds encoded records, and appends any completed chunks to `out`. Fails if a reader would
+    /// refuse them.
     pub fn push(&mut self, records: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
         let before = out.len();
         for bytes in [&std::mem::take(&mut self.preamble), records] {
@@ -131,14 +149,21 @@ impl<R: Read> Reader<R> {
             return Err(Error::NotABackup { offset: 0 });
         }
         decoder.push(&bytes)?;
-        let (cluster_id, meta) = decoder.cluster_id().zip(decoder.meta()).ok_or(Error::CutOff { offset: decoder.len() })?;
+        let (cluster_id, meta) = decoder
+            .cluster_id()
+            .zip(decoder.meta())
+            .ok_or(Error::CutOff { offset: decoder.len() })?;
         let mut content = Content::new(cluster_id, meta);
         content.summary.bytes = HEADER_LEN;
         Ok(Reader { file, decoder, content, bytes })
     }
 
-    /// Passes the next records to `accept`, which may refuse the file. Returns the summary at the end: only then is the backup known to be intact.
-    pub fn read_some(&mut self, accept: impl FnMut(Record<'_>) -> bool) -> Result<Option<Summary>, Error> {
+    /// Passes the next records to `accept`, which may refuse the file. Returns the summary at the
+    /// end: only then is the backup known to be intact.
+    pub fn read_some(
+        &mut self,
+        accept: impl FnMut(Record<'_>) -> bool,
+    ) -> Result<Option<Summary>, Error> {
         self.bytes.clear();
         if self.file.by_ref().take(READ_LEN).read_to_end(&mut self.bytes)? == 0 {
             self.decoder.end()?;
@@ -151,8 +176,13 @@ impl<R: Read> Reader<R> {
     }
 }
 
-/// Reads a whole backup: see [`Reader::read_some`]. `progress` gets the number of bytes that were read so far.
-pub fn read(file: impl Read, mut accept: impl FnMut(Record<'_>) -> bool, mut progress: impl FnMut(u64)) -> Result<Summary, Error> {
+/// Reads a whole backup: see [`Reader::read_some`]. `progress` gets the number of bytes that were
+/// read so far.
+pub fn read(
+    file: impl Read,
+    mut accept: impl FnMut(Record<'_>) -> bool,
+    mut progress: impl FnMut(u64),
+) -> Result<Summary, Error> {
     let mut reader = Reader::new(file)?;
     loop {
         match reader.read_some(&mut accept)? {
@@ -174,11 +204,24 @@ struct Content {
 
 impl Content {
     fn new(cluster_id: ClusterId, SnapshotMeta { last, time_ms }: SnapshotMeta) -> Content {
-        let summary = Summary { cluster_id, position: last.index, time_ms, cluster_time_ms: None, keys: 0, users: 0, leases: 0, bytes: 0 };
+        let summary = Summary {
+            cluster_id,
+            position: last.index,
+            time_ms,
+            cluster_time_ms: None,
+            keys: 0,
+            users: 0,
+            leases: 0,
+            bytes: 0,
+        };
         Content { summary, pending: Vec::new(), key_count: None, last_key: Vec::new() }
     }
 
-    fn push(&mut self, bytes: &[u8], mut accept: impl FnMut(Record<'_>) -> bool) -> Result<(), Error> {
+    fn push(
+        &mut self,
+        bytes: &[u8],
+        mut accept: impl FnMut(Record<'_>) -> bool,
+    ) -> Result<(), Error> {
         let Content { summary, pending, key_count, last_key } = self;
         pending.extend_from_slice(bytes);
         let (offset, mut rest) = (summary.bytes, &pending[..]);
@@ -186,17 +229,24 @@ impl Content {
             let Some((time_ms, records)) = after.split_first_chunk() else { return Ok(()) };
             (summary.cluster_time_ms, rest) = (Some(u64::from_le_bytes(*time_ms)), records);
         }
-        while let Some((record, len)) = decode_record(rest).map_err(|_| Error::NotABackup { offset })? {
+        while let Some((record, len)) =
+            decode_record(rest).map_err(|_| Error::NotABackup { offset })?
+        {
             let is_expected = match (&record, summary.cluster_time_ms) {
                 (Record::Head(head), Some(_)) if LEVEL_MAX < head.level.level => {
-                    return Err(Error::Level { level: head.level.level, version: head.level.version.clone() });
+                    return Err(Error::Level {
+                        level: head.level.level,
+                        version: head.level.version.clone(),
+                    });
                 }
                 (Record::Head(head), Some(_)) => key_count.replace(head.key_count).is_none(),
                 (Record::Key(None, _), None) => true,
                 _ => key_count.is_some(),
             };
             match &record {
-                Record::Key(_, key) if *key.key <= last_key[..] => return Err(Error::NotABackup { offset }),
+                Record::Key(_, key) if *key.key <= last_key[..] => {
+                    return Err(Error::NotABackup { offset });
+                }
                 Record::Key(_, key) => {
                     key.key.clone_into(last_key);
                     summary.keys += 1;
@@ -215,8 +265,13 @@ impl Content {
     }
 
     fn end(&self) -> Result<Summary, Error> {
-        let has_all_keys = self.key_count == self.summary.cluster_time_ms.map(|_| self.summary.keys);
-        if has_all_keys && self.pending.is_empty() { Ok(self.summary) } else { Err(Error::CutOff { offset: self.summary.bytes }) }
+        let has_all_keys =
+            self.key_count == self.summary.cluster_time_ms.map(|_| self.summary.keys);
+        if has_all_keys && self.pending.is_empty() {
+            Ok(self.summary)
+        } else {
+            Err(Error::CutOff { offset: self.summary.bytes })
+        }
     }
 }
 
@@ -260,7 +315,10 @@ mod tests {
         };
         let summary = read(&file[..], accept, |_| {});
         assert_eq!((summary.unwrap(), &found[..]), (written, &names.map(<[u8]>::to_vec)[..]));
-        assert_eq!((written.keys, written.bytes, written.position), (5, file.len() as u64, Index(9)));
+        assert_eq!(
+            (written.keys, written.bytes, written.position),
+            (5, file.len() as u64, Index(9))
+        );
         let (empty, file) = backup(&[]);
         assert_eq!(read_all(&file).unwrap(), empty);
     }
@@ -279,7 +337,10 @@ mod tests {
             changed[at] ^= 1;
             match read_all(&changed) {
                 Err(Error::Damaged { offset: 0 }) => assert!(at < 64, "changed at {at}"),
-                Err(Error::Damaged { offset }) => assert!((64..=at as u64).contains(&offset), "changed at {at}: found at {offset}"),
+                Err(Error::Damaged { offset }) => assert!(
+                    (64..=at as u64).contains(&offset),
+                    "changed at {at}: found at {offset}"
+                ),
                 other => panic!("changed at {at}: {other:?}"),
             }
         }
@@ -289,19 +350,29 @@ mod tests {
     #[test]
     fn other_files_are_not_backups() {
         let with_content = |content: &[u8]| {
-            let (mut encoder, mut file) = (SnapshotEncoder::new(ClusterId(5), SnapshotMeta::default()), Vec::new());
+            let (mut encoder, mut file) =
+                (SnapshotEncoder::new(ClusterId(5), SnapshotMeta::default()), Vec::new());
             encoder.push(content, &mut file);
             encoder.finish(&mut file);
             file
         };
         let headless = [vec![MARK; 9], records(&[b"a"])].concat();
         for content in [records(&[b"b", b"a"]), records(&[b"a", b"a"]), headless] {
-            assert!(matches!(read_all(&with_content(&content)), Err(Error::NotABackup { offset: 64 })));
+            assert!(matches!(
+                read_all(&with_content(&content)),
+                Err(Error::NotABackup { offset: 64 })
+            ));
         }
-        let snapshot = include_bytes!("../../../tests/compat/0.3.0/n1/snapshot/000000000000000a-0000000000000001.snap");
+        let snapshot = include_bytes!(
+            "../../../tests/compat/0.3.0/n1/snapshot/000000000000000a-0000000000000001.snap"
+        );
         assert!(matches!(read_all(snapshot), Err(Error::NotABackup { offset: 64 })));
         for file in [b"kvraftsn\tvalue\n".as_slice(), &[0; 1000]] {
-            assert!(matches!(read_all(file), Err(Error::NotABackup { offset: 0 })), "{} bytes", file.len());
+            assert!(
+                matches!(read_all(file), Err(Error::NotABackup { offset: 0 })),
+                "{} bytes",
+                file.len()
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The identity of a node, in the file `identity`. `init` writes it last, so its presence proves that the directory is complete.
+//! The identity of a node, in the file `identity`. `init` writes it last, so its presence proves
+//! that the directory is complete.
 //!
 //! | offset | size | field          | meaning; all integers are little-endian                          |
 //! |-------:|-----:|----------------|--------------------------------------------------------------------|
@@ -11,8 +12,9 @@
 //! |      - |    2 | member_count   | then for each: id (8), name_len (2), name, addr_len (2), address |
 //! |  end-4 |    4 | crc            | CRC-32C of everything before it                                  |
 //!
-//! The file is written as `identity.tmp`, synced and renamed, and the directory is synced. So a crash leaves the whole file or none, and perhaps
-//! `identity.tmp`. A protected directory has the same bytes in `identity.copy`, and either file is enough.
+//! The file is written as `identity.tmp`, synced and renamed, and the directory is synced. So a
+//! crash leaves the whole file or none, and perhaps `identity.tmp`. A protected directory has the
+//! same bytes in `identity.copy`, and either file is enough.
 
 use std::io::{
     Write, {self},
@@ -33,7 +35,8 @@ pub(crate) const IDENTITY_TMP: &str = "identity.tmp";
 pub(crate) const NEW_IDENTITY: &str = "identity.new";
 const MAGIC: &[u8; 8] = b"kvraftid";
 const FORMAT_VERSION: u32 = 1;
-/// Older programs refuse it. They would take padded batches for a torn write, and would not update `promised`.
+/// Older programs refuse it. They would take padded batches for a torn write, and would not update
+/// `promised`.
 const PROTECTED_VERSION: u32 = 2;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,16 +58,20 @@ pub struct InitialMember {
     pub peer_addr: String,
 }
 
-/// The id of the cluster with these members and this token, whatever the order of the members. It is the first 16 bytes of a SHA-256 over the token
-/// and, in order of name, each member's name and address; every field follows its length (4 bytes, little-endian). It is shown as 32 hexadecimal
+/// The id of the cluster with these members and this token, whatever the order of the members. It
+/// is the first 16 bytes of a SHA-256 over the token and, in order of name, each member's name and
+/// address; every field follows its length (4 bytes, little-endian). It is shown as 32 hexadecimal
 /// digits, the first ones of the hash.
 pub fn cluster_id(token: &str, members: &[(&str, &str)]) -> ClusterId {
     let mut members = members.to_vec();
     members.sort_unstable();
     let mut hash = Sha256::new();
-    let fields = std::iter::once(token).chain(members.iter().flat_map(|(name, peer_addr)| [*name, *peer_addr]));
+    let fields = std::iter::once(token)
+        .chain(members.iter().flat_map(|(name, peer_addr)| [*name, *peer_addr]));
     for field in fields {
-        hash.update(u32::try_from(field.len()).expect("names and addresses are short").to_le_bytes());
+        hash.update(
+            u32::try_from(field.len()).expect("names and addresses are short").to_le_bytes(),
+        );
         hash.update(field);
     }
     let hash = hash.finalize();
@@ -77,7 +84,9 @@ pub fn read_identity(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityEr
         return Err(IdentityError::Unfinished);
     }
     match read(disk)? {
-        None if exists(disk, crate::directory::promised::PROMISED[0])? => Err(IdentityError::Missing),
+        None if exists(disk, crate::directory::promised::PROMISED[0])? => {
+            Err(IdentityError::Missing)
+        }
         found => Ok(found.map(|(identity, _)| identity)),
     }
 }
@@ -102,7 +111,10 @@ fn read(disk: &mut dyn Disk) -> Result<Option<(Identity, u32)>, IdentityError> {
 }
 
 /// The files that differ from those of a protected directory.
-pub(crate) fn bad_copies(disk: &mut dyn Disk, identity: &Identity) -> io::Result<Vec<&'static str>> {
+pub(crate) fn bad_copies(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+) -> io::Result<Vec<&'static str>> {
     let (mut bytes, mut bad) = (Vec::new(), Vec::new());
     for path in [IDENTITY, IDENTITY_COPY] {
         salvage(disk, path, 0, IDENTITY_LEN_MAX as u64 + 1, &mut bytes)?;
@@ -116,14 +128,16 @@ pub(crate) fn write_copy(disk: &mut dyn Disk, path: &str, identity: &Identity) -
     write_atomically(disk, path, &identity.encode(PROTECTED_VERSION))
 }
 
-/// Replaces the identity of a directory, atomically. Its log must be one that the new member could have.
+/// Replaces the identity of a directory, atomically. Its log must be one that the new member could
+/// have.
 pub fn replace_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
     write_identity(disk, identity)
 }
 
 /// Writes the identity atomically.
 pub(crate) fn write_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
-    write_atomically(disk, IDENTITY, &identity.encode(FORMAT_VERSION)).map_err(|source| InitError::Io { file: IDENTITY.to_owned(), source })
+    write_atomically(disk, IDENTITY, &identity.encode(FORMAT_VERSION))
+        .map_err(|source| InitError::Io { file: IDENTITY.to_owned(), source })
 }
 
 fn write_atomically(disk: &mut dyn Disk, path: &str, bytes: &[u8]) -> io::Result<()> {
@@ -160,11 +174,13 @@ impl Identity {
     }
 
     fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
-        let corrupt = |offset: usize, damage| IdentityError::Corrupt { offset: offset as u64, damage };
+        let corrupt =
+            |offset: usize, damage| IdentityError::Corrupt { offset: offset as u64, damage };
         if bytes.len() > IDENTITY_LEN_MAX {
             return Err(corrupt(IDENTITY_LEN_MAX, "more bytes than an identity has"));
         }
-        let (covered, crc) = bytes.split_last_chunk::<4>().ok_or(corrupt(bytes.len(), "the file ends"))?;
+        let (covered, crc) =
+            bytes.split_last_chunk::<4>().ok_or(corrupt(bytes.len(), "the file ends"))?;
         let mut fields = covered.strip_prefix(MAGIC).ok_or(corrupt(0, "bad magic"))?;
         if LE::read_u32(crc) != crc32c(covered) {
             return Err(corrupt(covered.len(), "bad checksum"));
@@ -188,7 +204,11 @@ impl Identity {
             members: (0..fields.read_u16::<LE>()?)
                 .map(|_| {
                     let id = NodeId(fields.read_u64::<LE>()?);
-                    Ok(InitialMember { id, name: read_text(fields)?, peer_addr: read_text(fields)? })
+                    Ok(InitialMember {
+                        id,
+                        name: read_text(fields)?,
+                        peer_addr: read_text(fields)?,
+                    })
                 })
                 .collect::<io::Result<_>>()?,
         })
@@ -213,7 +233,11 @@ mod tests {
     use crate::fake::FakeDisk;
 
     fn identity() -> Identity {
-        let member = |id, name: &str, peer_addr: &str| InitialMember { id: NodeId(id), name: name.into(), peer_addr: peer_addr.into() };
+        let member = |id, name: &str, peer_addr: &str| InitialMember {
+            id: NodeId(id),
+            name: name.into(),
+            peer_addr: peer_addr.into(),
+        };
         Identity {
             cluster_id: ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10),
             node: NodeId(2),
@@ -225,13 +249,11 @@ mod tests {
 
     #[test]
     fn identity_bytes_are_fixed_for_ever() {
-        let bytes = hex("6b 76 72 61 66 74 69 64 01 00 00 00 10 0f 0e 0d \
-             0c 0b 0a 09 08 07 06 05 04 03 02 01 02 00 00 00 \
-             00 00 00 00 b0 af ae ad ac ab aa a9 a8 a7 a6 a5 \
-             a4 a3 a2 a1 02 00 6e 32 02 00 01 00 00 00 00 00 \
-             00 00 02 00 6e 31 07 00 68 31 3a 37 32 31 37 02 \
-             00 00 00 00 00 00 00 02 00 6e 32 07 00 68 32 3a \
-             37 32 31 37 4c 89 da 1f");
+        let bytes = hex("6b 76 72 61 66 74 69 64 01 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
+                         04 03 02 01 02 00 00 00 00 00 00 00 b0 af ae ad ac ab aa a9 a8 a7 a6 a5 \
+                         a4 a3 a2 a1 02 00 6e 32 02 00 01 00 00 00 00 00 00 00 02 00 6e 31 07 00 \
+                         68 31 3a 37 32 31 37 02 00 00 00 00 00 00 00 02 00 6e 32 07 00 68 32 3a \
+                         37 32 31 37 4c 89 da 1f");
         assert_eq!(identity().encode(FORMAT_VERSION), bytes);
         assert_eq!(Identity::decode(&bytes).expect("a valid literal"), identity());
     }
@@ -243,7 +265,11 @@ mod tests {
         assert_eq!(cluster_id("secret", &members).to_string(), "1a25fd4c5347bf5567f4e134401894e4");
         let sorted = [("n1", "h1:7217"), ("n2", "h2:7217"), ("n3", "h3:7217")];
         assert_eq!(cluster_id("", &sorted), cluster_id("", &members));
-        assert_ne!(cluster_id("", &[("n", "1h:7217")]), cluster_id("", &[("n1", "h:7217")]), "the fields run together");
+        assert_ne!(
+            cluster_id("", &[("n", "1h:7217")]),
+            cluster_id("", &[("n1", "h:7217")]),
+            "the fields run together"
+        );
     }
 
     #[test]
@@ -263,13 +289,22 @@ mod tests {
             for pattern in [0x01, 0x80, 0xff] {
                 let mut bytes = whole.clone();
                 bytes[offset] ^= pattern;
-                assert!(matches!(Identity::decode(&bytes), Err(IdentityError::Corrupt { .. })), "byte {offset} flipped by {pattern:#x}");
+                assert!(
+                    matches!(Identity::decode(&bytes), Err(IdentityError::Corrupt { .. })),
+                    "byte {offset} flipped by {pattern:#x}"
+                );
             }
-            assert!(matches!(Identity::decode(&whole[..offset]), Err(IdentityError::Corrupt { .. })), "cut at {offset}");
+            assert!(
+                matches!(Identity::decode(&whole[..offset]), Err(IdentityError::Corrupt { .. })),
+                "cut at {offset}"
+            );
         }
         let longer = [&whole[..], &[0]].concat();
         assert!(matches!(Identity::decode(&longer), Err(IdentityError::Corrupt { .. })));
-        assert!(matches!(Identity::decode(&vec![0; IDENTITY_LEN_MAX + 1]), Err(IdentityError::Corrupt { .. })));
+        assert!(matches!(
+            Identity::decode(&vec![0; IDENTITY_LEN_MAX + 1]),
+            Err(IdentityError::Corrupt { .. })
+        ));
     }
 
     #[test]

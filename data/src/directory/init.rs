@@ -1,4 +1,5 @@
-//! Initialises a data directory: the first segment with entry 1, the next file, and finally the identity.
+//! Initialises a data directory: the first segment with entry 1, the next file, and finally the
+//! identity.
 
 use std::io;
 
@@ -18,8 +19,8 @@ use crate::log::salt::Salt;
 use crate::log::segment::{LOG_DIR, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 use crate::snapshot::SNAPSHOT_DIR;
 
-/// Creates a log in which `first_entry` is entry 1, committed. All is durable when it returns. A crash before that leaves no identity, and the next
-/// `init` removes the rest.
+/// Creates a log in which `first_entry` is entry 1, committed. All is durable when it returns. A
+/// crash before that leaves no identity, and the next `init` removes the rest.
 pub fn init(disk: &mut dyn Disk, identity: &Identity, first_entry: &[u8]) -> Result<(), InitError> {
     let term = EntryHeader::decode(first_entry).expect("the caller encodes it").term;
     create(disk, identity, &first_batch(term, Index(1)), Some(first_entry))
@@ -31,13 +32,20 @@ pub fn init_empty(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitEr
 }
 
 /// Like `init`, with an empty log after a snapshot, which is there already.
-pub(crate) fn init_after(disk: &mut dyn Disk, identity: &Identity, hard_state: HardState, last: EntryId) -> Result<(), InitError> {
+pub(crate) fn init_after(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    hard_state: HardState,
+    last: EntryId,
+) -> Result<(), InitError> {
     create(disk, identity, &BatchFields::base(last, hard_state), None)
 }
 
-/// Whether the directory has a snapshot or is protected: then it belongs to a formed cluster. Its node may be running.
+/// Whether the directory has a snapshot or is protected: then it belongs to a formed cluster. Its
+/// node may be running.
 pub fn has_state(disk: &mut dyn Disk) -> io::Result<bool> {
-    let has_snapshot = disk.list("")?.iter().any(|name| name == SNAPSHOT_DIR) && !disk.list(SNAPSHOT_DIR)?.is_empty();
+    let has_snapshot = disk.list("")?.iter().any(|name| name == SNAPSHOT_DIR)
+        && !disk.list(SNAPSHOT_DIR)?.is_empty();
     Ok(has_snapshot || exists(disk, PROMISED[0])?)
 }
 
@@ -59,7 +67,12 @@ fn first_batch(term: Term, commit_index: Index) -> BatchFields {
     }
 }
 
-fn create(disk: &mut dyn Disk, identity: &Identity, fields: &BatchFields, first_entry: Option<&[u8]>) -> Result<(), InitError> {
+fn create(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    fields: &BatchFields,
+    first_entry: Option<&[u8]>,
+) -> Result<(), InitError> {
     match disk.open(IDENTITY) {
         Ok(_) => return Err(InitError::AlreadyInitialised),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -71,15 +84,26 @@ fn create(disk: &mut dyn Disk, identity: &Identity, fields: &BatchFields, first_
     let cluster_id = identity.cluster_id;
     let first = SegmentName::FIRST;
     let mut batch = Vec::new();
-    let seed = Seed { cluster_id, segment: first, offset: SEGMENT_HEADER_LEN as u64, salt: Salt::default() };
+    let seed = Seed {
+        cluster_id,
+        segment: first,
+        offset: SEGMENT_HEADER_LEN as u64,
+        salt: Salt::default(),
+    };
     batch::encode(&mut batch, &seed, fields, first_entry.into_iter());
-    assert!((SEGMENT_HEADER_LEN + batch.len()) as u64 <= FIRST_SEGMENT_LEN, "entry 1 of {} bytes", batch.len());
+    assert!(
+        (SEGMENT_HEADER_LEN + batch.len()) as u64 <= FIRST_SEGMENT_LEN,
+        "entry 1 of {} bytes",
+        batch.len()
+    );
 
     // The order of these does not matter: without the identity nothing counts.
     let path = first.path();
     let file = disk.create(&path).map_err(io_error(&path))?;
     write_zeros(&*file, 0, FIRST_SEGMENT_LEN).map_err(io_error(&path))?;
-    let header = SegmentHeader { cluster_id, name: first, size: FIRST_SEGMENT_LEN, salt: seed.salt }.encode();
+    let header =
+        SegmentHeader { cluster_id, name: first, size: FIRST_SEGMENT_LEN, salt: seed.salt }
+            .encode();
     file.write_at(0, &header).map_err(io_error(&path))?;
     file.write_at(SEGMENT_HEADER_LEN as u64, &batch).map_err(io_error(&path))?;
     file.sync().map_err(io_error(&path))?;
@@ -93,8 +117,12 @@ fn create(disk: &mut dyn Disk, identity: &Identity, fields: &BatchFields, first_
 
 /// Removes what an interrupted `init` may have left, but no log that a node has written to.
 pub(crate) fn remove_leftovers(disk: &mut dyn Disk) -> Result<(), InitError> {
-    let names: Vec<SegmentName> =
-        disk.list(LOG_DIR).map_err(io_error(LOG_DIR))?.iter().filter_map(|name| SegmentName::parse(name)).collect();
+    let names: Vec<SegmentName> = disk
+        .list(LOG_DIR)
+        .map_err(io_error(LOG_DIR))?
+        .iter()
+        .filter_map(|name| SegmentName::parse(name))
+        .collect();
     for name in &names {
         let path = name.path();
         let file = disk.open(&path).map_err(io_error(&path))?;
@@ -111,7 +139,8 @@ pub(crate) fn remove_leftovers(disk: &mut dyn Disk) -> Result<(), InitError> {
     disk.sync_dir(LOG_DIR).map_err(io_error(LOG_DIR))
 }
 
-/// Whether a node has written to this segment. The segment's header names its cluster, which may differ from that of this `init`.
+/// Whether a node has written to this segment. The segment's header names its cluster, which may
+/// differ from that of this `init`.
 fn holds_more_than_init_writes(bytes: &[u8], name: SegmentName) -> bool {
     SegmentHeader::cluster_of(bytes).is_some_and(|cluster_id| {
         let found = read_batches(bytes, cluster_id, name);

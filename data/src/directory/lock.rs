@@ -1,8 +1,11 @@
-//! Locks a data directory for one process: a write lock on `DIR/lock`, which also holds the owner's pid for people to read.
+//! Locks a data directory for one process: a write lock on `DIR/lock`, which also holds the owner's
+//! pid for people to read.
 //!
-//! It is a POSIX record lock. The kernel releases it when the process ends, however that happens, so there are no stale locks; and children do not
-//! inherit it, so a child that outlives its node cannot block the directory. It has two properties to respect: a process does not conflict with
-//! itself, and closing *any* descriptor of the file releases the lock. So nothing else here opens that file.
+//! It is a POSIX record lock. The kernel releases it when the process ends, however that happens,
+//! so there are no stale locks; and children do not inherit it, so a child that outlives its node
+//! cannot block the directory. It has two properties to respect: a process does not conflict with
+//! itself, and closing *any* descriptor of the file releases the lock. So nothing else here opens
+//! that file.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -31,7 +34,13 @@ pub enum LockError {
 
 /// Locks a data directory, or fails at once with the pid of the owner.
 pub fn lock(dir: &Path) -> Result<LockGuard, LockError> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(dir.join(LOCK))?;
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(dir.join(LOCK))?;
     loop {
         match fcntl(&file, FcntlArg::F_SETLK(&whole_file())) {
             Ok(_) => break,
@@ -51,9 +60,18 @@ pub fn lock(dir: &Path) -> Result<LockGuard, LockError> {
     Ok(LockGuard { _file: file })
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "the constants are small; libc declares them wider than the fields they are for")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the constants are small; libc declares them wider than the fields they are for"
+)]
 fn whole_file() -> libc::flock {
-    libc::flock { l_type: libc::F_WRLCK as libc::c_short, l_whence: libc::SEEK_SET as libc::c_short, l_start: 0, l_len: 0, l_pid: 0 }
+    libc::flock {
+        l_type: libc::F_WRLCK as libc::c_short,
+        l_whence: libc::SEEK_SET as libc::c_short,
+        l_start: 0,
+        l_len: 0,
+        l_pid: 0,
+    }
 }
 
 #[cfg(test)]
@@ -70,9 +88,16 @@ mod tests {
     fn try_elsewhere(dir: &Path) -> String {
         let this = std::env::current_exe().expect("a running program has a file");
         let test = "lock::tests::lock_in_another_process";
-        let output = Command::new(this).args([test, "--exact", "--nocapture"]).env(DIR, dir).output().expect("it starts");
+        let output = Command::new(this)
+            .args([test, "--exact", "--nocapture"])
+            .env(DIR, dir)
+            .output()
+            .expect("it starts");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        text.lines().find_map(|line| line.strip_prefix("lock is ")).unwrap_or_else(|| panic!("no answer in {text}")).to_owned()
+        text.lines()
+            .find_map(|line| line.strip_prefix("lock is "))
+            .unwrap_or_else(|| panic!("no answer in {text}"))
+            .to_owned()
     }
 
     /// Not a test: `try_elsewhere` runs it in another process.
@@ -92,20 +117,33 @@ mod tests {
         let guard = lock(dir.path()).expect("nobody has it");
         let pid = std::process::id();
         // Another process must read it: opening and closing the file here would release the lock.
-        let text = Command::new("cat").arg(dir.path().join("lock")).output().expect("cat is everywhere").stdout;
+        let text = Command::new("cat")
+            .arg(dir.path().join("lock"))
+            .output()
+            .expect("cat is everywhere")
+            .stdout;
         assert_eq!(String::from_utf8_lossy(&text), format!("{pid}\n"));
         assert_eq!(try_elsewhere(dir.path()), format!("held by {pid}"));
         drop(guard);
-        assert_eq!(try_elsewhere(dir.path()), "free", "and a pid left in the file by a dead process means nothing");
+        assert_eq!(
+            try_elsewhere(dir.path()),
+            "free",
+            "and a pid left in the file by a dead process means nothing"
+        );
     }
 
     #[test]
     fn a_child_that_inherits_the_open_file_does_not_hold_the_lock() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let guard = lock(dir.path()).expect("nobody has it");
-        // Let the child inherit the descriptor. A lock of the open file (flock) would now live as long as the child.
+        // Let the child inherit the descriptor. A lock of the open file (flock) would now live as
+        // long as the child.
         fcntl(&guard._file, FcntlArg::F_SETFD(FdFlag::empty())).expect("it is open");
-        let mut child = Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("cat is everywhere");
+        let mut child = Command::new("cat")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("cat is everywhere");
         assert_eq!(try_elsewhere(dir.path()), format!("held by {}", std::process::id()));
         drop(guard);
         let found = try_elsewhere(dir.path());

@@ -1,9 +1,11 @@
-//! What a node must never forget, whatever happens to its log: its term, its vote, and how far the log reached. A directory that has this record is
-//! *protected*.
+//! What a node must never forget, whatever happens to its log: its term, its vote, and how far the
+//! log reached. A directory that has this record is *protected*.
 //!
-//! The record is in two files, `promised` and `promised.copy`. They are written in place, so that a full disk does not prevent it, and one is synced
-//! before the other is written. The valid one with the higher sequence number counts. It describes only batches that are synced. It is written before a
-//! new term or vote is reported as saved, and before a new segment gets entries; otherwise it may lag behind the log.
+//! The record is in two files, `promised` and `promised.copy`. They are written in place, so that a
+//! full disk does not prevent it, and one is synced before the other is written. The valid one with
+//! the higher sequence number counts. It describes only batches that are synced. It is written
+//! before a new term or vote is reported as saved, and before a new segment gets entries; otherwise
+//! it may lag behind the log.
 //!
 //! | offset | size | field      | meaning; all integers are little-endian                              |
 //! |-------:|-----:|------------|----------------------------------------------------------------------|
@@ -71,14 +73,26 @@ impl Promised {
         if !is_protected(disk)? {
             return Ok(None);
         }
-        let copies = Promised::read_copies(disk, identity).map_err(|source| OpenError::Io { file: PROMISED[0].to_owned(), source })?;
-        copies.into_iter().flatten().max_by_key(|copy| copy.sequence).map(Some).ok_or(OpenError::Promised)
+        let copies = Promised::read_copies(disk, identity)
+            .map_err(|source| OpenError::Io { file: PROMISED[0].to_owned(), source })?;
+        copies
+            .into_iter()
+            .flatten()
+            .max_by_key(|copy| copy.sequence)
+            .map(Some)
+            .ok_or(OpenError::Promised)
     }
 
     /// The content of each file. `None`: it is damaged.
-    pub(crate) fn read_copies(disk: &mut dyn Disk, identity: &Identity) -> io::Result<[Option<Promised>; 2]> {
+    pub(crate) fn read_copies(
+        disk: &mut dyn Disk,
+        identity: &Identity,
+    ) -> io::Result<[Option<Promised>; 2]> {
         let mut bytes = Vec::new();
-        let mut read = |path| salvage(disk, path, 0, PROMISED_LEN_MAX, &mut bytes).map(|()| Promised::decode(&bytes, identity));
+        let mut read = |path| {
+            salvage(disk, path, 0, PROMISED_LEN_MAX, &mut bytes)
+                .map(|()| Promised::decode(&bytes, identity))
+        };
         Ok([read(PROMISED[0])?, read(PROMISED[1])?])
     }
 
@@ -88,8 +102,13 @@ impl Promised {
         PROMISED.into_iter().try_for_each(|path| self.write_copy(disk, identity, path))
     }
 
-    /// Writes the files that differ from this record. Returns those of them that were invalid, not just older.
-    pub(crate) fn repair(&self, disk: &mut dyn Disk, identity: &Identity) -> io::Result<Vec<&'static str>> {
+    /// Writes the files that differ from this record. Returns those of them that were invalid, not
+    /// just older.
+    pub(crate) fn repair(
+        &self,
+        disk: &mut dyn Disk,
+        identity: &Identity,
+    ) -> io::Result<Vec<&'static str>> {
         let mut invalid = Vec::new();
         for (path, copy) in PROMISED.into_iter().zip(Promised::read_copies(disk, identity)?) {
             if copy.as_ref() != Some(self) {
@@ -102,12 +121,16 @@ impl Promised {
 
     /// A number for the salt of the next segment. No client knows the disk id.
     pub(crate) fn secret(&self, identity: &Identity) -> u64 {
-        u64::try_from(identity.disk_id.0 & u128::from(u64::MAX)).expect("64 bits").wrapping_add(self.sequence)
+        u64::try_from(identity.disk_id.0 & u128::from(u64::MAX))
+            .expect("64 bits")
+            .wrapping_add(self.sequence)
     }
 
     fn write_copy(&self, disk: &mut dyn Disk, identity: &Identity, path: &str) -> io::Result<()> {
         let file = match disk.open(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path).and_then(|file| disk.sync_dir("").map(|()| file))?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                disk.create(path).and_then(|file| disk.sync_dir("").map(|()| file))?
+            }
             file => file?,
         };
         file.write_at(0, &self.encode(identity))?;
@@ -115,16 +138,49 @@ impl Promised {
     }
 
     fn encode(&self, identity: &Identity) -> Vec<u8> {
-        let Promised { sequence, hard_state, first, segment, offset, last, is_closed, floor, starts, roster } = self;
-        let (floor, flags) = (floor.unwrap_or_default(), u64::from(*is_closed) | u64::from(roster.is_sole_voter) << 1);
-        let mut numbers = vec![*sequence, hard_state.term.0, hard_state.voted_for.map_or(0, |node| node.0), first.0];
+        let Promised {
+            sequence,
+            hard_state,
+            first,
+            segment,
+            offset,
+            last,
+            is_closed,
+            floor,
+            starts,
+            roster,
+        } = self;
+        let (floor, flags) = (
+            floor.unwrap_or_default(),
+            u64::from(*is_closed) | u64::from(roster.is_sole_voter) << 1,
+        );
+        let mut numbers = vec![
+            *sequence,
+            hard_state.term.0,
+            hard_state.voted_for.map_or(0, |node| node.0),
+            first.0,
+        ];
         numbers.extend([segment.name.0, segment.size, segment.salt.number(), *offset]);
-        numbers.extend([last.index.0, last.term.0, floor.index.0, floor.term.0, flags, starts.len() as u64]);
+        numbers.extend([
+            last.index.0,
+            last.term.0,
+            floor.index.0,
+            floor.term.0,
+            flags,
+            starts.len() as u64,
+        ]);
         numbers.extend(starts.iter().flat_map(|start| [start.number.into(), start.incarnation.0]));
-        let body: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).chain(roster.bytes.iter().copied()).collect();
+        let body: Vec<u8> = numbers
+            .into_iter()
+            .flat_map(u64::to_le_bytes)
+            .chain(roster.bytes.iter().copied())
+            .collect();
         let len = u32::try_from(body.len()).expect("a roster is short");
-        let mut bytes = [&checksum(identity, &body).to_le_bytes(), &len.to_le_bytes(), &body[..]].concat();
-        bytes.extend_from_slice(&[0; BLOCK_LEN][..bytes.len().next_multiple_of(BLOCK_LEN) - bytes.len()]);
+        let mut bytes =
+            [&checksum(identity, &body).to_le_bytes(), &len.to_le_bytes(), &body[..]].concat();
+        bytes.extend_from_slice(
+            &[0; BLOCK_LEN][..bytes.len().next_multiple_of(BLOCK_LEN) - bytes.len()],
+        );
         assert!(bytes.len() as u64 <= PROMISED_LEN_MAX, "a record of {len} bytes");
         bytes
     }
@@ -134,17 +190,37 @@ impl Promised {
         let mut body = bytes.get(..len as usize).filter(|body| checksum(identity, body) == crc)?;
         let mut next = || body.read_u64::<LE>().ok();
         let sequence = next()?;
-        let hard_state = HardState { term: Term(next()?), voted_for: Some(NodeId(next()?)).filter(|node| node.0 != 0) };
+        let hard_state = HardState {
+            term: Term(next()?),
+            voted_for: Some(NodeId(next()?)).filter(|node| node.0 != 0),
+        };
         let first = SegmentName(next()?);
-        let segment =
-            SegmentHeader { cluster_id: identity.cluster_id, name: SegmentName(next()?), size: next()?, salt: Salt::new(next()?) };
+        let segment = SegmentHeader {
+            cluster_id: identity.cluster_id,
+            name: SegmentName(next()?),
+            size: next()?,
+            salt: Salt::new(next()?),
+        };
         let (offset, last) = (next()?, EntryId { index: Index(next()?), term: Term(next()?) });
-        let floor = Some(EntryId { index: Index(next()?), term: Term(next()?) }).filter(|floor| *floor != EntryId::default());
+        let floor = Some(EntryId { index: Index(next()?), term: Term(next()?) })
+            .filter(|floor| *floor != EntryId::default());
         let (flags, count) = (next()?, next()?);
-        let start = |_| Some(Start { number: next()?.try_into().ok()?, incarnation: Incarnation(next()?) });
+        let start =
+            |_| Some(Start { number: next()?.try_into().ok()?, incarnation: Incarnation(next()?) });
         let starts = (0..count).map(start).collect::<Option<_>>()?;
         let roster = Roster { is_sole_voter: flags & 2 != 0, bytes: body.to_vec() };
-        Some(Promised { sequence, hard_state, first, segment, offset, last, is_closed: flags & 1 != 0, floor, starts, roster })
+        Some(Promised {
+            sequence,
+            hard_state,
+            first,
+            segment,
+            offset,
+            last,
+            is_closed: flags & 1 != 0,
+            floor,
+            starts,
+            roster,
+        })
     }
 }
 

@@ -1,12 +1,15 @@
-//! Replaces everything in a data directory, for `kvnode recover` and `restore`. A crash at any moment leaves the old content or the new.
+//! Replaces everything in a data directory, for `kvnode recover` and `restore`. A crash at any
+//! moment leaves the old content or the new.
 //!
-//! The new files are written beside the old ones, under names that end in `.new`, and synced; `identity.new` comes last. Without that file the old
-//! content counts, and other new files are leftovers. With it the new content counts, and two steps remain:
+//! The new files are written beside the old ones, under names that end in `.new`, and synced;
+//! `identity.new` comes last. Without that file the old content counts, and other new files are
+//! leftovers. With it the new content counts, and two steps remain:
 //!
 //! 1. The old files are deleted, `identity` last.
 //! 2. Once `identity` is gone, the new files get their final names, `identity.new` last.
 //!
-//! After a crash both can be repeated. `read_identity` fails until they are done, so that nobody opens a mixture: see `IdentityError::Unfinished`.
+//! After a crash both can be repeated. `read_identity` fails until they are done, so that nobody
+//! opens a mixture: see `IdentityError::Unfinished`.
 
 use std::io;
 
@@ -21,13 +24,16 @@ use crate::error::InitError;
 use crate::log::free_segments::without_suffix;
 use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::files::DAMAGED;
-use crate::snapshot::{SNAPSHOT_DIR, SnapshotEncoder, SnapshotMeta, parse_snapshot_name, snapshot_path};
+use crate::snapshot::{
+    SNAPSHOT_DIR, SnapshotEncoder, SnapshotMeta, parse_snapshot_name, snapshot_path,
+};
 
 /// Suffix of the new files.
 pub(crate) const NEW: &str = ".new";
 
-/// Replaces everything in the directory by a snapshot of the state at `meta`, and an empty log after it. `content` appends the next piece of the
-/// snapshot, and returns whether more follows. The disk needs space for both the old and the new content. The directory may be empty, but a log
+/// Replaces everything in the directory by a snapshot of the state at `meta`, and an empty log
+/// after it. `content` appends the next piece of the snapshot, and returns whether more follows.
+/// The disk needs space for both the old and the new content. The directory may be empty, but a log
 /// without an identity is not replaced.
 pub fn replace(
     disk: &mut dyn Disk,
@@ -42,9 +48,11 @@ pub fn replace(
     }
     let mut new = NewFiles(&mut *disk);
     new.clear().map_err(io_error("."))?;
-    let written = write_snapshot(&mut new, identity, meta, content).and_then(|()| init_after(&mut new, identity, hard_state, meta.last));
+    let written = write_snapshot(&mut new, identity, meta, content)
+        .and_then(|()| init_after(&mut new, identity, hard_state, meta.last));
     if written.is_err() {
-        // If the identity was renamed, but not synced, it is not certain which content the next start will find. Both are complete.
+        // If the identity was renamed, but not synced, it is not certain which content the next
+        // start will find. Both are complete.
         if new.open(IDENTITY).is_err() {
             let _ = new.clear();
         }
@@ -53,8 +61,8 @@ pub fn replace(
     finish_replacement(disk).map_err(io_error("."))
 }
 
-/// Finishes a replacement that a crash has interrupted. Call it when `read_identity` fails with `IdentityError::Unfinished`. The caller has locked the
-/// directory.
+/// Finishes a replacement that a crash has interrupted. Call it when `read_identity` fails with
+/// `IdentityError::Unfinished`. The caller has locked the directory.
 pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
     if !exists(disk, NEW_IDENTITY)? {
         return Ok(()); // another process has finished it
@@ -64,13 +72,18 @@ pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
     if exists(disk, IDENTITY)? {
         for dir in [LOG_DIR, SNAPSHOT_DIR] {
             for name in disk.list(dir)? {
-                if SegmentName::parse(without_suffix(&name)).is_some() || parse_snapshot_name(&name).is_some() || name.contains(DAMAGED) {
+                if SegmentName::parse(without_suffix(&name)).is_some()
+                    || parse_snapshot_name(&name).is_some()
+                    || name.contains(DAMAGED)
+                {
                     disk.remove(&format!("{dir}/{name}"))?;
                 }
             }
             disk.sync_dir(dir)?;
         }
-        [IDENTITY_COPY, PROMISED[0], PROMISED[1]].into_iter().try_for_each(|path| remove_existing(disk, path))?;
+        [IDENTITY_COPY, PROMISED[0], PROMISED[1]]
+            .into_iter()
+            .try_for_each(|path| remove_existing(disk, path))?;
         disk.sync_dir("")?;
         disk.remove(IDENTITY)?;
         disk.sync_dir("")?;
@@ -142,8 +155,14 @@ impl Disk for NewFiles<'_> {
             names => names?,
         };
         // The directory itself may hold files of other programs.
-        let is_ours = |name: &&str| !dir.is_empty() || [IDENTITY, IDENTITY_TMP, STARTS].contains(name);
-        Ok(names.iter().filter_map(|name| name.strip_suffix(NEW)).filter(is_ours).map(str::to_owned).collect())
+        let is_ours =
+            |name: &&str| !dir.is_empty() || [IDENTITY, IDENTITY_TMP, STARTS].contains(name);
+        Ok(names
+            .iter()
+            .filter_map(|name| name.strip_suffix(NEW))
+            .filter(is_ours)
+            .map(str::to_owned)
+            .collect())
     }
 
     fn make_dir(&mut self, dir: &str) -> io::Result<()> {
@@ -181,7 +200,9 @@ impl Disk for NewFiles<'_> {
 
 #[cfg(test)]
 mod tests {
-    use raft::{ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Index, NodeId, Save, SaveId, Term};
+    use raft::{
+        ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Index, NodeId, Save, SaveId, Term,
+    };
 
     use super::*;
     use crate::directory::identity::read_identity;
@@ -190,16 +211,25 @@ mod tests {
     use crate::inspect::{Record, inspect};
     use crate::store::{Options, Store};
 
-    const META: SnapshotMeta = SnapshotMeta { last: EntryId { index: Index(7), term: Term(3) }, time_ms: 9 };
+    const META: SnapshotMeta =
+        SnapshotMeta { last: EntryId { index: Index(7), term: Term(3) }, time_ms: 9 };
     const CONTENT: [u8; 3000] = [5; 3000];
 
     fn identity(number: u128) -> Identity {
-        Identity { cluster_id: ClusterId(number), node: NodeId(1), name: "n1".into(), disk_id: DiskId(number), members: vec![] }
+        Identity {
+            cluster_id: ClusterId(number),
+            node: NodeId(1),
+            name: "n1".into(),
+            disk_id: DiskId(number),
+            members: vec![],
+        }
     }
 
     fn old_disk() -> FakeDisk {
         let mut disk = FakeDisk::new();
-        let entry = EntryHeader { term: Term(0), time_ms: 0, payload_len: 0, kind: EntryKind::NoOp }.encode();
+        let entry =
+            EntryHeader { term: Term(0), time_ms: 0, payload_len: 0, kind: EntryKind::NoOp }
+                .encode();
         crate::init(&mut disk, &identity(1), &entry).expect("nothing fails");
         drop(Store::open(disk.clone(), &identity(1), Options::default()).expect("undamaged data"));
         disk
@@ -215,7 +245,9 @@ mod tests {
 
     /// Checks that the directory is the old one or the new one. Returns which.
     fn number(disk: &FakeDisk, what: &str) -> u128 {
-        let found = read_identity(&mut disk.clone()).unwrap_or_else(|error| panic!("{what}: {error}")).expect("there is one");
+        let found = read_identity(&mut disk.clone())
+            .unwrap_or_else(|error| panic!("{what}: {error}"))
+            .expect("there is one");
         let opened = Store::open(disk.clone(), &found, Options::default());
         let (mut store, recovered) = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
         let mut content = Vec::new();
@@ -223,7 +255,11 @@ mod tests {
         if found == identity(1) {
             assert_eq!((recovered.entries.len(), content.len()), (1, 0), "{what}");
         } else {
-            assert_eq!((found, recovered.base, recovered.hard_state.term), (identity(2), META.last, Term(4)), "{what}");
+            assert_eq!(
+                (found, recovered.base, recovered.hard_state.term),
+                (identity(2), META.last, Term(4)),
+                "{what}"
+            );
             assert_eq!((recovered.last_time_ms, content == CONTENT), (9, true), "{what}");
         }
         recovered.snapshot.map_or(1, |_| 2)
@@ -247,7 +283,10 @@ mod tests {
                 if let Err(IdentityError::Unfinished) = read_identity(&mut disk) {
                     unfinished += 1;
                     let see = &mut |record: Record<'_>| {
-                        assert!(matches!(record, Record::NoIdentity(Some(IdentityError::Unfinished))), "{what}: {record:?}");
+                        assert!(
+                            matches!(record, Record::NoIdentity(Some(IdentityError::Unfinished))),
+                            "{what}: {record:?}"
+                        );
                     };
                     inspect(&mut disk, see).expect("it can be listed");
                     // Another crash may interrupt that, too.
@@ -257,7 +296,8 @@ mod tests {
                     }
                     disk.disarm();
                     if let Err(IdentityError::Unfinished) = read_identity(&mut disk) {
-                        finish_replacement(&mut disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+                        finish_replacement(&mut disk)
+                            .unwrap_or_else(|error| panic!("{what}: {error}"));
                     }
                 }
                 match number(&disk, &what) {
@@ -271,7 +311,10 @@ mod tests {
                 assert_eq!(disk.files(), whole.files(), "{what}");
             }
         }
-        assert!(effort::share(100) < old.min(new).min(unfinished), "{old} old, {new} new, {unfinished} unfinished");
+        assert!(
+            effort::share(100) < old.min(new).min(unfinished),
+            "{old} old, {new} new, {unfinished} unfinished"
+        );
     }
 
     #[test]
@@ -288,7 +331,10 @@ mod tests {
                 }
                 disk.crash(seed);
                 finish_replacement(&mut disk).unwrap_or_else(|error| panic!("{what}: {error}"));
-                if read_identity(&mut disk).unwrap_or_else(|error| panic!("{what}: {error}")).is_none() {
+                if read_identity(&mut disk)
+                    .unwrap_or_else(|error| panic!("{what}: {error}"))
+                    .is_none()
+                {
                     replace_all(&mut disk).unwrap_or_else(|error| panic!("{what}, again: {error}"));
                 }
                 assert_eq!(number(&disk, &what), 2);
@@ -299,9 +345,12 @@ mod tests {
     #[test]
     fn a_log_without_an_identity_is_not_replaced() {
         let mut disk = old_disk();
-        let (mut store, recovered) = Store::open(disk.clone(), &identity(1), Options::default()).expect("undamaged data");
+        let (mut store, recovered) =
+            Store::open(disk.clone(), &identity(1), Options::default()).expect("undamaged data");
         let hard_state = HardState { term: Term(1), ..recovered.hard_state };
-        store.save(&Save { id: SaveId(1), hard_state, commit_index: Index(1), entries: vec![] }).expect("nothing fails");
+        store
+            .save(&Save { id: SaveId(1), hard_state, commit_index: Index(1), entries: vec![] })
+            .expect("nothing fails");
         drop(store);
         disk.remove(IDENTITY).expect("it exists");
         let files = disk.files();

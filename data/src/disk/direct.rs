@@ -1,5 +1,6 @@
-//! Writes and reads the log without the page cache (`O_DIRECT`). Each batch is synced at once and seldom read, so the cache would only cost time and memory.
-//! A direct write is not durable by itself: it needs a sync like any other.
+//! Writes and reads the log without the page cache (`O_DIRECT`). Each batch is synced at once and
+//! seldom read, so the cache would only cost time and memory. A direct write is not durable by
+//! itself: it needs a sync like any other.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -33,14 +34,17 @@ impl DirectWriter {
         self.buffer
     }
 
-    /// Writes the parts at `offset`, and zeros up to the end of their last block. Nothing else may have changed `file` since `new`.
+    /// Writes the parts at `offset`, and zeros up to the end of their last block. Nothing else may
+    /// have changed `file` since `new`.
     pub(crate) fn write(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         // Only a log without padding has earlier bytes in the first block. They are written again.
         let start = offset - offset % BLOCK_LEN as u64;
         let before = &mut [0; BLOCK_LEN][..distance(start, offset)];
         let held = std::mem::take(&mut self.held);
         if held.contains(&start) {
-            before.copy_from_slice(&self.buffer.blocks()[distance(held.start, start)..][..before.len()]);
+            before.copy_from_slice(
+                &self.buffer.blocks()[distance(held.start, start)..][..before.len()],
+            );
         } else {
             file.read_exact_at(before, start)?;
         }
@@ -48,14 +52,20 @@ impl DirectWriter {
         self.held = start..start + self.buffer.blocks().len() as u64;
         let blocks = self.buffer.blocks();
         match self.direct.as_ref().unwrap_or(file).write_all_at(blocks, start) {
-            // The disk has not failed: it needs longer blocks, or the file system refuses direct writes only now.
-            Err(error) if error.raw_os_error() == Some(libc::EINVAL) && self.direct.take().is_some() => file.write_all_at(blocks, start),
+            // The disk has not failed: it needs longer blocks, or the file system refuses direct
+            // writes only now.
+            Err(error)
+                if error.raw_os_error() == Some(libc::EINVAL) && self.direct.take().is_some() =>
+            {
+                file.write_all_at(blocks, start)
+            }
             written => written,
         }
     }
 }
 
-/// Reads the beginning of `buf` without the page cache, and returns its length; 0 at the end of the file.
+/// Reads the beginning of `buf` without the page cache, and returns its length; 0 at the end of the
+/// file.
 pub(crate) fn read_some(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
     let start = offset - offset % BLOCK_LEN as u64;
     let skipped = distance(start, offset);
@@ -63,10 +73,18 @@ pub(crate) fn read_some(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<
     let mut memory = vec![0; len + BLOCK_LEN];
     let aligned = memory.as_ptr().align_offset(BLOCK_LEN);
     let blocks = &mut memory[aligned..][..len];
-    let direct = reopen(file, OpenOptions::new().read(true)).map(|direct| direct.read_at(blocks, start));
-    let Some(read) = direct.filter(|read| !read.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL))) else {
+    let direct =
+        reopen(file, OpenOptions::new().read(true)).map(|direct| direct.read_at(blocks, start));
+    let Some(read) = direct.filter(|read| {
+        !read.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL))
+    }) else {
         // Without direct reads, the next best is to drop the cached pages.
-        let _ = posix_fadvise(file, start.cast_signed(), (len as u64).cast_signed(), PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        let _ = posix_fadvise(
+            file,
+            start.cast_signed(),
+            (len as u64).cast_signed(),
+            PosixFadviseAdvice::POSIX_FADV_DONTNEED,
+        );
         let wanted = buf.len().min(len - skipped);
         return file.read_at(&mut buf[..wanted], offset);
     };
@@ -101,7 +119,8 @@ mod tests {
                 _ => {}
             }
             let to_block_end = BLOCK_LEN - offset % BLOCK_LEN;
-            let mut bytes = vec![0; rng.choice([8, 400, to_block_end, to_block_end + 8, 10_000]).unwrap()];
+            let mut bytes =
+                vec![0; rng.choice([8, 400, to_block_end, to_block_end + 8, 10_000]).unwrap()];
             rng.fill(&mut bytes);
             let was_direct = writer.direct.is_some();
             writer.write(&file, offset as u64, &[&bytes[..3], &[], &bytes[3..]]).unwrap();

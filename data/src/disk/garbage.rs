@@ -1,5 +1,7 @@
-//! Deletes large files in slices. Freeing a file takes at least a quarter of a millisecond per megabyte, and every sync waits for it. So a large file
-//! is first renamed, durably, and then shortened step by step. After a crash the next start deletes the rest, whose name ends in `.tmp`.
+//! Deletes large files in slices. Freeing a file takes at least a quarter of a millisecond per
+//! megabyte, and every sync waits for it. So a large file is first renamed, durably, and then
+//! shortened step by step. After a crash the next start deletes the rest, whose name ends in
+//! `.tmp`.
 
 use std::io;
 
@@ -36,7 +38,8 @@ impl Garbage {
         Ok(Some(Garbage { path: garbage, has_name: true, file, len }))
     }
 
-    /// Opens a large file that is about to lose its name. Its blocks then stay until it is shortened, or the process ends.
+    /// Opens a large file that is about to lose its name. Its blocks then stay until it is
+    /// shortened, or the process ends.
     pub(crate) fn hold(disk: &mut dyn Disk, path: &str) -> Option<Garbage> {
         let file = disk.open(path).ok()?;
         let len = file.size().ok().filter(|len| *len > TRIM_SLICE_LEN)?;
@@ -44,7 +47,11 @@ impl Garbage {
     }
 
     /// Frees the next slice. Returns `None` after the last.
-    pub(crate) fn shorten(mut self, disk: &mut dyn Disk, slice_len: u64) -> io::Result<Option<Garbage>> {
+    pub(crate) fn shorten(
+        mut self,
+        disk: &mut dyn Disk,
+        slice_len: u64,
+    ) -> io::Result<Option<Garbage>> {
         if self.len <= slice_len {
             // This needs no sync: the next start deletes the file if the name comes back.
             if self.has_name {

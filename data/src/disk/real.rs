@@ -60,7 +60,8 @@ impl RealDisk {
         RealDisk::at(dir, false)
     }
 
-    /// Creates the directory and its parents durably, unless they exist. Only the owner can access it; its parents get the usual permissions.
+    /// Creates the directory and its parents durably, unless they exist. Only the owner can access
+    /// it; its parents get the usual permissions.
     pub fn create(dir: &Path) -> io::Result<RealDisk> {
         let dir = std::path::absolute(dir)?;
         let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
@@ -77,20 +78,34 @@ impl RealDisk {
         RealDisk::open(&dir)
     }
 
-    /// Calls `callback` before each read, until the caller drops it. So the thread that loads a directory can do other work in between.
+    /// Calls `callback` before each read, until the caller drops it. So the thread that loads a
+    /// directory can do other work in between.
     pub fn on_read(&self, callback: &Rc<dyn Fn()>) {
         self.shared.on_read.replace(Some(Rc::downgrade(callback)));
     }
 
-    /// Removes the permissions of other users that an older version has left. Returns whether there were any.
+    /// Removes the permissions of other users that an older version has left. Returns whether there
+    /// were any.
     pub fn restrict(&self) -> io::Result<bool> {
-        const OURS: [&str; 8] = [IDENTITY, IDENTITY_COPY, PROMISED[0], PROMISED[1], LOCK, LOG_DIR, SNAPSHOT_DIR, STARTS];
+        const OURS: [&str; 8] = [
+            IDENTITY,
+            IDENTITY_COPY,
+            PROMISED[0],
+            PROMISED[1],
+            LOCK,
+            LOG_DIR,
+            SNAPSHOT_DIR,
+            STARTS,
+        ];
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             names.push(entry?.file_name());
         }
-        let mut open: Vec<PathBuf> =
-            OURS.iter().filter(|name| names.iter().any(|there| there == *name)).map(|name| self.path(name)).collect();
+        let mut open: Vec<PathBuf> = OURS
+            .iter()
+            .filter(|name| names.iter().any(|there| there == *name))
+            .map(|name| self.path(name))
+            .collect();
         // If the directory has other files, it is not only for this node.
         if names.iter().all(|name| OURS.iter().any(|ours| name == ours)) {
             open.push(self.dir.clone());
@@ -108,7 +123,10 @@ impl RealDisk {
 
     /// The size of its file system. `None`: unknown.
     pub fn total_bytes(&self) -> Option<u64> {
-        statvfs(&self.dir).ok().map(|found| found.blocks() * found.fragment_size()).filter(|total| *total > 0)
+        statvfs(&self.dir)
+            .ok()
+            .map(|found| found.blocks() * found.fragment_size())
+            .filter(|total| *total > 0)
     }
 
     fn at(dir: &Path, writable: bool) -> io::Result<RealDisk> {
@@ -135,7 +153,9 @@ impl RealDisk {
 impl Disk for RealDisk {
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
         // No file of ours has a name that is not UTF-8.
-        fs::read_dir(self.path(dir))?.filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose()).collect()
+        fs::read_dir(self.path(dir))?
+            .filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose())
+            .collect()
     }
 
     fn make_dir(&mut self, dir: &str) -> io::Result<()> {
@@ -146,7 +166,10 @@ impl Disk for RealDisk {
     }
 
     fn create(&mut self, path: &str) -> io::Result<Box<dyn File>> {
-        self.open_with(path, OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE))
+        self.open_with(
+            path,
+            OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE),
+        )
     }
 
     fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
@@ -167,11 +190,13 @@ impl Disk for RealDisk {
 
     fn is_copy_on_write(&self) -> bool {
         const BTRFS_ZFS_BCACHEFS: [i128; 3] = [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e];
-        statfs(&self.dir).is_ok_and(|found| BTRFS_ZFS_BCACHEFS.contains(&found.filesystem_type().0.into()))
+        statfs(&self.dir)
+            .is_ok_and(|found| BTRFS_ZFS_BCACHEFS.contains(&found.filesystem_type().0.into()))
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        let found = statvfs(&self.dir).ok().filter(|found| found.blocks() > 0)?; // one without a size reports zeros
+        // one without a size reports zeros
+        let found = statvfs(&self.dir).ok().filter(|found| found.blocks() > 0)?;
         Some(found.blocks_available() * found.fragment_size())
     }
 
@@ -192,7 +217,12 @@ struct RealFile {
 
 impl RealFile {
     /// Reads until `buf` is full or the file ends.
-    fn fill(&self, offset: u64, buf: &mut [u8], read_some: fn(&fs::File, u64, &mut [u8]) -> io::Result<usize>) -> io::Result<usize> {
+    fn fill(
+        &self,
+        offset: u64,
+        buf: &mut [u8],
+        read_some: fn(&fs::File, u64, &mut [u8]) -> io::Result<usize>,
+    ) -> io::Result<usize> {
         let mut read = 0;
         while read < buf.len() {
             if let Some(callback) = self.shared.on_read.borrow().as_ref().and_then(Weak::upgrade) {
@@ -241,13 +271,21 @@ impl File for RealFile {
 
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let start = Instant::now();
-        self.direct.borrow_mut().get_or_insert_with(|| self.new_writer()).write(&self.file, offset, parts)?;
+        self.direct
+            .borrow_mut()
+            .get_or_insert_with(|| self.new_writer())
+            .write(&self.file, offset, parts)?;
         self.write_time.update(|time| time + start.elapsed());
         Ok(())
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
-        match fallocate(&self.file, FallocateFlags::empty(), from.cast_signed(), (to - from).cast_signed()) {
+        match fallocate(
+            &self.file,
+            FallocateFlags::empty(),
+            from.cast_signed(),
+            (to - from).cast_signed(),
+        ) {
             Err(Errno::EOPNOTSUPP | Errno::EINTR) => write_zeros(self, from, to),
             other => Ok(other?),
         }
@@ -258,11 +296,17 @@ impl File for RealFile {
         self.file.set_len(len)
     }
 
-    #[expect(unsafe_code, reason = "no crate that we use has this call; it takes a descriptor that is open and three numbers")]
+    #[expect(
+        unsafe_code,
+        reason = "no crate that we use has this call; it takes a descriptor that is open and \
+                  three numbers"
+    )]
     fn write_behind(&self, offset: u64, len: u64) {
         let (Ok(offset), Ok(len)) = (i64::try_from(offset), i64::try_from(len)) else { return };
         // SAFETY: it accesses no memory of this process.
-        unsafe { libc::sync_file_range(self.file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE) };
+        unsafe {
+            libc::sync_file_range(self.file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE)
+        };
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -303,7 +347,10 @@ mod tests {
         disk.make_dir(LOG_DIR).expect("it is made");
         disk.create("log/segment").expect("it is made");
         let _lock = crate::lock(&dir).expect("nobody has it");
-        assert_eq!(["", LOG_DIR, "log/segment", LOCK].map(|path| mode(&dir.join(path))), [0o700, 0o700, 0o600, 0o600]);
+        assert_eq!(
+            ["", LOG_DIR, "log/segment", LOCK].map(|path| mode(&dir.join(path))),
+            [0o700, 0o700, 0o600, 0o600]
+        );
         assert!(!disk.restrict().expect("all is ours"));
     }
 
@@ -328,7 +375,11 @@ mod tests {
             assert!(!disk.restrict().expect("all is ours"), "once is enough");
             let kept = if others { 0o755 } else { 0o700 };
             let expected = [0o700, 0o700, kept, 0o755];
-            assert_eq!(open.iter().map(|path| mode(path)).collect::<Vec<_>>(), expected[..open.len()], "{name}");
+            assert_eq!(
+                open.iter().map(|path| mode(path)).collect::<Vec<_>>(),
+                expected[..open.len()],
+                "{name}"
+            );
         }
     }
 
@@ -339,6 +390,9 @@ mod tests {
         let file = disk.create("a").unwrap();
         file.write_at(0, b"head").unwrap();
         file.allocate(4, 1 << 20).unwrap();
-        assert!(fs::read(dir.path().join("a")).unwrap() == [&b"head"[..], &vec![0; (1 << 20) - 4]].concat());
+        assert!(
+            fs::read(dir.path().join("a")).unwrap()
+                == [&b"head"[..], &vec![0; (1 << 20) - 4]].concat()
+        );
     }
 }

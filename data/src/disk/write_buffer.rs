@@ -1,6 +1,7 @@
 //! The memory from which a direct write goes to the disk.
 //!
-//! Each entry of a write's scatter-gather list takes time. Ordinary memory needs one for every page, so the buffer asks for transparent huge pages.
+//! Each entry of a write's scatter-gather list takes time. Ordinary memory needs one for every
+//! page, so the buffer asks for transparent huge pages.
 
 use std::io;
 use std::ops::Range;
@@ -21,7 +22,10 @@ pub(crate) struct WriteBuffer {
 
 impl WriteBuffer {
     pub(crate) fn blocks(&self) -> &[u8] {
-        self.long.as_ref().or(self.kept.as_ref()).map_or(&[], |memory| &memory[self.content.clone()])
+        self.long
+            .as_ref()
+            .or(self.kept.as_ref())
+            .map_or(&[], |memory| &memory[self.content.clone()])
     }
 
     /// Replaces the content with `before`, the parts, and zeros up to the end of their last block.
@@ -67,8 +71,11 @@ mod tests {
         let mut buffer = WriteBuffer::default();
         buffer.fill(b"x", &[]).unwrap();
         let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap();
-        let end_of = |line: &str| usize::from_str_radix(line.split_once('-')?.1.split_once(' ')?.0, 16).ok();
-        let mut lines = mappings.lines().skip_while(|line| end_of(line) <= Some(buffer.blocks().as_ptr().addr()));
+        let end_of =
+            |line: &str| usize::from_str_radix(line.split_once('-')?.1.split_once(' ')?.0, 16).ok();
+        let mut lines = mappings
+            .lines()
+            .skip_while(|line| end_of(line) <= Some(buffer.blocks().as_ptr().addr()));
         let flags = lines.find(|line| line.starts_with("VmFlags:")).unwrap();
         assert_eq!(flags.contains(" hg"), has_huge_pages, "{flags}");
     }
@@ -82,7 +89,14 @@ mod tests {
             buffer.fill(&expected[..1], &[&expected[1..]]).unwrap();
             expected.resize(len.next_multiple_of(BLOCK_LEN), 0);
             assert!(buffer.blocks() == expected, "{len} bytes");
-            assert_eq!(buffer.blocks().as_ptr().align_offset(if len > KEPT { BLOCK_LEN } else { HUGE_PAGE_LEN }), 0);
+            assert_eq!(
+                buffer.blocks().as_ptr().align_offset(if len > KEPT {
+                    BLOCK_LEN
+                } else {
+                    HUGE_PAGE_LEN
+                }),
+                0
+            );
             assert_eq!((buffer.kept.is_some(), buffer.long.is_some()), (true, len > KEPT));
         }
     }

@@ -1,4 +1,5 @@
-//! Damage to synced data. Its unit is the physical sector, a block of 4 KiB: a disk writes all of it to change a part.
+//! Damage to synced data. Its unit is the physical sector, a block of 4 KiB: a disk writes all of
+//! it to change a part.
 
 use std::rc::Rc;
 
@@ -23,8 +24,15 @@ pub enum Rot {
 }
 
 impl Rot {
-    pub const ALL: [Rot; 7] =
-        [Rot::FlippedBit, Rot::ZeroedBlock, Rot::GarbledBlock, Rot::MisdirectedBlock, Rot::UnreadableBlock, Rot::Truncated, Rot::Deleted];
+    pub const ALL: [Rot; 7] = [
+        Rot::FlippedBit,
+        Rot::ZeroedBlock,
+        Rot::GarbledBlock,
+        Rot::MisdirectedBlock,
+        Rot::UnreadableBlock,
+        Rot::Truncated,
+        Rot::Deleted,
+    ];
 }
 
 impl FakeDisk {
@@ -36,14 +44,19 @@ impl FakeDisk {
             Rot::Deleted => return self.delete(path),
             Rot::GarbledBlock => rng.fill(&mut bytes),
             Rot::MisdirectedBlock => {
-                let source = rng.choice(self.files()).and_then(|source| self.content(&source)).unwrap_or_default();
+                let source = rng
+                    .choice(self.files())
+                    .and_then(|source| self.content(&source))
+                    .unwrap_or_default();
                 let source = rng.choice(source.chunks(BLOCK_LEN)).unwrap_or_default();
                 bytes[..source.len()].copy_from_slice(source);
             }
             _ => {}
         }
         let mut state = self.state();
-        let Some(Node::File(inode)) = state.names.get(path).copied() else { panic!("no file {path}") };
+        let Some(Node::File(inode)) = state.names.get(path).copied() else {
+            panic!("no file {path}")
+        };
         let inode = &mut state.inodes[inode];
         match rot {
             Rot::Truncated => {
@@ -60,7 +73,8 @@ impl FakeDisk {
         inode.replace_block(block, &bytes);
     }
 
-    /// Like `crash`, and one block that was being written is garbled as a whole. Returns whether there was one.
+    /// Like `crash`, and one block that was being written is garbled as a whole. Returns whether
+    /// there was one.
     pub fn crash_garbling(&self, seed: u64) -> bool {
         let mut rng = Rng::with_seed(seed);
         let mut blocks = Vec::new();
@@ -79,7 +93,8 @@ impl FakeDisk {
 impl Inode {
     /// Changes the disk itself, as far as the block is within the file.
     fn replace_block(&mut self, block: usize, bytes: &[u8; BLOCK_LEN]) {
-        for (sector, bytes) in (block * BLOCK_SECTORS..self.sectors.len()).zip(bytes.as_chunks().0) {
+        for (sector, bytes) in (block * BLOCK_SECTORS..self.sectors.len()).zip(bytes.as_chunks().0)
+        {
             self.sectors[sector] = Some(Rc::new(*bytes));
             self.dirty.remove(&sector);
             self.lost.remove(&sector);

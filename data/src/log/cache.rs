@@ -1,4 +1,5 @@
-//! Consecutive encoded entries in one buffer. So a new entry needs no allocation, and several can be written or sent without a copy.
+//! Consecutive encoded entries in one buffer. So a new entry needs no allocation, and several can
+//! be written or sent without a copy.
 
 use std::collections::VecDeque;
 
@@ -21,14 +22,17 @@ impl Cache {
             self.clear();
             self.first = index;
         }
-        let position = self.position(index).unwrap_or_else(|| panic!("entry {index} leaves a gap in the cache"));
+        let position = self
+            .position(index)
+            .unwrap_or_else(|| panic!("entry {index} leaves a gap in the cache"));
         self.bytes.truncate(self.start(position));
         self.starts.truncate(position);
         self.starts.push_back(self.bytes.len());
         parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
     }
 
-    /// Evicts the oldest entries until at most `len_max` bytes are left, but none from `keep_from` on.
+    /// Evicts the oldest entries until at most `len_max` bytes are left, but none from `keep_from`
+    /// on.
     pub(crate) fn shrink(&mut self, len_max: usize, keep_from: Index) {
         while self.len() > len_max && self.first < keep_from {
             self.starts.pop_front();
@@ -59,7 +63,9 @@ impl Cache {
         if last < first {
             return Some(&[]);
         }
-        Some(&self.bytes[self.start(self.position(first)?)..self.start(self.position(last.next())?)])
+        Some(
+            &self.bytes[self.start(self.position(first)?)..self.start(self.position(last.next())?)],
+        )
     }
 
     pub(crate) fn last(&self) -> Option<Index> {
@@ -69,7 +75,9 @@ impl Cache {
 
     /// In `starts`: of an entry, or of the one after the last.
     fn position(&self, index: Index) -> Option<usize> {
-        usize::try_from(index.0.checked_sub(self.first.0)?).ok().filter(|position| *position <= self.starts.len())
+        usize::try_from(index.0.checked_sub(self.first.0)?)
+            .ok()
+            .filter(|position| *position <= self.starts.len())
     }
 
     fn start(&self, position: usize) -> usize {
@@ -99,7 +107,10 @@ mod tests {
         assert_eq!((cache.get(Index(1)), cache.get(Index(2))), (None, Some(&[2, 2][..])));
         cache.shrink(5, Index(9));
         assert_eq!(cache.range(Index(4), Index(5)), Some(&[4, 4, 5, 5][..]));
-        assert_eq!((cache.range(Index(3), Index(5)), cache.range(Index(4), Index(6))), (None, None));
+        assert_eq!(
+            (cache.range(Index(3), Index(5)), cache.range(Index(4), Index(6))),
+            (None, None)
+        );
         assert_eq!(cache.bytes.len(), 4, "the memory of evicted entries is used again");
     }
 
@@ -107,7 +118,10 @@ mod tests {
     fn an_entry_replaces_all_later_entries() {
         let mut cache = cache(5..=8);
         cache.put(Index(6), &[&[0]]);
-        assert_eq!((cache.range(Index(5), Index(6)), cache.get(Index(7))), (Some(&[5, 5, 0][..]), None));
+        assert_eq!(
+            (cache.range(Index(5), Index(6)), cache.get(Index(7))),
+            (Some(&[5, 5, 0][..]), None)
+        );
         cache.put(Index(3), &[&[3]]);
         assert_eq!((cache.first, cache.last(), cache.len()), (Index(3), Some(Index(3)), 1));
     }

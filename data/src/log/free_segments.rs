@@ -1,5 +1,5 @@
-//! The files of unneeded segments, kept to be recycled. Their blocks are written already, so they need no zeros, and nothing has to be freed.
-//! An operator may delete them at any time.
+//! The files of unneeded segments, kept to be recycled. Their blocks are written already, so they
+//! need no zeros, and nothing has to be freed. An operator may delete them at any time.
 
 use std::collections::VecDeque;
 use std::io;
@@ -37,12 +37,21 @@ pub(crate) struct FreeSegments {
 }
 
 impl FreeSegments {
-    /// Finds those of the last process, and deletes any with another length. Their names must be durable.
+    /// Finds those of the last process, and deletes any with another length. Their names must be
+    /// durable.
     pub(crate) fn open(disk: &mut dyn Disk, segment_len: u64) -> io::Result<FreeSegments> {
         let mut paths = VecDeque::new();
-        for name in disk.list(LOG_DIR)?.iter().filter_map(|name| SegmentName::parse(name.strip_suffix(FREE)?)) {
+        for name in disk
+            .list(LOG_DIR)?
+            .iter()
+            .filter_map(|name| SegmentName::parse(name.strip_suffix(FREE)?))
+        {
             let path = name.path() + FREE;
-            if disk.open(&path)?.size()? == segment_len { paths.push_back(path) } else { disk.remove(&path)? }
+            if disk.open(&path)?.size()? == segment_len {
+                paths.push_back(path)
+            } else {
+                disk.remove(&path)?
+            }
         }
         Ok(FreeSegments { segment_len, paths })
     }
@@ -55,7 +64,8 @@ impl FreeSegments {
         self.count() * self.segment_len
     }
 
-    /// Takes a segment out of the log, durably. Returns false, and changes nothing, if it has an unusual length.
+    /// Takes a segment out of the log, durably. Returns false, and changes nothing, if it has an
+    /// unusual length.
     pub(crate) fn try_add(&mut self, disk: &mut dyn Disk, name: SegmentName) -> io::Result<bool> {
         let path = name.path() + FREE;
         if !exists(disk, &name.path())? || disk.open(&name.path())?.size()? != self.segment_len {
@@ -68,8 +78,14 @@ impl FreeSegments {
         Ok(true)
     }
 
-    /// Makes the oldest file the segment `name`, which has no batch, in a single step. `head` is its new beginning. Returns false if the file is gone.
-    pub(crate) fn reuse(&mut self, disk: &mut dyn Disk, name: SegmentName, head: &[u8]) -> io::Result<bool> {
+    /// Makes the oldest file the segment `name`, which has no batch, in a single step. `head` is
+    /// its new beginning. Returns false if the file is gone.
+    pub(crate) fn reuse(
+        &mut self,
+        disk: &mut dyn Disk,
+        name: SegmentName,
+        head: &[u8],
+    ) -> io::Result<bool> {
         self.take_oldest(|path| {
             let file = disk.open(path)?;
             file.write_at(0, head)?;
@@ -79,13 +95,23 @@ impl FreeSegments {
         })
     }
 
-    /// Deletes the oldest file. Unless that `is_urgent`, it returns a large one, to be deleted in slices.
-    pub(crate) fn discard(&mut self, disk: &mut dyn Disk, is_urgent: bool) -> io::Result<Option<Garbage>> {
-        self.take_oldest(|path| if is_urgent { disk.remove(path).map(|()| None) } else { Garbage::discard(disk, path) })
+    /// Deletes the oldest file. Unless that `is_urgent`, it returns a large one, to be deleted in
+    /// slices.
+    pub(crate) fn discard(
+        &mut self,
+        disk: &mut dyn Disk,
+        is_urgent: bool,
+    ) -> io::Result<Option<Garbage>> {
+        self.take_oldest(|path| {
+            if is_urgent { disk.remove(path).map(|()| None) } else { Garbage::discard(disk, path) }
+        })
     }
 
     /// Returns the default if the file is gone.
-    fn take_oldest<T: Default>(&mut self, take: impl FnOnce(&str) -> io::Result<T>) -> io::Result<T> {
+    fn take_oldest<T: Default>(
+        &mut self,
+        take: impl FnOnce(&str) -> io::Result<T>,
+    ) -> io::Result<T> {
         let taken = match take(self.paths.front().expect("the caller has counted them")) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => T::default(),
             taken => taken?,

@@ -1,4 +1,5 @@
-//! The next segment, prepared in advance so that no save has to wait for it. `segment` explains the order of the steps.
+//! The next segment, prepared in advance so that no save has to wait for it. `segment` explains the
+//! order of the steps.
 
 use std::io;
 use std::ops::Range;
@@ -7,7 +8,9 @@ use raft::ClusterId;
 
 use crate::disk::garbage::TEMPORARY;
 use crate::disk::{Disk, File, create_anew, exists, never_retried, remove_existing, write_zeros};
-use crate::limits::{LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN};
+use crate::limits::{
+    LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX, SEGMENT_LEN_MIN,
+};
 use crate::log::free_segments::FreeSegments;
 use crate::log::salt::Salt;
 use crate::log::segment::{LOG_DIR, Segment, SegmentHeader, SegmentName};
@@ -20,17 +23,24 @@ pub(crate) struct Spare {
     filled: u64,
     /// Some zeros may not be on disk yet.
     unsynced: bool,
-    /// The empty file after this one. It exists once the header is written and the segment is ready for batches.
+    /// The empty file after this one. It exists once the header is written and the segment is ready
+    /// for batches.
     following: Option<Box<dyn File>>,
 }
 
 impl Spare {
     /// A file with nothing but zeros after its header, which is ignored.
     pub(crate) fn unfinished(name: SegmentName, size: u64, file: Box<dyn File>) -> Spare {
-        Spare { segment: Segment { name, size, salt: Salt::default(), file }, filled: 0, unsynced: false, following: None }
+        Spare {
+            segment: Segment { name, size, salt: Salt::default(), file },
+            filled: 0,
+            unsynced: false,
+            following: None,
+        }
     }
 
-    /// A file of its full length with a header, recycled or found by recovery. `finish` must still run.
+    /// A file of its full length with a header, recycled or found by recovery. `finish` must still
+    /// run.
     pub(crate) fn found(segment: Segment) -> Spare {
         Spare { filled: segment.size, segment, unsynced: false, following: None }
     }
@@ -48,7 +58,9 @@ impl Spare {
     pub(crate) fn is_behind(&self, used: u64, current_len: u64) -> bool {
         let (filled, size) = (u128::from(self.filled), u128::from(self.segment.size));
         let (used, current_len) = (u128::from(used), u128::from(current_len));
-        !self.is_ready() && (self.is_filled() || filled * current_len < size * (used + current_len / u128::from(PREPARE_LEAD)))
+        !self.is_ready()
+            && (self.is_filled()
+                || filled * current_len < size * (used + current_len / u128::from(PREPARE_LEAD)))
     }
 
     /// Whether a free segment of this length can replace it: nothing was done for it yet.
@@ -57,9 +69,19 @@ impl Spare {
     }
 
     /// Replaces its file by that of a free segment, unless that is gone.
-    pub(crate) fn recycle(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId, free: &mut FreeSegments, salt: Salt) -> io::Result<()> {
+    pub(crate) fn recycle(
+        &mut self,
+        disk: &mut dyn Disk,
+        cluster_id: ClusterId,
+        free: &mut FreeSegments,
+        salt: Salt,
+    ) -> io::Result<()> {
         let Segment { name, size, .. } = self.segment;
-        if !free.reuse(disk, name, &SegmentHeader { cluster_id, name, size, salt }.encode_empty())? {
+        if !free.reuse(
+            disk,
+            name,
+            &SegmentHeader { cluster_id, name, size, salt }.encode_empty(),
+        )? {
             return Ok(());
         }
         *self = Spare::found(Segment { name, size, salt, file: disk.open(&name.path())? });
@@ -70,7 +92,8 @@ impl Spare {
         self.segment.salt.is_recycled() && !self.is_filled()
     }
 
-    /// Replaces a recycled file by an empty one. With a torn header, its old bytes would look like a damaged log.
+    /// Replaces a recycled file by an empty one. With a torn header, its old bytes would look like
+    /// a damaged log.
     fn undo_recycling(&mut self, disk: &mut dyn Disk) -> io::Result<()> {
         let Segment { name, size, .. } = self.segment;
         let empty = name.path() + TEMPORARY;
@@ -80,15 +103,22 @@ impl Spare {
         disk.sync_dir(LOG_DIR).map_err(never_retried)
     }
 
-    /// Fills the next slice without waiting for the disk; once all are filled, syncs them; then finishes the segment.
-    pub(crate) fn prepare_slice(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId, last_batch_len: u64) -> io::Result<()> {
+    /// Fills the next slice without waiting for the disk; once all are filled, syncs them; then
+    /// finishes the segment.
+    pub(crate) fn prepare_slice(
+        &mut self,
+        disk: &mut dyn Disk,
+        cluster_id: ClusterId,
+        last_batch_len: u64,
+    ) -> io::Result<()> {
         if self.is_filled() {
             return if self.unsynced { self.sync() } else { self.finish(disk, cluster_id) };
         }
         if self.is_recycled_too_short() {
             return self.undo_recycling(disk); // the disk was full when `make_ready` tried it
         }
-        // Slices of a fixed length fell behind large batches, so that a save finally had to wait for the whole rest.
+        // Slices of a fixed length fell behind large batches, so that a save finally had to wait
+        // for the whole rest.
         let slice = (2 * last_batch_len).clamp(PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX);
         let to = self.segment.size.min(self.filled + slice);
         self.unsynced = true;
@@ -111,16 +141,23 @@ impl Spare {
     }
 
     /// Makes it ready for a batch of this length now, and waits as long as necessary.
-    pub(crate) fn make_ready(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId, batch_len: u64) -> io::Result<()> {
+    pub(crate) fn make_ready(
+        &mut self,
+        disk: &mut dyn Disk,
+        cluster_id: ClusterId,
+        batch_len: u64,
+    ) -> io::Result<()> {
         // Writes to a deleted file would succeed.
         let Segment { name, size, .. } = self.segment;
         if !exists(disk, &name.path())? || self.segment.file.size()? < self.filled {
             *self = Spare::unfinished(name, size, create_anew(disk, &name.path())?);
         }
-        let needed = (crate::log::segment::SEGMENT_HEADER_LEN as u64 + batch_len).next_multiple_of(SEGMENT_LEN_MIN);
+        let needed = (crate::log::segment::SEGMENT_HEADER_LEN as u64 + batch_len)
+            .next_multiple_of(SEGMENT_LEN_MIN);
         if self.segment.size < needed {
             self.segment.size = needed;
-            // The header will be written again, and a crash may tear it. The next file would then prove it to be damaged.
+            // The header will be written again, and a crash may tear it. The next file would then
+            // prove it to be damaged.
             if self.following.take().is_some() {
                 remove_existing(disk, &name.next().path())?;
                 disk.sync_dir(LOG_DIR).map_err(never_retried)?;
@@ -143,7 +180,8 @@ impl Spare {
         self.finish(disk, cluster_id)
     }
 
-    /// Makes this the current segment. The file after it becomes the spare, with the length `spare_len`.
+    /// Makes this the current segment. The file after it becomes the spare, with the length
+    /// `spare_len`.
     pub(crate) fn take(&mut self, spare_len: u64, current: &mut Segment) {
         let following = self.following.take().expect("made ready before");
         let spare = Spare::unfinished(self.segment.name.next(), spare_len, following);
@@ -153,7 +191,10 @@ impl Spare {
     /// Writes the header, then creates the next file.
     pub(crate) fn finish(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId) -> io::Result<()> {
         let Segment { name, size, salt, file } = &self.segment;
-        file.write_at(0, &SegmentHeader { cluster_id, name: *name, size: *size, salt: *salt }.encode_empty())?;
+        file.write_at(
+            0,
+            &SegmentHeader { cluster_id, name: *name, size: *size, salt: *salt }.encode_empty(),
+        )?;
         file.sync()?;
         let path = name.next().path();
         let following = match disk.create(&path) {
@@ -166,9 +207,14 @@ impl Spare {
     }
 }
 
-/// The zeros of a slice are written up to here, and the rest is allocated. The beginning of a segment is always written: it may have a torn header.
+/// The zeros of a slice are written up to here, and the rest is allocated. The beginning of a
+/// segment is always written: it may have a torn header.
 fn written_end(slice: Range<u64>, last_batch_len: u64) -> u64 {
-    if last_batch_len < LONG_BATCH_LEN { slice.end } else { SEGMENT_LEN_MIN.clamp(slice.start, slice.end) }
+    if last_batch_len < LONG_BATCH_LEN {
+        slice.end
+    } else {
+        SEGMENT_LEN_MIN.clamp(slice.start, slice.end)
+    }
 }
 
 #[cfg(test)]
@@ -178,10 +224,13 @@ mod tests {
     #[test]
     fn a_sync_that_finds_the_disk_full_is_not_retried() {
         let mut disk = crate::FakeDisk::new();
-        let mut spare = Spare::unfinished(SegmentName(2), SEGMENT_LEN_MIN, disk.create("spare").unwrap());
+        let mut spare =
+            Spare::unfinished(SegmentName(2), SEGMENT_LEN_MIN, disk.create("spare").unwrap());
         spare.prepare_slice(&mut disk, ClusterId(1), 0).unwrap();
         disk.full_after(0);
-        assert!(!crate::snapshot::files::is_no_space(&spare.prepare_slice(&mut disk, ClusterId(1), 0).unwrap_err()));
+        assert!(!crate::snapshot::files::is_no_space(
+            &spare.prepare_slice(&mut disk, ClusterId(1), 0).unwrap_err()
+        ));
     }
 
     #[test]

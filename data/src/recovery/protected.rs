@@ -1,4 +1,5 @@
-//! Opens a protected log. `promised` names its last segment, and an offset there that its batches reach.
+//! Opens a protected log. `promised` names its last segment, and an offset there that its batches
+//! reach.
 //!
 //! | found | it is | then |
 //! |---|---|---|
@@ -7,14 +8,20 @@
 //! | other damage, but an intact snapshot and the intact batches make the whole log | harmless | it is skipped, and the running store repairs it |
 //! | any other damage | a loss | the files are set aside, and the log begins anew, with a floor |
 //!
-//! **The floor** is the last entry that `promised` or a later header names. If the end of the log is destroyed and the stop was not clean, the log may have
-//! had any entry of the node's term. One write of `promised` sets the floor and switches to the new log, so a crash leaves the old log or both.
+//! **The floor** is the last entry that `promised` or a later header names. If the end of the log
+//! is destroyed and the stop was not clean, the log may have had any entry of the node's term. One
+//! write of `promised` sets the floor and switches to the new log, so a crash leaves the old log or
+//! both.
 //!
-//! Nothing that was acknowledged is written again. Instead the last segment is synced first, and then read from the disk itself.
+//! Nothing that was acknowledged is written again. Instead the last segment is synced first, and
+//! then read from the disk itself.
 
 use raft::{CoverageMarks, EntryId, HardState, Index};
 
-use super::{LogStart, Recovered, Recovery, Replay, batch_bytes, corrupt, io_error, list_segments, open, remove_garbage, to_usize};
+use super::{
+    LogStart, Recovered, Recovery, Replay, batch_bytes, corrupt, io_error, list_segments, open,
+    remove_garbage, to_usize,
+};
 use crate::directory::identity::{Identity, is_protected};
 use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, create_anew, is_lost, salvage, write_zeros};
@@ -23,7 +30,9 @@ use crate::limits::{BLOCK_LEN, PROTECTED_SEGMENT_LEN_MIN, SEGMENT_LEN_MAX};
 use crate::log::batch::{BatchFields, BatchHeader, SegmentBatches, read_batches_from};
 use crate::log::free_segments::FreeSegments;
 use crate::log::salt::Salt;
-use crate::log::segment::{HeaderError, LOG_DIR, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName, next_segment_len};
+use crate::log::segment::{
+    HeaderError, LOG_DIR, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName, next_segment_len,
+};
 use crate::log::spare::Spare;
 use crate::snapshot::files::{
     DAMAGED, SnapshotFiles, Snapshots, open_error, {self},
@@ -36,7 +45,8 @@ pub(super) fn verify(disk: &mut dyn Disk, promised: &Promised) -> Result<Recover
     let Survey { log, found, holds_snapshot, loss, .. } = survey(disk, promised)?;
     let (recovered, _) = log.replay.into_recovered(found.newest);
     let meta = found.newest.unwrap_or_default().meta;
-    let recovered = if holds_snapshot { recovered } else { recovered.installed(meta.last, meta.time_ms) };
+    let recovered =
+        if holds_snapshot { recovered } else { recovered.installed(meta.last, meta.time_ms) };
     let last = recovered.entries.last().map_or(recovered.base, |entry| entry.id());
     let earlier = promised.floor.map(|floor| Loss {
         damage: format!("{LOG_DIR}: it was damaged, and is not refilled yet"),
@@ -49,7 +59,11 @@ pub(super) fn verify(disk: &mut dyn Disk, promised: &Promised) -> Result<Recover
 }
 
 /// Like [`super::recover`]. `None`: the directory is not protected.
-pub(crate) fn recover(disk: &mut dyn Disk, identity: &Identity, segment_len: u64) -> Result<Option<Recovery>, OpenError> {
+pub(crate) fn recover(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    segment_len: u64,
+) -> Result<Option<Recovery>, OpenError> {
     if !is_protected(disk)? {
         return Ok(None);
     }
@@ -57,13 +71,15 @@ pub(crate) fn recover(disk: &mut dyn Disk, identity: &Identity, segment_len: u64
     PROMISED.into_iter().try_for_each(|path| sync(disk, path))?;
     let mut promised = Promised::read(disk, identity)?.ok_or(OpenError::Promised)?;
     sync(disk, &promised.segment.name.path())?;
-    let Survey { mut log, found, bad_snapshots, mut holds_snapshot, loss } = survey(disk, &promised)?;
+    let Survey { mut log, found, bad_snapshots, mut holds_snapshot, loss } =
+        survey(disk, &promised)?;
     let base = found.newest.unwrap_or_default().meta.last;
     if let Some(loss) = loss.as_ref().filter(|_| promised.roster.is_sole_voter) {
         loss.check(base)?;
     }
 
-    // Nothing was changed so far. The following steps keep all promises, and can be repeated if a crash interrupts them.
+    // Nothing was changed so far. The following steps keep all promises, and can be repeated if a
+    // crash interrupts them.
     let (mut repairs, mut coverage) = (Repairs::default(), CoverageMarks::default());
     found.mark(&mut coverage);
     disk.make_dir(LOG_DIR).and_then(|()| disk.sync_dir("")).map_err(open_error(LOG_DIR))?;
@@ -76,7 +92,8 @@ pub(crate) fn recover(disk: &mut dyn Disk, identity: &Identity, segment_len: u64
     let newest = found.newest;
     let snapshots = Snapshots::open(disk, identity.cluster_id, found)?;
     remove_garbage(disk)?;
-    for name in list_segments(disk)?.into_iter().filter(|name| promised.segment.name.next() < *name) {
+    for name in list_segments(disk)?.into_iter().filter(|name| promised.segment.name.next() < *name)
+    {
         disk.remove(&name.path()).map_err(io_error(name))?;
     }
     if let Some(Loss { damage, floor, .. }) = loss {
@@ -100,10 +117,15 @@ pub(crate) fn recover(disk: &mut dyn Disk, identity: &Identity, segment_len: u64
     let current = Segment { name, size: if is_usable { size } else { used }, salt, file };
     if used < current.size {
         let mark = salt.end_mark(size - used);
-        current.file.write_tail(used, &[mark, &[0; BLOCK_LEN][mark.len()..]]).and_then(|()| current.file.sync()).map_err(io_error(name))?;
+        current
+            .file
+            .write_tail(used, &[mark, &[0; BLOCK_LEN][mark.len()..]])
+            .and_then(|()| current.file.sync())
+            .map_err(io_error(name))?;
     }
     let segment_len = segment_len.max(PROTECTED_SEGMENT_LEN_MIN);
-    let spare = open_spare(disk, &promised.segment, next_segment_len(segment_len, size)).map_err(io_error(name.next()))?;
+    let spare = open_spare(disk, &promised.segment, next_segment_len(segment_len, size))
+        .map_err(io_error(name.next()))?;
     disk.sync_dir(LOG_DIR).map_err(open_error(LOG_DIR))?;
     let free = FreeSegments::open(disk, segment_len).map_err(open_error(LOG_DIR))?;
     repairs.set_aside = list_set_aside(disk, promised.first)?;
@@ -127,29 +149,50 @@ pub(crate) fn recover(disk: &mut dyn Disk, identity: &Identity, segment_len: u64
 }
 
 /// Switches to an empty log after `base`.
-fn begin_anew(disk: &mut dyn Disk, identity: &Identity, promised: &mut Promised, base: EntryId, floor: EntryId) -> Result<(), OpenError> {
-    let term = if floor == EntryId::end_of(floor.term) { floor.term.next() } else { floor.term }.max(base.term);
+fn begin_anew(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    promised: &mut Promised,
+    base: EntryId,
+    floor: EntryId,
+) -> Result<(), OpenError> {
+    let term = if floor == EntryId::end_of(floor.term) { floor.term.next() } else { floor.term }
+        .max(base.term);
     if promised.hard_state.term < term {
         promised.hard_state = HardState { term, voted_for: None };
     }
     let name = promised.segment.name.next();
     let file = create_anew(disk, &name.path()).map_err(io_error(name))?;
-    let mut segment = Segment { name, size: PROTECTED_SEGMENT_LEN_MIN, salt: Salt::default(), file };
+    let mut segment =
+        Segment { name, size: PROTECTED_SEGMENT_LEN_MIN, salt: Salt::default(), file };
     write_zeros(&*segment.file, 0, segment.size)
-        .and_then(|()| segment.begin(identity.cluster_id, promised.secret(identity), &BatchFields::base(base, promised.hard_state)))
+        .and_then(|()| {
+            segment.begin(
+                identity.cluster_id,
+                promised.secret(identity),
+                &BatchFields::base(base, promised.hard_state),
+            )
+        })
         .and_then(|()| disk.sync_dir(LOG_DIR))
         .map_err(io_error(name))?;
-    (promised.first, promised.segment, promised.offset) = (name, segment.header(identity.cluster_id), BLOCK_LEN as u64);
+    (promised.first, promised.segment, promised.offset) =
+        (name, segment.header(identity.cluster_id), BLOCK_LEN as u64);
     (promised.last, promised.floor) = (base, Some(floor));
     promised.write(disk, identity).map_err(open_error(PROMISED[0]))
 }
 
-/// The segment after `last`. Its content does not matter, so it is prepared if it has a header and its length.
-fn open_spare(disk: &mut dyn Disk, last: &SegmentHeader, segment_len: u64) -> std::io::Result<Spare> {
+/// The segment after `last`. Its content does not matter, so it is prepared if it has a header and
+/// its length.
+fn open_spare(
+    disk: &mut dyn Disk,
+    last: &SegmentHeader,
+    segment_len: u64,
+) -> std::io::Result<Spare> {
     let (name, mut head) = (last.name.next(), Vec::new());
     salvage(disk, &name.path(), 0, SEGMENT_HEADER_LEN as u64, &mut head)?;
     if let Ok(file) = disk.open(&name.path())
-        && let Ok(SegmentHeader { size, salt, .. }) = SegmentHeader::decode_head(&head, file.size()?, last.cluster_id, name)
+        && let Ok(SegmentHeader { size, salt, .. }) =
+            SegmentHeader::decode_head(&head, file.size()?, last.cluster_id, name)
     {
         return Ok(Spare::found(Segment { name, size, salt, file }));
     }
@@ -157,8 +200,13 @@ fn open_spare(disk: &mut dyn Disk, last: &SegmentHeader, segment_len: u64) -> st
 }
 
 fn list_set_aside(disk: &mut dyn Disk, first: SegmentName) -> Result<Vec<String>, OpenError> {
-    let snapshots = disk.list(SNAPSHOT_DIR).map_err(open_error(SNAPSHOT_DIR))?.into_iter().filter(|name| name.contains(DAMAGED));
-    let segments = list_segments(disk)?.into_iter().filter(|name| *name < first).map(|name| name.path());
+    let snapshots = disk
+        .list(SNAPSHOT_DIR)
+        .map_err(open_error(SNAPSHOT_DIR))?
+        .into_iter()
+        .filter(|name| name.contains(DAMAGED));
+    let segments =
+        list_segments(disk)?.into_iter().filter(|name| *name < first).map(|name| name.path());
     Ok(segments.chain(snapshots.map(|name| format!("{SNAPSHOT_DIR}/{name}"))).collect())
 }
 
@@ -190,7 +238,11 @@ impl Loss {
     /// Fails unless what is left, up to `last`, is all that there was.
     fn check(&self, last: EntryId) -> Result<(), OpenError> {
         let missing = Missing { first: self.first, floor: self.floor };
-        if last.rank() < self.floor.rank() { Err(OpenError::Lost { damage: self.damage.clone(), missing }) } else { Ok(()) }
+        if last.rank() < self.floor.rank() {
+            Err(OpenError::Lost { damage: self.damage.clone(), missing })
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -200,16 +252,25 @@ fn survey(disk: &mut dyn Disk, promised: &Promised) -> Result<Survey, OpenError>
     let snapshot = found.newest.map(|newest| newest.meta.last);
     // Entries after a gap follow the snapshot only if the one before them was committed.
     let is_loose = log.broken_by.is_some()
-        && matches!(log.replay.begin, LogStart::Truncated(base, None) if log.replay.commit_index < base && snapshot.is_some_and(|last| last.index == base));
+        && matches!(
+            log.replay.begin,
+            LogStart::Truncated(base, None) if log.replay.commit_index < base
+                && snapshot.is_some_and(|last| last.index == base)
+        );
     let settled = log.replay.settle_base(snapshot, log.oldest);
-    let cause = || bad_snapshots.first().map(|(_, damage)| damage.to_string()).or(log.broken_by.clone());
+    let cause =
+        || bad_snapshots.first().map(|(_, damage)| damage.to_string()).or(log.broken_by.clone());
     let damage = log.damage_at_end(promised).or_else(|| match &settled {
         Ok(_) => cause().filter(|_| is_loose),
         Err(hole) => cause().or(Some(hole.to_string())),
     });
     let parts = log.parts.iter().copied().chain([log.part()]);
-    let first =
-        parts.fold(snapshot.unwrap_or_default().index, |have, (base, last)| if base <= have { have.max(last) } else { have }).next();
+    let first = parts
+        .fold(
+            snapshot.unwrap_or_default().index,
+            |have, (base, last)| if base <= have { have.max(last) } else { have },
+        )
+        .next();
     let loss = damage.map(|damage| Loss { damage, first, floor: log.floor(promised) });
     Ok(Survey { holds_snapshot: loss.is_none() && settled?, log, found, bad_snapshots, loss })
 }
@@ -274,38 +335,61 @@ impl LogReader {
         Ok(log)
     }
 
-    fn segment(&mut self, name: SegmentName, bytes: &mut Vec<u8>, promised: &Promised) -> Result<(), OpenError> {
+    fn segment(
+        &mut self,
+        name: SegmentName,
+        bytes: &mut Vec<u8>,
+        promised: &Promised,
+    ) -> Result<(), OpenError> {
         (self.file_len, self.end, self.headers_end) = (bytes.len() as u64, 0, 0);
         let is_last = name == promised.segment.name;
-        let header = match SegmentHeader::decode_head(bytes, u64::MAX, promised.segment.cluster_id, name) {
-            Err(HeaderError::Version(version)) => return Err(OpenError::Version { segment: name, version }),
-            found if is_last => {
-                if found != Ok(promised.segment) {
-                    self.damaged(name, 0, if self.is_last_missing { Damage::Missing } else { Damage::SegmentHeader });
+        let header =
+            match SegmentHeader::decode_head(bytes, u64::MAX, promised.segment.cluster_id, name) {
+                Err(HeaderError::Version(version)) => {
+                    return Err(OpenError::Version { segment: name, version });
                 }
-                promised.segment
-            }
-            Err(HeaderError::Damaged(damage)) => {
-                self.damaged(name, 0, damage);
-                return Ok(());
-            }
-            Ok(header) => header,
-        };
+                found if is_last => {
+                    if found != Ok(promised.segment) {
+                        self.damaged(
+                            name,
+                            0,
+                            if self.is_last_missing {
+                                Damage::Missing
+                            } else {
+                                Damage::SegmentHeader
+                            },
+                        );
+                    }
+                    promised.segment
+                }
+                Err(HeaderError::Damaged(damage)) => {
+                    self.damaged(name, 0, damage);
+                    return Ok(());
+                }
+                Ok(header) => header,
+            };
         if self.file_len < header.size {
-            self.skipped.push((name, corrupt(name, self.file_len, Damage::Length { expected: header.size }).to_string()));
+            self.skipped.push((
+                name,
+                corrupt(name, self.file_len, Damage::Length { expected: header.size }).to_string(),
+            ));
         }
         bytes.resize(to_usize(header.size), 0);
         bytes[..SEGMENT_HEADER_LEN].copy_from_slice(&header.encode());
 
         let mut next = Some(SEGMENT_HEADER_LEN as u64);
         while let Some(from) = next {
-            let SegmentBatches { batches, end, bad } = read_batches_from(bytes, to_usize(from), header.cluster_id, name);
+            let SegmentBatches { batches, end, bad } =
+                read_batches_from(bytes, to_usize(from), header.cluster_id, name);
             for (offset, batch) in &batches {
                 self.batch(name, *offset, batch, batch_bytes(bytes, *offset, batch));
             }
-            for (offset, batch) in batches.into_iter().chain(bad.and_then(|bad| Some((end, bad.header?)))) {
+            for (offset, batch) in
+                batches.into_iter().chain(bad.and_then(|bad| Some((end, bad.header?))))
+            {
                 self.headers_end = offset + batch.batch_len();
-                if is_last && promised.offset <= offset && self.reached.rank() < batch.last().rank() {
+                if is_last && promised.offset <= offset && self.reached.rank() < batch.last().rank()
+                {
                     self.reached = batch.last();
                 }
             }
@@ -329,9 +413,12 @@ impl LogReader {
     }
 
     fn batch(&mut self, segment: SegmentName, offset: u64, header: &BatchHeader, bytes: &[u8]) {
-        // A gap without entries is harmless. An empty batch names the last entry, and a node replaces no entries of its present term.
-        let last_term = if header.entry_count == 0 { header.last_entry_term } else { header.hard_state.term };
-        let continues = (header.first_index.prev(), last_term) == (self.replay.log_end().last_index, self.replay.last_entry_term());
+        // A gap without entries is harmless. An empty batch names the last entry, and a node
+        // replaces no entries of its present term.
+        let last_term =
+            if header.entry_count == 0 { header.last_entry_term } else { header.hard_state.term };
+        let continues = (header.first_index.prev(), last_term)
+            == (self.replay.log_end().last_index, self.replay.last_entry_term());
         let mut is_broken = self.gap.is_some() && !continues;
         if !is_broken && let Err(nonsense) = self.replay.batch(segment, offset, header, bytes) {
             self.damaged(segment, offset, Damage::Inconsistency(nonsense));
@@ -339,7 +426,8 @@ impl LogReader {
         }
         if is_broken {
             self.parts.push(self.part());
-            (self.replay, self.broken_by, self.is_gap_synced) = (Replay::new(false), self.gap.clone(), true);
+            (self.replay, self.broken_by, self.is_gap_synced) =
+                (Replay::new(false), self.gap.clone(), true);
             if self.replay.batch(segment, offset, header, bytes).is_err() {
                 self.replay = Replay::new(false);
                 return;
@@ -351,15 +439,21 @@ impl LogReader {
 
     /// What has happened to the end of the log, if that is more than a torn write.
     fn damage_at_end(&self, promised: &Promised) -> Option<String> {
-        // A batch that fills its segment needs no end mark, so none is missing if the cut is within that batch.
-        let lacks_end = !self.has_end_mark || self.gap.is_some() && self.file_len < self.headers_end;
+        // A batch that fills its segment needs no end mark, so none is missing if the cut is within
+        // that batch.
+        let lacks_end =
+            !self.has_end_mark || self.gap.is_some() && self.file_len < self.headers_end;
         let is_cut_off = self.file_len < promised.segment.size && lacks_end && !promised.is_closed;
-        let ends_early = || corrupt(promised.segment.name, self.end, Damage::Gap(BatchDamage::Garbage)).to_string();
-        (self.end < promised.offset || self.is_gap_synced || is_cut_off).then(|| self.gap.clone().unwrap_or_else(ends_early))
+        let ends_early = || {
+            corrupt(promised.segment.name, self.end, Damage::Gap(BatchDamage::Garbage)).to_string()
+        };
+        (self.end < promised.offset || self.is_gap_synced || is_cut_off)
+            .then(|| self.gap.clone().unwrap_or_else(ends_early))
     }
 
     fn floor(&self, promised: &Promised) -> EntryId {
-        let knows_end = promised.is_closed || promised.offset <= self.headers_end && self.has_end_mark;
+        let knows_end =
+            promised.is_closed || promised.offset <= self.headers_end && self.has_end_mark;
         let last = if knows_end { self.reached } else { EntryId::end_of(promised.hard_state.term) };
         promised.floor.filter(|earlier| last.rank() < earlier.rank()).unwrap_or(last)
     }

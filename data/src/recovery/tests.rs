@@ -14,21 +14,35 @@ const START: u64 = SEGMENT_HEADER_LEN as u64;
 
 fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
     let payload_len = u32::try_from(payload.len()).expect("short");
-    [&EntryHeader { term: Term(term), time_ms: 0, payload_len, kind: EntryKind::Command }.encode()[..], payload].concat()
+    [
+        &EntryHeader { term: Term(term), time_ms: 0, payload_len, kind: EntryKind::Command }
+            .encode()[..],
+        payload,
+    ]
+    .concat()
 }
 
 type Batch = (BatchFields, Vec<Vec<u8>>);
 
 /// A segment with these batches.
 fn segment(name: SegmentName, batches: &[Batch]) -> Vec<u8> {
-    let mut segment = SegmentHeader { cluster_id: CLUSTER, name, size: 1 << 16, salt: Salt::default() }.encode().to_vec();
+    let mut segment =
+        SegmentHeader { cluster_id: CLUSTER, name, size: 1 << 16, salt: Salt::default() }
+            .encode()
+            .to_vec();
     for (fields, entries) in batches {
         let mut batch = Vec::new();
-        let seed = Seed { cluster_id: CLUSTER, segment: name, offset: segment.len() as u64, salt: Salt::default() };
+        let seed = Seed {
+            cluster_id: CLUSTER,
+            segment: name,
+            offset: segment.len() as u64,
+            salt: Salt::default(),
+        };
         batch::encode(&mut batch, &seed, fields, entries.iter().map(Vec::as_slice));
         segment.extend_from_slice(&batch);
     }
-    segment.extend_from_slice(&vec![0; (1 << 16) - segment.len()]); // unoptimised, `resize` writes byte by byte
+    // unoptimised, `resize` writes byte by byte
+    segment.extend_from_slice(&vec![0; (1 << 16) - segment.len()]);
     segment
 }
 
@@ -51,16 +65,26 @@ fn disk_with(first: u64, segments: &[Vec<Batch>], snapshot: Option<EntryId>) -> 
 
 /// Opens a log with these batches in its first segment.
 fn open_log(batches: &[Batch]) -> Result<Recovered, OpenError> {
-    survey_and_recover(&mut disk_with(1, &[batches.to_vec()], None)).map(|recovery| recovery.recovered)
+    survey_and_recover(&mut disk_with(1, &[batches.to_vec()], None))
+        .map(|recovery| recovery.recovered)
 }
 
 /// Opens a log whose first two segments were deleted, with a snapshot.
 fn open_rest(segments: &[Vec<Batch>], snapshot: Option<EntryId>) -> Result<Recovered, OpenError> {
-    let identity = Identity { cluster_id: CLUSTER, node: NodeId(1), name: "n1".into(), disk_id: raft::DiskId(1), members: Vec::new() };
+    let identity = Identity {
+        cluster_id: CLUSTER,
+        node: NodeId(1),
+        name: "n1".into(),
+        disk_id: raft::DiskId(1),
+        members: Vec::new(),
+    };
     let mut disk = disk_with(3, segments, snapshot);
     let verified = verify(&mut disk, &identity);
     let opened = Store::open(disk, &identity, Options::default()).map(|(store, recovered)| {
-        assert_eq!((store.first_index(), store.last_index()), (recovered.base.index.next(), last_of(&recovered)));
+        assert_eq!(
+            (store.first_index(), store.last_index()),
+            (recovered.base.index.next(), last_of(&recovered))
+        );
         recovered
     });
     match (verified, &opened) {
@@ -81,7 +105,10 @@ fn id(index: u64, term: u64) -> EntryId {
 
 /// A batch with entries of these terms, from `first_index` on, written in term 9.
 fn of_terms(first_index: u64, terms: &[u64]) -> Batch {
-    (fields(first_index, *terms.last().expect("there is one"), 9), terms.iter().map(|term| entry(*term, b"x")).collect())
+    (
+        fields(first_index, *terms.last().expect("there is one"), 9),
+        terms.iter().map(|term| entry(*term, b"x")).collect(),
+    )
 }
 
 /// A batch without entries, after an entry of this term.
@@ -118,7 +145,11 @@ fn inconsistent_batches_with_valid_checksums_are_refused() {
     let first = (fields(1, 2, 5), vec![entry(1, b"a"), entry(2, b"b")]);
     assert_eq!(open_log(std::slice::from_ref(&first)).expect("it makes sense").entries.len(), 2);
     let nonsense = |second: (BatchFields, Vec<Vec<u8>>)| match open_log(&[first.clone(), second]) {
-        Err(OpenError::Corrupt { segment: SegmentName::FIRST, offset, damage: Damage::Inconsistency(nonsense) }) => {
+        Err(OpenError::Corrupt {
+            segment: SegmentName::FIRST,
+            offset,
+            damage: Damage::Inconsistency(nonsense),
+        }) => {
             assert_eq!(offset, START + 64 + 56);
             nonsense
         }
@@ -129,22 +160,50 @@ fn inconsistent_batches_with_valid_checksums_are_refused() {
     assert_eq!(nonsense((fields(3, 4, 4), vec![entry(4, b"")])), Inconsistency::TermFell);
     assert_eq!(nonsense((fields(3, 6, 5), vec![entry(6, b"")])), Inconsistency::EntryTermAhead);
     assert_eq!(nonsense((fields(3, 1, 5), vec![entry(1, b"")])), Inconsistency::EntryTermFell);
-    assert_eq!(nonsense((fields(3, 3, 5), vec![entry(4, b""), entry(3, b"")])), Inconsistency::EntryTermFell);
-    assert_eq!(nonsense((fields(3, 3, 5), vec![entry(4, b"")])), Inconsistency::Entries, "another last term than it says");
-    assert_eq!(nonsense((fields(3, 3, 5), vec![])), Inconsistency::Entries, "a seal that tells another last term");
-    assert_eq!(nonsense((fields(3, 3, 5), vec![vec![7; 40]])), Inconsistency::Entries, "bytes that are no entry");
+    assert_eq!(
+        nonsense((fields(3, 3, 5), vec![entry(4, b""), entry(3, b"")])),
+        Inconsistency::EntryTermFell
+    );
+    assert_eq!(
+        nonsense((fields(3, 3, 5), vec![entry(4, b"")])),
+        Inconsistency::Entries,
+        "another last term than it says"
+    );
+    assert_eq!(
+        nonsense((fields(3, 3, 5), vec![])),
+        Inconsistency::Entries,
+        "a seal that tells another last term"
+    );
+    assert_eq!(
+        nonsense((fields(3, 3, 5), vec![vec![7; 40]])),
+        Inconsistency::Entries,
+        "bytes that are no entry"
+    );
 }
 
 #[test]
 fn a_log_must_start_with_its_first_entry() {
     let gap = open_log(&[(fields(2, 1, 1), vec![entry(1, b"")])]);
-    assert!(matches!(gap, Err(OpenError::Corrupt { offset: START, damage: Damage::Inconsistency(Inconsistency::Gap), .. })), "{gap:?}");
+    assert!(
+        matches!(
+            gap,
+            Err(OpenError::Corrupt {
+                offset: START,
+                damage: Damage::Inconsistency(Inconsistency::Gap),
+                ..
+            })
+        ),
+        "{gap:?}"
+    );
 }
 
 #[test]
 fn a_commit_hint_beyond_the_log_is_ignored() {
     let hint = BatchFields { commit_index: Index(1 << 50), ..fields(1, 1, 1) };
-    assert_eq!(open_log(&[(hint, vec![entry(1, b"")])]).expect("a hint is only a hint").commit_index, Index(1));
+    assert_eq!(
+        open_log(&[(hint, vec![entry(1, b"")])]).expect("a hint is only a hint").commit_index,
+        Index(1)
+    );
 }
 
 #[test]
@@ -184,16 +243,31 @@ fn any_fields_with_valid_checksums_are_opened_or_refused_without_a_panic() {
 #[test]
 fn a_base_batch_restarts_the_log_and_nothing_may_go_below_it() {
     let old = of_terms(1, &[1, 2, 3]);
-    let opened = survey_and_recover(&mut disk_with(1, &[vec![old.clone(), base(id(7, 5)), of_terms(8, &[5, 6])]], Some(id(7, 5))));
+    let opened = survey_and_recover(&mut disk_with(
+        1,
+        &[vec![old.clone(), base(id(7, 5)), of_terms(8, &[5, 6])]],
+        Some(id(7, 5)),
+    ));
     assert_eq!(shape(&opened.expect("it makes sense").recovered), (id(7, 5), vec![5, 6]));
     let nonsense = |batches: &[Batch]| match open_log(batches) {
         Err(OpenError::Corrupt { damage: Damage::Inconsistency(nonsense), .. }) => nonsense,
         other => panic!("{other:?}"),
     };
-    assert_eq!(nonsense(&[old.clone(), base(id(7, 5)), of_terms(7, &[5])]), Inconsistency::Gap, "at the base");
+    assert_eq!(
+        nonsense(&[old.clone(), base(id(7, 5)), of_terms(7, &[5])]),
+        Inconsistency::Gap,
+        "at the base"
+    );
     assert_eq!(nonsense(&[old.clone(), base(id(7, 5)), of_terms(9, &[5])]), Inconsistency::Gap);
-    assert_eq!(nonsense(&[old.clone(), base(id(7, 5)), of_terms(8, &[4])]), Inconsistency::EntryTermFell);
-    assert_eq!(nonsense(&[old.clone(), base(id(7, 5)), base(id(6, 5))]), Inconsistency::Gap, "the base does not go down");
+    assert_eq!(
+        nonsense(&[old.clone(), base(id(7, 5)), of_terms(8, &[4])]),
+        Inconsistency::EntryTermFell
+    );
+    assert_eq!(
+        nonsense(&[old.clone(), base(id(7, 5)), base(id(6, 5))]),
+        Inconsistency::Gap,
+        "the base does not go down"
+    );
     assert_eq!(nonsense(&[old.clone(), base(id(7, 10))]), Inconsistency::EntryTermAhead);
     let mut at_zero = base(id(7, 5));
     at_zero.0.first_index = Index(0);
@@ -204,7 +278,10 @@ fn a_base_batch_restarts_the_log_and_nothing_may_go_below_it() {
 fn a_base_batch_without_its_snapshot_is_a_hole() {
     let opened = open_log(&[of_terms(1, &[1, 2, 3]), base(id(7, 5)), of_terms(8, &[5])]);
     let hole = Damage::Hole { first: Index(8), snapshot: None };
-    assert!(matches!(opened, Err(OpenError::Corrupt { damage, .. }) if damage == hole), "{opened:?}");
+    assert!(
+        matches!(opened, Err(OpenError::Corrupt { damage, .. }) if damage == hole),
+        "{opened:?}"
+    );
 }
 
 #[test]
@@ -214,29 +291,44 @@ fn a_log_that_continues_right_after_the_snapshot_has_its_last_entry_as_base() {
     // A batch without entries tells it, with no entry after it.
     let opened = open_rest(&[vec![seal(11, 3)]], Some(id(10, 3))).expect("it fits");
     assert_eq!((shape(&opened), opened.last_time_ms), ((id(10, 3), vec![]), 77));
-    let opened = open_rest(&[vec![base(id(10, 3))], vec![of_terms(11, &[7])]], Some(id(10, 3))).expect("it fits");
+    let opened = open_rest(&[vec![base(id(10, 3))], vec![of_terms(11, &[7])]], Some(id(10, 3)))
+        .expect("it fits");
     assert_eq!(shape(&opened), (id(10, 3), vec![7]));
 }
 
 #[test]
 fn the_first_entry_of_a_kept_tail_becomes_the_base() {
-    let opened = open_rest(&[vec![of_terms(7, &[2, 3, 3, 3, 4])]], Some(id(10, 3))).expect("it fits");
+    let opened =
+        open_rest(&[vec![of_terms(7, &[2, 3, 3, 3, 4])]], Some(id(10, 3))).expect("it fits");
     assert_eq!(shape(&opened), (id(7, 2), vec![3, 3, 3, 4]));
     // The first entry is the snapshot's last, or the log ends there.
-    assert_eq!(shape(&open_rest(&[vec![of_terms(10, &[3, 4])]], Some(id(10, 3))).expect("it fits")), (id(10, 3), vec![4]));
-    assert_eq!(shape(&open_rest(&[vec![of_terms(9, &[3, 3])]], Some(id(10, 3))).expect("it fits")), (id(9, 3), vec![3]));
+    assert_eq!(
+        shape(&open_rest(&[vec![of_terms(10, &[3, 4])]], Some(id(10, 3))).expect("it fits")),
+        (id(10, 3), vec![4])
+    );
+    assert_eq!(
+        shape(&open_rest(&[vec![of_terms(9, &[3, 3])]], Some(id(10, 3))).expect("it fits")),
+        (id(9, 3), vec![3])
+    );
     // A batch without entries tells the term before it, so all entries are kept.
     assert_eq!(
-        shape(&open_rest(&[vec![seal(8, 2), of_terms(8, &[3, 3, 3])]], Some(id(10, 3))).expect("it fits")),
+        shape(
+            &open_rest(&[vec![seal(8, 2), of_terms(8, &[3, 3, 3])]], Some(id(10, 3)))
+                .expect("it fits")
+        ),
         (id(7, 2), vec![3, 3, 3])
     );
 }
 
 #[test]
 fn entries_replaced_from_below_the_start_of_the_log_are_dropped() {
-    // Entries 20 and 21 are the first that remain. They were replaced from 9 on, and the ones before them were deleted.
+    // Entries 20 and 21 are the first that remain. They were replaced from 9 on, and the ones
+    // before them were deleted.
     let rest = [vec![of_terms(20, &[5, 5])], vec![of_terms(9, &[6, 6, 7])]];
-    assert_eq!(shape(&open_rest(&rest, Some(id(8, 3))).expect("it fits")), (id(8, 3), vec![6, 6, 7]));
+    assert_eq!(
+        shape(&open_rest(&rest, Some(id(8, 3))).expect("it fits")),
+        (id(8, 3), vec![6, 6, 7])
+    );
     assert_eq!(shape(&open_rest(&rest, Some(id(10, 6))).expect("it fits")), (id(9, 6), vec![6, 7]));
     // There may be a seal before them.
     let sealed = [vec![seal(20, 4), of_terms(20, &[5])], vec![of_terms(9, &[6])]];
@@ -245,14 +337,21 @@ fn entries_replaced_from_below_the_start_of_the_log_are_dropped() {
 
 #[test]
 fn a_log_that_starts_above_the_end_of_the_snapshot_has_a_hole() {
-    for (rest, first) in [(vec![of_terms(12, &[4])], 12), (vec![seal(12, 4)], 12), (vec![base(id(11, 4))], 12)] {
+    for (rest, first) in
+        [(vec![of_terms(12, &[4])], 12), (vec![seal(12, 4)], 12), (vec![base(id(11, 4))], 12)]
+    {
         let opened = open_rest(&[rest], Some(id(10, 3)));
         let hole = Damage::Hole { first: Index(first), snapshot: Some(id(10, 3)) };
         match opened {
-            Err(error @ OpenError::Corrupt { segment: SegmentName(3), damage, .. }) if damage == hole => assert_eq!(
-                error.to_string(),
-                "log/0000000000000003.seg: the log begins at i12, and the newest snapshot ends with i10/t3; what was before is missing"
-            ),
+            Err(error @ OpenError::Corrupt { segment: SegmentName(3), damage, .. })
+                if damage == hole =>
+            {
+                assert_eq!(
+                    error.to_string(),
+                    "log/0000000000000003.seg: the log begins at i12, and the newest snapshot \
+                     ends with i10/t3; what was before is missing"
+                )
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -261,17 +360,45 @@ fn a_log_that_starts_above_the_end_of_the_snapshot_has_a_hole() {
 
 #[test]
 fn a_snapshot_that_does_not_end_in_the_log_replaces_the_log() {
-    let hard_state = |term, voted_for: Option<u64>| HardState { term: Term(term), voted_for: voted_for.map(NodeId) };
+    let hard_state = |term, voted_for: Option<u64>| HardState {
+        term: Term(term),
+        voted_for: voted_for.map(NodeId),
+    };
     let with_vote = |mut batch: Batch, term| {
         batch.0.hard_state = hard_state(term, Some(2));
         batch
     };
     let cases = [
-        ("the log ends before it", with_vote(of_terms(7, &[2, 3]), 9), id(10, 3), hard_state(9, Some(2))),
-        ("another entry stands there", with_vote(of_terms(7, &[2, 2, 2, 2, 2]), 9), id(10, 3), hard_state(9, Some(2))),
-        ("it is of a later term, so the vote is over", with_vote(of_terms(7, &[2, 3]), 4), id(10, 5), hard_state(5, None)),
-        ("it is of this term", with_vote(of_terms(7, &[2, 3]), 5), id(10, 5), hard_state(5, Some(2))),
-        ("the entry before the log is another", with_vote(seal(11, 2), 9), id(10, 3), hard_state(9, Some(2))),
+        (
+            "the log ends before it",
+            with_vote(of_terms(7, &[2, 3]), 9),
+            id(10, 3),
+            hard_state(9, Some(2)),
+        ),
+        (
+            "another entry stands there",
+            with_vote(of_terms(7, &[2, 2, 2, 2, 2]), 9),
+            id(10, 3),
+            hard_state(9, Some(2)),
+        ),
+        (
+            "it is of a later term, so the vote is over",
+            with_vote(of_terms(7, &[2, 3]), 4),
+            id(10, 5),
+            hard_state(5, None),
+        ),
+        (
+            "it is of this term",
+            with_vote(of_terms(7, &[2, 3]), 5),
+            id(10, 5),
+            hard_state(5, Some(2)),
+        ),
+        (
+            "the entry before the log is another",
+            with_vote(seal(11, 2), 9),
+            id(10, 3),
+            hard_state(9, Some(2)),
+        ),
     ];
     for (what, batch, last, expected) in cases {
         let opened = open_rest(&[vec![batch]], Some(last)).expect(what);
@@ -284,5 +411,11 @@ fn a_snapshot_that_does_not_end_in_the_log_replaces_the_log() {
 fn a_log_whose_last_used_segment_is_missing_is_refused() {
     let disk = disk_with(3, &[], Some(id(10, 3)));
     let opened = survey_and_recover(&mut disk.clone()).map(|recovery| recovery.recovered);
-    assert!(matches!(opened, Err(OpenError::Corrupt { segment: SegmentName(2), damage: Damage::Missing, .. })), "{opened:?}");
+    assert!(
+        matches!(
+            opened,
+            Err(OpenError::Corrupt { segment: SegmentName(2), damage: Damage::Missing, .. })
+        ),
+        "{opened:?}"
+    );
 }

@@ -1,11 +1,14 @@
-//! The snapshot files of a node: one being taken, one being received, the newest complete one, and older ones to be deleted.
+//! The snapshot files of a node: one being taken, one being received, the newest complete one, and
+//! older ones to be deleted.
 //!
-//! A snapshot is written in slices, under a name that ends in `.tmp`. A slice seldom waits for the disk: the system only starts to write it, so that
-//! little is left to sync at the end. Then the file is synced and renamed, and the directory is synced. A full disk is no failure here, since the log
-//! is not affected: the unfinished file is deleted, and the caller may try again.
+//! A snapshot is written in slices, under a name that ends in `.tmp`. A slice seldom waits for the
+//! disk: the system only starts to write it, so that little is left to sync at the end. Then the
+//! file is synced and renamed, and the directory is synced. A full disk is no failure here, since
+//! the log is not affected: the unfinished file is deleted, and the caller may try again.
 //!
-//! A virtual disk may keep a whole snapshot in its cache until some file is synced. Usually the syncs of the log empty that cache. While the log is idle, the
-//! snapshot itself is synced every few MiB. Otherwise its last sync could take longer than an election timeout.
+//! A virtual disk may keep a whole snapshot in its cache until some file is synced. Usually the
+//! syncs of the log empty that cache. While the log is idle, the snapshot itself is synced every
+//! few MiB. Otherwise its last sync could take longer than an election timeout.
 
 use std::io;
 
@@ -17,8 +20,8 @@ use crate::disk::{Disk, File, create_anew, is_lost};
 use crate::error::{OpenError, StoreError};
 use crate::limits::{SNAPSHOT_READ_LEN, SNAPSHOT_SYNC_LEN};
 use crate::snapshot::{
-    SNAPSHOT_DIR, SNAPSHOT_HEADER_LEN, SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta,
-    decode_header, parse_snapshot_name, snapshot_path,
+    SNAPSHOT_DIR, SNAPSHOT_HEADER_LEN, SnapshotDamage, SnapshotDecoder, SnapshotEncoder,
+    SnapshotFault, SnapshotInfo, SnapshotMeta, decode_header, parse_snapshot_name, snapshot_path,
 };
 
 /// Suffix of a damaged snapshot that is set aside.
@@ -74,34 +77,45 @@ impl SnapshotFiles {
     /// Marks for coverage what opening will delete.
     pub(crate) fn mark(&self, coverage: &mut CoverageMarks) {
         for leftover in &self.leftovers {
-            coverage.mark(match parse_snapshot_name(leftover.rsplit('/').next().unwrap_or_default()) {
-                None => "an unfinished snapshot is removed at start",
-                Some(_) => "a replaced snapshot is removed at start",
-            });
+            coverage.mark(
+                match parse_snapshot_name(leftover.rsplit('/').next().unwrap_or_default()) {
+                    None => "an unfinished snapshot is removed at start",
+                    Some(_) => "a replaced snapshot is removed at start",
+                },
+            );
         }
     }
 
-    /// Whether opening will delete a file that may be the last good copy. No start reads a `.tmp` file, so those do not count.
+    /// Whether opening will delete a file that may be the last good copy. No start reads a `.tmp`
+    /// file, so those do not count.
     pub(crate) fn has_usable_leftover(&self) -> bool {
         self.leftovers.iter().any(|leftover| !leftover.ends_with(TEMPORARY))
     }
 }
 
 /// Lists the directory, and reads the header of the newest snapshot.
-pub(crate) fn survey(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<SnapshotFiles, OpenError> {
+pub(crate) fn survey(
+    disk: &mut dyn Disk,
+    cluster_id: ClusterId,
+) -> Result<SnapshotFiles, OpenError> {
     let names = list(disk)?;
     choose(disk, cluster_id, names)
 }
 
-/// Like `survey`, but reads whole snapshots, and passes over the damaged ones. Returns those, too, newest first.
-pub(crate) fn survey_intact(disk: &mut dyn Disk, cluster_id: ClusterId) -> Result<(SnapshotFiles, Vec<(EntryId, OpenError)>), OpenError> {
+/// Like `survey`, but reads whole snapshots, and passes over the damaged ones. Returns those, too,
+/// newest first.
+pub(crate) fn survey_intact(
+    disk: &mut dyn Disk,
+    cluster_id: ClusterId,
+) -> Result<(SnapshotFiles, Vec<(EntryId, OpenError)>), OpenError> {
     let (mut names, mut damaged) = (list(disk)?, Vec::new());
     while let Some(names) = &mut names
         && let Some(last) = names.iter().filter_map(|name| parse_snapshot_name(name)).max()
         && let Err(error) = load(disk, cluster_id, last, |_, _| {})
     {
         match &error {
-            OpenError::Snapshot { damage, .. } if !matches!(damage.what, SnapshotFault::Version(_)) => {}
+            OpenError::Snapshot { damage, .. }
+                if !matches!(damage.what, SnapshotFault::Version(_)) => {}
             OpenError::Io { source, .. } if is_lost(source) => {}
             _ => return Err(error),
         }
@@ -119,21 +133,37 @@ fn list(disk: &mut dyn Disk) -> Result<Option<Vec<String>>, OpenError> {
     }
 }
 
-fn choose(disk: &mut dyn Disk, cluster_id: ClusterId, names: Option<Vec<String>>) -> Result<SnapshotFiles, OpenError> {
-    let Some(names) = names else { return Ok(SnapshotFiles { newest: None, leftovers: Vec::new(), has_dir: false }) };
+fn choose(
+    disk: &mut dyn Disk,
+    cluster_id: ClusterId,
+    names: Option<Vec<String>>,
+) -> Result<SnapshotFiles, OpenError> {
+    let Some(names) = names else {
+        return Ok(SnapshotFiles { newest: None, leftovers: Vec::new(), has_dir: false });
+    };
     let newest = names.iter().filter_map(|name| parse_snapshot_name(name)).max();
     let is_leftover = |name: &str| match name.strip_suffix(TEMPORARY).or(name.strip_suffix(NEW)) {
-        Some(whole) => parse_snapshot_name(whole).is_some() || INCOMING.ends_with(&format!("/{name}")),
+        Some(whole) => {
+            parse_snapshot_name(whole).is_some() || INCOMING.ends_with(&format!("/{name}"))
+        }
         None => parse_snapshot_name(name).is_some_and(|last| Some(last) != newest),
     };
-    let mut leftovers: Vec<String> = names.iter().filter(|name| is_leftover(name)).map(|name| format!("{SNAPSHOT_DIR}/{name}")).collect();
+    let mut leftovers: Vec<String> = names
+        .iter()
+        .filter(|name| is_leftover(name))
+        .map(|name| format!("{SNAPSHOT_DIR}/{name}"))
+        .collect();
     leftovers.sort_unstable();
     let newest = newest.map(|last| read_info(disk, cluster_id, last)).transpose()?;
     Ok(SnapshotFiles { newest, leftovers, has_dir: true })
 }
 
 /// Reads the header of a complete snapshot.
-fn read_info(disk: &mut dyn Disk, cluster_id: ClusterId, last: EntryId) -> Result<SnapshotInfo, OpenError> {
+fn read_info(
+    disk: &mut dyn Disk,
+    cluster_id: ClusterId,
+    last: EntryId,
+) -> Result<SnapshotInfo, OpenError> {
     let path = snapshot_path(last);
     let file = disk.open(&path).map_err(open_error(&path))?;
     let mut header = [0; SNAPSHOT_HEADER_LEN];
@@ -143,23 +173,36 @@ fn read_info(disk: &mut dyn Disk, cluster_id: ClusterId, last: EntryId) -> Resul
     } else {
         decode_header(&header, cluster_id)
     };
-    let meta = meta.and_then(|meta| named(meta, last)).map_err(|damage| OpenError::Snapshot { file: path.clone(), damage })?;
+    let meta = meta
+        .and_then(|meta| named(meta, last))
+        .map_err(|damage| OpenError::Snapshot { file: path.clone(), damage })?;
     let len = file.size().map_err(open_error(&path))?;
     Ok(SnapshotInfo { meta, len })
 }
 
 /// Checks the header against the file name.
 fn named(meta: SnapshotMeta, last: EntryId) -> Result<SnapshotMeta, SnapshotDamage> {
-    if meta.last == last { Ok(meta) } else { Err(SnapshotDamage { offset: 0, what: SnapshotFault::OtherEntry(meta.last) }) }
+    if meta.last == last {
+        Ok(meta)
+    } else {
+        Err(SnapshotDamage { offset: 0, what: SnapshotFault::OtherEntry(meta.last) })
+    }
 }
 
 impl Snapshots {
     /// Deletes the leftovers.
-    pub(crate) fn open(disk: &mut dyn Disk, cluster_id: ClusterId, found: SnapshotFiles) -> Result<Snapshots, OpenError> {
+    pub(crate) fn open(
+        disk: &mut dyn Disk,
+        cluster_id: ClusterId,
+        found: SnapshotFiles,
+    ) -> Result<Snapshots, OpenError> {
         if !found.has_dir {
-            disk.make_dir(SNAPSHOT_DIR).and_then(|()| disk.sync_dir("")).map_err(open_error(SNAPSHOT_DIR))?;
+            disk.make_dir(SNAPSHOT_DIR)
+                .and_then(|()| disk.sync_dir(""))
+                .map_err(open_error(SNAPSHOT_DIR))?;
         }
-        // First make the name of the newest snapshot durable: it may be only in the page cache, and until then the older one is needed.
+        // First make the name of the newest snapshot durable: it may be only in the page cache, and
+        // until then the older one is needed.
         disk.sync_dir(SNAPSHOT_DIR).map_err(open_error(SNAPSHOT_DIR))?;
         for leftover in &found.leftovers {
             disk.remove(leftover).map_err(open_error(leftover))?;
@@ -191,14 +234,26 @@ impl Snapshots {
 
     // Taking a snapshot.
 
-    pub(crate) fn begin(&mut self, disk: &mut dyn Disk, meta: SnapshotMeta) -> Result<(), StoreError> {
+    pub(crate) fn begin(
+        &mut self,
+        disk: &mut dyn Disk,
+        meta: SnapshotMeta,
+    ) -> Result<(), StoreError> {
         assert!(self.taking.is_none(), "a snapshot of {} while another is taken", meta.last);
-        assert!(self.newest.is_none_or(|newest| newest.meta.last <= meta.last), "a snapshot of {} behind a newer one", meta.last);
+        assert!(
+            self.newest.is_none_or(|newest| newest.meta.last <= meta.last),
+            "a snapshot of {} behind a newer one",
+            meta.last
+        );
         self.no_space = false;
         let path = taking_path(meta.last);
         let created = create_anew(disk, &path);
         if let Some(file) = self.settle(disk, &path, "create", created)? {
-            self.taking = Some(SnapshotWriter { encoder: SnapshotEncoder::new(self.cluster_id, meta), file, len: 0 });
+            self.taking = Some(SnapshotWriter {
+                encoder: SnapshotEncoder::new(self.cluster_id, meta),
+                file,
+                len: 0,
+            });
         }
         Ok(())
     }
@@ -207,7 +262,12 @@ impl Snapshots {
         self.taking.is_some()
     }
 
-    pub(crate) fn write(&mut self, disk: &mut dyn Disk, content: &[u8], is_log_idle: bool) -> Result<(), StoreError> {
+    pub(crate) fn write(
+        &mut self,
+        disk: &mut dyn Disk,
+        content: &[u8],
+        is_log_idle: bool,
+    ) -> Result<(), StoreError> {
         let Some(mut taking) = self.taking.take() else { return Ok(()) };
         let mut bytes = Vec::new();
         taking.encoder.push(content, &mut bytes);
@@ -224,8 +284,13 @@ impl Snapshots {
         Ok(())
     }
 
-    pub(crate) fn finish(&mut self, disk: &mut dyn Disk) -> Result<Option<SnapshotInfo>, StoreError> {
-        let Some(SnapshotWriter { encoder, file, len }) = self.taking.take() else { return Ok(None) };
+    pub(crate) fn finish(
+        &mut self,
+        disk: &mut dyn Disk,
+    ) -> Result<Option<SnapshotInfo>, StoreError> {
+        let Some(SnapshotWriter { encoder, file, len }) = self.taking.take() else {
+            return Ok(None);
+        };
         let meta = encoder.meta();
         let path = taking_path(meta.last);
         let mut bytes = Vec::new();
@@ -246,7 +311,11 @@ impl Snapshots {
 
     // Receiving a snapshot.
 
-    pub(crate) fn begin_incoming(&mut self, disk: &mut dyn Disk, last: EntryId) -> Result<(), StoreError> {
+    pub(crate) fn begin_incoming(
+        &mut self,
+        disk: &mut dyn Disk,
+        last: EntryId,
+    ) -> Result<(), StoreError> {
         self.abort_incoming(disk)?;
         self.no_space = false;
         let created = create_anew(disk, INCOMING);
@@ -256,7 +325,12 @@ impl Snapshots {
         Ok(())
     }
 
-    pub(crate) fn write_incoming(&mut self, disk: &mut dyn Disk, bytes: &[u8], is_log_idle: bool) -> Result<(), StoreError> {
+    pub(crate) fn write_incoming(
+        &mut self,
+        disk: &mut dyn Disk,
+        bytes: &[u8],
+        is_log_idle: bool,
+    ) -> Result<(), StoreError> {
         let Some(mut incoming) = self.incoming.take() else { return Ok(()) };
         let written = append(&*incoming.file, incoming.len, bytes, is_log_idle);
         if self.settle(disk, INCOMING, "write", written)?.is_some() {
@@ -280,16 +354,28 @@ impl Snapshots {
     }
 
     /// The disk has no room for the log entries after it.
-    pub(crate) fn abort_incoming_for_space(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
+    pub(crate) fn abort_incoming_for_space(
+        &mut self,
+        disk: &mut dyn Disk,
+    ) -> Result<(), StoreError> {
         self.no_space |= self.incoming.is_some();
         self.abort_incoming(disk)
     }
 
-    pub(crate) fn finish_incoming(&mut self, disk: &mut dyn Disk) -> Result<Option<SnapshotInfo>, StoreError> {
-        let Some(IncomingFile { last, file, len, header }) = self.incoming.take() else { return Ok(None) };
-        let meta = header.first_chunk().and_then(|header| decode_header(header, self.cluster_id).ok()).filter(|meta| meta.last == last);
+    pub(crate) fn finish_incoming(
+        &mut self,
+        disk: &mut dyn Disk,
+    ) -> Result<Option<SnapshotInfo>, StoreError> {
+        let Some(IncomingFile { last, file, len, header }) = self.incoming.take() else {
+            return Ok(None);
+        };
+        let meta = header
+            .first_chunk()
+            .and_then(|header| decode_header(header, self.cluster_id).ok())
+            .filter(|meta| meta.last == last);
         // The log must be able to continue after it.
-        let is_possible = last.index.0 < TERM_AND_INDEX_LIMIT - 1 && last.term.0 < TERM_AND_INDEX_LIMIT;
+        let is_possible =
+            last.index.0 < TERM_AND_INDEX_LIMIT - 1 && last.term.0 < TERM_AND_INDEX_LIMIT;
         let is_newer = self.newest.is_none_or(|newest| newest.meta.last < last);
         let Some(meta) = meta.filter(|_| is_newer && is_possible) else {
             self.remove(disk, INCOMING)?;
@@ -326,14 +412,17 @@ impl Snapshots {
                     return Ok(None);
                 }
                 let file = disk.open(&path).map_err(store_error(&path, "open"))?;
-                let len = newest.map_or_else(|| file.size(), |newest| Ok(newest.len)).map_err(store_error(&path, "read"))?;
+                let len = newest
+                    .map_or_else(|| file.size(), |newest| Ok(newest.len))
+                    .map_err(store_error(&path, "read"))?;
                 (SnapshotInfo { meta: SnapshotMeta { last, time_ms: 0 }, len }, file)
             }
         };
         // A peer may request any offset, and files cannot be read beyond 2^63.
         if offset < info.len {
             let at = out.len();
-            let wanted = usize::try_from(info.len - offset).map_or(len_max, |left| left.min(len_max));
+            let wanted =
+                usize::try_from(info.len - offset).map_or(len_max, |left| left.min(len_max));
             out.resize(at + wanted, 0);
             let read = file.read_at(offset, &mut out[at..]).map_err(store_error(&path, "read"))?;
             out.truncate(at + read);
@@ -366,7 +455,12 @@ impl Snapshots {
     }
 
     /// Renames a synced file to its final name.
-    fn publish(&mut self, disk: &mut dyn Disk, path: &str, info: SnapshotInfo) -> Result<Option<SnapshotInfo>, StoreError> {
+    fn publish(
+        &mut self,
+        disk: &mut dyn Disk,
+        path: &str,
+        info: SnapshotInfo,
+    ) -> Result<Option<SnapshotInfo>, StoreError> {
         let last = info.meta.last;
         let overwritten = Garbage::hold(disk, &snapshot_path(last));
         let renamed = disk.rename(path, &snapshot_path(last));
@@ -387,13 +481,22 @@ impl Snapshots {
     fn remove(&mut self, disk: &mut dyn Disk, path: &str) -> Result<(), StoreError> {
         self.garbage.extend(Garbage::hold(disk, path));
         match disk.remove(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(store_error(path, "remove")(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(store_error(path, "remove")(error))
+            }
             _ => Ok(()),
         }
     }
 
-    /// Handles the result of a step on an unfinished file. `None`: the disk was full, and the file was deleted.
-    fn settle<T>(&mut self, disk: &mut dyn Disk, path: &str, what: &'static str, result: io::Result<T>) -> Result<Option<T>, StoreError> {
+    /// Handles the result of a step on an unfinished file. `None`: the disk was full, and the file
+    /// was deleted.
+    fn settle<T>(
+        &mut self,
+        disk: &mut dyn Disk,
+        path: &str,
+        what: &'static str,
+        result: io::Result<T>,
+    ) -> Result<Option<T>, StoreError> {
         match result {
             Err(error) if is_no_space(&error) => {
                 self.no_space = true;
@@ -417,7 +520,8 @@ pub(crate) fn load(
     let mut decoder = SnapshotDecoder::new(cluster_id);
     // Most snapshots are much shorter than the buffer for long ones.
     let file_len = file.size().map_err(open_error(&path))?;
-    let mut bytes = vec![0; usize::try_from(file_len).unwrap_or(SNAPSHOT_READ_LEN).clamp(1, SNAPSHOT_READ_LEN)];
+    let mut bytes =
+        vec![0; usize::try_from(file_len).unwrap_or(SNAPSHOT_READ_LEN).clamp(1, SNAPSHOT_READ_LEN)];
     loop {
         let read = file.read_at(decoder.len(), &mut bytes).map_err(open_error(&path))?;
         if read == 0 {
@@ -477,7 +581,10 @@ mod tests {
         for _ in 0..3 {
             garbage = garbage.expect("a part is left").shorten(&mut disk, 1 << 20).unwrap();
         }
-        assert!(garbage.is_none() && disk.content(INCOMING).is_some(), "the next file of this name stays");
+        assert!(
+            garbage.is_none() && disk.content(INCOMING).is_some(),
+            "the next file of this name stays"
+        );
     }
 
     #[test]
@@ -486,7 +593,12 @@ mod tests {
         let found = survey(&mut disk, cluster_id).expect("it is healthy");
         let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).expect("it is healthy");
         let limit = TERM_AND_INDEX_LIMIT;
-        for (index, term, is_taken_in) in [(limit - 1, 1, false), (u64::MAX, 1, false), (1, limit, false), (limit - 2, limit - 1, true)] {
+        for (index, term, is_taken_in) in [
+            (limit - 1, 1, false),
+            (u64::MAX, 1, false),
+            (1, limit, false),
+            (limit - 2, limit - 1, true),
+        ] {
             let last = EntryId { index: Index(index), term: Term(term) };
             let mut bytes = Vec::new();
             SnapshotEncoder::new(cluster_id, SnapshotMeta { last, time_ms: 0 }).finish(&mut bytes);

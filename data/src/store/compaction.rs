@@ -1,14 +1,19 @@
 //! Snapshots, compaction of the log, and installation of a received snapshot. Part of [`Store`].
 //!
-//! **Compaction.** The *base* is the entry before the first that can be read. `compact` raises it, never beyond the newest snapshot. A segment is
-//! deleted, or kept for recycling, when all its entries are at or below the base, oldest first, with a sync of the directory each time. The current
-//! segment always stays, and every batch repeats the hard state, so nothing is lost with the deleted ones. After a restart the log begins with the first
-//! remaining entry, which may be below the old base.
+//! **Compaction.** The *base* is the entry before the first that can be read. `compact` raises it,
+//! never beyond the newest snapshot. A segment is deleted, or kept for recycling, when all its
+//! entries are at or below the base, oldest first, with a sync of the directory each time. The
+//! current segment always stays, and every batch repeats the hard state, so nothing is lost with
+//! the deleted ones. After a restart the log begins with the first remaining entry, which may be
+//! below the old base.
 //!
-//! **Installation.** A snapshot from the leader replaces a log that does not have the snapshot's last entry. First the snapshot is completed, synced
-//! and renamed. Then a *base batch* makes the log begin after it, and repeats the hard state. After a crash before that batch is synced, recovery
-//! finds that the snapshot does not fit to the log, and installs it. After a later crash, the base batch makes recovery ignore the old segments. The
-//! base batch goes after the last batch like any other: a new segment would first have to be filled with zeros, and on a full disk there may be none.
+//! **Installation.** A snapshot from the leader replaces a log that does not have the snapshot's
+//! last entry. First the snapshot is completed, synced and renamed. Then a *base batch* makes the
+//! log begin after it, and repeats the hard state. After a crash before that batch is synced,
+//! recovery finds that the snapshot does not fit to the log, and installs it. After a later crash,
+//! the base batch makes recovery ignore the old segments. The base batch goes after the last batch
+//! like any other: a new segment would first have to be filled with zeros, and on a full disk there
+//! may be none.
 
 use raft::{EntryId, HardState, Index, Terms};
 
@@ -23,20 +28,25 @@ use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, files, snapshot_
 use crate::store::{HARD_STATE_LEN, Store, io_error};
 
 impl Store {
-    /// Starts a snapshot of the state after `meta.last`. That entry is applied, and not older than the newest snapshot. Only one can be taken at a
-    /// time.
+    /// Starts a snapshot of the state after `meta.last`. That entry is applied, and not older than
+    /// the newest snapshot. Only one can be taken at a time.
     pub fn begin_snapshot(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
-        assert!(self.holds(meta.last), "a snapshot of {}, which the log does not hold: it would take the log's place", meta.last);
+        assert!(
+            self.holds(meta.last),
+            "a snapshot of {}, which the log does not hold: it would take the log's place",
+            meta.last
+        );
         self.poison_on_error(|store| store.snapshots.begin(&mut *store.disk, meta))
     }
 
-    /// Writes a slice of the content; while the log is idle, some calls sync. Does nothing if the snapshot was aborted: see `snapshot_in_progress`.
+    /// Writes a slice of the content; while the log is idle, some calls sync. Does nothing if the
+    /// snapshot was aborted: see `snapshot_in_progress`.
     pub fn write_snapshot(&mut self, content: &[u8]) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content, store.sealed))
     }
 
-    /// Writes the rest, syncs it, and makes the snapshot the newest, durably. `trim_slice` deletes older ones. `None`: it was aborted because the
-    /// disk is full.
+    /// Writes the rest, syncs it, and makes the snapshot the newest, durably. `trim_slice` deletes
+    /// older ones. `None`: it was aborted because the disk is full.
     pub fn finish_snapshot(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
         let finished = self.poison_on_error(|store| store.snapshots.finish(&mut *store.disk))?;
         self.count_below_snapshot();
@@ -53,7 +63,8 @@ impl Store {
         self.snapshots.is_taking()
     }
 
-    /// Whether the last snapshot, taken or received, was aborted because the disk was full. Reset when the next one starts.
+    /// Whether the last snapshot, taken or received, was aborted because the disk was full. Reset
+    /// when the next one starts.
     pub fn snapshot_no_space(&self) -> bool {
         self.snapshots.no_space()
     }
@@ -62,17 +73,26 @@ impl Store {
         self.snapshots.newest()
     }
 
-    /// Appends at most `len_max` bytes of a complete snapshot's file to `out`, from `offset` on; none after its end. Returns the length of the file.
-    /// `None`: this snapshot does not exist (any more), or cannot be read.
-    pub fn read_snapshot(&mut self, last: EntryId, offset: u64, len_max: usize, out: &mut Vec<u8>) -> Result<Option<u64>, StoreError> {
-        self.poison_on_error(|store| match store.snapshots.read(&mut *store.disk, last, offset, len_max, out) {
-            Err(StoreError::Io { file, source, .. }) if is_lost(&source) => {
-                if store.snapshot().is_some_and(|newest| newest.meta.last == last) {
-                    store.found_in_snapshot(format!("{file}: {source}"));
+    /// Appends at most `len_max` bytes of a complete snapshot's file to `out`, from `offset` on;
+    /// none after its end. Returns the length of the file. `None`: this snapshot does not exist
+    /// (any more), or cannot be read.
+    pub fn read_snapshot(
+        &mut self,
+        last: EntryId,
+        offset: u64,
+        len_max: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<u64>, StoreError> {
+        self.poison_on_error(|store| {
+            match store.snapshots.read(&mut *store.disk, last, offset, len_max, out) {
+                Err(StoreError::Io { file, source, .. }) if is_lost(&source) => {
+                    if store.snapshot().is_some_and(|newest| newest.meta.last == last) {
+                        store.found_in_snapshot(format!("{file}: {source}"));
+                    }
+                    Ok(None)
                 }
-                Ok(None)
+                read => read,
             }
-            read => read,
         })
     }
 
@@ -86,12 +106,16 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.begin_incoming(&mut *store.disk, last))
     }
 
-    /// Appends the next bytes of the file; while the log is idle, some calls sync. Does nothing if the snapshot was aborted: see `incoming_len`.
+    /// Appends the next bytes of the file; while the log is idle, some calls sync. Does nothing if
+    /// the snapshot was aborted: see `incoming_len`.
     pub fn write_incoming(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.write_incoming(&mut *store.disk, bytes, store.sealed))
+        self.poison_on_error(|store| {
+            store.snapshots.write_incoming(&mut *store.disk, bytes, store.sealed)
+        })
     }
 
-    /// The snapshot that is being received, and its length so far, from which to resume. `None` also if a full disk has aborted it.
+    /// The snapshot that is being received, and its length so far, from which to resume. `None`
+    /// also if a full disk has aborted it.
     pub fn incoming_len(&self) -> Option<(EntryId, u64)> {
         self.snapshots.incoming_len()
     }
@@ -101,31 +125,45 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.abort_incoming(&mut *store.disk))
     }
 
-    /// Makes the received snapshot the newest, durably. The caller has verified all of it with a `SnapshotDecoder`. If the log does not have its last
-    /// entry, call `install` before saving anything else; so no save may be pending. `None`: it was aborted, because the disk is full or because it
-    /// is not newer than the newest.
+    /// Makes the received snapshot the newest, durably. The caller has verified all of it with a
+    /// `SnapshotDecoder`. If the log does not have its last entry, call `install` before saving
+    /// anything else; so no save may be pending. `None`: it was aborted, because the disk is full
+    /// or because it is not newer than the newest.
     pub fn finish_incoming(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
-        // Make room for the base batch first: once the snapshot has its name, the installation must succeed.
+        // Make room for the base batch first: once the snapshot has its name, the installation must
+        // succeed.
         if !self.make_room(self.batch_len(0))? {
-            self.poison_on_error(|store| store.snapshots.abort_incoming_for_space(&mut *store.disk))?;
+            self.poison_on_error(|store| {
+                store.snapshots.abort_incoming_for_space(&mut *store.disk)
+            })?;
         }
-        let finished = self.poison_on_error(|store| store.snapshots.finish_incoming(&mut *store.disk))?;
+        let finished =
+            self.poison_on_error(|store| store.snapshots.finish_incoming(&mut *store.disk))?;
         self.count_below_snapshot();
         Ok(finished)
     }
 
     /// Whether the log has this entry, or begins right after it.
     pub fn holds(&self, entry: EntryId) -> bool {
-        self.base.index <= entry.index && entry.index <= self.written_last() && self.terms.at(entry.index) == entry.term
+        self.base.index <= entry.index
+            && entry.index <= self.written_last()
+            && self.terms.at(entry.index) == entry.term
     }
 
-    /// Makes the log empty and begin after the newest snapshot, which must end with `last`, with this hard state. Durable when it returns. Staged
-    /// entries that were not saved are dropped.
+    /// Makes the log empty and begin after the newest snapshot, which must end with `last`, with
+    /// this hard state. Durable when it returns. Staged entries that were not saved are dropped.
     pub fn install(&mut self, last: EntryId, hard_state: HardState) -> Result<(), StoreError> {
-        assert_eq!(self.snapshot().map(|newest| newest.meta.last), Some(last), "an installation of what is not the newest snapshot");
+        assert_eq!(
+            self.snapshot().map(|newest| newest.meta.last),
+            Some(last),
+            "an installation of what is not the newest snapshot"
+        );
         let fields = BatchFields::base(last, hard_state);
         self.poison_on_error(|store| {
-            assert!(store.pending.is_none() && store.waiting.is_none(), "an installation while a save is under way");
+            assert!(
+                store.pending.is_none() && store.waiting.is_none(),
+                "an installation while a save is under way"
+            );
             store.put_batch(&fields, 0)?;
             store.current.file.sync().map_err(io_error(store.current.name, "sync"))
         })?;
@@ -135,12 +173,16 @@ impl Store {
         self.record_reach()
     }
 
-    /// Raises the base to `to`, which the newest snapshot must cover. Entries up to there can no longer be read; `trim_slice` deletes their files.
-    /// Does nothing if the base is higher already.
+    /// Raises the base to `to`, which the newest snapshot must cover. Entries up to there can no
+    /// longer be read; `trim_slice` deletes their files. Does nothing if the base is higher
+    /// already.
     pub fn compact(&mut self, to: Index) -> Result<(), StoreError> {
         self.poison_on_error(|_| Ok(()))?;
         let covered = self.snapshot_index().min(self.written_last());
-        assert!(to <= covered, "a base of {to}, which is more than the newest snapshot covers of the log, {covered}");
+        assert!(
+            to <= covered,
+            "a base of {to}, which is more than the newest snapshot covers of the log, {covered}"
+        );
         if to <= self.base.index {
             return Ok(());
         }
@@ -162,7 +204,8 @@ impl Store {
         self.recycling = Some(recycling);
     }
 
-    /// While space is short, unneeded files are deleted without delay, and none are kept for recycling.
+    /// While space is short, unneeded files are deleted without delay, and none are kept for
+    /// recycling.
     pub fn set_space_short(&mut self, is_short: bool) {
         self.is_space_short = is_short;
     }
@@ -187,11 +230,17 @@ impl Store {
 
     /// The total length of all segments and snapshots, needed or not. It opens each of them.
     pub fn files_len(&mut self) -> u64 {
-        let mut total: u64 = self.garbage.iter().chain(&self.snapshots.garbage).map(Garbage::unlisted_len).sum();
+        let mut total: u64 =
+            self.garbage.iter().chain(&self.snapshots.garbage).map(Garbage::unlisted_len).sum();
         for dir in [LOG_DIR, SNAPSHOT_DIR] {
-            // Without a free descriptor the node must go on. It then takes its disk for fuller than it is.
+            // Without a free descriptor the node must go on. It then takes its disk for fuller than
+            // it is.
             for name in self.disk.list(dir).unwrap_or_default() {
-                total += self.disk.open(&format!("{dir}/{name}")).and_then(|file| file.size()).unwrap_or(0);
+                total += self
+                    .disk
+                    .open(&format!("{dir}/{name}"))
+                    .and_then(|file| file.size())
+                    .unwrap_or(0);
             }
         }
         total
@@ -209,8 +258,8 @@ impl Store {
 
     /// Whether unneeded files can be freed now. Then call `trim_slice` once per tick.
     pub fn needs_trim(&self) -> bool {
-        // Not while a save is pending, since it may be the first batch of its segment. But a save that waits for disk space is not written yet, and
-        // this may make room.
+        // Not while a save is pending, since it may be the first batch of its segment. But a save
+        // that waits for disk space is not written yet, and this may make room.
         !self.poisoned && self.pending.is_none() && self.has_unneeded_files()
     }
 
@@ -240,11 +289,9 @@ impl Store {
             if let Some(garbage) = store.garbage.take().or_else(|| store.snapshots.garbage.pop()) {
                 let slice_len = TRIM_SLICE_LEN.max(TRIM_PACE * store.last_batch_len);
                 let path = garbage.path().to_owned();
-                store.garbage = garbage.shorten(&mut *store.disk, slice_len).map_err(|source| StoreError::Io {
-                    file: path,
-                    what: "removing",
-                    source,
-                })?;
+                store.garbage = garbage
+                    .shorten(&mut *store.disk, slice_len)
+                    .map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
                 return Ok(());
             }
             let path = match store.snapshots.removable() {
@@ -255,23 +302,38 @@ impl Store {
                 None if store.may_delete_set_aside() => store.repairs.set_aside.remove(0),
                 None if store.free.count() > store.free_count_max() => {
                     let is_urgent = store.is_disk_full();
-                    let failed = |source| StoreError::Io { file: LOG_DIR.to_owned(), what: "removing", source };
-                    store.garbage = store.free.discard(&mut *store.disk, is_urgent).map_err(failed)?;
+                    let failed = |source| StoreError::Io {
+                        file: LOG_DIR.to_owned(),
+                        what: "removing",
+                        source,
+                    };
+                    store.garbage =
+                        store.free.discard(&mut *store.disk, is_urgent).map_err(failed)?;
                     return Ok(());
                 }
                 None => {
                     let name = store.oldest;
                     store.reader.take_if(|(reader, _)| *reader == name);
                     store.oldest = name.next();
-                    let is_wanted = store.free.count() < store.free_count_max() && store.repairs.segment < Some(name);
-                    if is_wanted && store.free.try_add(&mut *store.disk, name).map_err(io_error(name, "removing"))? {
+                    let is_wanted = store.free.count() < store.free_count_max()
+                        && store.repairs.segment < Some(name);
+                    if is_wanted
+                        && store
+                            .free
+                            .try_add(&mut *store.disk, name)
+                            .map_err(io_error(name, "removing"))?
+                    {
                         return Ok(());
                     }
                     name.path()
                 }
             };
             let discarded = Garbage::discard(&mut *store.disk, &path);
-            store.garbage = discarded.map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
+            store.garbage = discarded.map_err(|source| StoreError::Io {
+                file: path,
+                what: "removing",
+                source,
+            })?;
             Ok(())
         })
     }
@@ -286,42 +348,57 @@ impl Store {
         HARD_STATE_LEN + self.entry_bytes - self.below_snapshot_bytes
     }
 
-    /// Encoded length of the hard state and of all entries in the log, including those that the snapshot covers.
+    /// Encoded length of the hard state and of all entries in the log, including those that the
+    /// snapshot covers.
     pub fn held_bytes(&self) -> u64 {
         HARD_STATE_LEN + self.entry_bytes
     }
 
     /// The number of written entries after the newest snapshot.
     pub fn log_entries(&self) -> u64 {
-        self.written_last().0 - self.snapshot_index().max(self.base.index).min(self.written_last()).0
+        self.written_last().0
+            - self.snapshot_index().max(self.base.index).min(self.written_last()).0
     }
 
-    /// The lowest base at which at most `bytes_max` of the entries covered by the newest snapshot remain, for slow followers.
+    /// The lowest base at which at most `bytes_max` of the entries covered by the newest snapshot
+    /// remain, for slow followers.
     pub fn tail_start(&self, bytes_max: u64) -> Index {
         let covered = self.snapshot_index().clamp(self.base.index, self.written_last());
         let count = usize::try_from(covered.0 - self.base.index.0).unwrap_or(0);
         let mut left = bytes_max;
-        let kept = self.places.range(..count).rev().take_while(|place| match left.checked_sub(u64::from(place.len)) {
-            Some(rest) => {
-                left = rest;
-                true
+        let kept = self.places.range(..count).rev().take_while(|place| {
+            match left.checked_sub(u64::from(place.len)) {
+                Some(rest) => {
+                    left = rest;
+                    true
+                }
+                None => false,
             }
-            None => false,
         });
         Index(covered.0 - kept.count() as u64)
     }
 
-    /// The lowest base at which the full segments of the log take at most `bytes_max`, and one segment more. Short batches take much more space than
-    /// their entries.
+    /// The lowest base at which the full segments of the log take at most `bytes_max`, and one
+    /// segment more. Short batches take much more space than their entries.
     pub fn base_for_space(&self, bytes_max: u64) -> Index {
         let first = self.current.name.0.saturating_sub(bytes_max / self.segment_len + 1);
-        Index(self.base.index.0 + self.places.partition_point(|place| place.segment().0 < first) as u64)
+        Index(
+            self.base.index.0
+                + self.places.partition_point(|place| place.segment().0 < first) as u64,
+        )
     }
 
-    /// Passes the verified content of the newest snapshot to `each`. Returns its position; `None`: there is none.
-    pub fn load_snapshot(&mut self, mut each: impl FnMut(&[u8])) -> Result<Option<SnapshotMeta>, OpenError> {
+    /// Passes the verified content of the newest snapshot to `each`. Returns its position; `None`:
+    /// there is none.
+    pub fn load_snapshot(
+        &mut self,
+        mut each: impl FnMut(&[u8]),
+    ) -> Result<Option<SnapshotMeta>, OpenError> {
         let Some(SnapshotInfo { meta, .. }) = self.snapshot() else { return Ok(None) };
-        files::load(&mut *self.disk, self.identity.cluster_id, meta.last, |_, content| each(content)).map(|()| Some(meta))
+        files::load(&mut *self.disk, self.identity.cluster_id, meta.last, |_, content| {
+            each(content)
+        })
+        .map(|()| Some(meta))
     }
 
     fn snapshot_index(&self) -> Index {
@@ -331,8 +408,10 @@ impl Store {
     /// Call it when the newest snapshot has changed.
     pub(crate) fn count_below_snapshot(&mut self) {
         let covered = self.snapshot_index().0.saturating_sub(self.base.index.0);
-        let count = usize::try_from(covered).map_or(self.places.len(), |count| count.min(self.places.len()));
-        self.below_snapshot_bytes = self.places.range(..count).map(|place| u64::from(place.len)).sum();
+        let count = usize::try_from(covered)
+            .map_or(self.places.len(), |count| count.min(self.places.len()));
+        self.below_snapshot_bytes =
+            self.places.range(..count).map(|place| u64::from(place.len)).sum();
     }
 
     /// Makes the log in memory empty, after `base`.

@@ -16,8 +16,9 @@ use crate::store::Store;
 const BLOCK: u64 = BLOCK_LEN as u64;
 
 impl Store {
-    /// Protects the directory against damage. Older programs cannot open it afterwards. `starts` are those that `record_start` has returned. Does
-    /// nothing during a save, or on a full disk: call it again until `promised` returns something.
+    /// Protects the directory against damage. Older programs cannot open it afterwards. `starts`
+    /// are those that `record_start` has returned. Does nothing during a save, or on a full disk:
+    /// call it again until `promised` returns something.
     pub fn protect(&mut self, roster: Roster, starts: Vec<Start>) -> Result<(), StoreError> {
         if self.promised.is_some() || !self.is_idle() || !self.prepare_spare(BLOCK)? {
             return Ok(());
@@ -37,17 +38,21 @@ impl Store {
         self.poison_on_error(|store| {
             let (disk, identity) = (&mut *store.disk, &store.identity);
             // The new identity decides: before it, the other files do not count.
-            match promised.write(disk, identity).and_then(|()| write_copy(disk, IDENTITY, identity)) {
+            match promised.write(disk, identity).and_then(|()| write_copy(disk, IDENTITY, identity))
+            {
                 Err(error) if is_no_space(&error) => return Ok(()),
                 written => written.map_err(store_error(PROMISED[0], "write"))?,
             }
-            match remove_existing(disk, STARTS).and_then(|()| write_copy(disk, IDENTITY_COPY, identity)) {
+            match remove_existing(disk, STARTS)
+                .and_then(|()| write_copy(disk, IDENTITY_COPY, identity))
+            {
                 Err(error) if is_no_space(&error) => {} // the scrub tries again
                 written => written.map_err(store_error(IDENTITY_COPY, "write"))?,
             }
             store.promised = Some(promised);
             store.segment_len = store.segment_len.max(PROTECTED_SEGMENT_LEN_MIN);
-            store.free = FreeSegments::open(disk, store.segment_len).map_err(store_error(LOG_DIR, "listing"))?;
+            store.free = FreeSegments::open(disk, store.segment_len)
+                .map_err(store_error(LOG_DIR, "listing"))?;
             store.roll(BLOCK)
         })
     }
@@ -62,9 +67,11 @@ impl Store {
         self.record(|promised| promised.roster = roster)
     }
 
-    /// Whether the log reaches further than `promised` says. Until `record_reach` is called, the loss of all later batches looks like a torn write.
+    /// Whether the log reaches further than `promised` says. Until `record_reach` is called, the
+    /// loss of all later batches looks like a torn write.
     pub fn has_unrecorded_reach(&self) -> bool {
-        self.pending.is_none() && self.promised.as_ref().is_some_and(|promised| promised.offset < self.reach())
+        self.pending.is_none()
+            && self.promised.as_ref().is_some_and(|promised| promised.offset < self.reach())
     }
 
     pub fn record_reach(&mut self) -> Result<(), StoreError> {
@@ -80,9 +87,11 @@ impl Store {
         self.record(|promised| promised.is_closed = is_closed)
     }
 
-    /// A batch is synced. Records its term and vote if they are new, before anything relies on them.
+    /// A batch is synced. Records its term and vote if they are new, before anything relies on
+    /// them.
     pub(super) fn record_vote(&mut self) -> Result<(), StoreError> {
-        let is_outdated = |promised: &Promised| promised.hard_state != self.hard_state || promised.is_closed;
+        let is_outdated =
+            |promised: &Promised| promised.hard_state != self.hard_state || promised.is_closed;
         if self.promised.as_ref().is_some_and(is_outdated) { self.record_reach() } else { Ok(()) }
     }
 
@@ -92,12 +101,15 @@ impl Store {
             let (last, reach) = (store.written_last_id(), store.reach());
             let Some(promised) = &mut store.promised else { return Ok(()) };
             if store.pending.is_none() {
-                (promised.hard_state, promised.last, promised.offset) = (store.hard_state, last, promised.offset.max(reach));
+                (promised.hard_state, promised.last, promised.offset) =
+                    (store.hard_state, last, promised.offset.max(reach));
                 promised.floor.take_if(|floor| floor.rank() <= last.rank());
             }
             promised.is_closed = false;
             change(promised);
-            promised.write(&mut *store.disk, &store.identity).map_err(store_error(PROMISED[0], "write"))
+            promised
+                .write(&mut *store.disk, &store.identity)
+                .map_err(store_error(PROMISED[0], "write"))
         })
     }
 

@@ -1,7 +1,8 @@
 //! Finds and repairs damage in a protected directory while the node runs. Part of [`Store`].
 //!
-//! The small files are written again from memory. A damaged snapshot or segment is made unneeded: the log moves on to a new segment, the caller takes a
-//! snapshot and compacts the log, and the file is deleted.
+//! The small files are written again from memory. A damaged snapshot or segment is made unneeded:
+//! the log moves on to a new segment, the caller takes a snapshot and compacts the log, and the
+//! file is deleted.
 
 use std::io;
 
@@ -65,7 +66,12 @@ impl Repairs {
     }
 
     /// Checks the files that have a copy, and writes the bad ones again.
-    pub(crate) fn repair_copies(&mut self, disk: &mut dyn Disk, identity: &Identity, promised: &Promised) -> io::Result<()> {
+    pub(crate) fn repair_copies(
+        &mut self,
+        disk: &mut dyn Disk,
+        identity: &Identity,
+        promised: &Promised,
+    ) -> io::Result<()> {
         let mut bad = promised.repair(disk, identity)?;
         self.lacks_copy = false;
         for path in bad_copies(disk, identity)? {
@@ -96,22 +102,31 @@ impl Store {
         self.snapshots.is_damaged
     }
 
-    /// The log must be compacted this far to get rid of damage; no further than `covered`. That is the end of the last damaged segment. Until its entries
-    /// are covered, it is the last unreadable entry: the later ones may be committed only once a follower has got past that.
+    /// The log must be compacted this far to get rid of damage; no further than `covered`. That is
+    /// the end of the last damaged segment. Until its entries are covered, it is the last
+    /// unreadable entry: the later ones may be committed only once a follower has got past that.
     pub fn repair_index(&self, covered: Index) -> Index {
         let Some(segment) = self.repairs.segment else { return Index(0) };
-        let end = Index(self.base.index.0 + self.places.partition_point(|place| place.segment() <= segment) as u64);
+        let end = Index(
+            self.base.index.0
+                + self.places.partition_point(|place| place.segment() <= segment) as u64,
+        );
         let end = Some(end).filter(|_| segment < self.current.name);
-        end.into_iter().chain([self.repairs.entry]).find(|index| *index <= covered).unwrap_or_default()
+        end.into_iter()
+            .chain([self.repairs.entry])
+            .find(|index| *index <= covered)
+            .unwrap_or_default()
     }
 
-    /// Another node has all committed entries, and the disk is too small for them beside the files of the damaged log: those may go now.
+    /// Another node has all committed entries, and the disk is too small for them beside the files
+    /// of the damaged log: those may go now.
     pub fn release_set_aside(&mut self) {
         self.repairs.is_space_needed = true;
     }
 
     pub(super) fn may_delete_set_aside(&self) -> bool {
-        !self.repairs.set_aside.is_empty() && (self.repairs.is_space_needed || !self.is_below_floor())
+        !self.repairs.set_aside.is_empty()
+            && (self.repairs.is_space_needed || !self.is_below_floor())
     }
 
     fn is_below_floor(&self) -> bool {
@@ -121,20 +136,33 @@ impl Store {
     /// Leaves a damaged segment, and notices when all is repaired. Call it once per tick.
     pub fn advance_repairs(&mut self) -> Result<(), StoreError> {
         for dir in [LOG_DIR, SNAPSHOT_DIR] {
-            if self.repairs.damage.is_some() && self.disk.list(dir).is_err_and(|error| is_lost(&error)) {
+            if self.repairs.damage.is_some()
+                && self.disk.list(dir).is_err_and(|error| is_lost(&error))
+            {
                 self.poison_on_error(|store| {
-                    store.disk.make_dir(dir).and_then(|()| store.disk.sync_dir("")).map_err(store_error(dir, "repair"))
+                    store
+                        .disk
+                        .make_dir(dir)
+                        .and_then(|()| store.disk.sync_dir(""))
+                        .map_err(store_error(dir, "repair"))
                 })?;
             }
         }
-        if self.repairs.segment == Some(self.current.name) && self.is_idle() && self.prepare_spare(BLOCK_LEN as u64)? {
+        if self.repairs.segment == Some(self.current.name)
+            && self.is_idle()
+            && self.prepare_spare(BLOCK_LEN as u64)?
+        {
             self.poison_on_error(|store| store.roll(BLOCK_LEN as u64))?;
         }
         if self.repairs.segment.take_if(|segment| *segment < self.oldest).is_some() {
             self.repairs.entry = Index(0);
         }
         let Repairs { segment, lacks_copy, set_aside, .. } = &self.repairs;
-        let is_pending = segment.is_some() || *lacks_copy || !set_aside.is_empty() || self.snapshots.is_damaged || self.is_below_floor();
+        let is_pending = segment.is_some()
+            || *lacks_copy
+            || !set_aside.is_empty()
+            || self.snapshots.is_damaged
+            || self.is_below_floor();
         if !is_pending && self.repairs.damage.take().is_some() {
             self.repairs.notices.push(Notice::Repaired);
         }
@@ -143,10 +171,13 @@ impl Store {
 
     /// Whether no file can be opened for lack of descriptors. Work that can wait should wait then.
     pub fn lacks_descriptors(&mut self) -> bool {
-        self.disk.open(PROMISED[0]).is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
+        self.disk
+            .open(PROMISED[0])
+            .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
     }
 
-    /// Checks the next slice of the files. Returns true at the end of a pass; the next call begins another.
+    /// Checks the next slice of the files. Returns true at the end of a pass; the next call begins
+    /// another.
     pub fn scrub_slice(&mut self) -> Result<bool, StoreError> {
         self.poison_on_error(|store| {
             let Some(promised) = &store.promised else { return Ok(false) };
@@ -154,10 +185,20 @@ impl Store {
             let mut scrub = match store.repairs.scrub.take() {
                 Some(scrub) => scrub,
                 None => {
-                    store.repairs.repair_copies(&mut *store.disk, &store.identity, promised).map_err(store_error(PROMISED[0], "repair"))?;
-                    let snapshot = newest.map(|last| SnapshotCheck { last, decoder: SnapshotDecoder::new(store.identity.cluster_id) });
+                    store
+                        .repairs
+                        .repair_copies(&mut *store.disk, &store.identity, promised)
+                        .map_err(store_error(PROMISED[0], "repair"))?;
+                    let snapshot = newest.map(|last| SnapshotCheck {
+                        last,
+                        decoder: SnapshotDecoder::new(store.identity.cluster_id),
+                    });
                     let unsynced = if store.pending.is_some() { store.last_batch_len } else { 0 };
-                    Scrub { snapshot, segment: SegmentCheck::new(store.oldest), end: (store.current.name, store.used - unsynced) }
+                    Scrub {
+                        snapshot,
+                        segment: SegmentCheck::new(store.oldest),
+                        end: (store.current.name, store.used - unsynced),
+                    }
                 }
             };
             // Files may have been replaced since the last slice.
@@ -166,17 +207,23 @@ impl Store {
                 scrub.segment = SegmentCheck::new(store.oldest);
             }
             if let Some(check) = &mut scrub.snapshot {
-                if store.scrub_snapshot(check).map_err(store_error(&snapshot_path(check.last), "read"))? {
+                if store
+                    .scrub_snapshot(check)
+                    .map_err(store_error(&snapshot_path(check.last), "read"))?
+                {
                     scrub.snapshot = None;
                 }
             } else if let name = scrub.segment.name
                 && name <= scrub.end.0
                 && let end = (name == scrub.end.0).then_some(scrub.end.1)
-                && store.scrub_segment(&mut scrub.segment, end).map_err(store_error(&name.path(), "read"))?
+                && store
+                    .scrub_segment(&mut scrub.segment, end)
+                    .map_err(store_error(&name.path(), "read"))?
             {
                 scrub.segment = SegmentCheck::new(name.next());
             }
-            store.repairs.scrub = Some(scrub).filter(|scrub| scrub.snapshot.is_some() || scrub.segment.name <= scrub.end.0);
+            store.repairs.scrub = Some(scrub)
+                .filter(|scrub| scrub.snapshot.is_some() || scrub.segment.name <= scrub.end.0);
             Ok(store.repairs.scrub.is_none())
         })
     }
@@ -184,7 +231,13 @@ impl Store {
     /// Returns whether the file is finished.
     fn scrub_snapshot(&mut self, check: &mut SnapshotCheck) -> io::Result<bool> {
         let mut slice = Vec::new();
-        salvage(&mut *self.disk, &snapshot_path(check.last), check.decoder.len(), SCRUB_SLICE_LEN, &mut slice)?;
+        salvage(
+            &mut *self.disk,
+            &snapshot_path(check.last),
+            check.decoder.len(),
+            SCRUB_SLICE_LEN,
+            &mut slice,
+        )?;
         Ok(check.push(&slice).unwrap_or_else(|damage| {
             self.coverage.mark("the scrub finds a damaged snapshot");
             self.found_in_snapshot(damage.to_string());
@@ -197,11 +250,18 @@ impl Store {
         let mut slice = Vec::new();
         let file_len = match self.disk.open(&check.name.path()) {
             Err(error) if is_lost(&error) => 0,
-            file => file.and_then(|file| salvage_file(&*file, check.offset, SCRUB_SLICE_LEN, &mut slice).and_then(|()| file.size()))?,
+            file => file.and_then(|file| {
+                salvage_file(&*file, check.offset, SCRUB_SLICE_LEN, &mut slice)
+                    .and_then(|()| file.size())
+            })?,
         };
         // Without a salt, batches that were zeroed look like the end.
-        let until_here = self.places.range(..self.places.partition_point(|place| place.segment() <= check.name));
-        let last_entry = until_here.last().filter(|place| place.segment() == check.name).map_or(0, |place| place.offset());
+        let until_here =
+            self.places.range(..self.places.partition_point(|place| place.segment() <= check.name));
+        let last_entry = until_here
+            .last()
+            .filter(|place| place.segment() == check.name)
+            .map_or(0, |place| place.offset());
         let end = end.map_or(last_entry..=u64::MAX, |end| end..=end);
         Ok(check.push(&slice, self.identity.cluster_id, file_len, end).unwrap_or_else(|damage| {
             self.coverage.mark("the scrub finds a damaged segment");

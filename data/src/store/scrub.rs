@@ -1,4 +1,5 @@
-//! Checks the snapshot and the segments of a running node, a slice at a time. So damage is found while the state in memory can still repair it.
+//! Checks the snapshot and the segments of a running node, a slice at a time. So damage is found
+//! while the state in memory can still repair it.
 
 use std::ops::RangeInclusive;
 
@@ -33,7 +34,11 @@ impl SnapshotCheck {
         let damaged = |damage| OpenError::Snapshot { file: snapshot_path(self.last), damage };
         self.decoder.push(slice).map_err(damaged)?;
         self.decoder.take_content();
-        if slice.len() as u64 == SCRUB_SLICE_LEN { Ok(false) } else { self.decoder.end().map(|_| true).map_err(damaged) }
+        if slice.len() as u64 == SCRUB_SLICE_LEN {
+            Ok(false)
+        } else {
+            self.decoder.end().map(|_| true).map_err(damaged)
+        }
     }
 }
 
@@ -54,26 +59,46 @@ impl SegmentCheck {
         SegmentCheck { name, offset: 0, header: None, batch: None, expects_zeros: false }
     }
 
-    /// Checks the next slice of a file of `file_len` bytes. Its batches end within `end`; later ones are not checked. Returns whether the file is finished.
-    pub(crate) fn push(&mut self, slice: &[u8], cluster_id: ClusterId, file_len: u64, end: RangeInclusive<u64>) -> Result<bool, OpenError> {
+    /// Checks the next slice of a file of `file_len` bytes. Its batches end within `end`; later
+    /// ones are not checked. Returns whether the file is finished.
+    pub(crate) fn push(
+        &mut self,
+        slice: &[u8],
+        cluster_id: ClusterId,
+        file_len: u64,
+        end: RangeInclusive<u64>,
+    ) -> Result<bool, OpenError> {
         let (segment, start) = (self.name, self.offset);
         let damaged = |offset, damage| Err(OpenError::Corrupt { segment, offset, damage });
-        self.header = self.header.or_else(|| SegmentHeader::decode_head(slice, u64::MAX, cluster_id, segment).ok());
-        let Some(SegmentHeader { size, salt, .. }) = self.header else { return damaged(0, Damage::SegmentHeader) };
+        self.header = self
+            .header
+            .or_else(|| SegmentHeader::decode_head(slice, u64::MAX, cluster_id, segment).ok());
+        let Some(SegmentHeader { size, salt, .. }) = self.header else {
+            return damaged(0, Damage::SegmentHeader);
+        };
         if file_len < size {
             return damaged(file_len, Damage::Length { expected: size });
         }
         self.offset = self.offset.max(SEGMENT_HEADER_LEN as u64);
         loop {
-            let rest = usize::try_from(self.offset - start).ok().and_then(|at| slice.get(at..)).unwrap_or_default();
+            let rest = usize::try_from(self.offset - start)
+                .ok()
+                .and_then(|at| slice.get(at..))
+                .unwrap_or_default();
             if self.expects_zeros {
-                let garbage = rest.iter().position(|byte| *byte != 0).map(|at| self.offset + at as u64);
+                let garbage =
+                    rest.iter().position(|byte| *byte != 0).map(|at| self.offset + at as u64);
                 self.offset += rest.len() as u64;
-                return garbage.map_or(Ok(size <= self.offset), |offset| damaged(offset, Damage::Gap(BatchDamage::Garbage)));
+                return garbage.map_or(Ok(size <= self.offset), |offset| {
+                    damaged(offset, Damage::Gap(BatchDamage::Garbage))
+                });
             }
             if let Some((offset, header, crc)) = &mut self.batch {
                 let body_end = *offset + BATCH_HEADER_LEN as u64 + u64::from(header.body_len);
-                let part = usize::try_from(body_end - self.offset).ok().and_then(|len| rest.get(..len)).unwrap_or(rest);
+                let part = usize::try_from(body_end - self.offset)
+                    .ok()
+                    .and_then(|len| rest.get(..len))
+                    .unwrap_or(rest);
                 *crc = crc32c_append(*crc, part);
                 self.offset += part.len() as u64;
                 if self.offset < body_end.min(size) {
@@ -93,7 +118,9 @@ impl SegmentCheck {
             let seed = Seed { cluster_id, segment, offset: self.offset, salt };
             match BatchHeader::decode(bytes, &seed) {
                 Some(header) => self.batch = Some((self.offset, header, seed.checksum(&[]))),
-                None if end.contains(&self.offset) && bytes.starts_with(&salt.number().to_le_bytes()) => {
+                None if end.contains(&self.offset)
+                    && bytes.starts_with(&salt.number().to_le_bytes()) =>
+                {
                     if salt.is_set() {
                         return Ok(true);
                     }

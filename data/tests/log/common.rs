@@ -10,19 +10,31 @@ pub(crate) const SMALL: Options = Options { max_log_bytes: Some(16 << 10), cache
 
 pub(crate) fn identity() -> Identity {
     let cluster_id = cluster_id("", &[("n1", "h1:7217"), ("n2", "h2:7217"), ("n3", "h3:7217")]);
-    Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(0xd15c), members: Vec::new() }
+    Identity {
+        cluster_id,
+        node: NodeId(1),
+        name: "n1".into(),
+        disk_id: DiskId(0xd15c),
+        members: Vec::new(),
+    }
 }
 
 /// An encoded entry.
 pub(crate) fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
     let payload_len = u32::try_from(payload.len()).expect("test payloads are short");
-    let header = EntryHeader { term: Term(term), time_ms: term * 1000, payload_len, kind: EntryKind::Command };
+    let header = EntryHeader {
+        term: Term(term),
+        time_ms: term * 1000,
+        payload_len,
+        kind: EntryKind::Command,
+    };
     [&header.encode()[..], payload].concat()
 }
 
 /// Entry 1, as `init` writes it.
 pub(crate) fn first_entry() -> Vec<u8> {
-    let header = EntryHeader { term: Term(0), time_ms: 0, payload_len: 9, kind: EntryKind::Membership };
+    let header =
+        EntryHeader { term: Term(0), time_ms: 0, payload_len: 9, kind: EntryKind::Membership };
     [&header.encode()[..], b"n1 n2 n3."].concat()
 }
 
@@ -53,7 +65,13 @@ impl Content {
     }
 
     /// The same after a save of `entries` from `first` on.
-    pub(crate) fn after(&self, hard_state: HardState, commit_index: u64, first: u64, entries: &[Vec<u8>]) -> Content {
+    pub(crate) fn after(
+        &self,
+        hard_state: HardState,
+        commit_index: u64,
+        first: u64,
+        entries: &[Vec<u8>],
+    ) -> Content {
         let mut after = Content { hard_state, commit_index, entries: self.entries.clone() };
         if !entries.is_empty() {
             after.entries.truncate(position(first));
@@ -90,7 +108,11 @@ pub(crate) fn open_with(disk: &FakeDisk, options: Options) -> Result<(Store, Con
     }
     assert!(bytes.is_empty());
     assert_eq!(store.log_bytes(), 16 + entries.iter().map(Vec::len).sum::<usize>() as u64);
-    let content = Content { hard_state: recovered.hard_state, commit_index: recovered.commit_index.0, entries };
+    let content = Content {
+        hard_state: recovered.hard_state,
+        commit_index: recovered.commit_index.0,
+        entries,
+    };
     Ok((store, content))
 }
 
@@ -108,10 +130,17 @@ pub(crate) fn save(
 ) -> Result<SaveStatus, StoreError> {
     let mut metas = Vec::new();
     for (index, entry) in (first..).zip(entries) {
-        metas.push(EntryHeader::decode(entry).expect("tests encode whole entries").meta(Index(index)));
+        metas.push(
+            EntryHeader::decode(entry).expect("tests encode whole entries").meta(Index(index)),
+        );
         store.stage(Index(index), &[&entry[..]]);
     }
-    store.save(&Save { id: SaveId(1), hard_state, commit_index: Index(commit_index), entries: metas })
+    store.save(&Save {
+        id: SaveId(1),
+        hard_state,
+        commit_index: Index(commit_index),
+        entries: metas,
+    })
 }
 
 /// A log and its model, side by side.
@@ -133,7 +162,8 @@ impl Log {
     /// A save that must succeed.
     pub(crate) fn save(&mut self, hard_state: HardState, first: u64, entries: &[Vec<u8>]) {
         let commit_index = self.content.commit_index;
-        let status = save(&mut self.store, hard_state, commit_index, first, entries).expect("the disk is healthy");
+        let status = save(&mut self.store, hard_state, commit_index, first, entries)
+            .expect("the disk is healthy");
         assert_eq!(status, SaveStatus::Synced);
         self.content = self.content.after(hard_state, commit_index, first, entries);
         self.history.push(self.content.clone());
@@ -164,7 +194,9 @@ pub(crate) fn batches(disk: &FakeDisk) -> Vec<(String, u64, u64)> {
     let mut segment = String::new();
     data::inspect(&mut disk.clone(), &mut |record| match record {
         data::Record::Segment { name, .. } => segment = name.to_string(),
-        data::Record::Batch { offset, header, .. } => found.push((segment.clone(), offset, header.batch_len())),
+        data::Record::Batch { offset, header, .. } => {
+            found.push((segment.clone(), offset, header.batch_len()))
+        }
         _ => {}
     })
     .expect("the directory can be listed");
@@ -173,7 +205,8 @@ pub(crate) fn batches(disk: &FakeDisk) -> Vec<(String, u64, u64)> {
 
 /// The segments that hold a batch.
 pub(crate) fn segments_in_use(disk: &FakeDisk) -> Vec<String> {
-    let mut segments: Vec<String> = batches(disk).into_iter().map(|(segment, ..)| segment).collect();
+    let mut segments: Vec<String> =
+        batches(disk).into_iter().map(|(segment, ..)| segment).collect();
     segments.dedup();
     segments
 }

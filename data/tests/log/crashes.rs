@@ -1,13 +1,17 @@
-//! Any crash at any step: what was acknowledged comes back, and what was under way comes back whole or not at all.
+//! Any crash at any step: what was acknowledged comes back, and what was under way comes back whole
+//! or not at all.
 
 use data::fake::FakeDisk;
 use data::{InitError, SaveStatus, Store, StoreError, init, read_identity};
 use fastrand::Rng;
 use raft::HardState;
 
-use crate::common::{Content, SMALL, entry, first_entry, identity, new_disk, open, save, term_of, vote};
+use crate::common::{
+    Content, SMALL, entry, first_entry, identity, new_disk, open, save, term_of, vote,
+};
 
-/// A node's log through many runs. The model knows what was acknowledged, and what was under way when the run ended.
+/// A node's log through many runs. The model knows what was acknowledged, and what was under way
+/// when the run ended.
 struct RandomRuns {
     rng: Rng,
     disk: FakeDisk,
@@ -31,7 +35,13 @@ struct Counts {
 impl RandomRuns {
     fn new(seed: u64) -> RandomRuns {
         let counts = Counts::default();
-        RandomRuns { rng: Rng::with_seed(seed), disk: new_disk(), acknowledged: Content::new(), under_way: None, counts }
+        RandomRuns {
+            rng: Rng::with_seed(seed),
+            disk: new_disk(),
+            acknowledged: Content::new(),
+            under_way: None,
+            counts,
+        }
     }
 
     /// One run: open, work, end somehow.
@@ -53,7 +63,8 @@ impl RandomRuns {
                 self.counts.failures += 1;
                 // Once it failed, it fails for ever.
                 assert!(!matches!(error, StoreError::Poisoned), "poisoned without a failure");
-                let after = save(&mut store, vote(1 << 40, 0), self.acknowledged.commit_index, 0, &[]);
+                let after =
+                    save(&mut store, vote(1 << 40, 0), self.acknowledged.commit_index, 0, &[]);
                 assert!(matches!(after, Err(StoreError::Poisoned)), "{after:?}");
                 assert!(matches!(store.seal(), Err(StoreError::Poisoned)));
                 assert!(matches!(store.prepare_slice(), Err(StoreError::Poisoned)));
@@ -74,11 +85,15 @@ impl RandomRuns {
             }
             _ => {
                 let (hard_state, commit_index, first, entries) = self.draw_save();
-                self.under_way = Some(self.acknowledged.after(hard_state, commit_index, first, &entries));
+                self.under_way =
+                    Some(self.acknowledged.after(hard_state, commit_index, first, &entries));
                 self.disk.hold_syncs(self.rng.u8(..8) == 0);
                 if save(store, hard_state, commit_index, first, &entries)? == SaveStatus::Pending {
                     assert!(store.poll_saved()?.is_none(), "a sync finished by itself");
-                    assert!(!store.needs_prepare() && !store.needs_seal(), "work beside a pending save");
+                    assert!(
+                        !store.needs_prepare() && !store.needs_seal(),
+                        "work beside a pending save"
+                    );
                     if self.rng.bool() {
                         return Ok(()); // the run ends with the sync under way
                     }
@@ -92,20 +107,28 @@ impl RandomRuns {
         }
     }
 
-    /// A save that raft might ask for: terms and votes do not fall, committed entries are not replaced.
+    /// A save that raft might ask for: terms and votes do not fall, committed entries are not
+    /// replaced.
     fn draw_save(&mut self) -> (HardState, u64, u64, Vec<Vec<u8>>) {
         let Content { hard_state, commit_index, .. } = self.acknowledged;
         let next = self.acknowledged.last_index() + 1;
         let hard_state = match self.rng.u8(..5) {
             0 => vote(hard_state.term.0 + 1, self.rng.u64(..4)),
-            1 if hard_state.voted_for.is_none() && hard_state.term.0 > 0 => vote(hard_state.term.0, self.rng.u64(1..4)),
+            1 if hard_state.voted_for.is_none() && hard_state.term.0 > 0 => {
+                vote(hard_state.term.0, self.rng.u64(1..4))
+            }
             _ => hard_state,
         };
         if self.rng.u8(..6) == 0 {
             return (hard_state, commit_index, next, Vec::new());
         }
-        let first = if self.rng.u8(..4) == 0 { self.rng.u64(commit_index + 1..=next) } else { next };
-        let lowest = self.acknowledged.entries.get(crate::common::position(first) - 1).map_or(0, |entry| term_of(entry));
+        let first =
+            if self.rng.u8(..4) == 0 { self.rng.u64(commit_index + 1..=next) } else { next };
+        let lowest = self
+            .acknowledged
+            .entries
+            .get(crate::common::position(first) - 1)
+            .map_or(0, |entry| term_of(entry));
         let term = self.rng.u64(lowest..=hard_state.term.0);
         let entries: Vec<Vec<u8>> = (0..self.rng.u8(1..4))
             .map(|_| {
@@ -189,7 +212,8 @@ fn random_crashes_lose_nothing_and_invent_nothing() {
             eprintln!("seed={seed}");
             std::panic::resume_unwind(panic);
         }
-        let Counts { saves, crashes, failures, kept, dropped, recoveries_cut_short, segments } = runs.counts;
+        let Counts { saves, crashes, failures, kept, dropped, recoveries_cut_short, segments } =
+            runs.counts;
         total.saves += saves;
         total.crashes += crashes;
         total.failures += failures;
@@ -201,15 +225,24 @@ fn random_crashes_lose_nothing_and_invent_nothing() {
     let Counts { saves, crashes, failures, kept, dropped, recoveries_cut_short, segments } = total;
     let runs = [(saves, 50_000), (crashes, 10_000), (failures, 2000), (segments, 8000)];
     let ends = [(kept, 500), (dropped, 500), (recoveries_cut_short, 1000)];
-    assert!(runs.iter().chain(&ends).all(|(count, least)| effort::share(*least) <= *count), "too little happened: {total:?}");
+    assert!(
+        runs.iter().chain(&ends).all(|(count, least)| effort::share(*least) <= *count),
+        "too little happened: {total:?}"
+    );
 }
 
-/// A fixed run: small and large saves through several segments, with slices in between. Ends at the first failure.
-fn fixed_run(disk: &FakeDisk, acknowledged: &mut Content, under_way: &mut Option<Content>) -> Result<(), StoreError> {
+/// A fixed run: small and large saves through several segments, with slices in between. Ends at the
+/// first failure.
+fn fixed_run(
+    disk: &FakeDisk,
+    acknowledged: &mut Content,
+    under_way: &mut Option<Content>,
+) -> Result<(), StoreError> {
     let Ok((mut store, found)) = open(disk) else { return Err(StoreError::Poisoned) };
     assert_eq!(found, *acknowledged);
     let mut save = |store: &mut Store, hard_state, first, payload_len: usize| {
-        let entries: Vec<Vec<u8>> = (0..payload_len.min(1)).map(|_| entry(1, &vec![0x77; payload_len])).collect();
+        let entries: Vec<Vec<u8>> =
+            (0..payload_len.min(1)).map(|_| entry(1, &vec![0x77; payload_len])).collect();
         *under_way = Some(acknowledged.after(hard_state, 1, first, &entries));
         save(store, hard_state, 1, first, &entries)?;
         *acknowledged = under_way.take().expect("it was put there");
@@ -251,26 +284,39 @@ fn a_crash_at_any_step_of_a_segment_change_loses_nothing() {
             let disk = disk.fork();
             disk.crash(seed);
             let found = recover_through_crashes(&disk, &format!("step {steps}, seed {seed}"));
-            assert!(found == acknowledged || Some(&found) == under_way.as_ref(), "step {steps}, seed {seed}: {found:?}");
+            assert!(
+                found == acknowledged || Some(&found) == under_way.as_ref(),
+                "step {steps}, seed {seed}: {found:?}"
+            );
         }
     }
     assert!(effort::share(all_steps / 2) < cut_short, "few of {all_steps} steps were reached");
 }
 
-/// Opens the log; every recovery cut short at one of its steps, and then finished, must come to the same.
+/// Opens the log; every recovery cut short at one of its steps, and then finished, must come to the
+/// same.
 fn recover_through_crashes(disk: &FakeDisk, what: &str) -> Content {
     let straight = disk.fork();
     let before = straight.steps();
     let (_, found) = open(&straight).unwrap_or_else(|error| panic!("{what}: {error}"));
-    assert_eq!(open(&straight).expect("it was just opened").1, found, "{what}: the second recovery");
+    assert_eq!(
+        open(&straight).expect("it was just opened").1,
+        found,
+        "{what}: the second recovery"
+    );
     for steps in 0..straight.steps() - before {
         let disk = disk.fork();
         disk.stop_after(steps);
         let attempt = open(&disk).map(|(_, content)| content).ok();
         disk.crash(steps ^ 0x9e37);
-        let (_, after) = open(&disk).unwrap_or_else(|error| panic!("{what}, then step {steps} of recovery: {error}"));
-        // A batch that recovery has only begun to write again may be lost with it, as long as nobody was told of it.
-        assert!(attempt.is_none_or(|attempt| attempt == after), "{what}, then step {steps} of recovery: what was shown is gone");
+        let (_, after) = open(&disk)
+            .unwrap_or_else(|error| panic!("{what}, then step {steps} of recovery: {error}"));
+        // A batch that recovery has only begun to write again may be lost with it, as long as
+        // nobody was told of it.
+        assert!(
+            attempt.is_none_or(|attempt| attempt == after),
+            "{what}, then step {steps} of recovery: what was shown is gone"
+        );
     }
     found
 }
@@ -279,7 +325,10 @@ fn recover_through_crashes(disk: &FakeDisk, what: &str) -> Content {
 fn a_failed_write_or_sync_stops_the_log_and_loses_nothing() {
     let healthy = new_disk();
     fixed_run(&healthy, &mut Content::new(), &mut None).expect("nothing fails");
-    for (what, fail) in [("write", FakeDisk::fail_write_after as fn(&FakeDisk, u64)), ("sync", FakeDisk::fail_sync_after)] {
+    for (what, fail) in [
+        ("write", FakeDisk::fail_write_after as fn(&FakeDisk, u64)),
+        ("sync", FakeDisk::fail_sync_after),
+    ] {
         let mut failures = 0;
         for nth in 0..healthy.steps() {
             let disk = new_disk();
@@ -289,10 +338,14 @@ fn a_failed_write_or_sync_stops_the_log_and_loses_nothing() {
                 break;
             }
             failures += 1;
-            // First the process alone is gone: the page cache shows what the disk does not have. Then the power is cut.
+            // First the process alone is gone: the page cache shows what the disk does not have.
+            // Then the power is cut.
             disk.kill();
             let (_, found) = open(&disk).unwrap_or_else(|error| panic!("{what} {nth}: {error}"));
-            assert!(found == acknowledged || Some(&found) == under_way.as_ref(), "{what} {nth}: {found:?}");
+            assert!(
+                found == acknowledged || Some(&found) == under_way.as_ref(),
+                "{what} {nth}: {found:?}"
+            );
             disk.crash_losing_all();
             let (_, after) = open(&disk).unwrap_or_else(|error| panic!("{what} {nth}: {error}"));
             assert_eq!(after, found, "{what} {nth}: recovery took the page cache's word");
@@ -312,29 +365,46 @@ fn after_a_crash_during_init_the_directory_is_complete_or_init_can_be_repeated()
             disk.stop_after(steps);
             init(&mut disk, &identity(), &first_entry()).expect_err("it was cut short");
             disk.crash(seed);
-            match read_identity(&mut disk).unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}")) {
+            match read_identity(&mut disk)
+                .unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}"))
+            {
                 Some(found) => {
                     finished += 1;
                     assert_eq!(found, identity());
-                    assert!(matches!(init(&mut disk, &identity(), &first_entry()), Err(InitError::AlreadyInitialised)));
+                    assert!(matches!(
+                        init(&mut disk, &identity(), &first_entry()),
+                        Err(InitError::AlreadyInitialised)
+                    ));
                 }
                 None => {
                     redone += 1;
                     // With other arguments, even: nothing of the first attempt is left.
                     let mut other = identity();
                     other.cluster_id = raft::ClusterId(5);
-                    init(&mut disk, &other, &first_entry()).unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}"));
-                    let (_, recovered) = Store::open(disk.clone(), &other, SMALL).expect("a new log opens");
+                    init(&mut disk, &other, &first_entry())
+                        .unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}"));
+                    let (_, recovered) =
+                        Store::open(disk.clone(), &other, SMALL).expect("a new log opens");
                     assert_eq!(recovered.entries.len(), 1);
                     assert_eq!(disk.files(), whole.files());
                     continue;
                 }
             }
-            // What was found may have been in the page cache only: from the first recovery on it is on the disk.
+            // What was found may have been in the page cache only: from the first recovery on it is
+            // on the disk.
             for _ in 0..2 {
-                assert_eq!(open(&disk).unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}")).1, Content::new());
+                assert_eq!(
+                    open(&disk)
+                        .unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}"))
+                        .1,
+                    Content::new()
+                );
                 disk.crash_losing_all();
-                assert_eq!(read_identity(&mut disk).expect("it was there"), Some(identity()), "step {steps}, seed {seed}");
+                assert_eq!(
+                    read_identity(&mut disk).expect("it was there"),
+                    Some(identity()),
+                    "step {steps}, seed {seed}"
+                );
             }
         }
     }
@@ -345,14 +415,19 @@ fn after_a_crash_during_init_the_directory_is_complete_or_init_can_be_repeated()
 fn the_fake_disk_counts_what_is_lost_in_crashes() {
     use data::Disk;
     let mut disk = FakeDisk::new();
-    let file = disk.create("file").and_then(|file| file.write_at(0, &[1; 2_000]).map(|()| file)).expect("it is healthy");
+    let file = disk
+        .create("file")
+        .and_then(|file| file.write_at(0, &[1; 2_000]).map(|()| file))
+        .expect("it is healthy");
     file.sync().and_then(|()| disk.sync_dir("")).expect("it is healthy");
     disk.crash_losing_all();
     assert_eq!(disk.lost_sectors(), 0, "all was synced");
     let rewrite = |disk: &mut FakeDisk| {
         let file = disk.open("file").expect("it exists");
         // The first sector as it was, the second and the third not.
-        file.write_at(0, &[1; 512]).and_then(|()| file.write_at(600, &[2; 600])).expect("it is healthy");
+        file.write_at(0, &[1; 512])
+            .and_then(|()| file.write_at(600, &[2; 600]))
+            .expect("it is healthy");
     };
     rewrite(&mut disk);
     disk.kill();

@@ -1,10 +1,14 @@
 //! What no crash can have done is refused, with file and offset named, and nothing is changed.
 
 use data::fake::FakeDisk;
-use data::{BatchDamage, Damage, OpenError, Record, Recovered, SegmentName, Store, inspect, verify};
+use data::{
+    BatchDamage, Damage, OpenError, Record, Recovered, SegmentName, Store, inspect, verify,
+};
 use raft::Index;
 
-use crate::common::{FIRST_SEGMENT, Log, SMALL, batches, entry, identity, open, save, segments_in_use, vote};
+use crate::common::{
+    FIRST_SEGMENT, Log, SMALL, batches, entry, identity, open, save, segments_in_use, vote,
+};
 use crate::snapshots::{id, take, transfer};
 
 /// Opens a damaged log, which must fail without a write, and says where the damage was found.
@@ -13,7 +17,9 @@ fn refused(disk: &FakeDisk) -> (String, u64, Damage) {
     let result = Store::open(disk.clone(), &identity(), SMALL);
     assert_eq!(disk.steps(), steps, "a damaged log was changed");
     match result {
-        Err(OpenError::Corrupt { segment, offset, damage }) => (segment.to_string(), offset, damage),
+        Err(OpenError::Corrupt { segment, offset, damage }) => {
+            (segment.to_string(), offset, damage)
+        }
         Err(error) => panic!("not found to be damage: {error}"),
         Ok((_, recovered)) => panic!("opened, with {} entries", recovered.entries.len()),
     }
@@ -28,7 +34,8 @@ fn long_log() -> Log {
     log.store.seal().expect("the disk is healthy");
     // Entries of zeros, and of what looks like numbers.
     while segments_in_use(&log.disk).len() < 2 {
-        let payload: Vec<u8> = (0..5000_u32).flat_map(|number| (number / 3).to_le_bytes()).collect();
+        let payload: Vec<u8> =
+            (0..5000_u32).flat_map(|number| (number / 3).to_le_bytes()).collect();
         log.save(vote(2, 3), log.content.last_index() + 1, &[entry(2, &payload), entry(2, b"")]);
     }
     for _ in 0..12 {
@@ -39,9 +46,10 @@ fn long_log() -> Log {
     log
 }
 
-/// Flips every byte before the last batch by `pattern`. There is none whose flip is harmless: headers, bodies, padding and the zeros
-/// behind the last batch of a segment that is not the last are all covered.
-/// `stride` skips in the long first segment, to save time; the others are flipped whole.
+/// Flips every byte before the last batch by `pattern`. There is none whose flip is harmless:
+/// headers, bodies, padding and the zeros behind the last batch of a segment that is not the last
+/// are all covered. `stride` skips in the long first segment, to save time; the others are flipped
+/// whole.
 fn flip_everything_before_the_last_batch(pattern: u8, stride: usize) {
     let log = long_log();
     flip_everything(&log.disk, pattern, stride);
@@ -50,20 +58,38 @@ fn flip_everything_before_the_last_batch(pattern: u8, stride: usize) {
 
 fn flip_everything(disk: &FakeDisk, pattern: u8, stride: usize) {
     let all = batches(disk);
-    let (last_segment, last_offset, _) = all.last().expect("a log is never without a batch").clone();
+    let (last_segment, last_offset, _) =
+        all.last().expect("a log is never without a batch").clone();
     for segment in segments_in_use(disk) {
-        let len = if segment == last_segment { last_offset } else { disk.content(&segment).expect("it exists").len() as u64 };
+        let len = if segment == last_segment {
+            last_offset
+        } else {
+            disk.content(&segment).expect("it exists").len() as u64
+        };
         let stride = if segment == FIRST_SEGMENT { stride } else { 1 };
         for at in effort::sample((0..len).step_by(stride)) {
             disk.flip(&segment, at, pattern);
             let (named, offset, damage) = refused(disk);
             disk.flip(&segment, at, pattern);
             assert_eq!(named, segment, "byte {at}: {damage}");
-            // Named is the batch that the byte belongs to, or the header of the segment, or the end of the batches before it.
-            let start =
-                all.iter().filter(|(name, offset, len)| *name == segment && *offset <= at && at < offset + len).map(|found| found.1);
-            let end = all.iter().filter(|(name, ..)| *name == segment).map(|(_, offset, len)| offset + len).max();
-            let expected = if at < 64 { 0 } else { start.chain(end).next().expect("every segment has a batch") };
+            // Named is the batch that the byte belongs to, or the header of the segment, or the end
+            // of the batches before it.
+            let start = all
+                .iter()
+                .filter(|(name, offset, len)| {
+                    *name == segment && *offset <= at && at < offset + len
+                })
+                .map(|found| found.1);
+            let end = all
+                .iter()
+                .filter(|(name, ..)| *name == segment)
+                .map(|(_, offset, len)| offset + len)
+                .max();
+            let expected = if at < 64 {
+                0
+            } else {
+                start.chain(end).next().expect("every segment has a batch")
+            };
             assert_eq!(offset, expected, "{segment} byte {at}: {damage}");
         }
     }
@@ -84,7 +110,8 @@ fn flipping_the_highest_bit_of_a_byte_before_the_last_batch_is_found() {
     flip_everything_before_the_last_batch(0x80, 11);
 }
 
-/// A log whose first segments are gone: it begins with a kept tail, or behind a base batch. Two more segments follow.
+/// A log whose first segments are gone: it begins with a kept tail, or behind a base batch. Two
+/// more segments follow.
 fn compacted_log(installed: bool) -> Log {
     let mut log = long_log();
     let mut last = id(log.content.last_index() - 3, 2);
@@ -104,7 +131,8 @@ fn compacted_log(installed: bool) -> Log {
     }
     for _ in 0..8 {
         let next = log.store.last_index().0 + 1;
-        save(&mut log.store, vote(2, 3), last.index.0, next, &[entry(2, &[4; 800])]).expect("the disk is healthy");
+        save(&mut log.store, vote(2, 3), last.index.0, next, &[entry(2, &[4; 800])])
+            .expect("the disk is healthy");
     }
     log.store.seal().expect("the disk is healthy");
     log
@@ -117,7 +145,10 @@ fn flipping_any_byte_of_a_log_that_starts_after_a_snapshot_is_found() {
         assert!(log.disk.content(FIRST_SEGMENT).is_none());
         assert!(2 <= segments_in_use(&log.disk).len());
         flip_everything(&log.disk, 0xff, 3);
-        assert!(Store::open(log.disk.clone(), &identity(), SMALL).is_ok(), "every flip was taken back");
+        assert!(
+            Store::open(log.disk.clone(), &identity(), SMALL).is_ok(),
+            "every flip was taken back"
+        );
     }
 }
 
@@ -126,10 +157,12 @@ fn any_damage_to_a_log_with_a_snapshot_is_refused_or_looks_like_a_torn_write() {
     let mut rng = fastrand::Rng::with_seed(0x5a9);
     for installed in [false, true] {
         let log = compacted_log(installed);
-        let files: Vec<String> = log.disk.files().into_iter().filter(|path| path != "identity").collect();
+        let files: Vec<String> =
+            log.disk.files().into_iter().filter(|path| path != "identity").collect();
         let (_, whole) = Store::open(log.disk.fork(), &identity(), SMALL).expect("undamaged data");
         let (segment, offset, len) = log.last_batch();
-        let seal = usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
+        let seal =
+            usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
         let sealed = log.disk.content(&segment).expect("it exists")[seal.clone()].to_vec();
         let (mut opened, mut refused) = (0, 0);
         for round in 0..1500 {
@@ -156,7 +189,11 @@ fn any_damage_to_a_log_with_a_snapshot_is_refused_or_looks_like_a_torn_write() {
             match Store::open(disk.clone(), &identity(), SMALL) {
                 Err(OpenError::Corrupt { .. } | OpenError::Snapshot { .. }) => {
                     refused += 1;
-                    assert_eq!(disk.steps(), steps, "round {round}: a damaged directory was changed");
+                    assert_eq!(
+                        disk.steps(),
+                        steps,
+                        "round {round}: a damaged directory was changed"
+                    );
                 }
                 Err(error) => panic!("round {round}: {error}"),
                 Ok((mut store, recovered)) => {
@@ -165,19 +202,39 @@ fn any_damage_to_a_log_with_a_snapshot_is_refused_or_looks_like_a_torn_write() {
                     match store.load_snapshot(|piece| content.extend_from_slice(piece)) {
                         Ok(_) => assert_eq!(content, b"state", "round {round}"),
                         Err(error) => {
-                            assert!(matches!(error, OpenError::Snapshot { .. }), "round {round}: {error}");
+                            assert!(
+                                matches!(error, OpenError::Snapshot { .. }),
+                                "round {round}: {error}"
+                            );
                             continue;
                         }
                     }
-                    assert_eq!((recovered.hard_state, recovered.snapshot), (whole.hard_state, whole.snapshot), "round {round}");
+                    assert_eq!(
+                        (recovered.hard_state, recovered.snapshot),
+                        (whole.hard_state, whole.snapshot),
+                        "round {round}"
+                    );
                     let above = |recovered: &Recovered| {
-                        let covered = recovered.snapshot.map_or(Index(0), |snapshot| snapshot.meta.last.index);
-                        recovered.entries.iter().filter(|entry| covered < entry.index).copied().collect::<Vec<_>>()
+                        let covered = recovered
+                            .snapshot
+                            .map_or(Index(0), |snapshot| snapshot.meta.last.index);
+                        recovered
+                            .entries
+                            .iter()
+                            .filter(|entry| covered < entry.index)
+                            .copied()
+                            .collect::<Vec<_>>()
                     };
-                    // What rots to the very end of the log, the seal included, passes for a torn write.
+                    // What rots to the very end of the log, the seal included, passes for a torn
+                    // write.
                     let (found, all) = (above(&recovered), above(&whole));
-                    let seal_is_whole = disk.content(&segment).map(|bytes| bytes[seal.clone()].to_vec()) == Some(sealed.clone());
-                    assert!(all.starts_with(&found) && (found == all || !seal_is_whole), "round {round}: {found:?}");
+                    let seal_is_whole =
+                        disk.content(&segment).map(|bytes| bytes[seal.clone()].to_vec())
+                            == Some(sealed.clone());
+                    assert!(
+                        all.starts_with(&found) && (found == all || !seal_is_whole),
+                        "round {round}: {found:?}"
+                    );
                 }
             }
         }
@@ -214,12 +271,20 @@ fn a_zeroed_sealed_batch_is_detected() {
     let (segment, offset, len) = log.last_batch();
     log.store.seal().expect("the disk is healthy");
     let mut bytes = log.disk.content(&segment).expect("it exists");
-    let range = usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
+    let range =
+        usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
     bytes[range].fill(0);
     log.disk.set_content(&segment, &bytes);
     let (named, found, damage) = refused(&log.disk);
     assert_eq!((named, found), (segment, offset));
-    assert!(matches!(damage, Damage::Batch { batch: BatchDamage::Garbage, next_offset, .. } if next_offset == offset + len), "{damage}");
+    assert!(
+        matches!(
+            damage,
+            Damage::Batch { batch: BatchDamage::Garbage, next_offset, .. }
+                if next_offset == offset + len
+        ),
+        "{damage}"
+    );
 }
 
 #[test]
@@ -245,7 +310,12 @@ fn any_missing_segment_is_named() {
         let found = refused(&disk);
         if path == FIRST_SEGMENT {
             // The beginning may have been compacted away: but then there would be a snapshot.
-            assert!(matches!(&found, (named, 0, Damage::Hole { snapshot: None, .. }) if *named == in_use[1]), "{found:?}");
+            assert!(
+                matches!(
+                    &found, (named, 0, Damage::Hole { snapshot: None, .. }) if *named == in_use[1]
+                ),
+                "{found:?}"
+            );
         } else {
             assert_eq!(found, (path, 0, Damage::Missing));
         }
@@ -285,7 +355,10 @@ fn trailing_zeros_after_a_segment_are_harmless() {
         let disk = log.disk.fork();
         let whole = disk.content(&segment).expect("it exists");
         disk.set_content(&segment, &[&whole[..], &[0; 4096]].concat());
-        inspect(&mut disk.clone(), &mut |record| assert!(!matches!(record, Record::Bad { .. }), "{segment}: {record:?}")).expect("a disk");
+        inspect(&mut disk.clone(), &mut |record| {
+            assert!(!matches!(record, Record::Bad { .. }), "{segment}: {record:?}")
+        })
+        .expect("a disk");
         let (mut store, mut content) = open(&disk).expect("nothing is missing");
         assert_eq!(content, log.content, "{segment}");
         // And the log goes on, into the next segments.
@@ -316,7 +389,11 @@ fn the_log_of_another_cluster_is_refused() {
     let mut other = identity();
     other.cluster_id = raft::ClusterId(7);
     match data::Store::open(log.disk.clone(), &other, data::Options::default()) {
-        Err(OpenError::Corrupt { segment: SegmentName(1), offset: 0, damage: Damage::OtherCluster(found) }) => {
+        Err(OpenError::Corrupt {
+            segment: SegmentName(1),
+            offset: 0,
+            damage: Damage::OtherCluster(found),
+        }) => {
             assert_eq!(found, identity().cluster_id);
         }
         other => panic!("{other:?}"),
@@ -327,12 +404,16 @@ fn the_log_of_another_cluster_is_refused() {
 fn a_batch_copied_elsewhere_is_never_accepted() {
     let log = long_log();
     let all = batches(&log.disk);
-    let (last_segment, last_offset, last_len) = all.last().expect("a log is never without a batch").clone();
+    let (last_segment, last_offset, last_len) =
+        all.last().expect("a log is never without a batch").clone();
     let end = usize::try_from(last_offset + last_len).expect("short");
     for (segment, offset, len) in &all {
         let from = usize::try_from(*offset).expect("short");
-        let batch = log.disk.content(segment).expect("it exists")[from..][..usize::try_from(*len).expect("short")].to_vec();
-        // Behind the last batch, where the next one would stand: another segment, or another offset.
+        let batch = log.disk.content(segment).expect("it exists")[from..]
+            [..usize::try_from(*len).expect("short")]
+            .to_vec();
+        // Behind the last batch, where the next one would stand: another segment, or another
+        // offset.
         let disk = log.disk.fork();
         let mut bytes = disk.content(&last_segment).expect("it exists");
         if bytes.len() < end + batch.len() {
@@ -340,13 +421,18 @@ fn a_batch_copied_elsewhere_is_never_accepted() {
         }
         bytes[end..end + batch.len()].copy_from_slice(&batch);
         disk.set_content(&last_segment, &bytes);
-        assert_eq!(open(&disk).expect("taken for a torn write").1, log.content, "{segment} {offset}");
+        assert_eq!(
+            open(&disk).expect("taken for a torn write").1,
+            log.content,
+            "{segment} {offset}"
+        );
     }
 }
 
 #[test]
 fn parts_of_another_nodes_log_are_never_accepted() {
-    // The same batches at the same places, under another cluster id: what a recycled block would hold.
+    // The same batches at the same places, under another cluster id: what a recycled block would
+    // hold.
     let log = long_log();
     let mut other = identity();
     other.cluster_id = raft::ClusterId(7);
@@ -358,7 +444,8 @@ fn parts_of_another_nodes_log_are_never_accepted() {
     let second = usize::try_from(second).expect("short");
     theirs[second..].copy_from_slice(&ours[second..]);
     disk.set_content(FIRST_SEGMENT, &theirs);
-    let (_, recovered) = data::Store::open(disk, &other, data::Options::default()).expect("taken for a torn write");
+    let (_, recovered) =
+        data::Store::open(disk, &other, data::Options::default()).expect("taken for a torn write");
     assert_eq!(recovered.entries.len(), 1);
 }
 
@@ -369,8 +456,10 @@ fn random_bytes_are_refused_or_truncated_without_a_panic() {
     let in_use = segments_in_use(&log.disk);
     let (mut opened, mut damaged) = (0, 0);
     let (last_segment, offset, len) = log.last_batch();
-    let last_range = usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
-    let last_batch = log.disk.content(&last_segment).expect("it exists")[last_range.clone()].to_vec();
+    let last_range =
+        usize::try_from(offset).expect("short")..usize::try_from(offset + len).expect("short");
+    let last_batch =
+        log.disk.content(&last_segment).expect("it exists")[last_range.clone()].to_vec();
     for round in 0..1500 {
         let mut disk = log.disk.fork();
         for _ in 0..rng.usize(1..4) {
@@ -387,10 +476,15 @@ fn random_bytes_are_refused_or_truncated_without_a_panic() {
             disk.set_content(segment, &bytes);
         }
         let steps = disk.steps();
-        let verified = verify(&mut disk, &identity()).map(|recovered| recovered.entries.len()).map_err(|error| error.to_string());
+        let verified = verify(&mut disk, &identity())
+            .map(|recovered| recovered.entries.len())
+            .map_err(|error| error.to_string());
         assert_eq!(disk.steps(), steps, "verify changes nothing");
         let opened_as = open(&disk);
-        let said = opened_as.as_ref().map(|(_, content)| content.entries.len()).map_err(ToString::to_string);
+        let said = opened_as
+            .as_ref()
+            .map(|(_, content)| content.entries.len())
+            .map_err(ToString::to_string);
         assert_eq!(verified, said, "round {round}");
         match opened_as {
             Err(OpenError::Corrupt { .. }) => damaged += 1,
@@ -398,8 +492,12 @@ fn random_bytes_are_refused_or_truncated_without_a_panic() {
                 opened += 1;
                 // Only what reaches to the end of the log can pass for a torn write.
                 assert!(log.history.contains(&content), "round {round}: a log that never was");
-                let last = disk.content(&last_segment).expect("it exists")[last_range.clone()] == last_batch;
-                assert!(!last || content == log.content, "round {round}: batches dropped from before the last");
+                let last = disk.content(&last_segment).expect("it exists")[last_range.clone()]
+                    == last_batch;
+                assert!(
+                    !last || content == log.content,
+                    "round {round}: batches dropped from before the last"
+                );
             }
             Err(error) => panic!("round {round}: {error}"),
         }
@@ -421,7 +519,8 @@ fn a_used_segment_zeroed_after_its_header_is_detected_if_another_file_shows_its_
         disk.set_content(segment, &zeroed(segment));
         assert_eq!(refused(&disk), (segment.clone(), 64, Damage::Empty));
     }
-    // Of the last one nothing but the work on the spare tells: that begins when the first batch is synced.
+    // Of the last one nothing but the work on the spare tells: that begins when the first batch is
+    // synced.
     let last = &in_use[in_use.len() - 1];
     let spare = SegmentName(in_use.len() as u64 + 1).to_string();
     log.disk.set_content(last, &zeroed(last));
@@ -442,8 +541,8 @@ fn damage_is_described_in_one_sentence() {
     let message = open(&log.disk).map(|_| ()).expect_err("it is damaged").to_string();
     assert_eq!(
         message,
-        "log/0000000000000001.seg: bad batch body at offset 168; it was synced, because valid data follows it, at offset 360 of \
-         log/0000000000000001.seg"
+        "log/0000000000000001.seg: bad batch body at offset 168; it was synced, because valid \
+         data follows it, at offset 360 of log/0000000000000001.seg"
     );
     log.disk.delete(FIRST_SEGMENT);
     let message = open(&log.disk).map(|_| ()).expect_err("it is damaged").to_string();
@@ -478,15 +577,24 @@ fn inspect_shows_everything_in_a_healthy_log_and_changes_nothing() {
         lines.push(match record {
             Record::Identity(identity) => format!("{} of {}", identity.name, identity.cluster_id),
             Record::NoIdentity(error) => format!("no identity {error:?}"),
-            Record::Promised(_) | Record::BadCopy(_) => unreachable!("the directory is not protected"),
+            Record::Promised(_) | Record::BadCopy(_) => {
+                unreachable!("the directory is not protected")
+            }
             Record::Snapshot { file, file_len, state } => format!("{file} {file_len} {state:?}"),
             Record::SnapshotContent(content) => format!("{} bytes of content", content.len()),
             Record::BadSnapshot(error) => format!("bad {error}"),
-            Record::Segment { name, file_len, header } => format!("{name} {file_len} {}", header.is_some()),
-            Record::Batch { offset, header, intact } => {
-                format!("batch {offset} {intact} {}+{} t{}", header.first_index, header.entry_count, header.hard_state.term.0)
+            Record::Segment { name, file_len, header } => {
+                format!("{name} {file_len} {}", header.is_some())
             }
-            Record::Entry { index, header, payload } => format!("{index}/{} {}", header.term, String::from_utf8_lossy(payload)),
+            Record::Batch { offset, header, intact } => {
+                format!(
+                    "batch {offset} {intact} {}+{} t{}",
+                    header.first_index, header.entry_count, header.hard_state.term.0
+                )
+            }
+            Record::Entry { index, header, payload } => {
+                format!("{index}/{} {}", header.term, String::from_utf8_lossy(payload))
+            }
             Record::Bad { segment, offset, what } => format!("bad {segment} {offset} {what}"),
         });
     })

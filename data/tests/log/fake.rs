@@ -42,8 +42,13 @@ fn the_fake_disk_keeps_synced_bytes_in_every_power_cut_and_may_lose_others() {
             for cut in 0..40 {
                 let disk = disk.fork();
                 disk.crash(cut);
-                let stays = disk.content(&path).is_some_and(|after| after.get(from..to) == Some(&before[from..to]));
-                assert!(stays || !survives, "seed {seed}: {path} {from}..{to} was to survive power cut {cut}");
+                let stays = disk
+                    .content(&path)
+                    .is_some_and(|after| after.get(from..to) == Some(&before[from..to]));
+                assert!(
+                    stays || !survives,
+                    "seed {seed}: {path} {from}..{to} was to survive power cut {cut}"
+                );
                 is_lost |= !stays;
             }
             survivors += u32::from(survives);
@@ -51,6 +56,10 @@ fn the_fake_disk_keeps_synced_bytes_in_every_power_cut_and_may_lose_others() {
             lost += u32::from(is_lost);
         }
     }
-    // It may doubt what is safe after all, such as a file that was renamed and renamed back, but not often.
-    assert!(survivors > 50 && lost > 50 && others - lost < others / 10, "{survivors} survive, {others} do not, {lost} were lost");
+    // It may doubt what is safe after all, such as a file that was renamed and renamed back, but
+    // not often.
+    assert!(
+        survivors > 50 && lost > 50 && others - lost < others / 10,
+        "{survivors} survive, {others} do not, {lost} were lost"
+    );
 }

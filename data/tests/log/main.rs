@@ -1,4 +1,5 @@
-//! The log as a whole, on a fake disk: what is found again after a crash, what is refused after damage.
+//! The log as a whole, on a fake disk: what is found again after a crash, what is refused after
+//! damage.
 
 mod common; // a log, and the model that it is compared with
 

@@ -1,8 +1,12 @@
-//! A protected directory may lose bytes, but never its term, its vote, or the knowledge of how far its log reached.
+//! A protected directory may lose bytes, but never its term, its vote, or the knowledge of how far
+//! its log reached.
 
 use data::fake::Rot;
 use data::limits::BLOCK_LEN;
-use data::{FakeDisk, Notice, OpenError, Recovered, Roster, SnapshotMeta, Store, StoreError, read_identity, verify};
+use data::{
+    FakeDisk, Notice, OpenError, Recovered, Roster, SnapshotMeta, Store, StoreError, read_identity,
+    verify,
+};
 use raft::{EntryId, Incarnation, Index, Term};
 
 use crate::common::*;
@@ -28,7 +32,13 @@ fn take_snapshot(store: &mut Store, last: EntryId) {
 /// The file and the offset of an entry.
 fn place(disk: &FakeDisk, index: u64) -> (String, usize) {
     let text = format!("<{index}>").into_bytes();
-    let find = |path: String| disk.content(&path).unwrap().windows(text.len()).position(|bytes| bytes == text).map(|at| (path, at));
+    let find = |path: String| {
+        disk.content(&path)
+            .unwrap()
+            .windows(text.len())
+            .position(|bytes| bytes == text)
+            .map(|at| (path, at))
+    };
     disk.files().into_iter().rev().find_map(find).unwrap()
 }
 
@@ -72,15 +82,24 @@ fn no_damage_to_any_block_makes_a_log_forget_its_vote_or_its_reach() {
     tidy(&mut log.store);
     let (mut whole, mut refilled) = (0, 0);
     for path in log.disk.files() {
-        let offsets = (0..log.disk.content(&path).unwrap().len()).step_by(BLOCK_LEN).flat_map(|block| [block + 5, block + 55]);
+        let offsets = (0..log.disk.content(&path).unwrap().len())
+            .step_by(BLOCK_LEN)
+            .flat_map(|block| [block + 5, block + 55]);
         for (offset, rot) in offsets.flat_map(|offset| Rot::ALL.map(|rot| (offset, rot))) {
             let (disk, case) = (log.disk.fork(), format!("{rot:?} at {offset} of {path}"));
             disk.rot(&path, offset, rot, offset as u64);
             let (mut store, recovered) = restart(&disk);
-            assert!(recovered.hard_state == vote(2, 3) || recovered.hard_state == vote(3, 0), "{case}");
+            assert!(
+                recovered.hard_state == vote(2, 3) || recovered.hard_state == vote(3, 0),
+                "{case}"
+            );
             assert!(id(20, 1).rank() <= floor(&store).unwrap_or(last(&recovered)).rank(), "{case}");
             for meta in &recovered.entries {
-                assert_eq!(store.entry(meta.index).unwrap(), log.content.entries[position(meta.index.0)], "{case}");
+                assert_eq!(
+                    store.entry(meta.index).unwrap(),
+                    log.content.entries[position(meta.index.0)],
+                    "{case}"
+                );
             }
             *(if floor(&store).is_some() { &mut refilled } else { &mut whole }) += 1;
         }
@@ -91,19 +110,30 @@ fn no_damage_to_any_block_makes_a_log_forget_its_vote_or_its_reach() {
 #[test]
 fn a_power_cut_that_garbles_the_sector_being_written_loses_nothing_and_sets_no_floor() {
     let start = protected(12);
-    for (steps, seed) in (0..70).flat_map(|steps| (0..4).map(move |seed| (steps, 4 * steps + seed))) {
+    for (steps, seed) in (0..70).flat_map(|steps| (0..4).map(move |seed| (steps, 4 * steps + seed)))
+    {
         let (disk, mut saved) = (start.disk.fork(), id(12, 1));
         disk.stop_after(steps);
         if let Ok((mut store, _)) = Store::open(disk.clone(), &identity(), SMALL) {
             while let next = id(saved.index.0 + 1, saved.index.0 / 2)
-                && save(&mut store, vote(next.term.0, 1), 1, next.index.0, &[entry(next.term.0, b"more")]).is_ok()
+                && save(
+                    &mut store,
+                    vote(next.term.0, 1),
+                    1,
+                    next.index.0,
+                    &[entry(next.term.0, b"more")],
+                )
+                .is_ok()
             {
                 saved = next;
             }
         }
         disk.crash_garbling(seed);
         let (store, recovered) = restart(&disk);
-        assert!(saved <= last(&recovered) && floor(&store).is_none(), "after {steps} steps, seed {seed}");
+        assert!(
+            saved <= last(&recovered) && floor(&store).is_none(),
+            "after {steps} steps, seed {seed}"
+        );
     }
 }
 
@@ -115,9 +145,16 @@ fn a_vote_outlives_the_whole_log() {
         save(&mut log.store, vote(5, 2), 1, 4, &[]).unwrap();
         log.disk.finish_sync();
         log.store.poll_saved().unwrap();
-        log.disk.files().iter().filter(|path| path.starts_with("log/")).for_each(|path| log.disk.delete(path));
+        log.disk
+            .files()
+            .iter()
+            .filter(|path| path.starts_with("log/"))
+            .for_each(|path| log.disk.delete(path));
         let (store, recovered) = restart(&log.disk);
-        assert_eq!((recovered.hard_state, floor(&store)), (vote(6, 0), Some(EntryId::end_of(Term(5)))));
+        assert_eq!(
+            (recovered.hard_state, floor(&store)),
+            (vote(6, 0), Some(EntryId::end_of(Term(5))))
+        );
     }
 }
 
@@ -138,7 +175,10 @@ fn a_file_that_ends_within_its_last_batch_is_damaged_even_if_that_batch_filled_i
     for index in 2..40 {
         let log = protected(index);
         damage(&log.disk, index, Rot::Truncated);
-        assert!(floor(&restart(&log.disk).0).is_some_and(|floor| id(index, 1).rank() <= floor.rank()), "entry {index}");
+        assert!(
+            floor(&restart(&log.disk).0).is_some_and(|floor| id(index, 1).rank() <= floor.rank()),
+            "entry {index}"
+        );
     }
 }
 
@@ -146,10 +186,14 @@ fn a_file_that_ends_within_its_last_batch_is_damaged_even_if_that_batch_filled_i
 fn an_entry_that_has_lost_only_zeros_to_a_cut_is_read() {
     let mut log = protected(1);
     (2..40).for_each(|index| log.append(format!("<{index}>\0\0\0\0").as_bytes()));
-    let last_of_segment = (3..39).find(|index| place(&log.disk, *index).0 != place(&log.disk, index + 1).0).unwrap();
+    let last_of_segment =
+        (3..39).find(|index| place(&log.disk, *index).0 != place(&log.disk, index + 1).0).unwrap();
     let (path, offset) = place(&log.disk, last_of_segment);
     log.disk.rot(&path, offset + 5, Rot::Truncated, 1);
-    assert_eq!(restart(&log.disk).0.entry(Index(last_of_segment)).unwrap(), log.content.entries[position(last_of_segment)]);
+    assert_eq!(
+        restart(&log.disk).0.entry(Index(last_of_segment)).unwrap(),
+        log.content.entries[position(last_of_segment)]
+    );
 }
 
 #[test]
@@ -196,7 +240,12 @@ fn a_floor_survives_crashes_and_more_damage_until_the_log_has_reached_it() {
     tidy(&mut store);
     store.close().unwrap();
     assert!(log.disk.content(&damaged).is_some(), "nothing is deleted yet");
-    assert!(verify(&mut log.disk.clone(), &identity()).unwrap_err().to_string().ends_with("Positions 4 to 9 are missing"));
+    assert!(
+        verify(&mut log.disk.clone(), &identity())
+            .unwrap_err()
+            .to_string()
+            .ends_with("Positions 4 to 9 are missing")
+    );
     damage(&log.disk, 2, Rot::FlippedBit);
 
     let (mut store, _) = restart(&log.disk);
@@ -219,7 +268,9 @@ fn a_sole_voter_skips_what_it_does_not_need_and_otherwise_changes_nothing() {
     assert_eq!(last(&restart(&log.disk).1), id(9, 1));
 
     damage(&log.disk, 7, Rot::FlippedBit);
-    let files = || log.disk.files().into_iter().map(|path| (log.disk.content(&path), path)).collect::<Vec<_>>();
+    let files = || {
+        log.disk.files().into_iter().map(|path| (log.disk.content(&path), path)).collect::<Vec<_>>()
+    };
     let before = files();
     let error = Store::open(log.disk.clone(), &identity(), SMALL).unwrap_err();
     assert!(error.to_string().ends_with("Positions 7 to 9 are missing"), "{error}");
@@ -266,22 +317,38 @@ fn protection_survives_a_crash_at_every_step() {
 
 #[test]
 fn the_scrub_finds_damage_in_every_file_and_a_snapshot_repairs_it() {
-    for (rot, number) in Rot::ALL.into_iter().flat_map(|rot| (0..8).map(move |number| (rot, number))) {
+    for (rot, number) in
+        Rot::ALL.into_iter().flat_map(|rot| (0..8).map(move |number| (rot, number)))
+    {
         let mut log = protected(18);
         log.append(&[&[7; 600_000][..], b"<19>"].concat());
         log.append(b"<20>");
         take_snapshot(&mut log.store, id(2, 1));
         scrub(&mut log.store);
         assert_eq!(log.store.take_notices(), []);
-        let files =
-            ["identity", "identity.copy", "promised", "promised.copy", &data::snapshot_path(id(2, 1))].map(|path| (path.to_owned(), 20));
-        let (path, offset) = files.into_iter().chain([3, 19, 20].map(|index| place(&log.disk, index))).nth(number).unwrap();
+        let files = [
+            "identity",
+            "identity.copy",
+            "promised",
+            "promised.copy",
+            &data::snapshot_path(id(2, 1)),
+        ]
+        .map(|path| (path.to_owned(), 20));
+        let (path, offset) = files
+            .into_iter()
+            .chain([3, 19, 20].map(|index| place(&log.disk, index)))
+            .nth(number)
+            .unwrap();
         let before = log.disk.content(&path);
         for seed in (0..).take_while(|_| log.disk.content(&path) == before) {
             log.disk.rot(&path, offset, rot, seed);
         }
         scrub(&mut log.store);
-        assert!(log.store.damage().is_some_and(|damage| damage.starts_with(&path)), "{rot:?} in {path}: {:?}", log.store.damage());
+        assert!(
+            log.store.damage().is_some_and(|damage| damage.starts_with(&path)),
+            "{rot:?} in {path}: {:?}",
+            log.store.damage()
+        );
 
         log.store.advance_repairs().unwrap();
         take_snapshot(&mut log.store, id(20, 1));
@@ -289,7 +356,11 @@ fn the_scrub_finds_damage_in_every_file_and_a_snapshot_repairs_it() {
         tidy(&mut log.store);
         assert_eq!(log.store.take_notices().last(), Some(&Notice::Repaired), "{rot:?} in {path}");
         let (mut store, recovered) = restart(&log.disk);
-        assert_eq!((last(&recovered), store.take_notices()), (id(20, 1), Vec::new()), "{rot:?} in {path}");
+        assert_eq!(
+            (last(&recovered), store.take_notices()),
+            (id(20, 1), Vec::new()),
+            "{rot:?} in {path}"
+        );
     }
 }
 
@@ -298,7 +369,10 @@ fn an_unreadable_entry_is_an_error_that_stops_nothing_else() {
     let mut log = protected(9);
     log.store.evict(Index(9));
     damage(&log.disk, 4, Rot::UnreadableBlock);
-    assert!(matches!(log.store.entries(Index(3), Index(9)), Err(StoreError::Corrupt { index: Index(4), .. })));
+    assert!(matches!(
+        log.store.entries(Index(3), Index(9)),
+        Err(StoreError::Corrupt { index: Index(4), .. })
+    ));
     log.append(b"more");
     assert_eq!(log.store.repair_index(Index(5)), Index(4));
 }
@@ -307,7 +381,11 @@ fn an_unreadable_entry_is_an_error_that_stops_nothing_else() {
 fn nothing_is_saved_into_a_next_segment_that_was_deleted() {
     let mut log = protected(9);
     let (current, _) = place(&log.disk, 9);
-    log.disk.files().iter().filter(|path| path.starts_with("log/") && current < **path).for_each(|path| log.disk.delete(path));
+    log.disk
+        .files()
+        .iter()
+        .filter(|path| path.starts_with("log/") && current < **path)
+        .for_each(|path| log.disk.delete(path));
     (0..40).for_each(|_| log.append(b"more"));
     assert_eq!(open(&log.disk).unwrap().1, log.content);
 }
@@ -337,9 +415,33 @@ fn the_bytes_of_promised_are_fixed() {
     log.store.record_start(None, Incarnation(9)).unwrap();
     log.store.set_roster(Roster { is_sole_voter: true, bytes: vec![7] }).unwrap();
     let bytes = log.disk.content("promised").unwrap();
-    let numbers: Vec<u64> = bytes.as_chunks().0.iter().take(19).map(|number| u64::from_le_bytes(*number)).collect();
+    let numbers: Vec<u64> =
+        bytes.as_chunks().0.iter().take(19).map(|number| u64::from_le_bytes(*number)).collect();
     assert_eq!(
         (bytes.len(), numbers),
-        (BLOCK_LEN, vec![554_308_021_692, 7, 5, 2, 1, 3, 65_536, 214_398, 12_288, 3, 1, 0, 0, 2, 1, 1, 9, 7, 0])
+        (
+            BLOCK_LEN,
+            vec![
+                554_308_021_692,
+                7,
+                5,
+                2,
+                1,
+                3,
+                65_536,
+                214_398,
+                12_288,
+                3,
+                1,
+                0,
+                0,
+                2,
+                1,
+                1,
+                9,
+                7,
+                0
+            ]
+        )
     );
 }

@@ -100,7 +100,9 @@ fn a_crash_at_any_step_of_recycling_loses_nothing() {
         for (number, (what, crash)) in (steps..).zip(CRASHES) {
             let (disk, what) = (disk.fork(), format!("step {steps}, {what}"));
             crash(&disk);
-            drop(known.clone().open(&disk.fork()).unwrap_or_else(|error| panic!("{what}: {error}")));
+            drop(
+                known.clone().open(&disk.fork()).unwrap_or_else(|error| panic!("{what}: {error}")),
+            );
             if number % 10 < effort::share(10) {
                 recover_through_crashes(&disk, &known, &what);
             }
@@ -116,9 +118,21 @@ fn random_failures_of_a_recycled_log_lose_nothing_and_invent_nothing() {
         let (mut rng, disk, mut known) = (Rng::with_seed(seed), start.fork(), known.clone());
         for _ in 0..12 {
             let mut node = open(&disk, &mut known);
-            let fail = rng.choice([FakeDisk::stop_after, FakeDisk::fail_sync_after, FakeDisk::fail_write_after]).unwrap();
+            let fail = rng
+                .choice([
+                    FakeDisk::stop_after,
+                    FakeDisk::fail_sync_after,
+                    FakeDisk::fail_write_after,
+                ])
+                .unwrap();
             fail(&disk, rng.u64(..25));
-            let mut step = || if rng.u8(..8) == 0 { compact(&mut node) } else { append(&mut node, &[rng.usize(..70) * rng.usize(..70)]) };
+            let mut step = || {
+                if rng.u8(..8) == 0 {
+                    compact(&mut node)
+                } else {
+                    append(&mut node, &[rng.usize(..70) * rng.usize(..70)])
+                }
+            };
             while step().is_ok() {}
             disk.crash(rng.u64(..));
         }
@@ -173,13 +187,14 @@ fn a_lost_write_that_leaves_an_end_mark_before_later_batches_is_refused() {
 #[test]
 fn batches_that_were_forged_without_the_secret_are_old_bytes() {
     let (start, known) = recycled_log();
-    let [(disk, mut known), (forged, _)] = [(1 << 40, &[][..]), (2 << 40, &[100; 3])].map(|(secret, more)| {
-        let (disk, mut known) = (start.fork(), known.clone());
-        let mut node = open(&disk, &mut known);
-        node.store.set_recycling(Recycling { secret, ..RECYCLING });
-        append(&mut node, &[3000; 3]).and_then(|()| append(&mut node, more)).unwrap();
-        (disk, known)
-    });
+    let [(disk, mut known), (forged, _)] =
+        [(1 << 40, &[][..]), (2 << 40, &[100; 3])].map(|(secret, more)| {
+            let (disk, mut known) = (start.fork(), known.clone());
+            let mut node = open(&disk, &mut known);
+            node.store.set_recycling(Recycling { secret, ..RECYCLING });
+            append(&mut node, &[3000; 3]).and_then(|()| append(&mut node, more)).unwrap();
+            (disk, known)
+        });
     let (path, ..) = batches(&disk).pop().unwrap();
     let mut bytes = disk.content(&path).unwrap();
     let end = data::written_len(&bytes);
@@ -204,7 +219,10 @@ fn an_operator_may_delete_free_segments_while_the_node_runs() {
     for free_bytes_max in [RECYCLING.free_bytes_max, 0] {
         let (mut disk, mut known) = recycled_log();
         let mut node = open(&disk, &mut known);
-        disk.files().iter().filter(|path| path.ends_with(".free")).for_each(|path| disk.remove(path).unwrap());
+        disk.files()
+            .iter()
+            .filter(|path| path.ends_with(".free"))
+            .for_each(|path| disk.remove(path).unwrap());
         node.store.set_recycling(Recycling { free_bytes_max, ..RECYCLING });
         while node.trim().unwrap() {}
         append(&mut node, &[904; 14]).unwrap();
@@ -216,6 +234,13 @@ fn an_operator_may_delete_free_segments_while_the_node_runs() {
 fn replacing_a_directory_deletes_its_free_segments() {
     let (mut disk, _) = recycled_log();
     let meta = data::verify(&mut disk, &identity()).unwrap().snapshot.unwrap().meta;
-    data::replace(&mut disk, &identity(), HardState { term: meta.last.term, voted_for: None }, meta, |_| false).unwrap();
+    data::replace(
+        &mut disk,
+        &identity(),
+        HardState { term: meta.last.term, voted_for: None },
+        meta,
+        |_| false,
+    )
+    .unwrap();
     assert_eq!(free_count(&disk), 0);
 }

@@ -4,10 +4,16 @@ use std::borrow::Cow;
 use std::io::ErrorKind;
 
 use data::fake::{FakeDisk, FakeError};
-use data::{Disk, InitError, Options, RealDisk, SaveStatus, Store, StoreError, SyncStatus, init, read_identity};
+use data::{
+    Disk, InitError, Options, RealDisk, SaveStatus, Store, StoreError, SyncStatus, init,
+    read_identity,
+};
 use raft::{EntryHeader, Index, Save, SaveId};
 
-use crate::common::{Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, save, segments_in_use, vote};
+use crate::common::{
+    Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, save,
+    segments_in_use, vote,
+};
 
 #[test]
 fn one_save_is_one_batch_one_write_and_one_sync() {
@@ -44,7 +50,11 @@ fn staged_entries_are_readable_and_hide_the_ones_they_replace() {
     assert_eq!(log.store.entry(Index(2)).expect("it exists"), entry(1, b"a"));
     assert_eq!(log.store.entry(Index(3)).expect("it exists"), entry(2, b"B"));
     let log_bytes = log.store.log_bytes();
-    assert_eq!(log_bytes, 16 + log.content.entries.concat().len() as u64, "what is only staged does not count yet");
+    assert_eq!(
+        log_bytes,
+        16 + log.content.entries.concat().len() as u64,
+        "what is only staged does not count yet"
+    );
     log.disk.crash_losing_all();
     assert_eq!(open(&log.disk).expect("an undamaged log").1, log.content, "and does not last");
 }
@@ -52,13 +62,24 @@ fn staged_entries_are_readable_and_hide_the_ones_they_replace() {
 #[test]
 fn unsaved_entries_stay_in_memory_with_any_cache_size() {
     let disk = new_disk();
-    let (mut store, _) = open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
+    let (mut store, _) =
+        open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
     let entries: Vec<Vec<u8>> = (0..50).map(|n| entry(1, &[n; 200])).collect();
     for (index, entry) in (2..).zip(&entries) {
         store.stage(Index(index), &[&entry[..]]);
     }
-    let metas = (2..).zip(&entries).map(|(index, entry)| EntryHeader::decode(entry).expect("whole").meta(Index(index))).collect();
-    store.save(&Save { id: SaveId(1), hard_state: vote(1, 1), commit_index: Index(1), entries: metas }).expect("it is healthy");
+    let metas = (2..)
+        .zip(&entries)
+        .map(|(index, entry)| EntryHeader::decode(entry).expect("whole").meta(Index(index)))
+        .collect();
+    store
+        .save(&Save {
+            id: SaveId(1),
+            hard_state: vote(1, 1),
+            commit_index: Index(1),
+            entries: metas,
+        })
+        .expect("it is healthy");
     for (index, entry) in (2..).zip(&entries) {
         assert_eq!(store.entry(Index(index)).expect("it exists"), entry, "from the disk now");
     }
@@ -73,14 +94,19 @@ fn evicted_entries_come_from_the_disk_and_unsaved_ones_are_not_evicted() {
     log.store.evict(next);
     assert!(matches!(log.store.entries(next, next), Ok(Cow::Borrowed(bytes)) if bytes == unsaved));
     assert!(matches!(log.store.entries(next.prev(), next), Ok(Cow::Owned(_))));
-    assert_eq!(log.store.entries(Index(1), next).expect("they exist"), [log.content.entries.concat(), unsaved].concat());
+    assert_eq!(
+        log.store.entries(Index(1), next).expect("they exist"),
+        [log.content.entries.concat(), unsaved].concat()
+    );
 }
 
 #[test]
 fn a_replaced_entry_is_not_returned_from_the_read_ahead_buffer() {
     let disk = new_disk();
-    let (mut store, _) = open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
-    save(&mut store, vote(1, 1), 1, 2, &[entry(1, b"a"), entry(1, b"b"), entry(1, b"c")]).expect("it is healthy");
+    let (mut store, _) =
+        open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
+    save(&mut store, vote(1, 1), 1, 2, &[entry(1, b"a"), entry(1, b"b"), entry(1, b"c")])
+        .expect("it is healthy");
     assert_eq!(store.entry(Index(2)).expect("it exists"), entry(1, b"a"));
     save(&mut store, vote(2, 1), 1, 3, &[entry(2, b"B"), entry(2, b"C")]).expect("it is healthy");
     assert_eq!(store.entry(Index(3)).expect("it exists"), entry(2, b"B"));
@@ -90,7 +116,8 @@ fn a_replaced_entry_is_not_returned_from_the_read_ahead_buffer() {
 #[test]
 fn an_entry_damaged_on_disk_is_not_returned_by_a_running_node() {
     let disk = new_disk();
-    let (mut store, _) = open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
+    let (mut store, _) =
+        open_with(&disk, Options { cache_bytes: 0, ..SMALL }).expect("a new log opens");
     save(&mut store, vote(1, 1), 1, 2, &[entry(1, b"value")]).expect("it is healthy");
     let (segment, offset, _) = batches(&disk).pop().expect("it exists");
     disk.flip(&segment, offset + 64 + 24 + 2, 4);
@@ -106,11 +133,16 @@ fn an_entry_damaged_on_disk_is_not_returned_by_a_running_node() {
 #[test]
 fn saves_after_the_first_segment_never_wait_for_zeroing() {
     let disk = new_disk();
-    let (mut store, found) = open_with(&disk, Options { max_log_bytes: Some(8 << 20), ..SMALL }).expect("a new log opens");
+    let (mut store, found) = open_with(&disk, Options { max_log_bytes: Some(8 << 20), ..SMALL })
+        .expect("a new log opens");
     for (turn, index) in (found.last_index() + 1..).take(1500).enumerate() {
         let steps = disk.steps();
         save(&mut store, vote(1, 1), 1, index, &[entry(1, &[1; 5000])]).expect("it is healthy");
-        assert!(turn < 20 || disk.steps() - steps == 2, "turn {turn}: a save of {} steps", disk.steps() - steps);
+        assert!(
+            turn < 20 || disk.steps() - steps == 2,
+            "turn {turn}: a save of {} steps",
+            disk.steps() - steps
+        );
         if store.needs_prepare() {
             let steps = disk.steps();
             store.prepare_slice().expect("it is healthy");
@@ -123,13 +155,15 @@ fn saves_after_the_first_segment_never_wait_for_zeroing() {
 #[test]
 fn saves_of_large_batches_never_wait_for_zeroing() {
     let disk = new_disk();
-    let (mut store, found) = open_with(&disk, Options { max_log_bytes: Some(64 << 20), ..SMALL }).expect("a new log opens");
+    let (mut store, found) = open_with(&disk, Options { max_log_bytes: Some(64 << 20), ..SMALL })
+        .expect("a new log opens");
     let large = entry(1, &vec![1; 1 << 20]);
     let writes = {
         let mut writes = Vec::new();
         for index in (found.last_index() + 1..).take(100) {
             let steps = disk.steps();
-            save(&mut store, vote(1, 1), 1, index, std::slice::from_ref(&large)).expect("it is healthy");
+            save(&mut store, vote(1, 1), 1, index, std::slice::from_ref(&large))
+                .expect("it is healthy");
             writes.push(disk.steps() - steps);
             if store.needs_prepare() {
                 store.prepare_slice().expect("it is healthy");
@@ -169,8 +203,12 @@ fn full() -> (Log, Vec<u8>) {
     loop {
         let index = log.content.last_index() + 1;
         assert!(index < 1000, "74 KiB never got full");
-        match save(&mut log.store, vote(1, 1), 1, index, std::slice::from_ref(&entry)).expect("a full disk is no failure") {
-            SaveStatus::Synced => log.content = log.content.after(vote(1, 1), 1, index, std::slice::from_ref(&entry)),
+        match save(&mut log.store, vote(1, 1), 1, index, std::slice::from_ref(&entry))
+            .expect("a full disk is no failure")
+        {
+            SaveStatus::Synced => {
+                log.content = log.content.after(vote(1, 1), 1, index, std::slice::from_ref(&entry))
+            }
             SaveStatus::Pending => return (log, entry),
         }
     }
@@ -239,7 +277,8 @@ fn a_batch_longer_than_the_next_segment_waits_for_space_like_any_other() {
     let mut log = Log::new();
     log.disk.set_space(Some(96 << 10));
     let large = entry(1, &[7; 100_000]);
-    let status = save(&mut log.store, vote(1, 1), 1, 2, std::slice::from_ref(&large)).expect("a full disk is no failure");
+    let status = save(&mut log.store, vote(1, 1), 1, 2, std::slice::from_ref(&large))
+        .expect("a full disk is no failure");
     assert_eq!(status, SaveStatus::Pending);
     prepare(&mut log.store);
     assert!(!log.store.has_room_again());
@@ -256,13 +295,25 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
     let mut log = Log::new();
     log.disk.fail_sync_after(0);
     let first = save(&mut log.store, vote(1, 1), 1, 2, &[entry(1, b"x")]);
-    assert!(matches!(&first, Err(StoreError::Io { file, what: "sync", .. }) if file == crate::common::FIRST_SEGMENT), "{first:?}");
+    assert!(
+        matches!(
+            &first,
+            Err(StoreError::Io { file, what: "sync", .. }) if file == crate::common::FIRST_SEGMENT
+        ),
+        "{first:?}"
+    );
     let steps = log.disk.steps();
-    assert!(matches!(save(&mut log.store, vote(1, 1), 1, 2, &[entry(1, b"x")]), Err(StoreError::Poisoned)));
+    assert!(matches!(
+        save(&mut log.store, vote(1, 1), 1, 2, &[entry(1, b"x")]),
+        Err(StoreError::Poisoned)
+    ));
     assert!(matches!(log.store.seal(), Err(StoreError::Poisoned)));
     assert!(matches!(log.store.prepare_slice(), Err(StoreError::Poisoned)));
     assert!(matches!(log.store.poll_saved(), Err(StoreError::Poisoned)));
-    assert!(matches!(log.store.read(Index(1), Index(1), &mut Vec::new()), Err(StoreError::Poisoned)) || log.store.last_index() > Index(0));
+    assert!(
+        matches!(log.store.read(Index(1), Index(1), &mut Vec::new()), Err(StoreError::Poisoned))
+            || log.store.last_index() > Index(0)
+    );
     assert_eq!(log.disk.steps(), steps, "the disk was touched again");
 }
 
@@ -270,7 +321,12 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
 fn a_pending_save_is_reported_once_its_sync_has_finished() {
     let mut log = Log::new();
     log.disk.hold_syncs(true);
-    let save = |id| Save { id: SaveId(id), hard_state: vote(1, 1), commit_index: Index(1), entries: Vec::new() };
+    let save = |id| Save {
+        id: SaveId(id),
+        hard_state: vote(1, 1),
+        commit_index: Index(1),
+        entries: Vec::new(),
+    };
     assert_eq!(log.store.save(&save(7)).expect("it is healthy"), SaveStatus::Pending);
     assert_eq!(log.store.poll_saved().expect("it is healthy"), None);
     log.disk.finish_sync();
@@ -311,8 +367,14 @@ fn init_never_touches_a_log_that_lost_its_identity() {
     log.disk.delete("identity");
     let before: Vec<_> = log.disk.files().iter().map(|path| log.disk.content(path)).collect();
     let again = init(&mut log.disk.clone(), &identity(), &first_entry());
-    assert!(matches!(again, Err(InitError::LogWithoutIdentity { segment }) if segment.0 == 1), "{again:?}");
-    assert_eq!(log.disk.files().iter().map(|path| log.disk.content(path)).collect::<Vec<_>>(), before);
+    assert!(
+        matches!(again, Err(InitError::LogWithoutIdentity { segment }) if segment.0 == 1),
+        "{again:?}"
+    );
+    assert_eq!(
+        log.disk.files().iter().map(|path| log.disk.content(path)).collect::<Vec<_>>(),
+        before
+    );
 }
 
 #[test]
@@ -337,15 +399,26 @@ fn the_log_works_on_a_real_disk() {
     let mut disk = RealDisk::create(&dir).expect("it can be made");
     assert!(read_identity(&mut disk).expect("no file is no error").is_none());
     init(&mut disk, &identity(), &first_entry()).expect("it is healthy");
-    assert!(matches!(init(&mut disk, &identity(), &first_entry()), Err(InitError::AlreadyInitialised)));
-    let reopen = || Store::open(RealDisk::open(&dir).expect("it exists"), &identity(), SMALL).expect("an undamaged log");
+    assert!(matches!(
+        init(&mut disk, &identity(), &first_entry()),
+        Err(InitError::AlreadyInitialised)
+    ));
+    let reopen = || {
+        Store::open(RealDisk::open(&dir).expect("it exists"), &identity(), SMALL)
+            .expect("an undamaged log")
+    };
 
     let (mut store, _) = reopen();
     for index in 2..200 {
         let entry = entry(1, &vec![0x5a; 700]);
         let meta = EntryHeader::decode(&entry).expect("whole").meta(Index(index));
         store.stage(Index(index), &[&entry]);
-        let save = Save { id: SaveId(index), hard_state: vote(1, 1), commit_index: Index(index - 1), entries: vec![meta] };
+        let save = Save {
+            id: SaveId(index),
+            hard_state: vote(1, 1),
+            commit_index: Index(index - 1),
+            entries: vec![meta],
+        };
         assert_eq!(store.save(&save).expect("it is healthy"), SaveStatus::Synced);
         if store.needs_prepare() {
             store.prepare_slice().expect("it is healthy");
@@ -355,7 +428,10 @@ fn the_log_works_on_a_real_disk() {
     drop(store);
 
     let (mut store, recovered) = reopen();
-    assert_eq!((recovered.entries.len(), recovered.commit_index, recovered.last_time_ms), (199, Index(198), 1000));
+    assert_eq!(
+        (recovered.entries.len(), recovered.commit_index, recovered.last_time_ms),
+        (199, Index(198), 1000)
+    );
     assert!(!store.needs_seal());
     let mut bytes = Vec::new();
     store.read(Index(2), Index(199), &mut bytes).expect("they exist");

@@ -1,4 +1,5 @@
-//! Any crash at any step of taking, receiving and installing snapshots, and of dropping what they cover; and a full disk at any step.
+//! Any crash at any step of taking, receiving and installing snapshots, and of dropping what they
+//! cover; and a full disk at any step.
 
 use data::fake::FakeDisk;
 use data::{SnapshotMeta, StoreError};
@@ -35,7 +36,8 @@ fn first_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     while node.trim()? {}
     node.append(2000)?;
     node.commit()?;
-    // An uncommitted tail over more than a segment, which a new leader replaces: some of it may then be the first thing in the log.
+    // An uncommitted tail over more than a segment, which a new leader replaces: some of it may
+    // then be the first thing in the log.
     for _ in 0..4 {
         node.append(1500)?;
     }
@@ -131,8 +133,9 @@ fn a_crash_at_any_step_of_a_snapshot_loses_nothing_that_was_acknowledged() {
     assert!(effort::share(5 * all_steps) < recoveries, "{recoveries} recoveries were cut short");
 }
 
-/// Opens the disk; every recovery cut short at one of its steps, and then finished, must come to something that may be, and to the same
-/// if it was shown before. Afterwards the node works. Returns how many recoveries were cut short.
+/// Opens the disk; every recovery cut short at one of its steps, and then finished, must come to
+/// something that may be, and to the same if it was shown before. Afterwards the node works.
+/// Returns how many recoveries were cut short.
 pub(crate) fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str) -> u64 {
     let straight = disk.fork();
     let before = straight.steps();
@@ -147,8 +150,13 @@ pub(crate) fn recover_through_crashes(disk: &FakeDisk, known: &Known, what: &str
         disk.stop_after(steps);
         let attempt = after.open(&disk).is_ok();
         disk.crash(steps ^ 0x9e37);
-        after.open(&disk).unwrap_or_else(|error| panic!("{what}, then step {steps} of recovery: {error}"));
-        assert!(!attempt || after.acknowledged == shown, "{what}, then step {steps} of recovery: what was shown is gone");
+        after
+            .open(&disk)
+            .unwrap_or_else(|error| panic!("{what}, then step {steps} of recovery: {error}"));
+        assert!(
+            !attempt || after.acknowledged == shown,
+            "{what}, then step {steps} of recovery: what was shown is gone"
+        );
     }
     recovery_steps
 }
@@ -199,7 +207,8 @@ fn take_or_receive(node: &mut Node<'_>, taken: bool) -> Result<(), StoreError> {
 fn goes_on_without(disk: &FakeDisk, mut node: Node<'_>, taken: bool, what: &str) {
     assert!(node.store.snapshot_no_space(), "{what}");
     assert!(!node.store.snapshot_in_progress() && node.store.incoming_len().is_none(), "{what}");
-    let leftovers: Vec<String> = disk.files().into_iter().filter(|path| path.ends_with(".tmp")).collect();
+    let leftovers: Vec<String> =
+        disk.files().into_iter().filter(|path| path.ends_with(".tmp")).collect();
     assert!(leftovers.is_empty(), "{what}: {leftovers:?}");
     node.append(300).unwrap_or_else(|error| panic!("{what}: {error}"));
     node.known.check(&node.store);
@@ -218,7 +227,8 @@ fn without_space_for_a_snapshot_the_node_continues_without_one() {
             let disk = settled(&mut known);
             let mut node = Node::open(&disk, &mut known).expect("it is healthy");
             disk.set_space(Some(disk.used() + space));
-            take_or_receive(&mut node, taken).unwrap_or_else(|error| panic!("{space} bytes: {error}"));
+            take_or_receive(&mut node, taken)
+                .unwrap_or_else(|error| panic!("{space} bytes: {error}"));
             if node.given_up > 0 {
                 given_up += 1;
                 goes_on_without(&disk, node, taken, &format!("{space} bytes"));
@@ -261,15 +271,21 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
         }
         let name = "snapshot: sync failed: ";
         let log = "log/0000000000000001.seg: ";
-        // A rename whose directory was not synced may last or not; and the installation is a write to the log like any other.
+        // A rename whose directory was not synced may last or not; and the installation is a write
+        // to the log like any other.
         assert!(stopped[0].starts_with(name), "{stopped:?}");
         assert!(stopped[1..].iter().all(|error| error.starts_with(log)), "{stopped:?}");
-        assert_eq!(stopped.len(), if taken { 1 } else { 3 }, "the name, then write and sync of the base batch: {stopped:?}");
+        assert_eq!(
+            stopped.len(),
+            if taken { 1 } else { 3 },
+            "the name, then write and sync of the base batch: {stopped:?}"
+        );
         assert!(6 <= given_up, "{given_up} given up");
     }
 }
 
-/// What happened in random runs, so that a run in which nothing did can be told from one that passed.
+/// What happened in random runs, so that a run in which nothing did can be told from one that
+/// passed.
 #[derive(Default, Debug)]
 struct Counts {
     taken: u64,
@@ -301,8 +317,14 @@ fn random_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Co
                 counts.failures += 1;
                 assert!(!matches!(error, StoreError::Poisoned), "poisoned without a failure");
                 let steps = disk.steps();
-                assert!(matches!(node.store.abort_snapshot(), Err(StoreError::Poisoned)), "it goes on after {error}");
-                assert!(matches!(node.store.trim_slice(), Err(StoreError::Poisoned)), "it goes on after {error}");
+                assert!(
+                    matches!(node.store.abort_snapshot(), Err(StoreError::Poisoned)),
+                    "it goes on after {error}"
+                );
+                assert!(
+                    matches!(node.store.trim_slice(), Err(StoreError::Poisoned)),
+                    "it goes on after {error}"
+                );
                 assert_eq!(disk.steps(), steps);
                 break;
             }
@@ -311,10 +333,16 @@ fn random_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Co
     counts.given_up += node.given_up;
 }
 
-fn random_act(disk: &FakeDisk, node: &mut Node<'_>, rng: &mut Rng, counts: &mut Counts) -> Result<(), StoreError> {
+fn random_act(
+    disk: &FakeDisk,
+    node: &mut Node<'_>,
+    rng: &mut Rng,
+    counts: &mut Counts,
+) -> Result<(), StoreError> {
     let pending = !node.known.under_way.is_empty();
     counts.beside_pending += u64::from(pending);
-    let (commit, last, covered) = (node.model().commit_index, node.model().last_index(), node.model().covered());
+    let (commit, last, covered) =
+        (node.model().commit_index, node.model().last_index(), node.model().covered());
     match rng.u8(..20) {
         0 | 19 if pending => {
             let held = disk.sync_is_held();
@@ -333,7 +361,9 @@ fn random_act(disk: &FakeDisk, node: &mut Node<'_>, rng: &mut Rng, counts: &mut 
             node.begin_taking(rng.u64(covered.max(node.model().base.index.0).max(1)..=commit))?;
         }
         5..=7 if node.store.snapshot_in_progress() => {
-            counts.taken += u64::from(node.go_on_taking(rng.usize(1..100_000))? && node.model().covered() > covered);
+            counts.taken += u64::from(
+                node.go_on_taking(rng.usize(1..100_000))? && node.model().covered() > covered,
+            );
         }
         8 => {
             let lowest = node.store.first_index().0 - 1;
@@ -353,9 +383,12 @@ fn random_act(disk: &FakeDisk, node: &mut Node<'_>, rng: &mut Rng, counts: &mut 
         12..=14 if !pending && node.incoming.is_some() => {
             let (base, before) = (node.model().base, node.model().snapshot);
             let last_incoming = node.incoming.as_ref().map_or(id(0, 0), |(last, _)| *last);
-            // What is committed is the same everywhere: a leader does not send another history of that.
+            // What is committed is the same everywhere: a leader does not send another history of
+            // that.
             let committed = node.model().id_at(last_incoming.index.0.clamp(base.index.0, commit));
-            if committed.index == last_incoming.index && committed != last_incoming || last_incoming.term < committed.term {
+            if committed.index == last_incoming.index && committed != last_incoming
+                || last_incoming.term < committed.term
+            {
                 node.incoming = None;
                 return node.store.abort_incoming();
             }
@@ -373,11 +406,20 @@ fn random_act(disk: &FakeDisk, node: &mut Node<'_>, rng: &mut Rng, counts: &mut 
         },
         _ if !pending && !node.store.no_space() => {
             let HardState { term, .. } = node.model().hard_state;
-            let hard_state = if rng.u8(..5) == 0 { vote(term.0 + 1, rng.u64(..4)) } else { node.model().hard_state };
+            let hard_state = if rng.u8(..5) == 0 {
+                vote(term.0 + 1, rng.u64(..4))
+            } else {
+                node.model().hard_state
+            };
             let first = if rng.u8(..3) == 0 { rng.u64(commit + 1..=last + 1) } else { last + 1 };
             let lowest = node.model().id_at(first - 1).term;
             let entries: Vec<Vec<u8>> = (0..rng.u8(..4))
-                .map(|_| entry(rng.u64(lowest.0..=hard_state.term.0), &vec![rng.u8(..); rng.usize(..100) * rng.usize(1..30)]))
+                .map(|_| {
+                    entry(
+                        rng.u64(lowest.0..=hard_state.term.0),
+                        &vec![rng.u8(..); rng.usize(..100) * rng.usize(1..30)],
+                    )
+                })
                 .scan(Term(0), |highest, entry| {
                     // Terms do not fall within a save either.
                     let falls = crate::common::term_of(&entry) < highest.0;
@@ -424,7 +466,8 @@ fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
     let mut total = Counts::default();
     for seed in 0..effort::share(1000) {
         let run = std::panic::catch_unwind(|| {
-            let (mut rng, disk, mut known, mut counts) = (Rng::with_seed(seed), new_disk(), Known::new(), Counts::default());
+            let (mut rng, disk, mut known, mut counts) =
+                (Rng::with_seed(seed), new_disk(), Known::new(), Counts::default());
             for _ in 0..6 {
                 random_run(&disk, &mut known, &mut rng, &mut counts);
                 end_run(&disk, &mut known, &mut rng, &mut counts);
@@ -440,14 +483,35 @@ fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
     }
     let Counts { taken, received, installed, trimmed, replaced, .. } = total;
     let Counts { pending, beside_pending, given_up, failures, recoveries_cut_short, .. } = total;
-    let enough = [(taken, 1500), (received, 500), (installed, 300), (trimmed, 500), (replaced, 2000), (pending, 2000)];
-    let faults = [(beside_pending, 5000), (given_up, 200), (failures, 500), (recoveries_cut_short, 1000)];
-    assert!(enough.iter().chain(&faults).all(|(count, least)| effort::share(*least) <= *count), "too little happened: {total:?}");
+    let enough = [
+        (taken, 1500),
+        (received, 500),
+        (installed, 300),
+        (trimmed, 500),
+        (replaced, 2000),
+        (pending, 2000),
+    ];
+    let faults =
+        [(beside_pending, 5000), (given_up, 200), (failures, 500), (recoveries_cut_short, 1000)];
+    assert!(
+        enough.iter().chain(&faults).all(|(count, least)| effort::share(*least) <= *count),
+        "too little happened: {total:?}"
+    );
 }
 
 impl Counts {
     fn add(&mut self, other: &Counts) {
-        let Counts { taken, received, installed, trimmed, replaced, pending, beside_pending, given_up, .. } = self;
+        let Counts {
+            taken,
+            received,
+            installed,
+            trimmed,
+            replaced,
+            pending,
+            beside_pending,
+            given_up,
+            ..
+        } = self;
         for (sum, count) in [
             (taken, other.taken),
             (received, other.received),
@@ -505,7 +569,11 @@ fn a_large_file_is_deleted_in_slices() {
         (used, calls) = (disk.used(), calls + 1);
     }
     assert!(8 <= calls, "{calls} calls");
-    assert!(large_files(&disk).is_empty() && temporary_files(&disk).is_empty(), "{:?}", disk.files());
+    assert!(
+        large_files(&disk).is_empty() && temporary_files(&disk).is_empty(),
+        "{:?}",
+        disk.files()
+    );
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! A node's disk with snapshots, and the model of what it must give back: what was acknowledged, and what may have happened besides.
+//! A node's disk with snapshots, and the model of what it must give back: what was acknowledged,
+//! and what may have happened besides.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use crate::snapshots::{content, id, take};
 
 /// The content of the snapshot that ends with `last`: another for each, some of several chunks.
 pub(crate) fn state_at(last: EntryId) -> Vec<u8> {
-    let len = [200, 70_000, 0, 3000, 140_000][usize::try_from((last.index.0 + last.term.0) % 5).expect("below 5")];
+    let len = [200, 70_000, 0, 3000, 140_000]
+        [usize::try_from((last.index.0 + last.term.0) % 5).expect("below 5")];
     content(len + usize::try_from(last.index.0).expect("tests are short"))
 }
 
@@ -67,7 +69,13 @@ impl Model {
     /// After `init`.
     pub(crate) fn new() -> Model {
         let entries = BTreeMap::from([(1, first_entry())]);
-        Model { hard_state: HardState::default(), commit_index: 1, snapshot: None, base: id(0, 0), entries }
+        Model {
+            hard_state: HardState::default(),
+            commit_index: 1,
+            snapshot: None,
+            base: id(0, 0),
+            entries,
+        }
     }
 
     pub(crate) fn last_index(&self) -> u64 {
@@ -89,7 +97,8 @@ impl Model {
     }
 
     pub(crate) fn holds(&self, last: EntryId) -> bool {
-        (self.base.index.0..=self.last_index()).contains(&last.index.0) && self.id_at(last.index.0) == last
+        (self.base.index.0..=self.last_index()).contains(&last.index.0)
+            && self.id_at(last.index.0) == last
     }
 
     pub(crate) fn apply(&mut self, change: &Change) {
@@ -106,7 +115,8 @@ impl Model {
                 self.commit_index = self.commit_index.max(last.index.0);
             }
             Change::Installed(last, hard_state) => {
-                (self.hard_state, self.commit_index, self.base) = (*hard_state, last.index.0, *last);
+                (self.hard_state, self.commit_index, self.base) =
+                    (*hard_state, last.index.0, *last);
                 self.entries.clear();
             }
         }
@@ -117,7 +127,10 @@ impl Model {
         let mut model = self.clone();
         if let Some(last) = self.snapshot.filter(|last| !self.holds(*last)) {
             let HardState { term, voted_for } = self.hard_state;
-            let hard_state = HardState { term: term.max(last.term), voted_for: voted_for.filter(|_| last.term <= term) };
+            let hard_state = HardState {
+                term: term.max(last.term),
+                voted_for: voted_for.filter(|_| last.term <= term),
+            };
             model.apply(&Change::Installed(last, hard_state));
         }
         model.commit_index = model.commit_index.max(model.covered()).min(model.last_index());
@@ -125,8 +138,17 @@ impl Model {
     }
 
     fn shown(&self) -> Shown {
-        let entries = self.entries.range(self.covered() + 1..).map(|(index, entry)| (*index, entry.clone())).collect();
-        Shown { hard_state: self.hard_state, commit_index: self.commit_index, snapshot: self.snapshot, entries }
+        let entries = self
+            .entries
+            .range(self.covered() + 1..)
+            .map(|(index, entry)| (*index, entry.clone()))
+            .collect();
+        Shown {
+            hard_state: self.hard_state,
+            commit_index: self.commit_index,
+            snapshot: self.snapshot,
+            entries,
+        }
     }
 }
 
@@ -163,7 +185,9 @@ impl Known {
         let mut entries = Vec::new();
         let mut bytes = Vec::new();
         if store.first_index() <= store.last_index() {
-            store.read(store.first_index(), store.last_index(), &mut bytes).expect("what was recovered can be read");
+            store
+                .read(store.first_index(), store.last_index(), &mut bytes)
+                .expect("what was recovered can be read");
         }
         for meta in &recovered.entries {
             let rest = bytes.split_off(meta.encoded_len());
@@ -172,26 +196,38 @@ impl Known {
         assert!(bytes.is_empty());
         let snapshot = recovered.snapshot.map(|info| info.meta.last);
         let covered = snapshot.map_or(0, |last| last.index.0);
-        let (tail, above): (Vec<_>, Vec<_>) = entries.into_iter().partition(|(index, _)| *index <= covered);
+        let (tail, above): (Vec<_>, Vec<_>) =
+            entries.into_iter().partition(|(index, _)| *index <= covered);
         let (hard_state, commit_index) = (recovered.hard_state, recovered.commit_index.0);
         let shown = Shown { hard_state, commit_index, snapshot, entries: above };
         let possible = self.possible();
         let Some(model) = possible.iter().find(|model| model.shown() == shown) else {
             panic!("the disk says {shown:?}\nwhat may be is {possible:#?}");
         };
-        // The tail is no promise, but what is there of it is true, and not more is gone than was compacted away, and one entry.
+        // The tail is no promise, but what is there of it is true, and not more is gone than was
+        // compacted away, and one entry.
         for (index, entry) in &tail {
             assert_eq!(Some(entry), model.entries.get(index), "entry {index} of the tail");
         }
         let base = recovered.base;
         assert_eq!(base, model.id_at(base.index.0));
         let lowest = if model.base.index.0 == covered { covered } else { self.compacted_to + 1 };
-        assert!(base.index.0 <= covered.min(lowest.max(model.base.index.0)), "base {base} after compaction to {}", self.compacted_to);
-        *self = Known { acknowledged: model.clone(), under_way: Vec::new(), compacted_to: base.index.0 };
+        assert!(
+            base.index.0 <= covered.min(lowest.max(model.base.index.0)),
+            "base {base} after compaction to {}",
+            self.compacted_to
+        );
+        *self = Known {
+            acknowledged: model.clone(),
+            under_way: Vec::new(),
+            compacted_to: base.index.0,
+        };
         self.check(&store);
         if let Some(last) = snapshot {
             let mut loaded = Vec::new();
-            store.load_snapshot(|piece| loaded.extend_from_slice(piece)).expect("a snapshot that has a name is whole");
+            store
+                .load_snapshot(|piece| loaded.extend_from_slice(piece))
+                .expect("a snapshot that has a name is whole");
             assert!(loaded == state_at(last), "the content of {last}");
             assert_eq!(recovered.snapshot.map(|info| info.meta.time_ms), Some(covered * 10));
         }
@@ -203,7 +239,10 @@ impl Known {
         let model = &self.acknowledged;
         let len = |index: u64| model.entries.get(&index).map_or(0, |entry| entry.len() as u64);
         let (covered, last) = (model.covered(), model.last_index());
-        assert_eq!(store.log_entries(), last.saturating_sub(covered.max(store.first_index().0 - 1)));
+        assert_eq!(
+            store.log_entries(),
+            last.saturating_sub(covered.max(store.first_index().0 - 1))
+        );
         assert_eq!(store.log_bytes(), 16 + (covered + 1..=last).map(len).sum::<u64>());
         let first = store.first_index().0;
         assert!(store.holds(model.id_at(first - 1)), "the base is {}", model.id_at(first - 1));
@@ -212,7 +251,8 @@ impl Known {
         }
         for bytes_max in [0, 1, 500, 2000, 10_000, u64::MAX] {
             let fits = |base: &u64| (base + 1..=covered).map(len).sum::<u64>() <= bytes_max;
-            let expected = (first - 1..=covered.max(first - 1)).find(fits).expect("an empty tail fits");
+            let expected =
+                (first - 1..=covered.max(first - 1)).find(fits).expect("an empty tail fits");
             assert_eq!(store.tail_start(bytes_max), Index(expected), "a tail of {bytes_max} bytes");
         }
     }
@@ -256,10 +296,17 @@ impl<'a> Node<'a> {
     }
 
     /// Saves entries from `first` on. `false`: the sync is pending, and the change stays under way.
-    pub(crate) fn save(&mut self, hard_state: HardState, commit_index: u64, first: u64, entries: &[Vec<u8>]) -> Result<bool, StoreError> {
+    pub(crate) fn save(
+        &mut self,
+        hard_state: HardState,
+        commit_index: u64,
+        first: u64,
+        entries: &[Vec<u8>],
+    ) -> Result<bool, StoreError> {
         let change = Change::Save { hard_state, commit_index, first, entries: entries.to_vec() };
         let synced = self.change(change.clone(), |store| {
-            Ok(Some(save(store, hard_state, commit_index, first, entries)?).filter(|status| *status == SaveStatus::Synced))
+            Ok(Some(save(store, hard_state, commit_index, first, entries)?)
+                .filter(|status| *status == SaveStatus::Synced))
         })?;
         if synced.is_none() {
             self.known.under_way.push(change);
@@ -271,7 +318,13 @@ impl<'a> Node<'a> {
     pub(crate) fn append(&mut self, payload_len: usize) -> Result<(), StoreError> {
         let Model { hard_state, commit_index, .. } = *self.model();
         let next = self.model().last_index() + 1;
-        self.save(hard_state, commit_index, next, &[entry(hard_state.term.0, &vec![0x5a; payload_len])]).map(|_| ())
+        self.save(
+            hard_state,
+            commit_index,
+            next,
+            &[entry(hard_state.term.0, &vec![0x5a; payload_len])],
+        )
+        .map(|_| ())
     }
 
     /// Everything is committed.
@@ -299,7 +352,8 @@ impl<'a> Node<'a> {
         }
         let Some((last, mut rest)) = self.untaken.take() else { return Ok(true) };
         if rest.is_empty() {
-            self.given_up += u64::from(self.change(Change::Named(last), Store::finish_snapshot)?.is_none());
+            self.given_up +=
+                u64::from(self.change(Change::Named(last), Store::finish_snapshot)?.is_none());
             return Ok(true);
         }
         let later = rest.split_off(rest.len().min(slice_len));
@@ -356,14 +410,23 @@ impl<'a> Node<'a> {
             // The leader that sent it may be of a later term than any that was saved.
             let HardState { term, voted_for } = self.model().recovered().hard_state;
             let later = HardState { term: term.next(), voted_for: None };
-            self.install(last, if last.index.0 % 3 == 0 { HardState { term, voted_for } } else { later })?;
+            self.install(
+                last,
+                if last.index.0 % 3 == 0 { HardState { term, voted_for } } else { later },
+            )?;
         }
         Ok(true)
     }
 
-    pub(crate) fn install(&mut self, last: EntryId, hard_state: HardState) -> Result<(), StoreError> {
+    pub(crate) fn install(
+        &mut self,
+        last: EntryId,
+        hard_state: HardState,
+    ) -> Result<(), StoreError> {
         assert!(!self.store.holds(last));
-        self.change(Change::Installed(last, hard_state), |store| store.install(last, hard_state).map(Some))?;
+        self.change(Change::Installed(last, hard_state), |store| {
+            store.install(last, hard_state).map(Some)
+        })?;
         self.known.compacted_to = 0;
         Ok(())
     }
@@ -376,7 +439,8 @@ impl<'a> Node<'a> {
 
     /// A term begins, with a vote or without.
     pub(crate) fn new_term(&mut self, voted_for: u64) -> Result<(), StoreError> {
-        let Model { hard_state: HardState { term: Term(term), .. }, commit_index, .. } = *self.model();
+        let Model { hard_state: HardState { term: Term(term), .. }, commit_index, .. } =
+            *self.model();
         let next = self.model().last_index() + 1;
         self.save(vote(term + 1, voted_for), commit_index, next, &[]).map(|_| ())
     }

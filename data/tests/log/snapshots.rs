@@ -1,10 +1,14 @@
-//! Snapshots as a node uses them: taken in slices, sent, received, installed; and the log that shrinks behind them.
+//! Snapshots as a node uses them: taken in slices, sent, received, installed; and the log that
+//! shrinks behind them.
 
 use std::sync::LazyLock;
 
 use data::fake::FakeDisk;
 use data::limits::SNAPSHOT_SYNC_LEN;
-use data::{OpenError, RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store, snapshot_path};
+use data::{
+    OpenError, RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store,
+    snapshot_path,
+};
 use raft::{EntryHeader, EntryId, HardState, Index, Save, SaveId, Term};
 
 use crate::common::{Log, SMALL, entry, identity, open, save, segments_in_use, vote};
@@ -16,13 +20,16 @@ pub(crate) fn id(index: u64, term: u64) -> EntryId {
 /// Content that differs at every byte, so that no piece of it passes for another.
 pub(crate) fn content(len: usize) -> Vec<u8> {
     const PERIOD_LEN: usize = 251 * 256;
-    static PERIOD: LazyLock<Vec<u8>> = LazyLock::new(|| (0..PERIOD_LEN).map(|at| (at * 31 + at / 251).to_le_bytes()[0]).collect());
+    static PERIOD: LazyLock<Vec<u8>> =
+        LazyLock::new(|| (0..PERIOD_LEN).map(|at| (at * 31 + at / 251).to_le_bytes()[0]).collect());
     [&PERIOD.repeat(len / PERIOD_LEN), &PERIOD[..len % PERIOD_LEN]].concat()
 }
 
 /// Takes a snapshot of `content` that ends with `last`.
 pub(crate) fn take(store: &mut Store, last: EntryId, content: &[u8]) -> SnapshotInfo {
-    store.begin_snapshot(SnapshotMeta { last, time_ms: last.index.0 * 10 }).expect("the disk is healthy");
+    store
+        .begin_snapshot(SnapshotMeta { last, time_ms: last.index.0 * 10 })
+        .expect("the disk is healthy");
     for slice in content.chunks(100_000) {
         store.write_snapshot(slice).expect("the disk is healthy");
     }
@@ -43,7 +50,10 @@ pub(crate) fn transfer(from: &mut Store, to: &mut Store, piece_len: usize) -> Sn
     let mut decoder = SnapshotDecoder::new(identity().cluster_id);
     while let Some((_, offset)) = to.incoming_len() {
         let mut piece = Vec::new();
-        let len = from.read_snapshot(last, offset, piece_len, &mut piece).expect("the disk is healthy").expect("it exists");
+        let len = from
+            .read_snapshot(last, offset, piece_len, &mut piece)
+            .expect("the disk is healthy")
+            .expect("it exists");
         if offset == len {
             break;
         }
@@ -68,8 +78,12 @@ fn a_restart_finds_the_snapshot_and_the_log_after_it() {
     assert_eq!((log.store.log_entries(), log.store.log_bytes()), (3, 16 + 3 * entry_len));
 
     log.disk.crash_losing_all();
-    let (mut store, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("undamaged data");
-    assert_eq!((recovered.snapshot, recovered.base, recovered.entries.len()), (Some(info), id(0, 0), 10));
+    let (mut store, recovered) =
+        Store::open(log.disk.clone(), &identity(), SMALL).expect("undamaged data");
+    assert_eq!(
+        (recovered.snapshot, recovered.base, recovered.entries.len()),
+        (Some(info), id(0, 0), 10)
+    );
     assert_eq!(recovered.commit_index, Index(7), "a snapshot holds only what is committed");
     assert_eq!(loaded(&mut store), content);
     assert_eq!((store.log_entries(), store.log_bytes()), (3, 16 + 3 * entry_len));
@@ -92,7 +106,10 @@ fn a_received_snapshot_replaces_a_log_that_ends_before_it() {
     assert_eq!(transfer(&mut leader.store, &mut store, 4096), info);
     assert!(!store.holds(id(30, 1)));
     store.install(id(30, 1), vote(3, 2)).expect("the disk is healthy");
-    assert_eq!((store.first_index(), store.last_index(), store.log_bytes()), (Index(31), Index(30), 16));
+    assert_eq!(
+        (store.first_index(), store.last_index(), store.log_bytes()),
+        (Index(31), Index(30), 16)
+    );
     while store.needs_trim() {
         store.trim_slice().expect("the disk is healthy");
     }
@@ -100,8 +117,12 @@ fn a_received_snapshot_replaces_a_log_that_ends_before_it() {
 
     disk.crash_losing_all();
     assert_eq!(segments_in_use(&disk).len(), 1, "the current one");
-    let (mut store, recovered) = Store::open(disk.clone(), &identity(), SMALL).expect("undamaged data");
-    assert_eq!((recovered.snapshot, recovered.base, recovered.hard_state), (Some(info), id(30, 1), vote(3, 2)));
+    let (mut store, recovered) =
+        Store::open(disk.clone(), &identity(), SMALL).expect("undamaged data");
+    assert_eq!(
+        (recovered.snapshot, recovered.base, recovered.hard_state),
+        (Some(info), id(30, 1), vote(3, 2))
+    );
     assert_eq!(recovered.entries.iter().map(|meta| meta.id()).collect::<Vec<_>>(), [id(31, 3)]);
     assert_eq!(loaded(&mut store), content(150_000));
 }
@@ -120,8 +141,12 @@ fn an_interrupted_installation_is_finished_at_the_next_start() {
     assert!(!follower.store.holds(id(30, 1)));
     follower.disk.crash_losing_all();
     for _ in 0..2 {
-        let (mut store, recovered) = Store::open(follower.disk.clone(), &identity(), SMALL).expect("undamaged data");
-        assert_eq!((recovered.snapshot, recovered.base, recovered.entries.len()), (Some(info), id(30, 1), 0));
+        let (mut store, recovered) =
+            Store::open(follower.disk.clone(), &identity(), SMALL).expect("undamaged data");
+        assert_eq!(
+            (recovered.snapshot, recovered.base, recovered.entries.len()),
+            (Some(info), id(30, 1), 0)
+        );
         assert_eq!(recovered.hard_state, vote(1, 0), "the term rose, so the vote is over");
         assert_eq!((recovered.commit_index, recovered.last_time_ms), (Index(30), 300));
         assert_eq!(loaded(&mut store), b"state");
@@ -141,7 +166,9 @@ fn a_log_without_the_snapshot_that_it_continues_is_refused() {
     }
     log.disk.delete(&snapshot_path(id(last, 1)));
     let steps = log.disk.steps();
-    let error = Store::open(log.disk.clone(), &identity(), SMALL).map(|_| ()).expect_err("entries are missing");
+    let error = Store::open(log.disk.clone(), &identity(), SMALL)
+        .map(|_| ())
+        .expect_err("entries are missing");
     assert_eq!(log.disk.steps(), steps, "a damaged log was changed");
     assert!(matches!(error, OpenError::Corrupt { .. }));
     let message = error.to_string();
@@ -157,7 +184,8 @@ fn no_segment_is_deleted_while_only_an_unsynced_batch_would_remain() {
     log.store.compact(Index(last)).expect("the disk is healthy");
     // The first batch of a new segment is on its way, and it holds all there is above the base.
     log.disk.hold_syncs(true);
-    save(&mut log.store, vote(1, 1), last, last + 1, &[entry(1, &[1; 4000])]).expect("it is written");
+    save(&mut log.store, vote(1, 1), last, last + 1, &[entry(1, &[1; 4000])])
+        .expect("it is written");
     assert_eq!(segments_in_use(&log.disk).len(), 4);
     assert!(!log.store.needs_trim());
     log.store.trim_slice().expect("there is nothing to do");
@@ -189,23 +217,38 @@ fn a_snapshot_is_not_deleted_while_it_is_pinned_for_sending() {
         }
     };
     trim(&mut log.store);
-    let complete = |disk: &FakeDisk| disk.files().into_iter().filter(|path| path.starts_with("snapshot/")).collect::<Vec<_>>();
+    let complete = |disk: &FakeDisk| {
+        disk.files().into_iter().filter(|path| path.starts_with("snapshot/")).collect::<Vec<_>>()
+    };
     assert_eq!(complete(&log.disk), [snapshot_path(id(3, 1)), snapshot_path(id(7, 1))]);
     let (mut bytes, mut read) = (Vec::new(), 0);
     while read < first.len {
-        let len = log.store.read_snapshot(id(3, 1), read, 30_000, &mut bytes).expect("the disk is healthy");
+        let len = log
+            .store
+            .read_snapshot(id(3, 1), read, 30_000, &mut bytes)
+            .expect("the disk is healthy");
         assert_eq!(len, Some(first.len));
         read = bytes.len() as u64;
     }
     assert_eq!(bytes, log.disk.content(&snapshot_path(id(3, 1))).expect("it exists"));
     // Beyond its end there is nothing.
-    assert_eq!(log.store.read_snapshot(id(3, 1), read, 10, &mut bytes).expect("the disk is healthy"), Some(first.len));
+    assert_eq!(
+        log.store.read_snapshot(id(3, 1), read, 10, &mut bytes).expect("the disk is healthy"),
+        Some(first.len)
+    );
     assert_eq!(bytes.len() as u64, first.len);
     log.store.pin_snapshot(None);
     trim(&mut log.store);
     assert_eq!(complete(&log.disk), [snapshot_path(id(7, 1))]);
-    assert_eq!(log.store.read_snapshot(id(3, 1), 0, 10, &mut bytes).expect("the disk is healthy"), None);
-    assert_eq!(log.store.read_snapshot(id(6, 1), 0, 10, &mut bytes).expect("the disk is healthy"), None, "there never was one");
+    assert_eq!(
+        log.store.read_snapshot(id(3, 1), 0, 10, &mut bytes).expect("the disk is healthy"),
+        None
+    );
+    assert_eq!(
+        log.store.read_snapshot(id(6, 1), 0, 10, &mut bytes).expect("the disk is healthy"),
+        None,
+        "there never was one"
+    );
 }
 
 #[test]
@@ -233,15 +276,29 @@ fn a_received_snapshot_is_refused_if_it_is_not_the_announced_one_or_not_newer() 
         store.write_incoming(bytes).expect("the disk is healthy");
         store.finish_incoming().expect("it is no failure")
     };
-    for (last, bytes) in [(id(8, 1), &bytes[..]), (id(7, 2), &bytes), (id(7, 1), &bytes[..63]), (id(7, 1), &[9; 100]), (id(7, 1), b"")] {
-        assert_eq!(receive(&mut follower.store, last, bytes), None, "{last} of {} bytes", bytes.len());
+    for (last, bytes) in [
+        (id(8, 1), &bytes[..]),
+        (id(7, 2), &bytes),
+        (id(7, 1), &bytes[..63]),
+        (id(7, 1), &[9; 100]),
+        (id(7, 1), b""),
+    ] {
+        assert_eq!(
+            receive(&mut follower.store, last, bytes),
+            None,
+            "{last} of {} bytes",
+            bytes.len()
+        );
         assert_eq!((follower.store.snapshot(), follower.store.snapshot_no_space()), (None, false));
     }
     let info = receive(&mut follower.store, id(7, 1), &bytes);
     assert_eq!(info, leader.store.snapshot());
     assert_eq!(receive(&mut follower.store, id(7, 1), &bytes), None, "it is there already");
     assert_eq!(follower.store.snapshot(), info);
-    assert_eq!(follower.disk.files().iter().filter(|path| path.starts_with("snapshot/")).count(), 1);
+    assert_eq!(
+        follower.disk.files().iter().filter(|path| path.starts_with("snapshot/")).count(),
+        1
+    );
 }
 
 #[test]
@@ -255,7 +312,10 @@ fn a_partly_received_snapshot_can_be_restarted_or_aborted() {
     follower.store.write_incoming(b"others").expect("the disk is healthy");
     assert_eq!(follower.disk.content("snapshot/incoming.tmp"), Some(b"others".to_vec()));
     follower.store.abort_incoming().expect("the disk is healthy");
-    assert_eq!((follower.store.incoming_len(), follower.disk.content("snapshot/incoming.tmp")), (None, None));
+    assert_eq!(
+        (follower.store.incoming_len(), follower.disk.content("snapshot/incoming.tmp")),
+        (None, None)
+    );
     follower.store.write_incoming(b"late").expect("it goes nowhere");
     assert_eq!(follower.store.finish_incoming().expect("there is nothing to finish"), None);
 }
@@ -273,7 +333,9 @@ fn a_flipped_bit_or_a_cut_anywhere_in_the_newest_snapshot_is_refused_with_file_a
         Ok((mut store, _)) => (store.load_snapshot(|_| {}).expect_err("damage passed"), "loading"),
         Err(error) => (error, "opening"),
     };
-    for at in (0..whole.len()).step_by(997).chain([8, 63, 64, 67, 68, chunk, chunk + 8, whole.len() - 1]) {
+    for at in
+        (0..whole.len()).step_by(997).chain([8, 63, 64, 67, 68, chunk, chunk + 8, whole.len() - 1])
+    {
         let disk = log.disk.fork();
         disk.flip(&path, at as u64, 0x20);
         let (error, when) = refused(&disk);
@@ -281,9 +343,17 @@ fn a_flipped_bit_or_a_cut_anywhere_in_the_newest_snapshot_is_refused_with_file_a
         let OpenError::Snapshot { file, damage } = error else { panic!("byte {at}: {error}") };
         let start = [0, 64, chunk][usize::from(64 <= at) + usize::from(chunk <= at)] as u64;
         let cut_off = damage.what == data::SnapshotFault::Truncated;
-        assert_eq!((file, damage.offset), (path.clone(), if cut_off { info.len } else { start }), "byte {at}");
-        let verified = data::verify(&mut disk.clone(), &identity()).map(|_| ()).expect_err("damage passed");
-        assert!(matches!(verified, OpenError::Snapshot { damage: found, .. } if found == damage), "byte {at}: {verified}");
+        assert_eq!(
+            (file, damage.offset),
+            (path.clone(), if cut_off { info.len } else { start }),
+            "byte {at}"
+        );
+        let verified =
+            data::verify(&mut disk.clone(), &identity()).map(|_| ()).expect_err("damage passed");
+        assert!(
+            matches!(verified, OpenError::Snapshot { damage: found, .. } if found == damage),
+            "byte {at}: {verified}"
+        );
     }
     for len in [0, 1, 63, 64, 71, 72, 5000, chunk, chunk + 8, whole.len() - 1] {
         let disk = log.disk.fork();
@@ -293,16 +363,25 @@ fn a_flipped_bit_or_a_cut_anywhere_in_the_newest_snapshot_is_refused_with_file_a
     }
     let disk = log.disk.fork();
     disk.set_content(&path, &[&whole[..], b"x"].concat());
-    assert_eq!(refused(&disk).0.to_string(), format!("{path}: bytes after the end of the snapshot at offset {}", info.len));
+    assert_eq!(
+        refused(&disk).0.to_string(),
+        format!("{path}: bytes after the end of the snapshot at offset {}", info.len)
+    );
     // Under another's name.
     let disk = log.disk.fork();
     disk.set_content(&snapshot_path(id(2, 2)), &whole);
     let message = refused(&disk).0.to_string();
-    assert_eq!(message, format!("{}: a snapshot that ends with i2/t1 at offset 0", snapshot_path(id(2, 2))));
+    assert_eq!(
+        message,
+        format!("{}: a snapshot that ends with i2/t1 at offset 0", snapshot_path(id(2, 2)))
+    );
     // Of another cluster.
     let mut other = identity();
     other.cluster_id = raft::ClusterId(7);
-    let message = Store::open(log.disk.clone(), &other, SMALL).map(|_| ()).expect_err("it is another's").to_string();
+    let message = Store::open(log.disk.clone(), &other, SMALL)
+        .map(|_| ())
+        .expect_err("it is another's")
+        .to_string();
     assert!(message.starts_with(&format!("{path}: a snapshot of another cluster, ")), "{message}");
 }
 
@@ -312,11 +391,15 @@ fn inspect_shows_snapshots_and_what_will_be_removed() {
     log.append(b"value");
     take(&mut log.store, id(1, 0), b"old");
     take(&mut log.store, id(2, 1), &content(70_000));
-    log.store.begin_snapshot(SnapshotMeta { last: id(2, 1), time_ms: 20 }).expect("the disk is healthy");
+    log.store
+        .begin_snapshot(SnapshotMeta { last: id(2, 1), time_ms: 20 })
+        .expect("the disk is healthy");
     let show = |disk: &FakeDisk| {
         let (mut lines, mut content) = (Vec::new(), Vec::new());
         data::inspect(&mut disk.clone(), &mut |record| match record {
-            Record::Snapshot { file, file_len, state } => lines.push(format!("{file} {file_len} {state:?}")),
+            Record::Snapshot { file, file_len, state } => {
+                lines.push(format!("{file} {file_len} {state:?}"))
+            }
             Record::SnapshotContent(piece) => content.extend_from_slice(piece),
             Record::BadSnapshot(error) => lines.push(error.to_string()),
             _ => {}
@@ -334,7 +417,10 @@ fn inspect_shows_snapshots_and_what_will_be_removed() {
     log.disk.flip(&snapshot_path(id(2, 1)), 66_000, 1);
     let (lines, shown) = show(&log.disk);
     assert_eq!(lines[1], expected[1], "its header is good");
-    assert_eq!(lines[2], "snapshot/0000000000000002-0000000000000001.snap: bad snapshot chunk at offset 65608");
+    assert_eq!(
+        lines[2],
+        "snapshot/0000000000000002-0000000000000001.snap: bad snapshot chunk at offset 65608"
+    );
     assert!(shown.is_empty(), "its first chunk ends in the same piece as the damage");
 }
 
@@ -347,7 +433,10 @@ fn space_freed_by_compaction_lets_a_waiting_save_continue() {
     log.disk.set_space(Some(log.disk.used()));
     // Longer than what is left of the segment; the next one is not made yet.
     let entries = [entry(1, &[1; 4000])];
-    assert_eq!(save(&mut log.store, vote(1, 1), last, last + 1, &entries).expect("it is no failure"), SaveStatus::Pending);
+    assert_eq!(
+        save(&mut log.store, vote(1, 1), last, last + 1, &entries).expect("it is no failure"),
+        SaveStatus::Pending
+    );
     assert!(log.store.no_space() && !log.store.has_room_again());
     log.store.prepare_slice().expect("it is no failure");
     assert!(!log.store.has_room_again(), "nothing was freed");
@@ -378,7 +467,8 @@ fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
     // The segment is used up to its last byte, and there is no room for another.
     follower.append(b"x");
     let (segment, offset, len) = follower.last_batch();
-    let left = follower.disk.content(&segment).expect("it exists").len() - usize::try_from(offset + len).expect("short");
+    let left = follower.disk.content(&segment).expect("it exists").len()
+        - usize::try_from(offset + len).expect("short");
     follower.append(&vec![1; left - 64 - entry(1, b"").len()]);
     follower.disk.set_space(Some(follower.disk.used() + info.len));
     let receive = |follower: &mut Log, leader: &mut Log| {
@@ -391,13 +481,21 @@ fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
     };
     assert_eq!(receive(&mut follower, &mut leader), None);
     assert!(follower.store.snapshot_no_space());
-    assert_eq!((follower.store.snapshot(), follower.disk.content("snapshot/incoming.tmp")), (None, None));
-    assert_eq!(open(&follower.disk.fork()).expect("undamaged data").1, follower.content, "nothing has changed");
+    assert_eq!(
+        (follower.store.snapshot(), follower.disk.content("snapshot/incoming.tmp")),
+        (None, None)
+    );
+    assert_eq!(
+        open(&follower.disk.fork()).expect("undamaged data").1,
+        follower.content,
+        "nothing has changed"
+    );
     follower.disk.set_space(None);
     assert_eq!(receive(&mut follower, &mut leader), Some(info));
     follower.store.install(id(30, 1), vote(1, 1)).expect("enough space");
     follower.disk.crash_losing_all();
-    let (_, recovered) = Store::open(follower.disk.clone(), &identity(), SMALL).expect("undamaged data");
+    let (_, recovered) =
+        Store::open(follower.disk.clone(), &identity(), SMALL).expect("undamaged data");
     assert_eq!((recovered.base, recovered.hard_state), (id(30, 1), vote(1, 1)));
 }
 
@@ -406,10 +504,15 @@ fn snapshots_work_on_a_real_disk() {
     let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
     let mut disk = RealDisk::create(root.path()).expect("it can be made");
     data::init(&mut disk, &identity(), &crate::common::first_entry()).expect("it is healthy");
-    let reopen = || Store::open(RealDisk::open(root.path()).expect("it exists"), &identity(), SMALL).expect("undamaged data");
+    let reopen = || {
+        Store::open(RealDisk::open(root.path()).expect("it exists"), &identity(), SMALL)
+            .expect("undamaged data")
+    };
     let files = |dir: &str| {
         let names = std::fs::read_dir(root.path().join(dir)).expect("it exists");
-        let mut names: Vec<String> = names.map(|entry| entry.expect("it exists").file_name().into_string().expect("ours")).collect();
+        let mut names: Vec<String> = names
+            .map(|entry| entry.expect("it exists").file_name().into_string().expect("ours"))
+            .collect();
         names.sort();
         names
     };
@@ -446,7 +549,10 @@ fn snapshots_work_on_a_real_disk() {
     drop(store);
 
     let (mut store, recovered) = reopen();
-    assert_eq!((recovered.base, recovered.hard_state, recovered.entries.len()), (id(300, 1), vote(4, 2), 1));
+    assert_eq!(
+        (recovered.base, recovered.hard_state, recovered.entries.len()),
+        (id(300, 1), vote(4, 2), 1)
+    );
     assert_eq!(loaded(&mut store), content(150_000));
     while store.needs_trim() {
         store.trim_slice().expect("it is healthy");
@@ -477,12 +583,23 @@ fn a_damaged_newest_snapshot_stops_the_start_before_other_files_are_changed() {
     // Nobody had the time to trim: both are there.
     log.disk.crash_losing_all();
     log.disk.flip(&snapshot_path(newest.meta.last), newest.len / 2, 1);
-    let before: Vec<(String, Option<Vec<u8>>)> = log.disk.files().into_iter().map(|path| (path.clone(), log.disk.content(&path))).collect();
+    let before: Vec<(String, Option<Vec<u8>>)> =
+        log.disk.files().into_iter().map(|path| (path.clone(), log.disk.content(&path))).collect();
     for _ in 0..2 {
-        let error = Store::open(log.disk.clone(), &identity(), SMALL).map(drop).expect_err("it is damaged");
-        assert!(matches!(&error, OpenError::Snapshot { file, .. } if *file == snapshot_path(newest.meta.last)), "{error}");
-        let after: Vec<(String, Option<Vec<u8>>)> =
-            log.disk.files().into_iter().map(|path| (path.clone(), log.disk.content(&path))).collect();
+        let error =
+            Store::open(log.disk.clone(), &identity(), SMALL).map(drop).expect_err("it is damaged");
+        assert!(
+            matches!(
+                &error, OpenError::Snapshot { file, .. } if *file == snapshot_path(newest.meta.last)
+            ),
+            "{error}"
+        );
+        let after: Vec<(String, Option<Vec<u8>>)> = log
+            .disk
+            .files()
+            .into_iter()
+            .map(|path| (path.clone(), log.disk.content(&path)))
+            .collect();
         assert!(after == before, "nothing was changed");
     }
     assert!(log.disk.files().contains(&snapshot_path(older.meta.last)));
@@ -496,11 +613,14 @@ fn a_start_reads_the_snapshot_only_once_although_an_unfinished_one_is_left() {
         log.append(b"value");
     }
     let newest = take(&mut log.store, id(4, 1), &content(200_000));
-    log.store.begin_snapshot(SnapshotMeta { last: id(7, 1), time_ms: 70 }).expect("the disk is healthy");
+    log.store
+        .begin_snapshot(SnapshotMeta { last: id(7, 1), time_ms: 70 })
+        .expect("the disk is healthy");
     log.disk.kill();
     assert!(log.disk.files().contains(&(snapshot_path(id(7, 1)) + ".tmp")));
     log.disk.flip(&snapshot_path(newest.meta.last), newest.len / 2, 1);
-    let (mut store, _) = Store::open(log.disk.clone(), &identity(), SMALL).expect("it reads only the header");
+    let (mut store, _) =
+        Store::open(log.disk.clone(), &identity(), SMALL).expect("it reads only the header");
     store.load_snapshot(|_| {}).expect_err("it is damaged");
 }
 

@@ -1,4 +1,5 @@
-//! The last batch, cut or torn at every byte: the synced prefix comes back, or that plus the whole batch, and never anything else.
+//! The last batch, cut or torn at every byte: the synced prefix comes back, or that plus the whole
+//! batch, and never anything else.
 
 use data::{SaveStatus, Store};
 use raft::HardState;
@@ -6,11 +7,15 @@ use raft::HardState;
 use crate::common::{Content, Log, SMALL, entry, identity, open, save, vote};
 use crate::snapshots::{id, take, transfer};
 
-/// Saves with the sync held back, so that the batch is written and not durable. Returns the model with it.
+/// Saves with the sync held back, so that the batch is written and not durable. Returns the model
+/// with it.
 fn begin_save(log: &mut Log, hard_state: HardState, first: u64, entries: &[Vec<u8>]) -> Content {
     log.disk.hold_syncs(true);
     let commit_index = log.content.commit_index;
-    assert_eq!(save(&mut log.store, hard_state, commit_index, first, entries).expect("it is written"), SaveStatus::Pending);
+    assert_eq!(
+        save(&mut log.store, hard_state, commit_index, first, entries).expect("it is written"),
+        SaveStatus::Pending
+    );
     log.content.after(hard_state, commit_index, first, entries)
 }
 
@@ -25,13 +30,21 @@ fn tear_everywhere(log: &Log, with_batch: &Content) {
         let end = usize::try_from(offset + torn_at).expect("test logs are short");
         let is_whole = whole[end..].iter().all(|byte| *byte == 0);
         let expected = if is_whole { with_batch } else { &log.content };
-        let (_, found) = open(&disk).unwrap_or_else(|error| panic!("torn at {torn_at} of {len}: {error}"));
+        let (_, found) =
+            open(&disk).unwrap_or_else(|error| panic!("torn at {torn_at} of {len}: {error}"));
         assert_eq!(&found, expected, "torn at {torn_at} of {len}");
         let left = disk.content(&segment).expect("the segment is there");
         let from = usize::try_from(offset).expect("test logs are short");
-        assert!(is_whole || left[from..].iter().all(|byte| *byte == 0), "torn at {torn_at} of {len}: bytes of the torn batch are left");
+        assert!(
+            is_whole || left[from..].iter().all(|byte| *byte == 0),
+            "torn at {torn_at} of {len}: bytes of the torn batch are left"
+        );
         disk.crash_losing_all();
-        assert_eq!(&open(&disk).expect("it was repaired").1, expected, "torn at {torn_at} of {len}: the repair was not durable");
+        assert_eq!(
+            &open(&disk).expect("it was repaired").1,
+            expected,
+            "torn at {torn_at} of {len}: the repair was not durable"
+        );
     }
 }
 
@@ -88,12 +101,15 @@ fn a_torn_payload_of_zeros_is_complete_or_absent() {
 
 #[test]
 fn a_torn_payload_that_contains_a_batch_is_complete_or_absent() {
-    // The bytes of a good batch inside a torn one are out of their place: they must not pass for data behind it.
+    // The bytes of a good batch inside a torn one are out of their place: they must not pass for
+    // data behind it.
     let mut log = Log::new();
     three(&mut log);
     let (segment, offset, len) = log.last_batch();
     let from = usize::try_from(offset).expect("test logs are short");
-    let copy = log.disk.content(&segment).expect("it exists")[from..][..usize::try_from(len).expect("short")].to_vec();
+    let copy = log.disk.content(&segment).expect("it exists")[from..]
+        [..usize::try_from(len).expect("short")]
+        .to_vec();
     let with_batch = begin_save(&mut log, vote(1, 1), 5, &[entry(1, &copy.repeat(5))]);
     tear_everywhere(&log, &with_batch);
 }
@@ -118,7 +134,11 @@ fn a_torn_batch_longer_than_a_segment_is_complete_or_absent() {
     let next = log.content.last_index() + 1;
     let with_batch = begin_save(&mut log, vote(1, 1), next, &[entry(1, &[5; 9000])]);
     let (segment, ..) = log.last_batch();
-    assert_eq!(log.disk.content(&segment).map(|bytes| bytes.len()), Some(12 << 10), "a segment of its own, of whole 4 KiB");
+    assert_eq!(
+        log.disk.content(&segment).map(|bytes| bytes.len()),
+        Some(12 << 10),
+        "a segment of its own, of whole 4 KiB"
+    );
     tear_everywhere(&log, &with_batch);
     scatter(&log, &with_batch);
 }
@@ -140,8 +160,13 @@ fn a_base_batch_torn_at_any_byte_is_written_again() {
         // Zeros at its end make a batch whole before its last byte is written.
         let expected = if 57 <= torn_at { vote(5, 2) } else { vote(3, 0) };
         for _ in 0..2 {
-            let (store, recovered) = Store::open(disk.clone(), &identity(), SMALL).expect("no crash leaves damage");
-            assert_eq!((recovered.base, recovered.entries.len()), (id(30, 3), 0), "torn at {torn_at}");
+            let (store, recovered) =
+                Store::open(disk.clone(), &identity(), SMALL).expect("no crash leaves damage");
+            assert_eq!(
+                (recovered.base, recovered.entries.len()),
+                (id(30, 3), 0),
+                "torn at {torn_at}"
+            );
             assert_eq!(recovered.hard_state, expected, "torn at {torn_at}");
             assert!(store.needs_seal(), "a base batch is no proof that it was synced");
             disk.crash_losing_all();

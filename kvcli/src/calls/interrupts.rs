@@ -1,4 +1,5 @@
-//! Receives Ctrl-C and other signals through a descriptor, so that a command can report its outcome before it ends.
+//! Receives Ctrl-C and other signals through a descriptor, so that a command can report its outcome
+//! before it ends.
 
 use std::cell::Cell;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -21,7 +22,8 @@ pub(crate) struct Interrupts {
 }
 
 impl Interrupts {
-    /// Catches all signals that would end the process, so that it can report the outcome of its writes.
+    /// Catches all signals that would end the process, so that it can report the outcome of its
+    /// writes.
     pub(crate) fn catch() -> Result<Interrupts, Failure> {
         Interrupts::of(&ending_signals())
     }
@@ -32,7 +34,12 @@ impl Interrupts {
         signals.thread_block().context("cannot block a signal").map_err(Failure::Local)?;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         match SignalFd::with_flags(&signals, flags).context("cannot read signals") {
-            Ok(descriptor) => Ok(Interrupts { signals, descriptor, last: Cell::new(None), is_typed: Cell::new(false) }),
+            Ok(descriptor) => Ok(Interrupts {
+                signals,
+                descriptor,
+                last: Cell::new(None),
+                is_typed: Cell::new(false),
+            }),
             Err(error) => {
                 let _ = signals.thread_unblock();
                 Err(Failure::Local(error))
@@ -45,7 +52,8 @@ impl Interrupts {
         &self.descriptor
     }
 
-    /// Runs `work` while Ctrl-C ends the process as usual, for work that cannot be interrupted otherwise.
+    /// Runs `work` while Ctrl-C ends the process as usual, for work that cannot be interrupted
+    /// otherwise.
     pub(crate) fn let_through<T>(&self, work: impl FnOnce() -> T) -> T {
         let _ = self.signals.thread_unblock(); // cannot fail, since it was blocked
         let done = work();
@@ -62,7 +70,8 @@ impl Interrupts {
         self.last.get().unwrap_or(Signal::SIGINT)
     }
 
-    /// Whether the last signal came from a key of the terminal, so that the whole process group got it.
+    /// Whether the last signal came from a key of the terminal, so that the whole process group got
+    /// it.
     pub(crate) fn was_typed(&self) -> bool {
         self.is_typed.get()
     }
@@ -70,9 +79,13 @@ impl Interrupts {
     /// The next signal that has arrived.
     pub(crate) fn signal(&self) -> Option<Signal> {
         let received = self.descriptor.read_signal().ok().flatten()?;
-        let signal = i32::try_from(received.ssi_signo).ok().and_then(|number| Signal::try_from(number).ok());
+        let signal =
+            i32::try_from(received.ssi_signo).ok().and_then(|number| Signal::try_from(number).ok());
         self.last.set(signal);
-        self.is_typed.set(received.ssi_code == nix::libc::SI_KERNEL && matches!(signal, Some(Signal::SIGINT | Signal::SIGQUIT)));
+        self.is_typed.set(
+            received.ssi_code == nix::libc::SI_KERNEL
+                && matches!(signal, Some(Signal::SIGINT | Signal::SIGQUIT)),
+        );
         signal
     }
 
@@ -81,7 +94,9 @@ impl Interrupts {
         let timeout = PollTimeout::try_from(time).unwrap_or(PollTimeout::MAX);
         match poll(&mut [PollFd::new(self.descriptor.as_fd(), PollFlags::POLLIN)], timeout) {
             Ok(_) | Err(Errno::EINTR) => Ok(self.came()),
-            Err(error) => Err(Failure::Local(anyhow::Error::new(error).context("cannot wait for signals"))),
+            Err(error) => {
+                Err(Failure::Local(anyhow::Error::new(error).context("cannot wait for signals")))
+            }
         }
     }
 }
@@ -107,6 +122,8 @@ pub(crate) fn ending_signals() -> Vec<Signal> {
 /// Whether this process ignores the signal, as inherited from its parent.
 fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let mask = status
+        .lines()
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
     mask.unwrap_or_default() >> (signal as u64 - 1) & 1 == 1
 }

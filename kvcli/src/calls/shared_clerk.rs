@@ -31,8 +31,15 @@ struct StoredClerk {
 
 impl SharedClerk {
     /// The clerk of the previous command if it has the same settings, else a new one.
-    pub(crate) fn acquire(&self, endpoints: &[String], timeout: Duration, tls: &TlsFiles) -> Result<ClerkGuard, Failure> {
-        let fits = |kept: &StoredClerk| kept.endpoints == endpoints && kept.timeout == timeout && kept.tls == *tls;
+    pub(crate) fn acquire(
+        &self,
+        endpoints: &[String],
+        timeout: Duration,
+        tls: &TlsFiles,
+    ) -> Result<ClerkGuard, Failure> {
+        let fits = |kept: &StoredClerk| {
+            kept.endpoints == endpoints && kept.timeout == timeout && kept.tls == *tls
+        };
         let kept = match self.0.take().filter(fits) {
             Some(kept) => kept,
             None => {

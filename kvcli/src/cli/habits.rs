@@ -38,6 +38,10 @@ pub(crate) fn hint(error: &clap::Error, words: &[OsString]) -> Option<String> {
     };
     let matches = cli::definition().ignore_errors(true).try_get_matches_from(words).ok()?;
     let command = matches.subcommand_name().unwrap_or_default();
-    let (_, _, instead) = HABITS.iter().find(|(known, word, _)| *known == command && *word == unknown)?;
-    Some(format!("{} has no `{unknown}`; use: kvcli {instead}", if command.is_empty() { "kvcli" } else { command }))
+    let (_, _, instead) =
+        HABITS.iter().find(|(known, word, _)| *known == command && *word == unknown)?;
+    Some(format!(
+        "{} has no `{unknown}`; use: kvcli {instead}",
+        if command.is_empty() { "kvcli" } else { command }
+    ))
 }

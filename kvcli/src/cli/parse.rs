@@ -1,7 +1,8 @@
 //! Parses the command line, and refuses options where a script may have meant a value.
 //!
-//! `kvcli put k "$value"` must store the content of `$value` or fail. If that is `--timeout=1s` or `-h`, the parser sees an option and no value. It
-//! would read a file or print the help, and exit with 0.
+//! `kvcli put k "$value"` must store the content of `$value` or fail. If that is `--timeout=1s` or
+//! `-h`, the parser sees an option and no value. It would read a file or print the help, and exit
+//! with 0.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
@@ -19,18 +20,23 @@ use crate::cli::{
 pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     let parsed = read(words);
     if let Ok(cli) = &parsed
-        && let Some(option) = cli.global.given().find(|option| !cli::uses(cli.command.name(), option))
+        && let Some(option) =
+            cli.global.given().find(|option| !cli::uses(cli.command.name(), option))
     {
         let name = cli.command.name();
-        return Err(refuse(&format!("--{option} is not an option of {name}; see: kvcli {name} --help")));
+        return Err(refuse(&format!(
+            "--{option} is not an option of {name}; see: kvcli {name} --help"
+        )));
     }
     match &parsed {
         Ok(cli) if cli.command.write().is_some_and(|write| write.value.is_none()) => {
-            // An option and its argument may be the two words of a `$value` without quotes. But `--file f` says where the value is.
+            // An option and its argument may be the two words of a `$value` without quotes. But
+            // `--file f` says where the value is.
             let has_no_file = cli.command.write().is_some_and(|write| write.file.is_none());
             let count_max = if has_no_file { 2 } else { 1 };
-            let mut candidates =
-                (1..=count_max).flat_map(|count| words[1..].windows(count).enumerate().map(move |(at, some)| (at + 1, some)));
+            let mut candidates = (1..=count_max).flat_map(|count| {
+                words[1..].windows(count).enumerate().map(move |(at, some)| (at + 1, some))
+            });
             match candidates.find(|(at, some)| could_be_value(words, *at, some.len())) {
                 Some((_, some)) => Err(in_place_of_value(some, cli.command.name())),
                 None if has_no_file => Err(no_value(cli.command.name())),
@@ -67,25 +73,28 @@ fn command_with_operand(words: &[OsString]) -> Option<String> {
     let matches = cli::definition().ignore_errors(true).try_get_matches_from(others).ok()?;
     let (name, matches) = matches.subcommand()?;
     let definition = cli::definition();
-    let is_given = |operand: &clap::Arg| matches.value_source(operand.get_id().as_str()) == Some(ValueSource::CommandLine);
+    let is_given = |operand: &clap::Arg| {
+        matches.value_source(operand.get_id().as_str()) == Some(ValueSource::CommandLine)
+    };
     let has_operand = definition.find_subcommand(name)?.get_positionals().any(is_given);
     has_operand.then(|| name.to_owned())
 }
 
 fn no_value(name: &str) -> clap::Error {
     refuse(&format!(
-        "VALUE is missing. Is it a variable without quotes?\n  \
-         for an empty value:  kvcli {name} ... KEY ''\n  \
-         for standard input:  kvcli {name} ... KEY -"
+        "VALUE is missing. Is it a variable without quotes?\n  for an empty value:  kvcli {name} \
+         ... KEY ''\n  for standard input:  kvcli {name} ... KEY -"
     ))
 }
 
 fn in_place_of_value(words: &[OsString], name: &str) -> clap::Error {
-    let (shown, value) = (text::words::join(words.iter().map(OsString::as_os_str)), quote(words.join(OsStr::new(" ")).as_bytes()));
+    let (shown, value) = (
+        text::words::join(words.iter().map(OsString::as_os_str)),
+        quote(words.join(OsStr::new(" ")).as_bytes()),
+    );
     refuse(&format!(
-        "`{shown}` is in the place of VALUE, and VALUE is missing\n  \
-         to store it:        kvcli {name} ... -- KEY {value}\n  \
-         as an option:       write it before KEY"
+        "`{shown}` is in the place of VALUE, and VALUE is missing\n  to store it:        kvcli \
+         {name} ... -- KEY {value}\n  as an option:       write it before KEY"
     ))
 }
 
@@ -139,7 +148,11 @@ mod tests {
                 Ok(_) => assert_eq!(word, "", "{line}"),
                 Err(error) => {
                     let text = error.to_string();
-                    assert!(!word.is_empty() && text.contains(&format!("`{word}` is in the place of VALUE")), "{line}: {text}");
+                    assert!(
+                        !word.is_empty()
+                            && text.contains(&format!("`{word}` is in the place of VALUE")),
+                        "{line}: {text}"
+                    );
                 }
             }
         }
@@ -168,8 +181,13 @@ mod tests {
 
     #[test]
     fn options_that_a_command_does_not_support_are_refused_and_not_in_its_help() {
-        let options = [("--endpoints", "a"), ("--timeout", "1s"), ("--output", "json"), ("--namespace", "n")];
-        for command in cli::definition().get_subcommands().map(|command| command.get_name()).filter(|name| *name != "help") {
+        let options =
+            [("--endpoints", "a"), ("--timeout", "1s"), ("--output", "json"), ("--namespace", "n")];
+        for command in cli::definition()
+            .get_subcommands()
+            .map(|command| command.get_name())
+            .filter(|name| *name != "help")
+        {
             let help = parse_line(&format!("{command} --help")).unwrap_err().to_string();
             let command = match command {
                 "member" => "member list",
@@ -179,12 +197,21 @@ mod tests {
                 "backup" => "backup file",
                 command => command,
             };
-            let is_write = ["put", "append", "delete", "cas", "incr", "txn", "lease list", "load"].contains(&command);
+            let is_write = ["put", "append", "delete", "cas", "incr", "txn", "lease list", "load"]
+                .contains(&command);
             assert_eq!(help.contains("--resume <TOKEN>"), is_write, "{command}");
             for (option, value) in options {
-                let said = parse_line(&format!("{option} {value} {command}")).err().map(|error| error.to_string()).unwrap_or_default();
-                let is_refused = said.contains("is not an option of") || said.contains("unexpected argument");
-                assert_eq!(is_refused, !help.contains(&format!("{option} <")), "{option} {command}: {said}");
+                let said = parse_line(&format!("{option} {value} {command}"))
+                    .err()
+                    .map(|error| error.to_string())
+                    .unwrap_or_default();
+                let is_refused =
+                    said.contains("is not an option of") || said.contains("unexpected argument");
+                assert_eq!(
+                    is_refused,
+                    !help.contains(&format!("{option} <")),
+                    "{option} {command}: {said}"
+                );
             }
         }
         let token = clerk::ResumeToken {
@@ -198,7 +225,10 @@ mod tests {
         };
         for line in ["get k", "status", "scan", "wait", "dump", "bench", "shell", "demo"] {
             let error = parse_line(&format!("{line} --resume {token}")).unwrap_err();
-            assert!(error.to_string().contains("unexpected argument '--resume'"), "{line}: {error}");
+            assert!(
+                error.to_string().contains("unexpected argument '--resume'"),
+                "{line}: {error}"
+            );
             let error = parse_line(&format!("--resume {token} {line} k")).unwrap_err();
             assert!(error.use_stderr(), "{line}: {error}");
         }
@@ -219,11 +249,23 @@ mod tests {
         ] {
             assert_eq!(parse_line(line).unwrap_err().kind(), ErrorKind::DisplayHelp, "{line}");
         }
-        for line in
-            ["put k -h", "put k --help", "put -h v", "put k v -h", "cas k -h --absent", "cas k -h", "delete k -h", "get k -h", "load f -h"]
-        {
+        for line in [
+            "put k -h",
+            "put k --help",
+            "put -h v",
+            "put k v -h",
+            "cas k -h --absent",
+            "cas k -h",
+            "delete k -h",
+            "get k -h",
+            "load f -h",
+        ] {
             let error = parse_line(line).unwrap_err();
-            assert!(error.use_stderr() && error.to_string().contains("--help` together with other arguments of"), "{line}: {error}");
+            assert!(
+                error.use_stderr()
+                    && error.to_string().contains("--help` together with other arguments of"),
+                "{line}: {error}"
+            );
         }
     }
 }

@@ -36,7 +36,11 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Checks the settings before anything is done.
-    pub(crate) fn new(global: Global, command: &Command, env: impl Fn(&str) -> Option<OsString>) -> Result<Settings, Failure> {
+    pub(crate) fn new(
+        global: Global,
+        command: &Command,
+        env: impl Fn(&str) -> Option<OsString>,
+    ) -> Result<Settings, Failure> {
         let endpoints = given(&global.endpoints, "--endpoints", "KVCLI_ENDPOINTS", &env)?;
         let timeout = given(&global.timeout, "--timeout", "KVCLI_TIMEOUT", &env)?;
         let output = given(&global.output, "--output", "KVCLI_OUTPUT", &env)?;
@@ -44,30 +48,51 @@ impl Settings {
             true => given(&global.namespace, "--namespace", "KVCLI_NAMESPACE", &env)?,
             false => None,
         };
-        let default_timeout = if matches!(command, Command::Wait { .. }) { DEFAULT_WAIT_TIMEOUT } else { DEFAULT_TIMEOUT };
+        let default_timeout = if matches!(command, Command::Wait { .. }) {
+            DEFAULT_WAIT_TIMEOUT
+        } else {
+            DEFAULT_TIMEOUT
+        };
         let mode = match output {
             Some(given) => {
-                let mode = given.parse(|text| Mode::from_str(text, false).map_err(|_| unknown_mode(text)))?;
+                let mode = given
+                    .parse(|text| Mode::from_str(text, false).map_err(|_| unknown_mode(text)))?;
                 if !command.takes(mode) {
-                    let several = if matches!(command, Command::Get { .. }) { " of several keys" } else { "" };
-                    return Err(Failure::Usage(format!("{}: {}{several} has no {} output", given.origin, command.name(), given.text)));
+                    let several = if matches!(command, Command::Get { .. }) {
+                        " of several keys"
+                    } else {
+                        ""
+                    };
+                    return Err(Failure::Usage(format!(
+                        "{}: {}{several} has no {} output",
+                        given.origin,
+                        command.name(),
+                        given.text
+                    )));
                 }
                 mode
             }
             None => default_mode(command, std::io::stdout().is_terminal()),
         };
-        let tls = TlsFiles::new(&global.tls, |flag, name, variable| Ok(given(flag, name, variable, &env)?.map(|given| given.text)))?;
+        let tls = TlsFiles::new(&global.tls, |flag, name, variable| {
+            Ok(given(flag, name, variable, &env)?.map(|given| given.text))
+        })?;
         check_resume(global.resume.as_ref(), command)?;
         Ok(Settings {
             endpoints_are_default: endpoints.is_none(),
             endpoints: match endpoints {
-                Some(given) => given.parse(|text| parse_endpoints(text).map_err(|error| error.to_string()))?,
+                Some(given) => {
+                    given.parse(|text| parse_endpoints(text).map_err(|error| error.to_string()))?
+                }
                 None => vec![DEFAULT_ENDPOINTS.into()],
             },
             endpoints_flag: global.endpoints,
             namespace_given: namespace.is_some(),
             namespace: namespace.map(|given| Namespace::new(&given.text)).unwrap_or_default(),
-            timeout: timeout.map(|given| given.parse(parse_timeout)).transpose()?.unwrap_or(default_timeout),
+            timeout: timeout
+                .map(|given| given.parse(parse_timeout))
+                .transpose()?
+                .unwrap_or(default_timeout),
             tls,
             mode,
             resume: global.resume,
@@ -81,8 +106,13 @@ fn check_resume(token: Option<&ResumeToken>, command: &Command) -> Result<(), Fa
     let is_load = matches!(command, Command::Load(_));
     let refuse = |why: String| Err(Failure::Usage(format!("--resume: {why}")));
     match token.map(|token| token.purpose) {
-        Some(Purpose::Write) if is_load => refuse("this token settles one write, and cannot continue a load".into()),
-        Some(Purpose::Load) if !is_load => refuse(format!("this token continues a load, and cannot settle this {}", command.name())),
+        Some(Purpose::Write) if is_load => {
+            refuse("this token settles one write, and cannot continue a load".into())
+        }
+        Some(Purpose::Load) if !is_load => refuse(format!(
+            "this token continues a load, and cannot settle this {}",
+            command.name()
+        )),
         _ => Ok(()),
     }
 }
@@ -112,7 +142,9 @@ fn given(
     match env(variable).filter(|text| !text.is_empty()).map(OsString::into_string) {
         None => Ok(None),
         Some(Ok(text)) => Ok(Some(Setting { text, origin: variable })),
-        Some(Err(text)) => Err(Failure::Usage(format!("{variable}: {} is not UTF-8", text.display()))),
+        Some(Err(text)) => {
+            Err(Failure::Usage(format!("{variable}: {} is not UTF-8", text.display())))
+        }
     }
 }
 
@@ -135,9 +167,15 @@ pub(crate) fn finish_line(settings: &Settings, token: &ResumeToken, command: &st
 
 /// The options that determine which key is meant.
 pub(crate) fn same_key(settings: &Settings) -> String {
-    let endpoints = settings.endpoints_flag.as_ref().map(|given| format!(" --endpoints {}", quote(given.as_bytes())));
-    // Also repeat a namespace from the environment, and an empty one that has replaced it: on another machine the key would differ.
-    let namespace = settings.namespace_given.then(|| format!(" --namespace={}", quote(settings.namespace.prefix())));
+    let endpoints = settings
+        .endpoints_flag
+        .as_ref()
+        .map(|given| format!(" --endpoints {}", quote(given.as_bytes())));
+    // Also repeat a namespace from the environment, and an empty one that has replaced it: on
+    // another machine the key would differ.
+    let namespace = settings
+        .namespace_given
+        .then(|| format!(" --namespace={}", quote(settings.namespace.prefix())));
     format!("{}{}", endpoints.unwrap_or_default(), namespace.unwrap_or_default())
 }
 
@@ -150,9 +188,12 @@ mod tests {
     use super::*;
 
     fn settings(args: &[&str], env: &[(&str, &str)]) -> Result<Settings, Failure> {
-        let words: Vec<OsString> = [&["kvcli"], args].concat().into_iter().map(OsString::from).collect();
+        let words: Vec<OsString> =
+            [&["kvcli"], args].concat().into_iter().map(OsString::from).collect();
         let cli = crate::cli::parse::parse(&words).unwrap();
-        let look_up = |name: &str| env.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value));
+        let look_up = |name: &str| {
+            env.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value))
+        };
         Settings::new(cli.global, &cli.command, look_up)
     }
 
@@ -161,19 +202,31 @@ mod tests {
         let env = [("KVCLI_ENDPOINTS", "a,b:1"), ("KVCLI_TIMEOUT", "2s"), ("KVCLI_OUTPUT", "json")];
         let by_default = settings(&["get", "k"], &[]).unwrap();
         assert!(by_default.endpoints_are_default);
-        assert_eq!((by_default.endpoints, by_default.timeout), (vec!["127.0.0.1:7117".into()], Duration::from_secs(5)));
+        assert_eq!(
+            (by_default.endpoints, by_default.timeout),
+            (vec!["127.0.0.1:7117".into()], Duration::from_secs(5))
+        );
         let by_env = settings(&["get", "k"], &env).unwrap();
         assert_eq!(
             (by_env.endpoints, by_env.timeout, by_env.mode),
             (vec!["a:7117".into(), "b:1".into()], Duration::from_secs(2), Mode::Json)
         );
-        let by_flag = settings(&["get", "k", "--endpoints", "[::1]", "--timeout", "1s", "-o", "plain"], &env).unwrap();
-        assert_eq!((by_flag.endpoints, by_flag.timeout, by_flag.mode), (vec!["[::1]:7117".into()], Duration::from_secs(1), Mode::Plain));
+        let by_flag =
+            settings(&["get", "k", "--endpoints", "[::1]", "--timeout", "1s", "-o", "plain"], &env)
+                .unwrap();
+        assert_eq!(
+            (by_flag.endpoints, by_flag.timeout, by_flag.mode),
+            (vec!["[::1]:7117".into()], Duration::from_secs(1), Mode::Plain)
+        );
     }
 
     #[test]
     fn an_empty_environment_variable_is_ignored() {
-        let settings = settings(&["status"], &[("KVCLI_ENDPOINTS", ""), ("KVCLI_TIMEOUT", ""), ("KVCLI_OUTPUT", "")]).unwrap();
+        let settings = settings(
+            &["status"],
+            &[("KVCLI_ENDPOINTS", ""), ("KVCLI_TIMEOUT", ""), ("KVCLI_OUTPUT", "")],
+        )
+        .unwrap();
         assert!(settings.endpoints_are_default);
     }
 
@@ -193,7 +246,10 @@ mod tests {
     #[test]
     fn wait_has_a_longer_default_timeout() {
         assert_eq!(settings(&["wait"], &[]).unwrap().timeout, Duration::from_secs(30));
-        assert_eq!(settings(&["wait", "--timeout", "2s"], &[]).unwrap().timeout, Duration::from_secs(2));
+        assert_eq!(
+            settings(&["wait", "--timeout", "2s"], &[]).unwrap().timeout,
+            Duration::from_secs(2)
+        );
     }
 
     #[test]
@@ -206,10 +262,15 @@ mod tests {
             ("--output", "xml"),
             ("KVCLI_OUTPUT", "raw"),
         ] {
-            let result =
-                if origin.starts_with('-') { settings(&["status", origin, text], &[]) } else { settings(&["status"], &[(origin, text)]) };
+            let result = if origin.starts_with('-') {
+                settings(&["status", origin, text], &[])
+            } else {
+                settings(&["status"], &[(origin, text)])
+            };
             match result {
-                Err(Failure::Usage(message)) => assert!(message.contains(origin) && message.contains(text), "{message}"),
+                Err(Failure::Usage(message)) => {
+                    assert!(message.contains(origin) && message.contains(text), "{message}")
+                }
                 other => panic!("{origin} {text}: {other:?}"),
             }
         }
@@ -246,12 +307,27 @@ mod tests {
     #[test]
     fn a_token_resumes_only_the_kind_of_command_that_printed_it() {
         let text = |purpose| {
-            let (cluster_id, session, birth_index) = (raft::ClusterId(1), wire::SessionId(2), raft::Index(3));
-            ResumeToken { purpose, cluster_id, origin: None, session, birth_index, seq: 1, op_digest: 4 }.to_string()
+            let (cluster_id, session, birth_index) =
+                (raft::ClusterId(1), wire::SessionId(2), raft::Index(3));
+            ResumeToken {
+                purpose,
+                cluster_id,
+                origin: None,
+                session,
+                birth_index,
+                seq: 1,
+                op_digest: 4,
+            }
+            .to_string()
         };
         let (write, load) = (text(Purpose::Write), text(Purpose::Load));
-        let resume = |token: &str, command: &[&str]| settings(&[command, &["--resume", token]].concat(), &[]);
-        assert_eq!(resume(&write, &["put", "k", "v"]).unwrap().resume, Some(write.parse().unwrap()));
+        let resume = |token: &str, command: &[&str]| {
+            settings(&[command, &["--resume", token]].concat(), &[])
+        };
+        assert_eq!(
+            resume(&write, &["put", "k", "v"]).unwrap().resume,
+            Some(write.parse().unwrap())
+        );
         assert_eq!(resume(&load, &["load", "f"]).unwrap().resume, Some(load.parse().unwrap()));
         for (token, command, why) in [
             (&write, &["load", "f"][..], "settles one write"),

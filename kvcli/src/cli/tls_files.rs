@@ -10,19 +10,23 @@ use crate::failure::Failure;
 
 #[derive(Args, Clone, Default, Debug)]
 pub(crate) struct TlsArgs {
-    /// Use TLS. FILE has the certificate and key of this client, and the certificate of the CA: `kvnode certs` makes it [env: KVCLI_TLS].
+    /// Use TLS. FILE has the certificate and key of this client, and the certificate of the CA:
+    /// `kvnode certs` makes it [env: KVCLI_TLS].
     #[arg(long, value_name = "FILE")]
     pub(crate) tls: Option<String>,
-    /// Instead of --tls: the certificate of the CA. Each node must have a certificate from it that names the host [env: KVCLI_TLS_CA].
+    /// Instead of --tls: the certificate of the CA. Each node must have a certificate from it that
+    /// names the host [env: KVCLI_TLS_CA].
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_ca: Option<String>,
-    /// The certificate of this client, which nodes require unless it has a token [env: KVCLI_TLS_CERT].
+    /// The certificate of this client, which nodes require unless it has a token [env:
+    /// KVCLI_TLS_CERT].
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_cert: Option<String>,
     /// The private key of --tls-cert [env: KVCLI_TLS_KEY].
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_key: Option<String>,
-    /// The token of a user; `kvcli user token` makes one. It is sent only with TLS, or to nodes on this machine [env: KVCLI_TOKEN_FILE].
+    /// The token of a user; `kvcli user token` makes one. It is sent only with TLS, or to nodes on
+    /// this machine [env: KVCLI_TOKEN_FILE].
     #[arg(long, value_name = "FILE")]
     pub(crate) token_file: Option<String>,
 }
@@ -30,14 +34,24 @@ pub(crate) struct TlsArgs {
 impl TlsArgs {
     /// The options that were given.
     pub(crate) fn given(&self) -> impl Iterator<Item = (&'static str, &String)> {
-        let tls = [("tls", &self.tls), ("tls-ca", &self.tls_ca), ("tls-cert", &self.tls_cert), ("tls-key", &self.tls_key)];
-        tls.into_iter().chain([("token-file", &self.token_file)]).filter_map(|(name, file)| Some((name, file.as_ref()?)))
+        let tls = [
+            ("tls", &self.tls),
+            ("tls-ca", &self.tls_ca),
+            ("tls-cert", &self.tls_cert),
+            ("tls-key", &self.tls_key),
+        ];
+        tls.into_iter()
+            .chain([("token-file", &self.token_file)])
+            .filter_map(|(name, file)| Some((name, file.as_ref()?)))
     }
 
     /// Options that are not set are taken from `other`.
     pub(crate) fn or(self, other: &TlsArgs) -> TlsArgs {
         // The files for TLS belong together.
-        let other = match [&self.tls, &self.tls_ca, &self.tls_cert, &self.tls_key].iter().any(|file| file.is_some()) {
+        let other = match [&self.tls, &self.tls_ca, &self.tls_cert, &self.tls_key]
+            .iter()
+            .any(|file| file.is_some())
+        {
             true => &TlsArgs { token_file: other.token_file.clone(), ..TlsArgs::default() },
             false => other,
         };
@@ -73,16 +87,27 @@ impl TlsFiles {
         // `KVCLI_TLS` overrides the variables for the three separate files, but not their options.
         let one = match three.iter().any(|option| option.is_some()) {
             true if args.tls.is_some() => {
-                return Err(Failure::Usage("--tls has everything in one file: leave out --tls-ca, --tls-cert and --tls-key".into()));
+                return Err(Failure::Usage(
+                    "--tls has everything in one file: leave out --tls-ca, --tls-cert and \
+                     --tls-key"
+                        .into(),
+                ));
             }
             true => None,
             false => file(&args.tls, "--tls", "KVCLI_TLS")?.map(PathBuf::from),
         };
         let files = match one {
-            Some(one) => TlsFiles { ca: Some(one.clone()), own: Some((one.clone(), one)), ..TlsFiles::default() },
+            Some(one) => TlsFiles {
+                ca: Some(one.clone()),
+                own: Some((one.clone(), one)),
+                ..TlsFiles::default()
+            },
             None => TlsFiles::in_three(args, &file)?,
         };
-        let flags = args.given().map(|(name, file)| format!(" --{name} {}", quote(file.as_bytes()))).collect();
+        let flags = args
+            .given()
+            .map(|(name, file)| format!(" --{name} {}", quote(file.as_bytes())))
+            .collect();
         Ok(TlsFiles { token: token.map(Into::into), flags, ..files })
     }
 
@@ -97,11 +122,19 @@ impl TlsFiles {
         let own = match (cert, key) {
             (Some(cert), Some(key)) => Some((cert.into(), key.into())),
             (None, None) => None,
-            (Some(_), None) => return Err(Failure::Usage("--tls-cert needs its key: set --tls-key".into())),
-            (None, Some(_)) => return Err(Failure::Usage("--tls-key needs its certificate: set --tls-cert".into())),
+            (Some(_), None) => {
+                return Err(Failure::Usage("--tls-cert needs its key: set --tls-key".into()));
+            }
+            (None, Some(_)) => {
+                return Err(Failure::Usage(
+                    "--tls-key needs its certificate: set --tls-cert".into(),
+                ));
+            }
         };
         if ca.is_none() && own.is_some() {
-            return Err(Failure::Usage("--tls-cert needs the CA of the nodes: set --tls-ca".into()));
+            return Err(Failure::Usage(
+                "--tls-cert needs the CA of the nodes: set --tls-ca".into(),
+            ));
         }
         Ok(TlsFiles { ca: ca.map(PathBuf::from), own, ..TlsFiles::default() })
     }
@@ -112,8 +145,14 @@ impl TlsFiles {
 
     /// Reads the files, for the options of a clerk.
     pub(crate) fn options(&self) -> Result<Options, Failure> {
-        let token_file = self.token.clone().filter(|path| path.is_file()); // a pipe can be read only once
-        Ok(Options { tls: self.tls()?, token: self.token.as_deref().map(read_token).transpose()?, token_file, ..Options::default() })
+        // a pipe can be read only once
+        let token_file = self.token.clone().filter(|path| path.is_file());
+        Ok(Options {
+            tls: self.tls()?,
+            token: self.token.as_deref().map(read_token).transpose()?,
+            token_file,
+            ..Options::default()
+        })
     }
 
     /// Which option has named this file.
@@ -128,8 +167,10 @@ impl TlsFiles {
 
     fn tls(&self) -> Result<Option<Tls>, Failure> {
         let Some(ca) = &self.ca else { return Ok(None) };
-        let own: Option<(&Path, &Path)> = self.own.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path()));
-        let tls = Tls::load(ca, own).map_err(|error| Failure::Usage(format!("{} {error}", self.option(&error.path))))?;
+        let own: Option<(&Path, &Path)> =
+            self.own.as_ref().map(|(cert, key)| (cert.as_path(), key.as_path()));
+        let tls = Tls::load(ca, own)
+            .map_err(|error| Failure::Usage(format!("{} {error}", self.option(&error.path))))?;
         if let Some(warning) = own.and_then(|(_, key)| tls::exposed_key(key)) {
             eprintln!("kvcli: warning: {warning}");
         }
@@ -139,7 +180,8 @@ impl TlsFiles {
 
 fn read_token(path: &Path) -> Result<AccessToken, Failure> {
     let shown = format!("--token-file {}", path.display());
-    let token = clerk::read_token(path).map_err(|error| Failure::Usage(format!("{shown}: {error}")))?;
+    let token =
+        clerk::read_token(path).map_err(|error| Failure::Usage(format!("{shown}: {error}")))?;
     if let Some(warning) = tls::exposed_key(path) {
         eprintln!("kvcli: warning: {warning}");
     }
@@ -163,7 +205,8 @@ mod tests {
         assert!(message(one).contains(&format!("--tls {broken}: ")));
         let ca = TlsArgs { tls_ca: Some(broken.clone()), ..TlsArgs::default() };
         assert!(message(ca.clone()).contains(&format!("--tls-ca {broken}: ")));
-        let three = TlsArgs { tls_cert: Some("/no/cert".into()), tls_key: Some("/no/key".into()), ..ca };
+        let three =
+            TlsArgs { tls_cert: Some("/no/cert".into()), tls_key: Some("/no/key".into()), ..ca };
         assert!(message(three).contains("--tls-cert /no/cert: "));
     }
 }

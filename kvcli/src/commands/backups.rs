@@ -1,4 +1,5 @@
-//! `kvcli backup`: saves the keys, users and leases of one point in time in a file, and checks such a file. The crate `backup` has the format.
+//! `kvcli backup`: saves the keys, users and leases of one point in time in a file, and checks such
+//! a file. The crate `backup` has the format.
 
 use std::fs::File;
 use std::io::{
@@ -45,25 +46,42 @@ struct Document {
 pub(crate) fn run(args: BackupArgs, settings: &Settings) -> Result<(), Failure> {
     let is_piped = args.file.as_ref().is_some_and(|file| file == "-");
     let (summary, name) = match args {
-        BackupArgs { command: Some(BackupCommand::Verify { file }), .. } => (verify(&file)?, shown(&file)),
+        BackupArgs { command: Some(BackupCommand::Verify { file }), .. } => {
+            (verify(&file)?, shown(&file))
+        }
         _ if is_piped => (pipe(settings)?, "standard output".to_owned()),
         BackupArgs { file: Some(file), force, .. } => (save(&file, force, settings)?, shown(&file)),
         BackupArgs { .. } => unreachable!("the parser requires a file"),
     };
-    let Summary { cluster_id, position, time_ms, cluster_time_ms, keys, users, leases, bytes } = summary;
+    let Summary { cluster_id, position, time_ms, cluster_time_ms, keys, users, leases, bytes } =
+        summary;
     if cluster_time_ms.is_none() {
-        warn(settings.mode, "this backup has no users and no leases, because it comes from an older version. Upgrade, and make another");
+        warn(
+            settings.mode,
+            "this backup has no users and no leases, because it comes from an older version. \
+             Upgrade, and make another",
+        );
     }
-    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX))).to_string();
-    let (position, cluster_id, others) = (position.0, cluster_id.to_string(), cluster_time_ms.map(|_| (users, leases)));
+    let time = humantime::format_rfc3339_seconds(
+        UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX)),
+    )
+    .to_string();
+    let (position, cluster_id, others) =
+        (position.0, cluster_id.to_string(), cluster_time_ms.map(|_| (users, leases)));
     let print = |out: &mut Vec<u8>| match settings.mode {
         Mode::Json | Mode::Jsonl => {
             let (users, leases) = others.unzip();
             document(out, &Document { keys, users, leases, position, bytes, time, cluster_id })
         }
         _ => {
-            let others = others.map_or(String::new(), |(users, leases)| format!(", {users} users, {leases} leases"));
-            writeln!(out, "{name}: {keys} keys as of position {position} of cluster {cluster_id}{others}, {time}, {bytes} bytes")
+            let others = others.map_or(String::new(), |(users, leases)| {
+                format!(", {users} users, {leases} leases")
+            });
+            writeln!(
+                out,
+                "{name}: {keys} keys as of position {position} of cluster {cluster_id}{others}, \
+                 {time}, {bytes} bytes"
+            )
         }
     };
     if is_piped { Ok(at_once(print)?) } else { say(print) }
@@ -71,7 +89,11 @@ pub(crate) fn run(args: BackupArgs, settings: &Settings) -> Result<(), Failure> 
 
 /// Opens a file to be read. `-` is standard input.
 pub(crate) fn open(path: &Path) -> Result<File, Failure> {
-    let file = if path == "-" { io::stdin().as_fd().try_clone_to_owned().map(File::from) } else { File::open(path) };
+    let file = if path == "-" {
+        io::stdin().as_fd().try_clone_to_owned().map(File::from)
+    } else {
+        File::open(path)
+    };
     file.with_context(|| format!("cannot read {}", shown(path))).map_err(Failure::Local)
 }
 
@@ -81,25 +103,36 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
     let read = backup::read(file, |_| true, |done| progress.show_bytes("verifying", done, total));
     progress.clear();
     read.map_err(|error| match error {
-        backup::Error::Io(error) => Failure::Local(anyhow::Error::new(error).context(format!("cannot read {}", shown(path)))),
+        backup::Error::Io(error) => Failure::Local(
+            anyhow::Error::new(error).context(format!("cannot read {}", shown(path))),
+        ),
         error => Failure::No(format!("{} cannot be restored: {error}", shown(path))),
     })
 }
 
 fn pipe(settings: &Settings) -> Result<Summary, Failure> {
     if io::stdout().is_terminal() {
-        return Err(Failure::Usage("a backup is binary, and standard output is a terminal: name a file, or use a pipe".to_owned()));
+        return Err(Failure::Usage(
+            "a backup is binary, and standard output is a terminal: name a file, or use a pipe"
+                .to_owned(),
+        ));
     }
     // The reader may be slow, and the user may press Ctrl-C meanwhile.
     fetch(settings, |bytes, interrupts| interrupts.let_through(|| say(|out| out.write_all(bytes))))
 }
 
-/// The most bytes of a backup that may be unsynced. If a node uses the same disk, its syncs have to wait for them.
+/// The most bytes of a backup that may be unsynced. If a node uses the same disk, its syncs have to
+/// wait for them.
 const UNSYNCED_MAX: usize = 4 << 20;
 
 fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failure> {
     match path.symlink_metadata() {
-        Ok(present) if !present.is_file() => return Err(Failure::Usage(format!("{} exists, and is not a regular file", shown(path)))),
+        Ok(present) if !present.is_file() => {
+            return Err(Failure::Usage(format!(
+                "{} exists, and is not a regular file",
+                shown(path)
+            )));
+        }
         Ok(_) if !force => return Err(exists(path)),
         _ => {}
     }
@@ -123,14 +156,18 @@ fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failur
 }
 
 /// Reads a backup from the cluster, and passes the bytes of its file to `out`.
-fn fetch(settings: &Settings, mut out: impl FnMut(&[u8], &Interrupts) -> Result<(), Failure>) -> Result<Summary, Failure> {
+fn fetch(
+    settings: &Settings,
+    mut out: impl FnMut(&[u8], &Interrupts) -> Result<(), Failure>,
+) -> Result<Summary, Failure> {
     let mut clerk = clerk(settings)?;
     let mut begin = |request| calls::run(&mut clerk, request, settings, |_| String::new());
     let first = match begin(Request::Backup { cursor: None }) {
         // A backup must be possible before the nodes are upgraded.
-        Err(Failure::Clerk { error: ClerkError::Rejected { reason: RejectedReason::Version }, .. }) => {
-            begin(Request::Scan(Range::default()))?
-        }
+        Err(Failure::Clerk {
+            error: ClerkError::Rejected { reason: RejectedReason::Version },
+            ..
+        }) => begin(Request::Scan(Range::default()))?,
         answer => answer?,
     };
     let (interrupts, mut progress, mut done) = (Interrupts::catch()?, Progress::begin(), 0);
@@ -153,12 +190,20 @@ fn encode(
     interrupts: &Interrupts,
     mut out: impl FnMut(&[u8], u64) -> Result<(), Failure>,
 ) -> Result<Summary, Failure> {
-    let unusable = |error| Failure::Local(anyhow::Error::new(error).context("cannot use the backup that the node sends"));
+    let unusable = |error| {
+        Failure::Local(
+            anyhow::Error::new(error).context("cannot use the backup that the node sends"),
+        )
+    };
     let is_whole = matches!(first, Answer::Backup { .. });
     let (mut part, mut next) = part_of(first);
-    let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(TIME_MS_MAX);
+    let now_ms =
+        u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(TIME_MS_MAX);
     let cluster_id = clerk.cluster_id().expect("a server has answered");
-    let (mut writer, mut bytes) = (Writer::new(cluster_id, part.position, now_ms, is_whole.then_some(part.time_ms)), Vec::new());
+    let (mut writer, mut bytes) = (
+        Writer::new(cluster_id, part.position, now_ms, is_whole.then_some(part.time_ms)),
+        Vec::new(),
+    );
     loop {
         writer.push(&part.records, &mut bytes).map_err(unusable)?;
         let Some(request) = next else { break };
@@ -184,11 +229,20 @@ fn encode(
 /// The records in an answer, and the call for the next ones.
 fn part_of(answer: Answer) -> (BackupPart, Option<Request>) {
     match answer {
-        Answer::Backup { part, next } => (part, next.map(|cursor| Request::Backup { cursor: Some(cursor) })),
+        Answer::Backup { part, next } => {
+            (part, next.map(|cursor| Request::Backup { cursor: Some(cursor) }))
+        }
         Answer::Page { page, next } => {
-            let mut part = BackupPart { position: page.position, time_ms: 0, total_len: 0, last: page.last, records: Vec::new() };
+            let mut part = BackupPart {
+                position: page.position,
+                time_ms: 0,
+                total_len: 0,
+                last: page.last,
+                records: Vec::new(),
+            };
             for Item { key, value, version, modified, .. } in &page.items {
-                KeyImage { version: *version, modified: *modified, key, value }.encode(None, &mut part.records);
+                KeyImage { version: *version, modified: *modified, key, value }
+                    .encode(None, &mut part.records);
             }
             (part, next.map(|cursor| Request::ScanNext { cursor }))
         }
@@ -220,7 +274,10 @@ fn parent(path: &Path) -> &Path {
 }
 
 fn exists(path: &Path) -> Failure {
-    Failure::Usage(format!("{} exists already: choose another name, or replace it with --force", shown(path)))
+    Failure::Usage(format!(
+        "{} exists already: choose another name, or replace it with --force",
+        shown(path)
+    ))
 }
 
 fn cannot_write(path: &Path, error: io::Error) -> Failure {
@@ -232,7 +289,11 @@ pub(crate) fn shown(path: &Path) -> String {
 }
 
 #[derive(Args, Debug)]
-#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    disable_help_subcommand = true
+)]
 pub(crate) struct BackupArgs {
     /// The new file. Only this user can read it. `-`: standard output.
     #[arg(required = true)]
@@ -246,7 +307,8 @@ pub(crate) struct BackupArgs {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BackupCommand {
-    /// Check a backup, and print a summary. Exits 1 if it is damaged or incomplete. Needs no cluster.
+    /// Check a backup, and print a summary. Exits 1 if it is damaged or incomplete. Needs no
+    /// cluster.
     Verify {
         /// The backup. `-`: standard input.
         file: PathBuf,

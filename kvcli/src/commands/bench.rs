@@ -1,9 +1,11 @@
-//! `kvcli bench`: measures throughput and latency under load, and the gap that clients see during a failover.
+//! `kvcli bench`: measures throughput and latency under load, and the gap that clients see during a
+//! failover.
 //!
-//! Every client has its own connection and session, and keeps a fixed number of calls in flight: the next one starts when one ends (a closed loop).
-//! All clients run on one thread with one `Transport`: `load` makes the calls, `meter` keeps the figures. They use the
-//! same client core as all other commands, with the same sessions, retries and outcomes. Its cost per call is about that of encoding the frames, much
-//! less than that of the system calls.
+//! Every client has its own connection and session, and keeps a fixed number of calls in flight:
+//! the next one starts when one ends (a closed loop). All clients run on one thread with one
+//! `Transport`: `load` makes the calls, `meter` keeps the figures. They use the same client core as
+//! all other commands, with the same sessions, retries and outcomes. Its cost per call is about
+//! that of encoding the frames, much less than that of the system calls.
 
 mod args; // its arguments
 mod caches; // clients that read the keys from memory meanwhile
@@ -40,7 +42,8 @@ pub(crate) enum BenchError {
     Interrupted,
 }
 
-/// Runs a bench. Every call, with its retries, ends within `timeout`. The bench is interrupted when `interrupt` is readable.
+/// Runs a bench. Every call, with its retries, ends within `timeout`. The bench is interrupted when
+/// `interrupt` is readable.
 pub(crate) fn run(
     args: &BenchArgs,
     endpoints: &[String],
@@ -50,8 +53,10 @@ pub(crate) fn run(
     interrupt: BorrowedFd<'_>,
 ) -> Result<Report, BenchError> {
     raise_open_files_limit();
-    let cores: Vec<Core> = (0..args.clients).map(|_| new_core(endpoints, options)).collect::<Result<_, _>>()?;
-    let mut transport = Transport::new(cores, options.tls.clone()).map_err(local("preparing the clients"))?;
+    let cores: Vec<Core> =
+        (0..args.clients).map(|_| new_core(endpoints, options)).collect::<Result<_, _>>()?;
+    let mut transport =
+        Transport::new(cores, options.tls.clone()).map_err(local("preparing the clients"))?;
     transport.watch(interrupt.as_raw_fd()).map_err(local("preparing the clients"))?;
     let watchers = match args.watchers {
         0 => None,
@@ -70,18 +75,22 @@ pub(crate) fn run(
             load.tick(&mut transport, now_us);
         }
         let wait = Duration::from_micros(next_tick_us.saturating_sub(now_us));
-        let mut finished = |client: usize, core: &mut Core, now_us: u64, call: Finished| load.finished(client, core, call, now_us);
+        let mut finished = |client: usize, core: &mut Core, now_us: u64, call: Finished| {
+            load.finished(client, core, call, now_us)
+        };
         if transport.turn(wait, &mut finished).map_err(local("waiting for the network"))? {
             return Err(BenchError::Interrupted);
         }
     }
     let changes_seen = watchers.map(Watchers::end).transpose()?;
     let reads = caches.as_mut().map(Caches::end);
-    let (memory_percent, memory_ns) = (reads.as_ref().map(Reads::memory_percent), reads.as_ref().and_then(Reads::memory_ns));
+    let (memory_percent, memory_ns) =
+        (reads.as_ref().map(Reads::memory_percent), reads.as_ref().and_then(Reads::memory_ns));
     Ok(Report { changes_seen, memory_percent, memory_ns, ..load.into_report()? })
 }
 
-/// Each client may have a connection to every node. If the limit cannot be raised, clients without a connection report errors.
+/// Each client may have a connection to every node. If the limit cannot be raised, clients without
+/// a connection report errors.
 fn raise_open_files_limit() {
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);

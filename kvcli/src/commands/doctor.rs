@@ -1,4 +1,5 @@
-//! `kvcli doctor`: what is wrong with a cluster, or soon will be, and what to do about it. The problems of members are those of `status`.
+//! `kvcli doctor`: what is wrong with a cluster, or soon will be, and what to do about it. The
+//! problems of members are those of `status`.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -36,7 +37,11 @@ struct Finding {
 
 impl Finding {
     fn of(member: &str, finding: String, next: &[&str]) -> Finding {
-        Finding { member: Some(member.to_owned()), finding, next: next.iter().map(ToString::to_string).collect() }
+        Finding {
+            member: Some(member.to_owned()),
+            finding,
+            next: next.iter().map(ToString::to_string).collect(),
+        }
     }
 }
 
@@ -44,45 +49,74 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     let look = |clerk: &mut Driver| {
         let overview = clerk.health().map_err(plainly)?;
-        if overview.verdict == Verdict::Unreachable { Err(calls::unreachable(settings, &overview)) } else { Ok(overview) }
+        if overview.verdict == Verdict::Unreachable {
+            Err(calls::unreachable(settings, &overview))
+        } else {
+            Ok(overview)
+        }
     };
     let first = look(&mut clerk)?;
     let clocks = clocks(&mut clerk, &first)?;
     let overview = look(&mut clerk)?; // the effects of an election are over by now
-    let findings: Vec<Finding> = problems(&overview, settings.tls.is_used()).into_iter().chain(clocks).chain(warnings(&overview)).collect();
+    let findings: Vec<Finding> = problems(&overview, settings.tls.is_used())
+        .into_iter()
+        .chain(clocks)
+        .chain(warnings(&overview))
+        .collect();
     if !matches!(settings.mode, Mode::Json | Mode::Jsonl) {
-        overview.rows.iter().filter_map(scrubbed).for_each(|line| _ = writeln!(std::io::stderr(), "{line}"));
+        overview
+            .rows
+            .iter()
+            .filter_map(scrubbed)
+            .for_each(|line| _ = writeln!(std::io::stderr(), "{line}"));
     }
     say(|out| match settings.mode {
         Mode::Json => document(out, &findings),
         Mode::Jsonl => findings.iter().try_for_each(|finding| document(out, finding)),
         _ if findings.is_empty() => writeln!(out, "nothing found"),
         _ => findings.iter().try_for_each(|Finding { member, finding, next }| {
-            let text = member.iter().chain([finding]).map(|part| escape(part.as_bytes())).collect::<Vec<_>>().join(": ");
+            let text = member
+                .iter()
+                .chain([finding])
+                .map(|part| escape(part.as_bytes()))
+                .collect::<Vec<_>>()
+                .join(": ");
             writeln!(out, "{text}")?;
             next.iter().try_for_each(|step| writeln!(out, "  {}", escape(step.as_bytes())))
         }),
     })?;
-    if findings.is_empty() { Ok(()) } else { Err(Failure::NotHealthy(format!("{} findings", findings.len()))) }
+    if findings.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::NotHealthy(format!("{} findings", findings.len())))
+    }
 }
 
 /// When a member has last checked its files, and how often it has repaired them.
 fn scrubbed(row: &Row) -> Option<String> {
     let NodeSetup { scrub_age_ms, repairs, .. } = row.status()?.setup.as_ref()?;
-    let scrub = scrub_age_ms.map_or("no scrub has finished yet".to_owned(), |age_ms| format!("last scrub {} s ago", age_ms / 1000));
-    Some(format!("{}: {scrub}; repairs since its start, within a day: {repairs}", escape(row.name().as_bytes())))
+    let scrub = scrub_age_ms.map_or("no scrub has finished yet".to_owned(), |age_ms| {
+        format!("last scrub {} s ago", age_ms / 1000)
+    });
+    Some(format!(
+        "{}: {scrub}; repairs since its start, within a day: {repairs}",
+        escape(row.name().as_bytes())
+    ))
 }
 
 /// The problems that `status` shows, and what to do.
 fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = overview.rows.iter().filter_map(|row| problem(overview, row, has_tls)).collect();
+    let mut findings: Vec<Finding> =
+        overview.rows.iter().filter_map(|row| problem(overview, row, has_tls)).collect();
     if overview.verdict == Verdict::NoQuorum {
         findings.push(Finding {
             member: None,
             finding: "no majority follows a leader: writes and reads wait".to_owned(),
             next: vec![
                 "start any members that do not answer".to_owned(),
-                "if most machines are permanently lost, stop a surviving node, and run: kvnode recover --data-dir DIR".to_owned(),
+                "if most machines are permanently lost, stop a surviving node, and run: kvnode \
+                 recover --data-dir DIR"
+                    .to_owned(),
             ],
         });
     }
@@ -93,9 +127,16 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     let (problem, name) = (row.problem.as_ref()?, row.name());
     let (voters, up) = overview.voters();
     // A node that refills may be unable to vote.
-    let is_refilling = |row: &&Row| row.status().is_some_and(|node| node.voter && node.setup.as_ref().is_some_and(|setup| setup.refilling));
+    let is_refilling = |row: &&Row| {
+        row.status().is_some_and(|node| {
+            node.voter && node.setup.as_ref().is_some_and(|setup| setup.refilling)
+        })
+    };
     let up = up.saturating_sub(overview.rows.iter().filter(is_refilling).count());
-    if matches!(problem, Problem::Unfit(finding) if *finding.rule == NO_LEADER) && overview.leader.is_none() && up <= voters / 2 {
+    if matches!(problem, Problem::Unfit(finding) if *finding.rule == NO_LEADER)
+        && overview.leader.is_none()
+        && up <= voters / 2
+    {
         return None; // because of the members that do not answer
     }
     let peer_addr = row.member.as_ref().map_or("HOST:PORT", |member| &member.peer_addr);
@@ -105,20 +146,28 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
             vec!["wait for it: kvcli wait --all".to_owned()]
         }
         Problem::NoAnswer(_) if row.member.is_none() => {
-            vec!["correct --endpoints or KVCLI_ENDPOINTS; the members are: kvcli member list".to_owned()]
+            vec![
+                "correct --endpoints or KVCLI_ENDPOINTS; the members are: kvcli member list"
+                    .to_owned(),
+            ]
         }
         Problem::NoAnswer(_) if row.member.as_ref().is_some_and(|member| !member.announced) => {
             vec![format!("on its machine: {}", start_line(overview, name, peer_addr, has_tls))]
         }
         Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Other, _))) => {
-            let node = format!("if its certificate is wrong or too old, make one where the CA is kept: kvnode certs node {name} HOST");
+            let node = format!(
+                "if its certificate is wrong or too old, make one where the CA is kept: kvnode \
+                 certs node {name} HOST"
+            );
             vec![node, "if yours is: kvnode certs client NAME, and kvcli --tls FILE".to_owned()]
         }
         Problem::NoAnswer(_) => {
             let start = "start it on its machine: kvnode run --data-dir DIR".to_owned();
-            let check = "if it ends at once, see whether its data is damaged: kvnode dump DIR".to_owned();
+            let check =
+                "if it ends at once, see whether its data is damaged: kvnode dump DIR".to_owned();
             // Only a majority can change the members. It may be electing a leader just now.
-            let replace = (voters / 2 < up).then(|| format!("if its data or its machine is lost: {replace}"));
+            let replace =
+                (voters / 2 < up).then(|| format!("if its data or its machine is lost: {replace}"));
             [start, check].into_iter().chain(replace).collect()
         }
         Problem::NotMember => vec!["stop it, and delete its data directory".to_owned()],
@@ -135,7 +184,8 @@ fn steps(row: &Row, rule: &Rule) -> Vec<String> {
 
 /// The other findings of members, and their differences.
 fn warnings(overview: &Overview) -> Vec<Finding> {
-    let nodes: Vec<&NodeStatus> = overview.rows.iter().filter(|row| row.member.is_some()).filter_map(Row::status).collect();
+    let nodes: Vec<&NodeStatus> =
+        overview.rows.iter().filter(|row| row.member.is_some()).filter_map(Row::status).collect();
     let found = overview.rows.iter().flat_map(|row| {
         row.findings.iter().map(|found| Finding {
             member: Some(row.name().to_owned()),
@@ -150,34 +200,52 @@ fn warnings(overview: &Overview) -> Vec<Finding> {
 fn differences(nodes: &[&NodeStatus]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |finding: &str, found: String, next: &str| {
-        findings.push(Finding { member: None, finding: format!("{finding}: {found}"), next: vec![next.to_owned()] });
+        findings.push(Finding {
+            member: None,
+            finding: format!("{finding}: {found}"),
+            next: vec![next.to_owned()],
+        });
     };
     for setting in &SHARED_SETTINGS {
         if let Some(found) = differing(nodes, setting.value) {
             add(setting.summary, found, setting.next);
         }
     }
-    // By default the limit follows the memory of the machine, which differs a little between equal machines.
+    // By default the limit follows the memory of the machine, which differs a little between equal
+    // machines.
     let limits = || nodes.iter().filter_map(|node| node.max_data_bytes);
-    let is_less = limits().min().zip(limits().max()).is_some_and(|(least, most)| least < most / 10 * 9);
-    if let Some(found) = differing(nodes, |node| node.max_data_bytes.map(size)).filter(|_| is_less) {
+    let is_less =
+        limits().min().zip(limits().max()).is_some_and(|(least, most)| least < most / 10 * 9);
+    if let Some(found) = differing(nodes, |node| node.max_data_bytes.map(size)).filter(|_| is_less)
+    {
         let next = "set the limit of the smallest machine on all: kvnode run --max-data-bytes SIZE";
         add("members have different limits for keys and values", found, next);
     }
     let level = nodes.iter().max_by_key(|node| node.applied_index).map(|node| &node.level);
     let supported = nodes.iter().map(|node| node.level_max).min().unwrap_or_default();
-    if let Some(level) = level.filter(|level| level.pinned.is_some_and(|pinned| pinned < supported)) {
+    if let Some(level) = level.filter(|level| level.pinned.is_some_and(|pinned| pinned < supported))
+    {
         let found = format!("level {}, and all support {supported}", level.level);
-        add("the cluster is pinned at an old level", found, "if no downgrade is planned: kvcli cluster pin-level none");
+        add(
+            "the cluster is pinned at an old level",
+            found,
+            "if no downgrade is planned: kvcli cluster pin-level none",
+        );
     }
     findings
 }
 
 /// The value of each member, unless all that have one have the same.
-fn differing(nodes: &[&NodeStatus], value: impl Fn(&NodeStatus) -> Option<String>) -> Option<String> {
-    let values: Vec<(&str, String)> = nodes.iter().filter_map(|node| Some((node.name.as_str(), value(node)?))).collect();
+fn differing(
+    nodes: &[&NodeStatus],
+    value: impl Fn(&NodeStatus) -> Option<String>,
+) -> Option<String> {
+    let values: Vec<(&str, String)> =
+        nodes.iter().filter_map(|node| Some((node.name.as_str(), value(node)?))).collect();
     let is_other = values.iter().any(|(_, value)| *value != values[0].1);
-    is_other.then(|| values.iter().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", "))
+    is_other.then(|| {
+        values.iter().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", ")
+    })
 }
 
 /// The uptime of a node, which it has read between two moments.
@@ -187,13 +255,15 @@ struct Reading {
     after: Instant,
 }
 
-/// Compares the clock of each member with that of this machine. Leases need clocks that do not run fast.
+/// Compares the clock of each member with that of this machine. Leases need clocks that do not run
+/// fast.
 fn clocks(clerk: &mut Driver, overview: &Overview) -> Result<Vec<Finding>, Failure> {
     let up: Vec<&Row> = overview.rows.iter().filter(|row| row.answer.is_ok()).collect();
     let mut read = || -> Vec<Option<Reading>> {
         let mut read = |row: &&Row| {
             let before = Instant::now();
-            let uptime_ms = clerk.status(&row.address).ok()?.uptime_ms; // a member that has just failed has no clock to compare
+            // a member that has just failed has no clock to compare
+            let uptime_ms = clerk.status(&row.address).ok()?.uptime_ms;
             Some(Reading { before, uptime_ms, after: Instant::now() })
         };
         up.iter().map(&mut read).collect()
@@ -204,24 +274,44 @@ fn clocks(clerk: &mut Driver, overview: &Overview) -> Result<Vec<Finding>, Failu
         return Err(Failure::Stopped(interrupts.last()));
     }
     let last = read();
-    let rates = up.iter().zip(first).zip(last).filter_map(|((row, first), last)| Some((row.name(), deviation(&first?, &last?)?)));
+    let rates = up
+        .iter()
+        .zip(first)
+        .zip(last)
+        .filter_map(|((row, first), last)| Some((row.name(), deviation(&first?, &last?)?)));
     Ok(rates
         .map(|(name, percent)| {
-            let (how, effect) = if percent > 0.0 { ("fast", "leases may end early") } else { ("slow", "leases end late") };
-            let finding = format!("its clock runs {:.0} % too {how}, compared with this machine: {effect}", percent.abs());
-            Finding::of(name, finding, &["repair the clock of the slower or faster machine: timedatectl"])
+            let (how, effect) = if percent > 0.0 {
+                ("fast", "leases may end early")
+            } else {
+                ("slow", "leases end late")
+            };
+            let finding = format!(
+                "its clock runs {:.0} % too {how}, compared with this machine: {effect}",
+                percent.abs()
+            );
+            Finding::of(
+                name,
+                finding,
+                &["repair the clock of the slower or faster machine: timedatectl"],
+            )
         })
         .collect())
 }
 
-/// By how many percent a node's clock is certainly too fast, or, if negative, too slow. `None`: it may be right, or the node has started again.
+/// By how many percent a node's clock is certainly too fast, or, if negative, too slow. `None`: it
+/// may be right, or the node has started again.
 fn deviation(first: &Reading, last: &Reading) -> Option<f64> {
     let passed = last.uptime_ms.checked_sub(first.uptime_ms)? as f64;
     let ms = |time: Duration| time.as_secs_f64() * 1000.0;
     let (least, most) = (ms(last.before - first.after), ms(last.after - first.before));
     // Uptimes are whole milliseconds.
     let (fast, slow) = ((passed - 1.0) / most - 1.0, (passed + 1.0) / least - 1.0);
-    if fast > CLOCK_TOLERANCE { Some(fast * 100.0) } else { (slow < -CLOCK_TOLERANCE).then_some(slow * 100.0) }
+    if fast > CLOCK_TOLERANCE {
+        Some(fast * 100.0)
+    } else {
+        (slow < -CLOCK_TOLERANCE).then_some(slow * 100.0)
+    }
 }
 
 #[cfg(test)]
@@ -256,7 +346,10 @@ mod tests {
         let cases: [(Change, &str); 12] = [
             (|node| certificate_until(node, true), "n3: its certificate expires in 5 days"),
             (|node| certificate_until(node, false), "n3: others refuse its certificate"),
-            (|node| node.setup.get_or_insert_default().disk_free_bytes = Some(100 << 20), "n3: its disk is nearly full: 100MiB are free"),
+            (
+                |node| node.setup.get_or_insert_default().disk_free_bytes = Some(100 << 20),
+                "n3: its disk is nearly full: 100MiB are free",
+            ),
             (
                 |node| {
                     (node.snapshot_bytes, node.log_bytes) = (64 << 20, 0);
@@ -264,20 +357,42 @@ mod tests {
                 },
                 "n3: its disk is nearly full: 300MiB are free, and snapshots may need 320MiB",
             ),
-            (|node| node.setup.get_or_insert_default().copy_on_write = true, "n3: its data is on a copy-on-write file system"),
+            (
+                |node| node.setup.get_or_insert_default().copy_on_write = true,
+                "n3: its data is on a copy-on-write file system",
+            ),
             (|node| node.data_bytes = 5 << 30, "n3: keys and values take 5120MiB of 5120MiB"),
-            (|node| node.fsync_us_p99 = 80_000, "n3: its disk is slow: one sync in a hundred takes 80 ms"),
-            (|node| node.version = "0.2.0".into(), "members run different versions: n1 0.1.0, n2 0.1.0, n3 0.2.0"),
-            (|node| node.max_data_bytes = Some(1 << 30), "members have different limits for keys and values: n1 5120MiB"),
+            (
+                |node| node.fsync_us_p99 = 80_000,
+                "n3: its disk is slow: one sync in a hundred takes 80 ms",
+            ),
+            (
+                |node| node.version = "0.2.0".into(),
+                "members run different versions: n1 0.1.0, n2 0.1.0, n3 0.2.0",
+            ),
+            (
+                |node| node.max_data_bytes = Some(1 << 30),
+                "members have different limits for keys and values: n1 5120MiB",
+            ),
             (|node| node.disk_full = true, "n3: its disk is full"),
             (|node| node.refused = "it was wiped".into(), ""),
-            (|node| (node.refused, node.leader) = ("it was wiped".into(), None), "n3: refused by the others: it was wiped"),
+            (
+                |node| (node.refused, node.leader) = ("it was wiped".into(), None),
+                "n3: refused by the others: it was wiped",
+            ),
         ];
         for (change, expected) in cases {
             let texts: Vec<String> = found(change)
                 .into_iter()
                 .inspect(|finding| assert!(!finding.next.is_empty()))
-                .map(|finding| finding.member.into_iter().chain([finding.finding]).collect::<Vec<_>>().join(": "))
+                .map(|finding| {
+                    finding
+                        .member
+                        .into_iter()
+                        .chain([finding.finding])
+                        .collect::<Vec<_>>()
+                        .join(": ")
+                })
                 .collect();
             match texts.as_slice() {
                 [] => assert_eq!(expected, ""),
@@ -291,11 +406,16 @@ mod tests {
     fn a_clock_is_wrong_only_if_no_delay_explains_it() {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
-        let reading = |before, uptime_ms, after| Reading { before: at(before), uptime_ms, after: at(after) };
+        let reading =
+            |before, uptime_ms, after| Reading { before: at(before), uptime_ms, after: at(after) };
         let first = reading(0, 500, 10);
-        for (uptime_ms, after, is_wrong) in
-            [(2_500, 2_010, false), (2_540, 2_010, true), (2_460, 2_010, true), (2_540, 2_100, false), (3, 2_010, false)]
-        {
+        for (uptime_ms, after, is_wrong) in [
+            (2_500, 2_010, false),
+            (2_540, 2_010, true),
+            (2_460, 2_010, true),
+            (2_540, 2_100, false),
+            (3, 2_010, false),
+        ] {
             let found = deviation(&first, &reading(2_000, uptime_ms, after));
             assert_eq!(found.is_some(), is_wrong, "{uptime_ms} {after}: {found:?}");
         }

@@ -31,9 +31,13 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
                 _ => writeln!(out, "{lease}"),
             })
         }
-        LeaseCommand::Keep { lease, every: None } => change(lease, LeaseOp::Keep { lease }, "lease keep", settings),
+        LeaseCommand::Keep { lease, every: None } => {
+            change(lease, LeaseOp::Keep { lease }, "lease keep", settings)
+        }
         LeaseCommand::Keep { lease, every: Some(every) } => keep(lease, every, settings),
-        LeaseCommand::Revoke { lease } => change(lease, LeaseOp::Revoke { lease }, "lease revoke", settings),
+        LeaseCommand::Revoke { lease } => {
+            change(lease, LeaseOp::Revoke { lease }, "lease revoke", settings)
+        }
         LeaseCommand::List => list(settings),
     }
 }
@@ -50,23 +54,31 @@ pub(crate) fn not_found(lease: LeaseId) -> Failure {
     Failure::No(format!("no such lease, or it has ended: {lease}"))
 }
 
-/// Renews the lease until Ctrl-C, or until it may have ended. A renewal that fails is repeated as long as the lease is certainly alive.
+/// Renews the lease until Ctrl-C, or until it may have ended. A renewal that fails is repeated as
+/// long as the lease is certainly alive.
 fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Failure> {
     if settings.resume.is_some() {
-        return Err(Failure::Usage("--resume settles a single renewal: leave --every out".to_owned()));
+        return Err(Failure::Usage(
+            "--resume settles a single renewal: leave --every out".to_owned(),
+        ));
     }
     let mut clerk = clerk(settings)?;
     let asked = since_boot();
-    let Answer::Leases { leases, .. } = calls::run(&mut clerk, Request::Leases { after: lease.0.get() - 1 }, settings, |_| String::new())?
+    let Answer::Leases { leases, .. } =
+        calls::run(&mut clerk, Request::Leases { after: lease.0.get() - 1 }, settings, |_| {
+            String::new()
+        })?
     else {
         unreachable!("a request for leases is answered by leases")
     };
-    let status = leases.first().filter(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
+    let status =
+        leases.first().filter(|status| status.lease == lease).ok_or_else(|| not_found(lease))?;
     let mut kept = KeepAlive::existing(status, asked, every);
     if every >= kept.ttl() {
         let ttl = one_word(kept.ttl());
         return Err(Failure::Usage(format!(
-            "--every: the lease lasts {ttl}, so it must be renewed more often: a third of that is a good choice"
+            "--every: the lease lasts {ttl}, so it must be renewed more often: a third of that is \
+             a good choice"
         )));
     }
     let interrupts = Interrupts::catch()?;
@@ -78,7 +90,9 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
         match clerk.keep_alive(&mut kept, Duration::MAX) {
             Err(ClerkError::LeaseNotFound) => break not_found(lease),
             Err(error) if kept.has_ended() => break plainly(error),
-            Err(error) if failure.is_none() => eprintln!("{}\ntrying again", failure.insert(plainly(error)).text()),
+            Err(error) if failure.is_none() => {
+                eprintln!("{}\ntrying again", failure.insert(plainly(error)).text())
+            }
             Ok(()) if expires < kept.expires() => failure = None,
             _ => {}
         }
@@ -86,7 +100,11 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
             break Failure::Stopped(interrupts.last());
         }
         if kept.has_ended() {
-            break failure.unwrap_or_else(|| Failure::No(format!("the lease {lease} was not renewed in time, and may have ended")));
+            break failure.unwrap_or_else(|| {
+                Failure::No(format!(
+                    "the lease {lease} was not renewed in time, and may have ended"
+                ))
+            });
         }
     };
     clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
@@ -95,7 +113,9 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
 
 fn list(settings: &Settings) -> Result<(), Failure> {
     if settings.resume.is_some() {
-        return Err(Failure::Usage("--resume is not an option of lease list, which writes nothing".to_owned()));
+        return Err(Failure::Usage(
+            "--resume is not an option of lease list, which writes nothing".to_owned(),
+        ));
     }
     let leases = clerk(settings)?.leases().map_err(plainly)?;
     let shown: Vec<Listed> = leases.iter().map(Listed::new).collect();
@@ -106,10 +126,19 @@ fn list(settings: &Settings) -> Result<(), Failure> {
             let time = |ms: u64| one_word(Duration::from_millis(ms));
             let rows = shown.iter().map(|lease| {
                 let [user, host, since] = lease.holder.cells();
-                [lease.lease.to_string(), time(lease.ttl_ms), time(lease.remaining_ms), lease.keys.to_string(), user, host, since]
+                [
+                    lease.lease.to_string(),
+                    time(lease.ttl_ms),
+                    time(lease.remaining_ms),
+                    lease.keys.to_string(),
+                    user,
+                    host,
+                    since,
+                ]
             });
             if mode == Mode::Table {
-                let rows: Vec<[String; 7]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
+                let rows: Vec<[String; 7]> =
+                    std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
                 return write!(out, "{}", table(&rows));
             }
             rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
@@ -136,7 +165,13 @@ struct Listed {
 impl Listed {
     fn new(status: &clerk::Listed<LeaseStatus>) -> Listed {
         let LeaseStatus { lease, ttl_ms, remaining_ms, key_count } = status.item;
-        Listed { lease: lease.0.get(), ttl_ms, remaining_ms, keys: key_count, holder: Holder::of(status) }
+        Listed {
+            lease: lease.0.get(),
+            ttl_ms,
+            remaining_ms,
+            keys: key_count,
+            holder: Holder::of(status),
+        }
     }
 }
 

@@ -36,8 +36,13 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
         Mode::Json | Mode::Jsonl => document(out, &found),
         _ => {
             let Level { level, since, pinned, supported } = &found;
-            let pinned = pinned.map_or("not pinned".to_owned(), |pinned| format!("pinned at {pinned}"));
-            writeln!(out, "level {level} (needs version {since} or later), {pinned}; all members that answer support level {supported}")
+            let pinned =
+                pinned.map_or("not pinned".to_owned(), |pinned| format!("pinned at {pinned}"));
+            writeln!(
+                out,
+                "level {level} (needs version {since} or later), {pinned}; all members that \
+                 answer support level {supported}"
+            )
         }
     })
 }
@@ -48,5 +53,10 @@ fn level_of(overview: &Overview) -> Option<Level> {
     let newest = statuses().max_by_key(|status| status.applied_index)?;
     let supported = statuses().map(|status| status.level_max).min()?;
     let cluster = &newest.level;
-    Some(Level { level: cluster.level, since: cluster.version.clone(), pinned: cluster.pinned, supported })
+    Some(Level {
+        level: cluster.level,
+        since: cluster.version.clone(),
+        pinned: cluster.pinned,
+        supported,
+    })
 }

@@ -1,4 +1,5 @@
-//! `kvcli load`: makes many writes in one session, 64 at a time, and reports exactly which are done.
+//! `kvcli load`: makes many writes in one session, 64 at a time, and reports exactly which are
+//! done.
 
 mod args; // its options
 mod converted; // other formats as lines
@@ -36,8 +37,9 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     let mut progress = Progress::begin();
     let (input, options) = (backups::open(args.path())?, args.clone());
     let interrupts = Interrupts::catch()?; // block the signals before starting another thread
-    let reader =
-        LineReader::new(move || format::open(input, &options), args.from_line).context("cannot begin to read").map_err(Failure::Local)?;
+    let reader = LineReader::new(move || format::open(input, &options), args.from_line)
+        .context("cannot begin to read")
+        .map_err(Failure::Local)?;
     let mut clerk = clerk(settings)?;
     clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     clerk.watch_descriptor(&*reader.bell).map_err(plainly)?;
@@ -70,8 +72,13 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     let why = match interrupted {
         Err(failure) => Some(failure),
         Ok(true) => {
-            let (signal, error) = (interrupts.last(), ClerkError::NotDone { endpoints: Vec::new() });
-            Some(outcomes.failure(settings, Some(signal)).unwrap_or(Failure::Interrupted { signal, error, finish: None }))
+            let (signal, error) =
+                (interrupts.last(), ClerkError::NotDone { endpoints: Vec::new() });
+            Some(outcomes.failure(settings, Some(signal)).unwrap_or(Failure::Interrupted {
+                signal,
+                error,
+                finish: None,
+            }))
         }
         Ok(false) => outcomes.failure(settings, None).or(load.end.and_then(Result::err)),
     };
@@ -79,17 +86,28 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         Some(why @ Failure::OtherInput(_)) => Err(why), // no line of this input was loaded
         Some(why) => {
             let unsettled = unsettled.map(|token| {
-                let line = finish_line(settings, &token, &format!("load {}--from-line {}", args.repeat_input(), done + 1));
+                let line = finish_line(
+                    settings,
+                    &token,
+                    &format!("load {}--from-line {}", args.repeat_input(), done + 1),
+                );
                 Unsettled { token: Box::new(token), line, reads_stdin: args.reads_stdin() }
             });
             Err(Failure::Lines { done, unsettled, why: Box::new(why) })
         }
         None => {
             if lines == 0 && args.from_line == 1 && !args.prefix().is_empty() {
-                output::warn(settings.mode, &format!("no key of the input begins with {}", escape(args.prefix())));
+                output::warn(
+                    settings.mode,
+                    &format!("no key of the input begins with {}", escape(args.prefix())),
+                );
             }
             say(|out| output::loaded(out, settings.mode, lines, position))?;
-            Ok(output::summary(&mut io::stderr(), settings.mode, &output::rate(lines, progress.elapsed()))?)
+            Ok(output::summary(
+                &mut io::stderr(),
+                settings.mode,
+                &output::rate(lines, progress.elapsed()),
+            )?)
         }
     }
 }
@@ -111,10 +129,12 @@ struct Load<'a> {
     end: Option<Result<(), Failure>>,
 }
 
-/// Writes of an earlier load may still be on their way, and could overwrite a later line with the same key. So the first line is sent with that
-/// load's token: once it has taken effect, the old writes are refused. (Those that took effect before do no harm: their lines were not acknowledged,
-/// so all of them are written again.) The other lines have a new session and wait for this one. So the same token can be used any number of times,
-/// since it only ever stands for this one write.
+/// Writes of an earlier load may still be on their way, and could overwrite a later line with the
+/// same key. So the first line is sent with that load's token: once it has taken effect, the old
+/// writes are refused. (Those that took effect before do no harm: their lines were not
+/// acknowledged, so all of them are written again.) The other lines have a new session and wait for
+/// this one. So the same token can be used any number of times, since it only ever stands for this
+/// one write.
 struct Fence {
     token: ResumeToken,
     /// The first line, in flight.
@@ -122,7 +142,8 @@ struct Fence {
 }
 
 impl Load<'_> {
-    /// Runs until every sent line is settled and no more are to be sent. Returns whether a signal has ended it.
+    /// Runs until every sent line is settled and no more are to be sent. Returns whether a signal
+    /// has ended it.
     fn run(&mut self, interrupts: &Interrupts, progress: &mut Progress) -> Result<bool, Failure> {
         let mut interrupted = false;
         loop {
@@ -130,7 +151,9 @@ impl Load<'_> {
             if !interrupted && self.outcomes.failed.is_empty() {
                 self.send();
             }
-            let no_more = interrupted || !self.outcomes.failed.is_empty() || (self.end.is_some() && self.queue.is_empty());
+            let no_more = interrupted
+                || !self.outcomes.failed.is_empty()
+                || (self.end.is_some() && self.queue.is_empty());
             if self.outcomes.in_flight.is_empty() && no_more {
                 return Ok(interrupted);
             }
@@ -145,9 +168,12 @@ impl Load<'_> {
         }
     }
 
-    /// Sends as many lines as the window allows. A line waits while one with the same key is in flight, and so do all lines after it.
+    /// Sends as many lines as the window allows. A line waits while one with the same key is in
+    /// flight, and so do all lines after it.
     fn send(&mut self) {
-        while (self.outcomes.in_flight.len() as u64) < IN_FLIGHT_MAX && self.fence.as_ref().is_none_or(|fence| fence.first.is_none()) {
+        while (self.outcomes.in_flight.len() as u64) < IN_FLIGHT_MAX
+            && self.fence.as_ref().is_none_or(|fence| fence.first.is_none())
+        {
             let Some(line) = self.queue.pop_front() else {
                 if self.end.is_some() || !self.fetch() {
                     return;
@@ -191,11 +217,15 @@ impl Load<'_> {
     }
 
     fn settle(&mut self, call: CallNumber, outcome: Result<Answer, ClerkError>) {
-        let is_first = |fence: &mut Fence| fence.first.as_ref().is_some_and(|(first, _)| *first == call);
-        let Some(fence) = self.fence.take_if(is_first) else { return self.outcomes.settle(call, outcome) };
+        let is_first =
+            |fence: &mut Fence| fence.first.as_ref().is_some_and(|(first, _)| *first == call);
+        let Some(fence) = self.fence.take_if(is_first) else {
+            return self.outcomes.settle(call, outcome);
+        };
         match (&outcome, fence.first) {
             (Ok(_), _) => self.outcomes.settle(call, outcome),
-            // The cluster has forgotten that load's session, so none of its writes can take effect any more, this line included.
+            // The cluster has forgotten that load's session, so none of its writes can take effect
+            // any more, this line included.
             (Err(ClerkError::Unknown { resume: None, .. }), Some((_, pair))) => {
                 let number = self.outcomes.first;
                 self.outcomes = LineOutcomes::new(number);
@@ -215,18 +245,27 @@ impl Load<'_> {
             Some(ReaderMessage::Lines(lines)) => self.queue.extend(lines),
             Some(ReaderMessage::Warning(warning)) => output::warn(self.settings.mode, &warning),
             Some(ReaderMessage::SkippedMark) => {
-                let _ = output::summary(&mut io::stderr(), self.settings.mode, byte_order_mark::SKIPPED); // ignore errors of stderr
+                // ignore errors of stderr
+                let _ = output::summary(
+                    &mut io::stderr(),
+                    self.settings.mode,
+                    byte_order_mark::SKIPPED,
+                );
             }
             Some(ReaderMessage::Failed(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 self.end = Some(Err(Failure::Usage(error.to_string())));
             }
             Some(ReaderMessage::Failed(error)) => {
-                self.end = Some(Err(Failure::Local(anyhow::Error::new(error).context("cannot read the rest of the input"))));
+                self.end = Some(Err(Failure::Local(
+                    anyhow::Error::new(error).context("cannot read the rest of the input"),
+                )));
             }
             Some(ReaderMessage::End(lines)) => {
                 let first = self.outcomes.first;
                 self.end = Some(match lines + 1 < first {
-                    true => Err(Failure::Usage(format!("--from-line {first}: there are only {lines} lines"))),
+                    true => Err(Failure::Usage(format!(
+                        "--from-line {first}: there are only {lines} lines"
+                    ))),
                     false => Ok(()),
                 });
             }
@@ -260,7 +299,15 @@ struct LineOutcomes {
 impl LineOutcomes {
     fn new(first: u64) -> LineOutcomes {
         let (in_flight, busy, failed) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
-        LineOutcomes { first, last: first - 1, in_flight, busy, acknowledged: 0, position: None, failed }
+        LineOutcomes {
+            first,
+            last: first - 1,
+            in_flight,
+            busy,
+            acknowledged: 0,
+            position: None,
+            failed,
+        }
     }
 
     fn begin(&mut self, call: CallNumber, sent: Sent) {
@@ -289,26 +336,38 @@ impl LineOutcomes {
 
     /// The first line that was sent and is not acknowledged.
     fn next(&self) -> Option<&Sent> {
-        self.in_flight.values().chain(self.failed.values().map(|(sent, _)| sent)).min_by_key(|sent| sent.number)
+        self.in_flight
+            .values()
+            .chain(self.failed.values().map(|(sent, _)| sent))
+            .min_by_key(|sent| sent.number)
     }
 
     fn next_digest(&self) -> u32 {
         self.next().map_or(0, |sent| sent.digest)
     }
 
-    /// The error of the load: that of a line with an unknown outcome if there is one, otherwise the first.
+    /// The error of the load: that of a line with an unknown outcome if there is one, otherwise the
+    /// first.
     fn failure(self, settings: &Settings, interrupted: Option<Signal>) -> Option<Failure> {
         let unknown = |error: &ClerkError| matches!(error, ClerkError::Unknown { .. });
         let count = self.failed.values().filter(|(_, error)| unknown(error)).count();
-        let (number, (Sent { key, .. }, error)) = self.failed.into_iter().min_by_key(|(number, (_, error))| (!unknown(error), *number))?;
+        let (number, (Sent { key, .. }, error)) = self
+            .failed
+            .into_iter()
+            .min_by_key(|(number, (_, error))| (!unknown(error), *number))?;
         if let Some(signal) = interrupted {
             return Some(Failure::Interrupted { signal, error, finish: None });
         }
         let line = match count {
             0 | 1 => format!("line {number}, key {}", escape(&key)),
-            _ => format!("line {number}, key {}, and {} more of unknown outcome", escape(&key), count - 1),
+            _ => format!(
+                "line {number}, key {}, and {} more of unknown outcome",
+                escape(&key),
+                count - 1
+            ),
         };
-        let hint = calls::hint(&error, settings).map_or(line.clone(), |hint| format!("{line}\n{hint}"));
+        let hint =
+            calls::hint(&error, settings).map_or(line.clone(), |hint| format!("{line}\n{hint}"));
         Some(Failure::Clerk { error, finish: None, hint: Some(hint) })
     }
 }

@@ -21,9 +21,11 @@ use crate::output::{
 };
 use crate::supervisor::{Order, Supervised, caught_signals};
 
-const COLUMNS: [&str; 9] = ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE"];
+const COLUMNS: [&str; 9] =
+    ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE"];
 
-/// The fractions of a lock's TTL that are left when its command gets SIGTERM, and then SIGKILL, because the lock cannot be renewed.
+/// The fractions of a lock's TTL that are left when its command gets SIGTERM, and then SIGKILL,
+/// because the lock cannot be renewed.
 const TERM_LEFT: f64 = 0.4;
 const KILL_LEFT: f64 = 0.1;
 
@@ -37,14 +39,22 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
         // Perhaps a variable is empty. Without the two dashes it would hold the lock until Ctrl-C.
         return Err(Failure::Usage("there is no command after --".to_owned()));
     }
-    let name = settings.namespace.stored_key(name).map_err(|reason| plainly(ClerkError::Rejected { reason }))?;
+    let name = settings
+        .namespace
+        .stored_key(name)
+        .map_err(|reason| plainly(ClerkError::Rejected { reason }))?;
     // Under `nohup` it is meant to outlive its parent.
-    let parent = Some(Pid::parent()).filter(|_| args.command.is_empty() && ending_signals().contains(&Signal::SIGHUP));
-    let (until, mut lock) = (args.wait.and_then(|wait| Instant::now().checked_add(wait)), KeepAlive::lock(&name, args.shared, args.ttl));
+    let parent = Some(Pid::parent())
+        .filter(|_| args.command.is_empty() && ending_signals().contains(&Signal::SIGHUP));
+    let (until, mut lock) = (
+        args.wait.and_then(|wait| Instant::now().checked_add(wait)),
+        KeepAlive::lock(&name, args.shared, args.ttl),
+    );
     clerk.keep_alive(&mut lock, Duration::MAX).map_err(plainly)?;
     let signals = Interrupts::of(&caught_signals())?;
     clerk.watch_descriptor(signals.descriptor()).map_err(plainly)?;
-    let result = Holder { clerk: &mut clerk, lock, args, settings, signals: &signals, parent }.run(&name, until);
+    let result = Holder { clerk: &mut clerk, lock, args, settings, signals: &signals, parent }
+        .run(&name, until);
     clerk.unwatch_descriptor(signals.descriptor()).map_err(plainly)?;
     result
 }
@@ -68,7 +78,10 @@ impl Holder<'_> {
             Ok(false) => {
                 return Err(match self.clerk.release(&self.lock) {
                     Ok(()) | Err(ClerkError::LockLost) => taken(self.clerk, name, self.args),
-                    Err(ClerkError::Unknown { endpoints, .. }) => plainly(ClerkError::NotDone { endpoints }), // the claim expires
+                    // the claim expires
+                    Err(ClerkError::Unknown { endpoints, .. }) => {
+                        plainly(ClerkError::NotDone { endpoints })
+                    }
                     Err(error) => plainly(error),
                 });
             }
@@ -82,8 +95,9 @@ impl Holder<'_> {
     fn acquire(&mut self, until: Option<Instant>) -> Result<bool, Failure> {
         while !self.lock.is_held() || self.lock.remaining() < self.lock.ttl() / 2 {
             self.check()?;
-            let left =
-                until.filter(|_| !self.lock.is_held()).map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
+            let left = until
+                .filter(|_| !self.lock.is_held())
+                .map_or(Duration::MAX, |until| until.saturating_duration_since(Instant::now()));
             if left.is_zero() {
                 return Ok(false);
             }
@@ -104,9 +118,10 @@ impl Holder<'_> {
             return Err(Failure::Stopped(signal));
         }
         match self.parent.filter(|parent| *parent != Pid::parent()) {
-            Some(parent) => {
-                Err(Failure::No(format!("the parent process {parent} has ended, so the lock is released. To keep it, use nohup")))
-            }
+            Some(parent) => Err(Failure::No(format!(
+                "the parent process {parent} has ended, so the lock is released. To keep it, use \
+                 nohup"
+            ))),
             None => Ok(()),
         }
     }
@@ -130,26 +145,36 @@ impl Holder<'_> {
         Err(lost(self.args))
     }
 
-    /// Reports only the first failure after each renewal. `warned` is the expiry at the time of the last report.
+    /// Reports only the first failure after each renewal. `warned` is the expiry at the time of the
+    /// last report.
     fn renew(&mut self, warned: &mut Option<Duration>) {
         if let Err(error) = self.clerk.keep_alive(&mut self.lock, Duration::MAX)
             && warned.replace(self.lock.expires()) != Some(self.lock.expires())
         {
-            output::warn(self.settings.mode, &format!("cannot renew the lock: {}", escape(error.to_string().as_bytes())));
+            output::warn(
+                self.settings.mode,
+                &format!("cannot renew the lock: {}", escape(error.to_string().as_bytes())),
+            );
         }
     }
 
     fn deadlines(&self) -> Order {
-        let [stop, kill] = [TERM_LEFT, KILL_LEFT].map(|part| self.lock.expires().saturating_sub(self.lock.ttl().mul_f64(part)));
+        let [stop, kill] = [TERM_LEFT, KILL_LEFT]
+            .map(|part| self.lock.expires().saturating_sub(self.lock.ttl().mul_f64(part)));
         Order::Deadlines { stop, kill }
     }
 
-    /// Releases the lock only when all processes of the command are known to have ended. Otherwise it expires.
+    /// Releases the lock only when all processes of the command are known to have ended. Otherwise
+    /// it expires.
     fn run_command(&mut self) -> Result<(), Failure> {
-        let mut command = Supervised::start(&self.args.command, &[Order::Grace(self.args.grace), self.deadlines()], |command| {
-            command.env("KV_LOCK_TOKEN", self.lock.token().0.to_string());
-            Ok(())
-        })?;
+        let mut command = Supervised::start(
+            &self.args.command,
+            &[Order::Grace(self.args.grace), self.deadlines()],
+            |command| {
+                command.env("KV_LOCK_TOKEN", self.lock.token().0.to_string());
+                Ok(())
+            },
+        )?;
         let mut warned = None;
         let report = loop {
             while self.next_signal().is_some() {
@@ -171,15 +196,21 @@ impl Holder<'_> {
             Err(ClerkError::LockLost) => true,
             Err(_) if left.is_zero() => true,
             Err(_) => {
-                warn(&format!("the lock could not be released: it expires within {}", shown_time(left)));
+                warn(&format!(
+                    "the lock could not be released: it expires within {}",
+                    shown_time(left)
+                ));
                 false
             }
         };
         while self.next_signal().is_some() {} // they were meant for the command
         match report.code {
-            0 if is_lost || report.is_late => return Err(lost(self.args)), // it may not have finished its work
+            // it may not have finished its work
+            0 if is_lost || report.is_late => return Err(lost(self.args)),
             0 => return Ok(()),
-            _ if report.is_late => warn("the lock could not be renewed in time, so the command was stopped"),
+            _ if report.is_late => {
+                warn("the lock could not be renewed in time, so the command was stopped")
+            }
             _ if is_lost => warn("the lock was lost while the command ran"),
             _ => {}
         }
@@ -188,15 +219,27 @@ impl Holder<'_> {
 }
 
 fn lost(args: &LockArgs) -> Failure {
-    Failure::No(format!("the lock {} was lost: it could not be renewed in time, or was released", shown(args.name.as_ref())))
+    Failure::No(format!(
+        "the lock {} was lost: it could not be renewed in time, or was released",
+        shown(args.name.as_ref())
+    ))
 }
 
 fn taken(clerk: &mut Driver, name: &[u8], args: &LockArgs) -> Failure {
     let claims = clerk.locks(name).unwrap_or_default();
     let holders = claims.iter().filter(|claim| claim.held && claim.name == name);
-    let holders: Vec<String> =
-        holders.map(|claim| format!("token {}, {} left{}", claim.token.0, left(claim), holder::Holder::of(claim).in_words())).collect();
-    let holders = if holders.is_empty() { String::new() } else { format!(": {}", holders.join("; ")) };
+    let holders: Vec<String> = holders
+        .map(|claim| {
+            format!(
+                "token {}, {} left{}",
+                claim.token.0,
+                left(claim),
+                holder::Holder::of(claim).in_words()
+            )
+        })
+        .collect();
+    let holders =
+        if holders.is_empty() { String::new() } else { format!(": {}", holders.join("; ")) };
     Failure::No(format!("the lock {} is held by others{holders}", shown(args.name.as_ref())))
 }
 
@@ -214,7 +257,9 @@ fn shown_time(time: Duration) -> String {
 
 fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     let mut claims = clerk.locks(settings.namespace.key(prefix)).map_err(plainly)?;
-    claims.iter_mut().for_each(|claim| drop(claim.item.name.drain(..settings.namespace.prefix().len())));
+    claims
+        .iter_mut()
+        .for_each(|claim| drop(claim.item.name.drain(..settings.namespace.prefix().len())));
     let shown: Vec<Listed<'_>> = claims.iter().map(Listed::new).collect();
     say(|out| match settings.mode {
         Mode::Json => document(out, &shown),
@@ -241,7 +286,8 @@ fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Fa
                 ]
             });
             if mode == Mode::Table {
-                let rows: Vec<[String; 9]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
+                let rows: Vec<[String; 9]> =
+                    std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
                 return write!(out, "{}", table(&rows));
             }
             rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))

@@ -17,7 +17,8 @@ use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{document, say};
 
-const COLUMNS: [&str; 6] = ["MEMBER", "ROLE", "PEER ADDRESS", "CLIENT ADDRESS", "NODE", "CONDITION"];
+const COLUMNS: [&str; 6] =
+    ["MEMBER", "ROLE", "PEER ADDRESS", "CLIENT ADDRESS", "NODE", "CONDITION"];
 
 /// The port for clients of the first node on a machine.
 const CLIENT_PORT: u16 = 7117;
@@ -31,7 +32,11 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
         MemberCommand::List => return list(settings),
         MemberCommand::Add { member, learner } => {
             let (name, peer_addr) = named(member);
-            let done = if learner { format!("added {name}, a learner") } else { format!("added {name}. It votes once it has caught up") };
+            let done = if learner {
+                format!("added {name}, a learner")
+            } else {
+                format!("added {name}. It votes once it has caught up")
+            };
             (MemberChange::Add { name, peer_addr, learner }, done)
         }
         MemberCommand::Promote { name, force } => {
@@ -44,23 +49,30 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
         }
         MemberCommand::Replace { old, member, force } => {
             let (name, peer_addr) = named(member);
-            let done = format!("{old} is replaced. The new member gets its role once it has caught up");
+            let done =
+                format!("{old} is replaced. The new member gets its role once it has caught up");
             (MemberChange::Replace { old, name, peer_addr, force }, done)
         }
     };
     let new = match &change {
-        MemberChange::Add { name, peer_addr, .. } | MemberChange::Replace { name, peer_addr, .. } => {
-            Some((name.clone(), peer_addr.clone()))
-        }
+        MemberChange::Add { name, peer_addr, .. }
+        | MemberChange::Replace { name, peer_addr, .. } => Some((name.clone(), peer_addr.clone())),
         MemberChange::Promote { .. } | MemberChange::Remove { .. } => None,
     };
     let mut clerk = clerk(settings)?;
-    let position = match calls::run(&mut clerk, Request::ChangeMembers(change), settings, |_| String::new())? {
+    let position = match calls::run(&mut clerk, Request::ChangeMembers(change), settings, |_| {
+        String::new()
+    })? {
         Answer::Changed { position } => position.0,
         _ => unreachable!("the core answers what was asked"),
     };
     let start = match new {
-        Some((name, peer_addr)) => Some(start_line(&clerk.overview().map_err(plainly)?, &name, &peer_addr, settings.tls.is_used())),
+        Some((name, peer_addr)) => Some(start_line(
+            &clerk.overview().map_err(plainly)?,
+            &name,
+            &peer_addr,
+            settings.tls.is_used(),
+        )),
         None => None,
     };
     say(|out| match settings.mode {
@@ -74,7 +86,9 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
 
 pub(crate) fn transfer(to: Option<String>, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    let leader = match calls::run(&mut clerk, Request::TransferLeader { to }, settings, |_| String::new())? {
+    let leader = match calls::run(&mut clerk, Request::TransferLeader { to }, settings, |_| {
+        String::new()
+    })? {
         Answer::Transferred { leader } => leader,
         _ => unreachable!("the core answers what was asked"),
     };
@@ -116,8 +130,11 @@ fn list(settings: &Settings) -> Result<(), Failure> {
         .iter()
         .filter_map(|row| {
             let member = row.member.as_ref()?;
-            let problem =
-                if member.announced { row.problem.as_ref().map(ToString::to_string) } else { Some("has never been up".to_owned()) };
+            let problem = if member.announced {
+                row.problem.as_ref().map(ToString::to_string)
+            } else {
+                Some("has never been up".to_owned())
+            };
             Some(Member {
                 name: member.name.clone(),
                 role: match member.role {
@@ -141,11 +158,19 @@ fn list(settings: &Settings) -> Result<(), Failure> {
         mode => {
             let rows = members.iter().map(|member| {
                 let condition = member.problem.clone().unwrap_or_else(|| "ready".to_owned());
-                let cells = [&member.name, member.role, &member.peer_addr, &member.client_addr, &member.node.to_string(), &condition];
+                let cells = [
+                    &member.name,
+                    member.role,
+                    &member.peer_addr,
+                    &member.client_addr,
+                    &member.node.to_string(),
+                    &condition,
+                ];
                 cells.map(|cell| escape(cell.as_bytes()))
             });
             if mode == Mode::Table {
-                let rows: Vec<[String; 6]> = std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
+                let rows: Vec<[String; 6]> =
+                    std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
                 return write!(out, "{}", table(&rows));
             }
             rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
@@ -153,21 +178,35 @@ fn list(settings: &Settings) -> Result<(), Failure> {
     })
 }
 
-/// The command that makes a machine the new member, or one of the first, with the settings of another member. If none tells its settings, the file
-/// for TLS is named as `kvnode certs` does.
-pub(crate) fn start_line(overview: &Overview, name: &str, peer_addr: &str, has_tls: bool) -> String {
+/// The command that makes a machine the new member, or one of the first, with the settings of
+/// another member. If none tells its settings, the file for TLS is named as `kvnode certs` does.
+pub(crate) fn start_line(
+    overview: &Overview,
+    name: &str,
+    peer_addr: &str,
+    has_tls: bool,
+) -> String {
     let members = || overview.rows.iter().filter_map(|row| row.member.as_ref());
     let others = || members().filter(|member| member.name != name);
-    let mut nodes: Vec<&NodeStatus> =
-        overview.rows.iter().filter(|row| row.member.is_some() && row.name() != name).filter_map(Row::status).collect();
+    let mut nodes: Vec<&NodeStatus> = overview
+        .rows
+        .iter()
+        .filter(|row| row.member.is_some() && row.name() != name)
+        .filter_map(Row::status)
+        .collect();
     nodes.sort_by_key(|node| Some(node.id) != overview.leader);
 
     let parse = |text: &str| text.parse::<Address>().ok();
     let clients: Vec<Address> = others().filter_map(|member| parse(&member.client_addr)).collect();
-    let http_of = |node: &&NodeStatus| Some(parse(&node.client_addr)?.with_port(parse(node.setting("listen-http")?)?.port));
+    let http_of = |node: &&NodeStatus| {
+        Some(parse(&node.client_addr)?.with_port(parse(node.setting("listen-http")?)?.port))
+    };
     let http: Vec<Address> = nodes.iter().filter_map(http_of).collect();
-    let mut taken: Vec<Address> =
-        members().filter_map(|member| parse(&member.peer_addr)).chain(clients.clone()).chain(http.clone()).collect();
+    let mut taken: Vec<Address> = members()
+        .filter_map(|member| parse(&member.peer_addr))
+        .chain(clients.clone())
+        .chain(http.clone())
+        .collect();
     let mut listen = |others: &[Address], default: u16| match parse(peer_addr) {
         Some(peer) => free_address(&peer, others, default, &mut taken).to_string(),
         None => format!("HOST:{default}"),
@@ -180,13 +219,18 @@ pub(crate) fn start_line(overview: &Overview, name: &str, peer_addr: &str, has_t
     let mut tls = String::new();
     // The member that was given most is the least likely to lack something.
     if let Some(model) = nodes.iter().rev().max_by_key(|node| node.settings().count()) {
-        for (setting, value) in
-            model.settings().filter(|(setting, _)| !setting.starts_with("listen-") && !setting.starts_with("advertise-"))
-        {
+        for (setting, value) in model.settings().filter(|(setting, _)| {
+            !setting.starts_with("listen-") && !setting.starts_with("advertise-")
+        }) {
             let is_tls = setting.starts_with("tls");
-            let value = if is_tls || setting == "audit-log" { renamed(value, &model.name, name) } else { value.to_owned() };
+            let value = if is_tls || setting == "audit-log" {
+                renamed(value, &model.name, name)
+            } else {
+                value.to_owned()
+            };
             let words = [format!("--{setting}"), value].into_iter().filter(|word| !word.is_empty());
-            if is_tls { &mut tls } else { &mut run }.extend(words.map(|word| format!(" {}", quote(word.as_bytes()))));
+            if is_tls { &mut tls } else { &mut run }
+                .extend(words.map(|word| format!(" {}", quote(word.as_bytes()))));
         }
     }
     if has_tls && tls.is_empty() {
@@ -194,29 +238,51 @@ pub(crate) fn start_line(overview: &Overview, name: &str, peer_addr: &str, has_t
     }
     let how = match overview.verdict {
         Verdict::Forming => {
-            let members: Vec<String> = members().map(|member| format!("{}={}", member.name, member.peer_addr)).collect();
+            let members: Vec<String> =
+                members().map(|member| format!("{}={}", member.name, member.peer_addr)).collect();
             format!("--cluster {}", members.join(","))
         }
         _ => format!("--join {}{tls}", nodes.first().map_or("HOST:PORT", |node| &node.peer_addr)),
     };
-    format!("kvnode init --data-dir {name} --name {name} {how} && kvnode run --data-dir {name}{run}{tls}")
+    format!(
+        "kvnode init --data-dir {name} --name {name} {how} && kvnode run --data-dir \
+         {name}{run}{tls}"
+    )
 }
 
-/// An address on the host of `peer` for what the other members serve at `others`. It has their port, or on a shared host the next free one.
-fn free_address(peer: &Address, others: &[Address], default: u16, taken: &mut Vec<Address>) -> Address {
-    let same_host = others.iter().filter(|other| other.with_port(0) == peer.with_port(0)).map(|other| other.port).max();
-    let common = others.first().map(|first| first.port).filter(|port| others.iter().all(|other| other.port == *port));
+/// An address on the host of `peer` for what the other members serve at `others`. It has their
+/// port, or on a shared host the next free one.
+fn free_address(
+    peer: &Address,
+    others: &[Address],
+    default: u16,
+    taken: &mut Vec<Address>,
+) -> Address {
+    let same_host = others
+        .iter()
+        .filter(|other| other.with_port(0) == peer.with_port(0))
+        .map(|other| other.port)
+        .max();
+    let common = others
+        .first()
+        .map(|first| first.port)
+        .filter(|port| others.iter().all(|other| other.port == *port));
     let first = same_host.or(common).filter(|port| *port != 0).unwrap_or(default);
-    let free = (first..=u16::MAX).map(|port| peer.with_port(port)).find(|address| address != peer && !taken.contains(address));
+    let free = (first..=u16::MAX)
+        .map(|port| peer.with_port(port))
+        .find(|address| address != peer && !taken.contains(address));
     taken.extend(free.clone());
     free.unwrap_or_else(|| peer.with_port(default))
 }
 
-/// The path of a member's file, for another member: the old name is replaced where it is a whole word.
+/// The path of a member's file, for another member: the old name is replaced where it is a whole
+/// word.
 fn renamed(path: &str, old: &str, new: &str) -> String {
     let mut renamed = path.to_owned();
     for (at, _) in path.rmatch_indices(old) {
-        if !path[..at].ends_with(char::is_alphanumeric) && !path[at + old.len()..].starts_with(char::is_alphanumeric) {
+        if !path[..at].ends_with(char::is_alphanumeric)
+            && !path[at + old.len()..].starts_with(char::is_alphanumeric)
+        {
             renamed.replace_range(at..at + old.len(), new);
         }
     }
@@ -229,10 +295,20 @@ mod tests {
 
     #[test]
     fn a_new_member_gets_its_own_files_and_ports() {
-        assert_eq!(renamed("/run1/n1/n10/node-n1.pem", "n1", "east"), "/run1/east/n10/node-east.pem");
-        let all = |text: &str| text.split(' ').map(|address| address.parse().unwrap()).collect::<Vec<Address>>();
-        for (others, expected) in [("a:80 b:80", "h:80"), ("a:80 b:81", "h:7"), ("h:80 h:81", "h:83")] {
-            assert_eq!(free_address(&all("h:82")[0], &all(others), 7, &mut all(others)).to_string(), expected);
+        assert_eq!(
+            renamed("/run1/n1/n10/node-n1.pem", "n1", "east"),
+            "/run1/east/n10/node-east.pem"
+        );
+        let all = |text: &str| {
+            text.split(' ').map(|address| address.parse().unwrap()).collect::<Vec<Address>>()
+        };
+        for (others, expected) in
+            [("a:80 b:80", "h:80"), ("a:80 b:81", "h:7"), ("h:80 h:81", "h:83")]
+        {
+            assert_eq!(
+                free_address(&all("h:82")[0], &all(others), 7, &mut all(others)).to_string(),
+                expected
+            );
         }
     }
 }

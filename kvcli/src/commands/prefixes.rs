@@ -28,27 +28,41 @@ struct Deleted {
 pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failure> {
     let prefix = args.prefix.as_deref().unwrap_or_default();
     if prefix.is_empty() && !args.all {
-        return Err(Failure::Usage("the prefix is empty: that would delete every key. If you want that: kvcli delete --all".to_owned()));
+        return Err(Failure::Usage(
+            "the prefix is empty: that would delete every key. If you want that: kvcli delete \
+             --all"
+                .to_owned(),
+        ));
     }
     let ((keys, position), done) = if args.dry_run {
         let range = Range { keys_only: true, ..Range::prefix(prefix.as_bytes()) };
         let Streamed { count, position } = scans::stream(range, settings, |_, _| Ok(()))?;
         ((count, position), "would be deleted")
     } else {
-        let mut arguments = if args.all { "--all".to_owned() } else { format!("--prefix={}", quote(prefix.as_bytes())) };
+        let mut arguments = if args.all {
+            "--all".to_owned()
+        } else {
+            format!("--prefix={}", quote(prefix.as_bytes()))
+        };
         if args.must_exist {
             arguments += " --must-exist";
         }
         let stored = settings.namespace.key(prefix.as_bytes());
-        let written = calls::settle(settings, Op::DeletePrefix { prefix: &stored }, "delete", &arguments)?;
-        let WriteOutcome::DeletedMany(count) = written.outcome else { unreachable!("the core answers what was asked") };
+        let written =
+            calls::settle(settings, Op::DeletePrefix { prefix: &stored }, "delete", &arguments)?;
+        let WriteOutcome::DeletedMany(count) = written.outcome else {
+            unreachable!("the core answers what was asked")
+        };
         ((count, written.position), "deleted")
     };
     if args.must_exist && keys == 0 {
         return Err(Failure::No(format!("no such keys: {}", escape(prefix.as_bytes()))));
     }
     say(|out| match settings.mode {
-        Mode::Json | Mode::Jsonl => document(out, &Deleted { deleted: if args.dry_run { 0 } else { keys }, keys, position: position.0 }),
+        Mode::Json | Mode::Jsonl => document(
+            out,
+            &Deleted { deleted: if args.dry_run { 0 } else { keys }, keys, position: position.0 },
+        ),
         Mode::Table => writeln!(out, "{keys} {} {done}", if keys == 1 { "key" } else { "keys" }),
         Mode::Plain | Mode::Raw => writeln!(out, "{keys}"),
     })

@@ -1,4 +1,5 @@
-//! `scan` and `dump`: print any number of keys as of one point in time, with at most two pages in memory.
+//! `scan` and `dump`: print any number of keys as of one point in time, with at most two pages in
+//! memory.
 
 mod pages; // fetches the pages
 
@@ -29,17 +30,21 @@ pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
 pub(crate) fn dump(stale: bool, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, false);
     let mut leased = 0;
-    let dumped = stream(Range { stale, ..Range::default() }, settings, |out, page| match settings.mode {
-        Mode::Plain | Mode::Raw => {
-            leased += page.iter().filter(|item| item.lease.is_some()).count();
-            page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
-        }
-        Mode::Table | Mode::Json | Mode::Jsonl => items.write(out, page),
-    })?;
+    let dumped =
+        stream(Range { stale, ..Range::default() }, settings, |out, page| match settings.mode {
+            Mode::Plain | Mode::Raw => {
+                leased += page.iter().filter(|item| item.lease.is_some()).count();
+                page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
+            }
+            Mode::Table | Mode::Json | Mode::Jsonl => items.write(out, page),
+        })?;
     if leased > 0 {
         output::warn(
             settings.mode,
-            &format!("{leased} keys have a lease, which these lines omit. To load them with it: kvcli dump -o jsonl"),
+            &format!(
+                "{leased} keys have a lease, which these lines omit. To load them with it: kvcli \
+                 dump -o jsonl"
+            ),
         );
     }
     Ok(output::dumped(&mut io::stderr(), settings.mode, dumped.position, dumped.count)?)
@@ -84,15 +89,24 @@ pub(crate) fn stream(
 }
 
 /// Reads the first page, and passes the scan to `go_on`. Meanwhile signals are caught.
-fn begin<T>(range: Range, settings: &Settings, go_on: impl FnOnce(Scan<'_>, &Interrupts) -> Result<T, Failure>) -> Result<T, Failure> {
+fn begin<T>(
+    range: Range,
+    settings: &Settings,
+    go_on: impl FnOnce(Scan<'_>, &Interrupts) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let mut clerk = clerk(settings)?;
-    let Answer::Page { page, next } = calls::run(&mut clerk, Request::Scan(settings.namespace.range(range)), settings, |_| String::new())?
+    let Answer::Page { page, next } =
+        calls::run(&mut clerk, Request::Scan(settings.namespace.range(range)), settings, |_| {
+            String::new()
+        })?
     else {
         unreachable!("a scan is answered by a page")
     };
     let interrupts = Interrupts::catch()?;
     clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
-    let done = Scan::new(&mut clerk, page, next).map_err(plainly).and_then(|scan| go_on(scan, &interrupts));
+    let done = Scan::new(&mut clerk, page, next)
+        .map_err(plainly)
+        .and_then(|scan| go_on(scan, &interrupts));
     clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     done
 }
@@ -105,7 +119,9 @@ fn print(
 ) -> Result<(), Failure> {
     let (mut count, mut last_key) = (0, Vec::new());
     loop {
-        let items = scan.next_items_unless(|| interrupts.came()).map_err(|error| cut_short(error, count, &last_key))?;
+        let items = scan
+            .next_items_unless(|| interrupts.came())
+            .map_err(|error| cut_short(error, count, &last_key))?;
         let Some(mut items) = items else { return Err(Failure::Stopped(interrupts.last())) };
         settings.namespace.strip(&mut items);
         let Some(last) = items.last() else { return Ok(()) };
@@ -129,7 +145,8 @@ mod tests {
     #[test]
     fn prefix_from_and_to_are_combined_to_the_smallest_range() {
         let range = |prefix: Option<&str>, from: Option<&str>, to: Option<&str>| {
-            let (prefix, from, to) = (prefix.map(Into::into), from.map(Into::into), to.map(Into::into));
+            let (prefix, from, to) =
+                (prefix.map(Into::into), from.map(Into::into), to.map(Into::into));
             let range = super::range(RangeArgs { prefix, from, to, keys_only: false });
             let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
             (text(range.from), range.to.map(text))

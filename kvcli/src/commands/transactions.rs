@@ -43,9 +43,12 @@ struct Parsed {
 pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failure> {
     let file = file.filter(|file| file.as_os_str() != "-");
     let input = read(file)?;
-    let Parsed { transaction, checks, writes } = parse(&input, &settings.namespace).map_err(Failure::Usage)?;
+    let Parsed { transaction, checks, writes } =
+        parse(&input, &settings.namespace).map_err(Failure::Usage)?;
     if checks.is_empty() && writes.is_empty() {
-        return Err(Failure::Usage("the transaction is empty: it has neither checks nor writes".to_owned()));
+        return Err(Failure::Usage(
+            "the transaction is empty: it has neither checks nor writes".to_owned(),
+        ));
     }
     let again = match file {
         Some(file) => format!("-- {}", words::quote(file.as_os_str().as_bytes())),
@@ -53,9 +56,12 @@ pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failur
     };
     let written = settle(settings, Op::Transaction(transaction.borrow()), "txn", &again)?;
     say(|out| output::written(out, settings.mode, &written))?;
-    let name = |names: &[String], number: u16| names.get(usize::from(number)).cloned().unwrap_or_default();
+    let name =
+        |names: &[String], number: u16| names.get(usize::from(number)).cloned().unwrap_or_default();
     match written.outcome {
-        WriteOutcome::CheckFailed(check) => Err(Failure::No(format!("not committed: {} does not hold", name(&checks, check)))),
+        WriteOutcome::CheckFailed(check) => {
+            Err(Failure::No(format!("not committed: {} does not hold", name(&checks, check))))
+        }
         WriteOutcome::WriteFailed { write, error } => {
             let why = match error {
                 WriteError::ValueTooLong => "the value would become longer than 1 MiB",
@@ -74,19 +80,27 @@ fn read(file: Option<&Path>) -> Result<Vec<u8>, Failure> {
     let read = match file {
         Some(file) => {
             let cannot = || format!("cannot read {}", escape(file.as_os_str().as_bytes()));
-            File::open(file).and_then(|file| file.take(INPUT_LEN_MAX + 1).read_to_end(&mut input)).with_context(cannot)
+            File::open(file)
+                .and_then(|file| file.take(INPUT_LEN_MAX + 1).read_to_end(&mut input))
+                .with_context(cannot)
         }
         None => {
             let stdin = io::stdin().lock();
             if stdin.is_terminal() && io::stderr().is_terminal() {
                 eprintln!("checks and writes, a line for each, then Ctrl-D:");
             }
-            stdin.take(INPUT_LEN_MAX + 1).read_to_end(&mut input).context("cannot read standard input")
+            stdin
+                .take(INPUT_LEN_MAX + 1)
+                .read_to_end(&mut input)
+                .context("cannot read standard input")
         }
     };
     read.map_err(Failure::Local)?;
     if input.len() as u64 > INPUT_LEN_MAX {
-        return Err(Failure::Usage(format!("the transaction has more than {} MiB", INPUT_LEN_MAX >> 20)));
+        return Err(Failure::Usage(format!(
+            "the transaction has more than {} MiB",
+            INPUT_LEN_MAX >> 20
+        )));
     }
     byte_order_mark::skip(&mut input).map_err(Failure::Usage)?;
     Ok(input)
@@ -102,19 +116,35 @@ fn parse(input: &[u8], namespace: &Namespace) -> Result<Parsed, String> {
         if line.trim_ascii_start().starts_with(b"#") {
             continue;
         }
-        let words: Vec<Vec<u8>> = words::split(line).map_err(|error| at(error.to_string()))?.into_iter().map(OsString::into_vec).collect();
+        let words: Vec<Vec<u8>> = words::split(line)
+            .map_err(|error| at(error.to_string()))?
+            .into_iter()
+            .map(OsString::into_vec)
+            .collect();
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         if let [operation, rest @ ..] = words.as_slice() {
             let key = rest.first().copied().unwrap_or_default();
-            parsed.add_line(&words, namespace, format!("line {number} ({} {})", escape(operation), shown(key))).map_err(at)?;
+            parsed
+                .add_line(
+                    &words,
+                    namespace,
+                    format!("line {number} ({} {})", escape(operation), shown(key)),
+                )
+                .map_err(at)?;
         }
     }
     Ok(parsed)
 }
 
 impl Parsed {
-    fn add_line(&mut self, words: &[&[u8]], namespace: &Namespace, name: String) -> Result<(), String> {
-        let key = words.get(1).map(|key| stored_key(namespace, key)).transpose()?.unwrap_or_default();
+    fn add_line(
+        &mut self,
+        words: &[&[u8]],
+        namespace: &Namespace,
+        name: String,
+    ) -> Result<(), String> {
+        let key =
+            words.get(1).map(|key| stored_key(namespace, key)).transpose()?.unwrap_or_default();
         let key = key.as_slice();
         match *words {
             [b"check", _, ref condition @ ..] => {
@@ -123,28 +153,41 @@ impl Parsed {
                     [b"exists"] => Condition::Present,
                     [b"version", version] => Condition::Version(number(version)?),
                     [b"value", value] => Condition::Value(value),
-                    [b"unchanged-since", position] => Condition::UnchangedSince(Index(number(position)?)),
-                    _ => return Err("check KEY is followed by absent, exists, version N, value V, or unchanged-since POSITION".to_owned()),
+                    [b"unchanged-since", position] => {
+                        Condition::UnchangedSince(Index(number(position)?))
+                    }
+                    _ => {
+                        return Err(
+                            "check KEY is followed by absent, exists, version N, value V, \
+                                    or unchanged-since POSITION"
+                                .to_owned(),
+                        );
+                    }
                 };
                 self.add_check(key, condition, name);
             }
-            [b"check-lock", _, token] => self.add_check(key, Condition::Locked(Index(number(token)?)), name),
+            [b"check-lock", _, token] => {
+                self.add_check(key, Condition::Locked(Index(number(token)?)), name)
+            }
             [b"put", _, value] => self.add_write(KeyWrite::Put { key, value }, name),
-            [b"put", _, value, b"ttl", time] => {
-                self.add_write(KeyWrite::PutLeased { key, lease: parsed(time, parse_ttl)?.into(), value }, name)
-            }
-            [b"put", _, value, b"lease", id] => {
-                self.add_write(KeyWrite::PutLeased { key, lease: parsed(id, parse_lease)?.into(), value }, name)
-            }
+            [b"put", _, value, b"ttl", time] => self.add_write(
+                KeyWrite::PutLeased { key, lease: parsed(time, parse_ttl)?.into(), value },
+                name,
+            ),
+            [b"put", _, value, b"lease", id] => self.add_write(
+                KeyWrite::PutLeased { key, lease: parsed(id, parse_lease)?.into(), value },
+                name,
+            ),
             [b"append", _, value] => self.add_write(KeyWrite::Append { key, value }, name),
             [b"delete", _] => self.add_write(KeyWrite::Delete { key }, name),
             [b"incr", _] => self.add_write(KeyWrite::Incr { key, amount: 1 }, name),
-            [b"incr", _, amount] => self.add_write(KeyWrite::Incr { key, amount: number(amount)? }, name),
+            [b"incr", _, amount] => {
+                self.add_write(KeyWrite::Incr { key, amount: number(amount)? }, name)
+            }
             _ => {
-                return Err(
-                    "expected check KEY CONDITION, check-lock NAME TOKEN, put KEY VALUE [ttl TIME | lease ID], append KEY VALUE, delete KEY, or incr KEY [N]"
-                        .to_owned(),
-                );
+                return Err("expected check KEY CONDITION, check-lock NAME TOKEN, put KEY VALUE \
+                            [ttl TIME | lease ID], append KEY VALUE, delete KEY, or incr KEY [N]"
+                    .to_owned());
             }
         }
         Ok(())
@@ -252,9 +295,9 @@ fn parse_document(input: &[u8], namespace: &Namespace) -> Result<Parsed, String>
         ];
         let mut given = conditions.into_iter().flatten();
         let (Some(condition), None) = (given.next(), given.next()) else {
-            return Err(at(
-                "expected one condition: absent or exists, which are true, version, value, unchanged_since or locked_by".to_owned()
-            ));
+            return Err(at("expected one condition: absent or exists, which are true, version, \
+                           value, unchanged_since or locked_by"
+                .to_owned()));
         };
         parsed.add_check(&stored_key(namespace, &key).map_err(at)?, condition, name);
     }
@@ -262,7 +305,10 @@ fn parse_document(input: &[u8], namespace: &Namespace) -> Result<Parsed, String>
         let at = |why: String| format!("writes[{number}]: {why}");
         let key = json::bytes("key", write.key, write.key_b64).map_err(at)?;
         let name = format!("writes[{number}] (key {})", shown(&key));
-        let (has_value, stored) = (write.value.is_some() || write.value_b64.is_some(), stored_key(namespace, &key).map_err(at)?);
+        let (has_value, stored) = (
+            write.value.is_some() || write.value_b64.is_some(),
+            stored_key(namespace, &key).map_err(at)?,
+        );
         let takes_value = matches!(write.op, Operation::Put | Operation::Append);
         if has_value && !takes_value || write.amount.is_some() && write.op != Operation::Incr {
             return Err(at("put and append have a value, and incr has an amount".to_owned()));
@@ -271,9 +317,15 @@ fn parse_document(input: &[u8], namespace: &Namespace) -> Result<Parsed, String>
             (None, None) => None,
             (Some(ttl_ms), None) if write.op == Operation::Put => Some(NewLease::Ttl { ttl_ms }),
             (None, Some(lease)) if write.op == Operation::Put => Some(NewLease::Existing { lease }),
-            _ => return Err(at("only put has a lease, and then either ttl_ms or lease".to_owned())),
+            _ => {
+                return Err(at("only put has a lease, and then either ttl_ms or lease".to_owned()));
+            }
         };
-        let value = if takes_value { json::bytes("value", write.value, write.value_b64).map_err(at)? } else { Vec::new() };
+        let value = if takes_value {
+            json::bytes("value", write.value, write.value_b64).map_err(at)?
+        } else {
+            Vec::new()
+        };
         let (key, value) = (stored.as_slice(), value.as_slice());
         let write = match write.op {
             Operation::Put => match lease {
@@ -304,16 +356,26 @@ mod tests {
             {"op": "incr", "key": "d"}, {"op": "incr", "key": "e", "amount": -2},
             {"op": "put", "key": "f", "value": "x", "ttl_ms": 3000}, {"op": "put", "key": "g", "value": "y", "lease": 7}]}"#;
         let namespace = Namespace::new("n");
-        let [lines, document] = [lines.as_slice(), document].map(|input| parse(input, &namespace).expect("it is valid"));
+        let [lines, document] = [lines.as_slice(), document]
+            .map(|input| parse(input, &namespace).expect("it is valid"));
         assert_eq!(lines.transaction, document.transaction);
-        assert_eq!(lines.transaction.borrow().checks().next().map(|check| check.key), Some(b"n/a".as_slice()));
-        assert_eq!((lines.checks[2].as_str(), document.checks[2].as_str()), ("line 5 (check c)", "checks[2] (key c)"));
+        assert_eq!(
+            lines.transaction.borrow().checks().next().map(|check| check.key),
+            Some(b"n/a".as_slice())
+        );
+        assert_eq!(
+            (lines.checks[2].as_str(), document.checks[2].as_str()),
+            ("line 5 (check c)", "checks[2] (key c)")
+        );
     }
 
     #[test]
     fn the_example_in_the_documentation_is_a_transaction() {
-        let (_, behind) = include_str!("../../../docs/reference/commands.md").split_once("## Several keys at once").expect("the section");
-        let example = behind.split("```").nth(1).expect("a block").trim_start_matches(|c| c != '\n');
+        let (_, behind) = include_str!("../../../docs/reference/commands.md")
+            .split_once("## Several keys at once")
+            .expect("the section");
+        let example =
+            behind.split("```").nth(1).expect("a block").trim_start_matches(|c| c != '\n');
         let parsed = parse(example.as_bytes(), &Namespace::default()).expect("it works");
         assert_eq!((parsed.checks.len(), parsed.writes.len()), (1, 3));
     }
@@ -326,20 +388,35 @@ mod tests {
             ("check a", "line 1: check KEY is followed by"),
             ("check-lock a b", "line 1: `b` is not a number"),
             ("check a version x", "line 1: `x` is not a number"),
-            ("incr a 99999999999999999999", "line 1: `99999999999999999999` is not a number, or is too large"),
+            (
+                "incr a 99999999999999999999",
+                "line 1: `99999999999999999999` is not a number, or is too large",
+            ),
             ("put a 'b", "line 1: no closing '"),
             ("{\"writes\":[{\"op\":\"swap\",\"key\":\"a\"}]}", "unknown variant `swap`"),
             ("{\"checks\":[{\"key\":\"a\"}]}", "checks[0]: expected one condition"),
-            ("{\"checks\":[{\"key\":\"a\",\"absent\":true,\"version\":1}]}", "checks[0]: expected one condition"),
-            ("{\"writes\":[{\"op\":\"delete\",\"key\":\"a\",\"value\":\"v\"}]}", "writes[0]: put and append have a value"),
-            ("{\"writes\":[{\"op\":\"put\",\"key\":\"a\"}]}", "writes[0]: neither value nor value_b64"),
+            (
+                "{\"checks\":[{\"key\":\"a\",\"absent\":true,\"version\":1}]}",
+                "checks[0]: expected one condition",
+            ),
+            (
+                "{\"writes\":[{\"op\":\"delete\",\"key\":\"a\",\"value\":\"v\"}]}",
+                "writes[0]: put and append have a value",
+            ),
+            (
+                "{\"writes\":[{\"op\":\"put\",\"key\":\"a\"}]}",
+                "writes[0]: neither value nor value_b64",
+            ),
             ("{\"write\":[]}", "unknown field `write`"),
             ("put '' x", "line 1: rejected: the key is empty"),
             ("put a 1 ttl 5", "line 1: \"5\" is not a duration"),
             ("put a 1 ttl -5s", "line 1: \"-5s\" is not a duration"),
             ("put a 1 ttl 1ms", "line 1: \"1ms\" is too short"),
             ("put a 1 lease x", "line 1: the ID of a lease is a number"),
-            ("{\"writes\":[{\"op\":\"incr\",\"key\":\"a\",\"lease\":1}]}", "writes[0]: only put has a lease"),
+            (
+                "{\"writes\":[{\"op\":\"incr\",\"key\":\"a\",\"lease\":1}]}",
+                "writes[0]: only put has a lease",
+            ),
         ] {
             let said = parse(input.as_bytes(), &Namespace::default()).expect_err(input);
             assert!(said.contains(why), "{input}: {said}");

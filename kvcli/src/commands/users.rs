@@ -42,15 +42,18 @@ pub(crate) enum UserCommand {
         #[arg(value_parser = parse_name)]
         name: String,
     },
-    /// Remove a user. Its watches and scans end at once. Its leases and locks expire, since their holders may still act.
+    /// Remove a user. Its watches and scans end at once. Its leases and locks expire, since their
+    /// holders may still act.
     Remove {
         /// The user.
         name: String,
-        /// End its leases and locks now, and delete their keys. Also for a user that was removed before.
+        /// End its leases and locks now, and delete their keys. Also for a user that was removed
+        /// before.
         #[arg(long)]
         revoke_leases: bool,
     },
-    /// Make a new token for a user, and print it. Its older tokens stay valid until `user revoke-tokens`.
+    /// Make a new token for a user, and print it. Its older tokens stay valid until
+    /// `user revoke-tokens`.
     Token {
         /// The user.
         name: String,
@@ -75,7 +78,8 @@ pub(crate) enum UserCommand {
 pub(crate) struct RoleArgs {
     /// The user.
     pub(crate) name: String,
-    /// Each role includes the ones before it. An admin can give roles for these keys; with --all also change users, members and the level.
+    /// Each role includes the ones before it. An admin can give roles for these keys; with --all
+    /// also change users, members and the level.
     pub(crate) role: RoleName,
     /// The prefix of the keys.
     #[arg(value_parser = OsStringValueParser::new().try_map(parse_prefix))]
@@ -94,16 +98,24 @@ pub(crate) enum RoleName {
 
 /// An empty one may be a variable that was never set.
 fn parse_prefix(prefix: OsString) -> Result<OsString, String> {
-    if prefix.is_empty() { Err("an empty prefix means all keys: say --all instead".to_owned()) } else { Ok(prefix) }
+    if prefix.is_empty() {
+        Err("an empty prefix means all keys: say --all instead".to_owned())
+    } else {
+        Ok(prefix)
+    }
 }
 
 /// Certificates of other tools may name a user by a DNS name, a mail address or a URI.
 fn parse_name(name: &str) -> Result<String, String> {
-    let is_valid = (1..=NAME_LEN_MAX).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@:/".contains(c));
+    let is_valid = (1..=NAME_LEN_MAX).contains(&name.len())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@:/".contains(c));
     if is_valid {
         Ok(name.to_owned())
     } else {
-        Err(format!("{name:?} is not a valid name, which has 1 to {NAME_LEN_MAX} letters, digits and characters of -_.@:/"))
+        Err(format!(
+            "{name:?} is not a valid name, which has 1 to {NAME_LEN_MAX} letters, digits and \
+             characters of -_.@:/"
+        ))
     }
 }
 
@@ -114,33 +126,61 @@ pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failu
         UserCommand::List => show(&users(settings)?, settings),
         UserCommand::Add { name } => change(UserOp::Add { name: &name }, "add", settings),
         UserCommand::Whoami => whoami(settings),
-        UserCommand::Remove { name, revoke_leases: false } => change(UserOp::Remove { name: &name }, "remove", settings),
+        UserCommand::Remove { name, revoke_leases: false } => {
+            change(UserOp::Remove { name: &name }, "remove", settings)
+        }
         UserCommand::Remove { name, revoke_leases: true } => remove_with_leases(&name, settings),
-        UserCommand::RevokeTokens { name } => change(UserOp::RevokeTokens { name: &name }, "revoke-tokens", settings),
-        UserCommand::Grant(args) => {
-            change(UserOp::Grant { name: &args.name, role: role(&args), prefix: prefix(&args)? }, "grant", settings)
+        UserCommand::RevokeTokens { name } => {
+            change(UserOp::RevokeTokens { name: &name }, "revoke-tokens", settings)
         }
-        UserCommand::Revoke(args) => {
-            change(UserOp::Revoke { name: &args.name, role: role(&args), prefix: prefix(&args)? }, "revoke", settings)
+        UserCommand::Grant(args) => change(
+            UserOp::Grant { name: &args.name, role: role(&args), prefix: prefix(&args)? },
+            "grant",
+            settings,
+        ),
+        UserCommand::Revoke(args) => change(
+            UserOp::Revoke { name: &args.name, role: role(&args), prefix: prefix(&args)? },
+            "revoke",
+            settings,
+        ),
+        UserCommand::Token { name, file, replace } => {
+            new_token(&name, file.as_deref(), replace, settings)
         }
-        UserCommand::Token { name, file, replace } => new_token(&name, file.as_deref(), replace, settings),
     }
 }
 
-fn new_token(name: &str, file: Option<&Path>, replace: bool, settings: &Settings) -> Result<(), Failure> {
+fn new_token(
+    name: &str,
+    file: Option<&Path>,
+    replace: bool,
+    settings: &Settings,
+) -> Result<(), Failure> {
     let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(|error| Failure::Local(anyhow::anyhow!("the system has no random bytes: {error}")))?;
+    getrandom::fill(&mut random).map_err(|error| {
+        Failure::Local(anyhow::anyhow!("the system has no random bytes: {error}"))
+    })?;
     let token = HEXLOWER.encode(&random);
     let hash = AccessToken(token.clone()).hash();
     // First the file: once the cluster has the new token, it must not be lost.
-    let write =
-        |path: &Path| write_beside(path, &token).with_context(|| format!("cannot write {}; the token is unchanged", path.display()));
+    let write = |path: &Path| {
+        write_beside(path, &token)
+            .with_context(|| format!("cannot write {}; the token is unchanged", path.display()))
+    };
     let mut written = file.map(write).transpose().map_err(Failure::Local)?;
     let set = || make(UserOp::SetToken { name, token: hash }, "token", settings);
-    let made = match (!replace).then(|| make(UserOp::AddToken { name, token: hash }, "token", settings)) {
-        Some(Err(Failure::Clerk { error: ClerkError::Rejected { reason: wire::RejectedReason::Level }, .. })) => {
+    let made = match (!replace)
+        .then(|| make(UserOp::AddToken { name, token: hash }, "token", settings))
+    {
+        Some(Err(Failure::Clerk {
+            error: ClerkError::Rejected { reason: wire::RejectedReason::Level },
+            ..
+        })) => {
             if users(settings)?.iter().any(|user| user.name == name && !user.tokens.is_empty()) {
-                return Err(Failure::No("below level 4 a user has only one token: add --replace, or upgrade all members first".to_owned()));
+                return Err(Failure::No(
+                    "below level 4 a user has only one token: add --replace, or upgrade all \
+                     members first"
+                        .to_owned(),
+                ));
             }
             set()
         }
@@ -148,20 +188,28 @@ fn new_token(name: &str, file: Option<&Path>, replace: bool, settings: &Settings
     };
     let is_unknown = matches!(
         &made,
-        Err(Failure::Clerk { error: ClerkError::Unknown { .. }, .. } | Failure::Interrupted { error: ClerkError::Unknown { .. }, .. })
+        Err(Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
+            | Failure::Interrupted { error: ClerkError::Unknown { .. }, .. })
     );
     written.iter_mut().for_each(|written| written.disable_cleanup(made.is_ok() || is_unknown));
     match &written {
         Some(written) if is_unknown => {
             let kept = written.path().display();
-            eprintln!("kvcli: the new token is kept in {kept}. See whether it is valid: kvcli --token-file {kept} user whoami");
+            eprintln!(
+                "kvcli: the new token is kept in {kept}. See whether it is valid: kvcli \
+                 --token-file {kept} user whoami"
+            );
         }
         None if is_unknown => say(|out| writeln!(out, "{token}"))?,
         _ => {}
     }
     let position = made?;
     if let Some((written, path)) = written.zip(file) {
-        let kept = format!("cannot replace {}; the new token is in {}", path.display(), written.path().display());
+        let kept = format!(
+            "cannot replace {}; the new token is in {}",
+            path.display(),
+            written.path().display()
+        );
         return written.persist(path).map(drop).context(kept).map_err(Failure::Local);
     }
     say(|out| match settings.mode {
@@ -176,25 +224,47 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
         change(UserOp::Remove { name }, "remove", settings)?;
     }
     let mut clerk = clerk(settings)?;
-    let leases: Vec<_> = clerk.leases().map_err(plainly)?.into_iter().filter(|lease| lease.user.as_deref() == Some(name)).collect();
+    let leases: Vec<_> = clerk
+        .leases()
+        .map_err(plainly)?
+        .into_iter()
+        .filter(|lease| lease.user.as_deref() == Some(name))
+        .collect();
     if leases.is_empty() && !exists {
-        return Err(Failure::No(format!("no such user, and no lease of it: {}. kvcli lease list shows all", escape(name.as_bytes()))));
+        return Err(Failure::No(format!(
+            "no such user, and no lease of it: {}. kvcli lease list shows all",
+            escape(name.as_bytes())
+        )));
     }
-    let again = |_: &clerk::ResumeToken| format!("kvcli user remove {} --revoke-leases", quote(name.as_bytes()));
+    let again = |_: &clerk::ResumeToken| {
+        format!("kvcli user remove {} --revoke-leases", quote(name.as_bytes()))
+    };
     leases.iter().try_for_each(|held| {
-        calls::run(&mut clerk, Op::Lease(wire::LeaseOp::Revoke { lease: held.lease }).into(), settings, again).map(drop)
+        calls::run(
+            &mut clerk,
+            Op::Lease(wire::LeaseOp::Revoke { lease: held.lease }).into(),
+            settings,
+            again,
+        )
+        .map(drop)
     })
 }
 
 fn whoami(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     match calls::run(&mut clerk, Request::WhoAmI, settings, |_| String::new())? {
-        Answer::Caller { user: Some(user), .. } if settings.mode == Mode::Json => say(|out| document(out, &Listed::new(&user))),
-        Answer::Caller { user: Some(user), .. } => show(&[user], settings),
-        Answer::Caller { enforced: false, .. } => {
-            Err(Failure::No("not a user. There is no admin yet, so every client may do everything".to_owned()))
+        Answer::Caller { user: Some(user), .. } if settings.mode == Mode::Json => {
+            say(|out| document(out, &Listed::new(&user)))
         }
-        _ => Err(Failure::No("not a user: set --token-file, or --tls with a certificate whose common name is that of a user".to_owned())),
+        Answer::Caller { user: Some(user), .. } => show(&[user], settings),
+        Answer::Caller { enforced: false, .. } => Err(Failure::No(
+            "not a user. There is no admin yet, so every client may do everything".to_owned(),
+        )),
+        _ => Err(Failure::No(
+            "not a user: set --token-file, or --tls with a certificate whose common name is that \
+             of a user"
+                .to_owned(),
+        )),
     }
 }
 
@@ -217,7 +287,9 @@ fn role(args: &RoleArgs) -> Role {
 
 fn prefix(args: &RoleArgs) -> Result<&[u8], Failure> {
     match &args.prefix {
-        None if !args.all => Err(Failure::Usage("for which keys? Add a PREFIX, or --all".to_owned())),
+        None if !args.all => {
+            Err(Failure::Usage("for which keys? Add a PREFIX, or --all".to_owned()))
+        }
         prefix => Ok(prefix.as_deref().unwrap_or_default().as_bytes()),
     }
 }
@@ -230,16 +302,22 @@ fn change(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<(), Fail
     })
 }
 
-/// Changes a user, and returns the position. A change can be repeated, so one of unknown outcome needs no token to settle it.
+/// Changes a user, and returns the position. A change can be repeated, so one of unknown outcome
+/// needs no token to settle it.
 fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failure> {
     let name = op.name();
     let what = match op {
-        UserOp::Grant { role, prefix, .. } | UserOp::Revoke { role, prefix, .. } => described(&Grant { role, prefix: prefix.to_vec() }),
+        UserOp::Grant { role, prefix, .. } | UserOp::Revoke { role, prefix, .. } => {
+            described(&Grant { role, prefix: prefix.to_vec() })
+        }
         _ => String::new(),
     };
     let mut clerk = clerk(settings)?;
-    let again = |_: &clerk::ResumeToken| format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()));
-    let Answer::Written(written) = calls::run(&mut clerk, Op::User(op).into(), settings, again)? else {
+    let again = |_: &clerk::ResumeToken| {
+        format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()))
+    };
+    let Answer::Written(written) = calls::run(&mut clerk, Op::User(op).into(), settings, again)?
+    else {
         unreachable!("a write is answered by what it did")
     };
     let shown = escape(name.as_bytes());
@@ -251,15 +329,22 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
         UserError::NotFound => format!("no such user: {shown}. kvcli user list shows all"),
         UserError::Exists => format!("user {shown} already exists"),
         UserError::NotGranted => format!("{shown} does not have this role: {what}"),
-        UserError::LastAdmin => format!("{shown} is the last admin of all keys. First make another one: kvcli user grant NAME admin --all"),
-        UserError::TooManyTokens => format!("{shown} has too many tokens. First end the older ones: kvcli user revoke-tokens {shown}"),
+        UserError::LastAdmin => format!(
+            "{shown} is the last admin of all keys. First make another one: kvcli user grant NAME \
+             admin --all"
+        ),
+        UserError::TooManyTokens => format!(
+            "{shown} has too many tokens. First end the older ones: kvcli user revoke-tokens \
+             {shown}"
+        ),
         UserError::TooMany => "too many users and roles: remove some first".to_owned(),
     }))
 }
 
 fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
     let mut clerk = clerk(settings)?;
-    let Answer::Users(users) = calls::run(&mut clerk, Request::Users, settings, |_| String::new())? else {
+    let Answer::Users(users) = calls::run(&mut clerk, Request::Users, settings, |_| String::new())?
+    else {
         return Err(plainly(ClerkError::NotDone { endpoints: Vec::new() }));
     };
     Ok(users)
@@ -281,7 +366,9 @@ fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {
                 [escape(user.name.as_bytes()), tokens, roles.join(", ")]
             };
             if mode == Mode::Table {
-                let rows: Vec<[String; 3]> = std::iter::once(COLUMNS.map(String::from)).chain(users.iter().map(row)).collect();
+                let rows: Vec<[String; 3]> = std::iter::once(COLUMNS.map(String::from))
+                    .chain(users.iter().map(row))
+                    .collect();
                 return write!(out, "{}", table(&rows));
             }
             users.iter().map(row).try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))

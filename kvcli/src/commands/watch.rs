@@ -1,4 +1,5 @@
-//! `kvcli watch`: reports changes of keys as they happen, as lines or to a command, or keeps a directory of files equal to them.
+//! `kvcli watch`: reports changes of keys as they happen, as lines or to a command, or keeps a
+//! directory of files equal to them.
 
 mod command; // the command of `--exec`
 mod event; // the reported events
@@ -26,13 +27,17 @@ use crate::{calls, output};
 
 pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     if args.limit == Some(0) && args.into.is_none() {
-        return Err(Failure::Usage("--limit 0 is for --into: without a directory it would watch nothing".to_owned()));
+        return Err(Failure::Usage(
+            "--limit 0 is for --into: without a directory it would watch nothing".to_owned(),
+        ));
     }
     let mirror = args.into.as_deref().map(|dir| into::open(dir, &args, settings)).transpose()?;
     let mut clerk = clerk(settings)?;
     // The timeout is for this request. After that a watch goes on even if no node answers.
     let no_keys = Request::GetMany { keys: Vec::new(), stale: false };
-    let Answer::Page { page: Page { position, .. }, .. } = calls::run(&mut clerk, no_keys, settings, |_| String::new())? else {
+    let Answer::Page { page: Page { position, .. }, .. } =
+        calls::run(&mut clerk, no_keys, settings, |_| String::new())?
+    else {
         unreachable!("a read of several keys is answered by a page")
     };
     let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;
@@ -46,10 +51,21 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
 }
 
 /// Prints every event, or runs the command for it. In the end it says where to resume.
-fn report(clerk: &mut Driver, now: Index, args: &WatchArgs, settings: &Settings, signals: &Signals) -> Result<(), Failure> {
+fn report(
+    clerk: &mut Driver,
+    now: Index,
+    args: &WatchArgs,
+    settings: &Settings,
+    signals: &Signals,
+) -> Result<(), Failure> {
     let since = args.since.map(Index).or((!args.with_state).then_some(now));
-    let options = WatchOptions { range: settings.namespace.range(scans::range(args.range.clone())), since, with_state: args.with_state };
-    let mut updates = Updates::start(clerk, options, settings.namespace.prefix().len(), settings, signals);
+    let options = WatchOptions {
+        range: settings.namespace.range(scans::range(args.range.clone())),
+        since,
+        with_state: args.with_state,
+    };
+    let mut updates =
+        Updates::start(clerk, options, settings.namespace.prefix().len(), settings, signals);
     let mut printer = Printer::new(settings.mode);
     let handle = |events: &[Event<'_>], handled: &mut usize| match &args.exec {
         Some(command) => events.iter().try_for_each(|event| {
@@ -69,7 +85,8 @@ fn report(clerk: &mut Driver, now: Index, args: &WatchArgs, settings: &Settings,
     ended
 }
 
-/// `reached` is the position up to which all events were handled. `handle` counts those that it has handled, also if it fails.
+/// `reached` is the position up to which all events were handled. `handle` counts those that it has
+/// handled, also if it fails.
 fn handle_all(
     updates: &mut Updates<'_>,
     args: &WatchArgs,
@@ -89,12 +106,18 @@ fn handle_all(
                     state.clear();
                 }
                 state.extend(items);
-                // A node keeps the rest of a state for a limited time, and commands may need longer.
+                // A node keeps the rest of a state for a limited time, and commands may need
+                // longer.
                 if args.exec.is_some() && !last {
                     continue;
                 }
                 let keys = state.iter().map(|item| Event::exists(item, keys_only));
-                let events: Vec<Event<'_>> = begin.take().into_iter().chain(keys).chain(last.then(|| Event::complete(position))).collect();
+                let events: Vec<Event<'_>> = begin
+                    .take()
+                    .into_iter()
+                    .chain(keys)
+                    .chain(last.then(|| Event::complete(position)))
+                    .collect();
                 handle(&events, &mut handled)?;
                 state.clear();
                 *reached = updates.position();
@@ -105,11 +128,13 @@ fn handle_all(
                     if left == Some(0) {
                         break;
                     }
-                    events.extend(transaction.iter().map(|change| Event::change(change, keys_only)));
+                    events
+                        .extend(transaction.iter().map(|change| Event::change(change, keys_only)));
                     left = left.map(|left| left.saturating_sub(transaction.len() as u64));
                 }
                 let result = handle(&events, &mut handled);
-                *reached = Some(changes.get(handled).map_or(position, |next| Index(next.position.0 - 1)));
+                *reached =
+                    Some(changes.get(handled).map_or(position, |next| Index(next.position.0 - 1)));
                 result?;
             }
         }

@@ -18,7 +18,8 @@ use crate::output::terminal::Terminal;
 
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Runs until Ctrl-C. On a terminal each picture replaces the last; otherwise they follow each other.
+/// Runs until Ctrl-C. On a terminal each picture replaces the last; otherwise they follow each
+/// other.
 pub(crate) fn run(clerk: &mut ClerkGuard, settings: &Settings) -> Result<(), Failure> {
     let interrupts = Interrupts::catch()?;
     let mut stdout = io::stdout().lock();
@@ -30,8 +31,12 @@ pub(crate) fn run(clerk: &mut ClerkGuard, settings: &Settings) -> Result<(), Fai
         let terminal = Terminal::now();
         let picture = picture(&overview, settings.mode, terminal)?;
         match (in_place, settings.mode) {
-            (true, _) => stdout.write_all(&over_the_last(&picture, terminal, last.replace(terminal)))?,
-            (false, Mode::Table | Mode::Plain | Mode::Raw) if !first => stdout.write_all(&[b"\n", &picture[..]].concat())?,
+            (true, _) => {
+                stdout.write_all(&over_the_last(&picture, terminal, last.replace(terminal)))?
+            }
+            (false, Mode::Table | Mode::Plain | Mode::Raw) if !first => {
+                stdout.write_all(&[b"\n", &picture[..]].concat())?
+            }
             (false, _) => stdout.write_all(&picture)?,
         }
         stdout.flush()?;
@@ -47,16 +52,20 @@ fn picture(overview: &Overview, mode: Mode, terminal: Terminal) -> io::Result<Ve
     output::overview(&mut picture, mode, terminal, overview)?;
     if mode == Mode::Table && overview.verdict == Verdict::Unreachable {
         // Other commands print these reasons with their error.
-        overview.tried().iter().try_for_each(|tried| writeln!(picture, "  {}", escape(tried.to_string().as_bytes())))?;
+        overview.tried().iter().try_for_each(|tried| {
+            writeln!(picture, "  {}", escape(tried.to_string().as_bytes()))
+        })?;
     }
     Ok(picture)
 }
 
-/// Draws from the upper left corner. To avoid flicker, it clears each line just before writing it, and the rest of a longer picture afterwards. If
-/// the terminal's size has changed, its lines have moved, so it is cleared first.
+/// Draws from the upper left corner. To avoid flicker, it clears each line just before writing it,
+/// and the rest of a longer picture afterwards. If the terminal's size has changed, its lines have
+/// moved, so it is cleared first.
 fn over_the_last(picture: &[u8], terminal: Terminal, last: Option<Terminal>) -> Vec<u8> {
     let mut bytes = if last == Some(terminal) { Vec::new() } else { b"\x1b[2J".to_vec() };
-    // A wrapped or surplus line would scroll the picture: the terminal cuts long lines, and the last row stays empty.
+    // A wrapped or surplus line would scroll the picture: the terminal cuts long lines, and the
+    // last row stays empty.
     bytes.extend_from_slice(b"\x1b[H\x1b[?7l");
     let lines_max = terminal.height.map_or(usize::MAX, |height| height.saturating_sub(1));
     for line in picture.split_inclusive(|byte| *byte == b'\n').take(lines_max) {
@@ -76,9 +85,15 @@ mod tests {
     #[test]
     fn a_new_screen_overwrites_the_previous_one() {
         let same = over_the_last(b"healthy\n\nn1\n", SCREEN, Some(SCREEN));
-        assert_eq!(same, b"\x1b[H\x1b[?7l\x1b[Khealthy\n\x1b[K\n\x1b[J\x1b[?7h", "two of three rows");
+        assert_eq!(
+            same, b"\x1b[H\x1b[?7l\x1b[Khealthy\n\x1b[K\n\x1b[J\x1b[?7h",
+            "two of three rows"
+        );
         for last in [None, Some(Terminal { width: 100, ..SCREEN })] {
-            assert_eq!(over_the_last(b"healthy\n\nn1\n", SCREEN, last), [b"\x1b[2J", &same[..]].concat());
+            assert_eq!(
+                over_the_last(b"healthy\n\nn1\n", SCREEN, last),
+                [b"\x1b[2J", &same[..]].concat()
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The nodes of the demo: `kvnode` processes on free ports of the loopback interface.
 //!
-//! Each node has a directory `NAME` for its data, and a file `NAME.log`. Dropping the cluster kills the processes but keeps the files.
+//! Each node has a directory `NAME` for its data, and a file `NAME.log`. Dropping the cluster kills
+//! the processes but keeps the files.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -45,40 +46,81 @@ pub(super) struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Prepares a directory for each node under `dir` (`kvnode init`) and starts the nodes. There may be no leader yet when this returns.
-    pub(super) fn start(kvnode: PathBuf, dir: PathBuf, size: usize, run_args: &[&str]) -> anyhow::Result<LocalCluster> {
-        let addresses = free_addresses([127, 0, 0, 1].into(), 3 * size).context("cannot find free ports on 127.0.0.1")?;
+    /// Prepares a directory for each node under `dir` (`kvnode init`) and starts the nodes. There
+    /// may be no leader yet when this returns.
+    pub(super) fn start(
+        kvnode: PathBuf,
+        dir: PathBuf,
+        size: usize,
+        run_args: &[&str],
+    ) -> anyhow::Result<LocalCluster> {
+        let addresses = free_addresses([127, 0, 0, 1].into(), 3 * size)
+            .context("cannot find free ports on 127.0.0.1")?;
         let run_args: Vec<String> = run_args.iter().map(|arg| (*arg).to_owned()).collect();
         let node = |(at, three): (usize, &[std::net::SocketAddr])| {
-            let mut node = Node::new(&kvnode, &dir, &format!("n{}", at + 1), three[0].to_string(), three[1].to_string());
-            node.run_args = [&run_args[..], &["--listen-http".to_owned(), three[2].to_string()]].concat();
+            let mut node = Node::new(
+                &kvnode,
+                &dir,
+                &format!("n{}", at + 1),
+                three[0].to_string(),
+                three[1].to_string(),
+            );
+            node.run_args =
+                [&run_args[..], &["--listen-http".to_owned(), three[2].to_string()]].concat();
             node
         };
         let nodes: Vec<Node> = addresses.chunks(3).enumerate().map(node).collect();
-        let members = nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect::<Vec<_>>().join(",");
-        let mut cluster = LocalCluster { nodes, page: format!("http://{}/", addresses[2]), kvnode, dir, run_args };
+        let members = nodes
+            .iter()
+            .map(|node| format!("{}={}", node.name, node.peer_addr))
+            .collect::<Vec<_>>()
+            .join(",");
+        let mut cluster = LocalCluster {
+            nodes,
+            page: format!("http://{}/", addresses[2]),
+            kvnode,
+            dir,
+            run_args,
+        };
         for node in &cluster.nodes {
             let mut command = node.init_command(&members);
             command.stdout(Stdio::null()).stderr(Stdio::piped());
             let output = spawn(command).and_then(|child| child.wait_with_output());
-            let output = output.with_context(|| format!("cannot run {}", cluster.kvnode.display()))?;
+            let output =
+                output.with_context(|| format!("cannot run {}", cluster.kvnode.display()))?;
             if !output.status.success() {
-                let said = String::from_utf8_lossy(&output.stderr).lines().map(|line| format!("\n    {line}")).collect();
-                return Err(NodeFailed { name: node.name.clone(), command: "kvnode init", status: output.status, said }.into());
+                let said = String::from_utf8_lossy(&output.stderr)
+                    .lines()
+                    .map(|line| format!("\n    {line}"))
+                    .collect();
+                return Err(NodeFailed {
+                    name: node.name.clone(),
+                    command: "kvnode init",
+                    status: output.status,
+                    said,
+                }
+                .into());
             }
         }
         (0..size).try_for_each(|at| cluster.restart(at))?;
         Ok(cluster)
     }
 
-    /// Starts a new cluster without the old data and on other ports, after a [port clash](NodeFailed::is_port_clash).
+    /// Starts a new cluster without the old data and on other ports, after a [port
+    /// clash](NodeFailed::is_port_clash).
     pub(super) fn start_over(&mut self) -> anyhow::Result<()> {
         for node in &mut self.nodes {
             node.kill()?;
-            std::fs::remove_dir_all(&node.data_dir).with_context(|| format!("cannot remove {}", node.data_dir.display()))?;
+            std::fs::remove_dir_all(&node.data_dir)
+                .with_context(|| format!("cannot remove {}", node.data_dir.display()))?;
         }
         let run_args: Vec<&str> = self.run_args.iter().map(String::as_str).collect();
-        *self = LocalCluster::start(self.kvnode.clone(), self.dir.clone(), self.nodes.len(), &run_args)?;
+        *self = LocalCluster::start(
+            self.kvnode.clone(),
+            self.dir.clone(),
+            self.nodes.len(),
+            &run_args,
+        )?;
         Ok(())
     }
 
@@ -99,7 +141,8 @@ impl LocalCluster {
     pub(super) fn restart(&mut self, at: usize) -> anyhow::Result<()> {
         let node = &mut self.nodes[at];
         node.kill()?;
-        node.start(node.run_command(), spawn).with_context(|| format!("cannot run {}", self.kvnode.display()))
+        node.start(node.run_command(), spawn)
+            .with_context(|| format!("cannot run {}", self.kvnode.display()))
     }
 
     /// Fails if a node has ended by itself since the last call. The error has the end of its log.
@@ -112,7 +155,8 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Sends SIGTERM to all nodes, and after some seconds SIGKILL to the rest. Fails if a node has ended with an error.
+    /// Sends SIGTERM to all nodes, and after some seconds SIGKILL to the rest. Fails if a node has
+    /// ended with an error.
     pub(super) fn stop(&mut self) -> anyhow::Result<()> {
         self.nodes.iter_mut().try_for_each(Node::terminate)?;
         let deadline = Instant::now() + STOP_WAIT_MAX;
@@ -128,12 +172,21 @@ impl LocalCluster {
     /// The command that starts the node, quoted for a shell.
     pub(super) fn run_line(&self, at: usize) -> String {
         let command = self.nodes[at].run_command();
-        text::words::join(std::iter::once(command.get_program()).chain(command.get_args()).collect::<Vec<&OsStr>>())
+        text::words::join(
+            std::iter::once(command.get_program())
+                .chain(command.get_args())
+                .collect::<Vec<&OsStr>>(),
+        )
     }
 }
 
 fn run_failed(node: &Node, status: ExitStatus) -> NodeFailed {
-    NodeFailed { name: node.name.clone(), command: "kvnode run", status, said: node.log_end(QUOTED_LINES_MAX) }
+    NodeFailed {
+        name: node.name.clone(),
+        command: "kvnode run",
+        status,
+        said: node.log_end(QUOTED_LINES_MAX),
+    }
 }
 
 #[cfg(test)]
@@ -148,10 +201,19 @@ mod tests {
     fn cluster(run: &str) -> (tempfile::TempDir, LocalCluster) {
         let dir = tempfile::tempdir().unwrap();
         let kvnode = dir.path().join("kvnode");
-        // A child process writes the script. If this process had it open for writing, a child of another test could inherit the descriptor, and the
-        // script could not be executed.
-        let write = r#"printf '%s\n' '#!/bin/sh' '[ "$1" = init ] && exit 0' "$1" >"$0" && chmod +x "$0""#;
-        assert!(std::process::Command::new("sh").args(["-c", write]).arg(&kvnode).arg(run).status().unwrap().success());
+        // A child process writes the script. If this process had it open for writing, a child of
+        // another test could inherit the descriptor, and the script could not be executed.
+        let write =
+            r#"printf '%s\n' '#!/bin/sh' '[ "$1" = init ] && exit 0' "$1" >"$0" && chmod +x "$0""#;
+        assert!(
+            std::process::Command::new("sh")
+                .args(["-c", write])
+                .arg(&kvnode)
+                .arg(run)
+                .status()
+                .unwrap()
+                .success()
+        );
         let cluster = LocalCluster::start(kvnode, dir.path().to_owned(), 3, &[]).unwrap();
         (dir, cluster)
     }
@@ -196,7 +258,8 @@ mod tests {
 
     #[test]
     fn a_node_that_exits_by_itself_is_reported_with_its_last_log_lines() {
-        let (_dir, mut cluster) = cluster("echo 'cannot listen on 127.0.0.1:7117: Address already in use' >&2; exit 74");
+        let (_dir, mut cluster) =
+            cluster("echo 'cannot listen on 127.0.0.1:7117: Address already in use' >&2; exit 74");
         let error = loop {
             if let Err(error) = cluster.check_running() {
                 break error;
@@ -209,8 +272,13 @@ mod tests {
 
     #[test]
     fn a_node_that_exits_with_an_error_when_stopped_is_reported() {
-        let (_dir, mut cluster) = cluster("trap 'exit 74' TERM; echo ready >&2; while :; do sleep 0.01; done");
-        while !cluster.nodes.iter().all(|node| std::fs::read(&node.log_file).is_ok_and(|log| log == b"ready\n")) {
+        let (_dir, mut cluster) =
+            cluster("trap 'exit 74' TERM; echo ready >&2; while :; do sleep 0.01; done");
+        while !cluster
+            .nodes
+            .iter()
+            .all(|node| std::fs::read(&node.log_file).is_ok_and(|log| log == b"ready\n"))
+        {
             std::thread::yield_now();
         }
         assert!(cluster.stop().unwrap_err().to_string().contains("74"));

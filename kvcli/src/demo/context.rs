@@ -14,7 +14,8 @@ use wire::{NodeStatus, RoleName};
 use super::cluster::{LocalCluster, NodeFailed};
 use super::interrupts::{Interrupted, Interrupts};
 
-/// Timeout for steps that usually take much less than a second. The machine may be busy and its disk slow.
+/// Timeout for steps that usually take much less than a second. The machine may be busy and its
+/// disk slow.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Timeout for a status request.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -49,11 +50,16 @@ fn status_clerk(cluster: &LocalCluster) -> anyhow::Result<Driver> {
 }
 
 impl DemoContext {
-    pub(super) fn new(cluster: LocalCluster, interrupts: Interrupts, kvcli: std::path::PathBuf) -> anyhow::Result<DemoContext> {
+    pub(super) fn new(
+        cluster: LocalCluster,
+        interrupts: Interrupts,
+        kvcli: std::path::PathBuf,
+    ) -> anyhow::Result<DemoContext> {
         Ok(DemoContext { clerk: status_clerk(&cluster)?, cluster, interrupts, kvcli })
     }
 
-    /// Waits until all nodes follow the same leader. Starts again if another process has taken a port.
+    /// Waits until all nodes follow the same leader. Starts again if another process has taken a
+    /// port.
     pub(super) fn open(&mut self) -> anyhow::Result<()> {
         for _ in 1..STARTS_MAX {
             match self.wait_ready() {
@@ -73,7 +79,9 @@ impl DemoContext {
             self.cluster.check_running()?;
             let statuses = self.statuses();
             let all: Vec<&NodeStatus> = statuses.iter().flatten().collect();
-            let leader = statuses.iter().position(|status| status.as_ref().is_some_and(|status| status.role == RoleName::Leader));
+            let leader = statuses.iter().position(|status| {
+                status.as_ref().is_some_and(|status| status.role == RoleName::Leader)
+            });
             if let Some(leader) = leader
                 && all.len() == statuses.len()
                 && all.iter().all(|status| status.formed && status.leader == all[leader].leader)
@@ -81,7 +89,11 @@ impl DemoContext {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                anyhow::bail!("the nodes were not ready within {} s: {}", WAIT_MAX.as_secs(), self.described(&statuses));
+                anyhow::bail!(
+                    "the nodes were not ready within {} s: {}",
+                    WAIT_MAX.as_secs(),
+                    self.described(&statuses)
+                );
             }
             self.interrupts.sleep(5 * LOOK_EVERY)?;
         }
@@ -90,14 +102,18 @@ impl DemoContext {
     /// The index of the leader. If two nodes report that they lead, the one with the higher term.
     pub(super) fn leader(&mut self) -> Option<usize> {
         let statuses = self.statuses();
-        let leaders = statuses.iter().enumerate().filter_map(|(at, status)| Some((at, status.as_ref()?)));
-        let newest = leaders.filter(|(_, status)| status.role == RoleName::Leader).max_by_key(|(_, status)| status.term);
+        let leaders =
+            statuses.iter().enumerate().filter_map(|(at, status)| Some((at, status.as_ref()?)));
+        let newest = leaders
+            .filter(|(_, status)| status.role == RoleName::Leader)
+            .max_by_key(|(_, status)| status.term);
         newest.map(|(at, _)| at)
     }
 
     /// Whether enough nodes run to elect a leader.
     pub(super) fn has_quorum(&self) -> bool {
-        let running = self.cluster.nodes.iter().filter(|node| node.state() == ProcessState::Running).count();
+        let running =
+            self.cluster.nodes.iter().filter(|node| node.state() == ProcessState::Running).count();
         2 * running > self.cluster.nodes.len()
     }
 
@@ -111,7 +127,11 @@ impl DemoContext {
             }
             if Instant::now() >= deadline {
                 let statuses = self.statuses();
-                anyhow::bail!(CheckFailed(format!("no leader within {} s: {}", WAIT_MAX.as_secs(), self.described(&statuses))));
+                anyhow::bail!(CheckFailed(format!(
+                    "no leader within {} s: {}",
+                    WAIT_MAX.as_secs(),
+                    self.described(&statuses)
+                )));
             }
             self.interrupts.sleep(LOOK_EVERY)?;
         }
@@ -124,7 +144,10 @@ impl DemoContext {
         loop {
             self.cluster.check_running()?;
             if goal.is_none() {
-                goal = self.leader().and_then(|leader| self.status(leader)).map(|status| status.commit_index);
+                goal = self
+                    .leader()
+                    .and_then(|leader| self.status(leader))
+                    .map(|status| status.commit_index);
             }
             if let (Some(goal), Some(status)) = (goal, self.status(at))
                 && status.leader.is_some()
@@ -134,7 +157,10 @@ impl DemoContext {
             }
             if Instant::now() >= deadline {
                 let name = &self.cluster.nodes[at].name;
-                anyhow::bail!(CheckFailed(format!("{name} has not caught up within {} s of its restart", WAIT_MAX.as_secs())));
+                anyhow::bail!(CheckFailed(format!(
+                    "{name} has not caught up within {} s of its restart",
+                    WAIT_MAX.as_secs()
+                )));
             }
             self.interrupts.sleep(LOOK_EVERY)?;
         }
@@ -146,7 +172,12 @@ impl DemoContext {
         let mut rows = vec![["node", "client address", "pid", "role"].map(str::to_owned)];
         for (node, status) in self.cluster.nodes.iter().zip(&statuses) {
             let pid = node.pid().map_or("-".to_owned(), |pid| pid.to_string());
-            rows.push([node.name.clone(), node.client_addr.clone(), pid, role(node.state(), status.as_ref()).to_owned()]);
+            rows.push([
+                node.name.clone(),
+                node.client_addr.clone(),
+                pid,
+                role(node.state(), status.as_ref()).to_owned(),
+            ]);
         }
         text::table(&rows)
     }
@@ -154,7 +185,11 @@ impl DemoContext {
     /// The status of a node, if it answers.
     fn status(&mut self, at: usize) -> Option<NodeStatus> {
         let node = &self.cluster.nodes[at];
-        if node.state() == ProcessState::Running { self.clerk.status(&node.client_addr).ok() } else { None }
+        if node.state() == ProcessState::Running {
+            self.clerk.status(&node.client_addr).ok()
+        } else {
+            None
+        }
     }
 
     fn statuses(&mut self) -> Vec<Option<NodeStatus>> {
@@ -163,7 +198,10 @@ impl DemoContext {
 
     fn described(&self, statuses: &[Option<NodeStatus>]) -> String {
         let nodes = self.cluster.nodes.iter().zip(statuses);
-        nodes.map(|(node, status)| format!("{} {}", node.name, role(node.state(), status.as_ref()))).collect::<Vec<_>>().join(", ")
+        nodes
+            .map(|(node, status)| format!("{} {}", node.name, role(node.state(), status.as_ref())))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// Runs `kvcli` on this cluster.
@@ -173,7 +211,8 @@ impl DemoContext {
         command
     }
 
-    /// Waits for a child that uses the terminal. Ctrl-C is only for the child; other signals end both.
+    /// Waits for a child that uses the terminal. Ctrl-C is only for the child; other signals end
+    /// both.
     pub(super) fn wait_foreground(&self, child: &mut Child) -> anyhow::Result<ExitStatus> {
         loop {
             if let Some(status) = child.try_wait()? {
@@ -196,7 +235,8 @@ impl DemoContext {
         }
     }
 
-    /// How the user can call this program: `kvcli` if that is this very program in `PATH`, otherwise its path.
+    /// How the user can call this program: `kvcli` if that is this very program in `PATH`,
+    /// otherwise its path.
     pub(super) fn kvcli_as_typed(&self) -> String {
         let found = launcher::find_in_path("kvcli").and_then(|path| path.canonicalize().ok());
         match found {

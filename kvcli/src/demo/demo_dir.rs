@@ -1,4 +1,5 @@
-//! The directory of a demo: a temporary one, locked while the demo runs, or one that the user keeps.
+//! The directory of a demo: a temporary one, locked while the demo runs, or one that the user
+//! keeps.
 
 use std::fs::{
     File, {self},
@@ -14,7 +15,8 @@ const PREFIX_UNLOCKED: &str = ".kvraft-demo-new-";
 #[derive(Debug)]
 pub(super) struct DemoDir {
     path: PathBuf,
-    /// An advisory lock on the directory, which the kernel releases when this process ends. `None`: the directory is kept.
+    /// An advisory lock on the directory, which the kernel releases when this process ends. `None`:
+    /// the directory is kept.
     lock: Option<File>,
 }
 
@@ -24,14 +26,21 @@ pub(super) struct DemoDir {
 pub(super) struct NotEmpty(PathBuf);
 
 impl DemoDir {
-    /// Creates a directory under `parent`, which [`DemoDir::leave`] deletes. First deletes those of killed demos.
+    /// Creates a directory under `parent`, which [`DemoDir::leave`] deletes. First deletes those of
+    /// killed demos.
     pub(super) fn temporary(parent: &Path) -> io::Result<DemoDir> {
         sweep(parent);
-        // Rename it only after it is locked, since other demos delete unlocked directories with the final name.
+        // Rename it only after it is locked, since other demos delete unlocked directories with the
+        // final name.
         let made = tempfile::Builder::new().prefix(PREFIX_UNLOCKED).tempdir_in(parent)?;
         let lock = File::open(made.path())?;
         lock.try_lock()?;
-        let name = made.path().file_name().unwrap_or_default().to_string_lossy().replace(PREFIX_UNLOCKED, PREFIX);
+        let name = made
+            .path()
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .replace(PREFIX_UNLOCKED, PREFIX);
         let path = parent.join(name);
         fs::rename(made.path(), &path)?;
         let _ = made.keep();
@@ -75,11 +84,13 @@ impl Drop for DemoDir {
     }
 }
 
-/// Deletes the directories of killed demos: those with our prefix that are not locked. Those of other users stay.
+/// Deletes the directories of killed demos: those with our prefix that are not locked. Those of
+/// other users stay.
 fn sweep(parent: &Path) {
     let Ok(entries) = fs::read_dir(parent) else { return };
     for entry in entries.flatten() {
-        let ours = entry.file_name().to_string_lossy().starts_with(PREFIX) && entry.file_type().is_ok_and(|kind| kind.is_dir());
+        let ours = entry.file_name().to_string_lossy().starts_with(PREFIX)
+            && entry.file_type().is_ok_and(|kind| kind.is_dir());
         if ours
             && let Ok(lock) = File::open(entry.path())
             && lock.try_lock().is_ok()

@@ -41,7 +41,12 @@ pub(super) fn failover(demo: &mut DemoContext) -> anyhow::Result<()> {
     let found = clerk(demo)?.get(KEY)?.value;
     let verdict = judge(&found.map_or_else(Vec::new, |found| found.value), &outcomes);
     let name = |at: usize| demo.cluster.nodes[at].name.as_str();
-    say(&format!("killed {}: {} leads after {} ms; {verdict}", name(killed), name(successor), took.as_millis()))?;
+    say(&format!(
+        "killed {}: {} leads after {} ms; {verdict}",
+        name(killed),
+        name(successor),
+        took.as_millis()
+    ))?;
     if !verdict.holds() {
         anyhow::bail!(CheckFailed("a promise was broken: please report this".to_owned()));
     }
@@ -50,7 +55,10 @@ pub(super) fn failover(demo: &mut DemoContext) -> anyhow::Result<()> {
     demo.cluster.restart(killed)?;
     demo.wait_caught_up(killed)?;
     let name = &demo.cluster.nodes[killed].name;
-    say(&format!("restarted {name}: it has caught up after {} ms", restarted_at.elapsed().as_millis()))?;
+    say(&format!(
+        "restarted {name}: it has caught up after {} ms",
+        restarted_at.elapsed().as_millis()
+    ))?;
     Ok(())
 }
 
@@ -63,7 +71,9 @@ fn clerk(demo: &DemoContext) -> Result<Clerk, ClerkError> {
 fn outcome_of(answer: &Result<Stored, ClerkError>) -> Outcome {
     match answer {
         Ok(_) => Outcome::Done,
-        Err(ClerkError::Unknown { .. } | ClerkError::Refused { .. } | ClerkError::Local { .. }) => Outcome::Unknown,
+        Err(ClerkError::Unknown { .. } | ClerkError::Refused { .. } | ClerkError::Local { .. }) => {
+            Outcome::Unknown
+        }
         _ => Outcome::NotDone,
     }
 }
@@ -87,7 +97,8 @@ impl Writers {
                 let mut outcomes = Vec::new();
                 while !stop.load(Ordering::Relaxed) && outcomes.len() < APPENDS_EACH_MAX {
                     let outcome = outcome_of(&clerk.append(KEY, token(client, outcomes.len())));
-                    acknowledged[client].fetch_add(usize::from(outcome == Outcome::Done), Ordering::Relaxed);
+                    acknowledged[client]
+                        .fetch_add(usize::from(outcome == Outcome::Done), Ordering::Relaxed);
                     outcomes.push(outcome);
                 }
                 outcomes
@@ -106,7 +117,10 @@ impl Writers {
         while self.progress().iter().zip(goals).any(|(done, goal)| done < goal) {
             demo.cluster.check_running()?;
             if self.threads.iter().any(JoinHandle::is_finished) || Instant::now() >= deadline {
-                let why = format!("the clients got stuck: {:?} appends acknowledged, {goals:?} wanted", self.progress());
+                let why = format!(
+                    "the clients got stuck: {:?} appends acknowledged, {goals:?} wanted",
+                    self.progress()
+                );
                 anyhow::bail!(CheckFailed(why));
             }
             demo.interrupts.sleep(Duration::from_millis(2))?;

@@ -19,15 +19,17 @@ pub(super) struct Interrupts {
 }
 
 impl Interrupts {
-    /// Blocks the signals in this thread and in those that it starts later, so call it before starting any. It also blocks SIGPIPE, so that a closed
-    /// stdout causes an error, and the demo can clean up.
+    /// Blocks the signals in this thread and in those that it starts later, so call it before
+    /// starting any. It also blocks SIGPIPE, so that a closed stdout causes an error, and the demo
+    /// can clean up.
     pub(super) fn catch() -> io::Result<Interrupts> {
         let mut caught = SigSet::empty();
         caught.extend([Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP]);
         let mut blocked = caught;
         blocked.add(Signal::SIGPIPE);
         blocked.thread_block()?;
-        let signals = SignalFd::with_flags(&caught, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+        let signals =
+            SignalFd::with_flags(&caught, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
         Ok(Interrupts { signals })
     }
 
@@ -42,7 +44,10 @@ impl Interrupts {
             }
             // Round up, since a wait of 0 ms would spin.
             let left_ms = u16::try_from(left.as_micros().div_ceil(1000)).unwrap_or(u16::MAX);
-            let _ = poll(&mut [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(left_ms));
+            let _ = poll(
+                &mut [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)],
+                PollTimeout::from(left_ms),
+            );
         }
     }
 
@@ -50,7 +55,10 @@ impl Interrupts {
     pub(super) fn readable(&self, fd: BorrowedFd<'_>) -> Result<(), Interrupted> {
         loop {
             self.check()?;
-            let mut fds = [PollFd::new(fd, PollFlags::POLLIN), PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
+            let mut fds = [
+                PollFd::new(fd, PollFlags::POLLIN),
+                PollFd::new(self.signals.as_fd(), PollFlags::POLLIN),
+            ];
             match poll(&mut fds, PollTimeout::NONE) {
                 Ok(_) if fds[0].any() == Some(true) => return Ok(()),
                 Ok(_) | Err(Errno::EINTR) => {}
@@ -63,7 +71,9 @@ impl Interrupts {
     pub(super) fn check(&self) -> Result<(), Interrupted> {
         match self.signals.read_signal() {
             Ok(Some(info)) => {
-                let signal = i32::try_from(info.ssi_signo).ok().and_then(|number| Signal::try_from(number).ok());
+                let signal = i32::try_from(info.ssi_signo)
+                    .ok()
+                    .and_then(|number| Signal::try_from(number).ok());
                 Err(Interrupted(signal.unwrap_or(Signal::SIGTERM)))
             }
             Ok(None) | Err(_) => Ok(()),

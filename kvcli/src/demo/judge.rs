@@ -1,5 +1,5 @@
-//! Checks that every acknowledged append happened exactly once, and in its client's order. It uses only the clients' results and the final value, and
-//! shares no code with the cluster.
+//! Checks that every acknowledged append happened exactly once, and in its client's order. It uses
+//! only the clients' results and the final value, and shares no code with the cluster.
 //!
 //! The 17th append of client 2 is the token `2.17;`, so every token is unique.
 
@@ -37,7 +37,8 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    /// Whether everything is correct. Without any acknowledged append nothing was shown, so the check fails.
+    /// Whether everything is correct. Without any acknowledged append nothing was shown, so the
+    /// check fails.
     pub(super) fn holds(&self) -> bool {
         self.acknowledged > 0 && self.lost + self.doubled + self.out_of_order + self.unexpected == 0
     }
@@ -45,9 +46,19 @@ impl Verdict {
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} acknowledged appends: {} lost, {} doubled", self.acknowledged, self.lost, self.doubled)?;
-        let rare = [(self.out_of_order, "out of order"), (self.unexpected, "never asked for"), (self.unknown, "of unknown outcome")];
-        rare.iter().filter(|(count, _)| *count > 0).try_for_each(|(count, what)| write!(f, ", {count} {what}"))
+        write!(
+            f,
+            "{} acknowledged appends: {} lost, {} doubled",
+            self.acknowledged, self.lost, self.doubled
+        )?;
+        let rare = [
+            (self.out_of_order, "out of order"),
+            (self.unexpected, "never asked for"),
+            (self.unknown, "of unknown outcome"),
+        ];
+        rare.iter()
+            .filter(|(count, _)| *count > 0)
+            .try_for_each(|(count, what)| write!(f, ", {count} {what}"))
     }
 }
 
@@ -57,7 +68,9 @@ pub(super) fn judge(value: &[u8], outcomes: &[Vec<Outcome>]) -> Verdict {
     let mut places: BTreeMap<(usize, usize), Vec<usize>> = BTreeMap::new();
     let tokens = value.split_inclusive(|byte| *byte == b';');
     for (place, bytes) in tokens.enumerate() {
-        match parse(bytes).filter(|(client, number)| outcomes.get(*client).is_some_and(|sent| *number < sent.len())) {
+        match parse(bytes).filter(|(client, number)| {
+            outcomes.get(*client).is_some_and(|sent| *number < sent.len())
+        }) {
             Some(id) => places.entry(id).or_default().push(place),
             None => verdict.unexpected += 1,
         }
@@ -123,7 +136,10 @@ mod tests {
         assert!(judge(b"0.0;0.1;", &[vec![Done, Unknown]]).holds());
         let verdict = judge(b"0.0;", &[vec![Done, Unknown]]);
         assert!(verdict.holds());
-        assert_eq!(verdict.to_string(), "1 acknowledged appends: 0 lost, 0 doubled, 1 of unknown outcome");
+        assert_eq!(
+            verdict.to_string(),
+            "1 acknowledged appends: 0 lost, 0 doubled, 1 of unknown outcome"
+        );
     }
 
     #[test]
@@ -134,7 +150,8 @@ mod tests {
 
     #[test]
     fn an_append_that_was_not_done_is_reported_as_unexpected() {
-        assert_eq!(judge(b"0.0;0.1;", &[vec![Done, NotDone]]).unexpected, 1); // reported as not done
+        // reported as not done
+        assert_eq!(judge(b"0.0;0.1;", &[vec![Done, NotDone]]).unexpected, 1);
         assert_eq!(judge(b"0.0;7.0;", &[vec![Done]]).unexpected, 1); // of an unknown client
         assert_eq!(judge(b"0.0;0.1;", &[vec![Done]]).unexpected, 1); // never sent
         assert_eq!(judge(b"0.0;0.", &[vec![Done]]).unexpected, 1); // incomplete

@@ -1,4 +1,5 @@
-//! Commands of the demo's shell for its nodes. They begin with `\`. The shell itself is that of `kvcli shell`.
+//! Commands of the demo's shell for its nodes. They begin with `\`. The shell itself is that of
+//! `kvcli shell`.
 
 use std::ffi::OsString;
 use std::os::fd::BorrowedFd;
@@ -44,7 +45,13 @@ impl Controls<'_> {
 
     /// The words that can name a node.
     pub(crate) fn nodes(&self) -> Vec<String> {
-        self.0.cluster.nodes.iter().map(|node| node.name.clone()).chain(["leader".to_owned()]).collect()
+        self.0
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| node.name.clone())
+            .chain(["leader".to_owned()])
+            .collect()
     }
 
     /// The addresses for clients.
@@ -123,7 +130,9 @@ fn act(demo: &mut DemoContext, verb: Verb, name: &str) -> anyhow::Result<()> {
     let state = demo.cluster.nodes[at].state();
     let started = Instant::now();
     match (verb, state) {
-        (Verb::Kill | Verb::Pause | Verb::Resume, ProcessState::Down) => Ok(say(&format!("{name} is down: \\restart {name}"))?),
+        (Verb::Kill | Verb::Pause | Verb::Resume, ProcessState::Down) => {
+            Ok(say(&format!("{name} is down: \\restart {name}"))?)
+        }
         (Verb::Pause, ProcessState::Paused) => Ok(say(&format!("{name} is paused already"))?),
         (Verb::Resume, ProcessState::Running) => Ok(say(&format!("{name} is not paused"))?),
         (Verb::Kill, _) => {
@@ -146,20 +155,37 @@ fn act(demo: &mut DemoContext, verb: Verb, name: &str) -> anyhow::Result<()> {
 }
 
 /// After a node was stopped: waits for a leader and reports the time.
-fn without(demo: &mut DemoContext, what: &str, name: &str, was_leader: bool, started: Instant) -> anyhow::Result<()> {
+fn without(
+    demo: &mut DemoContext,
+    what: &str,
+    name: &str,
+    was_leader: bool,
+    started: Instant,
+) -> anyhow::Result<()> {
     if !demo.has_quorum() {
-        return Ok(say(&format!("{what} {name}: without a majority nothing is acknowledged until another node is back"))?);
+        return Ok(say(&format!(
+            "{what} {name}: without a majority nothing is acknowledged until another node is back"
+        ))?);
     }
     if !was_leader {
         return Ok(say(&format!("{what} {name}"))?);
     }
     let successor = demo.wait_leader()?;
     let successor = &demo.cluster.nodes[successor].name;
-    Ok(say(&format!("{what} {name}: {successor} leads after {} ms", started.elapsed().as_millis()))?)
+    Ok(say(&format!(
+        "{what} {name}: {successor} leads after {} ms",
+        started.elapsed().as_millis()
+    ))?)
 }
 
 /// After a node was restarted: waits until it has caught up and reports the time.
-fn back(demo: &mut DemoContext, what: &str, name: &str, at: usize, started: Instant) -> anyhow::Result<()> {
+fn back(
+    demo: &mut DemoContext,
+    what: &str,
+    name: &str,
+    at: usize,
+    started: Instant,
+) -> anyhow::Result<()> {
     if !demo.has_quorum() {
         return Ok(say(&format!("{what} {name}: still without a majority"))?);
     }
@@ -183,7 +209,13 @@ mod tests {
     #[test]
     fn invalid_commands_are_refused_with_a_reason() {
         assert_eq!(parse(r"\kill"), Control::Wrong(r"\kill needs the name of one node".to_owned()));
-        assert_eq!(parse(r"\kill n1 n2"), Control::Wrong(r"\kill needs the name of one node".to_owned()));
-        assert_eq!(parse(r"\explode"), Control::Wrong(r"\explode: not a command here; help lists them".to_owned()));
+        assert_eq!(
+            parse(r"\kill n1 n2"),
+            Control::Wrong(r"\kill needs the name of one node".to_owned())
+        );
+        assert_eq!(
+            parse(r"\explode"),
+            Control::Wrong(r"\explode: not a command here; help lists them".to_owned())
+        );
     }
 }

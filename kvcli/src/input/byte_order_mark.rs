@@ -9,10 +9,13 @@ pub(crate) const MARK_LEN_MAX: usize = UTF_8.len();
 /// The message when a mark was skipped.
 pub(crate) const SKIPPED: &str = "skipped a byte order mark at the beginning";
 
-/// Removes a UTF-8 mark from the beginning of a text, and returns whether there was one. UTF-16 is an error that says what to do.
+/// Removes a UTF-8 mark from the beginning of a text, and returns whether there was one. UTF-16 is
+/// an error that says what to do.
 pub(crate) fn skip(text: &mut Vec<u8>) -> Result<bool, String> {
     if UTF_16.iter().any(|mark| text.starts_with(mark)) {
-        return Err("this text is UTF-16, not UTF-8; convert it: iconv -f UTF-16 -t UTF-8 FILE".into());
+        return Err(
+            "this text is UTF-16, not UTF-8; convert it: iconv -f UTF-16 -t UTF-8 FILE".into()
+        );
     }
     let is_marked = text.starts_with(UTF_8);
     if is_marked {

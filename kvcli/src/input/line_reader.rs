@@ -1,4 +1,5 @@
-//! Reads and parses lines on a thread of its own, so that waiting for input never delays the handling of replies.
+//! Reads and parses lines on a thread of its own, so that waiting for input never delays the
+//! handling of replies.
 
 use std::io::{
     ErrorKind, Read, {self},
@@ -20,7 +21,8 @@ const READ_LEN: usize = 256 << 10;
 const BATCHES_MAX: usize = 2;
 
 /// Why the last record of an input is refused.
-pub(crate) const UNTERMINATED: &str = "it ends without a line feed, so the input may be cut off. If it is complete, append one";
+pub(crate) const UNTERMINATED: &str =
+    "it ends without a line feed, so the input may be cut off. If it is complete, append one";
 
 /// A line, counted from 1: a pair, or the reason why it is not one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,7 +53,8 @@ pub(crate) struct LineReader {
 }
 
 impl LineReader {
-    /// Starts to read. Lines before `from_line` are counted but skipped. `open` returns the lines, and warnings about them; it may wait for input.
+    /// Starts to read. Lines before `from_line` are counted but skipped. `open` returns the lines,
+    /// and warnings about them; it may wait for input.
     pub(crate) fn new<R: Read>(
         open: impl FnOnce() -> io::Result<(R, Vec<String>)> + Send + 'static,
         from_line: u64,
@@ -67,7 +70,9 @@ impl LineReader {
             };
             match open() {
                 Ok((input, warnings)) => {
-                    warnings.into_iter().for_each(|warning| _ = give(ReaderMessage::Warning(warning)));
+                    warnings
+                        .into_iter()
+                        .for_each(|warning| _ = give(ReaderMessage::Warning(warning)));
                     read(input, from_line, give);
                 }
                 Err(error) => _ = give(ReaderMessage::Failed(error)),
@@ -82,14 +87,18 @@ impl LineReader {
         match self.fed.try_recv() {
             Ok(fed) => Some(fed),
             Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Disconnected) => Some(ReaderMessage::Failed(ErrorKind::BrokenPipe.into())), // the thread has ended without a last message
+            // the thread has ended without a last message
+            Err(TryRecvError::Disconnected) => {
+                Some(ReaderMessage::Failed(ErrorKind::BrokenPipe.into()))
+            }
         }
     }
 }
 
 /// Passes on lines as soon as they are read: a person may type them one by one.
 fn read(mut input: impl Read, from_line: u64, mut give: impl FnMut(ReaderMessage) -> bool) {
-    // No pair with its line feed is shorter than the mark, so this waits for nothing that a person has yet to type.
+    // No pair with its line feed is shorter than the mark, so this waits for nothing that a person
+    // has yet to type.
     let mut beginning = Vec::new();
     if let Err(error) = input.by_ref().take(MARK_LEN_MAX as u64).read_to_end(&mut beginning) {
         give(ReaderMessage::Failed(error));
@@ -179,12 +188,18 @@ mod tests {
         let mut all = Vec::new();
         read(input, from_line, |fed| {
             match fed {
-                ReaderMessage::Lines(lines) => all.extend(lines.into_iter().map(|Line { number, pair }| match pair {
-                    Ok(Pair { key, value, .. }) => {
-                        format!("{number} {}={}", String::from_utf8_lossy(&key), String::from_utf8_lossy(&value))
-                    }
-                    Err(why) => format!("{number} {why}"),
-                })),
+                ReaderMessage::Lines(lines) => {
+                    all.extend(lines.into_iter().map(|Line { number, pair }| match pair {
+                        Ok(Pair { key, value, .. }) => {
+                            format!(
+                                "{number} {}={}",
+                                String::from_utf8_lossy(&key),
+                                String::from_utf8_lossy(&value)
+                            )
+                        }
+                        Err(why) => format!("{number} {why}"),
+                    }))
+                }
                 ReaderMessage::Warning(warning) => all.push(warning),
                 ReaderMessage::SkippedMark => all.push("mark".into()),
                 ReaderMessage::End(count) => all.push(format!("end {count}")),
@@ -197,7 +212,10 @@ mod tests {
 
     #[test]
     fn lines_are_counted_from_one_and_the_last_needs_its_line_feed() {
-        for (input, last) in [(&b"a\t1\nlonger\tvalue\r\nc\t\n"[..], "c="), (b"a\t1\nlonger\tvalue\r\nc\t", UNTERMINATED)] {
+        for (input, last) in [
+            (&b"a\t1\nlonger\tvalue\r\nc\t\n"[..], "c="),
+            (b"a\t1\nlonger\tvalue\r\nc\t", UNTERMINATED),
+        ] {
             let expected = ["1 a=1", "2 longer=value\r", &format!("3 {last}"), "end 3"];
             assert_eq!(all(SlowReader(input), 1), expected);
             assert_eq!(all(input, 1), expected);
@@ -208,12 +226,27 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_not_part_of_the_first_key() {
-        assert_eq!(all(SlowReader(b"\xef\xbb\xbfa\t1\nb\t2\n"), 1), ["mark", "1 a=1", "2 b=2", "end 2"]);
-        assert_eq!(all(&b"\xef\xbb\xbf{\"key\":\"a\",\"value\":\"1\"}\n"[..], 1), ["mark", "1 a=1", "end 1"]);
-        assert_eq!(all(&b"a\t1\n\xef\xbb\xbfb\t2\n"[..], 1), ["1 a=1", "2 \u{feff}b=2", "end 2"], "elsewhere it is a part");
+        assert_eq!(
+            all(SlowReader(b"\xef\xbb\xbfa\t1\nb\t2\n"), 1),
+            ["mark", "1 a=1", "2 b=2", "end 2"]
+        );
+        assert_eq!(
+            all(&b"\xef\xbb\xbf{\"key\":\"a\",\"value\":\"1\"}\n"[..], 1),
+            ["mark", "1 a=1", "end 1"]
+        );
+        assert_eq!(
+            all(&b"a\t1\n\xef\xbb\xbfb\t2\n"[..], 1),
+            ["1 a=1", "2 \u{feff}b=2", "end 2"],
+            "elsewhere it is a part"
+        );
         for utf_16 in [&b"\xff\xfea\0\t\x001\0"[..], b"\xfe\xff\0a\0\t\x001"] {
             let said = all(SlowReader(utf_16), 3);
-            assert!(said.len() == 1 && said[0].starts_with("1 this text is UTF-16") && said[0].contains("iconv"), "{said:?}");
+            assert!(
+                said.len() == 1
+                    && said[0].starts_with("1 this text is UTF-16")
+                    && said[0].contains("iconv"),
+                "{said:?}"
+            );
         }
     }
 
@@ -240,7 +273,10 @@ mod tests {
                 Some(ReaderMessage::End(count)) => came.push(format!("end after {count}")),
                 Some(other) => panic!("{other:?}"),
                 None => {
-                    let mut wait = [nix::poll::PollFd::new(std::os::fd::AsFd::as_fd(&*reader.bell), nix::poll::PollFlags::POLLIN)];
+                    let mut wait = [nix::poll::PollFd::new(
+                        std::os::fd::AsFd::as_fd(&*reader.bell),
+                        nix::poll::PollFlags::POLLIN,
+                    )];
                     nix::poll::poll(&mut wait, nix::poll::PollTimeout::NONE).unwrap();
                 }
             }

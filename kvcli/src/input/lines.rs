@@ -1,9 +1,11 @@
 //! The format of the lines that `dump` writes and `load` reads.
 //!
-//! A line is a key, a tab, and a value up to the line feed: any bytes, no escapes. If a pair does not fit this format (a key with a tab or a line
-//! feed, or beginning with `{` or a byte order mark; a value with a line feed), the line is a JSON document. So is any line that begins with `{`: it
-//! has `key` or `key_b64`, `value` or `value_b64`, and perhaps `version`, as in `scan -o json`, which is ignored. With `remaining_ms` the key gets
-//! a lease of its own for that time.
+//! A line is a key, a tab, and a value up to the line feed: any bytes, no escapes. If a pair does
+//! not fit this format (a key with a tab or a line feed, or beginning with `{` or a byte order
+//! mark; a value with a line feed), the line is a JSON document. So is any line that begins with
+//! `{`: it has `key` or `key_b64`, `value` or `value_b64`, and perhaps `version`, as in
+//! `scan -o json`, which is ignored. With `remaining_ms` the key gets a lease of its own for that
+//! time.
 
 use std::io::{
     Write, {self},
@@ -16,7 +18,8 @@ use wire::{NewLease, Op};
 use crate::input::byte_order_mark;
 use crate::output::json;
 
-/// The longest possible line of a pair: JSON may write each byte as `\u0000`, plus names and brackets.
+/// The longest possible line of a pair: JSON may write each byte as `\u0000`, plus names and
+/// brackets.
 pub(crate) const LINE_LEN_MAX: usize = 6 * (KEY_LEN_MAX + VALUE_LEN_MAX) + 1024;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,7 +36,9 @@ impl Pair {
         match (Op::Put { key: &key, value: &value }).validate() {
             Ok(()) => Ok(Pair { key, value, remaining_ms: None }),
             Err(_) if key.is_empty() => Err("the key is empty".into()),
-            Err(_) if key.len() > KEY_LEN_MAX => Err(format!("the key is longer than {KEY_LEN_MAX} bytes")),
+            Err(_) if key.len() > KEY_LEN_MAX => {
+                Err(format!("the key is longer than {KEY_LEN_MAX} bytes"))
+            }
             Err(_) => Err(format!("the value is longer than {VALUE_LEN_MAX} bytes")),
         }
     }
@@ -42,14 +47,21 @@ impl Pair {
     pub(crate) fn put<'a>(&'a self, key: &'a [u8]) -> Op<'a> {
         let value = &self.value;
         match self.remaining_ms.map(|ms| ms.clamp(TTL_MS_MIN, TTL_MS_MAX)) {
-            Some(ttl_ms) => Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value },
+            Some(ttl_ms) => {
+                Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value }
+            }
             None => Op::Put { key, value },
         }
     }
 }
 
 /// Writes a pair as a line that `parse` reads back.
-pub(crate) fn write(out: &mut Vec<u8>, key: &[u8], value: &[u8], remaining_ms: Option<u64>) -> io::Result<()> {
+pub(crate) fn write(
+    out: &mut Vec<u8>,
+    key: &[u8],
+    value: &[u8],
+    remaining_ms: Option<u64>,
+) -> io::Result<()> {
     #[derive(Serialize)]
     struct Expiring<'a> {
         #[serde(flatten)]
@@ -57,7 +69,10 @@ pub(crate) fn write(out: &mut Vec<u8>, key: &[u8], value: &[u8], remaining_ms: O
         remaining_ms: u64,
     }
     if let Some(remaining_ms) = remaining_ms {
-        serde_json::to_writer(&mut *out, &Expiring { pair: json::Pair::new(key, Some(value)), remaining_ms })?;
+        serde_json::to_writer(
+            &mut *out,
+            &Expiring { pair: json::Pair::new(key, Some(value)), remaining_ms },
+        )?;
     } else if key.starts_with(b"{")
         || backup::is_backup(key)
         || byte_order_mark::is_at_beginning(key)
@@ -103,8 +118,12 @@ struct Document {
 
 fn parse_document(line: &[u8]) -> Result<Pair, String> {
     // serde_json adds "at line 1 column N", but this is not line 1.
-    let document: Document = serde_json::from_slice(line).map_err(|error| error.to_string().replace(" at line 1 column ", " at byte "))?;
-    let (key, value) = (json::bytes("key", document.key, document.key_b64)?, json::bytes("value", document.value, document.value_b64)?);
+    let document: Document = serde_json::from_slice(line)
+        .map_err(|error| error.to_string().replace(" at line 1 column ", " at byte "))?;
+    let (key, value) = (
+        json::bytes("key", document.key, document.key_b64)?,
+        json::bytes("value", document.value, document.value_b64)?,
+    );
     if document.lease.is_some() && document.remaining_ms.is_none() {
         return Err("it has a lease, but no remaining_ms".into());
     }
@@ -178,14 +197,21 @@ mod tests {
     fn the_longest_pair_fits_into_a_line() {
         let line = written(&[b'\t'; KEY_LEN_MAX], &[0; VALUE_LEN_MAX]);
         assert!((5 * VALUE_LEN_MAX..LINE_LEN_MAX).contains(&line.len()), "{}", line.len());
-        assert_eq!(parse(line.strip_suffix(b"\n").unwrap()), Ok(pair(&[b'\t'; KEY_LEN_MAX], &[0; VALUE_LEN_MAX])));
+        assert_eq!(
+            parse(line.strip_suffix(b"\n").unwrap()),
+            Ok(pair(&[b'\t'; KEY_LEN_MAX], &[0; VALUE_LEN_MAX]))
+        );
     }
 
     proptest! {
         #[test]
         fn a_written_pair_is_parsed_as_the_same_pair(
-            key in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'\t'), Just(b'\n'), Just(b'{')], 1..9),
-            value in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'\t'), Just(b'\n'), Just(b'\r')], 0..9),
+            key in proptest::collection::vec(
+                prop_oneof![any::<u8>(), Just(b'\t'), Just(b'\n'), Just(b'{')], 1..9
+            ),
+            value in proptest::collection::vec(
+                prop_oneof![any::<u8>(), Just(b'\t'), Just(b'\n'), Just(b'\r')], 0..9
+            ),
         ) {
             let line = written(&key, &value);
             prop_assert_eq!(line.iter().filter(|byte| **byte == b'\n').count(), 1);

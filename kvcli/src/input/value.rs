@@ -60,7 +60,9 @@ impl Source {
         let behind = if dashes(key.as_bytes()) { "-- " } else { "" };
         match self {
             // With `=`, since the name may begin with a dash.
-            Source::File(path) => format!("--file={} {behind}{key_text}", quote(path.as_os_str().as_bytes())),
+            Source::File(path) => {
+                format!("--file={} {behind}{key_text}", quote(path.as_os_str().as_bytes()))
+            }
             Source::Stdin if value.len() > REPEATED_LEN_MAX || value.contains(&0) => {
                 format!("{behind}{key_text} - # with the same standard input")
             }
@@ -99,7 +101,9 @@ mod tests {
 
     #[test]
     fn reading_stops_one_byte_after_the_maximum_length() {
-        for (len, read_len) in [(0, 0), (VALUE_LEN_MAX, VALUE_LEN_MAX), (VALUE_LEN_MAX + 1, VALUE_LEN_MAX + 1)] {
+        for (len, read_len) in
+            [(0, 0), (VALUE_LEN_MAX, VALUE_LEN_MAX), (VALUE_LEN_MAX + 1, VALUE_LEN_MAX + 1)]
+        {
             assert_eq!(bounded(&vec![7; len][..]).unwrap().len(), read_len);
         }
         assert_eq!(bounded(io::repeat(7)).unwrap().len(), VALUE_LEN_MAX + 1);
@@ -107,13 +111,17 @@ mod tests {
 
     #[test]
     fn the_resume_command_stores_the_same_value() {
-        let literal = |value: &str| Source::Literal(value.into()).repeat(OsStr::new("k"), value.as_bytes());
+        let literal =
+            |value: &str| Source::Literal(value.into()).repeat(OsStr::new("k"), value.as_bytes());
         assert_eq!(literal("v"), "k v");
         assert_eq!(literal("two words"), "k 'two words'");
         assert_eq!(literal("-o"), "-- k -o");
         assert_eq!(literal("-"), "--literal -- k -");
         assert_eq!(Source::Stdin.repeat(OsStr::new("-k"), b"a\n"), r"-- -k $'a\n'");
-        assert_eq!(Source::Stdin.repeat(OsStr::new("k"), &[0]), "k - # with the same standard input");
+        assert_eq!(
+            Source::Stdin.repeat(OsStr::new("k"), &[0]),
+            "k - # with the same standard input"
+        );
         assert_eq!(Source::File("a b".into()).repeat(OsStr::new("k"), b"v"), "--file='a b' k");
     }
 
@@ -122,14 +130,21 @@ mod tests {
         let odd = ["k", "-", "--", "-h", "--help", "--timeout=1s", "two words", "it's"];
         for (key, value) in odd.iter().flat_map(|key| odd.map(|value| (*key, value))) {
             let literal = Source::Literal(value.into());
-            for (source, expected) in
-                [(Source::Stdin, &literal), (literal.clone(), &literal), (Source::File(value.into()), &Source::File(value.into()))]
-            {
-                let line = format!("kvcli put {}", source.repeat(OsStr::new(key), value.as_bytes()));
+            for (source, expected) in [
+                (Source::Stdin, &literal),
+                (literal.clone(), &literal),
+                (Source::File(value.into()), &Source::File(value.into())),
+            ] {
+                let line =
+                    format!("kvcli put {}", source.repeat(OsStr::new(key), value.as_bytes()));
                 let cli = crate::cli::parse::parse(&text::words::split(line.as_bytes()).unwrap())
                     .unwrap_or_else(|error| panic!("{line}: {error}"));
                 let write = cli.command.write().unwrap();
-                assert_eq!((write.key.as_os_str(), &Source::of(write)), (OsStr::new(key), expected), "{line}");
+                assert_eq!(
+                    (write.key.as_os_str(), &Source::of(write)),
+                    (OsStr::new(key), expected),
+                    "{line}"
+                );
             }
         }
     }

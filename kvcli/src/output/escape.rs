@@ -27,7 +27,9 @@ fn is_escaped(c: char) -> bool {
 
 fn hex(escaped: &mut Vec<u8>, bytes: &[u8]) {
     let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
-    bytes.iter().for_each(|byte| escaped.extend_from_slice(&[b'\\', b'x', digit(byte >> 4), digit(byte & 0xf)]));
+    bytes.iter().for_each(|byte| {
+        escaped.extend_from_slice(&[b'\\', b'x', digit(byte >> 4), digit(byte & 0xf)])
+    });
 }
 
 #[cfg(test)]
@@ -51,6 +53,10 @@ mod tests {
     #[test]
     fn escapes_use_the_common_notation() {
         assert_eq!(escape(b"a\\b\n\t\r\x1b[0m\xff\xc3\xa9"), "a\\\\b\\n\\t\\r\\x1b[0m\\xff\u{e9}");
-        assert_eq!(escape("\u{85}".as_bytes()), r"\xc2\x85", "a control character beyond ASCII drives terminals too");
+        assert_eq!(
+            escape("\u{85}".as_bytes()),
+            r"\xc2\x85",
+            "a control character beyond ASCII drives terminals too"
+        );
     }
 }

@@ -16,8 +16,15 @@ pub(crate) struct Holder {
 
 impl Holder {
     pub(crate) fn of<T>(listed: &clerk::Listed<T>) -> Holder {
-        let since = |age: Duration| humantime::format_rfc3339_seconds((SystemTime::now() - age).max(SystemTime::UNIX_EPOCH)).to_string();
-        Holder { user: listed.user.clone(), host: listed.host.clone(), since: listed.age.map(since) }
+        let since = |age: Duration| {
+            humantime::format_rfc3339_seconds((SystemTime::now() - age).max(SystemTime::UNIX_EPOCH))
+                .to_string()
+        };
+        Holder {
+            user: listed.user.clone(),
+            host: listed.host.clone(),
+            since: listed.age.map(since),
+        }
     }
 
     /// For the end of a sentence: `, by ann, from 10.0.0.7, since ...`.
@@ -32,6 +39,7 @@ impl Holder {
 
     /// User, host and since when. `-`: there is none, or it is not known.
     pub(crate) fn cells(&self) -> [String; 3] {
-        [&self.user, &self.host, &self.since].map(|cell| escape(cell.as_deref().unwrap_or("-").as_bytes()))
+        [&self.user, &self.host, &self.since]
+            .map(|cell| escape(cell.as_deref().unwrap_or("-").as_bytes()))
     }
 }

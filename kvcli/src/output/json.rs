@@ -1,4 +1,5 @@
-//! The JSON output for scripts, one document per line. Errors go to standard error. Fields keep their order; new ones may be added, but none removed.
+//! The JSON output for scripts, one document per line. Errors go to standard error. Fields keep
+//! their order; new ones may be added, but none removed.
 
 use clerk::overview::role_name;
 use clerk::{Overview, Tried, WriteOutcome};
@@ -33,19 +34,33 @@ pub(crate) struct Written {
 
 impl Written {
     pub(crate) fn new(written: &clerk::Written) -> Written {
-        let document = Written { version: Some(written.version), position: written.position.0, ..Written::default() };
+        let document = Written {
+            version: Some(written.version),
+            position: written.position.0,
+            ..Written::default()
+        };
         match written.outcome {
-            outcome @ (WriteOutcome::Deleted | WriteOutcome::NotFound) => {
-                Written { existed: Some(outcome == WriteOutcome::Deleted), version: None, ..document }
-            }
+            outcome @ (WriteOutcome::Deleted | WriteOutcome::NotFound) => Written {
+                existed: Some(outcome == WriteOutcome::Deleted),
+                version: None,
+                ..document
+            },
             outcome @ (WriteOutcome::Swapped | WriteOutcome::NotSwapped) => {
                 Written { swapped: Some(outcome == WriteOutcome::Swapped), ..document }
             }
             WriteOutcome::Committed => Written { committed: Some(true), version: None, ..document },
-            WriteOutcome::CheckFailed(check) => Written { committed: Some(false), failed_check: Some(check), version: None, ..document },
-            WriteOutcome::WriteFailed { write, .. } => {
-                Written { committed: Some(false), failed_write: Some(write), version: None, ..document }
-            }
+            WriteOutcome::CheckFailed(check) => Written {
+                committed: Some(false),
+                failed_check: Some(check),
+                version: None,
+                ..document
+            },
+            WriteOutcome::WriteFailed { write, .. } => Written {
+                committed: Some(false),
+                failed_write: Some(write),
+                version: None,
+                ..document
+            },
             WriteOutcome::Incremented(sum) => Written { value: Some(sum), ..document },
             _ => document,
         }
@@ -79,8 +94,15 @@ impl From<wire::KeyLease> for Lease {
 
 impl<'a> Found<'a> {
     pub(crate) fn new(key: &'a [u8], value: &'a wire::Value, position: raft::Index) -> Found<'a> {
-        let (version, modified, lease) = (value.version, value.modified.0, value.lease.map(Lease::from));
-        Found { pair: Pair::new(key, Some(&value.value)), version, modified, position: position.0, lease }
+        let (version, modified, lease) =
+            (value.version, value.modified.0, value.lease.map(Lease::from));
+        Found {
+            pair: Pair::new(key, Some(&value.value)),
+            version,
+            modified,
+            position: position.0,
+            lease,
+        }
     }
 }
 
@@ -98,11 +120,17 @@ pub(crate) struct Item<'a> {
 impl<'a> Item<'a> {
     pub(crate) fn new(item: &'a wire::Item, keys_only: bool) -> Item<'a> {
         let pair = Pair::new(&item.key, (!keys_only).then_some(&item.value));
-        Item { pair, version: item.version, modified: item.modified.0, lease: item.lease.map(Lease::from) }
+        Item {
+            pair,
+            version: item.version,
+            modified: item.modified.0,
+            lease: item.lease.map(Lease::from),
+        }
     }
 }
 
-/// A key, and its value unless only keys are shown. A dump has nothing else, since the rest would differ in another cluster.
+/// A key, and its value unless only keys are shown. A dump has nothing else, since the rest would
+/// differ in another cluster.
 #[derive(Serialize)]
 pub(crate) struct Pair<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -117,7 +145,8 @@ pub(crate) struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     pub(crate) fn new(key: &'a [u8], value: Option<&'a [u8]>) -> Pair<'a> {
-        let ((key, key_b64), (value, value_b64)) = (text_or_base64(key), value.map_or((None, None), text_or_base64));
+        let ((key, key_b64), (value, value_b64)) =
+            (text_or_base64(key), value.map_or((None, None), text_or_base64));
         Pair { key, key_b64, value, value_b64 }
     }
 }
@@ -275,14 +304,20 @@ impl<'a> Node<'a> {
         let (member, status) = (row.member.as_ref(), row.status());
         let number = |field: fn(&NodeStatus) -> u64| status.map(field);
         Node {
-            name: member.map(|member| member.name.as_str()).or(status.map(|status| status.name.as_str())),
+            name: member
+                .map(|member| member.name.as_str())
+                .or(status.map(|status| status.name.as_str())),
             id: member.map(|member| member.id).or(status.map(|status| status.id)).map(|id| id.0),
             client_addr: status.map_or(&row.address, |status| &status.client_addr),
-            peer_addr: status.map(|status| status.peer_addr.as_str()).or(member.map(|member| member.peer_addr.as_str())),
+            peer_addr: status
+                .map(|status| status.peer_addr.as_str())
+                .or(member.map(|member| member.peer_addr.as_str())),
             reachable: status.is_some(),
             reason: row.problem.as_ref().map(ToString::to_string),
             role: status.map(|status| role_name(status.role)),
-            voter: member.map(|member| member.role == MemberRole::Voter).or(status.map(|status| status.voter)),
+            voter: member
+                .map(|member| member.role == MemberRole::Voter)
+                .or(status.map(|status| status.voter)),
             leader: status.and_then(|status| status.leader).map(|leader| leader.0),
             term: number(|status| status.term.0),
             first_log_index: number(|status| status.first_log_index.0),
@@ -309,16 +344,23 @@ impl<'a> Node<'a> {
             max_data_bytes: status.and_then(|status| status.max_data_bytes),
             level: status.map(|status| status.level.level),
             disk_free_bytes: status.and_then(|status| status.setup.as_ref()?.disk_free_bytes),
-            certificate_until_s: status.and_then(|status| status.setup.as_ref()?.certificate_until_s),
+            certificate_until_s: status
+                .and_then(|status| status.setup.as_ref()?.certificate_until_s),
         }
     }
 }
 
 /// The bytes of a field: it is text, or its name ends in `_b64`.
-pub(crate) fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Vec<u8>, String> {
+pub(crate) fn bytes(
+    name: &str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Vec<u8>, String> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into_bytes()),
-        (None, Some(base64)) => from_base64(&base64).ok_or_else(|| format!("{name}_b64 is not base 64")),
+        (None, Some(base64)) => {
+            from_base64(&base64).ok_or_else(|| format!("{name}_b64 is not base 64"))
+        }
         (None, None) => Err(format!("neither {name} nor {name}_b64")),
         (Some(_), Some(_)) => Err(format!("both {name} and {name}_b64")),
     }

@@ -27,7 +27,11 @@ impl Terminal {
             Some((Width(width), Height(height))) => (width.into(), Some(height.into())),
             None => (WIDTH, None),
         };
-        Terminal { width, height, has_colours: stdout.is_terminal() && wants_colours(|name| std::env::var_os(name)) }
+        Terminal {
+            width,
+            height,
+            has_colours: stdout.is_terminal() && wants_colours(|name| std::env::var_os(name)),
+        }
     }
 
     pub(crate) fn paint(self, colour: AnsiColor, text: &str) -> String {
@@ -38,7 +42,8 @@ impl Terminal {
 
 /// See <https://no-color.org>: any text but the empty one disables colours.
 fn wants_colours(env: impl Fn(&str) -> Option<OsString>) -> bool {
-    env("NO_COLOR").is_none_or(|value| value.is_empty()) && env("TERM").is_none_or(|term| term != "dumb")
+    env("NO_COLOR").is_none_or(|value| value.is_empty())
+        && env("TERM").is_none_or(|term| term != "dumb")
 }
 
 #[cfg(test)]
@@ -47,8 +52,17 @@ mod tests {
 
     #[test]
     fn colours_can_be_switched_off() {
-        for (name, value, wants) in [("NO_COLOR", "1", false), ("NO_COLOR", "", true), ("TERM", "dumb", false), ("TERM", "xterm", true)] {
-            assert_eq!(wants_colours(|asked| (asked == name).then(|| value.into())), wants, "{name}={value}");
+        for (name, value, wants) in [
+            ("NO_COLOR", "1", false),
+            ("NO_COLOR", "", true),
+            ("TERM", "dumb", false),
+            ("TERM", "xterm", true),
+        ] {
+            assert_eq!(
+                wants_colours(|asked| (asked == name).then(|| value.into())),
+                wants,
+                "{name}={value}"
+            );
         }
         let terminal = Terminal { width: 80, height: None, has_colours: true };
         assert_eq!(terminal.paint(AnsiColor::Red, "no"), "\x1b[31mno\x1b[0m");

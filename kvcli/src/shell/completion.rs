@@ -44,7 +44,12 @@ impl Hinter for Completion {
 impl Completer for Completion {
     type Candidate = Pair;
 
-    fn complete(&self, line: &str, position: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
+    fn complete(
+        &self,
+        line: &str,
+        position: usize,
+        _: &Context<'_>,
+    ) -> rustyline::Result<(usize, Vec<Pair>)> {
         Ok(self.candidates(&line[..position]))
     }
 }
@@ -79,8 +84,11 @@ impl Completion {
         match expected(&earlier, &word) {
             Expected::Word(known) => (begin, only(known, &word)),
             Expected::Key { namespace, endpoints } => {
-                let namespace = namespace.map_or_else(|| self.namespace.clone(), |given| Namespace::new(&given));
-                let Ok(endpoints) = endpoints.map_or_else(|| Ok(self.endpoints.clone()), |given| parse_endpoints(&given)) else {
+                let namespace = namespace
+                    .map_or_else(|| self.namespace.clone(), |given| Namespace::new(&given));
+                let Ok(endpoints) = endpoints
+                    .map_or_else(|| Ok(self.endpoints.clone()), |given| parse_endpoints(&given))
+                else {
                     return (begin, Vec::new());
                 };
                 (begin, keys(&endpoints, &self.options, &namespace, &word, &before[begin..]))
@@ -90,16 +98,34 @@ impl Completion {
 }
 
 /// Keys with this prefix, read from any node.
-fn keys(endpoints: &[String], options: &Options, namespace: &Namespace, prefix: &str, typed: &str) -> Vec<Pair> {
-    let range = Range { limit: Some(KEYS_MAX as u64 + 1), keys_only: true, stale: true, ..Range::prefix(prefix) };
-    let Ok(clerk) = Clerk::new(endpoints.iter().cloned(), Options { timeout: KEYS_WAIT_MAX, ..options.clone() }) else {
+fn keys(
+    endpoints: &[String],
+    options: &Options,
+    namespace: &Namespace,
+    prefix: &str,
+    typed: &str,
+) -> Vec<Pair> {
+    let range = Range {
+        limit: Some(KEYS_MAX as u64 + 1),
+        keys_only: true,
+        stale: true,
+        ..Range::prefix(prefix)
+    };
+    let Ok(clerk) = Clerk::new(
+        endpoints.iter().cloned(),
+        Options { timeout: KEYS_WAIT_MAX, ..options.clone() },
+    ) else {
         return Vec::new();
     };
     let Ok(scan) = clerk.scan(namespace.range(range)) else { return Vec::new() };
     let mut keys: Vec<Item> = scan.map_while(Result::ok).collect();
     namespace.strip(&mut keys);
     let is_typable = |key: &String| !key.starts_with('-') && !key.chars().any(char::is_control);
-    let known = keys.iter().take(KEYS_MAX).filter_map(|item| String::from_utf8(item.key.clone()).ok()).filter(is_typable);
+    let known = keys
+        .iter()
+        .take(KEYS_MAX)
+        .filter_map(|item| String::from_utf8(item.key.clone()).ok())
+        .filter(is_typable);
     let mut offered = pairs(known.map(|key| words::quote(key.as_bytes())).collect());
     if keys.len() > KEYS_MAX {
         // These are not all keys, so their common prefix must not be inserted.
@@ -116,18 +142,31 @@ fn expected(earlier: &[OsString], word: &str) -> Expected {
         return Expected::Word(commands().collect());
     }
     // Let the parser tell which argument an ordinary word would be.
-    let line = [OsStr::new("kvcli")].into_iter().chain(earlier.iter().map(OsString::as_os_str)).chain([OsStr::new(PLAIN)]);
-    let matches = definition.clone().ignore_errors(true).try_get_matches_from(line).unwrap_or_default();
+    let line = [OsStr::new("kvcli")]
+        .into_iter()
+        .chain(earlier.iter().map(OsString::as_os_str))
+        .chain([OsStr::new(PLAIN)]);
+    let matches =
+        definition.clone().ignore_errors(true).try_get_matches_from(line).unwrap_or_default();
     let Some((name, arguments)) = matches.subcommand() else {
         return Expected::Word(match word.starts_with('-') {
             true => options(&definition),
-            false => commands().filter(|name| !ELSEWHERE.contains(&name.as_str())).chain(["exit", "quit"].map(str::to_owned)).collect(),
+            false => commands()
+                .filter(|name| !ELSEWHERE.contains(&name.as_str()))
+                .chain(["exit", "quit"].map(str::to_owned))
+                .collect(),
         });
     };
     if word.starts_with('-') && !earlier.iter().any(|word| word == "--") {
         return Expected::Word(definition.find_subcommand(name).map(options).unwrap_or_default());
     }
-    let is_plain = |id: &&str| arguments.try_get_raw(id).ok().flatten().is_some_and(|mut values| values.any(|value| value == PLAIN));
+    let is_plain = |id: &&str| {
+        arguments
+            .try_get_raw(id)
+            .ok()
+            .flatten()
+            .is_some_and(|mut values| values.any(|value| value == PLAIN))
+    };
     let given = |id| arguments.try_get_one::<String>(id).ok().flatten().cloned();
     match KEYS.iter().any(is_plain) {
         true => Expected::Key { namespace: given("namespace"), endpoints: given("endpoints") },
@@ -149,7 +188,10 @@ fn only(mut known: Vec<String>, typed: &str) -> Vec<Pair> {
 /// The only completion gets a blank after it, so that the next word can follow.
 fn pairs(known: Vec<String>) -> Vec<Pair> {
     let end = if known.len() == 1 { " " } else { "" };
-    known.into_iter().map(|word| Pair { replacement: format!("{word}{end}"), display: word }).collect()
+    known
+        .into_iter()
+        .map(|word| Pair { replacement: format!("{word}{end}"), display: word })
+        .collect()
 }
 
 #[cfg(test)]
@@ -157,10 +199,15 @@ mod tests {
     use super::*;
 
     fn complete(before: &str) -> Vec<String> {
-        let [controls, nodes] =
-            [vec!["\\kill", "\\status"], vec!["leader", "n1", "n2"]].map(|all| all.into_iter().map(str::to_owned).collect());
-        let completion =
-            Completion { endpoints: Vec::new(), namespace: Namespace::default(), options: Options::default(), controls, nodes };
+        let [controls, nodes] = [vec!["\\kill", "\\status"], vec!["leader", "n1", "n2"]]
+            .map(|all| all.into_iter().map(str::to_owned).collect());
+        let completion = Completion {
+            endpoints: Vec::new(),
+            namespace: Namespace::default(),
+            options: Options::default(),
+            controls,
+            nodes,
+        };
         let (begin, found) = completion.candidates(before);
         found.iter().map(|pair| format!("{}{}", &before[..begin], pair.replacement)).collect()
     }
@@ -177,22 +224,42 @@ mod tests {
         assert_eq!(complete("help appe"), ["help append "]);
         assert_eq!(complete("put k v"), [""; 0], "values are the user's");
         let all = complete("");
-        assert!(all.contains(&"put".into()) && all.contains(&"exit".into()) && !all.contains(&"shell".into()), "{all:?}");
+        assert!(
+            all.contains(&"put".into())
+                && all.contains(&"exit".into())
+                && !all.contains(&"shell".into()),
+            "{all:?}"
+        );
     }
 
     #[test]
     fn keys_are_completed_where_a_command_expects_a_key() {
         let line = |line: &str| words::split(line.as_bytes()).unwrap();
-        for before in
-            ["get", "get k", "put", "del --must-exist", "cas --absent", "-o json get", "scan", "ls --limit 3 --from", "scan --to", "get --"]
-        {
-            assert_eq!(expected(&line(before), "k"), Expected::Key { namespace: None, endpoints: None }, "{before}");
+        for before in [
+            "get",
+            "get k",
+            "put",
+            "del --must-exist",
+            "cas --absent",
+            "-o json get",
+            "scan",
+            "ls --limit 3 --from",
+            "scan --to",
+            "get --",
+        ] {
+            assert_eq!(
+                expected(&line(before), "k"),
+                Expected::Key { namespace: None, endpoints: None },
+                "{before}"
+            );
         }
         for before in ["--namespace n --endpoints=a get", "get --endpoints a --namespace=n"] {
             let there = Expected::Key { namespace: Some("n".into()), endpoints: Some("a".into()) };
             assert_eq!(expected(&line(before), "k"), there, "{before}");
         }
-        for before in ["put k", "scan --limit", "get --timeout", "cas --expect", "load", "status", "unknown"] {
+        for before in
+            ["put k", "scan --limit", "get --timeout", "cas --expect", "load", "status", "unknown"]
+        {
             assert!(matches!(expected(&line(before), "k"), Expected::Word(_)), "{before}");
         }
     }

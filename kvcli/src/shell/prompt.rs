@@ -42,9 +42,13 @@ impl Prompt {
 
     /// Returns the next line: an empty one after Ctrl-C, `None` at the end of the input.
     ///
-    /// The editor runs on a thread of its own, so that the caller can wait for other events, too. `wait` returns when the descriptor is readable. If
-    /// it fails, the line is dropped, and the prompt cannot be used any more.
-    pub(super) fn line(&mut self, wait: impl FnOnce(BorrowedFd<'_>) -> anyhow::Result<()>) -> anyhow::Result<Option<String>> {
+    /// The editor runs on a thread of its own, so that the caller can wait for other events, too.
+    /// `wait` returns when the descriptor is readable. If it fails, the line is dropped, and the
+    /// prompt cannot be used any more.
+    pub(super) fn line(
+        &mut self,
+        wait: impl FnOnce(BorrowedFd<'_>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<String>> {
         let (is_read, reads) = io::pipe()?;
         let modes = tcgetattr(io::stdin());
         let mut editor = self.editor.take().expect("the line before was read to its end");
@@ -77,8 +81,10 @@ impl Prompt {
 
 /// `$XDG_STATE_HOME/kvcli/history`. Creates the directory.
 fn history_file() -> Option<PathBuf> {
-    let absolute = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
+    let absolute =
+        |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let state =
+        absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
     let dir = state.join("kvcli");
     std::fs::create_dir_all(&dir).ok()?;
     Some(dir.join("history"))

@@ -12,15 +12,23 @@ struct Process {
     is_dead: bool,
 }
 
-/// Signals all descendants outside the group `except`, parents first. Returns whether a living one got the signal.
+/// Signals all descendants outside the group `except`, parents first. Returns whether a living one
+/// got the signal.
 pub(super) fn signal(signal: Signal, except: Option<Pid>) -> bool {
     let mut children: BTreeMap<Pid, Vec<Process>> = BTreeMap::new();
-    let ids = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    ids.filter_map(read).for_each(|process| children.entry(process.parent).or_default().push(process));
+    let ids = std::fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    ids.filter_map(read)
+        .for_each(|process| children.entry(process.parent).or_default().push(process));
     let (mut parents, mut is_any_alive) = (vec![Pid::this()], false);
     while let Some(parent) = parents.pop() {
         for process in children.remove(&parent).unwrap_or_default() {
-            is_any_alive |= Some(process.group) != except && kill(process.id, signal).is_ok() && !process.is_dead;
+            is_any_alive |= Some(process.group) != except
+                && kill(process.id, signal).is_ok()
+                && !process.is_dead;
             parents.push(process.id);
         }
     }

@@ -37,13 +37,16 @@ pub(crate) fn main(arguments: &[OsString]) -> Result<u8, Failure> {
 }
 
 fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
-    let [orders, report, program, arguments @ ..] = arguments else { bail!("only kvcli starts {NAME}") };
+    let [orders, report, program, arguments @ ..] = arguments else {
+        bail!("only kvcli starts {NAME}")
+    };
     let (orders, report_pipe) = (inherited(orders, false)?, inherited(report, true)?);
     prctl::set_name(&CString::new(NAME)?)?;
     prctl::set_child_subreaper(true)?;
     let mut command = Command::new(program);
     command.args(arguments);
-    // On a terminal the command belongs to the shell's job, so prompts, pagers, Ctrl-C and Ctrl-Z work as without kvcli.
+    // On a terminal the command belongs to the shell's job, so prompts, pagers, Ctrl-C and Ctrl-Z
+    // work as without kvcli.
     if File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/tty").is_err() {
         command.process_group(0);
     }
@@ -65,9 +68,11 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
             };
             supervisor.run(signals)
         }
-        Err(error) => {
-            Report { code: if error.kind() == ErrorKind::NotFound { 127 } else { 126 }, is_late: false, error: Some(error.to_string()) }
-        }
+        Err(error) => Report {
+            code: if error.kind() == ErrorKind::NotFound { 127 } else { 126 },
+            is_late: false,
+            error: Some(error.to_string()),
+        },
     };
     let _ = serde_json::to_writer(report_pipe, &report); // kvcli may be gone
     Ok(())
@@ -77,7 +82,12 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
 fn inherited(number: &OsStr, is_written: bool) -> anyhow::Result<File> {
     let number: RawFd = number.to_string_lossy().parse()?;
     let path = format!("/proc/self/fd/{number}");
-    let file = File::options().read(!is_written).write(is_written).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path).context(path)?;
+    let file = File::options()
+        .read(!is_written)
+        .write(is_written)
+        .custom_flags(OFlag::O_NONBLOCK.bits())
+        .open(&path)
+        .context(path)?;
     close(number)?;
     Ok(file)
 }
@@ -105,10 +115,15 @@ impl Supervisor {
         loop {
             self.relay(signals);
             self.take_orders();
-            let (now, (stop_at, kill_at)) = (since_boot(), self.deadlines.unwrap_or((Duration::MAX, Duration::MAX)));
+            let (now, (stop_at, kill_at)) =
+                (since_boot(), self.deadlines.unwrap_or((Duration::MAX, Duration::MAX)));
             is_late |= stop_at <= now && self.code.is_none();
             // Without a lock, a command that ends by itself may leave a daemon.
-            if !self.reap() || self.deadlines.is_none() && self.stopping_since.is_none() && self.code.is_some_and(|code| code < 128) {
+            if !self.reap()
+                || self.deadlines.is_none()
+                    && self.stopping_since.is_none()
+                    && self.code.is_some_and(|code| code < 128)
+            {
                 break;
             }
             if stop_at <= now || self.code.is_some() || self.orders.is_none() {
@@ -117,14 +132,19 @@ impl Supervisor {
                     self.signal_all(Signal::SIGTERM, None);
                 }
             }
-            let due = self.stopping_since.map_or(stop_at, |since| since.saturating_add(self.grace).min(kill_at));
+            let due = self
+                .stopping_since
+                .map_or(stop_at, |since| since.saturating_add(self.grace).min(kill_at));
             if due <= now && !descendants::signal(Signal::SIGKILL, None) && self.code.is_some() {
                 break; // the rest belongs to other users
             }
             let descriptors = self.orders.iter().map(File::as_fd).chain([signals.as_fd()]);
-            let mut descriptors: Vec<PollFd<'_>> = descriptors.map(|descriptor| PollFd::new(descriptor, PollFlags::POLLIN)).collect();
+            let mut descriptors: Vec<PollFd<'_>> =
+                descriptors.map(|descriptor| PollFd::new(descriptor, PollFlags::POLLIN)).collect();
             let wait = due.abs_diff(now).clamp(WAIT_MIN, WAIT_MAX);
-            let _ = poll(&mut descriptors, PollTimeout::try_from(wait).unwrap_or(PollTimeout::ZERO)); // the loop checks everything again
+            // the loop checks everything again
+            let _ =
+                poll(&mut descriptors, PollTimeout::try_from(wait).unwrap_or(PollTimeout::ZERO));
         }
         self.relay(signals);
         Report { code: self.code.unwrap_or(u8::MAX), is_late, error: None }
@@ -141,8 +161,11 @@ impl Supervisor {
 
     fn take_orders(&mut self) {
         let mut lines = Vec::new();
-        self.orders.take_if(|pipe| !pipe.read_to_end(&mut lines).is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
-        for order in serde_json::Deserializer::from_slice(&lines).into_iter().map_while(Result::ok) {
+        self.orders.take_if(|pipe| {
+            !pipe.read_to_end(&mut lines).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        });
+        for order in serde_json::Deserializer::from_slice(&lines).into_iter().map_while(Result::ok)
+        {
             match order {
                 Order::Grace(grace) => self.grace = grace,
                 Order::Deadlines { stop, kill } => self.deadlines = Some((stop, kill)),
@@ -150,9 +173,11 @@ impl Supervisor {
                     let Ok(signal) = Signal::try_from(number) else { continue };
                     self.stopping_since = self.stopping_since.or(stops.then(since_boot));
                     if stops || matches!(signal, Signal::SIGINT | Signal::SIGTERM) {
-                        self.signal_all(signal, is_typed.then_some(self.job)); // the terminal has sent it to the job
+                        // the terminal has sent it to the job
+                        self.signal_all(signal, is_typed.then_some(self.job));
                     } else if !is_typed && self.code.is_none() {
-                        let _ = kill(self.main, signal); // a service reloads, but its workers would die
+                        // a service reloads, but its workers would die
+                        let _ = kill(self.main, signal);
                     }
                 }
             }
@@ -173,7 +198,8 @@ impl Supervisor {
                 Ok(WaitStatus::Exited(id, code)) if id == self.main => code,
                 Ok(WaitStatus::Signaled(id, signal, _)) if id == self.main => 128 + signal as i32,
                 Err(Errno::ECHILD) => return false,
-                Err(_) if kill(self.main, None) == Err(Errno::ESRCH) => u8::MAX.into(), // a real-time signal, which nix cannot name
+                // a real-time signal, which nix cannot name
+                Err(_) if kill(self.main, None) == Err(Errno::ESRCH) => u8::MAX.into(),
                 _ => continue,
             };
             self.code.get_or_insert(u8::try_from(code).unwrap_or(u8::MAX));

@@ -17,7 +17,10 @@ fn node() -> Fake {
 
 /// The names in a directory.
 fn names(dir: &TempDir) -> Vec<String> {
-    let mut names: Vec<String> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let mut names: Vec<String> = fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
     names.sort();
     names
 }
@@ -39,7 +42,10 @@ fn a_backup_is_verified_and_says_what_it_has() {
     assert_eq!(document["bytes"], file.metadata().unwrap().len());
     assert_eq!(run(["-o", "json", "backup", "verify", text(&file)]).expect(0).stdout, saved.stdout);
     let told = run(["backup", "verify", text(&file)]).expect(0).text();
-    assert!(told.starts_with(&format!("{}: 9 keys as of position 14 of cluster ", file.display())), "{told}");
+    assert!(
+        told.starts_with(&format!("{}: 9 keys as of position 14 of cluster ", file.display())),
+        "{told}"
+    );
     assert_eq!(names(&dir), ["all"]);
 }
 
@@ -51,12 +57,17 @@ fn a_damaged_file_and_other_files_are_named_with_the_reason() {
     let good = fs::read(&file).unwrap();
     let mut changed = good.clone();
     changed[5000] ^= 1;
-    for (bytes, why) in
-        [(&good[..5000], "it is truncated at offset 5000"), (&changed, "it is damaged at offset 64"), (b"k\tv\n", "not a backup")]
-    {
+    for (bytes, why) in [
+        (&good[..5000], "it is truncated at offset 5000"),
+        (&changed, "it is damaged at offset 64"),
+        (b"k\tv\n", "not a backup"),
+    ] {
         fs::write(&file, bytes).unwrap();
         let ran = run(["backup", "verify", text(&file)]).expect(1);
-        assert!(ran.stdout.is_empty() && ran.stderr.contains(why) && ran.stderr.contains(text(&file)), "{ran:?}");
+        assert!(
+            ran.stdout.is_empty() && ran.stderr.contains(why) && ran.stderr.contains(text(&file)),
+            "{ran:?}"
+        );
     }
     run(["backup", "verify", text(&dir.path().join("missing"))]).expect(74);
     run(["backup", "verify", text(dir.path())]).expect(74);
@@ -88,8 +99,14 @@ fn a_backup_that_fails_leaves_no_file() {
     run_at(&[&node], ["backup", text(&file.join("below"))]).expect(74);
     // The limit of a file's length stands for a full disk: a write fails in the middle.
     let mut limited = Command::new("bash");
-    limited.args(["-c", "trap '' XFSZ; ulimit -f 4; exec \"$0\" backup \"$1\"", env!("CARGO_BIN_EXE_kvcli"), text(&file)]);
-    let ran = CommandOutput::from(limited.env("KVCLI_ENDPOINTS", &node.address).output().unwrap()).expect(74);
+    limited.args([
+        "-c",
+        "trap '' XFSZ; ulimit -f 4; exec \"$0\" backup \"$1\"",
+        env!("CARGO_BIN_EXE_kvcli"),
+        text(&file),
+    ]);
+    let ran = CommandOutput::from(limited.env("KVCLI_ENDPOINTS", &node.address).output().unwrap())
+        .expect(74);
     assert!(ran.stderr.contains(&format!("cannot write {}", file.display())), "{ran:?}");
     assert_eq!(names(&dir), Vec::<String>::new());
 }

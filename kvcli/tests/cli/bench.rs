@@ -9,7 +9,8 @@ use crate::fake::{Behaviour, Fake};
 use crate::program::{CommandOutput, command_at, run, run_at};
 
 /// As short as a bench can be.
-const SHORT: [&str; 9] = ["bench", "--seconds", "1", "--warmup", "0", "--keys", "20", "--clients", "3"];
+const SHORT: [&str; 9] =
+    ["bench", "--seconds", "1", "--warmup", "0", "--keys", "20", "--clients", "3"];
 
 fn figures(ran: &CommandOutput) -> Value {
     serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
@@ -21,19 +22,33 @@ fn number(figures: &Value, name: &str) -> u64 {
 
 /// The sessions that wrote to this node.
 fn sessions(node: &Fake) -> std::collections::BTreeSet<String> {
-    node.asked().iter().filter_map(|asked| Some(asked.strip_prefix("write ")?.split(' ').next()?.to_string())).collect()
+    node.asked()
+        .iter()
+        .filter_map(|asked| Some(asked.strip_prefix("write ")?.split(' ').next()?.to_string()))
+        .collect()
 }
 
 #[test]
 fn the_figures_are_one_json_document_with_fixed_fields() {
     let node = Fake::new(Behaviour::Serves);
-    let fields = ["errors", "longest_gap_ms", "max_us", "ops_per_s", "p50_us", "p90_us", "p999_us", "p99_us"];
+    let fields = [
+        "errors",
+        "longest_gap_ms",
+        "max_us",
+        "ops_per_s",
+        "p50_us",
+        "p90_us",
+        "p999_us",
+        "p99_us",
+    ];
     for json in [["--json"].as_slice(), &["-o", "json"]] {
         let found = figures(&run_at(&[&node], [&SHORT, json].concat()).expect(0));
         let mut names: Vec<&str> = found.as_object().unwrap().keys().map(String::as_str).collect();
         names.sort_unstable();
         assert_eq!(names, fields);
-        let rising: Vec<u64> = ["p50_us", "p90_us", "p99_us", "p999_us", "max_us"].map(|name| number(&found, name)).into();
+        let rising: Vec<u64> = ["p50_us", "p90_us", "p99_us", "p999_us", "max_us"]
+            .map(|name| number(&found, name))
+            .into();
         assert!(rising.is_sorted() && rising[0] > 0 && number(&found, "ops_per_s") > 0, "{found}");
         assert_eq!(number(&found, "errors"), 0);
     }
@@ -44,7 +59,19 @@ fn in_a_pipe_there_is_one_line_per_figure() {
     let node = Fake::new(Behaviour::Serves);
     let text = run_at(&[&node], SHORT).expect(0).text();
     let names: Vec<&str> = text.lines().map(|line| line.split_once('\t').unwrap().0).collect();
-    assert_eq!(names, ["ops_per_s", "p50_us", "p90_us", "p99_us", "p999_us", "max_us", "longest_gap_ms", "errors"]);
+    assert_eq!(
+        names,
+        [
+            "ops_per_s",
+            "p50_us",
+            "p90_us",
+            "p99_us",
+            "p999_us",
+            "max_us",
+            "longest_gap_ms",
+            "errors"
+        ]
+    );
 }
 
 #[test]
@@ -52,7 +79,8 @@ fn every_client_has_its_own_session_and_uses_only_keys_of_the_bench() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], SHORT).expect(0);
     assert_eq!(sessions(&node).len(), 3);
-    let keys: Vec<String> = node.keys().into_iter().map(|key| String::from_utf8(key).unwrap()).collect();
+    let keys: Vec<String> =
+        node.keys().into_iter().map(|key| String::from_utf8(key).unwrap()).collect();
     assert!(keys.iter().all(|key| key.starts_with("bench/")) && keys.len() <= 20, "{keys:?}");
     assert_eq!(node.value(b"bench/0000000000").map(|value| value.len()), Some(256));
 }
@@ -61,7 +89,10 @@ fn every_client_has_its_own_session_and_uses_only_keys_of_the_bench() {
 fn reads_use_keys_that_were_written_before() {
     let node = Fake::new(Behaviour::Serves);
     for op in ["get", "mixed", "txn"] {
-        let found = figures(&run_at(&[&node], [&SHORT[..], &["--op", op, "--in-flight", "4", "--json"]].concat()).expect(0));
+        let found = figures(
+            &run_at(&[&node], [&SHORT[..], &["--op", op, "--in-flight", "4", "--json"]].concat())
+                .expect(0),
+        );
         assert_eq!(number(&found, "errors"), 0, "{op}");
     }
     let asked = node.asked();
@@ -75,12 +106,16 @@ fn every_bench_starts_its_appends_with_empty_values() {
     let args = [&SHORT[..], &["--op", "append", "--value-size", "7", "--json"]].concat();
     for _ in 0..2 {
         run_at(&[&node], &args).expect(0);
-        let lens: Vec<usize> = node.keys().iter().map(|key| node.value(key).unwrap().len()).collect();
+        let lens: Vec<usize> =
+            node.keys().iter().map(|key| node.value(key).unwrap().len()).collect();
         assert!(lens.iter().all(|len| len % 7 == 0) && lens.iter().any(|len| *len > 7), "{lens:?}");
     }
     let appended: usize = node.keys().iter().map(|key| node.value(key).unwrap().len() / 7).sum();
     let writes = node.asked().iter().filter(|asked| asked.starts_with("write ")).count();
-    assert!(appended < writes - 40, "{appended} of the second run are left of {writes} writes in both");
+    assert!(
+        appended < writes - 40,
+        "{appended} of the second run are left of {writes} writes in both"
+    );
 }
 
 #[test]
@@ -96,7 +131,12 @@ fn a_missing_key_counts_as_an_error_and_errors_exit_1() {
 #[test]
 fn refused_requests_are_counted_as_errors_and_not_in_the_figures() {
     let node = Fake::new(Behaviour::Serves);
-    let running = command_at(&[&node]).args(SHORT).args(["--json"]).stdout(std::process::Stdio::piped()).spawn().unwrap();
+    let running = command_at(&[&node])
+        .args(SHORT)
+        .args(["--json"])
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
     while sessions(&node).len() < 3 || node.asked().len() < 10 {
         std::thread::yield_now();
     }
@@ -121,7 +161,8 @@ fn a_failover_is_reported_as_a_gap_and_not_as_an_error() {
 
 #[test]
 fn without_a_reachable_node_a_bench_is_not_done() {
-    let ran = run(["--endpoints", "127.0.0.1:1", "--timeout", "300ms", "bench", "--json"]).expect(3);
+    let ran =
+        run(["--endpoints", "127.0.0.1:1", "--timeout", "300ms", "bench", "--json"]).expect(3);
     assert_eq!(ran.error()["endpoints"][0]["reason"], "connection refused");
     run(["--endpoints", "127.0.0.1:1", "--timeout", "300ms", "bench", "--failover"]).expect(3);
 }
@@ -148,7 +189,11 @@ fn invalid_options_are_refused_before_anything_is_sent() {
 #[test]
 fn ctrl_c_ends_a_bench_with_130() {
     let node = Fake::new(Behaviour::Serves);
-    let running = command_at(&[&node]).args(["bench", "--seconds", "3600"]).stdout(std::process::Stdio::piped()).spawn().unwrap();
+    let running = command_at(&[&node])
+        .args(["bench", "--seconds", "3600"])
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
     while node.asked().len() < 100 {
         std::thread::yield_now();
     }

@@ -13,7 +13,10 @@ fn a_cas_swaps_if_its_condition_holds_and_names_the_version_if_not() {
     assert_eq!(lost.stderr, "kvcli: not swapped: no such key: k\n");
     run_at(&[&node], ["cas", "k", "--absent", "one"]).expect(0);
     let lost = run_at(&[&node], ["cas", "k", "--absent", "other"]).expect(1);
-    assert_eq!((lost.stdout.len(), lost.stderr.as_str()), (0, "kvcli: not swapped: k is at version 1\n"));
+    assert_eq!(
+        (lost.stdout.len(), lost.stderr.as_str()),
+        (0, "kvcli: not swapped: k is at version 1\n")
+    );
     run_at(&[&node], ["cas", "k", "--version", "2", "other"]).expect(1);
     run_at(&[&node], ["cas", "k", "--version", "1", "two"]).expect(0);
     run_at(&[&node], ["cas", "k", "--expect", "one", "other"]).expect(1);
@@ -29,10 +32,16 @@ fn a_successful_and_a_failed_cas_have_the_same_json_fields() {
         (serde_json::from_slice::<serde_json::Value>(&ran.stdout).unwrap(), ran)
     };
     let (won, _) = document(0);
-    assert_eq!((&won["swapped"], &won["version"], won["position"].is_u64()), (&true.into(), &1.into(), true));
+    assert_eq!(
+        (&won["swapped"], &won["version"], won["position"].is_u64()),
+        (&true.into(), &1.into(), true)
+    );
     let (lost, ran) = document(1);
     assert_eq!((&lost["swapped"], &lost["version"]), (&false.into(), &1.into()));
-    assert_eq!((ran.error()["code"].as_u64(), ran.error()["outcome"].as_str()), (Some(1), Some("no")));
+    assert_eq!(
+        (ran.error()["code"].as_u64(), ran.error()["outcome"].as_str()),
+        (Some(1), Some("no"))
+    );
 }
 
 #[test]
@@ -40,7 +49,11 @@ fn the_expected_and_the_new_value_may_be_any_bytes() {
     let node = Fake::new(Behaviour::Serves);
     let bytes = OsStr::from_bytes(b"-\xff\x01");
     run_at(&[&node], [OsStr::new("put"), OsStr::new("k"), bytes]).expect(0);
-    run_at(&[&node], [OsStr::new("cas"), OsStr::new("k"), OsStr::new("--expect"), bytes, OsStr::new("")]).expect(0);
+    run_at(
+        &[&node],
+        [OsStr::new("cas"), OsStr::new("k"), OsStr::new("--expect"), bytes, OsStr::new("")],
+    )
+    .expect(0);
     assert_eq!(node.value(b"k"), Some(Vec::new()));
     run_reading(&[&node], b"from\0a pipe\n", ["cas", "k", "--expect=", "-"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"from\0a pipe\n".to_vec()));
@@ -49,7 +62,11 @@ fn the_expected_and_the_new_value_may_be_any_bytes() {
 #[test]
 fn a_cas_needs_exactly_one_condition() {
     let node = Fake::new(Behaviour::Serves);
-    for args in [&["cas", "k", "v"][..], &["cas", "k", "v", "--absent", "--version", "1"], &["cas", "k", "v", "--version", "0"]] {
+    for args in [
+        &["cas", "k", "v"][..],
+        &["cas", "k", "v", "--absent", "--version", "1"],
+        &["cas", "k", "v", "--version", "0"],
+    ] {
         run_at(&[&node], args).expect(2);
     }
     assert!(node.asked().is_empty());
@@ -61,13 +78,24 @@ fn after_a_lost_reply_the_printed_command_settles_a_cas() {
         let node = Fake::new(Behaviour::Serves);
         run_at(&[&node], ["put", "k", "it's"]).expect(0);
         node.behave(Behaviour::LosesAnswers(usize::MAX));
-        let finish = run_at(&[&node], [&["--timeout", "300ms", "cas", "k", "-new"], condition].concat()).expect(4).finish();
+        let finish =
+            run_at(&[&node], [&["--timeout", "300ms", "cas", "k", "-new"], condition].concat())
+                .expect(4)
+                .finish();
         node.behave(Behaviour::Serves);
         for _ in 0..2 {
             let line = format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"));
-            let ran = std::process::Command::new("bash").args(["-c", &line]).env("KVCLI_ENDPOINTS", &node.address).output().unwrap();
+            let ran = std::process::Command::new("bash")
+                .args(["-c", &line])
+                .env("KVCLI_ENDPOINTS", &node.address)
+                .output()
+                .unwrap();
             assert_eq!(ran.status.code(), Some(0), "{finish}: {ran:?}");
-            assert_eq!(node.value(b"k"), Some(b"-new".to_vec()), "once, and answered as the first time");
+            assert_eq!(
+                node.value(b"k"),
+                Some(b"-new".to_vec()),
+                "once, and answered as the first time"
+            );
         }
     }
 }
@@ -80,12 +108,19 @@ fn an_increment_prints_the_sum_and_refuses_values_that_are_not_numbers() {
         assert_eq!(run_at(&[&node], args.collect::<Vec<_>>()).expect(0).stdout, sum.as_bytes());
     }
     let document = run_at(&[&node], ["-o", "json", "incr", "k"]).expect(0).stdout;
-    assert!(document.starts_with(b"{\"value\":-7,\"version\":4,"), "{}", String::from_utf8_lossy(&document));
+    assert!(
+        document.starts_with(b"{\"value\":-7,\"version\":4,"),
+        "{}",
+        String::from_utf8_lossy(&document)
+    );
     let lost = run_at(&[&node], ["incr", "k", "-9223372036854775808"]).expect(1);
     assert_eq!(lost.stderr, "kvcli: not incremented: k would not fit in 64 bits\n");
     run_reading(&[&node], b"5\n", ["put", "k", "-"]).expect(0);
     let lost = run_at(&[&node], ["incr", "k"]).expect(1);
-    assert_eq!(lost.stderr, "kvcli: not incremented: k does not hold a 64-bit number (decimal digits, no line feed)\n");
+    assert_eq!(
+        lost.stderr,
+        "kvcli: not incremented: k does not hold a 64-bit number (decimal digits, no line feed)\n"
+    );
     assert_eq!(node.value(b"k"), Some(b"5\n".to_vec()));
     for amount in ["x", "1.5", "9223372036854775808"] {
         run_at(&[&node], ["incr", "k", amount]).expect(2);
@@ -100,7 +135,10 @@ fn after_a_lost_reply_the_printed_command_prints_the_original_sum() {
     run_at(&[&node], ["incr", "k", "10"]).expect(0);
     let token = finish.split(' ').nth(1).unwrap();
     for _ in 0..2 {
-        assert_eq!(run_at(&[&node], ["--resume", token, "incr", "k", "-3"]).expect(0).stdout, b"-3\n");
+        assert_eq!(
+            run_at(&[&node], ["--resume", token, "incr", "k", "-3"]).expect(0).stdout,
+            b"-3\n"
+        );
     }
     assert_eq!(node.value(b"k"), Some(b"7".to_vec()));
 }
@@ -108,7 +146,8 @@ fn after_a_lost_reply_the_printed_command_prints_the_original_sum() {
 #[test]
 fn a_token_of_another_condition_settles_nothing() {
     let node = Fake::new(Behaviour::Mute);
-    let finish = run_at(&[&node], ["--timeout", "300ms", "cas", "k", "--absent", "v"]).expect(4).finish();
+    let finish =
+        run_at(&[&node], ["--timeout", "300ms", "cas", "k", "--absent", "v"]).expect(4).finish();
     let token = finish.split(' ').nth(1).unwrap();
     node.behave(Behaviour::Serves);
     run_at(&[&node], ["--resume", token, "cas", "k", "--version", "1", "v"]).expect(2);

@@ -29,8 +29,16 @@ fn a_lost_member_and_a_fast_clock_are_found_with_what_to_do() {
         (Some("n3"), Some("n2"), None),
         "{found:#}"
     );
-    assert!(found[0]["next"][2].as_str().is_some_and(|step| step.ends_with("kvcli member replace n3 n3=n3:7217")), "{found:#}");
-    assert!(found[1]["finding"].as_str().is_some_and(|finding| finding.contains("too fast")), "{found:#}");
+    assert!(
+        found[0]["next"][2]
+            .as_str()
+            .is_some_and(|step| step.ends_with("kvcli member replace n3 n3=n3:7217")),
+        "{found:#}"
+    );
+    assert!(
+        found[1]["finding"].as_str().is_some_and(|finding| finding.contains("too fast")),
+        "{found:#}"
+    );
     let text = run_at(&[&n1], ["status", "-o", "table"]).expect(1).text();
     assert!(text.contains("\nwhat to do: kvcli doctor\n"), "{text}");
 }
@@ -48,6 +56,7 @@ fn a_member_that_has_never_been_up_gets_the_command_for_its_machine() {
     n1.unform();
     n2.unform();
     let text = run_at(&[&n1], ["doctor"]).expect(1).text();
-    let command = "kvnode init --data-dir n3 --name n3 --cluster n1=n1:7217,n2=n2:7217,n3=n3:7217 && kvnode run --data-dir n3 --listen-client n3:7117";
+    let command = "kvnode init --data-dir n3 --name n3 --cluster n1=n1:7217,n2=n2:7217,n3=n3:7217 \
+                   && kvnode run --data-dir n3 --listen-client n3:7117";
     assert!(text.contains(command), "{text}");
 }

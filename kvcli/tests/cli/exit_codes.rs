@@ -18,7 +18,10 @@ fn a_missing_key_exits_1() {
     let ran = run_at(&[&node], ["get", "nothing"]).expect(1);
     assert_eq!((ran.stdout.len(), ran.stderr.as_str()), (0, "kvcli: no such key: nothing\n"));
     let ran = run_at(&[&node], ["get", "nothing", "-o", "json"]).expect(1);
-    assert_eq!((ran.stdout.len(), ran.error()["outcome"].as_str(), ran.error()["code"].as_u64()), (0, Some("no"), Some(1)));
+    assert_eq!(
+        (ran.stdout.len(), ran.error()["outcome"].as_str(), ran.error()["code"].as_u64()),
+        (0, Some("no"), Some(1))
+    );
     run_at(&[&node], ["delete", "nothing"]).expect(0);
     run_at(&[&node], ["delete", "--must-exist", "nothing"]).expect(1);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
@@ -43,7 +46,12 @@ fn invalid_commands_are_refused_before_anything_is_sent() {
         (&["demo", "-o", "json"], "-o"),
         (&["--resume", "kvnonsense", "put", "k", "v"], "resume"),
         (
-            &["--resume", "kvaedqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaamekuwre", "get", "k"],
+            &[
+                "--resume",
+                "kvaedqaaaaaaaaaaaaaaaaaaaaaaap777777777777777777777777777777777777aeaaaaaaaaaaaciaaaamekuwre",
+                "get",
+                "k",
+            ],
             "--resume",
         ),
     ];
@@ -72,18 +80,28 @@ fn help_and_version_are_printed_to_standard_output() {
 
 #[test]
 fn not_done_names_every_endpoint_with_a_reason() {
-    let [follower, silent, mute] = Fake::cluster([Behaviour::Follows(None), Behaviour::Silent, Behaviour::Silent]);
+    let [follower, silent, mute] =
+        Fake::cluster([Behaviour::Follows(None), Behaviour::Silent, Behaviour::Silent]);
     let ran = run_at(&[&follower, &silent], ["--timeout", "1s", "put", "k", "v"]).expect(3);
-    for (node, words) in [(&follower, "not the leader"), (&silent, "says nothing"), (&mute, "says nothing")] {
-        let line = ran.stderr.lines().find(|line| line.contains(&node.address)).unwrap_or_else(|| panic!("{ran:?}"));
+    for (node, words) in
+        [(&follower, "not the leader"), (&silent, "says nothing"), (&mute, "says nothing")]
+    {
+        let line = ran
+            .stderr
+            .lines()
+            .find(|line| line.contains(&node.address))
+            .unwrap_or_else(|| panic!("{ran:?}"));
         assert!(line.contains(words), "{line}");
     }
     assert!(!ran.stderr.contains("finish safely"), "{ran:?}");
-    let ran = run_at(&[&follower, &silent], ["--timeout", "1s", "-o", "json", "put", "k", "v"]).expect(3);
+    let ran =
+        run_at(&[&follower, &silent], ["--timeout", "1s", "-o", "json", "put", "k", "v"]).expect(3);
     let error = ran.error();
     assert_eq!((error["outcome"].as_str(), error["resume"].is_null()), (Some("not_done"), true));
     assert_eq!(error["endpoints"].as_array().unwrap().len(), 3);
-    assert!(error["endpoints"][0]["address"].is_string() && error["endpoints"][0]["reason"].is_string());
+    assert!(
+        error["endpoints"][0]["address"].is_string() && error["endpoints"][0]["reason"].is_string()
+    );
 }
 
 #[test]
@@ -124,17 +142,28 @@ fn a_write_without_an_answer_is_unknown() {
 fn a_refusal_by_another_cluster_is_final_and_its_text_is_escaped() {
     let node = Fake::new(Behaviour::Refuses(RefusedReason::WrongCluster));
     let ran = run_at(&[&node], ["put", "k", "v"]).expect(5);
-    assert!(ran.stderr.contains(r"this is cluster \x1b[31mred") && !ran.stderr.contains('\x1b'), "{ran:?}");
-    assert_eq!(run_at(&[&node], ["-o", "json", "get", "k"]).expect(5).error()["outcome"], "not_done");
+    assert!(
+        ran.stderr.contains(r"this is cluster \x1b[31mred") && !ran.stderr.contains('\x1b'),
+        "{ran:?}"
+    );
+    assert_eq!(
+        run_at(&[&node], ["-o", "json", "get", "k"]).expect(5).error()["outcome"],
+        "not_done"
+    );
 }
 
 #[test]
 fn a_rejection_by_a_node_is_final() {
-    for (reason, words) in [(RejectedReason::ValueTooLong, "1048576"), (RejectedReason::Version, "version")] {
+    for (reason, words) in
+        [(RejectedReason::ValueTooLong, "1048576"), (RejectedReason::Version, "version")]
+    {
         let node = Fake::new(Behaviour::Answers(Reply::Rejected { reason }));
         let ran = run_at(&[&node], ["append", "k", "v"]).expect(6);
         assert!(ran.stderr.contains(words), "{ran:?}");
-        assert_eq!(run_at(&[&node], ["append", "k", "v", "-o", "json"]).expect(6).error()["outcome"], "rejected");
+        assert_eq!(
+            run_at(&[&node], ["append", "k", "v", "-o", "json"]).expect(6).error()["outcome"],
+            "rejected"
+        );
     }
 }
 
@@ -144,7 +173,8 @@ fn a_full_disk_behind_standard_output_is_a_local_error() {
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     for args in [&["get", "k"][..], &["status"], &["--help"], &["put", "--help"], &["-V"]] {
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
-        let child = command_at(&[&node]).args(args).stdout(full).stderr(Stdio::piped()).spawn().unwrap();
+        let child =
+            command_at(&[&node]).args(args).stdout(full).stderr(Stdio::piped()).spawn().unwrap();
         let ran: CommandOutput = child.wait_with_output().unwrap().into();
         assert!(ran.expect(74).stderr.contains("standard output"), "{args:?}");
     }
@@ -157,7 +187,8 @@ fn a_closed_pipe_is_silent() {
     for args in [&["get", "k"][..], &["status"], &["get", "k", "-o", "json"], &["--help"]] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let child = command_at(&[&node]).args(args).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
+        let child =
+            command_at(&[&node]).args(args).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
         let ran: CommandOutput = child.wait_with_output().unwrap().into();
         assert_eq!(ran.expect(141).stderr, "", "{args:?}");
     }
@@ -165,7 +196,12 @@ fn a_closed_pipe_is_silent() {
 
 /// Runs kvcli, and sends it the signal once the node, which does not answer, was asked.
 fn interrupted(node: &Fake, args: &[&str], signal: Signal) -> CommandOutput {
-    let child = command_at(&[node]).args(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let child = command_at(&[node])
+        .args(args)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     while node.asked().is_empty() {
         // sleeps because what another thread was asked can only be polled
         thread::sleep(Duration::from_millis(1));

@@ -12,8 +12,9 @@ use raft::{ClusterId, Index, NodeId, Term};
 use wire::client::status::MemberStatus;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    BusyReason, CallId, Command, Condition, Expect, FrameBuffer, Item, Kind, MemberAddress, MemberRole, NodeStatus, Op, Page,
-    RefusedReason, RejectedReason, Reply, Request, RoleName, Scan, SessionId, Value, Welcome, WriteOutcome, Written,
+    BusyReason, CallId, Command, Condition, Expect, FrameBuffer, Item, Kind, MemberAddress,
+    MemberRole, NodeStatus, Op, Page, RefusedReason, RejectedReason, Reply, Request, RoleName,
+    Scan, SessionId, Value, Welcome, WriteOutcome, Written,
 };
 
 /// The cluster of all fake nodes.
@@ -30,7 +31,8 @@ pub(crate) enum Behaviour {
     Silent,
     /// Completes the handshake, and answers no request.
     Mute,
-    /// Completes the handshake, and holds back writes until `let_through`, like a slow network or a paused leader.
+    /// Completes the handshake, and holds back writes until `let_through`, like a slow network or a
+    /// paused leader.
     HoldsBack,
     /// Executes so many requests and closes the connection instead of answering; then serves.
     LosesAnswers(usize),
@@ -104,8 +106,10 @@ impl Fake {
 
     /// Three nodes that know each other.
     pub(crate) fn cluster(manners: [Behaviour; 3]) -> [Fake; 3] {
-        let fakes = manners.map(|manner| Fake::listening("127.0.0.1:0".parse().expect("an address"), manner));
-        let members: Vec<(u64, String)> = (1..).zip(&fakes).map(|(id, fake)| (id, fake.address.clone())).collect();
+        let fakes = manners
+            .map(|manner| Fake::listening("127.0.0.1:0".parse().expect("an address"), manner));
+        let members: Vec<(u64, String)> =
+            (1..).zip(&fakes).map(|(id, fake)| (id, fake.address.clone())).collect();
         for (id, fake) in (1..).zip(&fakes) {
             fake.join(id, &members);
         }
@@ -149,7 +153,8 @@ impl Fake {
     /// Every session so far is evicted.
     pub(crate) fn forget_sessions(&self) {
         let mut shared = self.shared();
-        let sessions: Vec<SessionId> = shared.held.iter().filter_map(|command| Some(call_of(command)?.session)).collect();
+        let sessions: Vec<SessionId> =
+            shared.held.iter().filter_map(|command| Some(call_of(command)?.session)).collect();
         shared.forgotten.extend(sessions);
     }
 
@@ -260,9 +265,17 @@ impl Fake {
                 let mut out = Vec::new();
                 match (frame.kind, manner) {
                     (_, Behaviour::Silent) => {}
-                    (_, Behaviour::Garbage) => out.extend_from_slice(b"HTTP/1.1 400 Bad Request\r\n\r\n"),
+                    (_, Behaviour::Garbage) => {
+                        out.extend_from_slice(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+                    }
                     (Kind::Hello, Behaviour::Refuses(reason)) => {
-                        wire::encode_refused(&wire::Refused { reason, message: "this is cluster \x1b[31mred".into() }, &mut out);
+                        wire::encode_refused(
+                            &wire::Refused {
+                                reason,
+                                message: "this is cluster \x1b[31mred".into(),
+                            },
+                            &mut out,
+                        );
                         stream.write_all(&out).ok()?;
                         return None;
                     }
@@ -275,13 +288,17 @@ impl Fake {
                         if request == Request::Members {
                             continue;
                         }
-                        if let (Behaviour::HoldsBack, Request::Write { command }) = (&manner, &request) {
+                        if let (Behaviour::HoldsBack, Request::Write { command }) =
+                            (&manner, &request)
+                        {
                             let mut shared = self.shared();
                             shared.held.push(command.to_vec());
                             shared.asked.push("held".into());
                             continue;
                         }
-                        if manner == Behaviour::FirstPages && matches!(request, Request::ScanNext { .. }) {
+                        if manner == Behaviour::FirstPages
+                            && matches!(request, Request::ScanNext { .. })
+                        {
                             self.shared().asked.push("unheard".into());
                             continue;
                         }
@@ -296,8 +313,11 @@ impl Fake {
 
     fn welcome(&self) -> Welcome {
         let shared = self.shared();
-        let member =
-            |(id, client_addr): &(u64, String)| MemberAddress { id: NodeId(*id), name: format!("n{id}"), client_addr: client_addr.clone() };
+        let member = |(id, client_addr): &(u64, String)| MemberAddress {
+            id: NodeId(*id),
+            name: format!("n{id}"),
+            client_addr: client_addr.clone(),
+        };
         Welcome {
             origin: wire::Origin::Unknown,
             cluster_id: CLUSTER,
@@ -323,7 +343,8 @@ impl Fake {
                 Some(Reply::NotLeader { leader: shared.leader(), client_addr })
             }
             Behaviour::LosesAnswers(left) => {
-                shared.manner = if *left > 1 { Behaviour::LosesAnswers(left - 1) } else { Behaviour::Serves };
+                shared.manner =
+                    if *left > 1 { Behaviour::LosesAnswers(left - 1) } else { Behaviour::Serves };
                 shared.serve(request);
                 None
             }
@@ -342,7 +363,10 @@ impl Shared {
         match &self.manner {
             Behaviour::Follows(leader) => {
                 let leader = leader.as_ref()?;
-                self.members.iter().find(|(_, address)| address == leader).map(|(id, _)| NodeId(*id))
+                self.members
+                    .iter()
+                    .find(|(_, address)| address == leader)
+                    .map(|(id, _)| NodeId(*id))
             }
             _ => Some(NodeId(self.id)),
         }
@@ -350,7 +374,9 @@ impl Shared {
 
     fn serve(&mut self, request: &Request<'_>) -> Option<Reply> {
         match request {
-            Request::ChangeMembers { .. } | Request::TransferLeader { .. } | Request::PinLevel { .. } => {
+            Request::ChangeMembers { .. }
+            | Request::TransferLeader { .. }
+            | Request::PinLevel { .. } => {
                 Some(Reply::Refused { message: "it has no other members".into(), denied: false })
             }
             Request::Get { key } => {
@@ -363,7 +389,13 @@ impl Shared {
                     Some(Item { key: key.to_vec(), version, modified, value, lease })
                 };
                 let items = keys.iter().filter_map(item).collect();
-                Some(Reply::Page(Page { scan: 0, position: Index(self.applied_index), age_ms: None, last: true, items }))
+                Some(Reply::Page(Page {
+                    scan: 0,
+                    position: Index(self.applied_index),
+                    age_ms: None,
+                    last: true,
+                    items,
+                }))
             }
             Request::Write { command } => {
                 let reply = self.run(command);
@@ -376,24 +408,38 @@ impl Shared {
                 reply
             }
             Request::Status | Request::Members | Request::Watch(_) | Request::Leases { .. } => None,
-            Request::WaitLock { .. } | Request::Locks { .. } | Request::Users | Request::WhoAmI => None,
+            Request::WaitLock { .. } | Request::Locks { .. } | Request::Users | Request::WhoAmI => {
+                None
+            }
             Request::GetStale { key } => {
                 let value = self.value(key);
-                Some(Reply::StaleValue { value, position: Index(self.applied_index), age_ms: self.age_ms })
+                Some(Reply::StaleValue {
+                    value,
+                    position: Index(self.applied_index),
+                    age_ms: self.age_ms,
+                })
             }
             Request::Scan(Scan { stale, keys_only, from, to, limit }) => {
                 let keys = self.state.range::<[u8], _>((Bound::Included(*from), Bound::Unbounded));
                 let keys = keys.take_while(|(key, _)| to.is_none_or(|to| key.as_slice() < to));
-                let items = keys.take(limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX))).map(
-                    |(key, (value, version, modified))| Item {
+                let items = keys
+                    .take(
+                        limit.map_or(usize::MAX, |limit| {
+                            usize::try_from(limit).unwrap_or(usize::MAX)
+                        }),
+                    )
+                    .map(|(key, (value, version, modified))| Item {
                         key: key.clone(),
                         value: if *keys_only { Vec::new() } else { value.clone() },
                         version: *version,
                         modified: Index(*modified),
                         lease: None,
-                    },
-                );
-                let scan = OpenScan { left: items.collect(), position: self.applied_index, age_ms: self.age_ms.filter(|_| *stale) };
+                    });
+                let scan = OpenScan {
+                    left: items.collect(),
+                    position: self.applied_index,
+                    age_ms: self.age_ms.filter(|_| *stale),
+                };
                 self.scans.push(scan);
                 Some(self.page(self.scans.len() as u64))
             }
@@ -437,12 +483,20 @@ impl Shared {
 
     fn value(&self, key: &[u8]) -> Option<Value> {
         let (value, version, modified) = self.state.get(key)?;
-        Some(Value { value: value.clone(), version: *version, modified: Index(*modified), lease: None })
+        Some(Value {
+            value: value.clone(),
+            version: *version,
+            modified: Index(*modified),
+            lease: None,
+        })
     }
 
     /// A page of two items, or *scan lost* after the number of pages that the test has set.
     fn page(&mut self, number: u64) -> Reply {
-        let Some(scan) = usize::try_from(number).ok().and_then(|number| self.scans.get_mut(number.checked_sub(1)?)) else {
+        let Some(scan) = usize::try_from(number)
+            .ok()
+            .and_then(|number| self.scans.get_mut(number.checked_sub(1)?))
+        else {
             return Reply::ScanLost;
         };
         if self.pages_left == 0 {
@@ -450,27 +504,45 @@ impl Shared {
         }
         self.pages_left -= 1;
         let items: Vec<Item> = scan.left.drain(..scan.left.len().min(2)).collect();
-        Reply::Page(Page { scan: number, position: Index(scan.position), age_ms: scan.age_ms, last: scan.left.is_empty(), items })
+        Reply::Page(Page {
+            scan: number,
+            position: Index(scan.position),
+            age_ms: scan.age_ms,
+            last: scan.left.is_empty(),
+            items,
+        })
     }
 
     fn write(&mut self, op: &Op<'_>) -> Written {
         let position = Index(self.applied_index);
         let (value, outcome) = match op {
             Op::Put { value, .. } => (value.to_vec(), WriteOutcome::Done),
-            Op::PutLeased { .. } | Op::Lease(_) | Op::Lock(_) | Op::DeletePrefix { .. } | Op::User(_) => {
+            Op::PutLeased { .. }
+            | Op::Lease(_)
+            | Op::Lock(_)
+            | Op::DeletePrefix { .. }
+            | Op::User(_) => {
                 unreachable!("these are tested with real nodes")
             }
             Op::Append { key, value } => {
-                let mut grown = self.state.get(*key).map(|(value, ..)| value.clone()).unwrap_or_default();
+                let mut grown =
+                    self.state.get(*key).map(|(value, ..)| value.clone()).unwrap_or_default();
                 grown.extend_from_slice(value);
                 (grown, WriteOutcome::Done)
             }
             Op::Delete { key } => {
-                let outcome = if self.state.remove(*key).is_some() { WriteOutcome::Deleted } else { WriteOutcome::NotFound };
+                let outcome = if self.state.remove(*key).is_some() {
+                    WriteOutcome::Deleted
+                } else {
+                    WriteOutcome::NotFound
+                };
                 return Written { outcome, version: 0, position };
             }
             Op::Cas { key, expect, value } => {
-                let (held, version) = self.state.get(*key).map_or((None, 0), |(value, version, _)| (Some(value.as_slice()), *version));
+                let (held, version) = self
+                    .state
+                    .get(*key)
+                    .map_or((None, 0), |(value, version, _)| (Some(value.as_slice()), *version));
                 let is_as_expected = match expect {
                     Expect::Absent => held.is_none(),
                     Expect::Value(expected) => held == Some(*expected),
@@ -483,20 +555,30 @@ impl Shared {
             }
             Op::Incr { key, amount } => {
                 let (held, version) =
-                    self.state.get(*key).map_or(("0".into(), 0), |(value, version, _)| (String::from_utf8_lossy(value), *version));
+                    self.state.get(*key).map_or(("0".into(), 0), |(value, version, _)| {
+                        (String::from_utf8_lossy(value), *version)
+                    });
                 match held.parse::<i64>().map(|number| number.checked_add(*amount)) {
                     Ok(Some(sum)) => (sum.to_string().into_bytes(), WriteOutcome::Incremented(sum)),
-                    Ok(None) => return Written { outcome: WriteOutcome::Overflow, version, position },
-                    Err(_) => return Written { outcome: WriteOutcome::NotANumber, version, position },
+                    Ok(None) => {
+                        return Written { outcome: WriteOutcome::Overflow, version, position };
+                    }
+                    Err(_) => {
+                        return Written { outcome: WriteOutcome::NotANumber, version, position };
+                    }
                 }
             }
             Op::Transaction(transaction) => {
                 // Of all conditions it knows one.
                 let mut checks = (0..).zip(transaction.checks());
-                if let Some((failed, _)) =
-                    checks.find(|(_, check)| check.condition != Condition::Present || !self.state.contains_key(check.key))
-                {
-                    return Written { outcome: WriteOutcome::CheckFailed(failed), version: 0, position };
+                if let Some((failed, _)) = checks.find(|(_, check)| {
+                    check.condition != Condition::Present || !self.state.contains_key(check.key)
+                }) {
+                    return Written {
+                        outcome: WriteOutcome::CheckFailed(failed),
+                        version: 0,
+                        position,
+                    };
                 }
                 for write in transaction.writes() {
                     self.write(&Op::from(write));
@@ -524,7 +606,12 @@ impl Shared {
             cluster_id: CLUSTER,
             id: NodeId(self.id),
             name: format!("n{}", self.id),
-            client_addr: self.members.iter().find(|(id, _)| *id == self.id).map(|(_, address)| address.clone()).unwrap_or_default(),
+            client_addr: self
+                .members
+                .iter()
+                .find(|(id, _)| *id == self.id)
+                .map(|(_, address)| address.clone())
+                .unwrap_or_default(),
             peer_addr: format!("n{}:7217", self.id),
             role: if leads { RoleName::Leader } else { RoleName::Follower },
             voter: true,
@@ -545,7 +632,8 @@ impl Shared {
             peer_messages_received: 0,
             peer_bytes: 0,
             fsync_us_p99: 0,
-            uptime_ms: u64::try_from(self.started.elapsed().mul_f64(self.clock_rate).as_millis()).expect("a short test"),
+            uptime_ms: u64::try_from(self.started.elapsed().mul_f64(self.clock_rate).as_millis())
+                .expect("a short test"),
             version: "0.1.0".into(),
             formed: !self.unformed,
             members: self.members.iter().map(member).collect(),

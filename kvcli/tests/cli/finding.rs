@@ -20,7 +20,14 @@ fn a_useless_first_endpoint_does_not_matter() {
     let lost = Fake::new(Behaviour::Follows(None));
     let garbage = Fake::new(Behaviour::Garbage);
     let refusing = free_address().to_string();
-    for first in ["no-such-host.invalid", &refusing, &silent.address, &follower.address, &lost.address, &garbage.address] {
+    for first in [
+        "no-such-host.invalid",
+        &refusing,
+        &silent.address,
+        &follower.address,
+        &lost.address,
+        &garbage.address,
+    ] {
         run(["--endpoints", &format!("{first},{}", leader.address), "put", first, "v"]).expect(0);
         assert_eq!(leader.value(first.as_bytes()), Some(b"v".to_vec()), "{first}");
     }
@@ -28,7 +35,8 @@ fn a_useless_first_endpoint_does_not_matter() {
 
 #[test]
 fn one_endpoint_is_enough_to_find_the_leader() {
-    let [leader, follower, _] = Fake::cluster([Behaviour::Serves, Behaviour::Follows(None), Behaviour::Silent]);
+    let [leader, follower, _] =
+        Fake::cluster([Behaviour::Serves, Behaviour::Follows(None), Behaviour::Silent]);
     follower.behave(Behaviour::Follows(Some(leader.address.clone())));
     run_at(&[&follower], ["put", "k", "v"]).expect(0);
     assert_eq!(leader.value(b"k"), Some(b"v".to_vec()));
@@ -38,7 +46,8 @@ fn one_endpoint_is_enough_to_find_the_leader() {
 #[test]
 fn a_put_started_before_the_node_succeeds() {
     let address = free_address();
-    let put = command().args(["--endpoints", &address.to_string(), "put", "k", "v"]).spawn().unwrap();
+    let put =
+        command().args(["--endpoints", &address.to_string(), "put", "k", "v"]).spawn().unwrap();
     // sleeps because a put that is well under way is the situation, not something to wait for
     thread::sleep(Duration::from_millis(300));
     let node = Fake::at(address, Behaviour::Serves);
@@ -56,7 +65,11 @@ fn one_put_is_one_request() {
 
 #[test]
 fn ipv6_endpoints_work() {
-    let Ok(address) = TcpListener::bind("[::1]:0").and_then(|listener| listener.local_addr()) else { return }; // no IPv6 here
+    // no IPv6 here
+    let Ok(address) = TcpListener::bind("[::1]:0").and_then(|listener| listener.local_addr())
+    else {
+        return;
+    };
     let node = Fake::at(address, Behaviour::Serves);
     run(["--endpoints", &address.to_string(), "put", "k", "v"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()));

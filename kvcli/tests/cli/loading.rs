@@ -12,7 +12,10 @@ use crate::fake::{Behaviour, Fake};
 use crate::program::{CommandOutput, command_at, run_at, run_reading, settle};
 
 fn lines(count: usize) -> Vec<u8> {
-    (0..count).map(|number| format!("key {number:04}\tvalue {number}\n")).collect::<String>().into_bytes()
+    (0..count)
+        .map(|number| format!("key {number:04}\tvalue {number}\n"))
+        .collect::<String>()
+        .into_bytes()
 }
 
 /// The number of writes that the node has received.
@@ -23,13 +26,16 @@ fn writes(node: &Fake) -> usize {
 #[test]
 fn a_dump_can_be_loaded_and_gives_the_same_dump_again() {
     let from = Fake::new(Behaviour::Serves);
-    let odd: [(&[u8], &[u8]); 4] = [(b"{", b"}"), (b"a\tb", b"c"), (b"\xff\n", b"\n\xfe"), (b"crlf", b"line\r")];
+    let odd: [(&[u8], &[u8]); 4] =
+        [(b"{", b"}"), (b"a\tb", b"c"), (b"\xff\n", b"\n\xfe"), (b"crlf", b"line\r")];
     from.hold(odd.map(|(key, value)| (key.to_vec(), value.to_vec())));
     from.hold((0..=u8::MAX).map(|number| (vec![number, 0], vec![number; 3])));
     let dumped = run_at(&[&from], ["dump"]).expect(0).stdout;
     for mode in ["plain", "jsonl"] {
         let to = Fake::new(Behaviour::Serves);
-        let ran = run_reading(&[&to], &run_at(&[&from], ["dump", "-o", mode]).expect(0).stdout, ["load"]).expect(0);
+        let ran =
+            run_reading(&[&to], &run_at(&[&from], ["dump", "-o", mode]).expect(0).stdout, ["load"])
+                .expect(0);
         assert!(ran.stdout.is_empty() && ran.stderr.starts_with("260 lines in "), "{ran:?}");
         assert!(run_at(&[&to], ["dump"]).expect(0).stdout == dumped, "{mode}: another dump");
     }
@@ -43,8 +49,13 @@ fn a_file_is_loaded_and_an_unreadable_one_is_a_local_error() {
     std::fs::write(&path, lines(3)).unwrap();
     let ran = run_at(&[&node], ["load", "-o", "json", path.to_str().unwrap()]).expect(0);
     let document: serde_json::Value = serde_json::from_slice(&ran.stdout).unwrap();
-    assert_eq!((document, ran.stderr.as_str()), (serde_json::json!({"lines": 3, "position": 8}), ""));
-    assert!(run_at(&[&node], ["load", "/nowhere/at all"]).expect(74).stderr.contains("/nowhere/at all"));
+    assert_eq!(
+        (document, ran.stderr.as_str()),
+        (serde_json::json!({"lines": 3, "position": 8}), "")
+    );
+    assert!(
+        run_at(&[&node], ["load", "/nowhere/at all"]).expect(74).stderr.contains("/nowhere/at all")
+    );
     let ran = run_at(&[&node], ["load", dir.path().to_str().unwrap()]).expect(74);
     assert!(ran.stderr.contains("0 lines done"), "{ran:?}");
 }
@@ -55,7 +66,16 @@ fn csv_and_the_output_of_etcdctl_and_redis_cli_are_loaded_and_resumed_like_lines
     let (file, dir) = ("mail,id\na@b,1\n\"x,y\",2\n", tempfile::tempdir().unwrap());
     let path = dir.path().join("users");
     std::fs::write(&path, file).unwrap();
-    let args = ["--timeout", "300ms", "--namespace", "users", "load", "--csv", "id,mail", path.to_str().unwrap()];
+    let args = [
+        "--timeout",
+        "300ms",
+        "--namespace",
+        "users",
+        "load",
+        "--csv",
+        "id,mail",
+        path.to_str().unwrap(),
+    ];
     let ran = run_at(&[&node], args).expect(4);
     node.behave(Behaviour::Serves);
     settle(&node, &ran.finish()).expect(0);
@@ -73,7 +93,11 @@ fn csv_and_the_output_of_etcdctl_and_redis_cli_are_loaded_and_resumed_like_lines
 fn a_byte_order_mark_is_skipped_and_utf_16_is_refused() {
     let node = Fake::new(Behaviour::Serves);
     let ran = run_reading(&[&node], b"\xef\xbb\xbfalpha\t1\n", ["load"]).expect(0);
-    assert!(ran.stderr.starts_with("skipped a byte order mark") && node.value(b"alpha") == Some(b"1".to_vec()), "{ran:?}");
+    assert!(
+        ran.stderr.starts_with("skipped a byte order mark")
+            && node.value(b"alpha") == Some(b"1".to_vec()),
+        "{ran:?}"
+    );
     let ran = run_reading(&[&node], b"\xff\xfea\0\t\x001\0\n\0", ["load"]).expect(2);
     assert!(ran.stderr.starts_with("kvcli: line 1: this text is UTF-16"), "{ran:?}");
     assert_eq!(writes(&node), 1);
@@ -86,7 +110,11 @@ fn at_most_64_lines_are_in_flight_and_one_per_key() {
     assert_eq!(node.asked().len(), 64);
     let node = Fake::new(Behaviour::Mute);
     run_reading(&[&node], b"a\t1\nb\t1\na\t2\nc\t1\n", ["--timeout", "400ms", "load"]).expect(4);
-    assert_eq!(node.asked().len(), 2, "the second line of a waits for the first, and what is behind it too");
+    assert_eq!(
+        node.asked().len(),
+        2,
+        "the second line of a waits for the first, and what is behind it too"
+    );
 }
 
 #[test]
@@ -94,7 +122,9 @@ fn lines_with_the_same_key_keep_their_order() {
     let node = Fake::new(Behaviour::LosesAnswers(5));
     let input: String = (0..50).map(|number| format!("k{}\t{number}\n", number % 3)).collect();
     run_reading(&[&node], input.as_bytes(), ["load"]).expect(0);
-    let values: Vec<String> = (0..3).map(|key| String::from_utf8(node.value(format!("k{key}").as_bytes()).unwrap()).unwrap()).collect();
+    let values: Vec<String> = (0..3)
+        .map(|key| String::from_utf8(node.value(format!("k{key}").as_bytes()).unwrap()).unwrap())
+        .collect();
     assert_eq!(values, ["48", "49", "47"]);
 }
 
@@ -103,13 +133,24 @@ fn a_bad_line_is_named_and_everything_before_it_is_done() {
     let node = Fake::new(Behaviour::Serves);
     let input = [&lines(99)[..], b"no pair at all\n", &lines(3)].concat();
     let ran = run_reading(&[&node], &input, ["load"]).expect(2);
-    assert_eq!(ran.stderr, "kvcli: line 100: no tab between key and value\n99 lines done, resume with --from-line 100\n");
+    assert_eq!(
+        ran.stderr,
+        "kvcli: line 100: no tab between key and value\n99 lines done, resume with --from-line \
+         100\n"
+    );
     assert_eq!(writes(&node), 99);
-    let ran = run_reading(&[&node], b"{\"key\":\"k\",\"valu\":1}", ["load", "-o", "json"]).expect(2);
+    let ran =
+        run_reading(&[&node], b"{\"key\":\"k\",\"valu\":1}", ["load", "-o", "json"]).expect(2);
     let error = ran.error();
     let message = error["message"].as_str().unwrap();
-    assert!(message.starts_with("line 1: unknown field `valu`") && message.ends_with("0 lines done, resume with --from-line 1"), "{error}");
-    let ran = run_reading(&[&node], &[b"k\t".as_slice(), &vec![b'v'; (1 << 20) + 1]].concat(), ["load"]).expect(2);
+    assert!(
+        message.starts_with("line 1: unknown field `valu`")
+            && message.ends_with("0 lines done, resume with --from-line 1"),
+        "{error}"
+    );
+    let ran =
+        run_reading(&[&node], &[b"k\t".as_slice(), &vec![b'v'; (1 << 20) + 1]].concat(), ["load"])
+            .expect(2);
     assert!(ran.stderr.contains("line 1: the value is longer than 1048576 bytes"), "{ran:?}");
 }
 
@@ -119,7 +160,10 @@ fn a_failed_load_is_resumed_where_it_ended() {
     node.room_for(70);
     let ran = run_reading(&[&node], &lines(200), ["load"]).expect(3);
     assert!(ran.stderr.ends_with("\n70 lines done, resume with --from-line 71\n"), "{ran:?}");
-    assert!(ran.stderr.contains("line 71, key key 0070") && ran.stderr.contains("--max-data-bytes"), "{ran:?}");
+    assert!(
+        ran.stderr.contains("line 71, key key 0070") && ran.stderr.contains("--max-data-bytes"),
+        "{ran:?}"
+    );
     node.room_for(usize::MAX);
     let before = writes(&node);
     let ran = run_reading(&[&node], &lines(200), ["load", "--from-line", "71"]).expect(0);
@@ -141,7 +185,8 @@ fn a_start_line_after_the_end_of_the_input_is_an_error() {
 #[test]
 fn an_unknown_outcome_is_never_reported_as_not_done() {
     let node = Fake::new(Behaviour::LosesAnswers(usize::MAX));
-    let ran = run_reading(&[&node], &lines(2), ["--timeout", "300ms", "load", "-o", "json"]).expect(4);
+    let ran =
+        run_reading(&[&node], &lines(2), ["--timeout", "300ms", "load", "-o", "json"]).expect(4);
     assert_eq!(ran.error()["outcome"], "unknown");
     assert!(ran.error()["message"].as_str().unwrap().ends_with(" load --from-line 1"), "{ran:?}");
 }
@@ -149,7 +194,13 @@ fn an_unknown_outcome_is_never_reported_as_not_done() {
 #[test]
 fn an_interrupted_load_reports_its_progress_even_from_a_slow_pipe() {
     let node = Fake::new(Behaviour::Serves);
-    let mut child = command_at(&[&node]).arg("load").stdin(Stdio::piped()).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    let mut child = command_at(&[&node])
+        .arg("load")
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
     let mut pipe = child.stdin.take().unwrap();
     // Lines are written as soon as they arrive, although the pipe stays open.
     pipe.write_all(&lines(5)).unwrap();
@@ -165,7 +216,10 @@ fn an_interrupted_load_reports_its_progress_even_from_a_slow_pipe() {
     }
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGINT).unwrap();
     let ran: CommandOutput = CommandOutput::from(child.wait_with_output().unwrap()).expect(130);
-    assert!(ran.stderr.contains("\n5 lines done; ") && ran.finish().ends_with(" load --from-line 6"), "{ran:?}");
+    assert!(
+        ran.stderr.contains("\n5 lines done; ") && ran.finish().ends_with(" load --from-line 6"),
+        "{ran:?}"
+    );
 }
 
 #[test]
@@ -188,7 +242,11 @@ fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
         (br#"{"header":{},"members":[]}"#, "--etcd", "unknown field `members`"),
         (br#"{"header":{},"kvs":[{"key":"YQ=="}],"more":true}"#, "--etcd", "partial"),
         (br#"{"header":{},"count":"2"}"#, "-", "partial"),
-        (br#"{"header":{},"kvs":[{"key":"YQ=="},{"key":"!"}]}"#, "-", "record 2: the key is not base 64"),
+        (
+            br#"{"header":{},"kvs":[{"key":"YQ=="},{"key":"!"}]}"#,
+            "-",
+            "record 2: the key is not base 64",
+        ),
         (br#"[{"key":"a","flags":0,"value":""},"#, "-", "cut off"),
         (br#"[{"key":"a","flags":0,"value":""}]"#, "--etcd", "--consul"),
         (br#"[{"key":"a","value":"true"}]"#, "-", "jq"),
@@ -203,9 +261,13 @@ fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
 #[test]
 fn exports_are_recognised_and_what_they_lose_is_named() {
     let node = Fake::new(Behaviour::Serves);
-    let etcd = "{\n \"header\": {}, \"kvs\": [{\"key\": \"YQ==\", \"value\": \"MQ==\", \"lease\": 7}, {\"key\": \"Yg==\"}], \"count\": 2}";
-    let consul = "[\n\t{\"key\": \"c\", \"flags\": 4, \"value\": \"Mw==\"},\n\t{\"key\": \"d/\", \"flags\": 0, \"value\": null}\n]\n";
-    for (input, warning) in [(etcd, "1 keys, such as a, have a lease"), (consul, "1 keys, such as c, have flags")] {
+    let etcd = "{\n \"header\": {}, \"kvs\": [{\"key\": \"YQ==\", \"value\": \"MQ==\", \"lease\": \
+                7}, {\"key\": \"Yg==\"}], \"count\": 2}";
+    let consul = "[\n\t{\"key\": \"c\", \"flags\": 4, \"value\": \"Mw==\"},\n\t{\"key\": \"d/\", \
+                  \"flags\": 0, \"value\": null}\n]\n";
+    for (input, warning) in
+        [(etcd, "1 keys, such as a, have a lease"), (consul, "1 keys, such as c, have flags")]
+    {
         let ran = run_reading(&[&node], input.as_bytes(), ["load"]).expect(0);
         assert!(ran.stderr.contains(warning), "{ran:?}");
     }

@@ -28,7 +28,12 @@ fn a_scan_shows_no_keys_of_other_namespaces() {
     }
     run_at(&[&node], ["put", "a", "none"]).expect(0);
     for name in names {
-        let scan = |args: &[&str]| run_at(&[&node], [&["--namespace", name, "scan"], args].concat()).expect(0).text().to_owned();
+        let scan = |args: &[&str]| {
+            run_at(&[&node], [&["--namespace", name, "scan"], args].concat())
+                .expect(0)
+                .text()
+                .to_owned()
+        };
         assert_eq!(scan(&[]), format!("/b\t{name}\nb\t{name}\nz\t{name}\n"));
         assert_eq!(scan(&["--keys-only", "b"]), "b\n");
         assert_eq!(scan(&["--keys-only", "--from", "b"]), "b\nz\n");
@@ -43,17 +48,28 @@ fn a_scan_shows_no_keys_of_other_namespaces() {
 fn namespaces_can_be_nested_like_directories() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["--namespace", "users/old", "put", "ann", "1"]).expect(0);
-    assert_eq!(run_at(&[&node], ["--namespace", "users/", "scan"]).expect(0).text(), "old/ann\t1\n");
+    assert_eq!(
+        run_at(&[&node], ["--namespace", "users/", "scan"]).expect(0).text(),
+        "old/ann\t1\n"
+    );
     assert_eq!(run_at(&[&node], ["get", "users/old/ann"]).expect(0).text(), "1");
 }
 
 #[test]
 fn a_dump_of_one_namespace_is_loaded_into_another() {
     let node = Fake::new(Behaviour::Serves);
-    run_reading(&[&node], b"k\tv\n{\"key\":\"a\\tb\",\"value\":\"w\"}\n", ["--namespace", "old", "load"]).expect(0);
+    run_reading(
+        &[&node],
+        b"k\tv\n{\"key\":\"a\\tb\",\"value\":\"w\"}\n",
+        ["--namespace", "old", "load"],
+    )
+    .expect(0);
     let dump = run_at(&[&node], ["--namespace", "old", "dump"]).expect(0).stdout;
     run_reading(&[&node], &dump, ["--namespace", "new", "load"]).expect(0);
-    assert_eq!(node.keys(), [&b"new/a\tb"[..], b"new/k", b"old/a\tb", b"old/k"].map(<[u8]>::to_vec));
+    assert_eq!(
+        node.keys(),
+        [&b"new/a\tb"[..], b"new/k", b"old/a\tb", b"old/k"].map(<[u8]>::to_vec)
+    );
 }
 
 #[test]
@@ -65,7 +81,19 @@ fn a_shell_and_a_bench_stay_in_their_namespace() {
     let ran = crate::program::feed(command, script).expect(0);
     assert_eq!(ran.text(), "1");
     assert_eq!(node.keys(), [&b"k"[..], b"mine/k", b"other/k"].map(<[u8]>::to_vec));
-    let bench = ["--namespace", "load", "bench", "--clients", "1", "--keys", "1", "--warmup", "0", "--seconds", "1"];
+    let bench = [
+        "--namespace",
+        "load",
+        "bench",
+        "--clients",
+        "1",
+        "--keys",
+        "1",
+        "--warmup",
+        "0",
+        "--seconds",
+        "1",
+    ];
     run_at(&[&node], bench).expect(0);
     assert_eq!(node.value(b"load/bench/0000000000").map(|value| value.len()), Some(256));
 }
@@ -84,7 +112,9 @@ fn a_write_is_settled_in_the_namespace_that_it_was_made_in() {
 #[test]
 fn an_empty_key_is_refused_in_a_namespace_too() {
     let node = Fake::new(Behaviour::Serves);
-    for args in [&["put", "", "v"][..], &["get", ""], &["delete", ""], &["cas", "--absent", "", "v"]] {
+    for args in
+        [&["put", "", "v"][..], &["get", ""], &["delete", ""], &["cas", "--absent", "", "v"]]
+    {
         run_at(&[&node], [&["--namespace", "n"], args].concat()).expect(6);
     }
     assert!(node.keys().is_empty());

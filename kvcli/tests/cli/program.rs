@@ -36,14 +36,19 @@ impl CommandOutput {
 
     /// The printed command that settles the write, without its first word.
     pub(crate) fn finish(&self) -> String {
-        let line = self.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: kvcli "));
+        let line =
+            self.stderr.lines().find_map(|line| line.strip_prefix("finish safely with: kvcli "));
         line.unwrap_or_else(|| panic!("no such line: {self:?}")).to_string()
     }
 }
 
 impl From<Output> for CommandOutput {
     fn from(output: Output) -> CommandOutput {
-        CommandOutput { code: output.status.code(), stdout: output.stdout, stderr: String::from_utf8_lossy(&output.stderr).into_owned() }
+        CommandOutput {
+            code: output.status.code(),
+            stdout: output.stdout,
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        }
     }
 }
 
@@ -63,7 +68,10 @@ pub(crate) fn run<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Command
 }
 
 /// Against these nodes, in this order.
-pub(crate) fn run_at<A: AsRef<OsStr>>(nodes: &[&Fake], args: impl IntoIterator<Item = A>) -> CommandOutput {
+pub(crate) fn run_at<A: AsRef<OsStr>>(
+    nodes: &[&Fake],
+    args: impl IntoIterator<Item = A>,
+) -> CommandOutput {
     command_at(nodes).args(args).output().expect("kvcli runs").into()
 }
 
@@ -76,14 +84,23 @@ pub(crate) fn command_at(nodes: &[&Fake]) -> Command {
 }
 
 /// With these bytes on standard input.
-pub(crate) fn run_reading<A: AsRef<OsStr>>(nodes: &[&Fake], stdin: &[u8], args: impl IntoIterator<Item = A>) -> CommandOutput {
+pub(crate) fn run_reading<A: AsRef<OsStr>>(
+    nodes: &[&Fake],
+    stdin: &[u8],
+    args: impl IntoIterator<Item = A>,
+) -> CommandOutput {
     let mut command = command_at(nodes);
     command.args(args);
     feed(command, stdin)
 }
 
 pub(crate) fn feed(mut command: Command, stdin: &[u8]) -> CommandOutput {
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it runs");
     let mut pipe = child.stdin.take().expect("a pipe");
     let bytes = stdin.to_vec();
     let feeder = thread::spawn(move || {
@@ -103,6 +120,9 @@ pub(crate) fn settle(node: &Fake, finish: &str) -> CommandOutput {
 pub(crate) fn settle_reading(node: &Fake, finish: &str, stdin: &[u8]) -> CommandOutput {
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("{} {finish}", env!("CARGO_BIN_EXE_kvcli"))]);
-    shell.env("KVCLI_ENDPOINTS", &node.address).env_remove("KVCLI_TIMEOUT").env_remove("KVCLI_OUTPUT");
+    shell
+        .env("KVCLI_ENDPOINTS", &node.address)
+        .env_remove("KVCLI_TIMEOUT")
+        .env_remove("KVCLI_OUTPUT");
     feed(shell, stdin)
 }

@@ -33,21 +33,36 @@ fn a_scan_prints_the_requested_range_in_order_across_pages() {
         (&["scan", "--from", "c", "--to", "a"], ""),
     ];
     for (args, keys) in cases {
-        let expected: String = keys.split_whitespace().map(|key| format!("{key}\t{}\n", key.to_uppercase())).collect();
+        let expected: String =
+            keys.split_whitespace().map(|key| format!("{key}\t{}\n", key.to_uppercase())).collect();
         let ran = run_at(&[&node], args).expect(0);
         assert_eq!((ran.text(), ran.stderr.as_str()), (expected, ""), "{args:?}");
         let expected: String = keys.split_whitespace().map(|key| format!("{key}\n")).collect();
-        assert_eq!(run_at(&[&node], [args, &["--keys-only"]].concat()).expect(0).text(), expected, "{args:?}");
+        assert_eq!(
+            run_at(&[&node], [args, &["--keys-only"]].concat()).expect(0).text(),
+            expected,
+            "{args:?}"
+        );
     }
 }
 
 #[test]
 fn a_prefix_may_be_any_bytes() {
     let node = Fake::new(Behaviour::Serves);
-    node.hold([b"\xfe\xff".to_vec(), b"\xff".to_vec(), b"\xff\xff1".to_vec()].map(|key| (key, b"v".to_vec())));
-    let ran = run_at(&[&node], [OsStr::new("scan"), OsStr::from_bytes(b"\xff"), OsStr::new("-o"), OsStr::new("json")]).expect(0);
-    let keys: Vec<String> =
-        ran.text().lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()["key_b64"].to_string()).collect();
+    node.hold(
+        [b"\xfe\xff".to_vec(), b"\xff".to_vec(), b"\xff\xff1".to_vec()]
+            .map(|key| (key, b"v".to_vec())),
+    );
+    let ran = run_at(
+        &[&node],
+        [OsStr::new("scan"), OsStr::from_bytes(b"\xff"), OsStr::new("-o"), OsStr::new("json")],
+    )
+    .expect(0);
+    let keys: Vec<String> = ran
+        .text()
+        .lines()
+        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()["key_b64"].to_string())
+        .collect();
     assert_eq!(keys, ["\"/w==\"", "\"//8x\""]);
 }
 
@@ -58,7 +73,11 @@ fn a_scan_that_is_lost_midway_reports_its_progress() {
         node.lose_scans_after(2);
         let ran = run_at(&[&node], args).expect(3);
         assert_eq!(ran.text().lines().count(), 4, "{ran:?}");
-        assert!(ran.stderr.contains("4 keys, the last is d") && ran.stderr.contains("forgotten the scan"), "{ran:?}");
+        assert!(
+            ran.stderr.contains("4 keys, the last is d")
+                && ran.stderr.contains("forgotten the scan"),
+            "{ran:?}"
+        );
     }
     let ran = {
         let node = node_with(&["a"]);
@@ -70,7 +89,8 @@ fn a_scan_that_is_lost_midway_reports_its_progress() {
 
 #[test]
 fn a_scan_whose_first_page_is_lost_restarts_on_another_node() {
-    let [first, second, _] = Fake::cluster([Behaviour::Serves, Behaviour::Serves, Behaviour::Serves]);
+    let [first, second, _] =
+        Fake::cluster([Behaviour::Serves, Behaviour::Serves, Behaviour::Serves]);
     first.hold([(b"k".to_vec(), b"old".to_vec())]);
     first.lose_scans_after(0);
     second.hold([(b"k".to_vec(), b"v".to_vec())]);
@@ -82,7 +102,8 @@ fn a_closed_pipe_ends_a_scan_with_141_and_no_message() {
     let node = node_with(&["a", "b", "c"]);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let child = command_at(&[&node]).arg("scan").stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
+    let child =
+        command_at(&[&node]).arg("scan").stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
     let ran: CommandOutput = child.wait_with_output().unwrap().into();
     assert_eq!(ran.expect(141).stderr, "");
 }
@@ -102,7 +123,10 @@ fn a_stale_read_needs_no_leader_and_reports_its_maximum_age() {
     let ran = run_at(&[&follower], ["scan", "--stale", "-o", "json"]).expect(0);
     assert_eq!(ran.error(), serde_json::json!({"position": 6, "age_ms": 250}));
     let ran = run_at(&[&follower], ["get", "--stale", "nothing"]).expect(1);
-    assert!(ran.stderr.contains("as of position 6") && ran.stderr.contains("no such key"), "{ran:?}");
+    assert!(
+        ran.stderr.contains("as of position 6") && ran.stderr.contains("no such key"),
+        "{ran:?}"
+    );
     assert_eq!(follower.asked(), ["stale get", "stale get", "stale scan", "stale get"]);
 }
 
@@ -111,12 +135,23 @@ fn a_scan_without_its_next_page_ends_at_the_timeout_or_on_ctrl_c() {
     let node = node_with(&["a", "b", "c"]);
     node.behave(Behaviour::FirstPages);
     let ran = run_at(&[&node], ["--timeout", "300ms", "scan"]).expect(3);
-    assert!(ran.text() == "a\tA\nb\tB\n" && ran.stderr.contains("2 keys, the last is b") && ran.stderr.contains("no reply"), "{ran:?}");
+    assert!(
+        ran.text() == "a\tA\nb\tB\n"
+            && ran.stderr.contains("2 keys, the last is b")
+            && ran.stderr.contains("no reply"),
+        "{ran:?}"
+    );
 
-    let mut child = command_at(&[&node]).arg("scan").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = command_at(&[&node])
+        .arg("scan")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut printed = [0; 8];
     child.stdout.as_mut().unwrap().read_exact(&mut printed).unwrap();
-    // While it prints, a signal ends it as any program; then it waits, and has blocked the signal to read it.
+    // While it prints, a signal ends it as any program; then it waits, and has blocked the signal
+    // to read it.
     let waits = || {
         let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
         let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).unwrap().trim();

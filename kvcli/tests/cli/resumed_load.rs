@@ -1,4 +1,5 @@
-//! A load that ended with lines of unknown outcome is resumed while its earlier writes may still arrive: the keys must end as in the file.
+//! A load that ended with lines of unknown outcome is resumed while its earlier writes may still
+//! arrive: the keys must end as in the file.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -34,7 +35,10 @@ fn held_back() -> (Fake, CommandOutput) {
 }
 
 fn refused_late(node: &Fake) -> usize {
-    node.late().iter().filter(|reply| **reply == Reply::Rejected { reason: RejectedReason::Sequence }).count()
+    node.late()
+        .iter()
+        .filter(|reply| **reply == Reply::Rejected { reason: RejectedReason::Sequence })
+        .count()
 }
 
 #[test]
@@ -44,7 +48,12 @@ fn delayed_writes_never_take_effect_after_the_first_line_of_the_resumed_load() {
         node.let_through_after(writes);
         settle_reading(&node, &ran.finish(), INPUT).expect(0);
         assert_eq!(node.late().len(), 3, "it came through, or this test shows nothing");
-        assert_eq!(refused_late(&node), if writes == 0 { 0 } else { 3 }, "behind {writes} writes: {:?}", node.late());
+        assert_eq!(
+            refused_late(&node),
+            if writes == 0 { 0 } else { 3 },
+            "behind {writes} writes: {:?}",
+            node.late()
+        );
         assert_eq!(dump(&node), loaded(), "it came behind {writes} writes");
     }
 }
@@ -67,7 +76,11 @@ fn the_resume_command_names_the_file_and_the_endpoints_and_can_be_repeated() {
     let path = path.to_str().unwrap();
     let ran = run_at(&[], [endpoints.as_str(), "--timeout", "300ms", "load", path]).expect(4);
     let finish = ran.finish();
-    assert!(finish.contains(&format!(" --endpoints {} load '", node.address)) && finish.ends_with("' --from-line 1"), "{finish}");
+    assert!(
+        finish.contains(&format!(" --endpoints {} load '", node.address))
+            && finish.ends_with("' --from-line 1"),
+        "{finish}"
+    );
     assert!(ran.stderr.contains("\n0 lines done\n"), "{ran:?}");
     node.behave(Behaviour::Serves);
     for _ in 0..2 {
@@ -84,7 +97,12 @@ fn the_resume_command_accepts_a_file_name_that_looks_like_an_option() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("-lines"), INPUT).unwrap();
     let mut command = command_at(&[&node]);
-    let ran: CommandOutput = command.current_dir(&dir).args(["--timeout", "300ms", "load", "--", "-lines"]).output().unwrap().into();
+    let ran: CommandOutput = command
+        .current_dir(&dir)
+        .args(["--timeout", "300ms", "load", "--", "-lines"])
+        .output()
+        .unwrap()
+        .into();
     assert!(ran.finish().ends_with(" load ./-lines --from-line 1"), "{ran:?}");
 }
 
@@ -94,13 +112,15 @@ fn a_resumed_load_waits_for_the_reply_to_its_first_line() {
     let sent = |node: &Fake| node.asked().iter().filter(|asked| *asked == "held").count();
     node.behave(Behaviour::HoldsBack);
     let before = sent(&node);
-    let again = settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
+    let again =
+        settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
     assert_eq!(sent(&node) - before, 1);
     assert_eq!(again.finish(), ran.finish(), "nothing has changed: the same command is still good");
     node.behave(Behaviour::Serves);
     node.let_through_after(1);
     settle_reading(&node, &again.finish(), INPUT).expect(0);
-    // The three late writes of the first load have no effect: the first one is the same write as the resumed line, and gets the same reply.
+    // The three late writes of the first load have no effect: the first one is the same write as
+    // the resumed line, and gets the same reply.
     assert_eq!((dump(&node), refused_late(&node), node.late().len()), (loaded(), 3, 4));
 }
 
@@ -111,7 +131,8 @@ fn an_interrupt_before_the_first_reply_prints_the_same_resume_command() {
     node.behave(Behaviour::Mute);
     let mut command = command_at(&[&node]);
     command.args(["load", "--from-line", "1", "--resume", finish.split(' ').nth(1).unwrap()]);
-    let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    let mut child =
+        command.stdin(Stdio::piped()).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(INPUT).unwrap();
     while !node.asked().contains(&"unheard".to_string()) {
         // sleeps because what another thread was asked can only be polled
@@ -131,14 +152,22 @@ fn a_resumed_load_that_is_interrupted_prints_a_new_token() {
     let (node, ran) = held_back();
     node.room_for(2);
     let again = settle_reading(&node, &ran.finish(), INPUT).expect(3);
-    assert!(again.stderr.ends_with("\n2 lines done, resume with --from-line 3\n"), "nothing is on its way: {again:?}");
+    assert!(
+        again.stderr.ends_with("\n2 lines done, resume with --from-line 3\n"),
+        "nothing is on its way: {again:?}"
+    );
     node.room_for(usize::MAX);
 
     let (node, ran) = held_back();
     node.hold_back_after(2);
-    let again = settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
+    let again =
+        settle_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
     let (first, second) = (ran.finish(), again.finish());
-    assert!(first.split(' ').nth(1) != second.split(' ').nth(1) && second.ends_with(" load --from-line 3"), "{second}");
+    assert!(
+        first.split(' ').nth(1) != second.split(' ').nth(1)
+            && second.ends_with(" load --from-line 3"),
+        "{second}"
+    );
     node.behave(Behaviour::Serves);
     settle_reading(&node, &second, INPUT).expect(0);
     node.let_through_after(0);
@@ -161,9 +190,16 @@ fn an_evicted_session_needs_no_fence() {
 fn the_token_is_valid_only_for_its_line_input_and_cluster() {
     let (node, ran) = held_back();
     let finish = ran.finish();
-    for (finish, input) in [(finish.as_str(), &b"a\t9\nb\t1\n"[..]), (&finish.replace("--from-line 1", "--from-line 2"), INPUT)] {
+    for (finish, input) in [
+        (finish.as_str(), &b"a\t9\nb\t1\n"[..]),
+        (&finish.replace("--from-line 1", "--from-line 2"), INPUT),
+    ] {
         let ran = settle_reading(&node, finish, input).expect(2);
-        assert!(ran.stderr.contains("is not the one that the token was made for") && !ran.stderr.contains("lines done"), "{ran:?}");
+        assert!(
+            ran.stderr.contains("is not the one that the token was made for")
+                && !ran.stderr.contains("lines done"),
+            "{ran:?}"
+        );
     }
     let token = finish.split(' ').nth(1).unwrap();
     let ran = run_at(&[&node], ["--resume", token, "put", "a", "1"]).expect(2);
@@ -188,7 +224,12 @@ fn the_error_document_has_the_token() {
     let ran = run_reading(&[&node], INPUT, ["--timeout", "300ms", "-o", "json", "load"]).expect(4);
     let error = ran.error();
     let (message, token) = (error["message"].as_str().unwrap(), error["resume"].as_str().unwrap());
-    assert!(message.ends_with(&format!("0 lines done, finish safely with: kvcli --resume {token} load --from-line 1")), "{message}");
+    assert!(
+        message.ends_with(&format!(
+            "0 lines done, finish safely with: kvcli --resume {token} load --from-line 1"
+        )),
+        "{message}"
+    );
     assert_eq!(error["outcome"], "unknown");
     node.behave(Behaviour::Serves);
     run_reading(&[&node], INPUT, ["load", "--resume", token, "--from-line", "1"]).expect(0);

@@ -11,7 +11,10 @@ fn after_a_lost_reply_a_write_is_retried_within_the_call() {
     run_at(&[&node], ["append", "k", "v"]).expect(0);
     assert_eq!(node.value(b"k"), Some(b"v".to_vec()), "once");
     let asked = node.asked();
-    assert!(asked.len() == 4 && asked.iter().all(|one| *one == asked[0]), "one session, one number: {asked:?}");
+    assert!(
+        asked.len() == 4 && asked.iter().all(|one| *one == asked[0]),
+        "one session, one number: {asked:?}"
+    );
 }
 
 #[test]
@@ -29,7 +32,8 @@ fn a_write_that_took_effect_is_settled_without_a_second_effect() {
 #[test]
 fn a_write_that_did_not_take_effect_is_done_once_by_the_resume_command() {
     let node = Fake::new(Behaviour::Mute);
-    let finish = run_at(&[&node], ["--timeout", "300ms", "append", "k", "it's -odd"]).expect(4).finish();
+    let finish =
+        run_at(&[&node], ["--timeout", "300ms", "append", "k", "it's -odd"]).expect(4).finish();
     assert_eq!(node.value(b"k"), None);
     node.behave(Behaviour::Serves);
     for _ in 0..2 {
@@ -55,7 +59,8 @@ fn a_deletion_is_settled_too() {
     let node = Fake::new(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "v"]).expect(0);
     node.behave(Behaviour::LosesAnswers(usize::MAX));
-    let finish = run_at(&[&node], ["--timeout", "300ms", "delete", "--must-exist", "k"]).expect(4).finish();
+    let finish =
+        run_at(&[&node], ["--timeout", "300ms", "delete", "--must-exist", "k"]).expect(4).finish();
     node.behave(Behaviour::Serves);
     run_at(&[&node], ["put", "k", "another"]).expect(0);
     settle(&node, &finish).expect(0);
@@ -68,7 +73,9 @@ fn a_token_settles_no_other_write() {
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
     let token = finish.split(' ').nth(1).unwrap();
     node.behave(Behaviour::Serves);
-    for other in [&["put", "k", "w"][..], &["put", "j", "v"], &["append", "k", "v"], &["delete", "k"]] {
+    for other in
+        [&["put", "k", "w"][..], &["put", "j", "v"], &["append", "k", "v"], &["delete", "k"]]
+    {
         run_at(&[&node], [&["--resume", token], other].concat()).expect(2);
     }
     assert_eq!(node.value(b"k"), None);
@@ -94,5 +101,8 @@ fn after_an_eviction_a_write_stays_unknown_and_no_resume_command_is_printed() {
     let finish = run_at(&[&node], ["--timeout", "300ms", "put", "k", "v"]).expect(4).finish();
     node.behave(Behaviour::Answers(Reply::SessionExpired));
     let ran = settle(&node, &finish).expect(4);
-    assert!(!ran.stderr.contains("finish safely") && ran.stderr.contains("look at the key"), "{ran:?}");
+    assert!(
+        !ran.stderr.contains("finish safely") && ran.stderr.contains("look at the key"),
+        "{ran:?}"
+    );
 }

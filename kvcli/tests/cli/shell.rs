@@ -17,17 +17,28 @@ fn script(node: &Fake, lines: &str) -> CommandOutput {
 #[test]
 fn lines_are_commands_with_the_quoting_of_sh() {
     let node = Fake::new(Behaviour::Serves);
-    let lines = "# a comment\n\n  put 'a key' \"a value\"\nkvcli append 'a key' \\ more\nget 'a key' -o plain\nget 'a key'";
+    let lines = "# a comment\n\n  put 'a key' \"a value\"\nkvcli append 'a key' \\ more\nget 'a \
+                 key' -o plain\nget 'a key'";
     let ran = script(&node, lines).expect(0);
-    assert_eq!((ran.text().as_str(), ran.stderr.as_str()), ("a value more\na value more", ""), "the last line needs no end");
+    assert_eq!(
+        (ran.text().as_str(), ran.stderr.as_str()),
+        ("a value more\na value more", ""),
+        "the last line needs no end"
+    );
 }
 
 #[test]
 fn a_byte_order_mark_is_not_part_of_the_first_command() {
     let node = Fake::new(Behaviour::Serves);
     let ran = run_reading(&[&node], b"\xef\xbb\xbfput k v\n", ["shell"]).expect(0);
-    assert!(ran.stderr.starts_with("skipped a byte order mark") && node.value(b"k") == Some(b"v".to_vec()), "{ran:?}");
-    assert!(run_reading(&[&node], b"\xff\xfep\0u\0", ["shell"]).expect(2).stderr.contains("UTF-16"));
+    assert!(
+        ran.stderr.starts_with("skipped a byte order mark")
+            && node.value(b"k") == Some(b"v".to_vec()),
+        "{ran:?}"
+    );
+    assert!(
+        run_reading(&[&node], b"\xff\xfep\0u\0", ["shell"]).expect(2).stderr.contains("UTF-16")
+    );
 }
 
 #[test]
@@ -35,7 +46,8 @@ fn all_writes_of_a_shell_use_one_session() {
     let node = Fake::new(Behaviour::Serves);
     script(&node, "put a 1\nput b 2\nget a\nappend a 3\n").expect(0);
     let asked = node.asked();
-    let writes: Vec<(&str, &str)> = asked.iter().filter_map(|asked| asked.strip_prefix("write ")?.split_once(' ')).collect();
+    let writes: Vec<(&str, &str)> =
+        asked.iter().filter_map(|asked| asked.strip_prefix("write ")?.split_once(' ')).collect();
     assert_eq!(writes.iter().map(|(_, number)| *number).collect::<Vec<_>>(), ["1", "2", "3"]);
     assert!(writes.iter().all(|(session, _)| *session == writes[0].0), "{asked:?}");
 }
@@ -74,7 +86,10 @@ fn a_script_on_standard_input_is_not_read_as_a_value() {
     let node = Fake::new(Behaviour::Serves);
     for line in ["put k -", "append k -", "cas k --absent -", "load", "load -"] {
         let ran = script(&node, &format!("{line}\nput after v\n")).expect(2);
-        assert!(ran.stderr.contains("standard input is the script") && node.asked().is_empty(), "{ran:?}");
+        assert!(
+            ran.stderr.contains("standard input is the script") && node.asked().is_empty(),
+            "{ran:?}"
+        );
     }
     script(&node, "put k --literal -\n").expect(0);
     assert_eq!(node.value(b"k"), Some(b"-".to_vec()));
@@ -83,20 +98,34 @@ fn a_script_on_standard_input_is_not_read_as_a_value() {
 #[test]
 fn options_of_the_shell_apply_to_every_line_without_its_own() {
     let node = Fake::new(Behaviour::Serves);
-    let ran = run_reading(&[&node], b"put k v\nget k\nget k -o raw\nget nothing\nno-such-command\n", ["shell", "-o", "json"]).expect(2);
+    let ran = run_reading(
+        &[&node],
+        b"put k v\nget k\nget k -o raw\nget nothing\nno-such-command\n",
+        ["shell", "-o", "json"],
+    )
+    .expect(2);
     assert_eq!(
         ran.text(),
-        "{\"version\":1,\"position\":6}\n{\"key\":\"k\",\"value\":\"v\",\"version\":1,\"modified\":6,\"position\":6}\nv"
+        "{\"version\":1,\"position\":6}\n{\"key\":\"k\",\"value\":\"v\",\"version\":1,\"modified\"\
+         :6,\"position\":6}\nv"
     );
-    let errors: Vec<serde_json::Value> = ran.stderr.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!(errors.iter().map(|error| error["code"].as_u64().unwrap()).collect::<Vec<_>>(), [1, 2]);
+    let errors: Vec<serde_json::Value> =
+        ran.stderr.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(
+        errors.iter().map(|error| error["code"].as_u64().unwrap()).collect::<Vec<_>>(),
+        [1, 2]
+    );
 }
 
 #[test]
 fn help_is_printed_and_the_script_continues() {
     let node = Fake::new(Behaviour::Serves);
-    let ran = script(&node, "help\nhelp append\nget --help\nput k v\nexit\nput after v\n").expect(0);
-    assert!(ran.text().contains("Exit codes:") && ran.text().contains("Append VALUE to the value"), "{ran:?}");
+    let ran =
+        script(&node, "help\nhelp append\nget --help\nput k v\nexit\nput after v\n").expect(0);
+    assert!(
+        ran.text().contains("Exit codes:") && ran.text().contains("Append VALUE to the value"),
+        "{ran:?}"
+    );
     assert_eq!((node.value(b"k"), node.value(b"after")), (Some(b"v".to_vec()), None));
 }
 
@@ -154,9 +183,17 @@ fn on_a_terminal_there_are_completion_exit_codes_and_a_history() {
     assert_eq!(node.value(b"a long key"), Some(b"typed value".to_vec()));
     let file = home.path().join("kvcli/history");
     let history = std::fs::read_to_string(&file).unwrap();
-    assert!(history.contains("append 'a long key' 'typed value'\n") && history.contains("get nothing\n"), "{history}");
+    assert!(
+        history.contains("append 'a long key' 'typed value'\n")
+            && history.contains("get nothing\n"),
+        "{history}"
+    );
     assert!(!history.contains("secret"), "a blank in front keeps a line out: {history}");
-    assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0, "for the user alone");
+    assert_eq!(
+        std::fs::metadata(&file).unwrap().permissions().mode() & 0o077,
+        0,
+        "for the user alone"
+    );
 }
 
 #[test]
@@ -169,7 +206,10 @@ fn a_closed_pipe_ends_a_shell_silently() {
     let path = dir.path().join("script");
     std::fs::write(&path, "get k\nput after v\n").unwrap();
     let mut shell = command();
-    shell.args(["--endpoints", &node.address, "shell"]).stdin(File::open(&path).unwrap()).stdout(writer);
+    shell
+        .args(["--endpoints", &node.address, "shell"])
+        .stdin(File::open(&path).unwrap())
+        .stdout(writer);
     let ran = CommandOutput::from(shell.output().unwrap()).expect(141);
     assert!(ran.stderr.is_empty() && node.value(b"after").is_none(), "{ran:?}");
 }

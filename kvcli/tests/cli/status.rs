@@ -23,7 +23,8 @@ fn cluster() -> [Fake; 3] {
 }
 
 fn verdict(ran: &CommandOutput) -> String {
-    let status: serde_json::Value = serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran:?}"));
+    let status: serde_json::Value =
+        serde_json::from_slice(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran:?}"));
     status["verdict"].as_str().unwrap().to_string()
 }
 
@@ -31,7 +32,10 @@ fn verdict(ran: &CommandOutput) -> String {
 fn every_member_is_found_from_one_endpoint() {
     let [n1, n2, n3] = cluster();
     let ran = run_at(&[&n2], ["status"]).expect(0);
-    assert!(ran.text().starts_with("healthy: 3/3 voters, leader n1, term 3, can lose 1\n"), "{ran:?}");
+    assert!(
+        ran.text().starts_with("healthy: 3/3 voters, leader n1, term 3, can lose 1\n"),
+        "{ran:?}"
+    );
     for node in [&n1, &n2, &n3] {
         assert!(ran.text().contains(&node.address));
         assert_eq!(node.asked(), ["status"]);
@@ -43,13 +47,22 @@ fn a_member_that_does_not_answer_has_a_row_with_the_reason() {
     let [n1, _, n3] = cluster();
     n3.behave(Behaviour::Silent);
     let ran = run_at(&[&n1], ["status"]).expect(1);
-    assert!(ran.text().starts_with("degraded: 2/3 voters, leader n1, term 3, can lose 0\n"), "{ran:?}");
-    assert!(ran.text().lines().any(|line| line.contains(&n3.address) && line.contains("says nothing")), "{ran:?}");
+    assert!(
+        ran.text().starts_with("degraded: 2/3 voters, leader n1, term 3, can lose 0\n"),
+        "{ran:?}"
+    );
+    assert!(
+        ran.text().lines().any(|line| line.contains(&n3.address) && line.contains("says nothing")),
+        "{ran:?}"
+    );
     assert_eq!(ran.stderr, "", "the verdict stands there already");
     let ran = run_at(&[&n1], ["status", "-o", "json"]).expect(1);
     let status: serde_json::Value = serde_json::from_slice(&ran.stdout).unwrap();
     let row = &status["nodes"][2];
-    assert_eq!((row["name"].as_str(), row["reachable"].as_bool(), row["term"].is_null()), (Some("n3"), Some(false), true));
+    assert_eq!(
+        (row["name"].as_str(), row["reachable"].as_bool(), row["term"].is_null()),
+        (Some("n3"), Some(false), true)
+    );
 }
 
 #[test]
@@ -57,7 +70,11 @@ fn without_a_majority_that_follows_one_leader_there_is_no_quorum() {
     let [n1, n2, n3] = cluster();
     n2.behave(Behaviour::Silent);
     n3.behave(Behaviour::Silent);
-    n1.behave(Behaviour::Answers(wire::Reply::NotLeader { leader: None, client_addr: String::new() })); // it can confirm no read
+    // it can confirm no read
+    n1.behave(Behaviour::Answers(wire::Reply::NotLeader {
+        leader: None,
+        client_addr: String::new(),
+    }));
     assert_eq!(verdict(&run_at(&[&n1], ["status", "-o", "json"]).expect(1)), "no-quorum");
     for node in [&n1, &n2, &n3] {
         node.behave(Behaviour::Follows(None));
@@ -91,7 +108,8 @@ fn wait_ends_when_a_leader_serves() {
     n3.behave(Behaviour::Silent);
     run_at(&[&n1], ["wait"]).expect(0);
     n1.behave(Behaviour::Answers(Reply::NotLeader { leader: None, client_addr: String::new() }));
-    let waiting = command_at(&[&n1]).args(["wait", "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
+    let waiting =
+        command_at(&[&n1]).args(["wait", "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
     while !n1.asked().iter().any(|asked| asked == "get") {
         std::thread::yield_now();
     }
@@ -113,7 +131,10 @@ fn wait_all_needs_every_member_running_and_caught_up() {
     n1.apply_to(10);
     n2.apply_to(10);
     let ran = run_at(&[&n1], ["wait", "--all", "--timeout", "500ms"]).expect(3); // n3 is at 5
-    assert!(ran.stderr.contains("degraded: 2/3 voters") && ran.stderr.contains("n3: 5 entries behind"), "{ran:?}");
+    assert!(
+        ran.stderr.contains("degraded: 2/3 voters") && ran.stderr.contains("n3: 5 entries behind"),
+        "{ran:?}"
+    );
     run_at(&[&n1], ["status"]).expect(1);
     n3.apply_to(10);
     run_at(&[&n1], ["wait", "--all", "--timeout", "10s"]).expect(0);
@@ -125,11 +146,18 @@ fn wait_all_needs_every_member_running_and_caught_up() {
 #[test]
 fn a_watch_prints_the_status_every_second_until_ctrl_c() {
     let [n1, n2, n3] = cluster();
-    let mut watching = command_at(&[&n1]).args(["status", "--watch", "-o", "jsonl"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut watching = command_at(&[&n1])
+        .args(["status", "--watch", "-o", "jsonl"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
     let mut next_verdict = || {
         let line = lines.next().expect("it goes on").unwrap();
-        serde_json::from_str::<serde_json::Value>(&line).unwrap()["verdict"].as_str().unwrap().to_string()
+        serde_json::from_str::<serde_json::Value>(&line).unwrap()["verdict"]
+            .as_str()
+            .unwrap()
+            .to_string()
     };
     assert_eq!(next_verdict(), "healthy");
     for node in [&n1, &n2, &n3] {
@@ -147,9 +175,17 @@ fn a_watch_prints_the_status_every_second_until_ctrl_c() {
 
 #[test]
 fn a_watch_continues_without_answers_and_ends_when_its_pipe_is_closed() {
-    let mut watching = command().args(["--endpoints", "127.0.0.1:1", "status", "--watch"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut watching = command()
+        .args(["--endpoints", "127.0.0.1:1", "status", "--watch"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
-    let pictures = lines.by_ref().map_while(Result::ok).filter(|line| line == "unreachable: nobody answers").take(2);
+    let pictures = lines
+        .by_ref()
+        .map_while(Result::ok)
+        .filter(|line| line == "unreachable: nobody answers")
+        .take(2);
     assert_eq!(pictures.count(), 2);
     drop(lines);
     assert_eq!(watching.wait().unwrap().code(), Some(141));

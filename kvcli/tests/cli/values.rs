@@ -25,7 +25,12 @@ fn a_value_on_the_command_line_is_literal() {
 #[test]
 fn a_value_that_looks_like_an_option_is_stored_or_refused() {
     let node = Fake::new(Behaviour::Serves);
-    let lines: [&[&str]; 4] = [&["put", "k"], &["append", "k"], &["cas", "k", "--expect", "old"], &["cas", "--absent", "new"]];
+    let lines: [&[&str]; 4] = [
+        &["put", "k"],
+        &["append", "k"],
+        &["cas", "k", "--expect", "old"],
+        &["cas", "--absent", "new"],
+    ];
     for line in lines {
         for value in [
             "-1",
@@ -43,14 +48,21 @@ fn a_value_that_looks_like_an_option_is_stored_or_refused() {
             run_at(&[&node], ["delete", "new"]).expect(0);
             run_at(&[&node], ["put", "k", "old"]).expect(0);
             let ran = run_at(&[&node], line.iter().copied().chain([value]));
-            let holds = [node.value(b"k"), node.value(b"new")].map(Option::unwrap_or_default).concat();
+            let holds =
+                [node.value(b"k"), node.value(b"new")].map(Option::unwrap_or_default).concat();
             match ran.code {
                 Some(0) => assert!(holds.ends_with(value.as_bytes()), "{line:?} {value}: {ran:?}"),
                 code => {
-                    assert!(code == Some(2) && holds == b"old" && !ran.stderr.is_empty(), "{line:?} {value}: {ran:?}");
+                    assert!(
+                        code == Some(2) && holds == b"old" && !ran.stderr.is_empty(),
+                        "{line:?} {value}: {ran:?}"
+                    );
                     // As the message says.
                     if line[0] == "put" && !value.starts_with("--resume") {
-                        assert!(ran.stderr.contains(" -- ") || ran.stderr.contains("`--`"), "{ran:?}");
+                        assert!(
+                            ran.stderr.contains(" -- ") || ran.stderr.contains("`--`"),
+                            "{ran:?}"
+                        );
                         run_at(&[&node], ["put", "--", "k", value]).expect(0);
                         assert_eq!(node.value(b"k"), Some(value.into()));
                     }
@@ -89,7 +101,8 @@ fn a_file_can_be_the_value_and_an_unreadable_one_is_a_local_error() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a file");
     std::fs::write(&path, b"from\0file\n").unwrap();
-    run_at(&[&node], [OsStr::new("put"), OsStr::new("k"), OsStr::new("--file"), path.as_os_str()]).expect(0);
+    run_at(&[&node], [OsStr::new("put"), OsStr::new("k"), OsStr::new("--file"), path.as_os_str()])
+        .expect(0);
     assert_eq!(node.value(b"k"), Some(b"from\0file\n".to_vec()));
     let missing = run_at(&[&node], ["put", "k", "--file", "/nowhere/at all"]).expect(74);
     assert!(missing.stderr.contains("/nowhere/at all"), "{missing:?}");
@@ -118,7 +131,10 @@ fn limits_are_exact_to_the_byte() {
 #[test]
 fn an_endless_value_is_refused_in_bounded_memory() {
     // 200 MB of address space: the gigabyte that is offered would not fit.
-    let script = format!("ulimit -v 200000; exec {} --endpoints 127.0.0.1:1 put k - < /dev/zero", env!("CARGO_BIN_EXE_kvcli"));
+    let script = format!(
+        "ulimit -v 200000; exec {} --endpoints 127.0.0.1:1 put k - < /dev/zero",
+        env!("CARGO_BIN_EXE_kvcli")
+    );
     let output = Command::new("sh").args(["-c", &script]).output().unwrap();
     assert_eq!(output.status.code(), Some(6), "{output:?}");
 }

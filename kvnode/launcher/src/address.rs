@@ -8,14 +8,19 @@ const PORT_MIN: u16 = 10_240;
 /// Random ports to try before the system chooses.
 const PORT_TRIES_MAX: usize = 100;
 
-/// Addresses of `host` whose ports are free and all different. Another process can still take one before a node listens there.
+/// Addresses of `host` whose ports are free and all different. Another process can still take one
+/// before a node listens there.
 ///
-/// Ports outside the range for outgoing connections are preferred. While a node is down, an outgoing connection could be given its port from
-/// that range; even another node's attempt to reach it, which would then connect to itself.
+/// Ports outside the range for outgoing connections are preferred. While a node is down, an
+/// outgoing connection could be given its port from that range; even another node's attempt to
+/// reach it, which would then connect to itself.
 pub fn free_addresses(host: IpAddr, count: usize) -> io::Result<Vec<SocketAddr>> {
-    let outgoing = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
-    let outgoing_min = outgoing.split_whitespace().next().and_then(|port| port.parse().ok()).unwrap_or(PORT_MIN);
-    let random = (0..PORT_TRIES_MAX).map(|_| if outgoing_min > PORT_MIN { fastrand::u16(PORT_MIN..outgoing_min) } else { 0 });
+    let outgoing =
+        std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let outgoing_min =
+        outgoing.split_whitespace().next().and_then(|port| port.parse().ok()).unwrap_or(PORT_MIN);
+    let random = (0..PORT_TRIES_MAX)
+        .map(|_| if outgoing_min > PORT_MIN { fastrand::u16(PORT_MIN..outgoing_min) } else { 0 });
     // All listeners are open until the last one is found, so that the ports differ.
     let mut listeners = Vec::new();
     for port in random.chain(std::iter::repeat_n(0, count)) {

@@ -1,4 +1,5 @@
-//! `kvnode` processes on this machine: started, paused, killed and waited for. The demo, the tests and `chaos` all use this.
+//! `kvnode` processes on this machine: started, paused, killed and waited for. The demo, the tests
+//! and `chaos` all use this.
 //!
 //! It never connects to a node and never reads its data. Use a client to get the status of a node.
 //!
@@ -6,8 +7,16 @@
 //! use launcher::{Node, find_program, free_addresses, spawn};
 //!
 //! let kvnode = find_program("kvnode")?;
-//! let [client, peer] = free_addresses([127, 0, 0, 1].into(), 2)?[..] else { unreachable!("two were asked for") };
-//! let mut node = Node::new(&kvnode, "/tmp/demo".as_ref(), "n1", client.to_string(), peer.to_string());
+//! let [client, peer] = free_addresses([127, 0, 0, 1].into(), 2)?[..] else {
+//!     unreachable!("two were asked for")
+//! };
+//! let mut node = Node::new(
+//!     &kvnode,
+//!     "/tmp/demo".as_ref(),
+//!     "n1",
+//!     client.to_string(),
+//!     peer.to_string(),
+//! );
 //! spawn(node.init_command(&format!("n1={peer}")))?.wait()?;
 //! node.start(node.run_command(), spawn)?;
 //! node.kill()?;

@@ -26,7 +26,8 @@ pub struct Node {
     pub log_file: PathBuf,
     /// More arguments for `kvnode run`.
     pub run_args: Vec<String>,
-    /// A program and its arguments that end in an exec of `kvnode`: `["strace", "-f"]`. Empty: none.
+    /// A program and its arguments that end in an exec of `kvnode`: `["strace", "-f"]`. Empty:
+    /// none.
     pub wrapper: Vec<String>,
     /// The program. Another version may take over at the next start.
     pub kvnode: PathBuf,
@@ -57,8 +58,15 @@ impl fmt::Display for ProcessState {
 }
 
 impl Node {
-    /// A node that keeps its data in `DIR/NAME` and its log in `DIR/NAME.log`. Nothing is created yet.
-    pub fn new(kvnode: &Path, dir: &Path, name: &str, client_addr: String, peer_addr: String) -> Node {
+    /// A node that keeps its data in `DIR/NAME` and its log in `DIR/NAME.log`. Nothing is created
+    /// yet.
+    pub fn new(
+        kvnode: &Path,
+        dir: &Path,
+        name: &str,
+        client_addr: String,
+        peer_addr: String,
+    ) -> Node {
         Node {
             name: name.to_owned(),
             client_addr,
@@ -79,7 +87,8 @@ impl Node {
         self.init_with(["--cluster", members])
     }
 
-    /// `kvnode init` for a new member of a cluster that runs. `member` is the address of another one.
+    /// `kvnode init` for a new member of a cluster that runs. `member` is the address of another
+    /// one.
     pub fn join_command(&self, member: &str) -> Command {
         self.init_with(["--join", member])
     }
@@ -88,13 +97,23 @@ impl Node {
     pub fn recover_command(&self) -> Command {
         let mut command = program::command(&self.kvnode);
         let member = format!("{}={}", self.name, self.peer_addr);
-        command.arg("recover").arg("--data-dir").arg(&self.data_dir).args(["--new-cluster", &member]).stdin(Stdio::null());
+        command
+            .arg("recover")
+            .arg("--data-dir")
+            .arg(&self.data_dir)
+            .args(["--new-cluster", &member])
+            .stdin(Stdio::null());
         command
     }
 
     fn init_with(&self, args: [&str; 2]) -> Command {
         let mut command = program::command(&self.kvnode);
-        command.args(["init", "--name", &self.name]).args(args).arg("--data-dir").arg(&self.data_dir).stdin(Stdio::null());
+        command
+            .args(["init", "--name", &self.name])
+            .args(args)
+            .arg("--data-dir")
+            .arg(&self.data_dir)
+            .stdin(Stdio::null());
         command
     }
 
@@ -108,7 +127,11 @@ impl Node {
                 command
             }
         };
-        command.args(["run", "--data-dir"]).arg(&self.data_dir).args(["--listen-client", &self.client_addr]).args(&self.run_args);
+        command
+            .args(["run", "--data-dir"])
+            .arg(&self.data_dir)
+            .args(["--listen-client", &self.client_addr])
+            .args(&self.run_args);
         command
     }
 
@@ -116,10 +139,16 @@ impl Node {
     ///
     /// # Panics
     /// If the node runs already.
-    pub fn start(&mut self, mut command: Command, spawn: impl FnOnce(Command) -> io::Result<Child>) -> io::Result<()> {
+    pub fn start(
+        &mut self,
+        mut command: Command,
+        spawn: impl FnOnce(Command) -> io::Result<Child>,
+    ) -> io::Result<()> {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = OpenOptions::new().create(true).append(true).open(&self.log_file);
-        let log = log.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", self.log_file.display())))?;
+        let log = log.map_err(|error| {
+            io::Error::new(error.kind(), format!("{}: {error}", self.log_file.display()))
+        })?;
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         command.process_group(0); // Ctrl-C on the terminal is for us, not for the nodes
         self.child = Some(spawn(command)?);
@@ -165,7 +194,8 @@ impl Node {
         Ok(())
     }
 
-    /// SIGKILL, and waits for the end. Returns false if there was no process, or if it had ended by itself.
+    /// SIGKILL, and waits for the end. Returns false if there was no process, or if it had ended by
+    /// itself.
     pub fn kill(&mut self) -> io::Result<bool> {
         let Some(child) = &mut self.child else { return Ok(false) };
         child.kill()?;
@@ -181,7 +211,8 @@ impl Node {
         self.resume()
     }
 
-    /// Waits for the end of a process that was told to end, and kills it at the deadline. `None`: there was no process.
+    /// Waits for the end of a process that was told to end, and kills it at the deadline. `None`:
+    /// there was no process.
     pub fn wait_until(&mut self, deadline: Instant) -> io::Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let status = loop {
@@ -199,7 +230,8 @@ impl Node {
         Ok(Some(status))
     }
 
-    /// Returns how the process ended if it did so by itself since the last call. The node is down from then on.
+    /// Returns how the process ended if it did so by itself since the last call. The node is down
+    /// from then on.
     pub fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let status = child.try_wait()?;
@@ -218,7 +250,10 @@ impl Node {
         let log = std::fs::read(&self.log_file).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         let lines: Vec<&str> = log.lines().collect();
-        lines[lines.len().saturating_sub(lines_max)..].iter().map(|line| format!("\n    {line}")).collect()
+        lines[lines.len().saturating_sub(lines_max)..]
+            .iter()
+            .map(|line| format!("\n    {line}"))
+            .collect()
     }
 }
 

@@ -17,7 +17,8 @@ pub fn find_program(name: &str) -> io::Result<PathBuf> {
     let us = us.file_name().unwrap_or_default().to_string_lossy();
     let not_found = || {
         let text = format!(
-            "{name} is neither beside {us} ({}) nor in PATH; `cargo build -p {us} -p {name}` puts them side by side",
+            "{name} is neither beside {us} ({}) nor in PATH; `cargo build -p {us} -p {name}` puts \
+             them side by side",
             beside.display()
         );
         io::Error::new(io::ErrorKind::NotFound, text)
@@ -35,11 +36,15 @@ fn is_executable(path: &Path) -> bool {
     path.is_file() && access(path, AccessFlags::X_OK).is_ok()
 }
 
-/// A command that does not inherit our `KVNODE_` and `KVCLI_` variables, which are settings for other nodes and clients.
+/// A command that does not inherit our `KVNODE_` and `KVCLI_` variables, which are settings for
+/// other nodes and clients.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if ["KVNODE_", "KVCLI_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes())) {
+        if ["KVNODE_", "KVCLI_"]
+            .iter()
+            .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+        {
             command.env_remove(name);
         }
     }

@@ -16,8 +16,8 @@ type Order = (Command, Sender<io::Result<Child>>);
 
 /// Starts a child that gets SIGKILL when this process ends. No signal is blocked in it.
 ///
-/// The kernel sends that signal when the *thread* that forked ends. One thread, which lives as long as the process, therefore starts all
-/// children.
+/// The kernel sends that signal when the *thread* that forked ends. One thread, which lives as long
+/// as the process, therefore starts all children.
 pub fn spawn(mut command: Command) -> io::Result<Child> {
     static SPAWNER: OnceLock<Mutex<Sender<Order>>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
@@ -38,8 +38,12 @@ pub fn spawn(mut command: Command) -> io::Result<Child> {
         }
         Ok(SigSet::empty().thread_set_mask()?)
     };
-    #[expect(unsafe_code, reason = "a child can only ask for its death signal between fork and exec")]
-    // SAFETY: the closure only makes async-signal-safe system calls; it neither allocates nor takes a lock.
+    #[expect(
+        unsafe_code,
+        reason = "a child can only ask for its death signal between fork and exec"
+    )]
+    // SAFETY: the closure only makes async-signal-safe system calls; it neither allocates nor takes
+    // a lock.
     unsafe {
         command.pre_exec(in_child);
     }
@@ -48,7 +52,8 @@ pub fn spawn(mut command: Command) -> io::Result<Child> {
     child.recv().expect("the spawner answers")
 }
 
-/// Sends a signal to a child. A child that nobody has waited for keeps its process id, so no other process can get the signal.
+/// Sends a signal to a child. A child that nobody has waited for keeps its process id, so no other
+/// process can get the signal.
 pub fn signal(child: &Child, signal: Signal) -> io::Result<()> {
     Ok(kill(Pid::from_raw(child.id().cast_signed()), signal)?)
 }

@@ -17,8 +17,12 @@ pub(crate) struct CheckedEntry<'a> {
     pub(crate) membership: Option<Membership>,
 }
 
-/// Checks entries before they are appended to the log: once committed, a bad entry could never be removed.
-pub(crate) fn check_entries<'a>(message: &Message, mut rest: &'a [u8]) -> Result<Vec<CheckedEntry<'a>>, wire::DecodeError> {
+/// Checks entries before they are appended to the log: once committed, a bad entry could never be
+/// removed.
+pub(crate) fn check_entries<'a>(
+    message: &Message,
+    mut rest: &'a [u8],
+) -> Result<Vec<CheckedEntry<'a>>, wire::DecodeError> {
     let Message::Append { entries: metas, .. } = message else { return Ok(Vec::new()) };
     let mut checked = Vec::with_capacity(metas.len());
     for meta in metas {
@@ -30,7 +34,9 @@ pub(crate) fn check_entries<'a>(message: &Message, mut rest: &'a [u8]) -> Result
                     announced = Some(AnnouncedDisk::of(&announce));
                 }
             }
-            EntryKind::Membership => membership = Some(membership_of(&decode_membership(payload(encoded))?)),
+            EntryKind::Membership => {
+                membership = Some(membership_of(&decode_membership(payload(encoded))?))
+            }
             EntryKind::NoOp => {}
         }
         let time_ms = EntryHeader::decode(encoded).map_or(0, |header| header.time_ms);

@@ -47,7 +47,10 @@ mod tests {
         let ms = Duration::from_millis;
         let start = Instant::now();
         let mut clock = Clock::new(ms(10), start);
-        let due: Vec<u32> = [9, 10, 19, 25, 30, 5034, 5040].into_iter().map(|at| clock.due(start + ms(at))).collect();
+        let due: Vec<u32> = [9, 10, 19, 25, 30, 5034, 5040]
+            .into_iter()
+            .map(|at| clock.due(start + ms(at)))
+            .collect();
         assert_eq!(due, [0, 1, 0, 1, 1, 500, 1]);
         assert_eq!(clock.wait(start + ms(5043)), ms(7));
         assert_eq!(clock.wait(start + ms(9000)), ms(0));

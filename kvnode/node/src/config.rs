@@ -30,7 +30,8 @@ pub struct NodeConfig {
     pub election_ticks: u32,
     /// Interval of heartbeats.
     pub heartbeat_ticks: u32,
-    /// Length of a tick in microseconds. Used only to compare the time of a sync with the election timeout.
+    /// Length of a tick in microseconds. Used only to compare the time of a sync with the election
+    /// timeout.
     pub tick_us: u64,
     /// Limit of memory for keys and values, in bytes. Writes that would exceed it are refused.
     pub max_data_bytes: Option<u64>,
@@ -51,7 +52,10 @@ impl NodeConfig {
     /// Bytes of log above which a snapshot is due.
     pub(crate) fn log_limit(&self, snapshot: Option<SnapshotInfo>) -> u64 {
         match self.max_log_bytes {
-            MaxLogBytes::Default => default_log_bytes(snapshot.map_or(0, |snapshot| snapshot.len), self.bounds.log_bytes_default),
+            MaxLogBytes::Default => default_log_bytes(
+                snapshot.map_or(0, |snapshot| snapshot.len),
+                self.bounds.log_bytes_default,
+            ),
             MaxLogBytes::Never => u64::MAX,
             MaxLogBytes::Above(bytes) => bytes,
         }
@@ -82,8 +86,8 @@ impl NodeConfig {
 /// `--max-log-bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MaxLogBytes {
-    /// `default_log_bytes`; or as many entries as a restart applies in about half a second, or, with very many keys, in the
-    /// time that it takes to load those.
+    /// `default_log_bytes`; or as many entries as a restart applies in about half a second, or,
+    /// with very many keys, in the time that it takes to load those.
     Default,
     /// The log is never compacted.
     Never,
@@ -91,8 +95,9 @@ pub enum MaxLogBytes {
     Above(u64),
 }
 
-/// With a log of four snapshots these are only a fifth of all written bytes (dissertation 5.1.2). The lower bound spares a small state many snapshots. The
-/// upper one saves disk space and time at a start, but a log shorter than the snapshot would make the node write mostly snapshots.
+/// With a log of four snapshots these are only a fifth of all written bytes (dissertation 5.1.2).
+/// The lower bound spares a small state many snapshots. The upper one saves disk space and time at
+/// a start, but a log shorter than the snapshot would make the node write mostly snapshots.
 fn default_log_bytes(snapshot_len: u64, min: u64) -> u64 {
     snapshot_len.saturating_mul(4).clamp(min, 4 * min).max(snapshot_len)
 }
@@ -103,7 +108,8 @@ mod tests {
 
     #[test]
     fn the_default_log_is_four_snapshots_long_unless_these_are_small_or_large() {
-        let limit_mib = |mib: u64| default_log_bytes(mib << 20, Bounds::default().log_bytes_default) >> 20;
+        let limit_mib =
+            |mib: u64| default_log_bytes(mib << 20, Bounds::default().log_bytes_default) >> 20;
         assert_eq!([0, 16, 40, 64, 200, 1000].map(limit_mib), [64, 64, 160, 256, 256, 1000]);
     }
 }

@@ -1,4 +1,5 @@
-//! What a node has done since its start, for `status` and the metrics. Counting is an addition of integers; somebody who asks pays for the rest.
+//! What a node has done since its start, for `status` and the metrics. Counting is an addition of
+//! integers; somebody who asks pays for the rest.
 
 use hdrhistogram::Histogram;
 use raft::{ElectionReason, Term};
@@ -48,7 +49,8 @@ const SYNCS_COUNTED_US: u64 = 300_000_000;
 impl Counters {
     pub(crate) fn new(now_us: u64) -> Counters {
         // Two significant digits up to a minute need some 6 KiB.
-        let sync_us = Histogram::new_with_bounds(1, 60_000_000, 2).expect("the bounds are constants");
+        let sync_us =
+            Histogram::new_with_bounds(1, 60_000_000, 2).expect("the bounds are constants");
         Counters {
             started_us: now_us,
             peer_messages_received: 0,
@@ -92,7 +94,8 @@ impl Counters {
     }
 }
 
-/// A histogram of integers. The bounds of its buckets are the powers of two, so the place of a number needs no search.
+/// A histogram of integers. The bounds of its buckets are the powers of two, so the place of a
+/// number needs no search.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Buckets {
     counts: [u64; BUCKETS_LEN],
@@ -115,7 +118,10 @@ impl Buckets {
 
     /// The upper bound of each bucket, included, and its count. The last has no bound.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Option<u64>, u64)> {
-        self.counts.iter().enumerate().map(|(bits, count)| ((bits < BUCKETS_LEN - 1).then(|| 1 << bits), *count))
+        self.counts
+            .iter()
+            .enumerate()
+            .map(|(bits, count)| ((bits < BUCKETS_LEN - 1).then(|| 1 << bits), *count))
     }
 }
 
@@ -192,10 +198,17 @@ mod tests {
 
     #[test]
     fn a_number_is_counted_in_the_first_bucket_whose_bound_it_does_not_exceed() {
-        for (number, bound) in
-            [(0, Some(1)), (1, Some(1)), (2, Some(2)), (3, Some(4)), (4, Some(4)), (5, Some(8)), (1 << 25, Some(1 << 25))]
-                .into_iter()
-                .chain([((1 << 25) + 1, None), (u64::MAX, None)])
+        for (number, bound) in [
+            (0, Some(1)),
+            (1, Some(1)),
+            (2, Some(2)),
+            (3, Some(4)),
+            (4, Some(4)),
+            (5, Some(8)),
+            (1 << 25, Some(1 << 25)),
+        ]
+        .into_iter()
+        .chain([((1 << 25) + 1, None), (u64::MAX, None)])
         {
             let mut buckets = Buckets::default();
             buckets.add(number);
@@ -206,7 +219,11 @@ mod tests {
 
     #[test]
     fn kinds_and_outcomes_are_listed_at_their_places() {
-        assert!(RequestKind::ALL.iter().enumerate().all(|(place, (kind, _))| *kind as usize == place));
-        assert!(Outcome::ALL.iter().enumerate().all(|(place, (outcome, _))| *outcome as usize == place));
+        assert!(
+            RequestKind::ALL.iter().enumerate().all(|(place, (kind, _))| *kind as usize == place)
+        );
+        assert!(
+            Outcome::ALL.iter().enumerate().all(|(place, (outcome, _))| *outcome as usize == place)
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Carries out what raft has ready: sends to peers, saves to disk, applies, replies to clients, in the one safe order. All effects of a node are
-//! here; the server and the simulator run the same code.
+//! Carries out what raft has ready: sends to peers, saves to disk, applies, replies to clients, in
+//! the one safe order. All effects of a node are here; the server and the simulator run the same
+//! code.
 
 #[cfg(test)]
 mod tests;
@@ -36,7 +37,8 @@ impl Node {
             || replica.receiver.has_work(replica.raft.wanted_snapshot(), replica.clock.now_us)
     }
 
-    /// One pass. Call it until `has_work` returns false, then call `maintain`. The order of its steps is what makes a node safe.
+    /// One pass. Call it until `has_work` returns false, then call `maintain`. The order of its
+    /// steps is what makes a node safe.
     pub fn drive(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         let ready = self.take_ready()?;
         self.send_appends(&ready, outbox)?;
@@ -52,7 +54,8 @@ impl Node {
         self.send_replies(sync_us, outbox)
     }
 
-    /// Prepares and frees files of the log, unless a save is pending. Call it at the end of each turn.
+    /// Prepares and frees files of the log, unless a save is pending. Call it at the end of each
+    /// turn.
     pub fn maintain(&mut self) -> Result<(), NodeError> {
         Ok(self.replica.maintain(&self.state)?)
     }
@@ -72,7 +75,8 @@ impl Node {
         Ok(self.replica.raft.take_ready())
     }
 
-    /// A leader's entries travel while its own disk syncs (dissertation 10.2.1). It counts itself only after that sync.
+    /// A leader's entries travel while its own disk syncs (dissertation 10.2.1). It counts itself
+    /// only after that sync.
     fn send_appends(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         let is_protected = self.replica.store.promised().is_some();
         for (to, message) in &ready.appends {
@@ -80,8 +84,10 @@ impl Node {
                 && let (Some(first), Some(last)) = (metas.first(), metas.last())
             {
                 match self.replica.store.entries(first.index, last.index) {
-                    // As if the message were lost. The repair takes a snapshot, and the follower gets that.
-                    Err(StoreError::Corrupt { index, .. }) if is_protected && index <= self.state.last_applied().index => {}
+                    // As if the message were lost. The repair takes a snapshot, and the follower
+                    // gets that.
+                    Err(StoreError::Corrupt { index, .. })
+                        if is_protected && index <= self.state.last_applied().index => {}
                     entries => outbox.send(*to, message, &entries?),
                 }
             } else {
@@ -91,7 +97,8 @@ impl Node {
         Ok(())
     }
 
-    /// Writes hard state and entries as one batch, with one sync. Returns how long that took, in microseconds.
+    /// Writes hard state and entries as one batch, with one sync. Returns how long that took, in
+    /// microseconds.
     fn save(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<u64, NodeError> {
         let Some(save) = &ready.save else { return Ok(0) };
         outbox.flush();
@@ -110,8 +117,12 @@ impl Node {
         self.counters.synced(sync_us, self.replica.clock.now_us);
         self.replica.saved(id);
         self.role_may_have_changed();
-        // The messages that came during the sync are not handled yet. If there are other voters, they may have elected a leader.
-        if sync_us > self.replica.config.election_us() && self.replica.raft.is_leader() && !self.replica.is_sole_voter() {
+        // The messages that came during the sync are not handled yet. If there are other voters,
+        // they may have elected a leader.
+        if sync_us > self.replica.config.election_us()
+            && self.replica.raft.is_leader()
+            && !self.replica.is_sole_voter()
+        {
             self.replica.events.push(Event::SlowSync { sync_us });
             self.replica.coverage.mark("a leader steps down after a slow sync");
             self.replica.raft.step_down();
@@ -119,7 +130,8 @@ impl Node {
         }
     }
 
-    /// Sends the votes and acknowledgements that are on disk, and notes which entries and reads are ready.
+    /// Sends the votes and acknowledgements that are on disk, and notes which entries and reads are
+    /// ready.
     fn send_promises(&mut self, ready: &Ready, outbox: &mut impl Outbox) {
         let released = self.replica.raft.take_released();
         for (to, message) in &released.promises {
@@ -134,7 +146,8 @@ impl Node {
         }
     }
 
-    /// Applies the entries that are committed and saved, in log order. A large deletion stops in the middle.
+    /// Applies the entries that are committed and saved, in log order. A large deletion stops in
+    /// the middle.
     fn apply_committed(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.schedule_commit_update();
         let first = self.state.last_applied().index.next();
@@ -145,7 +158,11 @@ impl Node {
             TooOld::check(&self.state.level, self.replica.config.level_max)?;
             outbox.applied(&self.state, entry, &applied);
             if let Some(max) = self.replica.config.max_data_bytes {
-                self.requests.count_growth(index, [data_bytes, self.state.keyspace.data_bytes()], max);
+                self.requests.count_growth(
+                    index,
+                    [data_bytes, self.state.keyspace.data_bytes()],
+                    max,
+                );
             }
             self.requests.applied(&applied, entry);
             self.applied(&applied);
@@ -182,13 +199,19 @@ impl Node {
         Ok(())
     }
 
-    /// Answers clients. The clock stands still during a pass, so the latencies that are counted include `sync_us`.
+    /// Answers clients. The clock stands still during a pass, so the latencies that are counted
+    /// include `sync_us`.
     fn send_replies(&mut self, sync_us: u64, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.state.check_memory()?;
         self.end_denied_reads();
         let claims = self.state.keyspace.locks.take_changed();
         self.claims_changed(&claims);
-        self.requests.serve_watches(&self.state.keyspace.history, &claims, self.state.last_applied().index, self.replica.clock.now_us);
+        self.requests.serve_watches(
+            &self.state.keyspace.history,
+            &claims,
+            self.state.last_applied().index,
+            self.replica.clock.now_us,
+        );
         let now_us = self.replica.clock.now_us + sync_us;
         for record in self.requests.audit.take() {
             outbox.audited(record);
@@ -203,10 +226,19 @@ impl Node {
         Ok(())
     }
 
-    fn send_reply(&mut self, request: &RequestId, reply: Reply, now_us: u64, outbox: &mut impl Outbox) {
+    fn send_reply(
+        &mut self,
+        request: &RequestId,
+        reply: Reply,
+        now_us: u64,
+        outbox: &mut impl Outbox,
+    ) {
         self.requests.shares.charge(request.account(), reply_work(&reply));
         match request.caller.via {
-            Some(follower) => outbox.send_auxiliary(follower, &PeerFrame::ForwardReply { id: request.request_id, reply }),
+            Some(follower) => outbox.send_auxiliary(
+                follower,
+                &PeerFrame::ForwardReply { id: request.request_id, reply },
+            ),
             None => {
                 self.counters.replied(request, &reply, now_us);
                 outbox.reply(request.client, request.request_id, &reply);
@@ -250,15 +282,21 @@ impl Node {
         self.report();
     }
 
-    /// Sends the digest that is due to all peers. Fails if this node's state differs from that of a majority.
+    /// Sends the digest that is due to all peers. Fails if this node's state differs from that of a
+    /// majority.
     fn compare_digests(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         if let Some((index, digest)) = self.replica.digests.take_unsent() {
-            let others = self.state.members.iter().map(|(id, ..)| id).filter(|id| *id != self.replica.id());
-            others.for_each(|peer| outbox.send_auxiliary(peer, &PeerFrame::StateDigest { index, digest }));
+            let others =
+                self.state.members.iter().map(|(id, ..)| id).filter(|id| *id != self.replica.id());
+            others.for_each(|peer| {
+                outbox.send_auxiliary(peer, &PeerFrame::StateDigest { index, digest })
+            });
         }
         let voters = &self.replica.raft.membership().voters;
         match self.replica.digests.verdict(voters.len() / 2 + 1, |peer| voters.contains(&peer)) {
-            Some(Diverged { index, own, theirs }) => Err(NodeError::Diverged { index, own, theirs }),
+            Some(Diverged { index, own, theirs }) => {
+                Err(NodeError::Diverged { index, own, theirs })
+            }
             None => Ok(()),
         }
     }

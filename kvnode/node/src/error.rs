@@ -10,7 +10,10 @@ pub enum NodeError {
     #[error(transparent)]
     Store(#[from] data::StoreError),
     /// An entry of an unknown format, written by a newer version.
-    #[error("entry {index}: {error}; this node is older than the one that wrote it: install that version")]
+    #[error(
+        "entry {index}: {error}; this node is older than the one that wrote it: install that \
+         version"
+    )]
     Command { index: Index, error: wire::DecodeError },
     #[error(transparent)]
     TooOld(#[from] TooOld),
@@ -26,8 +29,8 @@ pub enum NodeError {
     Snapshot(#[from] data::OpenError),
     /// A majority has another state than this node. It must not serve wrong data.
     #[error(
-        "the state after entry {index} differs from that of a majority (digest {own:016x}, theirs {theirs:016x}). Keep this \
-         directory: it may show why"
+        "the state after entry {index} differs from that of a majority (digest {own:016x}, theirs \
+         {theirs:016x}). Keep this directory: it may show why"
     )]
     Diverged {
         /// The last entry applied to both states.
@@ -62,7 +65,11 @@ pub struct TooOld {
 impl TooOld {
     /// Fails if this program does not support the level of the cluster.
     pub(crate) fn check(level: &ClusterLevel, level_max: u16) -> Result<(), TooOld> {
-        if level.level > level_max { Err(TooOld { level: level.clone(), level_max }) } else { Ok(()) }
+        if level.level > level_max {
+            Err(TooOld { level: level.clone(), level_max })
+        } else {
+            Ok(())
+        }
     }
 }
 

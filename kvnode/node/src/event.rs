@@ -41,15 +41,16 @@ pub enum Event {
     NoRoomForSnapshot,
     /// A snapshot was written after there had been no room for one.
     RoomForSnapshot,
-    /// The disk is full. A leader refuses writes; entries that the log has no room for stay unsaved.
+    /// The disk is full. A leader refuses writes; entries that the log has no room for stay
+    /// unsaved.
     DiskFull,
     DiskHasRoom,
     /// A leader's sync took longer than an election timeout.
     SlowSync {
         sync_us: u64,
     },
-    /// The log now names another disk for a greeted peer, or a later start. Its connections must be closed in both directions. With a later start it greets
-    /// again, unless it is an old copy.
+    /// The log now names another disk for a greeted peer, or a later start. Its connections must be
+    /// closed in both directions. With a later start it greets again, unless it is an old copy.
     Refused {
         node: NodeId,
         /// The refusal to send to the peer.

@@ -1,7 +1,10 @@
 //! For tests: one node on a fake disk.
 
 use data::{FakeDisk, Identity, InitialMember, Options, Store};
-use raft::{AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, EntryMeta, Incarnation, Index, Message, NodeId, Term};
+use raft::{
+    AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, EntryMeta, Incarnation,
+    Index, Message, NodeId, Term,
+};
 use wire::{PeerFrame, PeerHello, Reply};
 
 use crate::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, NodeError, Outbox};
@@ -34,14 +37,28 @@ impl Outbox for Auxiliary {
 
 impl Member {
     pub(crate) fn new() -> Member {
-        let member = |id| InitialMember { id: NodeId(id), name: format!("n{id}"), peer_addr: format!("n{id}:7217") };
+        let member = |id| InitialMember {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            peer_addr: format!("n{id}:7217"),
+        };
         let members: Vec<InitialMember> = (1..=3).map(member).collect();
         let first_entry = crate::first_entry(&members);
-        let identity = Identity { cluster_id: ClusterId(7), node: NodeId(1), name: "n1".into(), disk_id: DiskId(1), members };
+        let identity = Identity {
+            cluster_id: ClusterId(7),
+            node: NodeId(1),
+            name: "n1".into(),
+            disk_id: DiskId(1),
+            members,
+        };
         let mut disk = FakeDisk::new();
         data::init(&mut disk, &identity, &first_entry).expect("an empty disk");
-        let (store, recovered) =
-            Store::open(disk.clone(), &identity, Options { max_log_bytes: Some(100), ..Options::default() }).expect("a good disk");
+        let (store, recovered) = Store::open(
+            disk.clone(),
+            &identity,
+            Options { max_log_bytes: Some(100), ..Options::default() },
+        )
+        .expect("a good disk");
         let config = NodeConfig {
             identity,
             incarnation: INCARNATION,
@@ -60,10 +77,18 @@ impl Member {
             first_admin: None,
             bounds: Bounds::default(),
         };
-        let mut member = Member { node: Node::new(config, recovered, store, 0).expect("a good log"), disk, now_us: 0 };
+        let mut member = Member {
+            node: Node::new(config, recovered, store, 0).expect("a good log"),
+            disk,
+            now_us: 0,
+        };
         member.drive();
         for id in [2, 3] {
-            let hello = PeerHello { node: NodeId(id), disk_id: DiskId(id.into()), ..member.node.hello(None) };
+            let hello = PeerHello {
+                node: NodeId(id),
+                disk_id: DiskId(id.into()),
+                ..member.node.hello(None)
+            };
             member.node.greeted(&hello).expect("a member");
         }
         member
@@ -72,8 +97,12 @@ impl Member {
     /// The leader of a formed cluster.
     pub(crate) fn leader() -> Member {
         let mut member = Member::elected();
-        let (term, match_index) = (member.node.raft().term(), member.node.raft().log().last_index());
-        member.both_send(&Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } });
+        let (term, match_index) =
+            (member.node.raft().term(), member.node.raft().log().last_index());
+        member.both_send(&Message::AppendReply {
+            term,
+            outcome: AppendOutcome::Accepted { match_index },
+        });
         assert!(member.node.raft().is_leader() && member.node.status().formed);
         member
     }
@@ -129,16 +158,38 @@ pub(crate) fn entry(term: u64, time_ms: u64, kind: EntryKind, payload: &[u8]) ->
 }
 
 /// An append whose entries follow `prev`.
-pub(crate) fn append(leader_term: Term, prev: EntryId, leader_commit: u64, entries: &[Vec<u8>]) -> (Message, Vec<u8>) {
-    let meta = |(index, entry): (u64, &Vec<u8>)| EntryHeader::decode(entry).expect("a good entry").meta(Index(index));
+pub(crate) fn append(
+    leader_term: Term,
+    prev: EntryId,
+    leader_commit: u64,
+    entries: &[Vec<u8>],
+) -> (Message, Vec<u8>) {
+    let meta = |(index, entry): (u64, &Vec<u8>)| {
+        EntryHeader::decode(entry).expect("a good entry").meta(Index(index))
+    };
     let metas: Vec<EntryMeta> = (prev.index.0 + 1..).zip(entries).map(meta).collect();
-    let (prev_log_index, prev_log_term, leader_commit) = (prev.index, prev.term, Index(leader_commit));
-    (Message::Append { term: leader_term, prev_log_index, prev_log_term, leader_commit, entries: metas }, entries.concat())
+    let (prev_log_index, prev_log_term, leader_commit) =
+        (prev.index, prev.term, Index(leader_commit));
+    (
+        Message::Append {
+            term: leader_term,
+            prev_log_index,
+            prev_log_term,
+            leader_commit,
+            entries: metas,
+        },
+        entries.concat(),
+    )
 }
 
 /// A client asks to delete a key.
 pub(crate) fn request_write(node: &mut Node) {
-    let call = wire::CallId { session: wire::SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+    let call = wire::CallId {
+        session: wire::SessionId(1),
+        birth_index: Index(1),
+        seq: 1,
+        first_unanswered: 1,
+    };
     let mut command = Vec::new();
     wire::encode_write(&call, &wire::Op::Delete { key: b"k" }, &mut command);
     node.request(ClientId(1), 1, wire::Request::Write { command: &command }, 0);

@@ -1,7 +1,9 @@
-//! A replica of kvraft without its sockets: the replicated state, the member of a Raft group, and the pending requests.
+//! A replica of kvraft without its sockets: the replicated state, the member of a Raft group, and
+//! the pending requests.
 //!
-//! A [`Node`] has no clock (the caller passes the time), no thread and no socket, and uses files only through `data::Store`. `clippy.toml` beside
-//! the manifest forbids them. The program `kvnode` puts an event loop around it; the simulator runs it with a virtual clock, network and disk.
+//! A [`Node`] has no clock (the caller passes the time), no thread and no socket, and uses files
+//! only through `data::Store`. `clippy.toml` beside the manifest forbids them. The program `kvnode`
+//! puts an event loop around it; the simulator runs it with a virtual clock, network and disk.
 
 mod checked_entry; // entries from a leader, checked before they are appended
 pub mod clock; // time as ticks

@@ -1,58 +1,72 @@
-//! Limits of a node, with their reasons. Limits that decide the result of a command are in `wire::limits`.
+//! Limits of a node, with their reasons. Limits that decide the result of a command are in
+//! `wire::limits`.
 
 use std::time::Duration;
 
 use wire::limits::{SESSIONS_MAX, SNAPSHOT_CHUNK_LEN_MAX};
 
-/// Pending writes and reads. Above it, new ones are answered *busy*. This and the other limits of a `Resource` are divided among the users.
+/// Pending writes and reads. Above it, new ones are answered *busy*. This and the other limits of a
+/// `Resource` are divided among the users.
 pub const WAITING_MAX: usize = 65_536;
 
-/// Claims of caches that a user may have, unless it is an admin. A write looks at all that conflict with it.
+/// Claims of caches that a user may have, unless it is an admin. A write looks at all that conflict
+/// with it.
 pub const USER_CACHES_MAX: usize = 4_096;
 
-/// Requests that a follower has forwarded, and their memory in bytes. They fit into the output buffer of a link.
+/// Requests that a follower has forwarded, and their memory in bytes. They fit into the output
+/// buffer of a link.
 pub(crate) const FORWARDED_MAX: usize = 32_768;
 pub(crate) const FORWARDED_BYTES_MAX: usize = 12 << 20;
 
-/// A follower waits for the reply to a forwarded request for this many election timeouts. It does not notice if the link for replies breaks.
+/// A follower waits for the reply to a forwarded request for this many election timeouts. It does
+/// not notice if the link for replies breaks.
 pub(crate) const FORWARDED_ELECTIONS_MAX: u64 = 10;
 
-/// Memory for lines of the audit log, from the moment when their write is accepted until they are in the file.
+/// Memory for lines of the audit log, from the moment when their write is accepted until they are
+/// in the file.
 pub(crate) const AUDIT_BYTES_MAX: usize = 32 << 20;
 
-/// Lines per user and second about requests that have changed nothing because they were denied or repeated. Further ones are counted.
+/// Lines per user and second about requests that have changed nothing because they were denied or
+/// repeated. Further ones are counted.
 pub(crate) const AUDIT_NOTES_PER_S_MAX: u64 = 50;
 
 /// Parts of the history that are kept although no user has a role for their prefix any more.
 pub(crate) const FORMER_HISTORY_PARTS_MAX: usize = 64;
 
-/// Writes that wait for the end of clients' caches, and their memory in bytes. They have limits of their own, so that a dead client does not keep out the writers of other keys.
+/// Writes that wait for the end of clients' caches, and their memory in bytes. They have limits of
+/// their own, so that a dead client does not keep out the writers of other keys.
 pub const CACHED_WRITES_MAX: usize = 4_096;
 /// See `CACHED_WRITES_MAX`.
 pub const CACHED_BYTES_MAX: usize = 16 << 20;
 
-/// Such a write is answered *busy* after this time, in microseconds: a client that heard nothing for longer would go to other nodes.
+/// Such a write is answered *busy* after this time, in microseconds: a client that heard nothing
+/// for longer would go to other nodes.
 pub const CACHED_WAIT_US_MAX: u64 = 300_000;
 
-/// A client that has stopped using its cache and waits for the end of its claim is answered after this time at the earliest, in microseconds. So the reply to the
-/// writer does not compete with one to every cache.
+/// A client that has stopped using its cache and waits for the end of its claim is answered after
+/// this time at the earliest, in microseconds. So the reply to the writer does not compete with one
+/// to every cache.
 pub const UNUSED_CLAIM_PACE_US: u64 = 10_000;
 
 /// Caches that one entry ends.
 pub const ENDED_CACHES_MAX: usize = 1_024;
 
-/// Memory for pending writes and reads: their keys may be 64 KiB each, which times the limit above would be 4 GiB. Stale reads have a limit of their own, of the
-/// same size: they must work when reads that need a leader wait.
+/// Memory for pending writes and reads: their keys may be 64 KiB each, which times the limit above
+/// would be 4 GiB. Stale reads have a limit of their own, of the same size: they must work when
+/// reads that need a leader wait.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes proposed by this leader and not yet committed. Without a quorum they must not fill its memory.
+/// Bytes proposed by this leader and not yet committed. Without a quorum they must not fill its
+/// memory.
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes of entries that wait for the next save while another is running. Above it a leader is busy, and a follower drops appends, which the leader
-/// repeats. One save is one batch, so this is well below the longest batch.
+/// Bytes of entries that wait for the next save while another is running. Above it a leader is
+/// busy, and a follower drops appends, which the leader repeats. One save is one batch, so this is
+/// well below the longest batch.
 pub const UNSAVED_BYTES_MAX: usize = 16 << 20;
 
-/// Longest time to read and await more writes before a sync. One slow sync must not delay the next batch, too.
+/// Longest time to read and await more writes before a sync. One slow sync must not delay the next
+/// batch, too.
 pub const GATHER_US_MAX: u64 = 2_000;
 
 /// Bytes of entries in one append. A larger entry is sent alone.
@@ -61,17 +75,20 @@ pub const APPEND_BYTES_MAX: usize = 1 << 20;
 /// Appends in flight to one follower.
 pub const INFLIGHT_APPENDS_MAX: usize = 256;
 
-/// Bytes of entries in flight to one follower. They may become one batch and one sync there, and its replies to heartbeats and reads wait for that.
+/// Bytes of entries in flight to one follower. They may become one batch and one sync there, and
+/// its replies to heartbeats and reads wait for that.
 pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 
-/// Capacity that an empty queue keeps. Long queues are freed, since the allocator cannot return the memory below them.
+/// Capacity that an empty queue keeps. Long queues are freed, since the allocator cannot return the
+/// memory below them.
 pub const QUEUE_CAPACITY_KEPT: usize = 1024;
 
 /// A session without a write for this long, in cluster time, may be evicted: an hour.
 pub const SESSION_IDLE_MS_MAX: u64 = 3_600_000;
 
-/// Limits that simulation and tests lower, to reach them often. They are not settings: the first two decide what commands do, so nodes with different
-/// values would get different states from the same log. Every real node uses the defaults.
+/// Limits that simulation and tests lower, to reach them often. They are not settings: the first
+/// two decide what commands do, so nodes with different values would get different states from the
+/// same log. Every real node uses the defaults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
     /// For one more session the one that has been idle for longest is evicted.
@@ -98,7 +115,8 @@ pub struct Bounds {
     pub scan_stall_us: u64,
     /// Ticks between two slices of the scrub. By default it reads 1 GiB in seven minutes.
     pub scrub_ticks: u32,
-    /// After a pass the scrub pauses this many times as long as the pass took, plus as many seconds.
+    /// After a pass the scrub pauses this many times as long as the pass took, plus as many
+    /// seconds.
     pub scrub_pause_factor: u64,
 }
 
@@ -122,21 +140,25 @@ impl Default for Bounds {
     }
 }
 
-/// Bytes of old values that a stalled scan may keep. All scans together may keep this much more than the size of the data.
+/// Bytes of old values that a stalled scan may keep. All scans together may keep this much more
+/// than the size of the data.
 pub const VIEW_BYTES_MAX: usize = 64 << 20;
 
-/// A write saves its old value once for each scan that needs it. So that many scans cannot multiply that work, those of a user after the first
-/// `CLIENT_SCANS_MAX` are dropped if they need more old values than this between two pages.
+/// A write saves its old value once for each scan that needs it. So that many scans cannot multiply
+/// that work, those of a user after the first `CLIENT_SCANS_MAX` are dropped if they need more old
+/// values than this between two pages.
 pub(crate) const EXTRA_SAVES_MAX: usize = 1_024;
 
 /// Newer keys that one slice of a view may skip, at some 50 ns each.
 pub const VIEW_STEPS_MAX: usize = 16_384;
 
-/// Memory for the latest changes of keys. A client that watches keys can be away for as long as these last: at 10,000 small writes a second, some 20
-/// seconds. If it is away for longer, it reads the keys again.
+/// Memory for the latest changes of keys. A client that watches keys can be away for as long as
+/// these last: at 10,000 small writes a second, some 20 seconds. If it is away for longer, it reads
+/// the keys again.
 pub const HISTORY_BYTES_MAX: usize = 32 << 20;
 
-/// Data of changes that are allocated together, unless a single one is longer: few allocations, and little is dropped at once.
+/// Data of changes that are allocated together, unless a single one is longer: few allocations, and
+/// little is dropped at once.
 pub(crate) const CHUNK_DATA_BYTES: usize = 64 << 10;
 
 /// Changes that are allocated together. With their data they need 96 KiB.
@@ -151,7 +173,8 @@ pub const WATCHES_MAX: usize = 65_536;
 /// Memory for the keys of waiting watches.
 pub const WATCHES_BYTES_MAX: usize = 64 << 20;
 
-/// Longest time that a watch waits. A client that has disconnected without a word is noticed by then.
+/// Longest time that a watch waits. A client that has disconnected without a word is noticed by
+/// then.
 pub const WATCH_WAIT_US_MAX: u64 = 60_000_000;
 
 /// While there are leases and nobody writes, a leader logs the time at this interval.
@@ -160,16 +183,19 @@ pub(crate) const LEASE_CLOCK_MS: u64 = 10_000;
 /// A node that lags behind its leader for longer sends clients that watch to another one.
 pub(crate) const BEHIND_MS: u64 = 2_000;
 
-/// A watch is answered this long after its arrival or later. So a client that watches a busy key gets several changes in a reply.
+/// A watch is answered this long after its arrival or later. So a client that watches a busy key
+/// gets several changes in a reply.
 pub const WATCH_PACE_US: u64 = 2_000;
 
-/// With many watchers of busy keys it is longer: this time for each reply with changes in the last `WATCH_COUNTED_US`. Otherwise a writer would have to share the
-/// processor with a hundred clients that each want to know of every write at once.
+/// With many watchers of busy keys it is longer: this time for each reply with changes in the last
+/// `WATCH_COUNTED_US`. Otherwise a writer would have to share the processor with a hundred clients
+/// that each want to know of every write at once.
 pub const WATCH_PACE_PER_REPLY_US: u64 = 500;
 /// See `WATCH_PACE_PER_REPLY_US`.
 pub const WATCH_COUNTED_US: u64 = 100_000;
 
-/// Bytes of keys and values in one page of a scan, unless a single item is larger. Small enough to be read within a turn of the event loop.
+/// Bytes of keys and values in one page of a scan, unless a single item is larger. Small enough to
+/// be read within a turn of the event loop.
 pub const PAGE_BYTES_MAX: usize = 256 << 10;
 
 /// Backups that are read at the same time. Each may keep as many old values as the node has data.
@@ -187,18 +213,22 @@ pub const SCAN_IDLE_US_MAX: u64 = 30_000_000;
 /// The same for a scan that keeps more than `VIEW_BYTES_MAX` of old values.
 pub const SCAN_STALL_US: u64 = 10_000_000;
 
-/// Default number of log entries above which a snapshot is taken. With a million keys a restart applies them at some 2 us each.
+/// Default number of log entries above which a snapshot is taken. With a million keys a restart
+/// applies them at some 2 us each.
 pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;
 
-/// With many keys, the limit is one entry per this many keys if that is more, since the cost of a snapshot grows with the keys.
+/// With many keys, the limit is one entry per this many keys if that is more, since the cost of a
+/// snapshot grows with the keys.
 pub const LOG_ENTRIES_PER_KEYS: u64 = 2;
 
-/// Bytes of a snapshot that are written for each byte of log. So meanwhile the log grows by half of the snapshot at most.
+/// Bytes of a snapshot that are written for each byte of log. So meanwhile the log grows by half of
+/// the snapshot at most.
 pub const SNAPSHOT_PACE: u64 = 2;
 /// The same while disk space is short.
 pub const SNAPSHOT_PACE_SHORT: u64 = 8;
 
-/// Bytes in an ordinary slice of a snapshot. It takes a fraction of a millisecond to encode, and one or two to write.
+/// Bytes in an ordinary slice of a snapshot. It takes a fraction of a millisecond to encode, and
+/// one or two to write.
 pub const SLICE_BYTES_MAX: usize = 256 << 10;
 
 /// A state smaller than this many slices is written in one long slice.
@@ -210,23 +240,27 @@ pub const LONG_SLICE_SLICES: usize = 16;
 /// Pause before the next snapshot, after one that found the disk full.
 pub const SNAPSHOT_PAUSE_US: u64 = 1_000_000;
 
-/// Snapshot chunks sent per tick to all peers together: 50 MB/s with ticks of 10 ms, which does not delay entries.
+/// Snapshot chunks sent per tick to all peers together: 50 MB/s with ticks of 10 ms, which does not
+/// delay entries.
 pub const CHUNKS_PER_TICK_MAX: u32 = 2;
 
-/// A snapshot transfer ends if the peer requests nothing for this long, or for `TRANSFER_SILENT_ELECTIONS` election timeouts. A chunk takes a second
-/// over a link of 256 KiB/s.
+/// A snapshot transfer ends if the peer requests nothing for this long, or for
+/// `TRANSFER_SILENT_ELECTIONS` election timeouts. A chunk takes a second over a link of 256 KiB/s.
 pub const TRANSFER_SILENT_US_MIN: u64 = 10_000_000;
 /// See `TRANSFER_SILENT_US_MIN`.
 pub const TRANSFER_SILENT_ELECTIONS: u64 = 20;
 
-/// After this many unanswered fetches the peer no longer has the snapshot: start with the one that it offers now.
+/// After this many unanswered fetches the peer no longer has the snapshot: start with the one that
+/// it offers now.
 pub const UNANSWERED_FETCHES_MAX: u32 = 3;
 
-/// A snapshot that was taken again because a peer could not use it is not taken once more within this time.
+/// A snapshot that was taken again because a peer could not use it is not taken once more within
+/// this time.
 pub const SNAPSHOT_TRUSTED_US: u64 = 60_000_000;
 
-/// How far a peer's term may be above this node's. At ten elections a second a cluster gets there in 13 years. A node that accepted any term would
-/// soon be at the highest possible one, and no leader could ever be elected again.
+/// How far a peer's term may be above this node's. At ten elections a second a cluster gets there
+/// in 13 years. A node that accepted any term would soon be at the highest possible one, and no
+/// leader could ever be elected again.
 pub const TERM_JUMP_MAX: u64 = 1 << 32;
 
 /// Pause after a transfer that failed because of damaged bytes or a full disk.
@@ -238,8 +272,9 @@ pub const FREED_KEYS_PER_TICK: usize = 10_000;
 /// Keys of a prefix that are deleted in one turn, at some 400 ns each.
 pub const DELETED_PER_TURN: usize = 10_000;
 
-/// A leader tells the others its commit index after this time, unless an append has done so: watchers there wait for it. With a busy client the next append
-/// comes sooner, and nothing more is sent.
+/// A leader tells the others its commit index after this time, unless an append has done so:
+/// watchers there wait for it. With a busy client the next append comes sooner, and nothing more is
+/// sent.
 pub const TELL_COMMIT_AFTER_US: u64 = 1_000;
 
 /// Replicas compare their states after every multiple of this many entries.
@@ -248,10 +283,12 @@ pub const DIGEST_EVERY: u64 = 1024;
 /// Indexes whose digests are kept: how far apart two replicas may be and still compare.
 pub const DIGESTS_KEPT_MAX: usize = 64;
 
-/// A leader that cannot accept writes tries to hand over once in this many election timeouts. Deletes wait during an attempt.
+/// A leader that cannot accept writes tries to hand over once in this many election timeouts.
+/// Deletes wait during an attempt.
 pub(crate) const HAND_OVER_EVERY_ELECTIONS: u64 = 4;
 
-/// Segments of the log for which there must be room beside a snapshot: the current one, the next one, and one that the snapshot covers in part.
+/// Segments of the log for which there must be room beside a snapshot: the current one, the next
+/// one, and one that the snapshot covers in part.
 pub(crate) const RESERVED_SEGMENTS: u64 = 3;
 
 /// Segments are chosen for a log of this part of the file system at most.
@@ -260,13 +297,16 @@ pub const DISK_PARTS: u64 = 16;
 /// On a nearly full disk a node adds up the lengths of its files this often.
 pub(crate) const FILES_MEASURED_EVERY_US: u64 = 100_000;
 
-/// After this many ticks without a save the log is sealed. A seal takes a sync, for which the next save would have to wait.
+/// After this many ticks without a save the log is sealed. A seal takes a sync, for which the next
+/// save would have to wait.
 pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
 
-/// The pause between two greetings to an address of `--peer`, in microseconds. An operator who starts the nodes one by one hardly waits.
+/// The pause between two greetings to an address of `--peer`, in microseconds. An operator who
+/// starts the nodes one by one hardly waits.
 pub const SEED_RETRY_US: u64 = 1_000_000;
 
-/// Time between two records of how far a sealed log reaches. Each takes two syncs, for which the next save may have to wait.
+/// Time between two records of how far a sealed log reaches. Each takes two syncs, for which the
+/// next save may have to wait.
 pub(crate) const RECORD_IDLE_US: u64 = 100_000;
 
 /// The same while saves follow each other.
@@ -275,8 +315,9 @@ pub(crate) const RECORD_BUSY_US: u64 = 1_000_000;
 /// The longest pause of the scrub, and the time for which repairs count against a disk.
 pub(crate) const DAY_US: u64 = 24 * 3600 * 1_000_000;
 
-/// Unsent bytes on a link to a peer. Above it messages are dropped, which raft tolerates. Larger than the appends that raft has in flight to one
-/// follower, so it is reached only when the peer has stopped reading.
+/// Unsent bytes on a link to a peer. Above it messages are dropped, which raft tolerates. Larger
+/// than the appends that raft has in flight to one follower, so it is reached only when the peer
+/// has stopped reading.
 pub const LINK_OUTPUT_BYTES_MAX: usize = 16 << 20;
 
 /// No link may be silent for more than this many election timeouts, however slow it is.

@@ -1,5 +1,5 @@
-//! One outgoing connection to a peer: when to dial, to ping and to time out. It has no socket and no clock: the caller passes `now` and carries out
-//! the returned actions.
+//! One outgoing connection to a peer: when to dial, to ping and to time out. It has no socket and
+//! no clock: the caller passes `now` and carries out the returned actions.
 
 use std::ops::{Index, IndexMut};
 use std::time::{Duration, Instant};
@@ -14,7 +14,8 @@ use crate::node::Node;
 pub struct LinkTimeouts {
     /// Interval of pings. The next is sent only after the last was answered.
     pub heartbeat: Duration,
-    /// A connection silent for this long is closed and dialled again. Slow links get more time: see `Link::silence_max`.
+    /// A connection silent for this long is closed and dialled again. Slow links get more time: see
+    /// `Link::silence_max`.
     pub election: Duration,
 }
 
@@ -76,7 +77,8 @@ pub struct Link {
     round_trip: Duration,
     /// Of the process that answered last.
     incarnation: Option<Incarnation>,
-    /// The peer ended an established connection, and no dial has shown yet whether its process lives.
+    /// The peer ended an established connection, and no dial has shown yet whether its process
+    /// lives.
     ended_by_peer: bool,
 }
 
@@ -84,10 +86,18 @@ impl Link {
     /// Dials at once.
     pub(super) fn new(timeouts: LinkTimeouts, now: Instant) -> Link {
         let state = State::Waiting { until: now };
-        Link { timeouts, state, backoff: REDIAL_MIN, round_trip: Duration::ZERO, incarnation: None, ended_by_peer: false }
+        Link {
+            timeouts,
+            state,
+            backoff: REDIAL_MIN,
+            round_trip: Duration::ZERO,
+            incarnation: None,
+            ended_by_peer: false,
+        }
     }
 
-    /// How long the peer may be silent: one election timeout, plus two round trips, since a lost packet costs at least one.
+    /// How long the peer may be silent: one election timeout, plus two round trips, since a lost
+    /// packet costs at least one.
     fn silence_max(&self, answer_under_way: Duration) -> Duration {
         let round_trip = self.round_trip.max(answer_under_way);
         (self.timeouts.election + 2 * round_trip).min(SILENT_ELECTIONS_MAX * self.timeouts.election)
@@ -103,8 +113,11 @@ impl Link {
             State::Waiting { .. } => return None,
             State::Connecting { since } => (since, Duration::ZERO, Disconnect::ConnectTimeout),
             State::Greeting { since } => (since, Duration::ZERO, Disconnect::Silent),
-            // Bytes that came after the ping belong to a long frame. The ping waits behind it, so its round trip takes at least this long.
-            State::Up { heard, pinged, awaits_pong: true } => (heard, heard.saturating_duration_since(pinged), Disconnect::Silent),
+            // Bytes that came after the ping belong to a long frame. The ping waits behind it, so
+            // its round trip takes at least this long.
+            State::Up { heard, pinged, awaits_pong: true } => {
+                (heard, heard.saturating_duration_since(pinged), Disconnect::Silent)
+            }
             State::Up { heard, .. } => (heard, Duration::ZERO, Disconnect::Silent),
         };
         if now.duration_since(since) >= self.silence_max(answer_under_way) {
@@ -112,7 +125,9 @@ impl Link {
             return Some(LinkAction::Close(end));
         }
         match &mut self.state {
-            State::Up { pinged, awaits_pong, .. } if !*awaits_pong && now.duration_since(*pinged) >= self.timeouts.heartbeat => {
+            State::Up { pinged, awaits_pong, .. }
+                if !*awaits_pong && now.duration_since(*pinged) >= self.timeouts.heartbeat =>
+            {
                 (*pinged, *awaits_pong) = (now, true);
                 Some(LinkAction::Ping)
             }
@@ -150,7 +165,8 @@ impl Link {
         }
     }
 
-    /// Restarts the timeouts after this process was paused: the peer was not silent, we did not read.
+    /// Restarts the timeouts after this process was paused: the peer was not silent, we did not
+    /// read.
     pub(super) fn reset_silence(&mut self, now: Instant) {
         match &mut self.state {
             State::Up { heard, pinged, awaits_pong } => {
@@ -171,8 +187,9 @@ impl Link {
         }
     }
 
-    /// The connection has ended or could not be made. If the peer ended an established connection, the next dial is due at once: if it is refused,
-    /// the process is gone; otherwise only the connection was lost.
+    /// The connection has ended or could not be made. If the peer ended an established connection,
+    /// the next dial is due at once: if it is refused, the process is gone; otherwise only the
+    /// connection was lost.
     pub fn ended(&mut self, end: Disconnect, now: Instant, jitter: f64) -> Option<PeerEvent> {
         let was_up = self.is_up();
         if !was_up {
@@ -218,7 +235,8 @@ impl PeerLinks {
         PeerLinks(Purpose::ALL.map(|_| Link::new(timeouts, now)))
     }
 
-    /// Part of a long frame has arrived at the peer. Other messages may wait behind it, so this counts for all links.
+    /// Part of a long frame has arrived at the peer. Other messages may wait behind it, so this
+    /// counts for all links.
     pub fn progress(&mut self, now: Instant) {
         self.0.iter_mut().for_each(|link| link.heard(now));
     }
@@ -233,8 +251,14 @@ impl PeerLinks {
         self.0.iter_mut().for_each(|link| link.reset_silence(now));
     }
 
-    /// Whether a frame of `len` bytes may follow `unsent_len` others on a connection. Otherwise it is dropped, which the protocol tolerates.
-    pub fn has_room(purpose: Purpose, unsent_len: usize, len: usize, unsent_len_max: usize) -> bool {
+    /// Whether a frame of `len` bytes may follow `unsent_len` others on a connection. Otherwise it
+    /// is dropped, which the protocol tolerates.
+    pub fn has_room(
+        purpose: Purpose,
+        unsent_len: usize,
+        len: usize,
+        unsent_len_max: usize,
+    ) -> bool {
         // On a slow link a second chunk of a snapshot would only delay the first.
         unsent_len == 0 || purpose != Purpose::Snapshot && unsent_len + len <= unsent_len_max
     }
@@ -267,7 +291,8 @@ impl IndexMut<Purpose> for PeerLinks {
 mod tests {
     use super::*;
 
-    const PACE: LinkTimeouts = LinkTimeouts { heartbeat: Duration::from_millis(50), election: Duration::from_millis(300) };
+    const PACE: LinkTimeouts =
+        LinkTimeouts { heartbeat: Duration::from_millis(50), election: Duration::from_millis(300) };
     const ONE: Incarnation = Incarnation(1);
     const TWO: Incarnation = Incarnation(2);
 
@@ -306,7 +331,14 @@ mod tests {
 
     /// After how many ms without any input the link is closed.
     fn closed_after(link: &mut Link, start: Instant) -> u64 {
-        (0..).find(|after| matches!(link.poll(start + ms(*after), 1.0), Some(LinkAction::Close(Disconnect::Silent)))).expect("it is closed")
+        (0..)
+            .find(|after| {
+                matches!(
+                    link.poll(start + ms(*after), 1.0),
+                    Some(LinkAction::Close(Disconnect::Silent))
+                )
+            })
+            .expect("it is closed")
     }
 
     #[test]
@@ -316,14 +348,22 @@ mod tests {
         assert_eq!(link.poll(start + ms(50), 1.0), Some(LinkAction::Ping));
         for n in 2..=80 {
             link.heard(start + ms(50 * n));
-            assert_eq!(link.poll(start + ms(50 * n + 49), 1.0), None, "{n}: the ping waits behind four seconds of entries");
+            assert_eq!(
+                link.poll(start + ms(50 * n + 49), 1.0),
+                None,
+                "{n}: the ping waits behind four seconds of entries"
+            );
         }
         assert_eq!(closed_after(&mut link, start + ms(4000)), 3000, "but not for ever");
 
         let mut link = up(start);
         assert_eq!(link.poll(start + ms(50), 1.0), Some(LinkAction::Ping));
         link.heard(start + ms(250));
-        assert_eq!(closed_after(&mut link, start + ms(250)), 700, "300, and twice the 200 that the answer has taken so far");
+        assert_eq!(
+            closed_after(&mut link, start + ms(250)),
+            700,
+            "300, and twice the 200 that the answer has taken so far"
+        );
     }
 
     #[test]
@@ -342,9 +382,13 @@ mod tests {
     fn round_trips_of_600_ms_need_a_longer_election_timeout() {
         let start = Instant::now();
         for (election, connects) in [(300, false), (2000, true)] {
-            let mut link = Link::new(LinkTimeouts { heartbeat: ms(50), election: ms(election) }, start);
+            let mut link =
+                Link::new(LinkTimeouts { heartbeat: ms(50), election: ms(election) }, start);
             assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
-            assert_eq!(link.poll(start + ms(600), 1.0), (!connects).then_some(LinkAction::Close(Disconnect::ConnectTimeout)));
+            assert_eq!(
+                link.poll(start + ms(600), 1.0),
+                (!connects).then_some(LinkAction::Close(Disconnect::ConnectTimeout))
+            );
         }
     }
 
@@ -357,7 +401,11 @@ mod tests {
         assert!(link.is_up());
         assert_eq!(link.poll(start + ms(400), 1.0), Some(LinkAction::Close(Disconnect::Silent)));
         assert_eq!(link.poll(start + ms(420), 1.0), Some(LinkAction::Dial));
-        assert_eq!(link.ended(Disconnect::ConnectionRefused, start + ms(421), 1.0), None, "we ended it, not the peer");
+        assert_eq!(
+            link.ended(Disconnect::ConnectionRefused, start + ms(421), 1.0),
+            None,
+            "we ended it, not the peer"
+        );
     }
 
     #[test]
@@ -375,10 +423,17 @@ mod tests {
         let mut link = up(start);
         assert_eq!(link.ended(Disconnect::ByPeer, start, 1.0), None);
         assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
-        assert_eq!(link.ended(Disconnect::ConnectionRefused, start, 1.0), Some(PeerEvent::ProcessGone));
+        assert_eq!(
+            link.ended(Disconnect::ConnectionRefused, start, 1.0),
+            Some(PeerEvent::ProcessGone)
+        );
         assert_eq!(link.poll(start, 1.0), None, "now there is a pause");
         assert_eq!(link.poll(start + ms(20), 1.0), Some(LinkAction::Dial));
-        assert_eq!(link.ended(Disconnect::ConnectionRefused, start + ms(20), 1.0), None, "told once");
+        assert_eq!(
+            link.ended(Disconnect::ConnectionRefused, start + ms(20), 1.0),
+            None,
+            "told once"
+        );
     }
 
     #[test]
@@ -387,9 +442,15 @@ mod tests {
         let mut link = up(start);
         link.ended(Disconnect::ByPeer, start, 1.0);
         link.poll(start, 1.0);
-        assert_eq!(link.poll(start + ms(300), 1.0), Some(LinkAction::Close(Disconnect::ConnectTimeout)));
+        assert_eq!(
+            link.poll(start + ms(300), 1.0),
+            Some(LinkAction::Close(Disconnect::ConnectTimeout))
+        );
         assert_eq!(link.poll(start + ms(320), 1.0), Some(LinkAction::Dial));
-        assert_eq!(link.ended(Disconnect::ConnectionRefused, start + ms(320), 1.0), Some(PeerEvent::ProcessGone));
+        assert_eq!(
+            link.ended(Disconnect::ConnectionRefused, start + ms(320), 1.0),
+            Some(PeerEvent::ProcessGone)
+        );
     }
 
     #[test]

@@ -1,9 +1,12 @@
-//! The metrics of a node, in the text format of Prometheus. They are gathered for each scrape; between scrapes a node only updates counters.
+//! The metrics of a node, in the text format of Prometheus. They are gathered for each scrape;
+//! between scrapes a node only updates counters.
 
 use std::fmt;
 use std::time::Duration;
 
-use prometheus_client::encoding::{EncodeCounterValue, EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
+use prometheus_client::encoding::{
+    EncodeCounterValue, EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text,
+};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::{MetricType, TypedMetric};
@@ -32,21 +35,52 @@ impl Metrics {
     }
 
     /// The name gets the suffix `_total`.
-    pub fn counter<N: EncodeCounterValue + fmt::Debug + Send + Sync + 'static>(&mut self, name: &str, help: &str, value: N) {
+    pub fn counter<N: EncodeCounterValue + fmt::Debug + Send + Sync + 'static>(
+        &mut self,
+        name: &str,
+        help: &str,
+        value: N,
+    ) {
         self.0.register(name, help, ConstCounter::new(value));
     }
 
     pub fn gauges(&mut self, name: &str, help: &str, values: impl Iterator<Item = (Labels, u64)>) {
-        self.0.register(name, help, Samples(values.map(|(labels, value)| (labels, ConstGauge::new(value))).collect()));
+        self.0.register(
+            name,
+            help,
+            Samples(values.map(|(labels, value)| (labels, ConstGauge::new(value))).collect()),
+        );
     }
 
     /// Gauges, in seconds.
-    pub fn times(&mut self, name: &str, help: &str, values: impl Iterator<Item = (Labels, Duration)>) {
-        self.0.register(name, help, Samples(values.map(|(labels, time)| (labels, ConstGauge::new(time.as_secs_f64()))).collect()));
+    pub fn times(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl Iterator<Item = (Labels, Duration)>,
+    ) {
+        self.0.register(
+            name,
+            help,
+            Samples(
+                values
+                    .map(|(labels, time)| (labels, ConstGauge::new(time.as_secs_f64())))
+                    .collect(),
+            ),
+        );
     }
 
-    pub fn counters(&mut self, name: &str, help: &str, values: impl Iterator<Item = (Labels, u64)>) {
-        self.0.register(name, help, Samples(values.map(|(labels, value)| (labels, ConstCounter::new(value))).collect()));
+    pub fn counters(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl Iterator<Item = (Labels, u64)>,
+    ) {
+        self.0.register(
+            name,
+            help,
+            Samples(values.map(|(labels, value)| (labels, ConstCounter::new(value))).collect()),
+        );
     }
 
     pub fn text(&self) -> String {
@@ -81,8 +115,10 @@ impl TypedMetric for Histogram {
 impl EncodeMetric for Histogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         let Histogram(buckets, unit) = self;
-        let bounds: Vec<(f64, u64)> =
-            buckets.iter().map(|(bound, count)| (bound.map_or(f64::INFINITY, |bound| bound as f64 * unit), count)).collect();
+        let bounds: Vec<(f64, u64)> = buckets
+            .iter()
+            .map(|(bound, count)| (bound.map_or(f64::INFINITY, |bound| bound as f64 * unit), count))
+            .collect();
         let count = bounds.iter().map(|(_, count)| count).sum();
         encoder.encode_histogram::<NoLabelSet>(buckets.sum() as f64 * unit, count, &bounds, None)
     }
@@ -99,66 +135,150 @@ impl Node {
         let (raft, store, identity) = (&replica.raft, &replica.store, &replica.config.identity);
         let now_us = replica.clock.now_us;
 
-        let labels = [("node", &identity.name), ("version", &replica.config.version)].map(|(name, value)| (name, value.clone()));
-        metrics.gauges("info", "The name of the node and its version", [(labels.to_vec(), 1)].into_iter());
-        metrics.gauge("uptime_seconds", "Time since the start", now_us.saturating_sub(counters.started_us) / 1_000_000);
+        let labels = [("node", &identity.name), ("version", &replica.config.version)]
+            .map(|(name, value)| (name, value.clone()));
+        metrics.gauges(
+            "info",
+            "The name of the node and its version",
+            [(labels.to_vec(), 1)].into_iter(),
+        );
+        metrics.gauge(
+            "uptime_seconds",
+            "Time since the start",
+            now_us.saturating_sub(counters.started_us) / 1_000_000,
+        );
 
         // The replica.
-        metrics.gauge("has_leader", "1 if this node knows a leader, which may be itself", raft.leader().is_some().into());
-        let roles = [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];
-        let role = |role: RoleName| (vec![("role", role.to_string())], (role == raft.role()).into());
+        metrics.gauge(
+            "has_leader",
+            "1 if this node knows a leader, which may be itself",
+            raft.leader().is_some().into(),
+        );
+        let roles =
+            [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];
+        let role =
+            |role: RoleName| (vec![("role", role.to_string())], (role == raft.role()).into());
         metrics.gauges("role", "1 for the present role", roles.into_iter().map(role));
         metrics.gauge("term", "The term of Raft", raft.term().0);
         metrics.gauge("last_index", "The last entry of the log", raft.log().last_index().0);
-        metrics.gauge("commit_index", "The last entry that is known to be committed", raft.commit_index().0);
+        metrics.gauge(
+            "commit_index",
+            "The last entry that is known to be committed",
+            raft.commit_index().0,
+        );
         metrics.gauge("applied_index", "The last entry in the state", state.last_applied().index.0);
         let lag = |(peer, match_index): (raft::NodeId, raft::Index)| {
-            (vec![("follower", state.members.name(peer).to_owned())], raft.log().last_index().0.saturating_sub(match_index.0))
+            (
+                vec![("follower", state.members.name(peer).to_owned())],
+                raft.log().last_index().0.saturating_sub(match_index.0),
+            )
         };
         let followers = raft.progress().map(|(peer, progress)| (peer, progress.match_index()));
-        metrics.gauges("follower_lag_entries", "On a leader: entries that the follower has not saved yet", followers.map(lag));
+        metrics.gauges(
+            "follower_lag_entries",
+            "On a leader: entries that the follower has not saved yet",
+            followers.map(lag),
+        );
         let age = requests.staleness.ms(now_us).map(|age_ms| (Vec::new(), age_ms / 1000));
-        metrics.gauges("state_age_seconds", "Time since the state had everything that the leader had committed", age.into_iter());
+        metrics.gauges(
+            "state_age_seconds",
+            "Time since the state had everything that the leader had committed",
+            age.into_iter(),
+        );
         let reason_name = |reason| match reason {
             ElectionReason::Silence => "silence",
             ElectionReason::LeaderEnded => "leader_ended",
             ElectionReason::Transfer => "transfer",
         };
-        let reasons = [ElectionReason::Silence, ElectionReason::LeaderEnded, ElectionReason::Transfer];
-        let elections = reasons.map(|reason| (vec![("reason", reason_name(reason).to_owned())], counters.elections[reason as usize]));
-        metrics.counters("elections", "How often this node has asked for votes", elections.into_iter());
+        let reasons =
+            [ElectionReason::Silence, ElectionReason::LeaderEnded, ElectionReason::Transfer];
+        let elections = reasons.map(|reason| {
+            (vec![("reason", reason_name(reason).to_owned())], counters.elections[reason as usize])
+        });
+        metrics.counters(
+            "elections",
+            "How often this node has asked for votes",
+            elections.into_iter(),
+        );
         let won = counters.last_won.map(|Election { term, reason, at_us }| {
-            let labels = vec![("term", term.0.to_string()), ("reason", reason_name(reason).to_owned())];
+            let labels =
+                vec![("term", term.0.to_string()), ("reason", reason_name(reason).to_owned())];
             (labels, now_us.saturating_sub(at_us) / 1_000_000)
         });
-        metrics.gauges("last_won_election_age_seconds", "Time since this node last became leader", won.into_iter());
-        metrics.counter("leader_changes", "How often this node has seen a new leader, which may be itself", counters.leader_changes);
+        metrics.gauges(
+            "last_won_election_age_seconds",
+            "Time since this node last became leader",
+            won.into_iter(),
+        );
+        metrics.counter(
+            "leader_changes",
+            "How often this node has seen a new leader, which may be itself",
+            counters.leader_changes,
+        );
 
         // The disk.
-        metrics.0.register("sync_seconds", "Time of each sync of the log", Histogram(counters.syncs, 1e-6));
-        metrics.0.register("batch_entries", "Entries in each save", Histogram(counters.batches, 1.0));
+        metrics.0.register(
+            "sync_seconds",
+            "Time of each sync of the log",
+            Histogram(counters.syncs, 1e-6),
+        );
+        metrics.0.register(
+            "batch_entries",
+            "Entries in each save",
+            Histogram(counters.batches, 1.0),
+        );
         metrics.gauge("log_bytes", "The log above the snapshot", store.log_bytes());
-        metrics.gauge("snapshot_bytes", "The newest snapshot", store.snapshot().map_or(0, |snapshot| snapshot.len));
+        metrics.gauge(
+            "snapshot_bytes",
+            "The newest snapshot",
+            store.snapshot().map_or(0, |snapshot| snapshot.len),
+        );
         metrics.gauges(
             "disk_free_bytes",
             "Free space on the disk with the data, including unused files of the log",
             store.free_bytes().map(|bytes| (Vec::new(), bytes)).into_iter(),
         );
-        metrics.gauge("disk_full", "1 if the disk has no room for more data", replica.is_disk_full().into());
-        metrics.counter("scrubs", "How often this node has checked all its files", replica.repairs.scrub_count);
-        let scrub_age = replica.repairs.scrubbed_us.map(|at_us| (Vec::new(), (now_us - at_us) / 1_000_000));
-        metrics.gauges("scrub_age_seconds", "Time since it last finished that", scrub_age.into_iter());
-        metrics.counter("repairs", "How often this node has repaired damaged files", replica.repairs.count);
-        let snapshots = [("taken", counters.snapshots_taken), ("received", counters.snapshots_received)];
+        metrics.gauge(
+            "disk_full",
+            "1 if the disk has no room for more data",
+            replica.is_disk_full().into(),
+        );
+        metrics.counter(
+            "scrubs",
+            "How often this node has checked all its files",
+            replica.repairs.scrub_count,
+        );
+        let scrub_age =
+            replica.repairs.scrubbed_us.map(|at_us| (Vec::new(), (now_us - at_us) / 1_000_000));
+        metrics.gauges(
+            "scrub_age_seconds",
+            "Time since it last finished that",
+            scrub_age.into_iter(),
+        );
+        metrics.counter(
+            "repairs",
+            "How often this node has repaired damaged files",
+            replica.repairs.count,
+        );
+        let snapshots =
+            [("taken", counters.snapshots_taken), ("received", counters.snapshots_received)];
         let snapshots = snapshots.map(|(how, count)| (vec![("how", how.to_owned())], count));
-        metrics.counters("snapshots", "Snapshots that this node has taken, or received from its leader", snapshots.into_iter());
+        metrics.counters(
+            "snapshots",
+            "Snapshots that this node has taken, or received from its leader",
+            snapshots.into_iter(),
+        );
 
         // The state.
         metrics.gauge("keys", "Keys", state.keyspace.key_count());
         metrics.gauge("data_bytes", "Memory for keys and values", state.keyspace.data_bytes());
         let max = replica.config.max_data_bytes.map(|bytes| (Vec::new(), bytes));
         metrics.gauges("max_data_bytes", "The limit of that memory", max.into_iter());
-        metrics.gauge("sessions", "Sessions of clients whose answers are kept", state.sessions.count());
+        metrics.gauge(
+            "sessions",
+            "Sessions of clients whose answers are kept",
+            state.sessions.count(),
+        );
         metrics.gauge("leases", "Leases", state.keyspace.leases.count());
         let [locks, caches] = state.keyspace.locks.counts();
         metrics.gauge("lock_claims", "Clients that hold a lock or wait for one", locks);
@@ -167,15 +287,31 @@ impl Node {
         // Requests.
         metrics.gauge("watchers", "Requests that wait for a change", requests.watches.len() as u64);
         let answered = RequestKind::ALL.iter().flat_map(|(kind, kind_name)| {
-            let labels = |outcome: &str| vec![("kind", (*kind_name).to_owned()), ("outcome", outcome.to_owned())];
-            Outcome::ALL.iter().map(move |(outcome, name)| (labels(name), counters.requests[*kind as usize][*outcome as usize]))
+            let labels = |outcome: &str| {
+                vec![("kind", (*kind_name).to_owned()), ("outcome", outcome.to_owned())]
+            };
+            Outcome::ALL.iter().map(move |(outcome, name)| {
+                (labels(name), counters.requests[*kind as usize][*outcome as usize])
+            })
         });
         metrics.counters("requests", "Answered requests", answered);
         let measured = RequestKind::ALL.iter().filter(|(kind, _)| *kind != RequestKind::Watch);
-        let latencies =
-            measured.map(|(kind, name)| (vec![("kind", (*name).to_owned())], Histogram(counters.latencies[*kind as usize], 1e-6)));
-        metrics.0.register("request_seconds", "Time from a request to its reply", Samples(latencies.collect()));
-        metrics.counter("peer_messages_received", "Messages from other nodes", counters.peer_messages_received);
+        let latencies = measured.map(|(kind, name)| {
+            (
+                vec![("kind", (*name).to_owned())],
+                Histogram(counters.latencies[*kind as usize], 1e-6),
+            )
+        });
+        metrics.0.register(
+            "request_seconds",
+            "Time from a request to its reply",
+            Samples(latencies.collect()),
+        );
+        metrics.counter(
+            "peer_messages_received",
+            "Messages from other nodes",
+            counters.peer_messages_received,
+        );
         metrics.counter("peer_bytes", "Bytes to and from other nodes", counters.peer_bytes);
     }
 }

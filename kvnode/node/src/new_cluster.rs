@@ -1,7 +1,10 @@
-//! What is left of a cluster, in the directory of one member or in a backup, as the beginning of a new cluster with one member.
+//! What is left of a cluster, in the directory of one member or in a backup, as the beginning of a
+//! new cluster with one member.
 //!
-//! The new cluster has a new id. If the old members come back, they could form a majority of the old cluster and accept writes; with the same id they
-//! would mix with the new one. The id is random, not derived from the members, so that two directories that are both recovered cannot mix either.
+//! The new cluster has a new id. If the old members come back, they could form a majority of the
+//! old cluster and accept writes; with the same id they would mix with the new one. The id is
+//! random, not derived from the members, so that two directories that are both recovered cannot mix
+//! either.
 
 use std::io::Read;
 
@@ -24,8 +27,8 @@ pub struct Survivor {
 }
 
 impl Survivor {
-    /// Reads the directory of a stopped node. All entries count as committed: the lost members may have acknowledged them. `applied` is called after each
-    /// entry that is not in its snapshot.
+    /// Reads the directory of a stopped node. All entries count as committed: the lost members may
+    /// have acknowledged them. `applied` is called after each entry that is not in its snapshot.
     pub fn read(
         mut disk: impl Disk + 'static,
         identity: &Identity,
@@ -33,7 +36,8 @@ impl Survivor {
         level_max: u16,
         mut applied: impl FnMut(&State, &[u8], &Applied),
     ) -> Result<Survivor, NodeError> {
-        data::verify(&mut disk, identity)?; // a log that has lost entries must not pass for complete
+        // a log that has lost entries must not pass for complete
+        data::verify(&mut disk, identity)?;
         let (mut store, recovered) = Store::open(disk, identity, Options::default())?;
         let mut state = load(&mut store, level_max)?.bounded(bounds);
         for index in state.last_applied().index.0 + 1..=store.last_index().0 {
@@ -50,29 +54,44 @@ impl Survivor {
     }
 
     /// Reads a backup. `progress` gets the number of bytes that were read so far.
-    pub fn restored(file: impl Read, progress: impl FnMut(u64)) -> Result<(Survivor, backup::Summary), backup::Error> {
+    pub fn restored(
+        file: impl Read,
+        progress: impl FnMut(u64),
+    ) -> Result<(Survivor, backup::Summary), backup::Error> {
         let (mut state, mut whole) = (State::default(), None);
         let accept = |record: Record<'_>| match record {
             Record::Key(None, key) if whole.is_none() => state.keyspace.restore(&key, None),
             record => whole.get_or_insert_with(|| Loading::new(LEVEL_MAX)).record(record).is_ok(),
         };
         let summary = backup::read(file, accept, progress)?;
-        (state.position.last.index, state.position.time_ms) = (summary.position, summary.cluster_time_ms.unwrap_or(0));
+        (state.position.last.index, state.position.time_ms) =
+            (summary.position, summary.cluster_time_ms.unwrap_or(0));
         if let Some(whole) = whole {
-            state = whole.finish(state.position).map_err(|_| backup::Error::Damaged { offset: summary.bytes })?;
+            state = whole
+                .finish(state.position)
+                .map_err(|_| backup::Error::Damaged { offset: summary.bytes })?;
             state.members = Members::default();
         }
         Ok((Survivor { state, hard_state: HardState::default() }, summary))
     }
 
-    /// Whether it can hold data: its cluster was complete once, or it was restored and has never run.
+    /// Whether it can hold data: its cluster was complete once, or it was restored and has never
+    /// run.
     pub fn has_data(&self) -> bool {
-        self.state.members.formed() || 0 < self.state.keyspace.key_count() || !self.state.users.is_empty()
+        self.state.members.formed()
+            || 0 < self.state.keyspace.key_count()
+            || !self.state.users.is_empty()
     }
 
-    /// Replaces everything in the directory. `new` names one member, this one. Returns the last entry that the new cluster has.
-    /// `progress` gets the number of bytes that were written so far, and an estimate of all.
-    pub fn found_cluster(self, disk: &mut dyn Disk, new: &Identity, mut progress: impl FnMut(u64, u64)) -> Result<EntryId, InitError> {
+    /// Replaces everything in the directory. `new` names one member, this one. Returns the last
+    /// entry that the new cluster has. `progress` gets the number of bytes that were written so
+    /// far, and an estimate of all.
+    pub fn found_cluster(
+        self,
+        disk: &mut dyn Disk,
+        new: &Identity,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<EntryId, InitError> {
         let Survivor { mut state, hard_state } = self;
         state.members = only_member(&state.members, new);
         let (position, mut image) = (state.position, ImageEncoder::begin(&mut state));
@@ -88,14 +107,22 @@ impl Survivor {
     }
 }
 
-/// The members of the new cluster. If its only member was announced, it stays announced with its new disk id: no other disk can take its place. After a restore it
-/// announces itself when it starts, as after `kvnode init`.
+/// The members of the new cluster. If its only member was announced, it stays announced with its
+/// new disk id: no other disk can take its place. After a restore it announces itself when it
+/// starts, as after `kvnode init`.
 fn only_member(old: &Members, new: &Identity) -> Members {
     let own = |member: &data::InitialMember| {
         let (id, name, peer_addr) = (member.id, member.name.clone(), member.peer_addr.clone());
-        let announced =
-            old.announced(id).map(|announced| Announce { disk_id: new.disk_id, peer_addr: peer_addr.clone(), ..announced.clone() });
+        let announced = old.announced(id).map(|announced| Announce {
+            disk_id: new.disk_id,
+            peer_addr: peer_addr.clone(),
+            ..announced.clone()
+        });
         (Member { id, name, peer_addr, role: MemberRole::Voter }, announced)
     };
-    Members::restored(old.formed(), &new.members.iter().map(own).collect::<Vec<_>>(), old.removed().to_vec())
+    Members::restored(
+        old.formed(),
+        &new.members.iter().map(own).collect::<Vec<_>>(),
+        old.removed().to_vec(),
+    )
 }

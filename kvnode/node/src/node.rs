@@ -1,5 +1,6 @@
-//! The whole node: the replicated state, the replica that agrees with others on the log, and the pending requests. Inputs are methods; `drive` sends,
-//! saves and replies. It has no socket and no clock: the caller passes monotonic time.
+//! The whole node: the replicated state, the replica that agrees with others on the log, and the
+//! pending requests. Inputs are methods; `drive` sends, saves and replies. It has no socket and no
+//! clock: the caller passes monotonic time.
 
 use data::{OpenError, Recovered, Store};
 use raft::{ClusterId, EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
@@ -54,29 +55,47 @@ struct Report {
 }
 
 impl Node {
-    /// Starts from what `Store::open` returned. The first turn applies the entries known to be committed.
-    pub fn new(config: NodeConfig, mut recovered: Recovered, mut store: Store, now_us: u64) -> Result<Node, NodeError> {
+    /// Starts from what `Store::open` returned. The first turn applies the entries known to be
+    /// committed.
+    pub fn new(
+        config: NodeConfig,
+        mut recovered: Recovered,
+        mut store: Store,
+        now_us: u64,
+    ) -> Result<Node, NodeError> {
         let floor = store.promised().and_then(|promised| promised.floor);
-        let roster = store.promised().map(|promised| Roster::decode(&promised.roster).ok_or(OpenError::Promised)).transpose()?;
+        let roster = store
+            .promised()
+            .map(|promised| Roster::decode(&promised.roster).ok_or(OpenError::Promised))
+            .transpose()?;
         if let Some(roster) = &roster {
             TooOld::check(&roster.level, config.level_max)?;
             if floor.is_none() {
-                recovered.commit_index = recovered.commit_index.max(roster.index); // it was applied before
+                // it was applied before
+                recovered.commit_index = recovered.commit_index.max(roster.index);
             }
         }
         let mut state = load(&mut store, config.level_max)?.bounded(config.bounds);
         let applied = state.last_applied().index;
         let mut memberships = Vec::new();
-        for meta in recovered.entries.iter().filter(|meta| meta.kind == EntryKind::Membership && applied < meta.index) {
+        for meta in recovered
+            .entries
+            .iter()
+            .filter(|meta| meta.kind == EntryKind::Membership && applied < meta.index)
+        {
             let members = wire::command::decode_membership(payload(store.entry(meta.index)?));
-            let members = members.map_err(|error| NodeError::Command { index: meta.index, error })?;
+            let members =
+                members.map_err(|error| NodeError::Command { index: meta.index, error })?;
             memberships.push((meta.index, membership_of(&members)));
             if state.members.count() == 0 {
-                state.members.set(members); // the first ones: this node needs their addresses before it has applied anything
+                // the first ones: this node needs their addresses before it has applied anything
+                state.members.set(members);
             }
         }
         let mut uncommitted = Vec::new();
-        for meta in recovered.entries.iter().filter(|meta| recovered.commit_index.max(applied) < meta.index) {
+        for meta in
+            recovered.entries.iter().filter(|meta| recovered.commit_index.max(applied) < meta.index)
+        {
             uncommitted.push((meta.index, announced_in(meta.kind, store.entry(meta.index)?)));
         }
         let bounds = config.bounds;
@@ -85,14 +104,26 @@ impl Node {
         if let Some((floor, roster)) = floor.zip(roster) {
             replica.begin_refill(floor, roster);
         }
-        memberships.into_iter().for_each(|(index, membership)| replica.raft.membership_appended(index, membership));
-        uncommitted.into_iter().for_each(|(index, announced)| replica.announcements.appended(index, announced));
+        memberships
+            .into_iter()
+            .for_each(|(index, membership)| replica.raft.membership_appended(index, membership));
+        uncommitted
+            .into_iter()
+            .for_each(|(index, announced)| replica.announcements.appended(index, announced));
         replica.disks_changed(&state.members, None);
         // Segments are deleted as a whole, so the log on disk may start earlier than needed.
         replica.compact(&state)?;
-        let reported =
-            Report { role: replica.raft.role(), term: replica.raft.term(), leader: None, formed: false, committed_conflict: None };
-        let (requests, counters) = (Requests::new(bounds.page_bytes_max, mix(!replica.config.seed)), Counters::new(now_us));
+        let reported = Report {
+            role: replica.raft.role(),
+            term: replica.raft.term(),
+            leader: None,
+            formed: false,
+            committed_conflict: None,
+        };
+        let (requests, counters) = (
+            Requests::new(bounds.page_bytes_max, mix(!replica.config.seed)),
+            Counters::new(now_us),
+        );
         Ok(Node {
             state,
             replica,
@@ -117,12 +148,18 @@ impl Node {
         ticks > self.replica.config.heartbeat_ticks
     }
 
-    /// `ticks` have passed. After a gap this may be more than one; pass in all received messages first.
+    /// `ticks` have passed. After a gap this may be more than one; pass in all received messages
+    /// first.
     pub fn tick(&mut self, ticks: u32, now_us: u64) {
         self.replica.tick(ticks, now_us);
-        let (election_ticks, has_leader) = (self.replica.config.election_ticks, self.leader().is_some());
+        let (election_ticks, has_leader) =
+            (self.replica.config.election_ticks, self.leader().is_some());
         self.replica.announcements.tick(&self.state.members, ticks, election_ticks, has_leader);
-        self.requests.scans.close_idle(&mut self.state.keyspace, &self.replica.config.bounds, now_us);
+        self.requests.scans.close_idle(
+            &mut self.state.keyspace,
+            &self.replica.config.bounds,
+            now_us,
+        );
         self.requests.backups.close_idle(&mut self.state, &self.replica.config.bounds, now_us);
         self.state.free_some();
         self.role_may_have_changed();
@@ -136,7 +173,8 @@ impl Node {
         self.abandon_forwarded(None);
         self.requests.audit.tick(now_us);
         if self.is_cut_off() {
-            self.requests.watches.wake(self.requests.watches.unchanged_where(|_, _| true)); // their clients go to another node
+            // their clients go to another node
+            self.requests.watches.wake(self.requests.watches.unchanged_where(|_, _| true));
         }
     }
 
@@ -147,15 +185,21 @@ impl Node {
 
     /// When the next turn is due at the latest, apart from ticks. The time may be in the past.
     pub fn next_turn_us(&self) -> Option<u64> {
-        if self.has_work() { Some(0) } else { self.replica.tell_commit_at_us.into_iter().chain(self.requests.shares.next_us()).min() }
+        if self.has_work() {
+            Some(0)
+        } else {
+            self.replica.tell_commit_at_us.into_iter().chain(self.requests.shares.next_us()).min()
+        }
     }
 
-    /// Group commit: how long to wait for more writes before the next `drive`. `None`: no more are expected.
+    /// Group commit: how long to wait for more writes before the next `drive`. `None`: no more are
+    /// expected.
     pub fn gather_us(&self) -> Option<u64> {
         self.replica.expects_more_writes().then(|| self.replica.gather_us())
     }
 
-    /// Refuses clients and nodes of another cluster, also those of the one that was lost before `kvnode recover` made this one.
+    /// Refuses clients and nodes of another cluster, also those of the one that was lost before
+    /// `kvnode recover` made this one.
     pub fn check_cluster(&self, who: &str, theirs: ClusterId) -> Result<(), Refused> {
         let ours = self.replica.config.identity.cluster_id;
         if theirs == ours {
@@ -165,13 +209,15 @@ impl Node {
         Err(Refused { reason: RefusedReason::WrongCluster, message })
     }
 
-    /// A peer has greeted, whichever side dialled. `Err`: close the connection, and send the refusal if the peer dialled. Call it only after the
-    /// first turn has applied the committed part of the log.
+    /// A peer has greeted, whichever side dialled. `Err`: close the connection, and send the
+    /// refusal if the peer dialled. Call it only after the first turn has applied the committed
+    /// part of the log.
     pub fn greeted(&mut self, hello: &PeerHello) -> Result<(), Refused> {
         let ClusterLevel { level, version, .. } = self.level();
         if hello.level < *level {
             let message = format!(
-                "the cluster is at level {level}, and the program of {} supports up to {}: install version {version} or later",
+                "the cluster is at level {level}, and the program of {} supports up to {}: \
+                 install version {version} or later",
                 hello.name, hello.level
             );
             return Err(Refused { reason: RefusedReason::WrongVersion, message });
@@ -179,9 +225,11 @@ impl Node {
         self.replica.greeted(&self.state.members, hello)
     }
 
-    /// A peer refuses this node. If that is because of its certificate, it is a member all the same.
+    /// A peer refuses this node. If that is because of its certificate, it is a member all the
+    /// same.
     pub fn refused(&mut self, refused: &Refused) {
-        self.is_told_of_removal |= matches!(refused.reason, RefusedReason::NotAMember | RefusedReason::Invited);
+        self.is_told_of_removal |=
+            matches!(refused.reason, RefusedReason::NotAMember | RefusedReason::Invited);
         if refused.reason != RefusedReason::Other {
             self.replica.announcements.refused = Some(refused.message.clone());
         }
@@ -194,7 +242,8 @@ impl Node {
 
     // Effects of inputs.
 
-    /// Call it after every input to raft. An election may have appended an entry that must be encoded; leadership may be lost.
+    /// Call it after every input to raft. An election may have appended an entry that must be
+    /// encoded; leadership may be lost.
     pub(crate) fn role_may_have_changed(&mut self) {
         self.replica.encode_first_entry();
         let raft = &self.replica.raft;
@@ -208,7 +257,8 @@ impl Node {
             self.replica.announcements.leadership_lost();
         }
         if self.reported.leader != self.replica.raft.leader() {
-            // Raft may have confirmed reads at an index that this node never applies. The client can safely repeat them.
+            // Raft may have confirmed reads at an index that this node never applies. The client
+            // can safely repeat them.
             let reply = self.not_leader();
             self.requests.leader_changed(&reply);
         }
@@ -216,7 +266,8 @@ impl Node {
         self.leading = leading;
         self.answer_transfers();
         if is_elected {
-            // Announcements go into the first batch of the term: followers acknowledge entries with the disks that it names.
+            // Announcements go into the first batch of the term: followers acknowledge entries with
+            // the disks that it names.
             self.replica.announce_members(&self.state.members);
         }
         self.report();
@@ -225,21 +276,31 @@ impl Node {
     pub(crate) fn report(&mut self) {
         let (raft, formed) = (&self.replica.raft, self.state.members.formed());
         let committed_conflict = raft.committed_conflict();
-        let now = Report { role: raft.role(), term: raft.term(), leader: raft.leader(), formed, committed_conflict };
+        let now = Report {
+            role: raft.role(),
+            term: raft.term(),
+            leader: raft.leader(),
+            formed,
+            committed_conflict,
+        };
         let events = &mut self.replica.events;
         if now.formed && !self.reported.formed {
             events.push(Event::Formed);
         }
-        if (now.role, now.term, now.leader) != (self.reported.role, self.reported.term, self.reported.leader) {
+        if (now.role, now.term, now.leader)
+            != (self.reported.role, self.reported.term, self.reported.leader)
+        {
             let reason = self.replica.raft.election_reason();
             if let (RoleName::Candidate, Some(reason)) = (now.role, reason) {
                 self.counters.elections[reason as usize] += 1;
-                self.counters.last_election = Some(Election { term: now.term, reason, at_us: self.replica.clock.now_us });
+                self.counters.last_election =
+                    Some(Election { term: now.term, reason, at_us: self.replica.clock.now_us });
             }
             if now.role == RoleName::Leader {
                 self.counters.last_won = self.counters.last_election;
             }
-            self.counters.leader_changes += u64::from(now.leader.is_some() && now.leader != self.reported.leader);
+            self.counters.leader_changes +=
+                u64::from(now.leader.is_some() && now.leader != self.reported.leader);
             events.push(Event::Role { role: now.role, term: now.term, leader: now.leader, reason });
         }
         if let Some(index) = now.committed_conflict
@@ -263,11 +324,15 @@ impl Node {
         !self.members().contains(me) && me.0 <= self.state.last_applied().index.0
     }
 
-    /// The reply of a node that knows of its removal. It serves nothing, since it will never hear that a user has lost a role.
+    /// The reply of a node that knows of its removal. It serves nothing, since it will never hear
+    /// that a user has lost a role.
     pub(crate) fn if_removed(&self) -> Option<Reply> {
         let name = &self.replica.config.identity.name;
-        (self.is_told_of_removal || self.has_applied_own_removal())
-            .then(|| Reply::Unavailable { message: format!("{name} was removed from this cluster: use another member, and stop this one") })
+        (self.is_told_of_removal || self.has_applied_own_removal()).then(|| Reply::Unavailable {
+            message: format!(
+                "{name} was removed from this cluster: use another member, and stop this one"
+            ),
+        })
     }
 
     /// The level of the cluster, likewise.
@@ -305,22 +370,35 @@ impl Node {
 
     /// Id, name and address of each peer. None for a node that was removed.
     pub fn peers(&self) -> Vec<(NodeId, String, String)> {
-        let (me, members, identity) = (self.replica.id(), self.members(), &self.replica.config.identity);
+        let (me, members, identity) =
+            (self.replica.id(), self.members(), &self.replica.config.identity);
         if members.count() == 0 {
-            // A new member that has received nothing yet knows the members that its invitation has named.
+            // A new member that has received nothing yet knows the members that its invitation has
+            // named.
             let others = identity.members.iter().filter(|member| member.id != me);
             return others
-                .map(|member| (member.id, member.name.clone(), self.replica.announcements.address(member.id, &member.peer_addr)))
+                .map(|member| {
+                    (
+                        member.id,
+                        member.name.clone(),
+                        self.replica.announcements.address(member.id, &member.peer_addr),
+                    )
+                })
                 .collect();
         }
         if self.has_applied_own_removal() {
             return Vec::new();
         }
         let known = members.iter().map(|(id, name, peer_addr, _)| (id, name, peer_addr));
-        let newer = self.replica.announcements.heard.values().filter(|hello| !members.contains(hello.node));
+        let newer =
+            self.replica.announcements.heard.values().filter(|hello| !members.contains(hello.node));
         let newer = newer.map(|hello| (hello.node, hello.name.as_str(), hello.peer_addr.as_str()));
         let peers = known.chain(newer).filter(|(id, ..)| *id != me);
-        peers.map(|(id, name, peer_addr)| (id, name.to_owned(), self.replica.announcements.address(id, peer_addr))).collect()
+        peers
+            .map(|(id, name, peer_addr)| {
+                (id, name.to_owned(), self.replica.announcements.address(id, peer_addr))
+            })
+            .collect()
     }
 
     /// The answer to a machine that wants to become the member of this name.
@@ -328,55 +406,72 @@ impl Node {
         let (members, cluster_id) = (self.members(), self.replica.config.identity.cluster_id);
         let refuse = |reason, message| Err(Refused { reason, message });
         if !members.formed() && !members.contains(self.replica.id()) {
-            return refuse(RefusedReason::Loading, "this node has just joined, and does not know the members yet".to_owned());
+            return refuse(
+                RefusedReason::Loading,
+                "this node has just joined, and does not know the members yet".to_owned(),
+            );
         }
         let Some(node) = members.named(name) else {
             return refuse(
                 RefusedReason::NotAMember,
-                format!("no member is called {name}. Add it first: kvcli member add {name}=HOST:PORT"),
+                format!(
+                    "no member is called {name}. Add it first: kvcli member add {name}=HOST:PORT"
+                ),
             );
         };
         if !members.formed() {
             return refuse(
                 RefusedReason::Fresh,
-                "this cluster was never complete: `kvnode init --cluster` makes its first members".to_owned(),
+                "this cluster was never complete: `kvnode init --cluster` makes its first members"
+                    .to_owned(),
             );
         }
         if members.announced(node).is_some() {
             let message = format!(
-                "{name} has joined before, with a data directory. If that is lost, replace the member: kvcli member replace {name} {name}={}",
+                "{name} has joined before, with a data directory. If that is lost, replace the \
+                 member: kvcli member replace {name} {name}={}",
                 members.peer_addr(node)
             );
             return refuse(RefusedReason::WrongDisk, message);
         }
-        let members = members.list().into_iter().map(|member| Member { peer_addr: members.peer_addr(member.id).to_owned(), ..member });
+        let members = members
+            .list()
+            .into_iter()
+            .map(|member| Member { peer_addr: members.peer_addr(member.id).to_owned(), ..member });
         Ok(Invitation { cluster_id, node, members: members.collect() })
     }
 
-    /// Whether the log holds nothing but the first entry, and this node has never voted: nobody relies on it.
+    /// Whether the log holds nothing but the first entry, and this node has never voted: nobody
+    /// relies on it.
     pub fn is_new(&self) -> bool {
         let raft = &self.replica.raft;
         raft.log().last_index() <= Index(1) && raft.hard_state() == HardState::default()
     }
 
-    /// Whether this node is new, and the greeting shows that another of its first members belongs to a cluster which has added a member at this
-    /// address. That happens after a restore, if all other machines run `kvnode init` as on their first day.
+    /// Whether this node is new, and the greeting shows that another of its first members belongs
+    /// to a cluster which has added a member at this address. That happens after a restore, if all
+    /// other machines run `kvnode init` as on their first day.
     pub fn is_expected_by(&self, hello: &PeerHello) -> bool {
         let members = self.members();
-        let is_listed = members.named(&hello.name).is_some_and(|id| members.peer_addr(id) == hello.peer_addr);
+        let is_listed =
+            members.named(&hello.name).is_some_and(|id| members.peer_addr(id) == hello.peer_addr);
         self.is_new() && is_listed && hello.to.is_some_and(|to| !members.contains(to))
     }
 
-    /// Prepares a stop: hands leadership to another voter, for two election timeouts at most, and finishes a repair. Returns whether to wait and call it
-    /// again after the next turn.
+    /// Prepares a stop: hands leadership to another voter, for two election timeouts at most, and
+    /// finishes a repair. Returns whether to wait and call it again after the next turn.
     pub fn hand_over(&mut self) -> bool {
         let now_us = self.replica.clock.now_us;
         let is_repairing = self.replica.hurry_repair(&self.state);
-        if *self.stop_at_us.get_or_insert(now_us + 2 * self.replica.config.election_us()) <= now_us {
+        if *self.stop_at_us.get_or_insert(now_us + 2 * self.replica.config.election_us()) <= now_us
+        {
             return is_repairing;
         }
         let raft = &mut self.replica.raft;
-        raft.transferring_to().is_some() || raft.transfer_leadership(None).is_ok() || !self.requests.parked.is_empty() || is_repairing
+        raft.transferring_to().is_some()
+            || raft.transfer_leadership(None).is_ok()
+            || !self.requests.parked.is_empty()
+            || is_repairing
     }
 
     pub fn name_of(&self, node: NodeId) -> &str {
@@ -426,5 +521,7 @@ pub(crate) fn load(store: &mut Store, level_max: u16) -> Result<State, NodeError
         }
     })?;
     let Some(meta) = meta else { return Ok(State::default()) };
-    loaded.and_then(|()| loading.finish(meta)).map_err(|error| NodeError::Image { file: data::snapshot_path(meta.last), error })
+    loaded
+        .and_then(|()| loading.finish(meta))
+        .map_err(|error| NodeError::Image { file: data::snapshot_path(meta.last), error })
 }

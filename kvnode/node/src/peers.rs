@@ -1,5 +1,5 @@
-//! Handles frames from peers. A frame that no correct node of this version sends is refused before it changes anything, so that one broken member
-//! cannot stop the others.
+//! Handles frames from peers. A frame that no correct node of this version sends is refused before
+//! it changes anything, so that one broken member cannot stop the others.
 
 #[cfg(test)]
 mod tests; // tests with frames that no correct member sends
@@ -14,17 +14,37 @@ use crate::node::Node;
 use crate::replica::announcements::Location;
 
 impl Node {
-    /// Handles a frame from a greeted peer, which had been received at `now_us`. `Err`: close the connection, and send the refusal.
-    pub fn peer_frame(&mut self, from: NodeId, frame: PeerFrame<'_>, now_us: u64) -> Result<(), Refused> {
+    /// Handles a frame from a greeted peer, which had been received at `now_us`. `Err`: close the
+    /// connection, and send the refusal.
+    pub fn peer_frame(
+        &mut self,
+        from: NodeId,
+        frame: PeerFrame<'_>,
+        now_us: u64,
+    ) -> Result<(), Refused> {
         self.replica.clock.read(now_us);
         let (own, found) = (self.raft().term(), frame.highest_term());
         if found.0 > own.0.saturating_add(TERM_JUMP_MAX) {
-            return Err(self.refuse(from, &format!("{found}, which no cluster reaches from {own}: its data directory may be damaged")));
+            return Err(self.refuse(
+                from,
+                &format!(
+                    "{found}, which no cluster reaches from {own}: its data directory may be \
+                     damaged"
+                ),
+            ));
         }
         match frame {
-            PeerFrame::Raft { message, entries } => self.peer_message(from, message, entries).map_err(|error| {
-                self.refuse(from, &format!("an entry that this version cannot read ({error}): install the same version here"))
-            }),
+            PeerFrame::Raft { message, entries } => {
+                self.peer_message(from, message, entries).map_err(|error| {
+                    self.refuse(
+                        from,
+                        &format!(
+                            "an entry that this version cannot read ({error}): install the same \
+                             version here"
+                        ),
+                    )
+                })
+            }
             frame => {
                 self.peer_auxiliary(from, frame);
                 Ok(())
@@ -32,16 +52,23 @@ impl Node {
         }
     }
 
-    /// Handles a Raft message from a greeted peer. `entries` are the encoded entries of an append. `Err`: an entry is invalid, and nothing has
-    /// changed.
-    pub fn peer_message(&mut self, from: NodeId, message: Message, entries: &[u8]) -> Result<(), wire::DecodeError> {
+    /// Handles a Raft message from a greeted peer. `entries` are the encoded entries of an append.
+    /// `Err`: an entry is invalid, and nothing has changed.
+    pub fn peer_message(
+        &mut self,
+        from: NodeId,
+        message: Message,
+        entries: &[u8],
+    ) -> Result<(), wire::DecodeError> {
         let checked = check_entries(&message, entries)?;
         self.counters.peer_messages_received += 1;
         if !self.replica.announcements.is_accepted(from) {
-            return Ok(()); // the log names another disk for this peer: its connections will be closed
+            // the log names another disk for this peer: its connections will be closed
+            return Ok(());
         }
         let leader_commit = match &message {
-            Message::Append { term, leader_commit, .. } | Message::Heartbeat { term, leader_commit, .. } => Some((*term, *leader_commit)),
+            Message::Append { term, leader_commit, .. }
+            | Message::Heartbeat { term, leader_commit, .. } => Some((*term, *leader_commit)),
             _ => None,
         };
         self.step(from, message, &checked);
@@ -55,10 +82,17 @@ impl Node {
 
     fn step(&mut self, from: NodeId, message: Message, entries: &[CheckedEntry<'_>]) {
         let raft = &mut self.replica.raft;
-        // Raft takes all entries from the first one that it does not have, or none. The bytes from there on are those of this message, even where an
-        // old entry had the same index: it was truncated.
-        let metas = if let Message::Append { entries, .. } = &message { entries.clone() } else { Vec::new() };
-        let first_new = metas.iter().position(|meta| raft.log().base().index < meta.index && !raft.log().holds(meta.id()));
+        // Raft takes all entries from the first one that it does not have, or none. The bytes from
+        // there on are those of this message, even where an old entry had the same index: it was
+        // truncated.
+        let metas = if let Message::Append { entries, .. } = &message {
+            entries.clone()
+        } else {
+            Vec::new()
+        };
+        let first_new = metas
+            .iter()
+            .position(|meta| raft.log().base().index < meta.index && !raft.log().holds(meta.id()));
         raft.step(from, message);
         if let Some(first_new) = first_new
             && raft.log().holds(metas[first_new].id())
@@ -83,24 +117,36 @@ impl Node {
                 }
                 self.replica.sender.asked(from, last, offset, damaged, self.replica.clock.now_us);
             }
-            PeerFrame::SnapshotChunk { last, file_len, offset, bytes } => self.replica.receiver.chunk(last, file_len, offset, bytes),
-            PeerFrame::StateDigest { index, digest } => self.replica.digests.received(from, index, digest),
-            PeerFrame::Moved { node, disk_id, start_number, peer_addr } => {
-                self.replica.announcements.moved(&self.state.members, node, Location { disk_id, start_number, peer_addr });
+            PeerFrame::SnapshotChunk { last, file_len, offset, bytes } => {
+                self.replica.receiver.chunk(last, file_len, offset, bytes)
             }
-            PeerFrame::Forward { id, credentials, request } => self.forwarded(from, id, credentials, request),
+            PeerFrame::StateDigest { index, digest } => {
+                self.replica.digests.received(from, index, digest)
+            }
+            PeerFrame::Moved { node, disk_id, start_number, peer_addr } => {
+                self.replica.announcements.moved(
+                    &self.state.members,
+                    node,
+                    Location { disk_id, start_number, peer_addr },
+                );
+            }
+            PeerFrame::Forward { id, credentials, request } => {
+                self.forwarded(from, id, credentials, request)
+            }
             PeerFrame::ForwardReply { id, reply } => self.forward_reply(id, reply),
             PeerFrame::Raft { .. } | PeerFrame::Ping | PeerFrame::Pong | PeerFrame::Progress => {}
         }
     }
 
-    /// The leader's process has ended: it closed the connection, and a new dial was refused or reached a new incarnation.
+    /// The leader's process has ended: it closed the connection, and a new dial was refused or
+    /// reached a new incarnation.
     pub fn leader_lost(&mut self, node: NodeId) {
         self.replica.raft.leader_lost(node);
         self.role_may_have_changed();
     }
 
-    /// A peer has accepted a connection from this node. If it has just started, it cannot serve until it hears from the leader.
+    /// A peer has accepted a connection from this node. If it has just started, it cannot serve
+    /// until it hears from the leader.
     pub fn link_opened(&mut self, peer: NodeId, purpose: Purpose) {
         match purpose {
             Purpose::Control => self.replica.raft.send_heartbeats(),
@@ -117,7 +163,8 @@ impl Node {
         self.messages_lost(peer, purpose);
     }
 
-    /// Messages on this link may be lost: it was closed, could not be opened, or had no room for one.
+    /// Messages on this link may be lost: it was closed, could not be opened, or had no room for
+    /// one.
     pub fn messages_lost(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Entries {
             self.replica.raft.peer_unreachable(peer);
@@ -125,7 +172,8 @@ impl Node {
         }
     }
 
-    /// Part of a long frame has arrived, here or at the peer. Over a slow link the whole frame may take longer than an election timeout.
+    /// Part of a long frame has arrived, here or at the peer. Over a slow link the whole frame may
+    /// take longer than an election timeout.
     pub fn peer_progress(&mut self, peer: NodeId, purpose: Purpose) {
         match purpose {
             Purpose::Entries => self.replica.raft.append_progress(peer),
@@ -137,26 +185,51 @@ impl Node {
         }
     }
 
-    /// Whether the holder of a certificate for `name` may greet as `node`. `is_node`: the operator's rule says that the certificate is one of a node.
+    /// Whether the holder of a certificate for `name` may greet as `node`. `is_node`: the
+    /// operator's rule says that the certificate is one of a node.
     pub fn check_peer_name(&self, node: NodeId, name: &str, is_node: bool) -> Result<(), String> {
         let members = self.members();
-        // The id of a member is the index of the entry that added it. `greeted` refuses those that were removed since.
+        // The id of a member is the index of the entry that added it. `greeted` refuses those that
+        // were removed since.
         let is_applied = node.0 <= self.state.last_applied().index.0;
-        if members.named(name).is_some() || is_applied && !members.contains(node) && members.count() > 0 {
+        if members.named(name).is_some()
+            || is_applied && !members.contains(node) && members.count() > 0
+        {
             return Ok(());
         }
         // This node lags. Its invitation or another member may know more.
-        let invited = |id, name: &str| self.replica.config.identity.members.iter().any(|member| (member.id, &*member.name) == (id, name));
-        let mut witnesses =
-            self.replica.announcements.heard.values().filter(|hello| members.contains(hello.node) || invited(hello.node, &hello.name));
-        if invited(node, name) || witnesses.any(|hello| hello.members.iter().any(|member| (member.id, &*member.name) == (node, name))) {
+        let invited = |id, name: &str| {
+            self.replica
+                .config
+                .identity
+                .members
+                .iter()
+                .any(|member| (member.id, &*member.name) == (id, name))
+        };
+        let mut witnesses = self
+            .replica
+            .announcements
+            .heard
+            .values()
+            .filter(|hello| members.contains(hello.node) || invited(hello.node, &hello.name));
+        if invited(node, name)
+            || witnesses.any(|hello| {
+                hello.members.iter().any(|member| (member.id, &*member.name) == (node, name))
+            })
+        {
             Ok(())
         } else if members.removed().iter().any(|removed| removed == name) {
-            Err(format!("{name} was removed from this cluster. To add it again: kvcli member add {name}=HOST:PORT"))
+            Err(format!(
+                "{name} was removed from this cluster. To add it again: kvcli member add \
+                 {name}=HOST:PORT"
+            ))
         } else if is_node {
             Ok(())
         } else {
-            Err(format!("this node knows no member {name}, and its certificate is not marked as that of a node: see --node-names"))
+            Err(format!(
+                "this node knows no member {name}, and its certificate is not marked as that of a \
+                 node: see --node-names"
+            ))
         }
     }
 

@@ -1,5 +1,6 @@
-//! One member of a Raft group: raft, its log and snapshots on disk, and the exchange with its peers. It does not interpret commands; the state is
-//! passed in where a snapshot is taken or installed.
+//! One member of a Raft group: raft, its log and snapshots on disk, and the exchange with its
+//! peers. It does not interpret commands; the state is passed in where a snapshot is taken or
+//! installed.
 
 pub(crate) mod announcements; // disk ids and addresses that members announce
 pub(crate) mod clock; // cluster time
@@ -19,7 +20,10 @@ use data::{Recovered, Recycling, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
 use incoming_snapshot::SnapshotReceiver;
-use raft::{CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError, Raft, SaveId};
+use raft::{
+    CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError,
+    Raft, SaveId,
+};
 use repair::Repairs;
 use send_snapshot::SnapshotSender;
 use take_snapshot::OwnSnapshot;
@@ -77,7 +81,13 @@ pub struct Replica {
 
 impl Replica {
     /// `state` is the state in the node's snapshot.
-    pub(crate) fn new(config: NodeConfig, recovered: Recovered, store: Store, state: &State, now_us: u64) -> Replica {
+    pub(crate) fn new(
+        config: NodeConfig,
+        recovered: Recovered,
+        store: Store,
+        state: &State,
+        now_us: u64,
+    ) -> Replica {
         let snapshot = state.position;
         let raft = Raft::new(
             raft::Config {
@@ -148,7 +158,11 @@ impl Replica {
         self.sender.tick(now_us);
         // The first ticks after a save may have passed during its sync.
         self.idle_ticks = Some(self.idle_ticks.map_or(0, |idle| idle.saturating_add(ticks)));
-        self.ticks_without_leader = if self.raft.leader().is_some() { 0 } else { self.ticks_without_leader.saturating_add(ticks) };
+        self.ticks_without_leader = if self.raft.leader().is_some() {
+            0
+        } else {
+            self.ticks_without_leader.saturating_add(ticks)
+        };
         self.ticked = true;
     }
 
@@ -160,7 +174,8 @@ impl Replica {
         }
     }
 
-    /// After a new commit, a leader restarts the timer that tells its followers. Call it before the entries are applied: that may take many turns.
+    /// After a new commit, a leader restarts the timer that tells its followers. Call it before the
+    /// entries are applied: that may take many turns.
     pub(crate) fn schedule_commit_update(&mut self) {
         if self.raft.is_leader() && self.committed < self.raft.commit_index() {
             self.committed = self.raft.commit_index();
@@ -170,15 +185,21 @@ impl Replica {
 
     // The log.
 
-    /// Logs an entry without effects of its own if a lease is due and no other entry is on its way: leases end with entries.
+    /// Logs an entry without effects of its own if a lease is due and no other entry is on its way:
+    /// leases end with entries.
     pub(crate) fn end_leases(&mut self, state: &State) {
         let (leases, now_ms) = (&state.keyspace.leases, self.clock.now_ms());
         let is_due = leases.next_end_ms().is_some_and(|end_ms| end_ms < now_ms);
         // If all nodes fail, the time of leases goes on from the last entry.
-        let is_old = leases.count() > 0 && now_ms.saturating_sub(self.clock.last_entry_ms) >= limits::LEASE_CLOCK_MS;
+        let is_old = leases.count() > 0
+            && now_ms.saturating_sub(self.clock.last_entry_ms) >= limits::LEASE_CLOCK_MS;
         // While writes are refused, renewals are, too.
         let is_refused = !self.has_room_for_deletes() || self.log_is_full();
-        if (is_due || is_old) && !is_refused && self.raft.is_leader() && self.raft.log().last_index() == state.last_applied().index {
+        if (is_due || is_old)
+            && !is_refused
+            && self.raft.is_leader()
+            && self.raft.log().last_index() == state.last_applied().index
+        {
             let mut payload = Vec::new();
             Command::Expire.encode(&mut payload);
             // If the log is busy, the lease ends with an entry that is in it.
@@ -196,7 +217,10 @@ impl Replica {
     }
 
     /// Appends a membership as leader. It is in effect at once.
-    pub(crate) fn append_membership(&mut self, members: &[Member]) -> Result<EntryId, MembershipError> {
+    pub(crate) fn append_membership(
+        &mut self,
+        members: &[Member],
+    ) -> Result<EntryId, MembershipError> {
         let mut payload = Vec::new();
         wire::encode_membership(members, &mut payload);
         let entry = self.raft.propose_membership(membership_of(members), payload_len(&payload))?;
@@ -208,14 +232,23 @@ impl Replica {
     pub(crate) fn encode_first_entry(&mut self) {
         let last = self.raft.log().last_index();
         if self.raft.is_leader() && last > self.store.last_index() {
-            assert_eq!(last, self.store.last_index().next(), "raft itself appends one entry at a time, the first of a term");
+            assert_eq!(
+                last,
+                self.store.last_index().next(),
+                "raft itself appends one entry at a time, the first of a term"
+            );
             self.encode(EntryId { index: last, term: self.raft.term() }, EntryKind::NoOp, &[]);
         }
     }
 
     /// Encodes an entry. Followers get and store the same bytes.
     fn encode(&mut self, entry: EntryId, kind: EntryKind, payload: &[u8]) {
-        let header = EntryHeader { term: entry.term, time_ms: self.clock.now_ms(), payload_len: payload_len(payload), kind };
+        let header = EntryHeader {
+            term: entry.term,
+            time_ms: self.clock.now_ms(),
+            payload_len: payload_len(payload),
+            kind,
+        };
         self.clock.entry(header.time_ms);
         self.store.stage(entry.index, &[&header.encode(), payload]);
     }
@@ -233,7 +266,8 @@ impl Replica {
 
     pub(crate) fn applied(&mut self, members: &Members, applied: &Applied) {
         self.announcements.applied(applied.entry.index);
-        self.repairs.is_roster_due |= matches!(applied.change, Change::Members | Change::Member(_) | Change::Level);
+        self.repairs.is_roster_due |=
+            matches!(applied.change, Change::Members | Change::Member(_) | Change::Level);
         match applied.change {
             Change::Members => {
                 self.disks_changed(members, None);
@@ -247,13 +281,19 @@ impl Replica {
         }
     }
 
-    /// Drops applied entries from memory, except those that a follower is about to get: reading them again would wait for the disk.
+    /// Drops applied entries from memory, except those that a follower is about to get: reading
+    /// them again would wait for the disk.
     pub(crate) fn evict(&mut self, applied: Index) {
-        let sent = self.raft.progress().filter(|(_, peer)| peer.is_replicating()).map(|(_, peer)| peer.next_index().prev());
+        let sent = self
+            .raft
+            .progress()
+            .filter(|(_, peer)| peer.is_replicating())
+            .map(|(_, peer)| peer.next_index().prev());
         self.store.evict(sent.fold(applied, Index::min));
     }
 
-    /// The log has changed which disks members use, that of `node` among others. Greeted peers with another disk are refused from now on.
+    /// The log has changed which disks members use, that of `node` among others. Greeted peers with
+    /// another disk are refused from now on.
     pub(crate) fn disks_changed(&mut self, members: &Members, node: Option<NodeId>) {
         self.raft.require_every_vote(!self.announcements.knows_every_disk(members));
         if let Some(node) = node
@@ -270,7 +310,13 @@ impl Replica {
 
     /// Disconnects greeted peers that are no members any more.
     fn refuse_removed(&mut self, members: &Members) {
-        let removed: Vec<NodeId> = self.announcements.heard.keys().copied().filter(|node| !members.contains(*node)).collect();
+        let removed: Vec<NodeId> = self
+            .announcements
+            .heard
+            .keys()
+            .copied()
+            .filter(|node| !members.contains(*node))
+            .collect();
         removed.into_iter().for_each(|node| self.disks_changed(members, Some(node)));
     }
 
@@ -330,7 +376,8 @@ impl Replica {
         self.raft.is_leader() && !self.raft.has_outstanding_save() && self.last_batch_count > 1
     }
 
-    /// If this leader has some writes, but fewer than its last save had: half the time of that save. Otherwise 0.
+    /// If this leader has some writes, but fewer than its last save had: half the time of that
+    /// save. Otherwise 0.
     pub fn gather_us(&self) -> u64 {
         let count = self.raft.log().last_index().next().0 - self.raft.log().first_unsaved().0;
         let is_short = self.expects_more_writes() && (1..self.last_batch_count).contains(&count);
@@ -342,7 +389,8 @@ impl Replica {
     /// A peer has greeted, whichever side dialled.
     pub(crate) fn greeted(&mut self, members: &Members, hello: &PeerHello) -> Result<(), Refused> {
         let me = self.id();
-        // First, because a wiped node that was initialised anew has the first ids of all members. It must learn that its place is free.
+        // First, because a wiped node that was initialised anew has the first ids of all members.
+        // It must learn that its place is free.
         let checked = self.announcements.check(members, self.applied_index(), hello);
         if let Err(refused) = &checked
             && refused.reason == RefusedReason::Invited
@@ -351,8 +399,11 @@ impl Replica {
         }
         if hello.node == me || hello.to.is_some_and(|to| to != me) {
             let to = hello.to.map_or(0, |to| to.0);
-            let message =
-                format!("this is node {}, not node {to}; the greeting is from node {}. Check the members' addresses", me.0, hello.node.0);
+            let message = format!(
+                "this is node {}, not node {to}; the greeting is from node {}. Check the members' \
+                 addresses",
+                me.0, hello.node.0
+            );
             return Err(Refused { reason: RefusedReason::WrongNode, message });
         }
         if let Err(refused) = checked {
@@ -361,12 +412,22 @@ impl Replica {
             }
             return Err(refused);
         }
-        let unknown = self.announcements.heard.keys().filter(|node| !members.contains(**node) && **node != hello.node).count();
+        let unknown = self
+            .announcements
+            .heard
+            .keys()
+            .filter(|node| !members.contains(**node) && **node != hello.node)
+            .count();
         if unknown >= MEMBERS_MAX {
-            let message = format!("node {} is not a member yet, and so are {unknown} others that have greeted", hello.node.0);
+            let message = format!(
+                "node {} is not a member yet, and so are {unknown} others that have greeted",
+                hello.node.0
+            );
             return Err(Refused { reason: RefusedReason::TooManyConnections, message });
         }
-        if self.announcements.is_new_start(hello) && self.raft.has_lost_entries(hello.node, hello.term, hello.last_entry) {
+        if self.announcements.is_new_start(hello)
+            && self.raft.has_lost_entries(hello.node, hello.term, hello.last_entry)
+        {
             self.refuse_start(members, hello);
             return Err(announcements::lost_entries(members, hello));
         }
@@ -379,11 +440,17 @@ impl Replica {
         Ok(())
     }
 
-    /// Records this start on the disk, before the first greeting. The committed part of the log is applied by then.
+    /// Records this start on the disk, before the first greeting. The committed part of the log is
+    /// applied by then.
     pub(crate) fn record_start(&mut self, members: &Members) -> Result<(), StoreError> {
         if self.announcements.own.starts.is_empty() {
-            let committed = self.announcements.known(members).announced(self.id()).map(|announced| announced.start);
-            self.announcements.own.starts = self.store.record_start(committed, self.config.incarnation)?;
+            let committed = self
+                .announcements
+                .known(members)
+                .announced(self.id())
+                .map(|announced| announced.start);
+            self.announcements.own.starts =
+                self.store.record_start(committed, self.config.incarnation)?;
         }
         Ok(())
     }
@@ -410,9 +477,14 @@ impl Replica {
         }
     }
 
-    /// Logs that all members refuse the start that has greeted. If the log takes no entry now, the peer greets again.
+    /// Logs that all members refuse the start that has greeted. If the log takes no entry now, the
+    /// peer greets again.
     fn refuse_start(&mut self, members: &Members, hello: &PeerHello) {
-        let Some(known) = self.announcements.announcing.get(&hello.node).or(members.announced(hello.node)) else { return };
+        let Some(known) =
+            self.announcements.announcing.get(&hello.node).or(members.announced(hello.node))
+        else {
+            return;
+        };
         let start = last_start(hello);
         if known.refused_start != Some(start) {
             self.announce(members, Announce { refused_start: Some(start), ..known.clone() });
@@ -428,9 +500,23 @@ impl Replica {
         {
             bytes.clear();
             // If the snapshot is gone, send nothing: the next heartbeat offers a newer one.
-            if let Some(file_len) = self.store.read_snapshot(last, offset, self.config.bounds.chunk_bytes_max, &mut bytes)? {
-                // For an offset after the end, send the end. The peer has bytes of another file, and will start again.
-                outbox.send_auxiliary(peer, &PeerFrame::SnapshotChunk { last, file_len, offset: offset.min(file_len), bytes: &bytes });
+            if let Some(file_len) = self.store.read_snapshot(
+                last,
+                offset,
+                self.config.bounds.chunk_bytes_max,
+                &mut bytes,
+            )? {
+                // For an offset after the end, send the end. The peer has bytes of another file,
+                // and will start again.
+                outbox.send_auxiliary(
+                    peer,
+                    &PeerFrame::SnapshotChunk {
+                        last,
+                        file_len,
+                        offset: offset.min(file_len),
+                        bytes: &bytes,
+                    },
+                );
                 self.sender.chunks_left -= 1;
             } else {
                 self.coverage.mark("a requested snapshot no longer exists");

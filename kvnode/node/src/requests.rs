@@ -1,5 +1,5 @@
-//! Requests of clients: decides whether to accept each, and passes it to the replica. These methods of `Node` connect the pending requests, the state and the
-//! replica.
+//! Requests of clients: decides whether to accept each, and passes it to the replica. These methods
+//! of `Node` connect the pending requests, the state and the replica.
 
 mod access; // what each client may do
 pub mod audit; // audit records
@@ -27,10 +27,13 @@ use request_id::{AddressedReply, Caller, ClientId, RequestId, RequestKind};
 use shares::{Account, REQUEST_WORK, Resource, STEP_WORK};
 use wire::command::{Command, Op};
 use wire::hello::{Origin, Refused, Welcome};
-use wire::limits::{CHANGED_VALUES_LEN_MAX, KEYS_LEN_MAX, LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
+use wire::limits::{
+    CHANGED_VALUES_LEN_MAX, KEYS_LEN_MAX, LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX,
+};
 use wire::{
-    Author, BusyReason, CallId, ClaimState, Credentials, Item, KeyWrite, LeaseOp, LeaseStatus, LockClaim, LockOp, OWNERS_LEVEL, Page,
-    RejectedReason, Reply, Request, Role, Scan, Value, Watch,
+    Author, BusyReason, CallId, ClaimState, Credentials, Item, KeyWrite, LeaseOp, LeaseStatus,
+    LockClaim, LockOp, OWNERS_LEVEL, Page, RejectedReason, Reply, Request, Role, Scan, Value,
+    Watch,
 };
 
 use crate::limits::{
@@ -59,17 +62,36 @@ impl Node {
     }
 
     /// Handles a request, which had been received at `now_us`.
-    pub fn request(&mut self, client: ClientId, request_id: u64, request: Request<'_>, now_us: u64) {
+    pub fn request(
+        &mut self,
+        client: ClientId,
+        request_id: u64,
+        request: Request<'_>,
+        now_us: u64,
+    ) {
         self.replica.clock.read(now_us);
         let caller = Rc::clone(self.requests.callers.entry(client).or_default());
         self.handle(client, request_id, caller, request);
     }
 
     /// Handles a request of a client of this node or of a follower.
-    fn handle(&mut self, client: ClientId, request_id: u64, caller: Rc<Caller>, request: Request<'_>) {
+    fn handle(
+        &mut self,
+        client: ClientId,
+        request_id: u64,
+        caller: Rc<Caller>,
+        request: Request<'_>,
+    ) {
         let (account, (resource, bytes)) = (self.account_of(&caller), memory_of(&request));
         let (has_room, hold) = (account.has_room(resource), account.hold(resource, bytes));
-        let id = RequestId { client, request_id, kind: RequestKind::of(&request), received_us: self.replica.clock.now_us, caller, hold };
+        let id = RequestId {
+            client,
+            request_id,
+            kind: RequestKind::of(&request),
+            received_us: self.replica.clock.now_us,
+            caller,
+            hold,
+        };
         let answer = match request {
             Request::Status | Request::Members => self.serve(id.clone(), request),
             _ if let Err(reason) = request.validate() => Some(Reply::Rejected { reason }),
@@ -77,7 +99,9 @@ impl Node {
             _ if self.replica.is_refilling() => Some(self.not_leader()),
             _ if let Some(removed) = self.if_removed() => Some(removed),
             _ if !has_room => Some(Reply::Busy { reason: BusyReason::Waiting }),
-            _ if let Some(leader) = self.forwards_to(&id, &request) => self.forward(leader, id.clone(), request),
+            _ if let Some(leader) = self.forwards_to(&id, &request) => {
+                self.forward(leader, id.clone(), request)
+            }
             _ => self.serve(id.clone(), request),
         };
         // `write` counts the work of a leader.
@@ -90,7 +114,9 @@ impl Node {
     /// `None`: the request is pending.
     fn serve(&mut self, id: RequestId, request: Request<'_>) -> Option<Reply> {
         match request {
-            Request::ChangeMembers { .. } | Request::PinLevel { .. } | Request::TransferLeader { .. }
+            Request::ChangeMembers { .. }
+            | Request::PinLevel { .. }
+            | Request::TransferLeader { .. }
                 if let Some(denied) = self.deny_change(&id, &request) =>
             {
                 Some(denied)
@@ -104,27 +130,49 @@ impl Node {
             Request::ScanNext { scan } => self.wait_for_room(id, ReadQuery::Page(scan)),
             Request::Watch(watch) => self.watch(id, watch),
             Request::Leases { after } => self.read(id, ReadQuery::Leases(after)),
-            Request::WaitLock { name, token, wait_ms, unused } => self.wait_lock(id, (name.into(), token), wait_ms, unused),
-            Request::Locks { from, after } => self.read(id, ReadQuery::Claims((from.into(), after))),
+            Request::WaitLock { name, token, wait_ms, unused } => {
+                self.wait_lock(id, (name.into(), token), wait_ms, unused)
+            }
+            Request::Locks { from, after } => {
+                self.read(id, ReadQuery::Claims((from.into(), after)))
+            }
             Request::Users => self.read(id, ReadQuery::Users),
             Request::Backup { part: 0 } => self.read(id, ReadQuery::Backup(0)),
             Request::Backup { part } => self.wait_for_room(id, ReadQuery::Backup(part)),
             Request::Status => Some(Reply::Status(Box::new(self.status()))),
-            Request::ChangeMembers { tried_after, change } => self.change_members(id, tried_after, change),
+            Request::ChangeMembers { tried_after, change } => {
+                self.change_members(id, tried_after, change)
+            }
             Request::PinLevel { level } => self.pin_level(id, level),
             Request::TransferLeader { to } => self.transfer_leader(id, to.as_deref()),
-            Request::Members => Some(Reply::Members { leader: self.replica.raft.leader(), members: self.members().addresses() }),
+            Request::Members => Some(Reply::Members {
+                leader: self.replica.raft.leader(),
+                members: self.members().addresses(),
+            }),
         }
     }
 
-    /// A turn of the event loop has taken `took_us`, and ends now. Resumes the requests of users who had used their share of it.
+    /// A turn of the event loop has taken `took_us`, and ends now. Resumes the requests of users
+    /// who had used their share of it.
     pub fn end_turn(&mut self, took_us: u64, now_us: u64) {
         self.requests.shares.end_turn(took_us, now_us);
-        let due: Vec<_> = self.requests.deferred.extract_if(.., |_, deferred| deferred.account.may_work()).collect();
+        let due: Vec<_> = self
+            .requests
+            .deferred
+            .extract_if(.., |_, deferred| deferred.account.may_work())
+            .collect();
         for (account, mut deferred) in due {
-            let is_awaited = |request: &RequestId| request.caller.via.is_some() || self.requests.callers.contains_key(&request.client);
-            deferred.reads.drain(..).filter(|read| is_awaited(&read.request)).for_each(|read| self.requests.reads.wait_for_room(read));
-            while let Some((request, command, since)) = deferred.writes.pop_front_if(|_| deferred.account.may_work()) {
+            let is_awaited = |request: &RequestId| {
+                request.caller.via.is_some() || self.requests.callers.contains_key(&request.client)
+            };
+            deferred
+                .reads
+                .drain(..)
+                .filter(|read| is_awaited(&read.request))
+                .for_each(|read| self.requests.reads.wait_for_room(read));
+            while let Some((request, command, since)) =
+                deferred.writes.pop_front_if(|_| deferred.account.may_work())
+            {
                 self.resume_write(request, &command, since);
             }
             if !deferred.writes.is_empty() {
@@ -139,10 +187,19 @@ impl Node {
     }
 
     /// `since`: when the write began to wait for claims of caches, if it has waited.
-    fn write(&mut self, mut request: RequestId, command: &[u8], since: Option<Since>) -> Option<Reply> {
+    fn write(
+        &mut self,
+        mut request: RequestId,
+        command: &[u8],
+        since: Option<Since>,
+    ) -> Option<Reply> {
         let account = Rc::clone(request.account());
         if !account.may_work() {
-            self.requests.deferred_of(&account).writes.push_back((request, command.to_vec(), since));
+            self.requests.deferred_of(&account).writes.push_back((
+                request,
+                command.to_vec(),
+                since,
+            ));
             return None;
         }
         self.requests.shares.charge(&account, REQUEST_WORK + command.len());
@@ -153,8 +210,10 @@ impl Node {
             return Some(Reply::Rejected { reason });
         }
         if self.state.level.level < op.level() {
-            // A rejection is final, so only a leader that has applied all levels, and will not raise it now, may give it.
-            let is_final = self.replica.raft.own_term_committed() && !self.replica.may_raise_level(&self.state);
+            // A rejection is final, so only a leader that has applied all levels, and will not
+            // raise it now, may give it.
+            let is_final = self.replica.raft.own_term_committed()
+                && !self.replica.may_raise_level(&self.state);
             return Some(match self.replica.raft.is_leader() {
                 true if is_final => Reply::Rejected { reason: RejectedReason::Level },
                 true => Reply::Busy { reason: BusyReason::Uncommitted },
@@ -164,8 +223,11 @@ impl Node {
         if let Some(denied) = self.deny_change(&request, &Request::Write { command }) {
             return Some(denied);
         }
-        // A reply kept in the session table is valid on any node: its entry is applied here, so it is committed.
-        if let Admission::Repeated(written) = self.state.sessions.check(self.owner(&request.caller), &call) {
+        // A reply kept in the session table is valid on any node: its entry is applied here, so it
+        // is committed.
+        if let Admission::Repeated(written) =
+            self.state.sessions.check(self.owner(&request.caller), &call)
+        {
             self.replica.coverage.mark("a repeated call is answered from the session table");
             self.audit_repeated(&request, written.position);
             return Some(Reply::Written(written));
@@ -192,7 +254,8 @@ impl Node {
         let claims = self.state.keyspace.locks.caches.against(&op);
         self.requests.shares.charge(&account, STEP_WORK * claims.len());
         let awaited = self.notify_caches(&claims);
-        // Pending claims count like waiting writes, so that a burst of them cannot go far beyond their limit.
+        // Pending claims count like waiting writes, so that a burst of them cannot go far beyond
+        // their limit.
         if since.is_none() && (awaited.is_some() || matches!(op, Op::Lock(LockOp::Cache { .. }))) {
             let Some(hold) = account.try_hold(Resource::CachedWrites, command.len()) else {
                 return Some(Reply::Busy { reason: BusyReason::Unwanted });
@@ -204,7 +267,10 @@ impl Node {
             return None;
         }
         let authored = self.with_author(&request.caller, call, op);
-        match self.end_caches(claims).and_then(|()| self.replica.append(authored.as_deref().unwrap_or(command))) {
+        match self
+            .end_caches(claims)
+            .and_then(|()| self.replica.append(authored.as_deref().unwrap_or(command)))
+        {
             Ok(id) => {
                 self.audit_appended(&request, id, || audit::operations(&op));
                 self.requests.writes.wait(id.index, request, call, command.len(), op.key_count());
@@ -215,23 +281,38 @@ impl Node {
         }
     }
 
-    /// Counts the work that a write will cause. Returns the reply if that, or anything else that it needs, is above a limit.
-    fn limit_write(&mut self, request: &RequestId, op: &Op<'_>, command_len: usize, has_waited: bool) -> Option<Reply> {
+    /// Counts the work that a write will cause. Returns the reply if that, or anything else that it
+    /// needs, is above a limit.
+    fn limit_write(
+        &mut self,
+        request: &RequestId,
+        op: &Op<'_>,
+        command_len: usize,
+        has_waited: bool,
+    ) -> Option<Reply> {
         let (account, keyspace) = (request.account(), &self.state.keyspace);
         let (work, is_unwanted) = match *op {
-            Op::Lease(LeaseOp::Keep { lease }) => (0, self.requests.cached.is_unwanted(Index(lease.0.get()))),
+            Op::Lease(LeaseOp::Keep { lease }) => {
+                (0, self.requests.cached.is_unwanted(Index(lease.0.get())))
+            }
             Op::Lock(LockOp::Cache { prefix, .. }) => {
                 let others = keyspace.locks.caches.against(&Op::DeletePrefix { prefix });
                 // New claims wait until the writers of these keys are done.
-                let has_writers =
-                    others.iter().any(|token| self.requests.cached.is_unwanted(*token) && self.requests.cached.is_used(*token));
-                let is_at_limit =
-                    account.is_limited() && keyspace.locks.caches.count_of(self.owner(&request.caller)) >= limits::USER_CACHES_MAX;
+                let has_writers = others.iter().any(|token| {
+                    self.requests.cached.is_unwanted(*token) && self.requests.cached.is_used(*token)
+                });
+                let is_at_limit = account.is_limited()
+                    && keyspace.locks.caches.count_of(self.owner(&request.caller))
+                        >= limits::USER_CACHES_MAX;
                 (STEP_WORK * others.len(), is_at_limit || has_writers && !has_waited)
             }
-            Op::User(_) => (STEP_WORK * (self.state.users.encoded_len() + self.requests.watches.len()), false),
+            Op::User(_) => {
+                (STEP_WORK * (self.state.users.encoded_len() + self.requests.watches.len()), false)
+            }
             _ => match keyspace.changed_len(op) {
-                len if len > CHANGED_VALUES_LEN_MAX => return Some(Reply::Rejected { reason: RejectedReason::TooLarge }),
+                len if len > CHANGED_VALUES_LEN_MAX => {
+                    return Some(Reply::Rejected { reason: RejectedReason::TooLarge });
+                }
                 len => (len + REQUEST_WORK * op.key_count().saturating_sub(1), false),
             },
         };
@@ -248,7 +329,11 @@ impl Node {
 
     /// The command with its author, if the state needs that.
     fn with_author(&self, caller: &Caller, call: CallId, op: Op<'_>) -> Option<Vec<u8>> {
-        let host = if op.has_holder() { caller.credentials.from.rsplit_once(':').map_or("", |(host, _)| host) } else { "" };
+        let host = if op.has_holder() {
+            caller.credentials.from.rsplit_once(':').map_or("", |(host, _)| host)
+        } else {
+            ""
+        };
         let author = Author { user: self.owner(caller), host: host.trim_matches(['[', ']']) };
         (OWNERS_LEVEL <= self.state.level.level && author != Author::default()).then(|| {
             let mut command = Vec::with_capacity(256);
@@ -257,7 +342,8 @@ impl Node {
         })
     }
 
-    /// Tells the clients of these claims of caches that they are unwanted. Returns one that a write must wait for.
+    /// Tells the clients of these claims of caches that they are unwanted. Returns one that a write
+    /// must wait for.
     fn notify_caches(&mut self, claims: &[Index]) -> Option<Index> {
         let cached = &mut self.requests.cached;
         for token in claims {
@@ -267,7 +353,8 @@ impl Node {
                 self.requests.watches.claim_changed(&claim);
             }
         }
-        // Clients confirm in about the order in which they were told. A write that waited for the first would be handled again after each.
+        // Clients confirm in about the order in which they were told. A write that waited for the
+        // first would be handled again after each.
         claims.iter().copied().rfind(|token| cached.is_used(*token))
     }
 
@@ -293,10 +380,13 @@ impl Node {
         }
     }
 
-    /// Answers writes that have waited for long, so that their clients retry instead of treating this node as dead.
+    /// Answers writes that have waited for long, so that their clients retry instead of treating
+    /// this node as dead.
     pub(crate) fn answer_late_writes(&mut self) {
         let late = self.requests.cached.take_late(self.replica.clock.now_us);
-        self.requests.replies.extend(late.into_iter().map(|request| (request, Reply::Busy { reason: BusyReason::Unwanted })));
+        self.requests.replies.extend(
+            late.into_iter().map(|request| (request, Reply::Busy { reason: BusyReason::Unwanted })),
+        );
     }
 
     /// Handles writes that have waited for the end of a claim.
@@ -306,7 +396,8 @@ impl Node {
         }
     }
 
-    /// Whether the transfer is over: this node is still the leader, knows the next leader, or has waited for one as long as a transfer may take.
+    /// Whether the transfer is over: this node is still the leader, knows the next leader, or has
+    /// waited for one as long as a transfer may take.
     pub(crate) fn can_release_parked(&self) -> bool {
         let raft = &self.replica.raft;
         !self.requests.parked.is_empty()
@@ -334,40 +425,72 @@ impl Node {
 
     fn get_many(&mut self, request: RequestId, stale: bool, keys: &[&[u8]]) -> Option<Reply> {
         let keys = keys.iter().map(|key| Box::from(*key)).collect();
-        if stale { self.wait_for_room(request, ReadQuery::StaleValues(keys)) } else { self.read(request, ReadQuery::Values(keys)) }
+        if stale {
+            self.wait_for_room(request, ReadQuery::StaleValues(keys))
+        } else {
+            self.read(request, ReadQuery::Values(keys))
+        }
     }
 
     fn scan(&mut self, request: RequestId, scan: Scan<'_>) -> Option<Reply> {
         let Scan { stale, keys_only, from, to, limit } = scan;
         let range = Range { from: from.into(), to: to.map(Into::into), keys_only, limit };
-        if stale { self.wait_for_room(request, ReadQuery::StaleScan(range)) } else { self.read(request, ReadQuery::Scan(range)) }
+        if stale {
+            self.wait_for_room(request, ReadQuery::StaleScan(range))
+        } else {
+            self.read(request, ReadQuery::Scan(range))
+        }
     }
 
     fn watch(&mut self, request: RequestId, watch: Watch<'_>) -> Option<Reply> {
         let Watch { from, to, since, keys_only, wait_ms } = watch;
         let range = Range { from: from.into(), to: to.map(Into::into), keys_only, limit: None };
-        if self.state.last_applied().index < since || !self.allows(&request.caller, &range.request()) {
-            // This node is behind, or there is no such position or role. It knows once it has applied everything that is committed now.
+        if self.state.last_applied().index < since
+            || !self.allows(&request.caller, &range.request())
+        {
+            // This node is behind, or there is no such position or role. It knows once it has
+            // applied everything that is committed now.
             return self.read(request, ReadQuery::Changes(range, since));
         }
         let concerns = self.concerns(request.account(), &range, since);
         let is_changed = match self.state.keyspace.history.after(since, concerns) {
-            // If it has looked at too many changes of other keys, the reply tells the client where to continue.
-            Ok(mut changes) => changes.by_ref().take(HISTORY_STEPS_MAX).any(|change| concerns(&change)) || changes.next().is_some(),
+            // If it has looked at too many changes of other keys, the reply tells the client where
+            // to continue.
+            Ok(mut changes) => {
+                changes.by_ref().take(HISTORY_STEPS_MAX).any(|change| concerns(&change))
+                    || changes.next().is_some()
+            }
             Err(Gone(oldest)) => return Some(Reply::PositionGone { oldest }),
         };
         let wanted = ReadQuery::Changes(range, since);
-        self.requests.watches.wait(request, wanted, is_changed, u64::from(wait_ms) * 1000, self.replica.clock.now_us);
+        self.requests.watches.wait(
+            request,
+            wanted,
+            is_changed,
+            u64::from(wait_ms) * 1000,
+            self.replica.clock.now_us,
+        );
         None
     }
 
-    /// Answers when the claim holds its lock, has ended, or has waited for long enough. The claim of a cache holds from the beginning: its client waits until it is
-    /// unwanted, which only the leader knows, and then, `unused`, until it has ended.
-    fn wait_lock(&mut self, request: RequestId, claim: ClaimId, wait_ms: u32, unused: bool) -> Option<Reply> {
+    /// Answers when the claim holds its lock, has ended, or has waited for long enough. The claim
+    /// of a cache holds from the beginning: its client waits until it is unwanted, which only the
+    /// leader knows, and then, `unused`, until it has ended.
+    fn wait_lock(
+        &mut self,
+        request: RequestId,
+        claim: ClaimId,
+        wait_ms: u32,
+        unused: bool,
+    ) -> Option<Reply> {
         if self.state.last_applied().index < claim.1
-            || !self.allows(&request.caller, &Request::WaitLock { name: &claim.0, token: claim.1, wait_ms, unused })
+            || !self.allows(
+                &request.caller,
+                &Request::WaitLock { name: &claim.0, token: claim.1, wait_ms, unused },
+            )
         {
-            return self.read(request, ReadQuery::Claim(claim)); // as for a watch: this node is behind, or there is no such claim or role
+            // as for a watch: this node is behind, or there is no such claim or role
+            return self.read(request, ReadQuery::Claim(claim));
         }
         let is_cache = self.state.keyspace.locks.is_cache(&claim);
         if is_cache && !self.replica.raft.is_leader() {
@@ -385,7 +508,14 @@ impl Node {
         }
         let pace_us = if unused && !is_decided { limits::UNUSED_CLAIM_PACE_US } else { 0 };
         let (wait_us, now_us) = (u64::from(wait_ms) * 1000, self.replica.clock.now_us);
-        self.requests.watches.wait_at_least(pace_us, request, ReadQuery::Claim(claim), is_decided, wait_us, now_us);
+        self.requests.watches.wait_at_least(
+            pace_us,
+            request,
+            ReadQuery::Claim(claim),
+            is_decided,
+            wait_us,
+            now_us,
+        );
         None
     }
 
@@ -396,7 +526,8 @@ impl Node {
         }
     }
 
-    /// A stale read waits only for room for its reply, not for a leader. So pending linearizable reads do not keep it out.
+    /// A stale read waits only for room for its reply, not for a leader. So pending linearizable
+    /// reads do not keep it out.
     fn wait_for_room(&mut self, request: RequestId, wanted: ReadQuery) -> Option<Reply> {
         self.requests.reads.wait_for_room(WaitingRead { request, wanted });
         None
@@ -422,9 +553,12 @@ impl Node {
         self.requests.fail_reads(batch, &reply);
     }
 
-    /// Makes the next reply to a read. Reads of a client with a full output buffer stay parked: requests of a few bytes must not fill the memory with
-    /// values.
-    pub(crate) fn next_answer(&mut self, mut room: impl FnMut(ClientId) -> usize) -> Option<AddressedReply> {
+    /// Makes the next reply to a read. Reads of a client with a full output buffer stay parked:
+    /// requests of a few bytes must not fill the memory with values.
+    pub(crate) fn next_answer(
+        &mut self,
+        mut room: impl FnMut(ClientId) -> usize,
+    ) -> Option<AddressedReply> {
         while let Some(read) = self.requests.reads.pop_ready() {
             if !read.request.account().may_work() {
                 self.requests.deferred_of(read.request.account()).reads.push(read);
@@ -441,54 +575,102 @@ impl Node {
                 return Some((read.request, denied));
             }
             let reply = match read.wanted {
-                ReadQuery::Value(key) => Reply::Value { value: self.value(&key), position: self.state.last_applied().index },
+                ReadQuery::Value(key) => Reply::Value {
+                    value: self.value(&key),
+                    position: self.state.last_applied().index,
+                },
                 ReadQuery::StaleValue(key) => Reply::StaleValue {
                     value: self.value(&key),
                     position: self.state.last_applied().index,
                     age_ms: self.requests.staleness.ms(self.replica.clock.now_us),
                 },
                 ReadQuery::Values(keys) => self.values(&keys, None),
-                ReadQuery::StaleValues(keys) => self.values(&keys, self.requests.staleness.ms(self.replica.clock.now_us)),
+                ReadQuery::StaleValues(keys) => {
+                    self.values(&keys, self.requests.staleness.ms(self.replica.clock.now_us))
+                }
                 ReadQuery::Scan(range) => self.open_scan(&read.request, &range, None),
-                ReadQuery::StaleScan(range) => self.open_scan(&read.request, &range, self.requests.staleness.ms(self.replica.clock.now_us)),
-                ReadQuery::Changes(range, since) => self.changes(read.request.account(), &range, since),
-                ReadQuery::Backup(part) => self.requests.backups.part(&mut self.state, client, part, &self.replica.clock),
-                ReadQuery::Page(scan) => self.requests.scans.next(&mut self.state.keyspace, client, scan, &self.replica.clock),
+                ReadQuery::StaleScan(range) => self.open_scan(
+                    &read.request,
+                    &range,
+                    self.requests.staleness.ms(self.replica.clock.now_us),
+                ),
+                ReadQuery::Changes(range, since) => {
+                    self.changes(read.request.account(), &range, since)
+                }
+                ReadQuery::Backup(part) => {
+                    self.requests.backups.part(&mut self.state, client, part, &self.replica.clock)
+                }
+                ReadQuery::Page(scan) => self.requests.scans.next(
+                    &mut self.state.keyspace,
+                    client,
+                    scan,
+                    &self.replica.clock,
+                ),
                 ReadQuery::Leases(after) => self.leases(&read.request.caller, after),
-                // Without a leader this node does not hear that others release the lock. Another may.
+                // Without a leader this node does not hear that others release the lock. Another
+                // may.
                 ReadQuery::Claim(claim) => match self.claim_state(&claim) {
                     ClaimState::Waiting if self.is_behind() => self.not_leader(),
-                    ClaimState::Held if self.state.keyspace.locks.is_cache(&claim) && !self.replica.raft.is_leader() => self.not_leader(),
+                    ClaimState::Held
+                        if self.state.keyspace.locks.is_cache(&claim)
+                            && !self.replica.raft.is_leader() =>
+                    {
+                        self.not_leader()
+                    }
                     state => Reply::Claim { position: self.state.last_applied().index, state },
                 },
                 ReadQuery::Claims(after) => self.claims(&read.request, after),
                 ReadQuery::Caller => Reply::Caller {
-                    user: self.state.users.with_credentials(&read.request.caller.credentials).cloned(),
+                    user: self
+                        .state
+                        .users
+                        .with_credentials(&read.request.caller.credentials)
+                        .cloned(),
                     enforced: self.is_restricted(),
                 },
-                ReadQuery::Users => Reply::Users { position: self.state.last_applied().index, users: self.state.users.list() },
+                ReadQuery::Users => Reply::Users {
+                    position: self.state.last_applied().index,
+                    users: self.state.users.list(),
+                },
             };
             return Some((read.request, reply));
         }
         None
     }
 
-    /// Tells whether a change after `since` may be one of these keys. A watch may look at many others, so that counts as work.
-    fn concerns(&self, account: &Rc<Account>, range: &Range, since: Index) -> impl Fn(&ChangeRef<'_>) -> bool + Copy {
-        let len_min = self.state.keyspace.history.prefix_len_min(&range.from, range.to.as_deref(), since);
+    /// Tells whether a change after `since` may be one of these keys. A watch may look at many
+    /// others, so that counts as work.
+    fn concerns(
+        &self,
+        account: &Rc<Account>,
+        range: &Range,
+        since: Index,
+    ) -> impl Fn(&ChangeRef<'_>) -> bool + Copy {
+        let len_min =
+            self.state.keyspace.history.prefix_len_min(&range.from, range.to.as_deref(), since);
         move |change| {
-            self.requests.shares.charge(account, STEP_WORK + range.from.len().min(change.key.len()) / STEP_WORK);
+            self.requests
+                .shares
+                .charge(account, STEP_WORK + range.from.len().min(change.key.len()) / STEP_WORK);
             len_min <= change.key.len() && range.concerns(change)
         }
     }
 
     fn changes(&self, account: &Rc<Account>, range: &Range, since: Index) -> Reply {
-        let (applied, bytes_max) = (self.state.last_applied().index, self.replica.config.bounds.page_bytes_max);
+        let (applied, bytes_max) =
+            (self.state.last_applied().index, self.replica.config.bounds.page_bytes_max);
         if applied < since {
             return Reply::Rejected { reason: RejectedReason::NoSuchPosition };
         }
-        match self.state.keyspace.history.read(since, applied, bytes_max, range.keys_only, self.concerns(account, range, since)) {
-            // Without a leader, or if it waits for a snapshot or for disk space, this node hears of no changes. Another may.
+        match self.state.keyspace.history.read(
+            since,
+            applied,
+            bytes_max,
+            range.keys_only,
+            self.concerns(account, range, since),
+        ) {
+            // Without a leader, or if it waits for a snapshot or for disk space, this node hears of
+            // no changes. Another may.
             Ok((_, changes)) if changes.is_empty() && self.is_behind() => self.not_leader(),
             Ok((position, changes)) => Reply::Changes { position, changes },
             Err(Gone(oldest)) => Reply::PositionGone { oldest },
@@ -498,22 +680,29 @@ impl Node {
     /// Whether the leader may have committed more than this node has applied, for some time.
     pub(crate) fn is_behind(&self) -> bool {
         let age_ms = self.requests.staleness.ms(self.replica.clock.now_us);
-        self.replica.raft.leader().is_none() || age_ms.is_none_or(|age_ms| age_ms > limits::BEHIND_MS)
+        self.replica.raft.leader().is_none()
+            || age_ms.is_none_or(|age_ms| age_ms > limits::BEHIND_MS)
     }
 
     /// Whether that has lasted for longer than an election usually does.
     pub(crate) fn is_cut_off(&self) -> bool {
         let now_us = self.replica.clock.now_us;
-        self.requests.staleness.ms(now_us).unwrap_or(now_us.saturating_sub(self.counters.started_us) / 1000) > limits::BEHIND_MS
+        self.requests
+            .staleness
+            .ms(now_us)
+            .unwrap_or(now_us.saturating_sub(self.counters.started_us) / 1000)
+            > limits::BEHIND_MS
     }
 
     fn leases(&self, caller: &Caller, after: u64) -> Reply {
-        let (all, user, time_ms) = (&self.state.keyspace.leases, self.user(caller), self.replica.clock.now_ms());
+        let (all, user, time_ms) =
+            (&self.state.keyspace.leases, self.user(caller), self.replica.clock.now_ms());
         let (leases, last) = match self.is_restricted() && !user.may(Role::Read, b"") {
             true => all.list_of(&user.name, after, LEASES_PER_PAGE_MAX, time_ms),
             false => all.list(after, LEASES_PER_PAGE_MAX, time_ms),
         };
-        let holders = leases.iter().filter_map(|status| all.holder(status.lease)).cloned().collect();
+        let holders =
+            leases.iter().filter_map(|status| all.holder(status.lease)).cloned().collect();
         Reply::Leases { position: self.state.last_applied().index, last, leases, holders, time_ms }
     }
 
@@ -521,27 +710,41 @@ impl Node {
     fn claims(&self, request: &RequestId, after: ClaimId) -> Reply {
         let (keyspace, time_ms) = (&self.state.keyspace, self.replica.clock.now_ms());
         let granted = self.user(&request.caller).grants.iter().map(|grant| &grant.prefix[..]);
-        let mut prefixes: Vec<&[u8]> = if self.is_restricted() { granted.collect() } else { vec![b""] };
-        self.requests.shares.charge(request.account(), (REQUEST_WORK + after.0.len()) * prefixes.len());
+        let mut prefixes: Vec<&[u8]> =
+            if self.is_restricted() { granted.collect() } else { vec![b""] };
+        self.requests
+            .shares
+            .charge(request.account(), (REQUEST_WORK + after.0.len()) * prefixes.len());
         prefixes.sort_unstable();
         prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
         let later = prefixes.into_iter().flat_map(|prefix| {
-            keyspace.claims(after.clone().max((prefix.into(), Index(0))), time_ms).take_while(|claim| claim.name.starts_with(prefix))
+            keyspace
+                .claims(after.clone().max((prefix.into(), Index(0))), time_ms)
+                .take_while(|claim| claim.name.starts_with(prefix))
         });
-        let (mut later, mut claims, mut holders, mut bytes) = (later.peekable(), Vec::new(), Vec::new(), 0);
-        while let Some(claim) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max) {
+        let (mut later, mut claims, mut holders, mut bytes) =
+            (later.peekable(), Vec::new(), Vec::new(), 0);
+        while let Some(claim) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max)
+        {
             bytes += size_of::<LockClaim>() + HOLDER_LEN_MAX + claim.name.len();
             holders.extend(keyspace.locks.holder(&(claim.name[..].into(), claim.token)).cloned());
             claims.push(claim);
         }
-        Reply::Locks { position: self.state.last_applied().index, last: later.peek().is_none(), claims, holders, time_ms }
+        Reply::Locks {
+            position: self.state.last_applied().index,
+            last: later.peek().is_none(),
+            claims,
+            holders,
+            time_ms,
+        }
     }
 
     fn value(&self, key: &[u8]) -> Option<Value> {
         self.state.keyspace.get(key, self.replica.clock.now_ms())
     }
 
-    /// Those of the keys that exist. They must fit into one reply, since they are read at one position.
+    /// Those of the keys that exist. They must fit into one reply, since they are read at one
+    /// position.
     fn values(&self, keys: &[Box<[u8]>], age_ms: Option<u64>) -> Reply {
         if self.values_len(keys) > VALUES_LEN_MAX {
             return Reply::Rejected { reason: RejectedReason::TooLarge };
@@ -551,7 +754,13 @@ impl Node {
             Some(Item { key: key.to_vec(), version, modified, value, lease })
         };
         let items = keys.iter().filter_map(|key| item(key)).collect();
-        Reply::Page(Page { scan: 0, position: self.state.last_applied().index, age_ms, last: true, items })
+        Reply::Page(Page {
+            scan: 0,
+            position: self.state.last_applied().index,
+            age_ms,
+            last: true,
+            items,
+        })
     }
 
     fn values_len(&self, keys: &[Box<[u8]>]) -> usize {
@@ -559,27 +768,49 @@ impl Node {
     }
 
     fn open_scan(&mut self, request: &RequestId, range: &Range, age_ms: Option<u64>) -> Reply {
-        if !self.requests.scans.may_open(request.client) || !request.account().has_room(Resource::Scans) {
+        if !self.requests.scans.may_open(request.client)
+            || !request.account().has_room(Resource::Scans)
+        {
             return Reply::Busy { reason: BusyReason::Waiting };
         }
         let position = self.state.last_applied().index;
-        self.requests.scans.open(&mut self.state.keyspace, position, request, range, age_ms, &self.replica.clock)
+        self.requests.scans.open(
+            &mut self.state.keyspace,
+            position,
+            request,
+            range,
+            age_ms,
+            &self.replica.clock,
+        )
     }
 
-    /// Upper bound of the reply's length. For a page it is the largest possible, without a look at the keys.
+    /// Upper bound of the reply's length. For a page it is the largest possible, without a look at
+    /// the keys.
     fn answer_len_max(&self, wanted: &ReadQuery) -> usize {
         match wanted {
-            ReadQuery::Value(key) | ReadQuery::StaleValue(key) => 64 + self.state.keyspace.value_len(key),
-            ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => self.values_len(keys).min(VALUES_LEN_MAX) + KEYS_LEN_MAX,
+            ReadQuery::Value(key) | ReadQuery::StaleValue(key) => {
+                64 + self.state.keyspace.value_len(key)
+            }
+            ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => {
+                self.values_len(keys).min(VALUES_LEN_MAX) + KEYS_LEN_MAX
+            }
             ReadQuery::Claim(_) | ReadQuery::Caller => 64,
             ReadQuery::Backup(_) => limits::PAGE_BYTES_MAX,
-            ReadQuery::Scan(_) | ReadQuery::StaleScan(_) | ReadQuery::Page(_) | ReadQuery::Claims(_) => {
-                self.replica.config.bounds.page_bytes_max
-            }
+            ReadQuery::Scan(_)
+            | ReadQuery::StaleScan(_)
+            | ReadQuery::Page(_)
+            | ReadQuery::Claims(_) => self.replica.config.bounds.page_bytes_max,
             ReadQuery::Changes(_, since) => {
-                64 + self.state.keyspace.history.len_after(*since).min(self.replica.config.bounds.page_bytes_max)
+                64 + self
+                    .state
+                    .keyspace
+                    .history
+                    .len_after(*since)
+                    .min(self.replica.config.bounds.page_bytes_max)
             }
-            ReadQuery::Leases(_) => LEASES_PER_PAGE_MAX * (size_of::<LeaseStatus>() + HOLDER_LEN_MAX),
+            ReadQuery::Leases(_) => {
+                LEASES_PER_PAGE_MAX * (size_of::<LeaseStatus>() + HOLDER_LEN_MAX)
+            }
             ReadQuery::Users => USERS_LEN_MAX,
         }
     }
@@ -602,19 +833,44 @@ impl Node {
         self.requests.scans.client_gone(&mut self.state.keyspace, client);
     }
 
-    /// Why this leader has no room for a write. If it is about to hand over to a node that has room, the reason is one after which clients try again.
-    fn lacks_room(&mut self, account: &Account, op: &Op<'_>, command_len: usize) -> Option<BusyReason> {
+    /// Why this leader has no room for a write. If it is about to hand over to a node that has
+    /// room, the reason is one after which clients try again.
+    fn lacks_room(
+        &mut self,
+        account: &Account,
+        op: &Op<'_>,
+        command_len: usize,
+    ) -> Option<BusyReason> {
         let (data_bytes, adds_data) = (self.data_bytes_after(op, command_len), !only_deletes(op));
         let replica = &mut self.replica;
         let majority_has_room = replica.raft.majority_has_room();
-        let has_space = if adds_data { majority_has_room && !replica.is_disk_full() } else { replica.has_room_for_deletes() };
+        let has_space = if adds_data {
+            majority_has_room && !replica.is_disk_full()
+        } else {
+            replica.has_room_for_deletes()
+        };
         if !has_space {
-            return Some(if majority_has_room { BusyReason::Uncommitted } else { BusyReason::NoSpace });
+            return Some(if majority_has_room {
+                BusyReason::Uncommitted
+            } else {
+                BusyReason::NoSpace
+            });
         }
-        if adds_data && replica.config.max_data_bytes.is_some_and(|max| !pending::may_grow(account, data_bytes, max)) {
-            // A user is refused before memory is full, so only a leader with clearly more would help.
-            let data_bytes = if account.is_limited() { data_bytes + data_bytes / 6 } else { data_bytes };
-            return Some(if replica.hand_over_for_memory(data_bytes) { BusyReason::Uncommitted } else { BusyReason::Full });
+        if adds_data
+            && replica
+                .config
+                .max_data_bytes
+                .is_some_and(|max| !pending::may_grow(account, data_bytes, max))
+        {
+            // A user is refused before memory is full, so only a leader with clearly more would
+            // help.
+            let data_bytes =
+                if account.is_limited() { data_bytes + data_bytes / 6 } else { data_bytes };
+            return Some(if replica.hand_over_for_memory(data_bytes) {
+                BusyReason::Uncommitted
+            } else {
+                BusyReason::Full
+            });
         }
         replica.log_is_full().then_some(BusyReason::Log)
     }
@@ -623,14 +879,16 @@ impl Node {
     fn data_bytes_after(&self, op: &Op<'_>, command_len: usize) -> u64 {
         // The keys of a transaction take little space in the log.
         let keys = (self.requests.writes.transaction_keys() + op.key_count()) as u64;
-        let proposed = (self.replica.raft.uncommitted_bytes() + command_len) as u64 + KEY_BYTES * keys;
+        let proposed =
+            (self.replica.raft.uncommitted_bytes() + command_len) as u64 + KEY_BYTES * keys;
         self.state.keyspace.data_bytes() + proposed
     }
 
-    /// Whether the cluster is not formed yet, as far as this node knows. If another node leads, this one may just be behind, for example after a
-    /// restart while it waits for a snapshot.
+    /// Whether the cluster is not formed yet, as far as this node knows. If another node leads,
+    /// this one may just be behind, for example after a restart while it waits for a snapshot.
     fn is_forming(&self) -> bool {
-        !self.state.members.formed() && self.replica.raft.leader().is_none_or(|leader| leader == self.replica.id())
+        !self.state.members.formed()
+            && self.replica.raft.leader().is_none_or(|leader| leader == self.replica.id())
     }
 
     /// For the greeting of a client.
@@ -641,7 +899,9 @@ impl Node {
         match self.cannot_serve() {
             Reply::Unavailable { message } => Origin::Unavailable { message },
             Reply::Forming { missing } if self.is_forming() => Origin::Forming { missing },
-            _ => Origin::Unavailable { message: "it has not received the state of the cluster yet".to_owned() },
+            _ => Origin::Unavailable {
+                message: "it has not received the state of the cluster yet".to_owned(),
+            },
         }
     }
 
@@ -650,12 +910,18 @@ impl Node {
             return Reply::Unavailable { message };
         }
         let me = self.replica.id();
-        Reply::Forming { missing: self.state.members.missing(|node| node == me || self.replica.announcements.is_accepted(node)) }
+        Reply::Forming {
+            missing: self
+                .state
+                .members
+                .missing(|node| node == me || self.replica.announcements.is_accepted(node)),
+        }
     }
 
     pub(crate) fn not_leader(&self) -> Reply {
         let leader = self.replica.raft.leader().filter(|leader| *leader != self.replica.id());
-        let client_addr = leader.map_or(String::new(), |leader| self.members().client_addr(leader).to_owned());
+        let client_addr =
+            leader.map_or(String::new(), |leader| self.members().client_addr(leader).to_owned());
         Reply::NotLeader { leader, client_addr }
     }
 }
@@ -663,7 +929,10 @@ impl Node {
 /// What a pending request holds, and how many bytes of it.
 fn memory_of(request: &Request<'_>) -> (Resource, usize) {
     match request {
-        Request::Watch(_) | Request::WaitLock { .. } => (Resource::Watches, 2 * request.content_len()), // its keys are also in a tree
+        // its keys are also in a tree
+        Request::Watch(_) | Request::WaitLock { .. } => {
+            (Resource::Watches, 2 * request.content_len())
+        }
         Request::GetStale { .. }
         | Request::GetMany { stale: true, .. }
         | Request::Scan(Scan { stale: true, .. })
@@ -676,7 +945,9 @@ fn memory_of(request: &Request<'_>) -> (Resource, usize) {
 /// Whether the data cannot grow. The users have a small limit of their own.
 fn only_deletes(op: &Op<'_>) -> bool {
     match op {
-        Op::Transaction(transaction) => transaction.writes().all(|write| matches!(write, KeyWrite::Delete { .. })),
+        Op::Transaction(transaction) => {
+            transaction.writes().all(|write| matches!(write, KeyWrite::Delete { .. }))
+        }
         op => matches!(
             op,
             Op::Delete { .. }

@@ -1,6 +1,8 @@
-//! The replicated state: equal on all nodes that have applied the same entries. It knows nothing of roles, clients, disks or sockets.
+//! The replicated state: equal on all nodes that have applied the same entries. It knows nothing of
+//! roles, clients, disks or sockets.
 //!
-//! Applying never fails: a compare-and-swap that does not find what it expects is a result, the same on every node.
+//! Applying never fails: a compare-and-swap that does not find what it expects is a result, the
+//! same on every node.
 
 mod caches; // finds the claims of caches that a write concerns
 pub(crate) mod hash; // the hash function of the digest
@@ -60,8 +62,9 @@ impl Default for State {
     }
 }
 
-/// An applied entry and its effect. Replies, the audit log and the apply trace use these, in log order. Watches read the keyspace's `history` instead, and
-/// waiting claims use `Locks::take_changed`.
+/// An applied entry and its effect. Replies, the audit log and the apply trace use these, in log
+/// order. Watches read the keyspace's `history` instead, and waiting claims use
+/// `Locks::take_changed`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Applied {
     pub entry: EntryId,
@@ -92,15 +95,18 @@ pub enum WriteResult {
     Cached,
     /// Its session was evicted, so it did not run.
     SessionExpired,
-    /// Its number was answered long ago, or is too far ahead, or its session is another user's, so it did not run.
+    /// Its number was answered long ago, or is too far ahead, or its session is another user's, so
+    /// it did not run.
     OutOfWindow,
 }
 
 impl State {
-    /// Continues at a position that is above all positions and versions so far. Sessions, locks and the claims of caches end.
+    /// Continues at a position that is above all positions and versions so far. Sessions, locks and
+    /// the claims of caches end.
     pub fn renumber(&mut self, position: Index) {
         self.keyspace.renumber(position);
-        // Sessions of the old cluster are refused. Those of new clients are born at `position` or later.
+        // Sessions of the old cluster are refused. Those of new clients are born at `position` or
+        // later.
         self.sessions = Sessions::with_horizon(position.prev());
         self.position.last.index = position;
     }
@@ -109,13 +115,22 @@ impl State {
     pub(crate) fn bounded(self, bounds: Bounds) -> State {
         let mut keyspace = self.keyspace.bounded(self.position.last.index, bounds);
         keyspace.history.divide(self.position.last.index, self.users.grants());
-        State { keyspace, sessions: self.sessions.bounded(bounds), deleted_keys_max: bounds.deleted_keys_max, ..self }
+        State {
+            keyspace,
+            sessions: self.sessions.bounded(bounds),
+            deleted_keys_max: bounds.deleted_keys_max,
+            ..self
+        }
     }
 
-    /// Replaces this state with that of a snapshot. The old keys are freed gradually by `free_some`. Views of the old state are closed.
+    /// Replaces this state with that of a snapshot. The old keys are freed gradually by
+    /// `free_some`. Views of the old state are closed.
     pub(crate) fn replace(&mut self, installed: State, bounds: Bounds) {
         let installed = installed.bounded(bounds);
-        let old = std::mem::replace(self, State { keyspace: installed.keyspace.replacing(&self.keyspace), ..installed });
+        let old = std::mem::replace(
+            self,
+            State { keyspace: installed.keyspace.replacing(&self.keyspace), ..installed },
+        );
         self.retired = Some(old.keyspace);
     }
 
@@ -125,7 +140,8 @@ impl State {
         self.retired.take_if(|retired| !retired.drop_some(FREED_KEYS_PER_TICK));
     }
 
-    /// Fails once a read has found that memory has changed by itself. Call it before anything that was read leaves the node.
+    /// Fails once a read has found that memory has changed by itself. Call it before anything that
+    /// was read leaves the node.
     pub(crate) fn check_memory(&self) -> Result<(), NodeError> {
         if self.keyspace.is_rotten() { Err(NodeError::Memory) } else { Ok(()) }
     }
@@ -135,9 +151,18 @@ impl State {
         self.deleted.is_some()
     }
 
-    /// Applies the next entry. `entry` is its header and payload. `None`: a part of it is applied; call it again.
-    pub(crate) fn apply(&mut self, index: Index, entry: &[u8]) -> Result<Option<Applied>, NodeError> {
-        assert_eq!(index, self.position.last.index.next(), "entries are applied in the order of the log");
+    /// Applies the next entry. `entry` is its header and payload. `None`: a part of it is applied;
+    /// call it again.
+    pub(crate) fn apply(
+        &mut self,
+        index: Index,
+        entry: &[u8],
+    ) -> Result<Option<Applied>, NodeError> {
+        assert_eq!(
+            index,
+            self.position.last.index.next(),
+            "entries are applied in the order of the log"
+        );
         let header = EntryHeader::decode(entry).map_err(|_| NodeError::Entry { index })?;
         let unreadable = |error| NodeError::Command { index, error };
         if !self.is_partial() {
@@ -146,7 +171,8 @@ impl State {
         let change = match header.kind {
             EntryKind::NoOp => Change::Nothing,
             EntryKind::Membership => {
-                self.members.set(wire::command::decode_membership(payload(entry)).map_err(unreadable)?);
+                self.members
+                    .set(wire::command::decode_membership(payload(entry)).map_err(unreadable)?);
                 Change::Members
             }
             EntryKind::Command => match Command::decode(payload(entry)).map_err(unreadable)? {
@@ -156,7 +182,8 @@ impl State {
                     Change::Member(node)
                 }
                 Command::SetLevel(level) => {
-                    // The leader has checked this before it had applied the entries in front of this one.
+                    // The leader has checked this before it had applied the entries in front of
+                    // this one.
                     if level.level <= self.level.level || self.members.support(level.level) {
                         self.level.apply(level);
                     }
@@ -173,7 +200,10 @@ impl State {
                 }
                 command @ (Command::Write { .. } | Command::WriteBy { .. }) => {
                     let (author, call, op) = command.into_write().expect("it is a write");
-                    let Some(result) = self.run_call(index, header.time_ms, author, &call, &op) else { return Ok(None) };
+                    let Some(result) = self.run_call(index, header.time_ms, author, &call, &op)
+                    else {
+                        return Ok(None);
+                    };
                     Change::Write(call, result)
                 }
             },
@@ -185,11 +215,20 @@ impl State {
 
     /// Whether the call would run, but a client has claimed a key for its cache.
     fn is_cached(&self, user: &str, call: &CallId, op: &Op<'_>) -> bool {
-        !self.keyspace.locks.caches.against(op).is_empty() && self.sessions.check(user, call) == Admission::Run
+        !self.keyspace.locks.caches.against(op).is_empty()
+            && self.sessions.check(user, call) == Admission::Run
     }
 
-    /// Runs a call, unless its session forbids that. `None`: a deletion of a prefix is not finished; call it again.
-    fn run_call(&mut self, index: Index, time_ms: u64, author: Author<'_>, call: &CallId, op: &Op<'_>) -> Option<WriteResult> {
+    /// Runs a call, unless its session forbids that. `None`: a deletion of a prefix is not
+    /// finished; call it again.
+    fn run_call(
+        &mut self,
+        index: Index,
+        time_ms: u64,
+        author: Author<'_>,
+        call: &CallId,
+        op: &Op<'_>,
+    ) -> Option<WriteResult> {
         if !self.is_partial() && self.is_cached(author.user, call, op) {
             return Some(WriteResult::Cached);
         }
@@ -201,7 +240,9 @@ impl State {
                     let count = self.keyspace.delete_some(index, prefix, self.deleted_keys_max);
                     let deleted = self.deleted.unwrap_or(0) + count as u64;
                     self.deleted = (count == self.deleted_keys_max).then_some(deleted);
-                    self.deleted.is_none().then(|| without_version(WriteOutcome::DeletedMany(deleted)))
+                    self.deleted
+                        .is_none()
+                        .then(|| without_version(WriteOutcome::DeletedMany(deleted)))
                 }
                 Op::User(op) => {
                     let outcome = self.users.apply(author.user, op);
@@ -212,9 +253,20 @@ impl State {
             };
             written
         });
-        assert!(admission == Admission::Run || !self.is_partial(), "a deletion that has begun is finished");
+        assert!(
+            admission == Admission::Run || !self.is_partial(),
+            "a deletion that has begun is finished"
+        );
         if author != Author::default() && op.has_holder() {
-            self.keyspace.set_holder(index, op, Holder { user: author.user.to_owned(), host: author.host.to_owned(), since_ms: time_ms });
+            self.keyspace.set_holder(
+                index,
+                op,
+                Holder {
+                    user: author.user.to_owned(),
+                    host: author.host.to_owned(),
+                    since_ms: time_ms,
+                },
+            );
         }
         match admission {
             Admission::Run => written.map(WriteResult::CommandOutput),
@@ -224,10 +276,13 @@ impl State {
         }
     }
 
-    /// An upper bound for the length of a snapshot, apart from members and users. Leases and locks take less than in memory.
+    /// An upper bound for the length of a snapshot, apart from members and users. Leases and locks
+    /// take less than in memory.
     pub(crate) fn image_len_max(&self) -> u64 {
         const KEY_RECORD_BYTES: u64 = 32;
-        self.keyspace.data_bytes() - (keyspace::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count() + self.sessions.image_len_max()
+        self.keyspace.data_bytes()
+            - (keyspace::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count()
+            + self.sessions.image_len_max()
     }
 
     pub fn last_applied(&self) -> EntryId {
@@ -246,9 +301,18 @@ impl State {
 
     /// Covers everything that decides what a write does, and the users.
     pub(crate) fn content_digest(&self) -> u64 {
-        let digest = self.keyspace.digest().wrapping_add(hash::mix(self.sessions.digest())).wrapping_add(self.users.digest());
-        // All nodes are at the same level after the same entry, so another level may have another digest.
-        if cfg!(feature = "next-level") && self.level.level == wire::LEVEL_MAX { digest.rotate_left(1) } else { digest }
+        let digest = self
+            .keyspace
+            .digest()
+            .wrapping_add(hash::mix(self.sessions.digest()))
+            .wrapping_add(self.users.digest());
+        // All nodes are at the same level after the same entry, so another level may have another
+        // digest.
+        if cfg!(feature = "next-level") && self.level.level == wire::LEVEL_MAX {
+            digest.rotate_left(1)
+        } else {
+            digest
+        }
     }
 
     pub fn get(&self, key: &[u8]) -> Option<Value> {
@@ -292,12 +356,23 @@ mod tests {
         const COUNT: usize = 2 * DELETED_PER_TURN + 1;
         let mut state = State::default();
         let mut apply = |seq: u64, op: Op<'_>| {
-            let call = CallId { session: wire::SessionId(1), birth_index: Index(1), seq, first_unanswered: seq };
+            let call = CallId {
+                session: wire::SessionId(1),
+                birth_index: Index(1),
+                seq,
+                first_unanswered: seq,
+            };
             let mut payload = Vec::new();
             wire::encode_write(&call, &op, &mut payload);
             let payload_len = u32::try_from(payload.len()).unwrap();
-            let header = EntryHeader { term: raft::Term(1), time_ms: 1, payload_len, kind: EntryKind::Command };
-            let (entry, index) = ([&header.encode()[..], &payload].concat(), state.last_applied().index.next());
+            let header = EntryHeader {
+                term: raft::Term(1),
+                time_ms: 1,
+                payload_len,
+                kind: EntryKind::Command,
+            };
+            let (entry, index) =
+                ([&header.encode()[..], &payload].concat(), state.last_applied().index.next());
             let mut slices = 1;
             loop {
                 assert_eq!(state.last_applied().index.next(), index);
@@ -314,8 +389,13 @@ mod tests {
         let seq = COUNT as u64 + 1;
         apply(seq, Op::Put { key: b"many0", value: b"stays" });
         let (slices, change, left) = apply(seq + 1, Op::DeletePrefix { prefix: b"many/" });
-        let Change::Write(_, WriteResult::CommandOutput(written)) = change else { panic!("{change:?}") };
-        assert_eq!((slices, written.outcome, left), (3, WriteOutcome::DeletedMany(COUNT as u64), 1));
+        let Change::Write(_, WriteResult::CommandOutput(written)) = change else {
+            panic!("{change:?}")
+        };
+        assert_eq!(
+            (slices, written.outcome, left),
+            (3, WriteOutcome::DeletedMany(COUNT as u64), 1)
+        );
     }
 
     #[test]
@@ -325,11 +405,22 @@ mod tests {
             let mut payload = Vec::new();
             command.encode(&mut payload);
             let payload_len = u32::try_from(payload.len()).unwrap();
-            let header = EntryHeader { term: raft::Term(1), time_ms: 1, payload_len, kind: EntryKind::Command };
-            state.apply(state.last_applied().index.next(), &[&header.encode()[..], &payload].concat()).unwrap();
+            let header = EntryHeader {
+                term: raft::Term(1),
+                time_ms: 1,
+                payload_len,
+                kind: EntryKind::Command,
+            };
+            state
+                .apply(
+                    state.last_applied().index.next(),
+                    &[&header.encode()[..], &payload].concat(),
+                )
+                .unwrap();
             state.level().level
         };
-        let announced = |id, level| Command::Announce(Announce { level, ..announce(id, id.into()) });
+        let announced =
+            |id, level| Command::Announce(Announce { level, ..announce(id, id.into()) });
         let raised = Command::SetLevel(ClusterLevel { level: 2, ..ClusterLevel::first() });
         (1..=3).for_each(|id| assert_eq!(apply(&announced(id, 2)), 1));
         apply(&announced(3, 1)); // an older program was installed since the leader has looked

@@ -9,29 +9,42 @@ use crate::node::Node;
 impl Node {
     /// What is wrong with this node, as far as it can tell alone.
     pub fn findings(&self, now_s: u64) -> Vec<Finding> {
-        findings(&self.status(), Context { entries_behind: self.is_behind().into(), absent: &[], now_s })
+        findings(
+            &self.status(),
+            Context { entries_behind: self.is_behind().into(), absent: &[], now_s },
+        )
     }
 
     pub fn status(&self) -> NodeStatus {
         let Node { state, replica, counters, certificate_until_s, .. } = self;
         let (config, raft, store) = (&replica.config, &replica.raft, &replica.store);
-        let (identity, snapshot, applied_index) = (&config.identity, store.snapshot(), state.last_applied().index);
-        let members = |(id, name, peer_addr, role): (raft::NodeId, &str, &str, MemberRole)| MemberStatus {
-            id,
-            name: name.to_owned(),
-            role,
-            client_addr: self.members().client_addr(id).to_owned(),
-            peer_addr: peer_addr.to_owned(),
-            announced: self.members().announced(id).is_some(),
+        let (identity, snapshot, applied_index) =
+            (&config.identity, store.snapshot(), state.last_applied().index);
+        let members =
+            |(id, name, peer_addr, role): (raft::NodeId, &str, &str, MemberRole)| MemberStatus {
+                id,
+                name: name.to_owned(),
+                role,
+                client_addr: self.members().client_addr(id).to_owned(),
+                peer_addr: peer_addr.to_owned(),
+                announced: self.members().announced(id).is_some(),
+            };
+        let (digest_index, state_digest) = if state.is_partial() {
+            (raft::Index(0), 0)
+        } else {
+            (applied_index, state.content_digest())
         };
-        let (digest_index, state_digest) = if state.is_partial() { (raft::Index(0), 0) } else { (applied_index, state.content_digest()) };
         NodeStatus {
             cluster_id: identity.cluster_id,
             id: identity.node,
             name: identity.name.clone(),
             client_addr: config.client_addr.clone(),
             peer_addr: config.peer_addr.clone(),
-            role: if raft.membership().learners.contains(&identity.node) { RoleName::Learner } else { role_name(raft.role()) },
+            role: if raft.membership().learners.contains(&identity.node) {
+                RoleName::Learner
+            } else {
+                role_name(raft.role())
+            },
             voter: raft.membership().voters.contains(&identity.node),
             leader: raft.leader(),
             term: raft.term(),
@@ -64,9 +77,15 @@ impl Node {
                 election_us: config.election_us(),
                 heartbeat_us: u64::from(config.heartbeat_ticks) * config.tick_us,
                 certificate_until_s: *certificate_until_s,
-                scrub_age_ms: replica.repairs.scrubbed_us.map(|at_us| (replica.clock.now_us - at_us) / 1000),
+                scrub_age_ms: replica
+                    .repairs
+                    .scrubbed_us
+                    .map(|at_us| (replica.clock.now_us - at_us) / 1000),
                 repairs: replica.repairs.recent_us.len() as u64,
-                damage: replica.missing().map_or_else(|| store.damage().unwrap_or_default().to_owned(), |missing| missing.to_string()),
+                damage: replica.missing().map_or_else(
+                    || store.damage().unwrap_or_default().to_owned(),
+                    |missing| missing.to_string(),
+                ),
                 refilling: replica.is_refilling(),
                 copy_on_write: store.is_copy_on_write(),
                 unreached: self.unreached.clone(),

@@ -1,4 +1,5 @@
-//! One turn of the event loop: the order of inputs, ticks and effects. The server and the simulator both run it.
+//! One turn of the event loop: the order of inputs, ticks and effects. The server and the simulator
+//! both run it.
 
 use crate::error::NodeError;
 use crate::node::Node;
@@ -14,7 +15,8 @@ pub trait Environment {
     fn take_ticks(&mut self) -> u32;
     /// Passes the messages of peers to the node.
     fn read_peers(&mut self);
-    /// This process has been paused, or has waited for a slow sync: reads everything that peers have sent meanwhile, and restarts the timeouts of links.
+    /// This process has been paused, or has waited for a slow sync: reads everything that peers
+    /// have sent meanwhile, and restarts the timeouts of links.
     fn catch_up(&mut self) -> Result<(), Self::Error>;
     /// Passes the requests of clients to the node.
     fn read_clients(&mut self) -> Result<(), Self::Error>;
@@ -30,7 +32,8 @@ pub trait Environment {
     fn serve_connections(&mut self);
 }
 
-/// Runs one turn. The next is due when an input arrives, at the next tick, or at `Node::next_turn_us`.
+/// Runs one turn. The next is due when an input arrives, at the next tick, or at
+/// `Node::next_turn_us`.
 pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
     let began_us = environment.now_us();
     environment.node().pass_time(began_us);
@@ -54,7 +57,8 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
     Ok(environment.node().maintain()?)
 }
 
-/// Drives the node until it has no work left and no entry is half applied. For the start and the stop of a process, when there are no inputs.
+/// Drives the node until it has no work left and no entry is half applied. For the start and the
+/// stop of a process, when there are no inputs.
 pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> {
     while environment.has_work() {
         drive_and_send(environment)?;

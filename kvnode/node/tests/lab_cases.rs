@@ -1,17 +1,22 @@
-//! The labs' raw calls, T-70 to T-79, on a single whole node with its disk: requests like those of clients, and their replies. The labs' storage
-//! corresponds to the state machine here, and to the state that a new process recovers after unsynced data was lost.
+//! The labs' raw calls, T-70 to T-79, on a single whole node with its disk: requests like those of
+//! clients, and their replies. The labs' storage corresponds to the state machine here, and to the
+//! state that a new process recovers after unsynced data was lost.
 //!
-//! T-73, one key in two column families, has no counterpart: there is one column family, and a key is its bytes.
+//! T-73, one key in two column families, has no counterpart: there is one column family, and a key
+//! is its bytes.
 
 use data::{FakeDisk, Identity, InitialMember, Options, Store};
 use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{DiskId, Incarnation, Index, Message, NodeId, RoleName};
-use wire::{CallId, Op, Page, PeerFrame, Reply, Request, Scan, SessionId, Value, WriteOutcome, Written};
+use wire::{
+    CallId, Op, Page, PeerFrame, Reply, Request, Scan, SessionId, Value, WriteOutcome, Written,
+};
 
 const ME: ClientId = ClientId(1);
 const TICK_US: u64 = 10_000;
 
-/// The only node of its cluster. A single voter need not wait for others: every request is answered before `request` returns.
+/// The only node of its cluster. A single voter need not wait for others: every request is answered
+/// before `request` returns.
 struct SingleNode {
     identity: Identity,
     disk: FakeDisk,
@@ -44,11 +49,19 @@ impl Outbox for Replies {
 
 impl SingleNode {
     fn new() -> SingleNode {
-        let members = vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
+        let members =
+            vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
-        let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(7), members: members.clone() };
+        let identity = Identity {
+            cluster_id,
+            node: NodeId(1),
+            name: "n1".into(),
+            disk_id: DiskId(7),
+            members: members.clone(),
+        };
         let mut disk = FakeDisk::new();
-        data::init(&mut disk, &identity, &node::first_entry(&members)).expect("init succeeds on an empty disk");
+        data::init(&mut disk, &identity, &node::first_entry(&members))
+            .expect("init succeeds on an empty disk");
         let running = start(&identity, &disk, 1, 0);
         let mut alone = SingleNode { identity, disk, running, incarnation: 1, now_us: 0, seq: 0 };
         alone.serve();
@@ -69,7 +82,9 @@ impl SingleNode {
             self.now_us += TICK_US;
             self.running.tick(1, self.now_us);
             assert!(self.drive().is_empty(), "nobody has asked");
-            if self.running.raft().role() == RoleName::Leader && matches!(self.request(Request::Get { key: b"k" }), Reply::Value { .. }) {
+            if self.running.raft().role() == RoleName::Leader
+                && matches!(self.request(Request::Get { key: b"k" }), Reply::Value { .. })
+            {
                 return;
             }
         }
@@ -96,7 +111,12 @@ impl SingleNode {
 
     fn write(&mut self, op: Op<'_>) -> Written {
         self.seq += 1;
-        let call = CallId { session: SessionId(9), birth_index: Index(1), seq: self.seq, first_unanswered: self.seq };
+        let call = CallId {
+            session: SessionId(9),
+            birth_index: Index(1),
+            seq: self.seq,
+            first_unanswered: self.seq,
+        };
         let mut command = Vec::new();
         wire::encode_write(&call, &op, &mut command);
         match self.request(Request::Write { command: &command }) {
@@ -220,7 +240,11 @@ fn t75_a_deleted_value_is_removed_from_storage() {
     node.delete(b"k");
     for _ in 0..2 {
         let status = node.running.status();
-        assert_eq!((node.stored(b"k"), status.keys, status.data_bytes), (None, 1, 6 + 192), "only the other one is held");
+        assert_eq!(
+            (node.stored(b"k"), status.keys, status.data_bytes),
+            (None, 1, 6 + 192),
+            "only the other one is held"
+        );
         node.lose_power();
     }
 }
@@ -229,10 +253,15 @@ fn t75_a_deleted_value_is_removed_from_storage() {
 fn t76_a_scan_of_three_returns_exactly_the_first_three_of_five_in_order() {
     let mut node = SingleNode::with_five_keys();
     let page = node.scan(b"k1", Some(3));
-    let found: Vec<(&[u8], &[u8], u64)> = page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version)).collect();
+    let found: Vec<(&[u8], &[u8], u64)> =
+        page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version)).collect();
     assert_eq!(found, [(&b"k1"[..], &b"v1"[..], 1), (b"k2", b"v2", 1), (b"k3", b"v3", 1)]);
     assert!(page.last, "nothing follows");
-    assert_eq!(keys(&node.scan(b"k3", Some(9))), ["k3", "k4", "k5"], "fewer than asked for, at the end");
+    assert_eq!(
+        keys(&node.scan(b"k3", Some(9))),
+        ["k3", "k4", "k5"],
+        "fewer than asked for, at the end"
+    );
 }
 
 #[test]

@@ -1,9 +1,12 @@
-//! The memory that a single whole node uses while its disk or its clients are slow: it is bounded, requests beyond it are refused, and accepted
-//! ones are not lost.
+//! The memory that a single whole node uses while its disk or its clients are slow: it is bounded,
+//! requests beyond it are refused, and accepted ones are not lost.
 
 use data::limits::BATCH_BODY_LEN_MAX;
 use data::{FakeDisk, Identity, InitialMember, Options, Store};
-use node::limits::{DELETED_PER_TURN, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX};
+use node::limits::{
+    DELETED_PER_TURN, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX,
+    WAITING_BYTES_MAX,
+};
 use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{DiskId, Incarnation, Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
@@ -47,11 +50,20 @@ impl SingleNode {
     }
 
     fn with(disk: &FakeDisk, configure: impl FnOnce(&mut NodeConfig)) -> SingleNode {
-        let members = vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
+        let members =
+            vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
-        let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(7), members: members.clone() };
-        data::init(&mut disk.clone(), &identity, &node::first_entry(&members)).expect("init succeeds on an empty disk");
-        let (store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("an intact disk");
+        let identity = Identity {
+            cluster_id,
+            node: NodeId(1),
+            name: "n1".into(),
+            disk_id: DiskId(7),
+            members: members.clone(),
+        };
+        data::init(&mut disk.clone(), &identity, &node::first_entry(&members))
+            .expect("init succeeds on an empty disk");
+        let (store, recovered) =
+            Store::open(disk.clone(), &identity, Options::default()).expect("an intact disk");
         let mut config = NodeConfig {
             identity,
             incarnation: Incarnation(1),
@@ -93,7 +105,12 @@ impl SingleNode {
     }
 
     fn write(&mut self, number: u64, op: &Op<'_>) {
-        let call = CallId { session: SessionId(number.into()), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let call = CallId {
+            session: SessionId(number.into()),
+            birth_index: Index(1),
+            seq: 1,
+            first_unanswered: 1,
+        };
         let mut command = Vec::new();
         wire::encode_write(&call, op, &mut command);
         self.node.request(ClientId(1), number, Request::Write { command: &command }, self.now_us);
@@ -118,7 +135,10 @@ impl SingleNode {
 }
 
 /// The maximum size of a save: the limit of unsaved bytes plus one append.
-const _: () = assert!(UNSAVED_BYTES_MAX + FRAME_BODY_LEN_MAX < BATCH_BODY_LEN_MAX as usize, "the longest save fits in a batch");
+const _: () = assert!(
+    UNSAVED_BYTES_MAX + FRAME_BODY_LEN_MAX < BATCH_BODY_LEN_MAX as usize,
+    "the longest save fits in a batch"
+);
 
 #[test]
 fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_seal() {
@@ -149,20 +169,40 @@ fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
         node.drive();
     }
     let busy = Reply::Busy { reason: BusyReason::Uncommitted };
-    let refused: Vec<u64> =
-        node.replies.0.drain(..).map(|(number, reply)| if reply == busy { number } else { panic!("{reply:?}") }).collect();
-    assert!((offered / 2..offered).contains(&(refused.len() as u64)), "{} of {offered}", refused.len());
+    let refused: Vec<u64> = node
+        .replies
+        .0
+        .drain(..)
+        .map(|(number, reply)| if reply == busy { number } else { panic!("{reply:?}") })
+        .collect();
+    assert!(
+        (offered / 2..offered).contains(&(refused.len() as u64)),
+        "{} of {offered}",
+        refused.len()
+    );
 
     disk.hold_syncs(false);
     disk.finish_sync();
     node.drive();
-    let mut done: Vec<u64> =
-        node.replies.0.drain(..).map(|(number, reply)| if let Reply::Written(_) = reply { number } else { panic!("{reply:?}") }).collect();
+    let mut done: Vec<u64> = node
+        .replies
+        .0
+        .drain(..)
+        .map(
+            |(number, reply)| {
+                if let Reply::Written(_) = reply { number } else { panic!("{reply:?}") }
+            },
+        )
+        .collect();
     done.extend(&refused);
     done.sort_unstable();
     assert!(done.into_iter().eq(1000..1001 + offered), "each has its answer");
     for number in 1000..1001 + offered {
-        assert_eq!(node.node.state().get(format!("k{number}").as_bytes()).is_some(), !refused.contains(&number), "{number}");
+        assert_eq!(
+            node.node.state().get(format!("k{number}").as_bytes()).is_some(),
+            !refused.contains(&number),
+            "{number}"
+        );
     }
 }
 
@@ -175,7 +215,10 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
     (1000..1008).for_each(|number| node.put(number, &value));
     node.drive();
     let full = Reply::Busy { reason: BusyReason::Full };
-    assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), (1003..1008).map(|number| (number, full.clone())).collect::<Vec<_>>());
+    assert_eq!(
+        node.replies.0.drain(..).collect::<Vec<_>>(),
+        (1003..1008).map(|number| (number, full.clone())).collect::<Vec<_>>()
+    );
     disk.hold_syncs(false);
     disk.finish_sync();
     assert_eq!(node.answered(), [1000, 1001, 1002]);
@@ -190,19 +233,31 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
 fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
     let mut node = SingleNode::with(&FakeDisk::new(), |config| {
         config.max_log_bytes = MaxLogBytes::Default;
-        config.bounds = Bounds { log_bytes_default: 10_000, slice_bytes: 1_000, view_bytes_max: 1_000, ..config.bounds };
+        config.bounds = Bounds {
+            log_bytes_default: 10_000,
+            slice_bytes: 1_000,
+            view_bytes_max: 1_000,
+            ..config.bounds
+        };
     });
     for number in 1000..1900 {
-        node.write(number, &Op::Put { key: format!("k{}", number * 37 % 100).as_bytes(), value: &[1; 10_000] });
+        node.write(
+            number,
+            &Op::Put { key: format!("k{}", number * 37 % 100).as_bytes(), value: &[1; 10_000] },
+        );
         node.drive();
         assert!(matches!(node.replies.0.pop(), Some((_, Reply::Written(_)))));
-        assert!(node.node.store().log_bytes() < 1_700_000, "little more than one and a half times the state");
+        assert!(
+            node.node.store().log_bytes() < 1_700_000,
+            "little more than one and a half times the state"
+        );
     }
 }
 
 #[test]
 fn compaction_keeps_a_limited_number_of_short_entries() {
-    let mut node = SingleNode::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
+    let mut node =
+        SingleNode::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
     for number in 0..LOG_ENTRIES_DEFAULT + 1000 {
         node.write(1000 + number, &Op::Delete { key: b"missing" });
         if number % 1000 == 0 {
@@ -256,7 +311,10 @@ fn each_of_many_gets_has_the_value_of_its_own_key() {
         Reply::Value { value, .. } => (number, value.map(|value| value.value)),
         other => panic!("{other:?}"),
     });
-    assert_eq!(read.collect::<Vec<_>>(), numbers.map(|number| (number, value(number))).collect::<Vec<_>>());
+    assert_eq!(
+        read.collect::<Vec<_>>(),
+        numbers.map(|number| (number, value(number))).collect::<Vec<_>>()
+    );
 }
 
 #[test]
@@ -302,9 +360,19 @@ fn the_keys_of_waiting_reads_are_limited_and_stale_reads_still_work() {
     }
     node.ask(2, 1 << 20, Request::GetStale { key: &key });
     node.drive();
-    let busy = node.replies.0.iter().filter(|(_, reply)| *reply == Reply::Busy { reason: BusyReason::Waiting }).count();
+    let busy = node
+        .replies
+        .0
+        .iter()
+        .filter(|(_, reply)| *reply == Reply::Busy { reason: BusyReason::Waiting })
+        .count();
     assert!((fit..fit + 8).contains(&busy), "{busy} of {} were refused", 2 * fit);
-    assert!(node.replies.0.iter().any(|(number, reply)| *number == 1 << 20 && matches!(reply, Reply::StaleValue { .. })));
+    assert!(
+        node.replies
+            .0
+            .iter()
+            .any(|(number, reply)| *number == 1 << 20 && matches!(reply, Reply::StaleValue { .. }))
+    );
     // They are answered, and new requests are accepted again.
     assert_eq!(node.replies.0.len(), 2 * fit + 1);
     node.replies.0.clear();

@@ -1,4 +1,5 @@
-//! `kvnode certs`: a CA for one cluster, and the certificates that it signs. The CA may also come from another tool.
+//! `kvnode certs`: a CA for one cluster, and the certificates that it signs. The CA may also come
+//! from another tool.
 
 use std::fs::{File, OpenOptions};
 use std::io::{
@@ -8,8 +9,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
-    PublicKeyData as _,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _,
 };
 use time::{Duration, OffsetDateTime};
 
@@ -42,7 +43,10 @@ pub(crate) fn certs(command: &CertsCommand) -> Result<(), Failure> {
 fn node(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
     let old = args.certs_dir.join(format!("node-{name}.crt"));
     if hosts.is_empty() && old.exists() {
-        let message = format!("{} may be for other hosts. Name them again: kvnode certs node {name} HOST", old.display());
+        let message = format!(
+            "{} may be for other hosts. Name them again: kvnode certs node {name} HOST",
+            old.display()
+        );
         return Err(Exit::Usage.with_message(message));
     }
     let is_here = hosts.iter().all(|host| LOOPBACK.contains(&host.as_str()));
@@ -60,13 +64,20 @@ fn node(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
 
 /// Its certificate has no name that can be checked, so it is of no use to a node.
 fn client(args: &CertsArgs, name: &str) -> Result<(), Failure> {
-    let file = sign(args, &format!("client-{name}"), name, Vec::new(), vec![ExtendedKeyUsagePurpose::ClientAuth])?;
+    let file = sign(
+        args,
+        &format!("client-{name}"),
+        name,
+        Vec::new(),
+        vec![ExtendedKeyUsagePurpose::ClientAuth],
+    )?;
     say(format_args!("  kvcli --tls {file} ..."));
     Ok(())
 }
 
 fn init(dir: &Path, next: &str) -> Result<(), Failure> {
-    std::fs::create_dir_all(dir).or_exit(Exit::Io, || format!("cannot create {}", dir.display()))?;
+    std::fs::create_dir_all(dir)
+        .or_exit(Exit::Io, || format!("cannot create {}", dir.display()))?;
     let cert = dir.join("ca.crt");
     if cert.exists() && !dir.join("ca.key").exists() {
         return Err(missing_key(dir));
@@ -78,16 +89,28 @@ fn init(dir: &Path, next: &str) -> Result<(), Failure> {
     }
     let mut params = ca(&key);
     (params.not_before, params.not_after) = valid_for(CA_VALID);
-    replace(&cert, &params.self_signed(&key).or_exit(Exit::Internal, || "cannot sign the CA")?.pem(), 0o644)?;
+    replace(
+        &cert,
+        &params.self_signed(&key).or_exit(Exit::Internal, || "cannot sign the CA")?.pem(),
+        0o644,
+    )?;
     let dir = dir.display();
     say(format_args!(
-        "{dir}/ca.crt is for every node and client. Keep {dir}/ca.key secret: it can sign a certificate for any node or user.{next}"
+        "{dir}/ca.crt is for every node and client. Keep {dir}/ca.key secret: it can sign a \
+         certificate for any node or user.{next}"
     ));
     Ok(())
 }
 
-/// Makes `FILE.crt`, and `FILE.key` unless it is there: then this renews the certificate. Returns the file that has both and all CAs.
-fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: Vec<ExtendedKeyUsagePurpose>) -> Result<String, Failure> {
+/// Makes `FILE.crt`, and `FILE.key` unless it is there: then this renews the certificate. Returns
+/// the file that has both and all CAs.
+fn sign(
+    args: &CertsArgs,
+    file: &str,
+    name: &str,
+    names: Vec<String>,
+    purposes: Vec<ExtendedKeyUsagePurpose>,
+) -> Result<String, Failure> {
     let dir = &args.certs_dir;
     let ca_key = dir.join("ca.key");
     let ca_key = match std::fs::read_to_string(&ca_key) {
@@ -95,16 +118,22 @@ fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: 
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(missing_key(dir));
         }
-        Err(error) => return Err(Exit::Io.with_message(format!("cannot read {}: {error}", ca_key.display()))),
+        Err(error) => {
+            return Err(Exit::Io.with_message(format!("cannot read {}: {error}", ca_key.display())));
+        }
     };
     let hosts = names.join(", ");
-    let mut params = CertificateParams::new(names).or_exit(Exit::Usage, || format!("no certificate can name {hosts}"))?;
+    let mut params = CertificateParams::new(names)
+        .or_exit(Exit::Usage, || format!("no certificate can name {hosts}"))?;
     params.distinguished_name.push(DnType::CommonName, name);
     if purposes.contains(&ExtendedKeyUsagePurpose::ServerAuth) {
         params.distinguished_name.push(DnType::OrganizationalUnitName, tls::NODE_UNIT);
     }
-    // By default the serial number is derived from the key, and browsers refuse two certificates with the same number.
-    let number = getrandom::u64().map_err(|error| Exit::Io.with_message(format!("the system has no random bytes: {error}")))?;
+    // By default the serial number is derived from the key, and browsers refuse two certificates
+    // with the same number.
+    let number = getrandom::u64().map_err(|error| {
+        Exit::Io.with_message(format!("the system has no random bytes: {error}"))
+    })?;
     params.serial_number = Some(number.into());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = purposes;
@@ -112,7 +141,8 @@ fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: 
     (params.not_before, params.not_after) = valid_for(VALID);
     let (key, _) = key(&dir.join(format!("{file}.key")))?;
     let ca_path = dir.join("ca.crt");
-    let cas = std::fs::read_to_string(&ca_path).or_exit(Exit::Io, || format!("cannot read {}", ca_path.display()))?;
+    let cas = std::fs::read_to_string(&ca_path)
+        .or_exit(Exit::Io, || format!("cannot read {}", ca_path.display()))?;
     let until = params.not_after.date();
     let certificate = issue(&params, &key, &ca_path, ca_key)?;
     replace(&dir.join(format!("{file}.crt")), &certificate, 0o644)?;
@@ -124,23 +154,38 @@ fn sign(args: &CertsArgs, file: &str, name: &str, names: Vec<String>, purposes: 
 }
 
 /// Returns the certificate in PEM. Its issuer is the CA in the file `cas` that has this key.
-fn issue(params: &CertificateParams, key: &KeyPair, cas: &Path, ca_key: KeyPair) -> Result<String, Failure> {
+fn issue(
+    params: &CertificateParams,
+    key: &KeyPair,
+    cas: &Path,
+    ca_key: KeyPair,
+) -> Result<String, Failure> {
     let unusable = |why: &str| Exit::Config.with_message(format!("{}: {why}", cas.display()));
     let all = tls::certificates(cas).map_err(|error| Exit::Config.with_message(error))?;
     let mut parsed = all.iter().filter_map(|der| Some((der, tls::Certificate::parse(der)?)));
     let found = parsed.find(|(_, ca)| ca.public_key() == ca_key.subject_public_key_info());
-    let (der, ca) = found.ok_or_else(|| unusable("none of its certificates belongs to ca.key. Put a CA and its own key there"))?;
-    let signed = Issuer::from_ca_cert_der(der, ca_key).and_then(|issuer| params.signed_by(key, &issuer)).ok();
-    let valid = signed.filter(|signed| tls::Certificate::parse(signed.der()).is_some_and(|signed| signed.names_issuer(&ca)));
-    valid
-        .map(|signed| signed.pem())
-        .ok_or_else(|| unusable("the name of this CA has a form that cannot be copied. Sign with the tool that has made it"))
+    let (der, ca) = found.ok_or_else(|| {
+        unusable("none of its certificates belongs to ca.key. Put a CA and its own key there")
+    })?;
+    let signed = Issuer::from_ca_cert_der(der, ca_key)
+        .and_then(|issuer| params.signed_by(key, &issuer))
+        .ok();
+    let valid = signed.filter(|signed| {
+        tls::Certificate::parse(signed.der()).is_some_and(|signed| signed.names_issuer(&ca))
+    });
+    valid.map(|signed| signed.pem()).ok_or_else(|| {
+        unusable(
+            "the name of this CA has a form that cannot be copied. Sign with the tool that has \
+             made it",
+        )
+    })
 }
 
 fn parse_key(path: &Path, pem: &str) -> Result<KeyPair, Failure> {
     KeyPair::from_pem(pem).map_err(|_| {
         Exit::Config.with_message(format!(
-            "{} is not a key that can be used: it must be of P-256, P-384, Ed25519 or RSA, in PKCS #8 and without a passphrase. Convert it: openssl pkey -in FILE -out NEW",
+            "{} is not a key that can be used: it must be of P-256, P-384, Ed25519 or RSA, in \
+             PKCS #8 and without a passphrase. Convert it: openssl pkey -in FILE -out NEW",
             path.display()
         ))
     })
@@ -148,16 +193,21 @@ fn parse_key(path: &Path, pem: &str) -> Result<KeyPair, Failure> {
 
 fn missing_key(dir: &Path) -> Failure {
     let next = match dir.join("ca.crt").exists() {
-        true => "bring it back from where you keep it, or make another CA: kvnode certs init --certs-dir NEW",
+        true => {
+            "bring it back from where you keep it, or make another CA: kvnode certs init \
+             --certs-dir NEW"
+        }
         false => "make a CA first: kvnode certs init",
     };
     Exit::Config.with_message(format!("{} is missing; {next}", dir.join("ca.key").display()))
 }
 
-/// The content of a CA's certificate, except its validity period. The name differs for each key, so that an old and a new CA can be told apart.
+/// The content of a CA's certificate, except its validity period. The name differs for each key, so
+/// that an old and a new CA can be told apart.
 fn ca(key: &KeyPair) -> CertificateParams {
     let mut params = CertificateParams::default();
-    let id: String = params.key_identifier(key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let id: String =
+        params.key_identifier(key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
     params.distinguished_name.push(DnType::CommonName, format!("kvraft CA {id}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -169,18 +219,24 @@ fn valid_for(time: Duration) -> (OffsetDateTime, OffsetDateTime) {
     (now - BEGINS_BEFORE, now + time)
 }
 
-/// The key in a file, which is made if it is missing, for its owner only. Returns whether it is new.
+/// The key in a file, which is made if it is missing, for its owner only. Returns whether it is
+/// new.
 fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
-    let cannot = |error: io::Error| Exit::Io.with_message(format!("cannot write {}: {error}", path.display()));
+    let cannot = |error: io::Error| {
+        Exit::Io.with_message(format!("cannot write {}: {error}", path.display()))
+    };
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Ok(file) => {
-            // A node signs each handshake with it. With P-384 that takes so long that a flood of handshakes stops a node.
-            let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).or_exit(Exit::Internal, || "cannot make a key")?;
+            // A node signs each handshake with it. With P-384 that takes so long that a flood of
+            // handshakes stops a node.
+            let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+                .or_exit(Exit::Internal, || "cannot make a key")?;
             write(file, &key.serialize_pem()).map_err(cannot)?;
             Ok((key, true))
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            let pem = std::fs::read_to_string(path).or_exit(Exit::Io, || format!("cannot read {}", path.display()))?;
+            let pem = std::fs::read_to_string(path)
+                .or_exit(Exit::Io, || format!("cannot read {}", path.display()))?;
             Ok((parse_key(path, &pem)?, false))
         }
         Err(error) => Err(cannot(error)),
@@ -191,7 +247,8 @@ fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
 fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let new = path.with_extension("new");
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new);
-    let written = file.and_then(|file| write(file, text)).and_then(|()| std::fs::rename(&new, path));
+    let written =
+        file.and_then(|file| write(file, text)).and_then(|()| std::fs::rename(&new, path));
     written.or_exit(Exit::Io, || format!("cannot write {}", path.display()))
 }
 

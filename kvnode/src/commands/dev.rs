@@ -20,8 +20,10 @@ const NAME: &str = "n1";
 const PEER_ADDR: &str = "127.0.0.1:7217";
 
 pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
-    let signals = Signals::block(OnHangup::Stop).or_exit(Exit::Internal, || "cannot block signals")?;
-    let address = |text: &str| text.parse::<Address>().map_err(|error| Exit::Internal.with_message(error));
+    let signals =
+        Signals::block(OnHangup::Stop).or_exit(Exit::Internal, || "cannot block signals")?;
+    let address =
+        |text: &str| text.parse::<Address>().map_err(|error| Exit::Internal.with_message(error));
     // Dropping it deletes the directory.
     let (_temporary, dir) = match &args.data_dir {
         Some(dir) => (None, dir.clone()),
@@ -35,15 +37,21 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
             (Some(temporary), dir)
         }
     };
-    let mut disk = RealDisk::create(&dir).or_exit(Exit::Io, || format!("cannot create {}", dir.display()))?;
+    let mut disk =
+        RealDisk::create(&dir).or_exit(Exit::Io, || format!("cannot create {}", dir.display()))?;
     let identity = match read_identity(&dir, &mut disk)? {
         Some(identity) if identity.members.len() == 1 => identity,
         Some(identity) => {
-            let message = format!("{} belongs to a cluster of {} nodes: use `kvnode run`", dir.display(), identity.members.len());
+            let message = format!(
+                "{} belongs to a cluster of {} nodes: use `kvnode run`",
+                dir.display(),
+                identity.members.len()
+            );
             return Err(Exit::Config.with_message(message));
         }
         None => {
-            let identity = wanted(&Cluster(vec![(NAME.to_owned(), address(PEER_ADDR)?)]), NAME, "dev")?;
+            let identity =
+                wanted(&Cluster(vec![(NAME.to_owned(), address(PEER_ADDR)?)]), NAME, "dev")?;
             let _lock = lock(&dir)?;
             data::init(&mut disk, &identity, &first_entry(&identity.members))
                 .or_exit(Exit::Io, || format!("cannot initialise {}", dir.display()))?;
@@ -60,12 +68,17 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
         advertise_http: None,
         seeds: Vec::new(),
     };
-    let tuning = Tuning { logging: args.logging.clone(), insecure: args.insecure, ..Tuning::default() };
+    let tuning =
+        Tuning { logging: args.logging.clone(), insecure: args.insecure, ..Tuning::default() };
     check_tuning(&tuning)?;
     let kept = if args.data_dir.is_some() { "" } else { ", gone when this ends" };
     let end = serve(&dir, &identity, &addresses, &tuning, signals, |clients| {
         let clients = reachable(clients);
-        say(format_args!("one node at {clients}, data in {}{kept}. Try:\n  kvcli --endpoints {clients} put hello world", dir.display()));
+        say(format_args!(
+            "one node at {clients}, data in {}{kept}. Try:\n  kvcli --endpoints {clients} put \
+             hello world",
+            dir.display()
+        ));
     })?;
     if let End::Damaged(failure) = end { Err(failure) } else { Ok(()) }
 }

@@ -1,5 +1,6 @@
-//! `kvnode dump`: prints the contents of a data directory, offline and read-only, in the notation of the logs: `i7/t3` is entry 7 of term 3. If files
-//! are damaged, it prints all that is intact, then the errors, and exits with 65.
+//! `kvnode dump`: prints the contents of a data directory, offline and read-only, in the notation
+//! of the logs: `i7/t3` is entry 7 of term 3. If files are damaged, it prints all that is intact,
+//! then the errors, and exits with 65.
 
 use std::io::{
     BufWriter, Write, {self},
@@ -10,7 +11,10 @@ use raft::{EntryHeader, EntryKind, Index};
 use wire::image::{
     decode_record, {self},
 };
-use wire::{ClusterLevel, Command, Condition, LeaseOp, LockOp, Member, MemberRole, NewLease, Op, Role, UserOp, decode_membership};
+use wire::{
+    ClusterLevel, Command, Condition, LeaseOp, LockOp, Member, MemberRole, NewLease, Op, Role,
+    UserOp, decode_membership,
+};
 
 use crate::config::flags::DumpArgs;
 use crate::exit::{Exit, Failure, OrExit};
@@ -20,9 +24,11 @@ const KEY_SHOWN_MAX: usize = 120;
 
 pub(crate) fn dump(args: &DumpArgs) -> Result<(), Failure> {
     let dir = args.data_dir.display();
-    let mut disk = RealDisk::open_read_only(&args.data_dir).or_exit(Exit::Config, || format!("cannot open {dir}"))?;
+    let mut disk = RealDisk::open_read_only(&args.data_dir)
+        .or_exit(Exit::Config, || format!("cannot open {dir}"))?;
     let mut printer = Printer::new(BufWriter::new(io::stdout().lock()));
-    inspect(&mut disk, &mut |record| printer.record(&record)).or_exit(Exit::Io, || format!("cannot list {dir}"))?;
+    inspect(&mut disk, &mut |record| printer.record(&record))
+        .or_exit(Exit::Io, || format!("cannot list {dir}"))?;
     // Only `promised` tells a lost end of the log from a torn write.
     if let Ok(Some(identity)) = data::read_identity(&mut disk)
         && let Err(error @ data::OpenError::Lost { .. }) = data::verify(&mut disk, &identity)
@@ -33,9 +39,14 @@ pub(crate) fn dump(args: &DumpArgs) -> Result<(), Failure> {
     }
     match printer.finish() {
         Verdict::Good => Ok(()),
-        Verdict::Unwritten(error) => Err(Exit::Io.with_message(format!("standard output: {error}"))),
-        Verdict::Damaged(damage) => Err(Exit::Corrupt.with_message(format!("{dir} is damaged:\n  {}", damage.join("\n  ")))),
-        Verdict::NoNode => Err(Exit::Config.with_message(format!("{dir} holds no node: there is no identity and no log"))),
+        Verdict::Unwritten(error) => {
+            Err(Exit::Io.with_message(format!("standard output: {error}")))
+        }
+        Verdict::Damaged(damage) => {
+            Err(Exit::Corrupt.with_message(format!("{dir} is damaged:\n  {}", damage.join("\n  "))))
+        }
+        Verdict::NoNode => Err(Exit::Config
+            .with_message(format!("{dir} holds no node: there is no identity and no log"))),
     }
 }
 
@@ -54,7 +65,8 @@ struct Printer<W: Write> {
     unwritten: Option<io::Error>,
     seen_anything: bool,
     damage: Vec<String>,
-    /// A bad batch with nothing good after it yet. At the end of the log it is a torn write, which the next start cuts off.
+    /// A bad batch with nothing good after it yet. At the end of the log it is a torn write, which
+    /// the next start cuts off.
     torn: Option<String>,
     /// An incomplete record of the snapshot's content.
     partial: Vec<u8>,
@@ -62,7 +74,14 @@ struct Printer<W: Write> {
 
 impl<W: Write> Printer<W> {
     fn new(out: W) -> Printer<W> {
-        Printer { out, unwritten: None, seen_anything: false, damage: Vec::new(), torn: None, partial: Vec::new() }
+        Printer {
+            out,
+            unwritten: None,
+            seen_anything: false,
+            damage: Vec::new(),
+            torn: None,
+            partial: Vec::new(),
+        }
     }
 
     fn record(&mut self, record: &Record<'_>) {
@@ -70,11 +89,21 @@ impl<W: Write> Printer<W> {
         match record {
             Record::Identity(identity) => self.identity(identity),
             Record::Promised(promised) => {
-                let data::Promised { hard_state, segment, offset, last, is_closed, floor, .. } = promised;
-                let vote = hard_state.voted_for.map_or(String::new(), |node| format!(" vote {node}"));
+                let data::Promised { hard_state, segment, offset, last, is_closed, floor, .. } =
+                    promised;
+                let vote =
+                    hard_state.voted_for.map_or(String::new(), |node| format!(" vote {node}"));
                 let reach = if *is_closed { "ends with" } else { "reaches" };
-                self.line(format!("promised: {}{vote}, the log {reach} {last}, at offset {offset} of {}", hard_state.term, segment.name));
-                floor.iter().for_each(|floor| self.line(format!("  {}", data::Missing { first: last.index.next(), floor: *floor })));
+                self.line(format!(
+                    "promised: {}{vote}, the log {reach} {last}, at offset {offset} of {}",
+                    hard_state.term, segment.name
+                ));
+                floor.iter().for_each(|floor| {
+                    self.line(format!(
+                        "  {}",
+                        data::Missing { first: last.index.next(), floor: *floor }
+                    ))
+                });
             }
             Record::BadCopy(file) => {
                 self.line(format!("BAD {file}"));
@@ -83,47 +112,69 @@ impl<W: Write> Printer<W> {
             Record::Snapshot { file, file_len, state: SnapshotState::SetAside } => {
                 self.line(format!("{file} ({file_len} bytes), set aside"))
             }
-            Record::NoIdentity(None) => self.line("no identity: `kvnode init` has not finished here"),
+            Record::NoIdentity(None) => {
+                self.line("no identity: `kvnode init` has not finished here")
+            }
             Record::NoIdentity(Some(error @ IdentityError::Unfinished)) => self.line(error),
             Record::NoIdentity(Some(error)) => {
                 self.line(format!("BAD {error}"));
                 self.damage.push(error.to_string());
             }
             Record::Snapshot { file, file_len, state: SnapshotState::Newest(meta) } => {
-                self.line(format!("{file} ({file_len} bytes) up to {} at {}ms", meta.last, meta.time_ms));
+                self.line(format!(
+                    "{file} ({file_len} bytes) up to {} at {}ms",
+                    meta.last, meta.time_ms
+                ));
             }
             Record::Snapshot { file, file_len, state: SnapshotState::Leftover } => {
-                self.line(format!("{file} ({file_len} bytes), not needed: it is removed at the next start"));
+                self.line(format!(
+                    "{file} ({file_len} bytes), not needed: it is removed at the next start"
+                ));
             }
             Record::SnapshotContent(content) => self.content(content),
             Record::BadSnapshot(error) => {
                 self.line(format!("  BAD {error}"));
                 self.damage.push(error.to_string());
             }
-            Record::Segment { name, file_len, header: Some(header) } if header.salt.is_recycled() => {
+            Record::Segment { name, file_len, header: Some(header) }
+                if header.salt.is_recycled() =>
+            {
                 self.line(format!("{name} ({file_len} bytes) recycled"))
             }
-            Record::Segment { name, file_len, header: Some(_) } => self.line(format!("{name} ({file_len} bytes)")),
-            Record::Segment { name, file_len, header: None } => self.line(format!("{name} ({file_len} bytes) without a header")),
+            Record::Segment { name, file_len, header: Some(_) } => {
+                self.line(format!("{name} ({file_len} bytes)"))
+            }
+            Record::Segment { name, file_len, header: None } => {
+                self.line(format!("{name} ({file_len} bytes) without a header"))
+            }
             Record::Batch { offset, header, intact } => {
                 if *intact {
                     self.damage.extend(self.torn.take());
                 }
-                let vote = header.hard_state.voted_for.map_or(String::new(), |node| format!(" vote {node}"));
+                let vote = header
+                    .hard_state
+                    .voted_for
+                    .map_or(String::new(), |node| format!(" vote {node}"));
                 let what = match header.entry_count {
-                    0 if header.kind == BatchKind::Base => format!("the log restarts after t{}", header.last_entry_term.0),
+                    0 if header.kind == BatchKind::Base => {
+                        format!("the log restarts after t{}", header.last_entry_term.0)
+                    }
                     0 if header.body_len == 0 => "hard state only".to_owned(),
                     1 => "1 entry".to_owned(),
                     count => format!("{count} entries"),
                 };
                 let intact = if *intact { "" } else { ", bad body" };
-                let (term, commit, len) = (header.hard_state.term, header.commit_index, header.batch_len());
+                let (term, commit, len) =
+                    (header.hard_state.term, header.commit_index, header.batch_len());
                 self.line(format!(
-                    "  batch at {offset}, {len} bytes: {term}{vote} commit {commit}, {what} from {}{intact}",
+                    "  batch at {offset}, {len} bytes: {term}{vote} commit {commit}, {what} from \
+                     {}{intact}",
                     header.first_index
                 ));
             }
-            Record::Entry { index, header, payload } => self.line(format!("    {}", entry(*index, header, payload))),
+            Record::Entry { index, header, payload } => {
+                self.line(format!("    {}", entry(*index, header, payload)))
+            }
             Record::Bad { segment, offset, what } => {
                 let text = format!("{segment}: {what} at offset {offset}");
                 self.line(format!("  BAD {text}"));
@@ -162,8 +213,11 @@ impl<W: Write> Printer<W> {
     fn image(&mut self, record: &image::Record<'_>) {
         match record {
             image::Record::Head(head) => {
-                let (digest, horizon, sessions, keys) = (head.digest, head.horizon, head.session_count, head.key_count);
-                self.line(format!("  digest {digest:016x}, horizon {horizon}, sessions {sessions}, keys {keys}"));
+                let (digest, horizon, sessions, keys) =
+                    (head.digest, head.horizon, head.session_count, head.key_count);
+                self.line(format!(
+                    "  digest {digest:016x}, horizon {horizon}, sessions {sessions}, keys {keys}"
+                ));
                 for (member, announced) in &head.members {
                     self.line(format!("    {}", self::member(member)));
                     if let Some(announce) = announced {
@@ -171,15 +225,27 @@ impl<W: Write> Printer<W> {
                     }
                 }
             }
-            image::Record::Horizon(of) => self.line(format!("    horizon {} of {}", of.horizon, bytes(of.user.as_bytes()))),
+            image::Record::Horizon(of) => {
+                self.line(format!("    horizon {} of {}", of.horizon, bytes(of.user.as_bytes())))
+            }
             image::Record::Session(_, session) => {
-                let numbers: Vec<String> = session.replies.iter().map(|(seq, _)| seq.to_string()).collect();
-                let (active, ms, first) = (session.last_active_index, session.last_active_ms, session.first_unanswered);
-                let kept = if numbers.is_empty() { "no reply kept".to_owned() } else { format!("replies kept: {}", numbers.join(" ")) };
-                self.line(format!("    session {:032x} active {active} {ms}ms, answered below {first}, {kept}", session.id.0));
+                let numbers: Vec<String> =
+                    session.replies.iter().map(|(seq, _)| seq.to_string()).collect();
+                let (active, ms, first) =
+                    (session.last_active_index, session.last_active_ms, session.first_unanswered);
+                let kept = if numbers.is_empty() {
+                    "no reply kept".to_owned()
+                } else {
+                    format!("replies kept: {}", numbers.join(" "))
+                };
+                self.line(format!(
+                    "    session {:032x} active {active} {ms}ms, answered below {first}, {kept}",
+                    session.id.0
+                ));
             }
             image::Record::User(user) => {
-                let roles: Vec<String> = user.grants.iter().map(|grant| role(grant.role, &grant.prefix)).collect();
+                let roles: Vec<String> =
+                    user.grants.iter().map(|grant| role(grant.role, &grant.prefix)).collect();
                 self.line(format!("    user {} {}", bytes(user.name.as_bytes()), roles.join(", ")));
             }
             image::Record::Lease(lease) => {
@@ -187,20 +253,30 @@ impl<W: Write> Printer<W> {
                 self.line(format!("    lease {id} of {ttl_ms} ms ends at {end_ms}ms"));
             }
             image::Record::Claim(claim) => {
-                let (token, lease, kind) = (claim.token, claim.lease, if claim.shared { "shared" } else { "exclusive" });
-                self.line(format!("    lock={} claimed {token} {kind} lease {lease}", bytes(claim.name)));
+                let (token, lease, kind) =
+                    (claim.token, claim.lease, if claim.shared { "shared" } else { "exclusive" });
+                self.line(format!(
+                    "    lock={} claimed {token} {kind} lease {lease}",
+                    bytes(claim.name)
+                ));
             }
             image::Record::Key(lease, key) => {
                 let (version, modified, len) = (key.version, key.modified, key.value.len());
                 let lease = lease.map_or(String::new(), |lease| format!(" lease {lease}"));
-                self.line(format!("    key={} version {version} modified {modified}{lease} value({len})", bytes(key.key)));
+                self.line(format!(
+                    "    key={} version {version} modified {modified}{lease} value({len})",
+                    bytes(key.key)
+                ));
             }
         }
     }
 
     fn identity(&mut self, identity: &Identity) {
         let Identity { cluster_id, node, name, disk_id, members } = identity;
-        self.line(format!("identity: {name}, node {} of cluster {cluster_id}, disk {disk_id}", node.0));
+        self.line(format!(
+            "identity: {name}, node {} of cluster {cluster_id}, disk {disk_id}",
+            node.0
+        ));
         for member in members {
             self.line(format!("  {} {}={}", member.id, member.name, member.peer_addr));
         }
@@ -233,7 +309,9 @@ fn entry(index: Index, header: &EntryHeader, payload: &[u8]) -> String {
     let what = match header.kind {
         EntryKind::NoOp => "no-op".to_owned(),
         EntryKind::Membership => match decode_membership(payload) {
-            Ok(members) => format!("members {}", members.iter().map(member).collect::<Vec<_>>().join(", ")),
+            Ok(members) => {
+                format!("members {}", members.iter().map(member).collect::<Vec<_>>().join(", "))
+            }
             Err(error) => format!("members, unreadable: {error}"),
         },
         EntryKind::Command => match Command::decode(payload) {
@@ -262,13 +340,19 @@ fn command(command: &Command<'_>) -> String {
     match command {
         Command::Write { call, op } => {
             let op = operation(op);
-            format!("{op} session {:032x} seq {} born {}", call.session.0, call.seq, call.birth_index)
+            format!(
+                "{op} session {:032x} seq {} born {}",
+                call.session.0, call.seq, call.birth_index
+            )
         }
-        Command::WriteBy { author, call, op } => {
-            format!("{} by {:?} {}", self::command(&Command::Write { call: *call, op: *op }), author.user, author.host)
-                .trim_end()
-                .to_owned()
-        }
+        Command::WriteBy { author, call, op } => format!(
+            "{} by {:?} {}",
+            self::command(&Command::Write { call: *call, op: *op }),
+            author.user,
+            author.host
+        )
+        .trim_end()
+        .to_owned(),
         Command::Announce(announce) => format!(
             "announce {} disk {} clients at {} peers at {} level {} start {}",
             announce.node,
@@ -281,7 +365,10 @@ fn command(command: &Command<'_>) -> String {
         Command::AddAdmin { .. } => "add the first admin, unless there is one".to_owned(),
         Command::Expire => "leases that are due end".to_owned(),
         Command::EndCaches { tokens } => {
-            format!("end caches claimed at {}", tokens.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
+            format!(
+                "end caches claimed at {}",
+                tokens.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+            )
         }
         Command::SetLevel(ClusterLevel { level, version, pinned }) => {
             let pinned = pinned.map_or(String::new(), |pinned| format!(", pinned at {pinned}"));
@@ -295,26 +382,52 @@ fn operation(op: &Op<'_>) -> String {
         Op::Put { key, value } => format!("put key={} value({})", bytes(key), value.len()),
         Op::Append { key, value } => format!("append key={} value({})", bytes(key), value.len()),
         Op::Delete { key } => format!("delete key={}", bytes(key)),
-        Op::Cas { key, expect, value } => format!("cas key={} expect {} value({})", bytes(key), condition((*expect).into()), value.len()),
+        Op::Cas { key, expect, value } => format!(
+            "cas key={} expect {} value({})",
+            bytes(key),
+            condition((*expect).into()),
+            value.len()
+        ),
         Op::Incr { key, amount } => format!("incr key={} amount {amount}", bytes(key)),
         Op::PutLeased { key, expect, lease, value } => {
-            let expected = expect.map_or(String::new(), |expect| format!(" expect {}", condition(expect.into())));
-            format!("put key={}{expected} lease {} value({})", bytes(key), new_lease(*lease), value.len())
+            let expected = expect
+                .map_or(String::new(), |expect| format!(" expect {}", condition(expect.into())));
+            format!(
+                "put key={}{expected} lease {} value({})",
+                bytes(key),
+                new_lease(*lease),
+                value.len()
+            )
         }
         Op::Lease(LeaseOp::Grant { ttl_ms }) => format!("grant a lease of {ttl_ms} ms"),
         Op::Lock(LockOp::Claim { name, shared, lease }) => {
-            format!("claim lock={}{} lease {}", bytes(name), if *shared { " shared" } else { "" }, new_lease(*lease))
+            format!(
+                "claim lock={}{} lease {}",
+                bytes(name),
+                if *shared { " shared" } else { "" },
+                new_lease(*lease)
+            )
         }
         Op::Lock(LockOp::Cache { prefix, shared, ttl_ms }) => {
-            format!("claim cache={}{} lease of {ttl_ms} ms", bytes(prefix), if *shared { " shared" } else { "" })
+            format!(
+                "claim cache={}{} lease of {ttl_ms} ms",
+                bytes(prefix),
+                if *shared { " shared" } else { "" }
+            )
         }
-        Op::Lock(LockOp::Release { name, token }) => format!("release lock={} claimed {token}", bytes(name)),
+        Op::Lock(LockOp::Release { name, token }) => {
+            format!("release lock={} claimed {token}", bytes(name))
+        }
         Op::User(op) => {
             let what = match op {
                 UserOp::Add { .. } => "add".to_owned(),
                 UserOp::Remove { .. } => "remove".to_owned(),
-                UserOp::Grant { role, prefix, .. } => format!("grant {}", self::role(*role, prefix)),
-                UserOp::Revoke { role, prefix, .. } => format!("revoke {}", self::role(*role, prefix)),
+                UserOp::Grant { role, prefix, .. } => {
+                    format!("grant {}", self::role(*role, prefix))
+                }
+                UserOp::Revoke { role, prefix, .. } => {
+                    format!("revoke {}", self::role(*role, prefix))
+                }
                 UserOp::AddToken { .. } => "one more token".to_owned(),
                 UserOp::RevokeTokens { .. } => "revoke older tokens".to_owned(),
                 UserOp::SetToken { .. } => "new token".to_owned(),
@@ -325,7 +438,9 @@ fn operation(op: &Op<'_>) -> String {
         Op::Lease(LeaseOp::Keep { lease }) => format!("keep lease {lease}"),
         Op::Lease(LeaseOp::Revoke { lease }) => format!("revoke lease {lease}"),
         Op::Transaction(transaction) => {
-            let checks = transaction.checks().map(|check| format!("check key={} {}", bytes(check.key), condition(check.condition)));
+            let checks = transaction.checks().map(|check| {
+                format!("check key={} {}", bytes(check.key), condition(check.condition))
+            });
             let writes = transaction.writes().map(|write| operation(&Op::from(write)));
             format!("transaction ({})", checks.chain(writes).collect::<Vec<_>>().join(", "))
         }
@@ -371,11 +486,16 @@ mod tests {
     use super::*;
 
     fn written(op: Op<'_>) -> String {
-        let call = CallId { session: SessionId(0xab), birth_index: Index(3), seq: 2, first_unanswered: 1 };
+        let call =
+            CallId { session: SessionId(0xab), birth_index: Index(3), seq: 2, first_unanswered: 1 };
         let mut payload = Vec::new();
         Command::Write { call, op }.encode(&mut payload);
         let payload_len = u32::try_from(payload.len()).unwrap();
-        entry(Index(7), &EntryHeader { term: Term(3), time_ms: 41, payload_len, kind: EntryKind::Command }, &payload)
+        entry(
+            Index(7),
+            &EntryHeader { term: Term(3), time_ms: 41, payload_len, kind: EntryKind::Command },
+            &payload,
+        )
     }
 
     #[test]
@@ -387,13 +507,28 @@ mod tests {
         transaction.write(KeyWrite::Delete { key: b"a" });
         let cases = [
             (Op::Put { key: b"colour", value: b"blue" }, "put key=colour value(4)"),
-            (Op::Append { key: b"a b\n\xff\x1b", value: b"" }, "append key=a\\x20b\\n\\xff\\x1b value(0)"),
+            (
+                Op::Append { key: b"a b\n\xff\x1b", value: b"" },
+                "append key=a\\x20b\\n\\xff\\x1b value(0)",
+            ),
             (Op::Delete { key: b"k" }, "delete key=k"),
-            (Op::Cas { key: b"k", expect: Expect::Absent, value: b"v" }, "cas key=k expect absent value(1)"),
-            (Op::Cas { key: b"k", expect: Expect::Value(b"old"), value: b"v" }, "cas key=k expect value(3) value(1)"),
-            (Op::Cas { key: b"k", expect: Expect::Version(9), value: b"v" }, "cas key=k expect version 9 value(1)"),
+            (
+                Op::Cas { key: b"k", expect: Expect::Absent, value: b"v" },
+                "cas key=k expect absent value(1)",
+            ),
+            (
+                Op::Cas { key: b"k", expect: Expect::Value(b"old"), value: b"v" },
+                "cas key=k expect value(3) value(1)",
+            ),
+            (
+                Op::Cas { key: b"k", expect: Expect::Version(9), value: b"v" },
+                "cas key=k expect version 9 value(1)",
+            ),
             (Op::Incr { key: b"k", amount: -2 }, "incr key=k amount -2"),
-            (Op::Transaction(transaction.borrow()), "transaction (check key=a unchanged since i9, put key=b value(1), delete key=a)"),
+            (
+                Op::Transaction(transaction.borrow()),
+                "transaction (check key=a unchanged since i9, put key=b value(1), delete key=a)",
+            ),
         ];
 
         for (op, line) in cases {
@@ -409,7 +544,10 @@ mod tests {
             refused_start: None,
         };
         let line = command(&Command::Announce(announce));
-        assert_eq!(line, "announce n2 disk 00000005... clients at h:1 peers at h:2 level 1 start 3");
+        assert_eq!(
+            line,
+            "announce n2 disk 00000005... clients at h:1 peers at h:2 level 1 start 3"
+        );
         let level = ClusterLevel { level: 2, version: "0.3.0".to_owned(), pinned: Some(2) };
         assert_eq!(command(&Command::SetLevel(level)), "level 2 of version 0.3.0, pinned at 2");
     }
@@ -418,7 +556,10 @@ mod tests {
     fn an_interrupted_recovery_is_no_damage() {
         let mut printer = Printer::new(Vec::new());
         printer.record(&Record::NoIdentity(Some(IdentityError::Unfinished)));
-        assert!(String::from_utf8_lossy(&printer.out).contains("the next start of the node finishes it"));
+        assert!(
+            String::from_utf8_lossy(&printer.out)
+                .contains("the next start of the node finishes it")
+        );
         assert!(matches!(printer.finish(), Verdict::Good));
     }
 
@@ -431,7 +572,10 @@ mod tests {
 
     #[test]
     fn an_entry_that_cannot_be_decoded_is_marked() {
-        let header = EntryHeader { term: Term(1), time_ms: 0, payload_len: 2, kind: EntryKind::Command };
-        assert!(entry(Index(2), &header, &[9, 9]).starts_with("i2/t1 0ms command(2), unreadable: "));
+        let header =
+            EntryHeader { term: Term(1), time_ms: 0, payload_len: 2, kind: EntryKind::Command };
+        assert!(
+            entry(Index(2), &header, &[9, 9]).starts_with("i2/t1 0ms command(2), unreadable: ")
+        );
     }
 }

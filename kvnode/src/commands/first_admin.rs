@@ -1,4 +1,5 @@
-//! `--admin-token-file`: the token of the first admin. Its hash waits in the data directory until this node leads for the first time.
+//! `--admin-token-file`: the token of the first admin. Its hash waits in the data directory until
+//! this node leads for the first time.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write as _};
@@ -17,14 +18,18 @@ const FILE: &str = "first-admin";
 /// Shorter tokens could be guessed.
 const TOKEN_LEN_MIN: usize = 32;
 
-/// Keeps the hash of the token in `file` for the first start. If there is no such file, it is made, with a new token.
+/// Keeps the hash of the token in `file` for the first start. If there is no such file, it is made,
+/// with a new token.
 pub(crate) fn keep(dir: &Path, file: &Path) -> Result<TokenHash, Failure> {
     let token = read_or_make(file)?;
     let path = dir.join(FILE);
-    let written = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path).and_then(|mut kept| {
-        kept.write_all(HEXLOWER.encode(&token.hash().0).as_bytes())?;
-        kept.sync_all()
-    });
+    let written =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(&path).and_then(
+            |mut kept| {
+                kept.write_all(HEXLOWER.encode(&token.hash().0).as_bytes())?;
+                kept.sync_all()
+            },
+        );
     written.or_exit(Exit::Io, || format!("cannot write {}", path.display()))?;
     Ok(token.hash())
 }
@@ -34,19 +39,26 @@ fn read_or_make(file: &Path) -> Result<AccessToken, Failure> {
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(file) {
         Ok(mut new) => {
             let mut random = [0; 32];
-            getrandom::fill(&mut random).map_err(|error| Exit::Io.with_message(format!("the system has no random bytes: {error}")))?;
+            getrandom::fill(&mut random).map_err(|error| {
+                Exit::Io.with_message(format!("the system has no random bytes: {error}"))
+            })?;
             let token = HEXLOWER.encode(&random);
-            let written = new.write_all(format!("{token}\n").as_bytes()).and_then(|()| new.sync_all());
+            let written =
+                new.write_all(format!("{token}\n").as_bytes()).and_then(|()| new.sync_all());
             written.or_exit(Exit::Io, || format!("{shown}: cannot write it"))?;
             Ok(AccessToken(token))
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            let text = std::fs::read_to_string(file).or_exit(Exit::Io, || format!("{shown}: cannot read it"))?;
+            let text = std::fs::read_to_string(file)
+                .or_exit(Exit::Io, || format!("{shown}: cannot read it"))?;
             let token = text.trim_end();
             match token.len() {
-                TOKEN_LEN_MIN..=TOKEN_LEN_MAX if !token.contains(char::is_whitespace) => Ok(AccessToken(token.to_owned())),
+                TOKEN_LEN_MIN..=TOKEN_LEN_MAX if !token.contains(char::is_whitespace) => {
+                    Ok(AccessToken(token.to_owned()))
+                }
                 _ => Err(Exit::Config.with_message(format!(
-                    "{shown}: it holds no token, which is one word of {TOKEN_LEN_MIN} to {TOKEN_LEN_MAX} characters. Name a new file to have a token generated"
+                    "{shown}: it holds no token, which is one word of {TOKEN_LEN_MIN} to \
+                     {TOKEN_LEN_MAX} characters. Name a new file to have a token generated"
                 ))),
             }
         }
@@ -60,10 +72,13 @@ pub(crate) fn read(dir: &Path) -> Result<Option<TokenHash>, Failure> {
     let text = match std::fs::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Exit::Io.with_message(format!("cannot read {}: {error}", path.display()))),
+        Err(error) => {
+            return Err(Exit::Io.with_message(format!("cannot read {}: {error}", path.display())));
+        }
     };
     let hash = HEXLOWER.decode(&text).ok().and_then(|bytes| bytes.try_into().ok());
-    hash.map(|hash| Some(TokenHash(hash))).ok_or_else(|| Exit::Corrupt.with_message(format!("{}: it holds no hash", path.display())))
+    hash.map(|hash| Some(TokenHash(hash)))
+        .ok_or_else(|| Exit::Corrupt.with_message(format!("{}: it holds no hash", path.display())))
 }
 
 #[cfg(test)]
@@ -83,7 +98,10 @@ mod tests {
         let hash = AccessToken(token.trim_end().to_owned()).hash();
         assert_eq!(read(dir.path()).unwrap(), Some(hash));
         keep(dir.path(), &file).unwrap();
-        assert_eq!((read(dir.path()).unwrap(), std::fs::read_to_string(&file).unwrap()), (Some(hash), token));
+        assert_eq!(
+            (read(dir.path()).unwrap(), std::fs::read_to_string(&file).unwrap()),
+            (Some(hash), token)
+        );
     }
 
     #[test]
@@ -93,7 +111,10 @@ mod tests {
         for bad in ["", "secret", &"two words ".repeat(10), &"x".repeat(TOKEN_LEN_MAX + 1)] {
             std::fs::write(&file, bad).unwrap();
             let failure = keep(dir.path(), &file).unwrap_err();
-            assert!(failure.exit == Exit::Config && failure.to_string().contains("it holds no token"), "{failure}");
+            assert!(
+                failure.exit == Exit::Config && failure.to_string().contains("it holds no token"),
+                "{failure}"
+            );
         }
         assert_eq!(read(dir.path()).unwrap(), None);
     }

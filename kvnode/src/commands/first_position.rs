@@ -1,7 +1,8 @@
 //! The position at which `recover` and `restore` begin a cluster: the microseconds since 2026.
 //!
-//! The source cannot tell how far its cluster has gone since, or whether it was restored before. The clock can: no cluster logs a million entries
-//! per second, so one that began at an earlier time, or at position 1, is still behind it.
+//! The source cannot tell how far its cluster has gone since, or whether it was restored before.
+//! The clock can: no cluster logs a million entries per second, so one that began at an earlier
+//! time, or at position 1, is still behind it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,7 +13,8 @@ use crate::exit::{Exit, Failure};
 /// The beginning of 2026, since 1970.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// Leaves as many positions again below 2^53, where numbers in JSON stop being exact. The clock reaches it in 2168.
+/// Leaves as many positions again below 2^53, where numbers in JSON stop being exact. The clock
+/// reaches it in 2168.
 const POSITION_MAX: u64 = 1 << 52;
 
 /// The least distance from the last position of the source: a second of the clock.
@@ -21,12 +23,14 @@ const GAP_MIN: u64 = 1_000_000;
 /// By how much the clock of the machine that made a backup may be ahead.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
 
-/// `given`: by `--position`. `last`: the position of the source. `made`: when the source was made, since 1970, or zero.
+/// `given`: by `--position`. `last`: the position of the source. `made`: when the source was made,
+/// since 1970, or zero.
 pub(crate) fn choose(given: Option<u64>, last: Index, made: Duration) -> Result<Index, Failure> {
     match given {
         Some(given) if last.0 < given && given <= POSITION_MAX => Ok(Index(given)),
         Some(given) => Err(Exit::Usage.with_message(format!(
-            "--position {given} must be above {}, the last position of the source, and at most {POSITION_MAX}",
+            "--position {given} must be above {}, the last position of the source, and at most \
+             {POSITION_MAX}",
             last.0
         ))),
         None => {
@@ -49,8 +53,10 @@ fn by_clock(now: Duration, last: Index, made: Duration) -> Option<(Index, Durati
 
 fn wrong_clock(last: Index) -> Failure {
     Exit::Config.with_message(format!(
-        "the first position of the new cluster follows from the clock, but {} does not fit the age of the data, or its position {}. Nothing was \
-         changed. Set the clock, or give --position N, above every position of this cluster and of each earlier restore or recovery",
+        "the first position of the new cluster follows from the clock, but {} does not fit the \
+         age of the data, or its position {}. Nothing was changed. Set the clock, or give \
+         --position N, above every position of this cluster and of each earlier restore or \
+         recovery",
         humantime::format_rfc3339_seconds(SystemTime::now().max(UNIX_EPOCH)),
         last.0,
     ))
@@ -66,7 +72,13 @@ mod tests {
         let now = EPOCH + 9 * second;
         assert_eq!(by_clock(now, Index(7), now + CLOCK_TOLERANCE), Some((Index(9_000_000), none)));
         assert_eq!(by_clock(now, Index(8_500_000), none), Some((Index(9_500_000), second / 2)));
-        for (now, last, made) in [(none, 7, none), (now, 9_000_000, none), (now, u64::MAX, none), (now, 7, 2 * now), (9 * now, 7, none)] {
+        for (now, last, made) in [
+            (none, 7, none),
+            (now, 9_000_000, none),
+            (now, u64::MAX, none),
+            (now, 7, 2 * now),
+            (9 * now, 7, none),
+        ] {
             assert_eq!(by_clock(now, Index(last), made), None, "{now:?} {last} {made:?}");
         }
     }

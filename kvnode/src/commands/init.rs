@@ -1,9 +1,12 @@
-//! `kvnode init`: prepares a directory for a node. For a new cluster that is done offline: everything that it writes except the disk id follows from its
-//! arguments, so all nodes start with the same log entry. A new member of a running cluster asks another for its id.
+//! `kvnode init`: prepares a directory for a node. For a new cluster that is done offline:
+//! everything that it writes except the disk id follows from its arguments, so all nodes start with
+//! the same log entry. A new member of a running cluster asks another for its id.
 
 use std::path::Path;
 
-use data::{Disk, Identity, IdentityError, InitError, InitialMember, LockError, LockGuard, RealDisk};
+use data::{
+    Disk, Identity, IdentityError, InitError, InitialMember, LockError, LockGuard, RealDisk,
+};
 use node::first_entry;
 use raft::{DiskId, NodeId};
 use wire::{Invitation, Member};
@@ -14,7 +17,8 @@ use crate::config::flags::{Cluster, InitArgs};
 use crate::exit::{Exit, Failure, OrExit, say};
 use crate::server::Certificates;
 
-/// A file that exists in a data directory while `kvnode restore` writes to it. No node starts there, so the restore can always be repeated.
+/// A file that exists in a data directory while `kvnode restore` writes to it. No node starts
+/// there, so the restore can always be repeated.
 pub(crate) const RESTORING: &str = "restoring";
 
 pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
@@ -32,23 +36,30 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     }
     match read_identity(dir, &mut disk)? {
         Some(present) => compare(dir, &present, &identity),
-        None => Err(Exit::Io
-            .with_message(format!("{}: the identity file has disappeared; is another process using this directory?", dir.display()))),
+        None => Err(Exit::Io.with_message(format!(
+            "{}: the identity file has disappeared; is another process using this directory?",
+            dir.display()
+        ))),
     }
 }
 
-/// Makes the directory a new member of a running cluster. Its log is empty: the leader sends everything.
+/// Makes the directory a new member of a running cluster. Its log is empty: the leader sends
+/// everything.
 fn join(args: &InitArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let members: Vec<_> = args.join.iter().map(|member| (member.clone(), member.host())).collect();
     let certificates = Certificates::given(&args.tls, &args.name, false)?;
-    let invitation = invitation(&members, &args.name, certificates.as_ref().map(Certificates::client));
+    let invitation =
+        invitation(&members, &args.name, certificates.as_ref().map(Certificates::client));
     let mut disk = create_disk(dir)?;
     if let Some(present) = read_identity(dir, &mut disk)? {
-        let is_other = invitation.is_ok_and(|invitation| (invitation.cluster_id, invitation.node) != (present.cluster_id, present.node));
+        let is_other = invitation.is_ok_and(|invitation| {
+            (invitation.cluster_id, invitation.node) != (present.cluster_id, present.node)
+        });
         if is_other || present.name != args.name {
             let message = format!(
-                "{} holds the data of {}, not of the new member: choose another --data-dir, or delete it if it is not needed",
+                "{} holds the data of {}, not of the new member: choose another --data-dir, or \
+                 delete it if it is not needed",
                 dir.display(),
                 description(&present)
             );
@@ -59,7 +70,10 @@ fn join(args: &InitArgs) -> Result<(), Failure> {
     }
     let identity = joined(&invitation?, &args.name, new_disk_id()?);
     if !write(dir, &mut disk, &identity, None)? {
-        return Err(Exit::InUse.with_message(format!("{}: another `kvnode init` is using this directory", dir.display())));
+        return Err(Exit::InUse.with_message(format!(
+            "{}: another `kvnode init` is using this directory",
+            dir.display()
+        )));
     }
     say(format_args!("initialised {} as {}", dir.display(), description(&identity)));
     Ok(())
@@ -67,9 +81,19 @@ fn join(args: &InitArgs) -> Result<(), Failure> {
 
 /// The identity of a new member.
 pub(crate) fn joined(invitation: &Invitation, name: &str, disk_id: DiskId) -> Identity {
-    let member = |member: &Member| InitialMember { id: member.id, name: member.name.clone(), peer_addr: member.peer_addr.clone() };
+    let member = |member: &Member| InitialMember {
+        id: member.id,
+        name: member.name.clone(),
+        peer_addr: member.peer_addr.clone(),
+    };
     let members = invitation.members.iter().map(member).collect();
-    Identity { cluster_id: invitation.cluster_id, node: invitation.node, name: name.to_owned(), disk_id, members }
+    Identity {
+        cluster_id: invitation.cluster_id,
+        node: invitation.node,
+        name: name.to_owned(),
+        disk_id,
+        members,
+    }
 }
 
 pub(crate) fn description(identity: &Identity) -> String {
@@ -81,7 +105,12 @@ pub(crate) fn create_disk(dir: &Path) -> Result<RealDisk, Failure> {
 }
 
 /// Returns false if another `init` was faster.
-pub(crate) fn write(dir: &Path, disk: &mut RealDisk, identity: &Identity, first_entry: Option<&[u8]>) -> Result<bool, Failure> {
+pub(crate) fn write(
+    dir: &Path,
+    disk: &mut RealDisk,
+    identity: &Identity,
+    first_entry: Option<&[u8]>,
+) -> Result<bool, Failure> {
     let _lock = lock(dir)?;
     let outcome = match first_entry {
         Some(first_entry) => data::init(disk, identity, first_entry),
@@ -90,8 +119,12 @@ pub(crate) fn write(dir: &Path, disk: &mut RealDisk, identity: &Identity, first_
     match outcome {
         Ok(()) => Ok(true),
         Err(InitError::AlreadyInitialised) => Ok(false),
-        Err(error @ InitError::LogWithoutIdentity { .. }) => Err(Exit::Config.with_message(format!("{}/{error}", dir.display()))),
-        Err(error) => Err(Exit::Io.with_error(anyhow::Error::new(error).context(format!("cannot initialise {}", dir.display())))),
+        Err(error @ InitError::LogWithoutIdentity { .. }) => {
+            Err(Exit::Config.with_message(format!("{}/{error}", dir.display())))
+        }
+        Err(error) => Err(Exit::Io.with_error(
+            anyhow::Error::new(error).context(format!("cannot initialise {}", dir.display())),
+        )),
     }
 }
 
@@ -102,11 +135,15 @@ pub(crate) fn open_disk(dir: &Path) -> Result<RealDisk, Failure> {
 pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<Identity>, Failure> {
     if dir.join(RESTORING).exists() {
         let _lock = lock(dir)?;
-        return Err(Exit::Config.with_message(format!("{}: `kvnode restore` was interrupted; run it again", dir.display())));
+        return Err(Exit::Config.with_message(format!(
+            "{}: `kvnode restore` was interrupted; run it again",
+            dir.display()
+        )));
     }
     if let Err(IdentityError::Unfinished) = data::read_identity(disk) {
         let _lock = lock(dir)?;
-        data::finish_replacement(disk).or_exit(Exit::Io, || format!("cannot finish `kvnode recover` in {}", dir.display()))?;
+        data::finish_replacement(disk)
+            .or_exit(Exit::Io, || format!("cannot finish `kvnode recover` in {}", dir.display()))?;
     }
     data::read_identity(disk).map_err(|error| {
         let exit = match &error {
@@ -114,8 +151,9 @@ pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<I
             IdentityError::Version { .. } => Exit::Config,
             IdentityError::Unfinished | IdentityError::Io(_) => Exit::Io,
         };
-        let fix = ", and there is no intact identity.copy. If a majority runs without this node, move the directory away, and use `kvcli member replace`. \
-                   Otherwise `kvnode restore` makes a new cluster from a backup";
+        let fix = ", and there is no intact identity.copy. If a majority runs without this node, \
+                   move the directory away, and use `kvcli member replace`. Otherwise `kvnode \
+                   restore` makes a new cluster from a backup";
         let fix = if exit == Exit::Corrupt { fix } else { "" };
         exit.with_message(format!("{}/{error}{fix}", dir.display()))
     })
@@ -124,10 +162,13 @@ pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<I
 /// Locks the directory for this process.
 pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
     data::lock(dir).map_err(|error| match error {
-        LockError::Held { pid } => {
-            Exit::InUse.with_message(format!("{} is in use by process {pid}: stop it first, or choose another --data-dir", dir.display()))
+        LockError::Held { pid } => Exit::InUse.with_message(format!(
+            "{} is in use by process {pid}: stop it first, or choose another --data-dir",
+            dir.display()
+        )),
+        error @ LockError::Io(_) => {
+            Exit::Io.with_message(format!("cannot lock {}: {error}", dir.display()))
         }
-        error @ LockError::Io(_) => Exit::Io.with_message(format!("cannot lock {}: {error}", dir.display())),
     })
 }
 
@@ -135,13 +176,22 @@ pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
 pub(crate) fn wanted(cluster: &Cluster, name: &str, token: &str) -> Result<Identity, Failure> {
     let members: Vec<InitialMember> = (1..)
         .zip(&cluster.0)
-        .map(|(id, (name, address))| InitialMember { id: NodeId(id), name: name.clone(), peer_addr: address.to_string() })
+        .map(|(id, (name, address))| InitialMember {
+            id: NodeId(id),
+            name: name.clone(),
+            peer_addr: address.to_string(),
+        })
         .collect();
-    let Some(node) = members.iter().find(|member| member.name == name).map(|member| member.id) else {
+    let Some(node) = members.iter().find(|member| member.name == name).map(|member| member.id)
+    else {
         let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-        return Err(Exit::Usage.with_message(format!("--name {name} is not in --cluster, which has {}", names.join(", "))));
+        return Err(Exit::Usage.with_message(format!(
+            "--name {name} is not in --cluster, which has {}",
+            names.join(", ")
+        )));
     };
-    let pairs: Vec<(&str, &str)> = members.iter().map(|member| (member.name.as_str(), member.peer_addr.as_str())).collect();
+    let pairs: Vec<(&str, &str)> =
+        members.iter().map(|member| (member.name.as_str(), member.peer_addr.as_str())).collect();
     let cluster_id = data::cluster_id(token, &pairs);
     Ok(Identity { cluster_id, node, name: name.to_owned(), disk_id: new_disk_id()?, members })
 }
@@ -152,26 +202,36 @@ pub(crate) fn new_disk_id() -> Result<DiskId, Failure> {
 
 pub(crate) fn random_id() -> Result<u128, Failure> {
     let mut id = [0; 16];
-    getrandom::fill(&mut id).map_err(|error| Exit::Io.with_message(format!("the system has no random bytes: {error}")))?;
+    getrandom::fill(&mut id).map_err(|error| {
+        Exit::Io.with_message(format!("the system has no random bytes: {error}"))
+    })?;
     Ok(u128::from_le_bytes(id))
 }
 
-/// The directory is initialised already: succeeds if the arguments are the same, or no longer matter.
+/// The directory is initialised already: succeeds if the arguments are the same, or no longer
+/// matter.
 fn compare(dir: &Path, present: &Identity, wanted: &Identity) -> Result<(), Failure> {
     let differences = differences(present, wanted);
     if differences.is_empty() {
         say(format_args!("{} is already initialised as {}", dir.display(), description(present)));
         return Ok(());
     }
-    // Members change, and a restore makes another cluster, while the command of a machine stays the same.
+    // Members change, and a restore makes another cluster, while the command of a machine stays the
+    // same.
     let has_joined = present.node.0 > present.members.len() as u64;
-    let has_state = data::has_state(&mut open_disk(dir)?).or_exit(Exit::Io, || format!("cannot read {}", dir.display()))?;
+    let has_state = data::has_state(&mut open_disk(dir)?)
+        .or_exit(Exit::Io, || format!("cannot read {}", dir.display()))?;
     if present.name == wanted.name && (has_joined || has_state) {
-        say(format_args!("{} is already initialised as {}. It keeps its cluster and its members", dir.display(), description(present)));
+        say(format_args!(
+            "{} is already initialised as {}. It keeps its cluster and its members",
+            dir.display(),
+            description(present)
+        ));
         return Ok(());
     }
     Err(Exit::Config.with_message(format!(
-        "{} is already initialised with other arguments; nothing was changed:\n  {}\nRun it as it is, or choose another --data-dir",
+        "{} is already initialised with other arguments; nothing was changed:\n  {}\nRun it as it \
+         is, or choose another --data-dir",
         dir.display(),
         differences.join("\n  ")
     )))
@@ -184,9 +244,13 @@ fn differences(present: &Identity, wanted: &Identity) -> Vec<String> {
     }
     for member in &wanted.members {
         match present.members.iter().find(|other| other.name == member.name) {
-            None => differences.push(format!("--cluster: it does not have {}={}", member.name, member.peer_addr)),
+            None => differences
+                .push(format!("--cluster: it does not have {}={}", member.name, member.peer_addr)),
             Some(other) if other.peer_addr != member.peer_addr => {
-                differences.push(format!("--cluster: it has {}={}, not {}", other.name, other.peer_addr, member.peer_addr));
+                differences.push(format!(
+                    "--cluster: it has {}={}, not {}",
+                    other.name, other.peer_addr, member.peer_addr
+                ));
             }
             Some(_) => {}
         }
@@ -196,8 +260,13 @@ fn differences(present: &Identity, wanted: &Identity) -> Vec<String> {
             differences.push(format!("--cluster: it has {}={} too", member.name, member.peer_addr));
         }
     }
-    if differences.iter().all(|difference| difference.starts_with("--name")) && present.cluster_id != wanted.cluster_id {
-        differences.push(format!("--cluster-token: it is of cluster {}, the token makes it {}", present.cluster_id, wanted.cluster_id));
+    if differences.iter().all(|difference| difference.starts_with("--name"))
+        && present.cluster_id != wanted.cluster_id
+    {
+        differences.push(format!(
+            "--cluster-token: it is of cluster {}, the token makes it {}",
+            present.cluster_id, wanted.cluster_id
+        ));
     }
     differences
 }
@@ -208,7 +277,9 @@ mod tests {
 
     fn identity(cluster: &str, name: &str, token: &str) -> Identity {
         let members = cluster.split(',').map(|part| part.split_once('=').unwrap());
-        let cluster = Cluster(members.map(|(name, address)| (name.to_owned(), address.parse().unwrap())).collect());
+        let cluster = Cluster(
+            members.map(|(name, address)| (name.to_owned(), address.parse().unwrap())).collect(),
+        );
         wanted(&cluster, name, token).unwrap()
     }
 
@@ -224,7 +295,9 @@ mod tests {
     #[test]
     fn every_difference_is_listed() {
         let present = identity("n1=h:1,n2=h:2", "n1", "");
-        let lines = |cluster: &str, name: &str, token: &str| differences(&present, &identity(cluster, name, token));
+        let lines = |cluster: &str, name: &str, token: &str| {
+            differences(&present, &identity(cluster, name, token))
+        };
         assert_eq!(lines("n1=h:1,n2=h:2", "n1", ""), [""; 0]);
         assert_eq!(lines("n1=h:1,n2=h:2", "n2", ""), ["--name: it is n1, not n2"]);
         assert_eq!(
@@ -237,7 +310,10 @@ mod tests {
             ]
         );
         let token = lines("n1=h:1,n2=h:2", "n1", "other");
-        assert!(matches!(token.as_slice(), [line] if line.starts_with("--cluster-token")), "{token:?}");
+        assert!(
+            matches!(token.as_slice(), [line] if line.starts_with("--cluster-token")),
+            "{token:?}"
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! `kvnode init --join`: a new member asks any other for its id and for the members' addresses. Everything else comes with the log.
-//! `kvnode run --peer` greets members in the same way.
+//! `kvnode init --join`: a new member asks any other for its id and for the members' addresses.
+//! Everything else comes with the log. `kvnode run --peer` greets members in the same way.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,18 +15,32 @@ use crate::exit::{Exit, Failure};
 /// For connecting, and for each read.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// How long refusals are not final: a member may learn of a new one a little later than the operator.
+/// How long refusals are not final: a member may learn of a new one a little later than the
+/// operator.
 const LEARN_MAX: Duration = Duration::from_secs(1);
 
-/// Asks the members at these addresses until one gives an invitation. With TLS the certificate of each must name what stands beside its address.
-pub(crate) fn invitation(members: &[(Address, String)], name: &str, tls: Option<&tls::Client>) -> Result<Invitation, Failure> {
+/// Asks the members at these addresses until one gives an invitation. With TLS the certificate of
+/// each must name what stands beside its address.
+pub(crate) fn invitation(
+    members: &[(Address, String)],
+    name: &str,
+    tls: Option<&tls::Client>,
+) -> Result<Invitation, Failure> {
     let begun = Instant::now();
     loop {
         let (mut refusal, mut silent) = (None, Vec::new());
         for (member, named) in members {
-            match greet(member, named, &Hello::Join { name: name.to_owned() }, tls, wire::decode_invitation) {
+            match greet(
+                member,
+                named,
+                &Hello::Join { name: name.to_owned() },
+                tls,
+                wire::decode_invitation,
+            ) {
                 Ok((Ok(invitation), _)) => return Ok(invitation),
-                Ok((Err(refused), _)) => refusal = Some(format!("{member} refuses: {}", refused.message)),
+                Ok((Err(refused), _)) => {
+                    refusal = Some(format!("{member} refuses: {}", refused.message))
+                }
                 Err(error) => silent.push(format!("{member}: {error:#}")),
             }
         }
@@ -36,14 +50,18 @@ pub(crate) fn invitation(members: &[(Address, String)], name: &str, tls: Option<
             Some(refusal) => return Err(Exit::Config.with_message(refusal)),
             None => {
                 let silent = silent.join("; ");
-                let message = format!("--join: no member answers ({silent}). Name a running one, by its address for clients or nodes");
+                let message = format!(
+                    "--join: no member answers ({silent}). Name a running one, by its address for \
+                     clients or nodes"
+                );
                 return Err(Exit::Io.with_message(message));
             }
         }
     }
 }
 
-/// Connects to a member, greets it and decodes its answer. With TLS its certificate must name `named`.
+/// Connects to a member, greets it and decodes its answer. With TLS its certificate must name
+/// `named`.
 pub(crate) fn greet<T>(
     member: &Address,
     named: &str,
@@ -51,7 +69,8 @@ pub(crate) fn greet<T>(
     tls: Option<&tls::Client>,
     decode: impl Fn(Frame<'_>) -> Result<T, DecodeError>,
 ) -> anyhow::Result<(T, Socket<TcpStream>)> {
-    let stream = TcpStream::connect_timeout(&member.look_up().map_err(anyhow::Error::msg)?, ANSWER_MAX)?;
+    let stream =
+        TcpStream::connect_timeout(&member.look_up().map_err(anyhow::Error::msg)?, ANSWER_MAX)?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
     let mut stream = match tls {
         Some(tls) => tls.connect(stream, named)?,

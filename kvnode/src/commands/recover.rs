@@ -1,4 +1,5 @@
-//! `kvnode recover`: after a majority of the members is lost for good, one surviving directory becomes the first member of a new cluster. Offline.
+//! `kvnode recover`: after a majority of the members is lost for good, one surviving directory
+//! becomes the first member of a new cluster. Offline.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -24,7 +25,8 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failure> {
         (None, dirs) => compare(dirs),
         (Some((name, address)), [dir]) => make_cluster(dir, name, address, args),
         (Some(_), _) => {
-            let message = "--new-cluster takes one --data-dir. Without it, the command compares several and names the best";
+            let message = "--new-cluster takes one --data-dir. Without it, the command compares \
+                           several and names the best";
             Err(Exit::Usage.with_message(message))
         }
     }
@@ -47,9 +49,16 @@ impl Copy<'_> {
 
 impl fmt::Display for Copy<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "last entry {}, committed at least up to {}, ", self.last(), self.recovered.commit_index)?;
+        write!(
+            f,
+            "last entry {}, committed at least up to {}, ",
+            self.last(),
+            self.recovered.commit_index
+        )?;
         match self.recovered.snapshot {
-            Some(snapshot) => write!(f, "snapshot of {} bytes up to {}", snapshot.len, snapshot.meta.last),
+            Some(snapshot) => {
+                write!(f, "snapshot of {} bytes up to {}", snapshot.len, snapshot.meta.last)
+            }
             None => write!(f, "no snapshot"),
         }
     }
@@ -61,7 +70,8 @@ fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
     for dir in dirs {
         let (identity, _lock) = stopped(dir)?;
         say(format_args!("{}: {}", dir.display(), description(&identity)));
-        let mut disk = RealDisk::open_read_only(dir).or_exit(Exit::Io, || format!("cannot open {}", dir.display()))?;
+        let mut disk = RealDisk::open_read_only(dir)
+            .or_exit(Exit::Io, || format!("cannot open {}", dir.display()))?;
         match data::verify(&mut disk, &identity) {
             Ok(recovered) => {
                 let copy = Copy { dir, identity, recovered };
@@ -75,14 +85,22 @@ fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
             }
         }
     }
-    if let Some(other) = copies.iter().find(|copy| copy.identity.cluster_id != copies[0].identity.cluster_id) {
-        let message = format!("{} and {} belong to different clusters", copies[0].dir.display(), other.dir.display());
+    if let Some(other) =
+        copies.iter().find(|copy| copy.identity.cluster_id != copies[0].identity.cluster_id)
+    {
+        let message = format!(
+            "{} and {} belong to different clusters",
+            copies[0].dir.display(),
+            other.dir.display()
+        );
         return Err(Exit::Config.with_message(message));
     }
-    // As in an election: the later term counts first (Raft 5.4.1). Of equal copies the first is taken.
+    // As in an election: the later term counts first (Raft 5.4.1). Of equal copies the first is
+    // taken.
     let best = copies.iter().rev().max_by_key(|copy| (copy.last().term, copy.last().index));
     let Some(best) = best else {
-        say("\nNo copy is intact. Try the directories of other members, or make a new cluster from a backup with `kvnode restore`.");
+        say("\nNo copy is intact. Try the directories of other members, or make a new cluster \
+             from a backup with `kvnode restore`.");
         return Err(damaged.swap_remove(0));
     };
     say(advice(best));
@@ -91,26 +109,33 @@ fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
 
 fn advice(best: &Copy<'_>) -> String {
     let Identity { name, node, members, .. } = &best.identity;
-    let peer_addr = members.iter().find(|member| member.id == *node).map_or("HOST:PORT", |own| &own.peer_addr);
+    let peer_addr =
+        members.iter().find(|member| member.id == *node).map_or("HOST:PORT", |own| &own.peer_addr);
     let (dir, last, committed) = (best.dir.display(), best.last(), best.recovered.commit_index);
     let uncommitted = match committed < last.index {
-        true => format!("Entries after {committed} may never have been committed. They will take effect.\n"),
+        true => format!(
+            "Entries after {committed} may never have been committed. They will take effect.\n"
+        ),
         false => String::new(),
     };
     format!(
-        "\n\
-         The best copy is {dir}: its log ends with {last}.\n\
-         If writes after {last} were acknowledged, they will be lost: only lost or damaged copies have them.\n\
-         {uncommitted}\n\
-         If a majority of the members is intact and can be started, start them instead: then nothing is lost.\n\
-         If not, make this copy the first member of a new cluster, at its present address for nodes:\n\
-         \n  kvnode recover --data-dir {dir} --new-cluster {name}={peer_addr}\n"
+        "\nThe best copy is {dir}: its log ends with {last}.\nIf writes after {last} were \
+         acknowledged, they will be lost: only lost or damaged copies have \
+         them.\n{uncommitted}\nIf a majority of the members is intact and can be started, start \
+         them instead: then nothing is lost.\nIf not, make this copy the first member of a new \
+         cluster, at its present address for nodes:\n\n  kvnode recover --data-dir {dir} \
+         --new-cluster {name}={peer_addr}\n"
     )
 }
 
 // Making a new cluster.
 
-fn make_cluster(dir: &Path, name: &str, address: &Address, args: &RecoverArgs) -> Result<(), Failure> {
+fn make_cluster(
+    dir: &Path,
+    name: &str,
+    address: &Address,
+    args: &RecoverArgs,
+) -> Result<(), Failure> {
     let (old, _lock) = stopped(dir)?;
     // The last entries may take effect only now.
     let mut trace = args.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;
@@ -121,12 +146,17 @@ fn make_cluster(dir: &Path, name: &str, address: &Address, args: &RecoverArgs) -
         }
     };
     let survivor =
-        Survivor::read(open_disk(dir)?, &old, Bounds::default(), LEVEL_MAX, &mut applied).map_err(|error| load_failure(dir, &error))?;
+        Survivor::read(open_disk(dir)?, &old, Bounds::default(), LEVEL_MAX, &mut applied)
+            .map_err(|error| load_failure(dir, &error))?;
     traced
         .and_then(|()| trace.as_mut().map_or(Ok(()), ApplyTrace::flush))
         .or_exit(Exit::Io, || "cannot write to --apply-trace".to_owned())?;
     if !survivor.has_data() {
-        let message = format!("{} holds no data yet. Use the directory of another member, or start over with `kvnode init`", dir.display());
+        let message = format!(
+            "{} holds no data yet. Use the directory of another member, or start over with \
+             `kvnode init`",
+            dir.display()
+        );
         return Err(Exit::Config.with_message(message));
     }
     let new = only_member(old.node, name, address)?;
@@ -134,9 +164,8 @@ fn make_cluster(dir: &Path, name: &str, address: &Address, args: &RecoverArgs) -
     let position = first_position::choose(args.position, last.index, Duration::ZERO)?;
     found(survivor, position, dir, &new)?;
     say(format_args!(
-        "{} is now {}, its only member, with everything up to {last}.\n\
-         {}\n\
-         The old members cannot join: delete their directories before they are used again.",
+        "{} is now {}, its only member, with everything up to {last}.\n{}\nThe old members cannot \
+         join: delete their directories before they are used again.",
         dir.display(),
         description(&new),
         next_steps(dir, position),
@@ -145,37 +174,57 @@ fn make_cluster(dir: &Path, name: &str, address: &Address, args: &RecoverArgs) -
 }
 
 /// The identity of the only member of a new cluster.
-pub(crate) fn only_member(node: NodeId, name: &str, address: &Address) -> Result<Identity, Failure> {
+pub(crate) fn only_member(
+    node: NodeId,
+    name: &str,
+    address: &Address,
+) -> Result<Identity, Failure> {
     Ok(Identity {
         cluster_id: ClusterId(random_id()?),
         node,
         name: name.to_owned(),
         disk_id: DiskId(random_id()?),
-        members: vec![InitialMember { id: node, name: name.to_owned(), peer_addr: address.to_string() }],
+        members: vec![InitialMember {
+            id: node,
+            name: name.to_owned(),
+            peer_addr: address.to_string(),
+        }],
     })
 }
 
 /// Writes the first member of a new cluster that begins at `position`. The directory is locked.
-pub(crate) fn found(mut survivor: Survivor, position: Index, dir: &Path, new: &Identity) -> Result<(), Failure> {
+pub(crate) fn found(
+    mut survivor: Survivor,
+    position: Index,
+    dir: &Path,
+    new: &Identity,
+) -> Result<(), Failure> {
     survivor.state.renumber(position);
     let mut progress = Progress::begin();
-    let written = survivor.found_cluster(&mut open_disk(dir)?, new, |done, total| progress.show_bytes("writing", done, Some(total)));
+    let written = survivor.found_cluster(&mut open_disk(dir)?, new, |done, total| {
+        progress.show_bytes("writing", done, Some(total))
+    });
     progress.clear();
     written.map_err(|error| match error {
-        InitError::LogWithoutIdentity { .. } => Exit::Config.with_message(format!("{}/{error}", dir.display())),
-        error => Exit::Io.with_error(anyhow::Error::new(error).context(format!("cannot write to {}", dir.display()))),
+        InitError::LogWithoutIdentity { .. } => {
+            Exit::Config.with_message(format!("{}/{error}", dir.display()))
+        }
+        error => Exit::Io.with_error(
+            anyhow::Error::new(error).context(format!("cannot write to {}", dir.display())),
+        ),
     })?;
     warn(
-        "all locks, caches and sessions have ended. Their old holders may act until their TTL is over: wait that long before you start the node",
+        "all locks, caches and sessions have ended. Their old holders may act until their TTL is \
+         over: wait that long before you start the node",
     );
     Ok(())
 }
 
 pub(crate) fn next_steps(dir: &Path, Index(position): Index) -> String {
     format!(
-        "Positions, fencing tokens and versions continue at {position}. Restart the clients of the old cluster.\n\
-         Run it, with its usual settings: kvnode run --data-dir {}\n\
-         Add other members:               kvcli member add NAME=HOST:PORT",
+        "Positions, fencing tokens and versions continue at {position}. Restart the clients of \
+         the old cluster.\nRun it, with its usual settings: kvnode run --data-dir {}\nAdd other \
+         members:               kvcli member add NAME=HOST:PORT",
         dir.display()
     )
 }
@@ -186,6 +235,9 @@ fn stopped(dir: &Path) -> Result<(Identity, LockGuard), Failure> {
     let lock = lock(dir)?;
     match data::read_identity(&mut open_disk(dir)?) {
         Ok(Some(locked)) if locked == identity => Ok((identity, lock)),
-        _ => Err(Exit::InUse.with_message(format!("another process has just changed {}", dir.display()))),
+        _ => {
+            Err(Exit::InUse
+                .with_message(format!("another process has just changed {}", dir.display())))
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! `kvnode restore`: makes an empty directory the first member of a new cluster, with the keys, users and leases of a backup. Offline.
+//! `kvnode restore`: makes an empty directory the first member of a new cluster, with the keys,
+//! users and leases of a backup. Offline.
 
 use std::fs::File;
 use std::io::{
@@ -24,17 +25,25 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let (dir, (name, address)) = (&args.data_dir, &args.new_cluster);
     // The whole backup is read and verified before the directory is touched.
     let (mut survivor, summary) = read(&args.backup)?;
-    let position = first_position::choose(args.position, summary.position, Duration::from_millis(summary.time_ms))?;
+    let position = first_position::choose(
+        args.position,
+        summary.position,
+        Duration::from_millis(summary.time_ms),
+    )?;
     let mut disk = create_disk(dir)?;
     let _lock = lock_unused(dir)?;
-    let admin = args.admin_token_file.as_deref().map(|file| first_admin::keep(dir, file)).transpose()?;
-    // Without users the level may be too low for one. Then the node adds the admin, as after `kvnode init`.
+    let admin =
+        args.admin_token_file.as_deref().map(|file| first_admin::keep(dir, file)).transpose()?;
+    // Without users the level may be too low for one. Then the node adds the admin, as after
+    // `kvnode init`.
     if let Some(token) = admin.filter(|_| summary.users > 0) {
         survivor.state.users.set_admin(token);
     }
     let new = only_member(NodeId(1), name, address)?;
     let cannot_write = || format!("cannot write to {}", dir.display());
-    File::create(dir.join(RESTORING)).and_then(|_| disk.sync_dir("")).or_exit(Exit::Io, cannot_write)?;
+    File::create(dir.join(RESTORING))
+        .and_then(|_| disk.sync_dir(""))
+        .or_exit(Exit::Io, cannot_write)?;
     let founded = found(survivor, position, dir, &new);
     // A directory that was refused is unchanged.
     if founded.as_ref().err().is_none_or(|failure| failure.exit == Exit::Config) {
@@ -43,7 +52,8 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     founded?;
     let Summary { keys, users, leases, cluster_id, .. } = summary;
     say(format_args!(
-        "{} is now {}, its only member, with {keys} keys, {users} users and {leases} leases as of position {} of cluster {cluster_id}.\n{}",
+        "{} is now {}, its only member, with {keys} keys, {users} users and {leases} leases as of \
+         position {} of cluster {cluster_id}.\n{}",
         dir.display(),
         description(&new),
         summary.position.0,
@@ -53,15 +63,18 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         let access = match admin {
             Some(_) => "Only `admin` has access: add the other users again.",
             None => {
-                "EVERY CLIENT MAY READ AND WRITE EVERYTHING, and make itself admin. To prevent that, delete the directory, and restore with --admin-token-file FILE."
+                "EVERY CLIENT MAY READ AND WRITE EVERYTHING, and make itself admin. To prevent \
+                 that, delete the directory, and restore with --admin-token-file FILE."
             }
         };
         warn(format_args!(
-            "this backup of an older version has NO USERS and NO LEASES. Keys that had a lease will never expire.\n{access}"
+            "this backup of an older version has NO USERS and NO LEASES. Keys that had a lease \
+             will never expire.\n{access}"
         ));
     } else if users == 0 && admin.is_none() {
         warn(format_args!(
-            "this backup has no users, so every client may read and write everything. To prevent that, delete the directory, and restore with --admin-token-file FILE."
+            "this backup has no users, so every client may read and write everything. To prevent \
+             that, delete the directory, and restore with --admin-token-file FILE."
         ));
     }
     Ok(())
@@ -69,12 +82,16 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
 
 fn read(path: &Path) -> Result<(Survivor, Summary), Failure> {
     let (name, file) = match path == "-" {
-        true => ("standard input".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from)),
+        true => {
+            ("standard input".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from))
+        }
         false => (path.display().to_string(), File::open(path)),
     };
     let file = file.or_exit(Exit::Io, || format!("cannot read {name}"))?;
     if file.is_terminal() {
-        return Err(Exit::Usage.with_message(format!("{name} is a terminal: name a file with --backup, or pipe one into this command")));
+        return Err(Exit::Usage.with_message(format!(
+            "{name} is a terminal: name a file with --backup, or pipe one into this command"
+        )));
     }
     let (mut progress, total) = (Progress::begin(), file.metadata().ok().map(|file| file.len()));
     let restored = Survivor::restored(file, |done| progress.show_bytes("reading", done, total));
@@ -89,16 +106,22 @@ fn read(path: &Path) -> Result<(Survivor, Summary), Failure> {
     })
 }
 
-/// Locks the directory. Fails if it has the data of a node, unless an interrupted restore has left that.
+/// Locks the directory. Fails if it has the data of a node, unless an interrupted restore has left
+/// that.
 fn lock_unused(dir: &Path) -> Result<LockGuard, Failure> {
     let (lock, mut disk) = (lock(dir)?, open_disk(dir)?);
-    data::finish_replacement(&mut disk).or_exit(Exit::Io, || format!("cannot finish an interrupted restore in {}", dir.display()))?;
+    data::finish_replacement(&mut disk).or_exit(Exit::Io, || {
+        format!("cannot finish an interrupted restore in {}", dir.display())
+    })?;
     match data::read_identity(&mut disk) {
-        Ok(Some(present)) if !dir.join(RESTORING).exists() => Err(Exit::Config.with_message(format!(
-            "{} holds the data of {}: choose another --data-dir, or delete it if it is not needed",
-            dir.display(),
-            description(&present)
-        ))),
+        Ok(Some(present)) if !dir.join(RESTORING).exists() => {
+            Err(Exit::Config.with_message(format!(
+                "{} holds the data of {}: choose another --data-dir, or delete it if it is not \
+                 needed",
+                dir.display(),
+                description(&present)
+            )))
+        }
         Ok(_) => Ok(lock),
         Err(error) => Err(Exit::Corrupt.with_message(format!("{}/{error}", dir.display()))),
     }

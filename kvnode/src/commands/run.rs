@@ -47,17 +47,30 @@ pub(crate) struct Addresses {
 }
 
 pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
-    let signals = Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
+    let signals =
+        Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
     let dir = &args.data_dir;
     if first_start::prepare(args, &signals)?.is_break() {
         return Ok(());
     }
     let identity = existing_identity(dir)?;
     let own = identity.members.iter().find(|member| member.id == identity.node);
-    let own = own.ok_or_else(|| Exit::Corrupt.with_message(format!("{}/identity: it does not list its own node", dir.display())))?;
-    let peer_addr: Address =
-        own.peer_addr.parse().map_err(|error| Exit::Corrupt.with_message(format!("{}/identity: {error}", dir.display())))?;
-    let AddressArgs { listen_client, listen_peer, listen_http, advertise_client, advertise_peer, advertise_http, peer } = &args.addresses;
+    let own = own.ok_or_else(|| {
+        Exit::Corrupt
+            .with_message(format!("{}/identity: it does not list its own node", dir.display()))
+    })?;
+    let peer_addr: Address = own.peer_addr.parse().map_err(|error| {
+        Exit::Corrupt.with_message(format!("{}/identity: {error}", dir.display()))
+    })?;
+    let AddressArgs {
+        listen_client,
+        listen_peer,
+        listen_http,
+        advertise_client,
+        advertise_peer,
+        advertise_http,
+        peer,
+    } = &args.addresses;
     let addresses = Addresses {
         listen_client: listen_client.clone(),
         listen_peer: listen_peer.clone().unwrap_or(peer_addr),
@@ -69,7 +82,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     };
     match serve(dir, &identity, &addresses, &args.tuning, signals, |_| {})? {
         End::Stopped => Ok(()),
-        End::Invited(member) if first_start::join_anew(args, &identity, &member)?.is_break() => Ok(()),
+        End::Invited(member) if first_start::join_anew(args, &identity, &member)?.is_break() => {
+            Ok(())
+        }
         End::Invited(_) => Err(restart()),
         End::Damaged(failure) => {
             tracing::error!("{failure}; restarting to repair that");
@@ -84,8 +99,9 @@ pub(crate) fn existing_identity(dir: &Path) -> Result<Identity, Failure> {
     identity.ok_or_else(|| {
         let init = format!("kvnode init --data-dir {} --name NAME", dir.display());
         Exit::Config.with_message(format!(
-            "{} was never initialised; make it a node first: {init} --cluster NAME=HOST:PORT,... for a new cluster, or {init} --join HOST:PORT for a \
-             cluster that runs. `kvnode run` does either by itself if it has --name and --cluster",
+            "{} was never initialised; make it a node first: {init} --cluster NAME=HOST:PORT,... \
+             for a new cluster, or {init} --join HOST:PORT for a cluster that runs. `kvnode run` \
+             does either by itself if it has --name and --cluster",
             dir.display()
         ))
     })
@@ -100,11 +116,16 @@ pub(crate) fn serve(
     signals: Signals,
     ready: impl FnOnce(SocketAddr),
 ) -> Result<End, Failure> {
-    let log = Log::start(&identity.name, &tuning.logging).map_err(|error| Exit::Io.with_message(error))?;
-    start(dir, identity, addresses, tuning, signals, &log, ready).and_then(Started::run).map_err(|failure| match failure.exit {
-        Exit::Corrupt => failure.exit.with_message(format!("{failure}. {}", advice(dir, identity))),
-        _ => failure,
-    })
+    let log = Log::start(&identity.name, &tuning.logging)
+        .map_err(|error| Exit::Io.with_message(error))?;
+    start(dir, identity, addresses, tuning, signals, &log, ready).and_then(Started::run).map_err(
+        |failure| match failure.exit {
+            Exit::Corrupt => {
+                failure.exit.with_message(format!("{failure}. {}", advice(dir, identity)))
+            }
+            _ => failure,
+        },
+    )
 }
 
 /// Why a node no longer runs.
@@ -118,14 +139,21 @@ pub(crate) enum End {
 
 /// What to do with a directory that cannot be repaired.
 fn advice(dir: &Path, identity: &Identity) -> String {
-    let promised = open_disk(dir).ok().and_then(|mut disk| Promised::read(&mut disk, identity).ok()?);
+    let promised =
+        open_disk(dir).ok().and_then(|mut disk| Promised::read(&mut disk, identity).ok()?);
     let own = identity.members.iter().find(|member| member.id == identity.node);
     let (name, peer_addr) = (&identity.name, own.map_or("HOST:PORT", |own| &own.peer_addr));
-    let replace = format!("add this node again as a new member: kvcli member replace {name} {name}={peer_addr}");
-    let restore = "`kvnode restore` makes a new cluster from a backup, and `kvnode recover` from the intact directory of another member";
+    let replace = format!(
+        "add this node again as a new member: kvcli member replace {name} {name}={peer_addr}"
+    );
+    let restore = "`kvnode restore` makes a new cluster from a backup, and `kvnode recover` from \
+                   the intact directory of another member";
     let next = match promised.is_some_and(|promised| promised.roster.is_sole_voter) {
         true => format!("It is the only voter, so no node can repair it. {restore}"),
-        false => format!("If a majority runs without it, move the directory away, and {replace}. Otherwise {restore}"),
+        false => format!(
+            "If a majority runs without it, move the directory away, and {replace}. Otherwise \
+             {restore}"
+        ),
     };
     format!("Nothing was deleted; `kvnode dump {}` shows what is left. {next}", dir.display())
 }
@@ -134,7 +162,10 @@ fn advice(dir: &Path, identity: &Identity) -> String {
 fn restart() -> Failure {
     logging::finish();
     // The path keeps the name of the process, but an upgrade may have replaced its file.
-    let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let program = std::env::current_exe()
+        .ok()
+        .filter(|path| path.exists())
+        .unwrap_or_else(|| "/proc/self/exe".into());
     let error = Command::new(program).args(std::env::args_os().skip(1)).exec();
     Exit::Io.with_error(anyhow::Error::new(error).context("cannot start again; start this node"))
 }
@@ -154,48 +185,85 @@ pub(crate) fn start(
     let trace = tuning.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;
     let audit = tuning.audit_log.as_deref().map(AuditLog::open).transpose()?;
     let descriptors = raise_descriptor_limit();
-    let client = listen("client", &addresses.listen_client, addresses.advertise_client.as_ref(), &signals, log)?;
-    let peer = listen("peer", &addresses.listen_peer, addresses.advertise_peer.as_ref(), &signals, log)?;
+    let client = listen(
+        "client",
+        &addresses.listen_client,
+        addresses.advertise_client.as_ref(),
+        &signals,
+        log,
+    )?;
+    let peer =
+        listen("peer", &addresses.listen_peer, addresses.advertise_peer.as_ref(), &signals, log)?;
     let (Some((client, client_addr)), Some((peer, peer_addr))) = (client, peer) else {
         return Ok(Started::Stopped);
     };
     let (mut listeners, mut http_addr) = (vec![client, peer], String::new());
     if let Some(address) = &addresses.listen_http {
-        let Some((http, advertised)) = listen("http", address, addresses.advertise_http.as_ref(), &signals, log)? else {
+        let Some((http, advertised)) =
+            listen("http", address, addresses.advertise_http.as_ref(), &signals, log)?
+        else {
             return Ok(Started::Stopped);
         };
         http_addr = advertised;
         tracing::info!("HTTP at {}", http.address);
         listeners.push(http);
     }
-    if let Some(message) = exposed(listeners.iter().map(|listener| listener.address), certificates.is_some(), tuning.insecure) {
+    if let Some(message) = exposed(
+        listeners.iter().map(|listener| listener.address),
+        certificates.is_some(),
+        tuning.insecure,
+    ) {
         return Err(Exit::Config.with_message(message));
     }
     if tuning.insecure {
-        tracing::warn!("--insecure: connections without TLS are accepted, and anyone who can connect can read and write everything");
+        tracing::warn!(
+            "--insecure: connections without TLS are accepted, and anyone who can connect can \
+             read and write everything"
+        );
     }
 
-    let loading =
-        Loading::begin(Some(&listeners[0].socket), listeners.get(2).map(|http| &http.socket), &identity.name, certificates.clone())
-            .or_exit(Exit::Io, || "cannot use the listening sockets")?;
+    let loading = Loading::begin(
+        Some(&listeners[0].socket),
+        listeners.get(2).map(|http| &http.socket),
+        &identity.name,
+        certificates.clone(),
+    )
+    .or_exit(Exit::Io, || "cannot use the listening sockets")?;
     let disk = open_disk(dir)?;
     let loading = loading.between_reads_of(&disk);
     match disk.restrict() {
         Ok(false) => {}
-        Ok(true) => tracing::warn!("other users could read {}; their permissions were removed", dir.display()),
-        Err(error) => tracing::warn!("other users may be able to read {}, and this cannot be changed: {error}", dir.display()),
+        Ok(true) => tracing::warn!(
+            "other users could read {}; their permissions were removed",
+            dir.display()
+        ),
+        Err(error) => tracing::warn!(
+            "other users may be able to read {}, and this cannot be changed: {error}",
+            dir.display()
+        ),
     }
     let max_log_bytes = match tuning.max_log_bytes {
         None => MaxLogBytes::Default,
         Some(LogBytes::Never) => MaxLogBytes::Never,
         Some(LogBytes::Above(bytes)) => MaxLogBytes::Above(bytes),
     };
-    let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes { bytes } else { data::limits::LOG_BYTES_DEFAULT };
-    let segments_for = Some(segments_for.min(disk.total_bytes().map_or(u64::MAX, |total| total / node::limits::DISK_PARTS)));
+    let segments_for = if let MaxLogBytes::Above(bytes) = max_log_bytes {
+        bytes
+    } else {
+        data::limits::LOG_BYTES_DEFAULT
+    };
+    let segments_for = Some(
+        segments_for
+            .min(disk.total_bytes().map_or(u64::MAX, |total| total / node::limits::DISK_PARTS)),
+    );
     let (max_data_bytes, memory) = memory::bounds(tuning.max_data_bytes);
-    let opened = Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
+    let opened =
+        Store::open(disk, identity, Options { max_log_bytes: segments_for, ..Options::default() });
     let (store, recovered) = opened.map_err(|error| open_failure(dir, &error))?;
-    let (first, last) = (recovered.base.index.next(), recovered.entries.last().map_or(recovered.base, |meta| meta.id()));
+    let (first, last) = (
+        recovered.base.index.next(),
+        recovered.entries.last().map_or(recovered.base, |meta| meta.id()),
+    );
     let [incarnation, seed, link_seed, session @ ..] = random()?;
     let first_admin = first_admin::read(dir);
     let config = NodeConfig {
@@ -217,13 +285,19 @@ pub(crate) fn start(
         max_log_entries: tuning.max_log_entries,
         bounds: Bounds::default(),
     };
-    let mut node = Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
+    let mut node =
+        Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
     node.settings.clone_from(&tuning.reported);
     if audit.is_some() {
         node.keep_audit();
     }
     log.set_fields(&identity.name, node.raft().role(), node.raft().term());
-    tracing::info!("node {} of cluster {}, data in {}, log {first} to {last}", identity.node.0, identity.cluster_id, dir.display());
+    tracing::info!(
+        "node {} of cluster {}, data in {}, log {first} to {last}",
+        identity.node.0,
+        identity.cluster_id,
+        dir.display()
+    );
     tracing::info!("kvnode {}, which supports level {LEVEL_MAX}", env!("CARGO_PKG_VERSION"));
     let client_socket = listeners[0].address;
     let server = Server::new(Parts {
@@ -242,7 +316,9 @@ pub(crate) fn start(
         heartbeat_ticks: tuning.heartbeat_ticks,
         election_ticks: tuning.election_ticks,
         seed: link_seed,
-        first_session: SessionId(session.into_iter().fold(0, |bits, next| bits << 64 | u128::from(next))),
+        first_session: SessionId(
+            session.into_iter().fold(0, |bits, next| bits << 64 | u128::from(next)),
+        ),
         seeds: addresses.seeds.clone(),
         descriptors,
         memory,
@@ -252,7 +328,10 @@ pub(crate) fn start(
         first_admin?;
     }
     drop(loading);
-    tracing::info!("clients at {client_addr}, peers at {peer_addr}, ready after {} ms", begun.elapsed().as_millis());
+    tracing::info!(
+        "clients at {client_addr}, peers at {peer_addr}, ready after {} ms",
+        begun.elapsed().as_millis()
+    );
     log.flush();
     notify::ready(&format!("{} waits for a leader", identity.name));
     ready(client_socket);
@@ -269,13 +348,16 @@ impl Started {
     fn run(self) -> Result<End, Failure> {
         let Started::Running { server, _lock } = self else { return Ok(End::Stopped) };
         match server.run() {
-            Err(failure) if failure.error.downcast_ref().is_some_and(NodeError::needs_restart) => Ok(End::Damaged(failure)),
+            Err(failure) if failure.error.downcast_ref().is_some_and(NodeError::needs_restart) => {
+                Ok(End::Damaged(failure))
+            }
             invited_by => Ok(invited_by?.map_or(End::Stopped, End::Invited)),
         }
     }
 }
 
-/// Opens a listening socket and determines the address to announce. `None`: asked to stop while our own name did not resolve.
+/// Opens a listening socket and determines the address to announce. `None`: asked to stop while our
+/// own name did not resolve.
 pub(crate) fn listen(
     who: &str,
     listen: &Address,
@@ -291,7 +373,10 @@ pub(crate) fn listen(
             Ok(socket) => match Listener::bind(socket) {
                 Ok(listener) => break listener,
                 Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-                    let fix = format!("--listen-{who} with an address of this machine, and --advertise-{who} {listen}");
+                    let fix = format!(
+                        "--listen-{who} with an address of this machine, and --advertise-{who} \
+                         {listen}"
+                    );
                     format!("{listen} is not an address of this machine. Behind NAT, use {fix}")
                 }
                 Err(error) => return Err(listen_failure(who, listen, socket, &error)),
@@ -310,7 +395,8 @@ pub(crate) fn listen(
     };
     let announced = match advertise {
         Some(advertise) => advertise.to_string(),
-        None if listen.is_wildcard() => reachable(listener.address).to_string(), // only `kvnode dev` allows that
+        // only `kvnode dev` allows that
+        None if listen.is_wildcard() => reachable(listener.address).to_string(),
         None => listen.with_port(listener.address.port()).to_string(),
     };
     Ok(Some((listener, announced)))
@@ -329,7 +415,8 @@ fn listen_failure(who: &str, listen: &Address, socket: SocketAddr, error: &io::E
             let fix = format!("stop that, or give this node another address with --listen-{who}");
             Exit::InUse.with_message(format!("{cannot}: it is in use by {holder}; {fix}"))
         }
-        io::ErrorKind::PermissionDenied => Exit::Config.with_message(format!("{cannot}: {error}; ports below 1024 need a privilege")),
+        io::ErrorKind::PermissionDenied => Exit::Config
+            .with_message(format!("{cannot}: {error}; ports below 1024 need a privilege")),
         _ => Exit::Io.with_message(format!("{cannot}: {error}")),
     }
 }
@@ -338,9 +425,10 @@ fn listen_failure(who: &str, listen: &Address, socket: SocketAddr, error: &io::E
 pub(crate) fn load_failure(dir: &Path, error: &NodeError) -> Failure {
     match error {
         NodeError::Snapshot(error) => open_failure(dir, error),
-        NodeError::Image { error: ImageError::Record(DecodeError::ImageVersion { .. }) | ImageError::TooOld(_), .. } => {
-            Exit::Config.with_message(format!("{}/{error}", dir.display()))
-        }
+        NodeError::Image {
+            error: ImageError::Record(DecodeError::ImageVersion { .. }) | ImageError::TooOld(_),
+            ..
+        } => Exit::Config.with_message(format!("{}/{error}", dir.display())),
         NodeError::Image { .. } => Exit::Corrupt.with_message(format!("{}/{error}", dir.display())),
         error => fatal(error),
     }
@@ -348,16 +436,22 @@ pub(crate) fn load_failure(dir: &Path, error: &NodeError) -> Failure {
 
 pub(crate) fn open_failure(dir: &Path, error: &OpenError) -> Failure {
     let exit = match error {
-        OpenError::Version { .. } | OpenError::Snapshot { damage: SnapshotDamage { what: SnapshotFault::Version(_), .. }, .. } => {
-            Exit::Config
-        }
-        OpenError::Corrupt { .. } | OpenError::Snapshot { .. } | OpenError::Lost { .. } | OpenError::Promised => Exit::Corrupt,
+        OpenError::Version { .. }
+        | OpenError::Snapshot {
+            damage: SnapshotDamage { what: SnapshotFault::Version(_), .. },
+            ..
+        } => Exit::Config,
+        OpenError::Corrupt { .. }
+        | OpenError::Snapshot { .. }
+        | OpenError::Lost { .. }
+        | OpenError::Promised => Exit::Corrupt,
         OpenError::Io { .. } | OpenError::Identity(_) => Exit::Io,
     };
     exit.with_message(format!("{}/{error}", dir.display()))
 }
 
-/// Every connection needs a file descriptor: raises the limit to what the system allows, and returns it.
+/// Every connection needs a file descriptor: raises the limit to what the system allows, and
+/// returns it.
 fn raise_descriptor_limit() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 1024 };
     if hard <= soft {
@@ -375,7 +469,9 @@ fn raise_descriptor_limit() -> u64 {
 fn random() -> Result<[u64; 5], Failure> {
     let mut numbers = [0; 5];
     for number in &mut numbers {
-        *number = getrandom::u64().map_err(|error| Exit::Io.with_message(format!("the system has no random bytes: {error}")))?;
+        *number = getrandom::u64().map_err(|error| {
+            Exit::Io.with_message(format!("the system has no random bytes: {error}"))
+        })?;
     }
     Ok(numbers)
 }

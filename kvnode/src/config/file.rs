@@ -1,5 +1,7 @@
-//! The configuration file of `kvnode run`: TOML, one key for each flag. The crate `flags` alone defines names, types and defaults. Each value is parsed like that of
-//! its flag, and then replaces the default of the flag for this process. So flags and environment override it, and a new flag is a new key.
+//! The configuration file of `kvnode run`: TOML, one key for each flag. The crate `flags` alone
+//! defines names, types and defaults. Each value is parsed like that of its flag, and then replaces
+//! the default of the flag for this process. So flags and environment override it, and a new flag
+//! is a new key.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -32,32 +34,50 @@ struct Setting {
 impl ConfigFile {
     /// Reads the file that these arguments of the process name, or its environment.
     pub(crate) fn named_by(arguments: &[OsString]) -> Result<ConfigFile, Failure> {
-        // The file may have what is required. Other errors are found again, and reported, when the whole command line is parsed.
+        // The file may have what is required. Other errors are found again, and reported, when the
+        // whole command line is parsed.
         let matches = definition(|flag| flag.required(false)).try_get_matches_from(arguments).ok();
-        let name = matches.as_ref().and_then(run_flags).and_then(|flags| flags.get_one::<PathBuf>("config"));
+        let name = matches
+            .as_ref()
+            .and_then(run_flags)
+            .and_then(|flags| flags.get_one::<PathBuf>("config"));
         name.map_or_else(|| Ok(ConfigFile::default()), |name| ConfigFile::read(name))
     }
 
     fn read(name: &Path) -> Result<ConfigFile, Failure> {
-        let optional = name.as_os_str().as_bytes().strip_prefix(b"-").map(|name| PathBuf::from(OsString::from_vec(name.to_vec())));
+        let optional = name
+            .as_os_str()
+            .as_bytes()
+            .strip_prefix(b"-")
+            .map(|name| PathBuf::from(OsString::from_vec(name.to_vec())));
         let path = optional.as_deref().unwrap_or(name);
         match std::fs::read_to_string(path) {
             Ok(text) => match parse(&text) {
                 Ok(settings) => Ok(ConfigFile { path: Some(path.to_owned()), settings }),
                 Err(errors) => {
-                    let lines: Vec<String> = errors.iter().map(|(line, error)| format!("{}:{line}: {error}", path.display())).collect();
+                    let lines: Vec<String> = errors
+                        .iter()
+                        .map(|(line, error)| format!("{}:{line}: {error}", path.display()))
+                        .collect();
                     Err(Exit::Config.with_message(lines.join("\n")))
                 }
             },
-            Err(error) if error.kind() == ErrorKind::NotFound && optional.is_some() => Ok(ConfigFile::default()),
-            Err(error) => Err(Exit::Config.with_message(format!("cannot read the configuration file {}: {error}", path.display()))),
+            Err(error) if error.kind() == ErrorKind::NotFound && optional.is_some() => {
+                Ok(ConfigFile::default())
+            }
+            Err(error) => Err(Exit::Config.with_message(format!(
+                "cannot read the configuration file {}: {error}",
+                path.display()
+            ))),
         }
     }
 
     /// Makes the value in the file, if there is one, the default of this flag.
     pub(crate) fn complete(&self, flag: Arg) -> Arg {
         match flag.get_long().and_then(|key| self.settings.get(key)) {
-            Some(setting) if !crate::config::flags::is_overridden(&flag) => flag.required(false).default_values(&setting.values),
+            Some(setting) if !crate::config::flags::is_overridden(&flag) => {
+                flag.required(false).default_values(&setting.values)
+            }
             _ => flag,
         }
     }
@@ -86,8 +106,13 @@ pub(crate) fn settings() -> Vec<Arg> {
 
 /// The line that sets this flag to its default, or to the name of its value if it has none.
 pub(crate) fn example(flag: &Arg) -> String {
-    let defaults: Vec<String> = flag.get_default_values().iter().map(|value| value.to_string_lossy().into_owned()).collect();
-    let names = || flag.get_value_names().unwrap_or_default().iter().map(ToString::to_string).collect();
+    let defaults: Vec<String> = flag
+        .get_default_values()
+        .iter()
+        .map(|value| value.to_string_lossy().into_owned())
+        .collect();
+    let names =
+        || flag.get_value_names().unwrap_or_default().iter().map(ToString::to_string).collect();
     match defaults.is_empty() {
         true if !flag.get_action().takes_values() => assignment(flag, vec!["false".to_owned()]),
         true => assignment(flag, names()),
@@ -97,9 +122,12 @@ pub(crate) fn example(flag: &Arg) -> String {
 
 /// The line that sets this flag to these values.
 pub(crate) fn assignment(flag: &Arg, values: Vec<String>) -> String {
-    let is_number = |text: &str| text == "N" || text.parse::<i64>().is_ok_and(|number| number.to_string() == text);
+    let is_number = |text: &str| {
+        text == "N" || text.parse::<i64>().is_ok_and(|number| number.to_string() == text)
+    };
     let is_bare = |text: &str| is_number(text) || !flag.get_action().takes_values();
-    let literal = |text: String| if is_bare(&text) { text } else { toml::Value::from(text).to_string() };
+    let literal =
+        |text: String| if is_bare(&text) { text } else { toml::Value::from(text).to_string() };
     let values: Vec<String> = values.into_iter().map(literal).collect();
     let is_list = matches!(flag.get_action(), ArgAction::Append);
     let (key, values) = (flag.get_long().expect("all flags have long names"), values.join(", "));
@@ -111,8 +139,17 @@ fn parse(text: &str) -> Result<BTreeMap<String, Setting>, Vec<(usize, String)>> 
     let line = |at: &Range<usize>| text[..at.start].matches('\n').count() + 1;
     let table = DeTable::parse(text).map_err(|error| {
         let line = line(&error.span().unwrap_or_default());
-        let quoted = quoted(text.lines().nth(line - 1).unwrap_or_default()).map(|line| format!("a text needs quotes; write {line}"));
-        vec![(line, quoted.unwrap_or_else(|| format!("{}; a line is KEY = VALUE, and each KEY may appear only once", error.message())))]
+        let quoted = quoted(text.lines().nth(line - 1).unwrap_or_default())
+            .map(|line| format!("a text needs quotes; write {line}"));
+        vec![(
+            line,
+            quoted.unwrap_or_else(|| {
+                format!(
+                    "{}; a line is KEY = VALUE, and each KEY may appear only once",
+                    error.message()
+                )
+            }),
+        )]
     })?;
     let flags = settings();
     let (mut settings, mut errors) = (BTreeMap::new(), Vec::new());
@@ -126,8 +163,12 @@ fn parse(text: &str) -> Result<BTreeMap<String, Setting>, Vec<(usize, String)>> 
     if errors.is_empty() { Ok(settings) } else { Err(errors) }
 }
 
-/// Every key and value, and where the value is. Keys in sections are `SECTION.KEY`: there is no such setting, but the error can name a similar one.
-fn entries<'a>(section: &str, table: &'a DeTable<'_>) -> Vec<(String, Range<usize>, &'a DeValue<'a>)> {
+/// Every key and value, and where the value is. Keys in sections are `SECTION.KEY`: there is no
+/// such setting, but the error can name a similar one.
+fn entries<'a>(
+    section: &str,
+    table: &'a DeTable<'_>,
+) -> Vec<(String, Range<usize>, &'a DeValue<'a>)> {
     let entry = |(key, value): (&'a toml::Spanned<_>, &'a toml::Spanned<DeValue<'a>>)| {
         let key = format!("{section}{}", key.get_ref());
         match value.get_ref() {
@@ -143,20 +184,34 @@ fn quoted(line: &str) -> Option<String> {
     let (key, value) = line.split_once('=')?;
     let value = value.split('#').next().unwrap_or_default().trim();
     let quoted = format!("{} = \"{value}\"", key.trim());
-    (!value.is_empty() && DeTable::parse(line).is_err() && DeTable::parse(&quoted).is_ok()).then_some(quoted)
+    (!value.is_empty() && DeTable::parse(line).is_err() && DeTable::parse(&quoted).is_ok())
+        .then_some(quoted)
 }
 
-/// The values of a key, as they would follow its flag. `source` is the value as it is written in the file.
-fn values(flags: &[Arg], key: &str, value: &DeValue<'_>, source: &str) -> Result<Vec<String>, String> {
+/// The values of a key, as they would follow its flag. `source` is the value as it is written in
+/// the file.
+fn values(
+    flags: &[Arg],
+    key: &str,
+    value: &DeValue<'_>,
+    source: &str,
+) -> Result<Vec<String>, String> {
     // The environment must not hide an error of the file.
     let independent = |flag: &Arg| flag.clone().required(false).env(Resettable::<OsStr>::Reset);
-    let command = Command::new("file").no_binary_name(true).disable_help_flag(true).args(flags.iter().map(independent));
+    let command = Command::new("file")
+        .no_binary_name(true)
+        .disable_help_flag(true)
+        .args(flags.iter().map(independent));
     let Some(flag) = flags.iter().find(|flag| flag.get_long() == Some(key)) else {
         let similar = command.try_get_matches_from([format!("--{key}")]).err();
-        return Err(match similar.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg)) {
-            Some(ContextValue::String(flag)) => format!("unknown setting {key}; did you mean {}?", flag.trim_start_matches('-')),
-            _ => format!("unknown setting {key}; `kvnode config show` lists all"),
-        });
+        return Err(
+            match similar.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg)) {
+                Some(ContextValue::String(flag)) => {
+                    format!("unknown setting {key}; did you mean {}?", flag.trim_start_matches('-'))
+                }
+                _ => format!("unknown setting {key}; `kvnode config show` lists all"),
+            },
+        );
     };
     let what = if flag.get_default_values().is_empty() { "expected" } else { "default" };
     let wrong = |reason: &str| format!("{key} = {source}: {reason} ({what}: {})", example(flag));
@@ -168,7 +223,9 @@ fn values(flags: &[Arg], key: &str, value: &DeValue<'_>, source: &str) -> Result
         _ => None,
     };
     let values = match value {
-        DeValue::Boolean(is) if !flag.get_action().takes_values() => return Ok(vec![is.to_string()]),
+        DeValue::Boolean(is) if !flag.get_action().takes_values() => {
+            return Ok(vec![is.to_string()]);
+        }
         _ if !flag.get_action().takes_values() => return Err(wrong("write true or false")),
         DeValue::Array(values) if matches!(flag.get_action(), ArgAction::Append) => {
             values.iter().map(|value| text(value.get_ref())).collect()
@@ -186,7 +243,9 @@ fn values(flags: &[Arg], key: &str, value: &DeValue<'_>, source: &str) -> Result
 fn reason(error: &clap::Error) -> String {
     match (std::error::Error::source(error), error.get(ContextKind::ValidValue)) {
         (Some(source), _) => source.to_string(),
-        (None, Some(ContextValue::Strings(possible))) if !possible.is_empty() => format!("write {}", possible.join(" or ")),
+        (None, Some(ContextValue::Strings(possible))) if !possible.is_empty() => {
+            format!("write {}", possible.join(" or "))
+        }
         _ => "a value is required".to_owned(),
     }
 }
@@ -198,9 +257,20 @@ mod tests {
     #[test]
     fn a_flag_without_value_is_set_by_true_and_false() {
         let flags = [Arg::new("quiet").long("quiet").action(ArgAction::SetTrue)];
-        assert_eq!(values(&flags, "quiet", &DeValue::Boolean(false), "false"), Ok(vec!["false".to_owned()]));
-        assert!(values(&flags, "quiet", &DeValue::String("no".into()), "\"no\"").unwrap_err().contains("write true or false"));
-        let file = ConfigFile { path: None, settings: [("quiet".to_owned(), Setting { line: 1, values: vec!["true".to_owned()] })].into() };
+        assert_eq!(
+            values(&flags, "quiet", &DeValue::Boolean(false), "false"),
+            Ok(vec!["false".to_owned()])
+        );
+        assert!(
+            values(&flags, "quiet", &DeValue::String("no".into()), "\"no\"")
+                .unwrap_err()
+                .contains("write true or false")
+        );
+        let file = ConfigFile {
+            path: None,
+            settings: [("quiet".to_owned(), Setting { line: 1, values: vec!["true".to_owned()] })]
+                .into(),
+        };
         let command = Command::new("test").args(flags.map(|flag| file.complete(flag)));
         assert!(command.get_matches_from(["test"]).get_flag("quiet"));
     }
@@ -209,10 +279,13 @@ mod tests {
     #[test]
     fn the_packaged_file_shows_every_default() {
         const HEAD: &str = "\
-# Settings of a node. systemd's unit reads /etc/kvnode/NAME.toml and sets data-dir itself; otherwise: kvnode run --config FILE.
+# Settings of a node. systemd's unit reads /etc/kvnode/NAME.toml and sets data-dir itself; \
+                            otherwise: kvnode run --config FILE.
 #
-# Each line shows the default, or what is expected. Remove the # to change it. Flags (--tick 20ms) and environment variables
-# (KVNODE_TICK=20ms) override this file. `kvnode config check --config FILE` finds errors, `kvnode config show --config FILE`
+# Each line shows the default, or what is expected. Remove the # to change it. Flags (--tick 20ms) \
+                            and environment variables
+# (KVNODE_TICK=20ms) override this file. `kvnode config check --config FILE` finds errors, `kvnode \
+                            config show --config FILE`
 # prints what is in effect. Changes need a restart.
 ";
         let (mut text, mut defaults) = (HEAD.to_owned(), String::new());
@@ -234,12 +307,19 @@ mod tests {
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             std::fs::write(path, &text).unwrap();
         }
-        assert_eq!(std::fs::read_to_string(path).unwrap_or_default(), text, "UPDATE_GOLDENFILES=1 cargo test -p kvnode packaged");
+        assert_eq!(
+            std::fs::read_to_string(path).unwrap_or_default(),
+            text,
+            "UPDATE_GOLDENFILES=1 cargo test -p kvnode packaged"
+        );
 
         let parsed = parse(&defaults).unwrap();
         assert!(parsed.len() > 5, "{defaults}");
         for flag in settings() {
-            let values = parsed.get(flag.get_long().unwrap()).map(|setting| setting.values.clone()).unwrap_or_default();
+            let values = parsed
+                .get(flag.get_long().unwrap())
+                .map(|setting| setting.values.clone())
+                .unwrap_or_default();
             assert_eq!(values, flag.get_default_values(), "{flag}");
         }
     }

@@ -1,7 +1,10 @@
-//! The command line of `kvnode`. Every flag has an environment variable, `KVNODE_` and its name; the flag wins, and an empty variable is unset. Those of `recover` and `restore` have none: these commands
-//! must not run by accident. The flags of `run` are also the keys of its configuration file: see `kvnode/src/config/file.rs`.
+//! The command line of `kvnode`. Every flag has an environment variable, `KVNODE_` and its name;
+//! the flag wins, and an empty variable is unset. Those of `recover` and `restore` have none: these
+//! commands must not run by accident. The flags of `run` are also the keys of its configuration
+//! file: see `kvnode/src/config/file.rs`.
 //!
-//! This is a crate of its own because `kvnode` is optimised even for tests, and the code that clap derives takes long to optimise.
+//! This is a crate of its own because `kvnode` is optimised even for tests, and the code that clap
+//! derives takes long to optimise.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,12 +14,14 @@ use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueE
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use wire::limits::MEMBERS_MAX;
 
-/// `kvnode` without arguments prints help. It does not start a server: a forgotten configuration must not start a cluster of one.
+/// `kvnode` without arguments prints help. It does not start a server: a forgotten configuration
+/// must not start a cluster of one.
 pub(crate) const HINT: &str = "\
 kvnode: a replica of a replicated key/value store.
 
   one node, to try:    kvnode dev
-  three of them:       kvnode init --data-dir D1 --name n1 --cluster n1=HOST:PORT,n2=HOST:PORT,n3=HOST:PORT
+  three of them:       kvnode init --data-dir D1 --name n1 --cluster \
+                               n1=HOST:PORT,n2=HOST:PORT,n3=HOST:PORT
                        kvnode run  --data-dir D1
                        ... and the same with n2 and n3, each with its own directory
   talk to them:        kvcli --endpoints HOST:7117 put hello world
@@ -25,12 +30,17 @@ kvnode: a replica of a replicated key/value store.
 Options of each command: kvnode help COMMAND
 ";
 
-const RECOVER_HELP: &str =
-    "Without --new-cluster nothing is changed: the command compares the directories, names the best, and prints the next command.";
+const RECOVER_HELP: &str = "Without --new-cluster nothing is changed: the command compares the \
+                            directories, names the best, and prints the next command.";
 
 /// A replica of kvraft.
 #[derive(Parser, Debug)]
-#[command(name = "kvnode", version, about = "A replica of a replicated key/value store", max_term_width = 120)]
+#[command(
+    name = "kvnode",
+    version,
+    about = "A replica of a replicated key/value store",
+    max_term_width = 120
+)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
@@ -38,7 +48,8 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Make DIR a node of a new cluster, or with --join a new member of a running one. Repeating the command changes nothing
+    /// Make DIR a node of a new cluster, or with --join a new member of a running one. Repeating
+    /// the command changes nothing
     Init(InitArgs),
     /// Run the node whose data is in DIR until SIGTERM or SIGINT
     #[command(args_override_self = true)]
@@ -46,26 +57,32 @@ pub(crate) enum Command {
     /// Check or show the settings of `kvnode run`
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Run a cluster of one on loopback, to try things: real disk writes, a temporary directory unless --data-dir
+    /// Run a cluster of one on loopback, to try things: real disk writes, a temporary directory
+    /// unless --data-dir
     Dev(DevArgs),
     /// Make a CA and certificates for TLS, each with its key, in the directory of --certs-dir
     #[command(subcommand)]
     Certs(CertsCommand),
-    /// After the loss of a majority: compare the surviving directories, and make one the first member of a new cluster
+    /// After the loss of a majority: compare the surviving directories, and make one the first
+    /// member of a new cluster
     #[command(after_help = RECOVER_HELP)]
     Recover(RecoverArgs),
-    /// Make an empty DIR the first member of a new cluster that has the keys, users and leases of a backup. `kvcli backup` makes one
+    /// Make an empty DIR the first member of a new cluster that has the keys, users and leases of a
+    /// backup. `kvcli backup` makes one
     Restore(RestoreArgs),
-    /// Print the content of DIR: identity, segments, batches, entries. Changes nothing. Reports damage and exits 65
+    /// Print the content of DIR: identity, segments, batches, entries. Changes nothing. Reports
+    /// damage and exits 65
     Dump(DumpArgs),
 }
 
 /// Both have the flags of `run`, none of them required: see `definition`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
-    /// Check the configuration file, the environment and these flags as `kvnode run` would. Exits 78 and names file, line and correction if something is wrong
+    /// Check the configuration file, the environment and these flags as `kvnode run` would. Exits
+    /// 78 and names file, line and correction if something is wrong
     Check,
-    /// Print all settings with their origin: default, file, environment or flag. The output is a configuration file
+    /// Print all settings with their origin: default, file, environment or flag. The output is a
+    /// configuration file
     Show,
 }
 
@@ -73,8 +90,14 @@ pub(crate) enum ConfigCommand {
 pub(crate) enum CertsCommand {
     /// Create the CA of a cluster. An existing CA is kept
     Init {
-        /// Also make the certificates of these nodes and of a client `admin`: the list of `kvnode init --cluster`
-        #[arg(long, value_name = "n1=HOST:PORT,...", env = "KVNODE_CLUSTER", value_parser = parse_cluster)]
+        /// Also make the certificates of these nodes and of a client `admin`: the list of
+        /// `kvnode init --cluster`
+        #[arg(
+            long,
+            value_name = "n1=HOST:PORT,...",
+            env = "KVNODE_CLUSTER",
+            value_parser = parse_cluster
+        )]
         cluster: Option<Cluster>,
         #[command(flatten)]
         args: CertsArgs,
@@ -84,7 +107,8 @@ pub(crate) enum CertsCommand {
         /// The member, as in `kvnode init --name`
         #[arg(value_parser = parse_name)]
         name: String,
-        /// Where clients reach it, without port: all names and addresses that they may use [default: this machine only]
+        /// Where clients reach it, without port: all names and addresses that they may use
+        /// [default: this machine only]
         host: Vec<String>,
         #[command(flatten)]
         args: CertsArgs,
@@ -114,16 +138,37 @@ pub(crate) struct InitArgs {
     /// Which of the members this directory belongs to
     #[arg(long, value_name = "NAME", env = "KVNODE_NAME", value_parser = parse_name)]
     pub(crate) name: String,
-    /// All members with the addresses they reach each other at; the same list on every node. This needs no network
-    #[arg(long, value_name = "n1=HOST:PORT,...", env = "KVNODE_CLUSTER", value_parser = parse_cluster, required_unless_present = "join")]
+    /// All members with the addresses they reach each other at; the same list on every node. This
+    /// needs no network
+    #[arg(
+        long,
+        value_name = "n1=HOST:PORT,...",
+        env = "KVNODE_CLUSTER",
+        value_parser = parse_cluster,
+        required_unless_present = "join"
+    )]
     pub(crate) cluster: Option<Cluster>,
-    /// Join a running cluster: the address of any member. First add the new member: kvcli member add NAME=HOST:PORT
-    #[arg(long, value_name = "HOST:PORT,...", env = "KVNODE_JOIN", value_delimiter = ',', conflicts_with_all = ["cluster", "cluster_token"])]
+    /// Join a running cluster: the address of any member. First add the new member: kvcli member
+    /// add NAME=HOST:PORT
+    #[arg(
+        long,
+        value_name = "HOST:PORT,...",
+        env = "KVNODE_JOIN",
+        value_delimiter = ',',
+        conflicts_with_all = ["cluster", "cluster_token"]
+    )]
     pub(crate) join: Vec<Address>,
     /// Distinguishes clusters with the same members: nodes with different tokens refuse each other
-    #[arg(long, value_name = "TOKEN", env = "KVNODE_CLUSTER_TOKEN", default_value = "", hide_default_value = true)]
+    #[arg(
+        long,
+        value_name = "TOKEN",
+        env = "KVNODE_CLUSTER_TOKEN",
+        default_value = "",
+        hide_default_value = true
+    )]
     pub(crate) cluster_token: String,
-    /// The token of the first user, `admin`. FILE is created if it is missing. Give the same token to all nodes: the cluster then admits only users, from the start
+    /// The token of the first user, `admin`. FILE is created if it is missing. Give the same token
+    /// to all nodes: the cluster then admits only users, from the start
     #[arg(long, value_name = "FILE", env = "KVNODE_ADMIN_TOKEN_FILE", conflicts_with = "join")]
     pub(crate) admin_token_file: Option<PathBuf>,
     /// For --join: the members require the certificate of this node
@@ -136,7 +181,8 @@ pub(crate) struct RunArgs {
     /// The directory that `kvnode init` made, or with --cluster an empty one
     #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
-    /// A TOML file with these settings, such as listen-client = "10.0.0.1:7117". Flags and environment override it. Write -FILE if it may be missing
+    /// A TOML file with these settings, such as listen-client = "10.0.0.1:7117". Flags and
+    /// environment override it. Write -FILE if it may be missing
     #[arg(long, value_name = "FILE", env = "KVNODE_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
@@ -153,14 +199,20 @@ pub(crate) struct FirstStartArgs {
     /// With --cluster: the name of this member
     #[arg(long, value_name = "NAME", env = "KVNODE_NAME", value_parser = parse_name)]
     pub(crate) name: Option<String>,
-    /// Instead of `kvnode init`. An empty directory joins these members if they expect it, founds a cluster with them if all are new, and otherwise waits.
-    /// An initialised one starts as it is
-    #[arg(long, value_name = "n1=HOST:PORT,...", env = "KVNODE_CLUSTER", value_parser = parse_cluster)]
+    /// Instead of `kvnode init`. An empty directory joins these members if they expect it, founds a
+    /// cluster with them if all are new, and otherwise waits. An initialised one starts as it is
+    #[arg(
+        long,
+        value_name = "n1=HOST:PORT,...",
+        env = "KVNODE_CLUSTER",
+        value_parser = parse_cluster
+    )]
     pub(crate) cluster: Option<Cluster>,
     /// When a cluster is founded: distinguishes it from others with the same members
     #[arg(long, value_name = "TOKEN", env = "KVNODE_CLUSTER_TOKEN")]
     pub(crate) cluster_token: Option<String>,
-    /// When a cluster is founded: the token of the first user, `admin`. Give the same token to all nodes
+    /// When a cluster is founded: the token of the first user, `admin`. Give the same token to all
+    /// nodes
     #[arg(long, value_name = "FILE", env = "KVNODE_ADMIN_TOKEN_FILE")]
     pub(crate) admin_token_file: Option<PathBuf>,
 }
@@ -168,12 +220,18 @@ pub(crate) struct FirstStartArgs {
 #[derive(Args, Debug)]
 pub(crate) struct AddressArgs {
     /// Where clients connect
-    #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_CLIENT", default_value = "127.0.0.1:7117")]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = "KVNODE_LISTEN_CLIENT",
+        default_value = "127.0.0.1:7117"
+    )]
     pub(crate) listen_client: Address,
     /// Where peers connect [default: this node's address in `init --cluster`]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_PEER")]
     pub(crate) listen_peer: Option<Address>,
-    /// Where to serve HTTP, for example 127.0.0.1:7317: keys, /metrics, /livez and /readyz. Without TLS, anyone who can connect can write [default: nowhere]
+    /// Where to serve HTTP, for example 127.0.0.1:7317: keys, /metrics, /livez and /readyz. Without
+    /// TLS, anyone who can connect can write [default: nowhere]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_HTTP")]
     pub(crate) listen_http: Option<Address>,
     /// The address that is announced to clients [default: --listen-client]
@@ -185,7 +243,8 @@ pub(crate) struct AddressArgs {
     /// The address at which browsers and the status page reach this node [default: --listen-http]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_ADVERTISE_HTTP")]
     pub(crate) advertise_http: Option<Address>,
-    /// Where another member can be reached now, for a start after all members have moved to new addresses. May be repeated
+    /// Where another member can be reached now, for a start after all members have moved to new
+    /// addresses. May be repeated
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_PEER", value_delimiter = ',')]
     pub(crate) peer: Vec<Address>,
 }
@@ -193,7 +252,8 @@ pub(crate) struct AddressArgs {
 /// TLS: one file with everything, or three, or none.
 #[derive(Args, Clone, Default, Debug)]
 pub(crate) struct TlsArgs {
-    /// Use TLS for all connections. FILE has the certificate and key of this node, and the certificate of the CA: `kvnode certs` makes it.
+    /// Use TLS for all connections. FILE has the certificate and key of this node, and the
+    /// certificate of the CA: `kvnode certs` makes it.
     #[arg(long, value_name = "FILE", env = "KVNODE_TLS")]
     pub(crate) tls: Option<PathBuf>,
     /// Instead of --tls: the certificate, which must name the node
@@ -212,39 +272,76 @@ pub(crate) struct TlsArgs {
 pub(crate) struct Tuning {
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
-    /// Accept connections from other machines without TLS. With --tls, both kinds are accepted: to move a running cluster to TLS
+    /// Accept connections from other machines without TLS. With --tls, both kinds are accepted: to
+    /// move a running cluster to TLS
     #[arg(long, env = "KVNODE_INSECURE")]
     pub(crate) insecure: bool,
-    /// Names of nodes, such as kv-*. A node that does not know a new member yet accepts its certificate if the name matches, or if `kvnode certs` has made it
+    /// Names of nodes, such as kv-*. A node that does not know a new member yet accepts its
+    /// certificate if the name matches, or if `kvnode certs` has made it
     #[arg(long, value_name = "PATTERN", env = "KVNODE_NODE_NAMES", value_delimiter = ',')]
     pub(crate) node_names: Vec<String>,
-    /// Further host names under which HTTP without TLS is served, such as that of a proxy, or *.example.org. May be repeated
+    /// Further host names under which HTTP without TLS is served, such as that of a proxy, or
+    /// *.example.org. May be repeated
     #[arg(long, value_name = "PATTERN", env = "KVNODE_HTTP_HOSTS", value_delimiter = ',')]
     pub(crate) http_hosts: Vec<String>,
     /// The length of a tick, the unit of the heartbeat interval and the election timeout
-    #[arg(long, value_name = "TIME", env = "KVNODE_TICK", default_value = "10ms", value_parser = parse_tick)]
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "KVNODE_TICK",
+        default_value = "10ms",
+        value_parser = parse_tick
+    )]
     pub(crate) tick: Duration,
     /// The interval between the heartbeats of a leader
-    #[arg(long, value_name = "N", env = "KVNODE_HEARTBEAT_TICKS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(
+        long,
+        value_name = "N",
+        env = "KVNODE_HEARTBEAT_TICKS",
+        default_value_t = 5,
+        value_parser = clap::value_parser!(u32).range(1..=1000)
+    )]
     pub(crate) heartbeat_ticks: u32,
-    /// The election timeout: a follower that receives nothing for this long, or up to twice as long, starts an election. At least three round trips between the
-    /// nodes; all other time-outs between them follow
-    #[arg(long, value_name = "N", env = "KVNODE_ELECTION_TICKS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(2..=10_000))]
+    /// The election timeout: a follower that receives nothing for this long, or up to twice as
+    /// long, starts an election. At least three round trips between the nodes; all other time-outs
+    /// between them follow
+    #[arg(
+        long,
+        value_name = "N",
+        env = "KVNODE_ELECTION_TICKS",
+        default_value_t = 30,
+        value_parser = clap::value_parser!(u32).range(2..=10_000)
+    )]
     pub(crate) election_ticks: u32,
-    /// Take a snapshot when the log above the last one is longer than this; -1: never [default: four times the last snapshot, limited to 64MiB..256MiB, but never less than that snapshot; or 200,000 entries]
-    #[arg(long, value_name = "SIZE|-1", env = "KVNODE_MAX_LOG_BYTES", allow_hyphen_values = true, value_parser = parse_log_bytes)]
+    /// Take a snapshot when the log above the last one is longer than this; -1: never [default:
+    /// four times the last snapshot, limited to 64MiB..256MiB, but never less than that snapshot;
+    /// or 200,000 entries]
+    #[arg(
+        long,
+        value_name = "SIZE|-1",
+        env = "KVNODE_MAX_LOG_BYTES",
+        allow_hyphen_values = true,
+        value_parser = parse_log_bytes
+    )]
     pub(crate) max_log_bytes: Option<LogBytes>,
     /// Take a snapshot when the log above the last one has this many entries, too: for tests
-    #[arg(long, value_name = "N", env = "KVNODE_MAX_LOG_ENTRIES", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(
+        long,
+        value_name = "N",
+        env = "KVNODE_MAX_LOG_ENTRIES",
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
     pub(crate) max_log_entries: Option<u64>,
-    /// Answer "busy: full" to a write that would take keys and values above this size; reads and deletes still work [default: a quarter of the memory that this
-    /// process may use]
+    /// Answer "busy: full" to a write that would take keys and values above this size; reads and
+    /// deletes still work [default: a quarter of the memory that this process may use]
     #[arg(long, value_name = "SIZE", env = "KVNODE_MAX_DATA_BYTES", value_parser = parse_size)]
     pub(crate) max_data_bytes: Option<u64>,
-    /// Append a JSON line to FILE for every client's write that this node applies: index, term, session, seq, outcome. Not synced; it only grows
+    /// Append a JSON line to FILE for every client's write that this node applies: index, term,
+    /// session, seq, outcome. Not synced; it only grows
     #[arg(long, value_name = "FILE", env = "KVNODE_APPLY_TRACE")]
     pub(crate) apply_trace: Option<PathBuf>,
-    /// Append a JSON line to FILE for every change that this node makes as the leader: user, address, key, position, outcome. It only grows
+    /// Append a JSON line to FILE for every change that this node makes as the leader: user,
+    /// address, key, position, outcome. It only grows
     #[arg(long, value_name = "FILE", env = "KVNODE_AUDIT_LOG")]
     pub(crate) audit_log: Option<PathBuf>,
     #[command(flatten)]
@@ -257,8 +354,15 @@ pub(crate) struct Tuning {
 /// The options for logging.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LogArgs {
-    /// What to log: error, warn, info, debug or trace. Parts of the program can have their own: info,kvnode::server=debug
-    #[arg(long, value_name = "LEVEL", env = "KVNODE_LOG", default_value = "info", value_parser = parse_levels)]
+    /// What to log: error, warn, info, debug or trace. Parts of the program can have their own:
+    /// info,kvnode::server=debug
+    #[arg(
+        long,
+        value_name = "LEVEL",
+        env = "KVNODE_LOG",
+        default_value = "info",
+        value_parser = parse_levels
+    )]
     pub(crate) log: Targets,
     /// text: log lines for people; json: one JSON document per line
     #[arg(long, value_name = "FORMAT", env = "KVNODE_LOG_FORMAT", default_value = "text")]
@@ -277,7 +381,12 @@ pub(crate) struct DevArgs {
     #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Where clients connect; port 0: any free one
-    #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_CLIENT", default_value = "127.0.0.1:7117")]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = "KVNODE_LISTEN_CLIENT",
+        default_value = "127.0.0.1:7117"
+    )]
     pub(crate) listen_client: Address,
     /// Where to serve HTTP, for example 127.0.0.1:7317 [default: nowhere]
     #[arg(long, value_name = "HOST:PORT", env = "KVNODE_LISTEN_HTTP")]
@@ -294,13 +403,16 @@ pub(crate) struct RecoverArgs {
     /// The directory of a surviving member, whose node is stopped. Repeat it to compare several
     #[arg(long, value_name = "DIR", required = true)]
     pub(crate) data_dir: Vec<PathBuf>,
-    /// Make DIR the only member of a new cluster, with this name and address for nodes. The members of the old cluster cannot join it again
+    /// Make DIR the only member of a new cluster, with this name and address for nodes. The members
+    /// of the old cluster cannot join it again
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = parse_member)]
     pub(crate) new_cluster: Option<(String, Address)>,
-    /// The first position of the new cluster, if the clock is wrong. No earlier cluster may have reached it [default: microseconds since 2026]
+    /// The first position of the new cluster, if the clock is wrong. No earlier cluster may have
+    /// reached it [default: microseconds since 2026]
     #[arg(long, value_name = "N", requires = "new_cluster")]
     pub(crate) position: Option<u64>,
-    /// Append to FILE the writes of the old log that the new cluster applies, as `kvnode run --apply-trace` does
+    /// Append to FILE the writes of the old log that the new cluster applies, as
+    /// `kvnode run --apply-trace` does
     #[arg(long, value_name = "FILE", env = "KVNODE_APPLY_TRACE")]
     pub(crate) apply_trace: Option<PathBuf>,
 }
@@ -313,13 +425,16 @@ pub(crate) struct RestoreArgs {
     /// The data directory of the new node; it must be empty or not exist yet
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
-    /// The member's name, and its address for nodes. Other members are added later: kvcli member add
+    /// The member's name, and its address for nodes. Other members are added later: kvcli member
+    /// add
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = parse_member)]
     pub(crate) new_cluster: (String, Address),
-    /// The first position of the new cluster, if the clock is wrong. No earlier cluster may have reached it [default: microseconds since 2026]
+    /// The first position of the new cluster, if the clock is wrong. No earlier cluster may have
+    /// reached it [default: microseconds since 2026]
     #[arg(long, value_name = "N")]
     pub(crate) position: Option<u64>,
-    /// Make `admin` an admin with only this token, for a backup without users or after its token was lost. FILE is created if it is missing
+    /// Make `admin` an admin with only this token, for a backup without users or after its token
+    /// was lost. FILE is created if it is missing
     #[arg(long, value_name = "FILE")]
     pub(crate) admin_token_file: Option<PathBuf>,
 }
@@ -331,54 +446,88 @@ pub(crate) struct DumpArgs {
     pub(crate) data_dir: PathBuf,
 }
 
-/// The whole command line. `change` can change the flags of `run`; `config` gets them as they are then.
+/// The whole command line. `change` can change the flags of `run`; `config` gets them as they are
+/// then.
 pub(crate) fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
     let command = Cli::command().mut_subcommand("run", |run| run.mut_args(change));
     let run = command.find_subcommand("run").expect("it is defined above");
     let flags: Vec<Arg> = run.get_arguments().map(|flag| flag.clone().required(false)).collect();
-    without_void_variables(command.mut_subcommand("config", |config| config.mut_subcommands(|action| action.args(&flags))))
+    without_void_variables(
+        command.mut_subcommand("config", |config| {
+            config.mut_subcommands(|action| action.args(&flags))
+        }),
+    )
 }
 
-/// Ways to say one thing, which exclude each other. The way of the stronger source counts: flags, then variables, then the file.
-const ALTERNATIVES: [[&[&str]; 2]; 2] =
-    [[&["tls"], &["tls-cert", "tls-key", "tls-ca"]], [&["join"], &["cluster", "cluster-token", "admin-token-file"]]];
+/// Ways to say one thing, which exclude each other. The way of the stronger source counts: flags,
+/// then variables, then the file.
+const ALTERNATIVES: [[&[&str]; 2]; 2] = [
+    [&["tls"], &["tls-cert", "tls-key", "tls-ca"]],
+    [&["join"], &["cluster", "cluster-token", "admin-token-file"]],
+];
 
 fn alternatives(flag: &Arg) -> impl Iterator<Item = &'static str> {
     let both_ways = ALTERNATIVES.into_iter().flat_map(|[one, other]| [(one, other), (other, one)]);
-    both_ways.filter(|(own, _)| own.contains(&flag.get_long().unwrap_or_default())).flat_map(|(_, other)| other).copied()
+    both_ways
+        .filter(|(own, _)| own.contains(&flag.get_long().unwrap_or_default()))
+        .flat_map(|(_, other)| other)
+        .copied()
 }
 
 fn is_on_command_line(name: &str) -> bool {
-    std::env::args_os().any(|word| word.to_string_lossy().split('=').next().and_then(|flag| flag.strip_prefix("--")) == Some(name))
+    std::env::args_os().any(|word| {
+        word.to_string_lossy().split('=').next().and_then(|flag| flag.strip_prefix("--"))
+            == Some(name)
+    })
 }
 
 /// Whether a flag or a variable of this process excludes this setting of the configuration file.
 pub(crate) fn is_overridden(flag: &Arg) -> bool {
-    let variable = |name: &str| std::env::var_os(format!("KVNODE_{}", name.to_uppercase().replace('-', "_")));
-    alternatives(flag).any(|name| is_on_command_line(name) || variable(name).is_some_and(|value| !value.is_empty()))
+    let variable =
+        |name: &str| std::env::var_os(format!("KVNODE_{}", name.to_uppercase().replace('-', "_")));
+    alternatives(flag).any(|name| {
+        is_on_command_line(name) || variable(name).is_some_and(|value| !value.is_empty())
+    })
 }
 
 /// Ignores the variables that are empty, or that a flag of this process excludes.
 fn without_void_variables(command: clap::Command) -> clap::Command {
     command.mut_subcommands(without_void_variables).mut_args(|flag| {
         let value = flag.get_env().and_then(std::env::var_os);
-        if value.is_some_and(|value| value.is_empty() || alternatives(&flag).any(is_on_command_line)) { flag.env(None) } else { flag }
+        if value
+            .is_some_and(|value| value.is_empty() || alternatives(&flag).any(is_on_command_line))
+        {
+            flag.env(None)
+        } else {
+            flag
+        }
     })
 }
 
 impl TlsArgs {
     /// `None` without TLS. An error names what is missing.
     pub(crate) fn files(&self) -> Result<Option<tls::Files>, String> {
-        let given = [("--tls-cert", &self.tls_cert), ("--tls-key", &self.tls_key), ("--tls-ca", &self.tls_ca)];
+        let given = [
+            ("--tls-cert", &self.tls_cert),
+            ("--tls-key", &self.tls_key),
+            ("--tls-ca", &self.tls_ca),
+        ];
         match given.map(|(_, file)| file.clone()) {
             [None, None, None] => Ok(self.tls.clone().map(tls::Files::in_one)),
-            _ if self.tls.is_some() => {
-                Err("--tls has everything in one file: set either that, or --tls-cert, --tls-key and --tls-ca".to_owned())
-            }
+            _ if self.tls.is_some() => Err("--tls has everything in one file: set either that, \
+                                            or --tls-cert, --tls-key and --tls-ca"
+                .to_owned()),
             [Some(cert), Some(key), Some(ca)] => Ok(Some(tls::Files { cert, key, ca })),
             _ => {
-                let missing: Vec<&str> = given.iter().filter(|(_, file)| file.is_none()).map(|(flag, _)| *flag).collect();
-                Err(format!("TLS needs --tls-cert, --tls-key and --tls-ca, or none of them. Set {}", missing.join(" and ")))
+                let missing: Vec<&str> = given
+                    .iter()
+                    .filter(|(_, file)| file.is_none())
+                    .map(|(flag, _)| *flag)
+                    .collect();
+                Err(format!(
+                    "TLS needs --tls-cert, --tls-key and --tls-ca, or none of them. Set {}",
+                    missing.join(" and ")
+                ))
             }
         }
     }
@@ -429,22 +578,34 @@ fn parse_cluster(text: &str) -> Result<Cluster, String> {
 
 fn parse_tick(text: &str) -> Result<Duration, String> {
     let tick = humantime::parse_duration(text).map_err(|error| format!("{error}; write 10ms"))?;
-    if (Duration::from_millis(1)..=Duration::from_secs(1)).contains(&tick) { Ok(tick) } else { Err("a tick is from 1ms to 1s".to_owned()) }
+    if (Duration::from_millis(1)..=Duration::from_secs(1)).contains(&tick) {
+        Ok(tick)
+    } else {
+        Err("a tick is from 1ms to 1s".to_owned())
+    }
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {
-    text.parse::<bytesize::ByteSize>().map(|size| size.as_u64()).map_err(|error| format!("{error}; write 64MiB"))
+    text.parse::<bytesize::ByteSize>()
+        .map(|size| size.as_u64())
+        .map_err(|error| format!("{error}; write 64MiB"))
 }
 
 fn parse_log_bytes(text: &str) -> Result<LogBytes, String> {
     if text == "-1" { Ok(LogBytes::Never) } else { parse_size(text).map(LogBytes::Above) }
 }
 
-/// A single word must be a level. `Targets` would take any other for a part of the program, and log nothing else.
+/// A single word must be a level. `Targets` would take any other for a part of the program, and log
+/// nothing else.
 fn parse_levels(text: &str) -> Result<Targets, String> {
     let is_level = |word: &str| !word.is_empty() && word.parse::<LevelFilter>().is_ok();
-    match text.split(',').find(|part| !is_level(part.split_once('=').map_or(part, |(_, level)| level))) {
-        Some(part) => Err(format!("{part:?} has no level; write error, warn, info, debug or trace")),
+    match text
+        .split(',')
+        .find(|part| !is_level(part.split_once('=').map_or(part, |(_, level)| level)))
+    {
+        Some(part) => {
+            Err(format!("{part:?} has no level; write error, warn, info, debug or trace"))
+        }
         None => text.parse().map_err(|error| format!("{error}")),
     }
 }
@@ -465,7 +626,10 @@ mod tests {
     #[test]
     fn members_are_sorted_by_name() {
         let Cluster(members) = parse_cluster("n2=h:2,n10=h:10,n1=h:1").unwrap();
-        assert_eq!(members.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["n1", "n10", "n2"]);
+        assert_eq!(
+            members.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(),
+            ["n1", "n10", "n2"]
+        );
     }
 
     #[test]

@@ -7,21 +7,28 @@ use bytesize::ByteSize;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::unistd::{SysconfVar, sysconf};
 
-/// Keys and values may use a quarter. Installing a snapshot from the leader needs as much again; the rest is for connections, cached log entries and
-/// fragmentation.
+/// Keys and values may use a quarter. Installing a snapshot from the leader needs as much again;
+/// the rest is for connections, cached log entries and fragmentation.
 const PARTS: u64 = 4;
 
-/// Returns the limit for keys and values, as given or the default, and the memory of this process. Logs both.
+/// Returns the limit for keys and values, as given or the default, and the memory of this process.
+/// Logs both.
 pub(crate) fn bounds(given: Option<u64>) -> (Option<u64>, Option<u64>) {
     let Some((limit, source)) = limit() else {
-        tracing::warn!("cannot determine the size of the memory: only --max-data-bytes limits keys and values");
+        tracing::warn!(
+            "cannot determine the size of the memory: only --max-data-bytes limits keys and values"
+        );
         return (given, None);
     };
     let (max, why) = match given {
         Some(max) => (max, "as --max-data-bytes says"),
         None => (limit / PARTS, "a quarter"),
     };
-    tracing::info!("keys and values may take {}, {why}, of {}, {source}", ByteSize(max), ByteSize(limit));
+    tracing::info!(
+        "keys and values may take {}, {why}, of {}, {source}",
+        ByteSize(max),
+        ByteSize(limit)
+    );
     (Some(max), Some(limit))
 }
 
@@ -31,11 +38,17 @@ fn limit() -> Option<(u64, &'static str)> {
     let rlimit = |resource| getrlimit(resource).ok().map(|(soft, _)| soft);
     let limits = [
         (machine(), "the machine's memory"),
-        (control_groups(&groups, |path| fs::read_to_string(path).ok()), "the limit of its control group"),
+        (
+            control_groups(&groups, |path| fs::read_to_string(path).ok()),
+            "the limit of its control group",
+        ),
         (rlimit(Resource::RLIMIT_AS), "the limit of its address space"),
         (rlimit(Resource::RLIMIT_DATA), "the limit of its data segment"),
     ];
-    limits.into_iter().filter_map(|(bytes, source)| Some((bytes?, source))).min_by_key(|(bytes, _)| *bytes)
+    limits
+        .into_iter()
+        .filter_map(|(bytes, source)| Some((bytes?, source)))
+        .min_by_key(|(bytes, _)| *bytes)
 }
 
 fn machine() -> Option<u64> {
@@ -48,11 +61,13 @@ pub(crate) fn system(variable: SysconfVar) -> Option<u64> {
 
 /// Physical memory that this process has now.
 pub(crate) fn resident() -> Option<u64> {
-    let pages: u64 = fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
+    let pages: u64 =
+        fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
     pages.checked_mul(system(SysconfVar::PAGE_SIZE)?)
 }
 
-/// The smallest limit of the process's control groups and their parents. `groups` is the content of /proc/self/cgroup.
+/// The smallest limit of the process's control groups and their parents. `groups` is the content of
+/// /proc/self/cgroup.
 fn control_groups(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let mut limits = Vec::new();
     for line in groups.lines() {
@@ -65,9 +80,12 @@ fn control_groups(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Optio
             }
             _ => continue,
         };
-        // In a container the path may be that of the host. Then only the top directory exists, and it is the container's own.
+        // In a container the path may be that of the host. Then only the top directory exists, and
+        // it is the container's own.
         for above in Path::new(group.trim_start_matches('/')).ancestors() {
-            let numbers = files.iter().filter_map(|file| read(&Path::new(root).join(above).join(file))?.trim().parse::<u64>().ok());
+            let numbers = files.iter().filter_map(|file| {
+                read(&Path::new(root).join(above).join(file))?.trim().parse::<u64>().ok()
+            });
             limits.extend(numbers);
         }
     }
@@ -79,13 +97,21 @@ mod tests {
     use super::*;
 
     fn limit_in(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
-        control_groups(groups, |path| files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned()))
+        control_groups(groups, |path| {
+            files
+                .iter()
+                .find(|(name, _)| Path::new(name) == path)
+                .map(|(_, text)| (*text).to_owned())
+        })
     }
 
     #[test]
     fn the_smallest_memory_limit_of_all_parent_cgroups_counts() {
         let service = "0::/system.slice/kvnode@n1.service\n";
-        let (own, above) = ("/sys/fs/cgroup/system.slice/kvnode@n1.service/memory.max", "/sys/fs/cgroup/system.slice/memory.max");
+        let (own, above) = (
+            "/sys/fs/cgroup/system.slice/kvnode@n1.service/memory.max",
+            "/sys/fs/cgroup/system.slice/memory.max",
+        );
         assert_eq!(limit_in(service, &[(own, "2000\n"), (above, "max\n")]), Some(2000));
         assert_eq!(limit_in(service, &[(own, "max\n"), (above, "1000\n")]), Some(1000));
         assert_eq!(limit_in(service, &[(own, "max\n"), (above, "max\n")]), None);
@@ -95,9 +121,15 @@ mod tests {
     #[test]
     fn cgroup_v1_and_containers_that_show_the_path_of_the_host_are_supported() {
         let groups = "5:devices:/x\n4:cpu,memory:/docker/abc\n0::/\n";
-        let files = [("/sys/fs/cgroup/memory/docker/abc/memory.limit_in_bytes", "700\n"), ("/sys/fs/cgroup/devices/x/memory.max", "1\n")];
+        let files = [
+            ("/sys/fs/cgroup/memory/docker/abc/memory.limit_in_bytes", "700\n"),
+            ("/sys/fs/cgroup/devices/x/memory.max", "1\n"),
+        ];
         assert_eq!(limit_in(groups, &files), Some(700));
-        assert_eq!(limit_in(groups, &[("/sys/fs/cgroup/memory/memory.limit_in_bytes", "800\n")]), Some(800));
+        assert_eq!(
+            limit_in(groups, &[("/sys/fs/cgroup/memory/memory.limit_in_bytes", "800\n")]),
+            Some(800)
+        );
         assert_eq!(limit_in("nonsense\n4:memory\n", &files), None);
     }
 

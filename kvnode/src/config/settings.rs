@@ -16,37 +16,53 @@ use crate::exit::{Exit, Failure, say};
 pub(crate) fn show(flags: &ArgMatches, file: &ConfigFile) {
     for flag in settings() {
         let values = values(&flag, flags);
-        let line = if values.is_empty() { format!("#{}", example(&flag)) } else { assignment(&flag, values) };
+        let line = if values.is_empty() {
+            format!("#{}", example(&flag))
+        } else {
+            assignment(&flag, values)
+        };
         say(format_args!("{line:<40} # {}", origin(&flag, flags, file)));
     }
 }
 
 fn values(flag: &Arg, flags: &ArgMatches) -> Vec<String> {
-    flags.get_raw(flag.get_id().as_str()).into_iter().flatten().map(|value| value.to_string_lossy().into_owned()).collect()
+    flags
+        .get_raw(flag.get_id().as_str())
+        .into_iter()
+        .flatten()
+        .map(|value| value.to_string_lossy().into_owned())
+        .collect()
 }
 
-/// The settings for the status of the node. `kvcli` compares them, and passes them on to new members.
+/// The settings for the status of the node. `kvcli` compares them, and passes them on to new
+/// members.
 pub(crate) fn reported(flags: &ArgMatches, file: &ConfigFile) -> Vec<String> {
-    const OWN: [&str; 7] = ["data-dir", "name", "cluster", "cluster-token", "admin-token-file", "peer", "apply-trace"];
+    const OWN: [&str; 7] =
+        ["data-dir", "name", "cluster", "cluster-token", "admin-token-file", "peer", "apply-trace"];
     let setting = |flag: &Arg| {
-        let (name, value) = (flag.get_long().filter(|name| !OWN.contains(name))?, values(flag, flags).join(","));
-        let is_given = flags.value_source(flag.get_id().as_str())? != ValueSource::DefaultValue || file.place(name).is_some();
+        let (name, value) =
+            (flag.get_long().filter(|name| !OWN.contains(name))?, values(flag, flags).join(","));
+        let is_given = flags.value_source(flag.get_id().as_str())? != ValueSource::DefaultValue
+            || file.place(name).is_some();
         match flag.get_action().takes_values() {
             true => (is_given || name == "listen-client").then(|| format!("{name}={value}")),
             false => (value == "true").then(|| name.to_owned()),
         }
     };
-    settings().iter().filter_map(setting).take(wire::limits::MEMBERS_MAX).collect() // no list of the protocol is longer
+    // no list of the protocol is longer
+    settings().iter().filter_map(setting).take(wire::limits::MEMBERS_MAX).collect()
 }
 
 /// `kvnode config check`: fails if the certificate cannot be loaded, or if peers would refuse it.
 pub(crate) fn check_certificates(flags: &ArgMatches) -> Result<(), Failure> {
-    let tuning = Tuning::from_arg_matches(flags).map_err(|error| Exit::Internal.with_error(error))?;
+    let tuning =
+        Tuning::from_arg_matches(flags).map_err(|error| Exit::Internal.with_error(error))?;
     let Ok(Some(files)) = tuning.tls.files() else { return Ok(()) };
     let dir = flags.get_one::<PathBuf>("data_dir").filter(|dir| dir.is_dir());
     let identity = dir.and_then(|dir| read_identity(dir, &mut open_disk(dir).ok()?).ok()?);
     let name = identity.as_ref().map(|identity| identity.name.as_str());
-    let (node, warnings) = tls::Node::load(&files, name).map_err(|error| Exit::Config.with_message(error))?;
+    let (node, warnings) =
+        tls::Node::load(&files, name).map_err(|error| Exit::Config.with_message(error))?;
     if node.valid_until_s.is_none() {
         return Err(Exit::Config.with_message(warnings.join("\n")));
     }
@@ -54,12 +70,15 @@ pub(crate) fn check_certificates(flags: &ArgMatches) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a name is one of a setting such as `--http-hosts`. One `*` in a pattern stands for any text. Case does not matter, as in DNS.
+/// Whether a name is one of a setting such as `--http-hosts`. One `*` in a pattern stands for any
+/// text. Case does not matter, as in DNS.
 pub(crate) fn matches_any(patterns: &[String], name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).any(|pattern| match pattern.split_once('*') {
-        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-        None => name == pattern,
+    patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).any(|pattern| {
+        match pattern.split_once('*') {
+            Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+            None => name == pattern,
+        }
     })
 }
 
@@ -74,7 +93,9 @@ pub(crate) fn say_valid(file: &ConfigFile) {
 fn origin(flag: &Arg, flags: &ArgMatches, file: &ConfigFile) -> String {
     match flags.value_source(flag.get_id().as_str()) {
         Some(ValueSource::CommandLine) => "flag".to_owned(),
-        Some(ValueSource::EnvVariable) => format!("environment {}", flag.get_env().unwrap_or_default().display()),
+        Some(ValueSource::EnvVariable) => {
+            format!("environment {}", flag.get_env().unwrap_or_default().display())
+        }
         _ => match flag.get_long().and_then(|key| file.place(key)) {
             Some(place) => format!("file {place}"),
             None => default(flag),
@@ -104,23 +125,43 @@ struct Conflict {
 /// Checks the rules for several settings. The error names file and line, if one of them is there.
 pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure> {
     let cannot = |error: clap::Error| Exit::Internal.with_error(error);
-    let (addresses, tuning) = (AddressArgs::from_arg_matches(flags).map_err(cannot)?, Tuning::from_arg_matches(flags).map_err(cannot)?);
+    let (addresses, tuning) = (
+        AddressArgs::from_arg_matches(flags).map_err(cannot)?,
+        Tuning::from_arg_matches(flags).map_err(cannot)?,
+    );
     let first_start = FirstStartArgs::from_arg_matches(flags).map_err(cannot)?;
-    let Some(conflict) = conflict(&addresses, &tuning).or_else(|| unnamed(&first_start)) else { return Ok(()) };
-    let is_in_file = |key: &&String| flags.value_source(&key.replace('-', "_")) == Some(ValueSource::DefaultValue);
+    let Some(conflict) = conflict(&addresses, &tuning).or_else(|| unnamed(&first_start)) else {
+        return Ok(());
+    };
+    let is_in_file = |key: &&String| {
+        flags.value_source(&key.replace('-', "_")) == Some(ValueSource::DefaultValue)
+    };
     match conflict.keys.iter().filter(is_in_file).find_map(|key| file.place(key)) {
-        Some(place) => Err(Exit::Config.with_message(format!("{place}: {}", conflict.message.replace("--", "")))),
+        Some(place) => {
+            Err(Exit::Config
+                .with_message(format!("{place}: {}", conflict.message.replace("--", ""))))
+        }
         None => Err(conflict.exit.with_message(conflict.message)),
     }
 }
 
 /// The same for `kvnode dev`, which has these settings from the environment.
 pub(crate) fn check_tuning(tuning: &Tuning) -> Result<(), Failure> {
-    too_few_ticks(tuning).or_else(|| incomplete_tls(tuning)).map_or(Ok(()), |conflict| Err(conflict.exit.with_message(conflict.message)))
+    too_few_ticks(tuning)
+        .or_else(|| incomplete_tls(tuning))
+        .map_or(Ok(()), |conflict| Err(conflict.exit.with_message(conflict.message)))
 }
 
 fn conflict(addresses: &AddressArgs, tuning: &Tuning) -> Option<Conflict> {
-    let AddressArgs { listen_client, listen_peer, listen_http, advertise_client, advertise_peer, advertise_http, .. } = addresses;
+    let AddressArgs {
+        listen_client,
+        listen_peer,
+        listen_http,
+        advertise_client,
+        advertise_peer,
+        advertise_http,
+        ..
+    } = addresses;
     too_few_ticks(tuning)
         .or_else(|| incomplete_tls(tuning))
         .or_else(|| unreachable("client", Some(listen_client), advertise_client.as_ref()))
@@ -131,27 +172,42 @@ fn conflict(addresses: &AddressArgs, tuning: &Tuning) -> Option<Conflict> {
 
 fn unnamed(args: &FirstStartArgs) -> Option<Conflict> {
     let message = "--cluster needs --name, the name of this member".to_owned();
-    (args.cluster.is_some() && args.name.is_none()).then(|| Conflict { exit: Exit::Usage, keys: vec!["cluster".to_owned()], message })
+    (args.cluster.is_some() && args.name.is_none()).then(|| Conflict {
+        exit: Exit::Usage,
+        keys: vec!["cluster".to_owned()],
+        message,
+    })
 }
 
 fn too_few_ticks(tuning: &Tuning) -> Option<Conflict> {
     let (election, heartbeat) = (tuning.election_ticks, tuning.heartbeat_ticks);
     let message = format!(
-        "--election-ticks is {election}, which is less than twice --heartbeat-ticks, {heartbeat}: one lost heartbeat would end a leadership. Set it to {}",
+        "--election-ticks is {election}, which is less than twice --heartbeat-ticks, {heartbeat}: \
+         one lost heartbeat would end a leadership. Set it to {}",
         6 * heartbeat
     );
     let keys = ["election-ticks", "heartbeat-ticks"].map(str::to_owned).to_vec();
     (election < 2 * heartbeat).then_some(Conflict { exit: Exit::Usage, keys, message })
 }
 
-/// What to do instead, if everybody who reaches one of these sockets could read and write everything.
-pub(crate) fn exposed(sockets: impl IntoIterator<Item = SocketAddr>, has_tls: bool, insecure: bool) -> Option<String> {
-    let exposed: Vec<String> = sockets.into_iter().filter(|at| !at.ip().to_canonical().is_loopback()).map(|at| at.to_string()).collect();
+/// What to do instead, if everybody who reaches one of these sockets could read and write
+/// everything.
+pub(crate) fn exposed(
+    sockets: impl IntoIterator<Item = SocketAddr>,
+    has_tls: bool,
+    insecure: bool,
+) -> Option<String> {
+    let exposed: Vec<String> = sockets
+        .into_iter()
+        .filter(|at| !at.ip().to_canonical().is_loopback())
+        .map(|at| at.to_string())
+        .collect();
     (!exposed.is_empty() && !has_tls && !insecure).then(|| {
         let exposed = exposed.join(" or ");
         format!(
-            "without TLS, anyone who can connect to {exposed} could read and write everything. Set --tls to a file that `kvnode certs` makes, or allow \
-             this with --insecure (KVNODE_INSECURE=true)"
+            "without TLS, anyone who can connect to {exposed} could read and write everything. \
+             Set --tls to a file that `kvnode certs` makes, or allow this with --insecure \
+             (KVNODE_INSECURE=true)"
         )
     })
 }
@@ -160,27 +216,45 @@ fn open_to_all(addresses: &AddressArgs, tuning: &Tuning) -> Option<Conflict> {
     let AddressArgs { listen_client, listen_peer, listen_http, .. } = addresses;
     let sockets = [Some(listen_client), listen_peer.as_ref(), listen_http.as_ref()];
     let has_tls = matches!(tuning.tls.files(), Ok(Some(_)));
-    let message = exposed(sockets.into_iter().flatten().filter_map(Address::literal), has_tls, tuning.insecure)?;
-    Some(Conflict { exit: Exit::Config, keys: ["listen-client", "listen-peer", "listen-http"].map(str::to_owned).to_vec(), message })
+    let message = exposed(
+        sockets.into_iter().flatten().filter_map(Address::literal),
+        has_tls,
+        tuning.insecure,
+    )?;
+    Some(Conflict {
+        exit: Exit::Config,
+        keys: ["listen-client", "listen-peer", "listen-http"].map(str::to_owned).to_vec(),
+        message,
+    })
 }
 
 fn incomplete_tls(tuning: &Tuning) -> Option<Conflict> {
     let message = tuning.tls.files().err()?;
-    Some(Conflict { exit: Exit::Usage, keys: ["tls-cert", "tls-key", "tls-ca"].map(str::to_owned).to_vec(), message })
+    Some(Conflict {
+        exit: Exit::Usage,
+        keys: ["tls-cert", "tls-key", "tls-ca"].map(str::to_owned).to_vec(),
+        message,
+    })
 }
 
 /// Others must be told an address that they can connect to.
-fn unreachable(who: &str, listen: Option<&Address>, advertise: Option<&Address>) -> Option<Conflict> {
+fn unreachable(
+    who: &str,
+    listen: Option<&Address>,
+    advertise: Option<&Address>,
+) -> Option<Conflict> {
     let keys = vec![format!("advertise-{who}"), format!("listen-{who}")];
     let message = match (listen, advertise) {
         (_, Some(advertise)) if advertise.is_wildcard() || advertise.port == 0 => {
             format!(
-                "--advertise-{who} is {advertise}, and others cannot connect to that. Set it to the address that others reach this node at"
+                "--advertise-{who} is {advertise}, and others cannot connect to that. Set it to \
+                 the address that others reach this node at"
             )
         }
         (Some(listen), None) if listen.is_wildcard() => format!(
-            "--listen-{who} is {listen}, every address of this machine, which cannot be announced to others. Set --advertise-{who} to HOST:{}, the \
-             address that others reach this node at",
+            "--listen-{who} is {listen}, every address of this machine, which cannot be announced \
+             to others. Set --advertise-{who} to HOST:{}, the address that others reach this node \
+             at",
             listen.port
         ),
         _ => return None,

@@ -1,4 +1,5 @@
-//! `--apply-trace FILE`: one JSON object per line for each client's write that this node applies, to find out what became of it.
+//! `--apply-trace FILE`: one JSON object per line for each client's write that this node applies,
+//! to find out what became of it.
 //!
 //! | field     | meaning                                                                                                    |
 //! |-----------|------------------------------------------------------------------------------------------------------------|
@@ -11,15 +12,17 @@
 //! |           | it did not: `repeated`, for it had run before; `cached`, for a client had claimed the key; `expired`, its session is gone; `out_of_window` of its session |
 //! | `first`   | of `repeated`: the index at which it had run                                                               |
 //!
-//! Indexes only grow, also across restarts: a node that applies entries again after a restart skips those that the file has. Indexes have gaps:
-//! no-ops, announcements of members, and entries covered by a snapshot from a peer. Lines are written before the client gets its reply and before a
-//! snapshot covers the entry, but never synced: they survive a crash of the process, not of the machine. A line that a killed process left incomplete
-//! is cut off at the next start.
+//! Indexes only grow, also across restarts: a node that applies entries again after a restart skips
+//! those that the file has. Indexes have gaps: no-ops, announcements of members, and entries
+//! covered by a snapshot from a peer. Lines are written before the client gets its reply and before
+//! a snapshot covers the entry, but never synced: they survive a crash of the process, not of the
+//! machine. A line that a killed process left incomplete is cut off at the next start.
 //!
-//! SIGHUP opens the file again, so that it can be rotated. After a restart, lines of the rotated file may be repeated in the new one.
+//! SIGHUP opens the file again, so that it can be rotated. After a restart, lines of the rotated
+//! file may be repeated in the new one.
 //!
-//! The trace is a diagnostic. If the file cannot be written any more, the node logs an error, stops tracing and continues. The lines in the file stay
-//! valid, and a restart continues after them.
+//! The trace is a diagnostic. If the file cannot be written any more, the node logs an error, stops
+//! tracing and continues. The lines in the file stay valid, and a restart continues after them.
 
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -56,26 +59,34 @@ impl ApplyTrace {
         let cannot_read = || format!("--apply-trace {shown}: cannot read what it holds");
         let metadata = file.metadata().or_exit(Exit::Io, cannot_read)?;
         if !metadata.is_file() {
-            return Err(Exit::Config
-                .with_message(format!("--apply-trace {shown}: it is not a regular file, and a node must not wait for a reader")));
+            return Err(Exit::Config.with_message(format!(
+                "--apply-trace {shown}: it is not a regular file, and a node must not wait for a \
+                 reader"
+            )));
         }
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(
-                    Exit::InUse.with_message(format!("--apply-trace {shown}: another process writes to it; every node needs its own"))
-                );
+                return Err(Exit::InUse.with_message(format!(
+                    "--apply-trace {shown}: another process writes to it; every node needs its own"
+                )));
             }
-            Err(TryLockError::Error(error)) => Err(error).or_exit(Exit::Io, || format!("--apply-trace {shown}: cannot lock it"))?,
+            Err(TryLockError::Error(error)) => {
+                Err(error).or_exit(Exit::Io, || format!("--apply-trace {shown}: cannot lock it"))?
+            }
         }
         let len = metadata.len();
         let tail_offset = len.saturating_sub(2 * LINE_LEN_MAX as u64);
         let mut tail = vec![0; usize::try_from(len - tail_offset).expect("two lines")];
         file.read_exact_at(&mut tail, tail_offset).or_exit(Exit::Io, cannot_read)?;
         let Some((last, torn)) = end_of(&tail, tail_offset == 0) else {
-            return Err(Exit::Config.with_message(format!("--apply-trace {shown}: it is not an apply trace; name a new file")));
+            return Err(Exit::Config.with_message(format!(
+                "--apply-trace {shown}: it is not an apply trace; name a new file"
+            )));
         };
-        file.set_len(len - torn as u64).or_exit(Exit::Io, || format!("--apply-trace {shown}: cannot remove an incomplete last line"))?;
+        file.set_len(len - torn as u64).or_exit(Exit::Io, || {
+            format!("--apply-trace {shown}: cannot remove an incomplete last line")
+        })?;
         Ok(ApplyTrace { path: path.into(), file, last, buffer: String::new() })
     }
 
@@ -83,7 +94,9 @@ impl ApplyTrace {
     pub(crate) fn reopen(mut self) -> Result<ApplyTrace, Failure> {
         let ApplyTrace { path, last, .. } = &self;
         let (path, last) = (path.clone(), *last);
-        self.flush().or_exit(Exit::Io, || format!("--apply-trace {}: cannot write to it", path.display()))?;
+        self.flush().or_exit(Exit::Io, || {
+            format!("--apply-trace {}: cannot write to it", path.display())
+        })?;
         drop(self); // releases the lock on the file
         let trace = ApplyTrace::open(&path)?;
         Ok(ApplyTrace { last: trace.last.max(last), ..trace })
@@ -105,8 +118,12 @@ impl ApplyTrace {
         };
         let (index, term, session, seq) = (entry.index.0, entry.term.0, call.session.0, call.seq);
         let to_text = "text takes what is written to it";
-        write!(self.buffer, "{BEGINNING}{index},\"term\":{term},\"session\":\"{session:032x}\",\"seq\":{seq},\"outcome\":\"{outcome}\"")
-            .expect(to_text);
+        write!(
+            self.buffer,
+            "{BEGINNING}{index},\"term\":{term},\"session\":\"{session:032x}\",\"seq\":{seq},\"\
+             outcome\":\"{outcome}\""
+        )
+        .expect(to_text);
         if let WriteResult::Repeated(written) = result {
             write!(self.buffer, ",\"first\":{}", written.position.0).expect(to_text);
         }
@@ -128,11 +145,14 @@ impl ApplyTrace {
     }
 }
 
-/// The index of the last complete line, and the length of an incomplete one after it. `None`: this is not a trace file.
+/// The index of the last complete line, and the length of an incomplete one after it. `None`: this
+/// is not a trace file.
 fn end_of(tail: &[u8], is_all: bool) -> Option<(Index, usize)> {
     let whole = tail.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
     let torn = &tail[whole..];
-    let begins = |line: &[u8]| line.iter().zip(BEGINNING.as_bytes()).all(|(byte, expected)| byte == expected);
+    let begins = |line: &[u8]| {
+        line.iter().zip(BEGINNING.as_bytes()).all(|(byte, expected)| byte == expected)
+    };
     if torn.len() > LINE_LEN_MAX || !begins(torn) {
         return None;
     }
@@ -159,8 +179,12 @@ mod tests {
     use super::*;
 
     fn write(index: u64, seq: u64, result: WriteResult) -> Applied {
-        let call = CallId { session: SessionId(0xab), birth_index: Index(1), seq, first_unanswered: 1 };
-        Applied { entry: EntryId { index: Index(index), term: Term(3) }, change: Change::Write(call, result) }
+        let call =
+            CallId { session: SessionId(0xab), birth_index: Index(1), seq, first_unanswered: 1 };
+        Applied {
+            entry: EntryId { index: Index(index), term: Term(3) },
+            change: Change::Write(call, result),
+        }
     }
 
     fn done(index: u64) -> Written {
@@ -193,9 +217,10 @@ mod tests {
         std::fs::read_to_string(path).unwrap()
     }
 
-    const FIRST: &str = "{\"index\":5,\"term\":3,\"session\":\"000000000000000000000000000000ab\",\"seq\":1,\"outcome\":\"done\"}\n";
-    const SECOND: &str =
-        "{\"index\":7,\"term\":3,\"session\":\"000000000000000000000000000000ab\",\"seq\":1,\"outcome\":\"repeated\",\"first\":5}\n";
+    const FIRST: &str = "{\"index\":5,\"term\":3,\"session\":\"000000000000000000000000000000ab\",\
+                         \"seq\":1,\"outcome\":\"done\"}\n";
+    const SECOND: &str = "{\"index\":7,\"term\":3,\"session\":\"000000000000000000000000000000ab\"\
+                          ,\"seq\":1,\"outcome\":\"repeated\",\"first\":5}\n";
 
     #[test]
     fn a_trace_continues_after_its_last_complete_line() {
@@ -228,9 +253,19 @@ mod tests {
         let path = dir.path().join("trace");
         let mut trace = open(&path);
         for index in [u64::MAX - 2, u64::MAX - 1] {
-            let call = CallId { session: SessionId(u128::MAX), birth_index: Index(1), seq: u64::MAX, first_unanswered: 1 };
+            let call = CallId {
+                session: SessionId(u128::MAX),
+                birth_index: Index(1),
+                seq: u64::MAX,
+                first_unanswered: 1,
+            };
             let change = Change::Write(call, WriteResult::Repeated(done(u64::MAX)));
-            trace.add(&Applied { entry: EntryId { index: Index(index), term: Term(u64::MAX) }, change }).unwrap();
+            trace
+                .add(&Applied {
+                    entry: EntryId { index: Index(index), term: Term(u64::MAX) },
+                    change,
+                })
+                .unwrap();
         }
         trace.flush().unwrap();
         drop(trace);
@@ -245,14 +280,29 @@ mod tests {
     fn a_file_that_is_not_a_trace_is_left_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notes");
-        for notes in ["milk\n", "milk", "{\"index\":\n", "{\"index\":5,\"term\":1}\nmilk", &"milk ".repeat(1000)] {
+        for notes in [
+            "milk\n",
+            "milk",
+            "{\"index\":\n",
+            "{\"index\":5,\"term\":1}\nmilk",
+            &"milk ".repeat(1000),
+        ] {
             std::fs::write(&path, notes).unwrap();
-            let refused = ApplyTrace::open(&path).err().unwrap_or_else(|| panic!("{notes:?} is taken for a trace"));
+            let refused = ApplyTrace::open(&path)
+                .err()
+                .unwrap_or_else(|| panic!("{notes:?} is taken for a trace"));
             assert_eq!((refused.exit, text(&path).as_str()), (Exit::Config, notes));
         }
-        assert_eq!(ApplyTrace::open(Path::new("/dev/null")).err().map(|failure| failure.exit), Some(Exit::Config));
+        assert_eq!(
+            ApplyTrace::open(Path::new("/dev/null")).err().map(|failure| failure.exit),
+            Some(Exit::Config)
+        );
         let trace = dir.path().join("trace");
         let _held = open(&trace);
-        assert_eq!(ApplyTrace::open(&trace).err().map(|failure| failure.exit), Some(Exit::InUse), "a file has one writer");
+        assert_eq!(
+            ApplyTrace::open(&trace).err().map(|failure| failure.exit),
+            Some(Exit::InUse),
+            "a file has one writer"
+        );
     }
 }

@@ -1,8 +1,10 @@
 //! `--audit-log`: a JSON line for each record of `requests/audit.rs`.
 //!
-//! A thread writes the file, because the node must not wait for a slow or a full disk. Lines wait in memory until the disk takes them. None is dropped: while
-//! too many wait, the node takes no more writes. A process that is killed may lose the lines of its last milliseconds: so the file also says when the
-//! node starts and stops, and a start without a stop before it shows where lines may be missing.
+//! A thread writes the file, because the node must not wait for a slow or a full disk. Lines wait
+//! in memory until the disk takes them. None is dropped: while too many wait, the node takes no
+//! more writes. A process that is killed may lose the lines of its last milliseconds: so the file
+//! also says when the node starts and stops, and a start without a stop before it shows where lines
+//! may be missing.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -111,11 +113,13 @@ impl AuditLog {
     /// Opens the file to append to it, or creates it, for its owner only.
     pub(crate) fn open(path: &Path) -> Result<AuditLog, Failure> {
         let shown = path.display();
-        let file = open(path).or_exit(Exit::Io, || format!("--audit-log {shown}: cannot open it"))?;
+        let file =
+            open(path).or_exit(Exit::Io, || format!("--audit-log {shown}: cannot open it"))?;
         let shared = Arc::new(Shared::default());
         let writer = Writer { path: path.to_owned(), file, shared: Arc::clone(&shared) };
         let thread = std::thread::Builder::new().name("audit".to_owned()).stack_size(256 << 10);
-        let writer = thread.spawn(move || writer.run()).or_exit(Exit::Io, || "cannot start a thread")?;
+        let writer =
+            thread.spawn(move || writer.run()).or_exit(Exit::Io, || "cannot start a thread")?;
         let mut log = AuditLog { shared, writer, added_len: 0, unwritten: VecDeque::new() };
         log.add_line(&Line::event("started"));
         Ok(log)
@@ -126,7 +130,8 @@ impl AuditLog {
         self.unwritten.push_back((self.added_len, Instant::now(), record.room));
     }
 
-    /// Frees the room of the records that are written. Returns whether the others have waited for too long.
+    /// Frees the room of the records that are written. Returns whether the others have waited for
+    /// too long.
     pub(crate) fn release_written(&mut self, now: Instant) -> bool {
         let written_len = self.shared.written_len.load(Ordering::Relaxed);
         while self.unwritten.pop_front_if(|(end, ..)| *end <= written_len).is_some() {}
@@ -162,7 +167,10 @@ impl AuditLog {
         }
         let left = self.waiting_bytes();
         if !self.writer.is_finished() {
-            tracing::error!("--audit-log: the file cannot be written, and at least {left} bytes of them are lost");
+            tracing::error!(
+                "--audit-log: the file cannot be written, and at least {left} bytes of them are \
+                 lost"
+            );
         }
     }
 }
@@ -202,7 +210,10 @@ impl Writer {
             match open(&self.path) {
                 Ok(file) => self.file = file,
                 Err(error) => {
-                    tracing::error!("--audit-log {}: cannot open it again: {error}. The old file stays in use", self.path.display())
+                    tracing::error!(
+                        "--audit-log {}: cannot open it again: {error}. The old file stays in use",
+                        self.path.display()
+                    )
                 }
             }
         }
@@ -217,7 +228,10 @@ impl Writer {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
                     if !std::mem::replace(&mut is_told, true) {
-                        tracing::error!("--audit-log {}: {error}. Its lines wait in memory", self.path.display());
+                        tracing::error!(
+                            "--audit-log {}: {error}. Its lines wait in memory",
+                            self.path.display()
+                        );
                     }
                     std::thread::sleep(RETRY);
                     self.reopen_if_asked(); // the operator may have moved the file to make room
@@ -232,7 +246,8 @@ impl Writer {
 
 /// Terminates a last line that a killed process has left incomplete.
 fn open(path: &Path) -> io::Result<File> {
-    let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
+    let mut file =
+        OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
@@ -268,7 +283,9 @@ mod tests {
     /// The lines without their time.
     fn lines(path: &Path) -> Vec<String> {
         let text = std::fs::read_to_string(path).unwrap();
-        text.lines().map(|line| line.split_once("\",").map_or(line, |(_, rest)| rest).to_owned()).collect()
+        text.lines()
+            .map(|line| line.split_once("\",").map_or(line, |(_, rest)| rest).to_owned())
+            .collect()
     }
 
     #[test]
@@ -280,10 +297,23 @@ mod tests {
         log.add(record(b"k"));
         log.add(record(b"\xff"));
         log.finish();
-        let of = |key: &str| format!("\"from\":\"10.0.0.7:5000\",\"op\":\"put\",{key},\"position\":7,\"outcome\":\"done\"}}");
-        let expected = ["{\"time", "\"event\":\"started\"}", &of("\"key\":\"k\""), &of("\"key_b64\":\"/w==\""), "\"event\":\"stopped\"}"];
+        let of = |key: &str| {
+            format!(
+                "\"from\":\"10.0.0.7:5000\",\"op\":\"put\",{key},\"position\":7,\"outcome\":\"\
+                 done\"}}"
+            )
+        };
+        let expected = [
+            "{\"time",
+            "\"event\":\"started\"}",
+            &of("\"key\":\"k\""),
+            &of("\"key_b64\":\"/w==\""),
+            "\"event\":\"stopped\"}",
+        ];
         assert_eq!(lines(&path), expected);
-        assert!(AuditLog::open(Path::new("/dev/null")).is_err_and(|failure| failure.exit == Exit::Io));
+        assert!(
+            AuditLog::open(Path::new("/dev/null")).is_err_and(|failure| failure.exit == Exit::Io)
+        );
     }
 
     #[test]
@@ -291,13 +321,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit");
         let shared = Arc::new(Shared::default());
-        let writer = Writer { path: path.clone(), file: open(&path).unwrap(), shared: Arc::clone(&shared) };
+        let writer =
+            Writer { path: path.clone(), file: open(&path).unwrap(), shared: Arc::clone(&shared) };
         let (disk_works, wait_for_disk) = std::sync::mpsc::channel();
         let writer = std::thread::spawn(move || {
             wait_for_disk.recv().unwrap();
             writer.run();
         });
-        let mut log = AuditLog { shared: Arc::clone(&shared), writer, added_len: 0, unwritten: VecDeque::new() };
+        let mut log = AuditLog {
+            shared: Arc::clone(&shared),
+            writer,
+            added_len: 0,
+            unwritten: VecDeque::new(),
+        };
         (0..100).for_each(|_| log.add(record(&vec![b'k'; 64 << 10])));
         assert!(log.release_written(Instant::now() + STALLED));
         assert_eq!(log.unwritten.len(), 100);

@@ -1,5 +1,6 @@
-//! Sends log lines to systemd's journal with fields, so that `journalctl KVRAFT_ROLE=leader` finds them. The format is that of
-//! <https://systemd.io/JOURNAL_NATIVE_PROTOCOL/>: a datagram of lines `FIELD=value`.
+//! Sends log lines to systemd's journal with fields, so that `journalctl KVRAFT_ROLE=leader` finds
+//! them. The format is that of <https://systemd.io/JOURNAL_NATIVE_PROTOCOL/>: a datagram of lines
+//! `FIELD=value`.
 
 use std::os::unix::net::UnixDatagram;
 
@@ -19,17 +20,23 @@ impl Journal {
     /// `None`: systemd has not started this process, or cannot be reached.
     pub(crate) fn connect() -> Option<Journal> {
         let started = std::env::var("SYSTEMD_EXEC_PID").ok()?;
-        let socket = UnixDatagram::unbound().ok().filter(|_| started == std::process::id().to_string())?;
-        socket.connect("/run/systemd/journal/socket").and_then(|()| socket.set_nonblocking(true)).ok()?;
+        let socket =
+            UnixDatagram::unbound().ok().filter(|_| started == std::process::id().to_string())?;
+        socket
+            .connect("/run/systemd/journal/socket")
+            .and_then(|()| socket.set_nonblocking(true))
+            .ok()?;
         Some(Journal(socket))
     }
 
-    /// Returns whether the journal has taken the line, without waiting for it. The message must be one line.
+    /// Returns whether the journal has taken the line, without waiting for it. The message must be
+    /// one line.
     pub(crate) fn send(&self, priority: u8, fields: &LogFields, message: &str) -> bool {
         let LogFields { node, role, term } = fields;
         let text = format!(
-            "MESSAGE={node} {role} t{term}: {message}\nPRIORITY={priority}\nSYSLOG_IDENTIFIER=kvnode\n\
-             KVRAFT_NODE={node}\nKVRAFT_ROLE={role}\nKVRAFT_TERM={term}\n"
+            "MESSAGE={node} {role} t{term}: \
+             {message}\nPRIORITY={priority}\nSYSLOG_IDENTIFIER=kvnode\nKVRAFT_NODE={node}\
+             \nKVRAFT_ROLE={role}\nKVRAFT_TERM={term}\n"
         );
         self.0.send(text.as_bytes()).is_ok()
     }
@@ -48,8 +55,9 @@ mod tests {
         assert!(journal.send(6, &fields, "elected"));
         let mut datagram = [0; 1024];
         let len = reader.recv(&mut datagram).unwrap();
-        let expected =
-            "MESSAGE=n2 leader t3: elected\nPRIORITY=6\nSYSLOG_IDENTIFIER=kvnode\nKVRAFT_NODE=n2\nKVRAFT_ROLE=leader\nKVRAFT_TERM=3\n";
+        let expected = "MESSAGE=n2 leader t3: \
+                        elected\nPRIORITY=6\nSYSLOG_IDENTIFIER=kvnode\nKVRAFT_NODE=n2\
+                        \nKVRAFT_ROLE=leader\nKVRAFT_TERM=3\n";
         assert_eq!(std::str::from_utf8(&datagram[..len]), Ok(expected));
         while journal.send(6, &fields, "nobody reads this") {}
     }

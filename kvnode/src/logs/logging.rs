@@ -1,5 +1,6 @@
-//! Log lines on stderr that never block the node. They go to a bounded buffer, which the event loop writes out as far as stderr accepts them. If
-//! nobody reads stderr, lines are lost, and a later line says how many.
+//! Log lines on stderr that never block the node. They go to a bounded buffer, which the event loop
+//! writes out as far as stderr accepts them. If nobody reads stderr, lines are lost, and a later
+//! line says how many.
 //!
 //! | stderr is           | a line                                                                                                     |
 //! |---------------------|------------------------------------------------------------------------------------------------------------|
@@ -56,7 +57,8 @@ impl Log {
         let subscriber = tracing_subscriber::registry().with(log.clone()).with(args.log.clone());
         tracing::subscriber::set_global_default(subscriber).map_err(|error| error.to_string())?;
         if let Err(error) = unblock_stderr() {
-            tracing::debug!("stderr may block, if other processes write to it, too: {error}"); // it may belong to another user
+            // it may belong to another user
+            tracing::debug!("stderr may block, if other processes write to it, too: {error}");
         }
         Ok(LOG.get_or_init(|| log).clone())
     }
@@ -67,7 +69,8 @@ impl Log {
 
     /// Sets the beginning of the lines from now on.
     pub(crate) fn set_fields(&self, node: &str, role: impl fmt::Display, term: Term) {
-        self.lines().fields = LogFields { node: node.to_owned(), role: role.to_string(), term: term.0 };
+        self.lines().fields =
+            LogFields { node: node.to_owned(), role: role.to_string(), term: term.0 };
     }
 
     /// Writes what stderr accepts now.
@@ -99,7 +102,8 @@ pub(crate) fn finish() {
     }
 }
 
-/// Writes the last lines, and the error that ends this process. If nobody reads stderr, only the exit code tells of it.
+/// Writes the last lines, and the error that ends this process. If nobody reads stderr, only the
+/// exit code tells of it.
 pub(crate) fn finish_with(error: &str) {
     finish();
     let log = LOG.get().cloned().unwrap_or_else(|| Log::new(LogFormat::Text));
@@ -126,7 +130,11 @@ struct Message(String);
 
 impl Visit for Message {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let written = if field.name() == "message" { write!(self.0, "{value:?}") } else { write!(self.0, " {field}={value:?}") };
+        let written = if field.name() == "message" {
+            write!(self.0, "{value:?}")
+        } else {
+            write!(self.0, " {field}={value:?}")
+        };
         written.expect("writing to a String cannot fail");
     }
 }
@@ -144,16 +152,27 @@ struct Lines {
 
 impl Lines {
     fn new(format: LogFormat) -> Lines {
-        let has_colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+        let has_colours = io::stderr().is_terminal()
+            && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         let is_journal = is_journal();
-        let journal = if is_journal && format == LogFormat::Text { Journal::connect() } else { None };
-        Lines { format, is_journal, journal, has_colours, fields: LogFields::default(), bytes: Vec::new(), lost: 0 }
+        let journal =
+            if is_journal && format == LogFormat::Text { Journal::connect() } else { None };
+        Lines {
+            format,
+            is_journal,
+            journal,
+            has_colours,
+            fields: LogFields::default(),
+            bytes: Vec::new(),
+            lost: 0,
+        }
     }
 
     /// Adds a line, or counts it as lost.
     fn add(&mut self, level: Level, message: &str) {
         // Lines that wait come first.
-        if let Some(journal) = self.journal.as_ref().filter(|_| self.bytes.is_empty() && self.lost == 0)
+        if let Some(journal) =
+            self.journal.as_ref().filter(|_| self.bytes.is_empty() && self.lost == 0)
             && journal.send(priority(level), &self.fields, &one_line(message))
         {
             return;
@@ -170,7 +189,10 @@ impl Lines {
     /// Adds the number of lost lines where they are missing.
     fn report_lost(&mut self) {
         if self.lost > 0 {
-            let line = self.line(Level::WARN, &format!("{} log lines are missing here: stderr was full", self.lost));
+            let line = self.line(
+                Level::WARN,
+                &format!("{} log lines are missing here: stderr was full", self.lost),
+            );
             self.bytes.extend_from_slice(line.as_bytes());
             self.lost = 0;
         }
@@ -189,8 +211,12 @@ impl Lines {
         let (priority, LogFields { node, role, term }) = (self.priority(level), &self.fields);
         let time = || humantime::format_rfc3339_micros(SystemTime::now()).to_string();
         if self.format == LogFormat::Json {
-            let document = Document { time: time(), level: level.as_str(), fields: &self.fields, message };
-            return format!("{priority}{}\n", serde_json::to_string(&document).expect("text and numbers"));
+            let document =
+                Document { time: time(), level: level.as_str(), fields: &self.fields, message };
+            return format!(
+                "{priority}{}\n",
+                serde_json::to_string(&document).expect("text and numbers")
+            );
         }
         let message = one_line(message);
         if self.is_journal {
@@ -209,14 +235,19 @@ impl Lines {
         if self.is_journal { format!("<{}>", priority(level)) } else { String::new() }
     }
 
-    /// Writes what stderr accepts within this time. If nobody can read it any more, the lines are lost.
+    /// Writes what stderr accepts within this time. If nobody can read it any more, the lines are
+    /// lost.
     fn write(&mut self, wait_max: Duration) {
         let start = Instant::now();
         while !self.bytes.is_empty() {
-            let wait = PollTimeout::try_from(wait_max.saturating_sub(start.elapsed())).unwrap_or(PollTimeout::ZERO);
+            let wait = PollTimeout::try_from(wait_max.saturating_sub(start.elapsed()))
+                .unwrap_or(PollTimeout::ZERO);
             let mut stderr = io::stderr();
-            // A socket, as of the journal, cannot be opened anew. But it accepts this many bytes when it is writable.
-            if !nix::poll::poll(&mut [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)], wait).is_ok_and(|ready| ready > 0) {
+            // A socket, as of the journal, cannot be opened anew. But it accepts this many bytes
+            // when it is writable.
+            if !nix::poll::poll(&mut [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)], wait)
+                .is_ok_and(|ready| ready > 0)
+            {
                 return;
             }
             let len = self.bytes.len().min(WRITE_BYTES_MAX);
@@ -240,7 +271,8 @@ fn priority(level: Level) -> u8 {
     }
 }
 
-/// Control characters are escaped: an event is one line, whatever the texts of others in it, and cannot control the terminal.
+/// Control characters are escaped: an event is one line, whatever the texts of others in it, and
+/// cannot control the terminal.
 fn one_line(message: &str) -> String {
     message.chars().fold(String::with_capacity(message.len()), |mut line, c| {
         if c.is_control() {
@@ -252,11 +284,15 @@ fn one_line(message: &str) -> String {
     })
 }
 
-/// Opens a pipe or terminal anew, without blocking. To set that for the open file that we were given would set it for all processes that share it, a shell
-/// for example. And without it a write could wait after all, if another process has filled the pipe since the poll.
+/// Opens a pipe or terminal anew, without blocking. To set that for the open file that we were
+/// given would set it for all processes that share it, a shell for example. And without it a write
+/// could wait after all, if another process has filled the pipe since the poll.
 fn unblock_stderr() -> io::Result<()> {
     if io::stderr().is_terminal() || stderr_metadata()?.file_type().is_fifo() {
-        let own = OpenOptions::new().write(true).custom_flags(O_NONBLOCK | O_NOCTTY).open("/proc/self/fd/2")?;
+        let own = OpenOptions::new()
+            .write(true)
+            .custom_flags(O_NONBLOCK | O_NOCTTY)
+            .open("/proc/self/fd/2")?;
         nix::unistd::dup2_stderr(own)?;
     }
     Ok(())
@@ -272,7 +308,15 @@ mod tests {
 
     fn lines(format: LogFormat, is_journal: bool) -> Lines {
         let fields = LogFields { node: "n2".to_owned(), role: "follower".to_owned(), term: 3 };
-        Lines { format, is_journal, journal: None, has_colours: false, fields, bytes: Vec::new(), lost: 0 }
+        Lines {
+            format,
+            is_journal,
+            journal: None,
+            has_colours: false,
+            fields,
+            bytes: Vec::new(),
+            lost: 0,
+        }
     }
 
     #[test]
@@ -290,7 +334,11 @@ mod tests {
         log.add(Level::INFO, "next");
         let text = String::from_utf8(std::mem::take(&mut log.bytes)).unwrap();
         let [missing, next] = text.lines().collect::<Vec<_>>().try_into().unwrap();
-        assert!(missing.contains(" WARN ") && missing.ends_with(": 7 log lines are missing here: stderr was full"), "{missing}");
+        assert!(
+            missing.contains(" WARN ")
+                && missing.ends_with(": 7 log lines are missing here: stderr was full"),
+            "{missing}"
+        );
         assert!(next.ends_with("INFO n2 follower t3: next"), "{next}");
     }
 
@@ -300,13 +348,19 @@ mod tests {
         assert_eq!(log.line(Level::ERROR, "a\n<7>b"), "<3>n2 follower t3: a\\n<7>b\n");
         assert_eq!(log.line(Level::WARN, "a"), "<4>n2 follower t3: a\n");
         assert_eq!(log.line(Level::INFO, "a"), "<6>n2 follower t3: a\n");
-        assert!(lines(LogFormat::Json, true).line(Level::DEBUG, "a").starts_with("<7>{\"time\":\""));
+        assert!(
+            lines(LogFormat::Json, true).line(Level::DEBUG, "a").starts_with("<7>{\"time\":\"")
+        );
     }
 
     #[test]
     fn a_json_line_is_one_document() {
         let line = lines(LogFormat::Json, false).line(Level::WARN, "a \"b\"\nc");
         let rest = line.split_once("Z\",").unwrap().1;
-        assert_eq!(rest, "\"level\":\"WARN\",\"node\":\"n2\",\"role\":\"follower\",\"term\":3,\"message\":\"a \\\"b\\\"\\nc\"}\n");
+        assert_eq!(
+            rest,
+            "\"level\":\"WARN\",\"node\":\"n2\",\"role\":\"follower\",\"term\":3,\"message\":\"a \
+             \\\"b\\\"\\nc\"}\n"
+        );
     }
 }

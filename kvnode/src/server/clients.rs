@@ -1,4 +1,5 @@
-//! Reads clients' requests and closes slow clients. Limits keep one client from starving the others, and no connection stays open for ever.
+//! Reads clients' requests and closes slow clients. Limits keep one client from starving the
+//! others, and no connection stays open for ever.
 
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -9,10 +10,13 @@ use wire::limits::READ_BUFFER_LEN;
 use wire::{RejectedReason, Reply, RequestError};
 
 use super::Server;
-use super::connection::{CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
+use super::connection::{
+    CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus,
+};
 use super::limits::{
-    CLIENT_IDLE_MAX, CLIENT_REQUEST_MAX, CLIENT_SMALL_REPLY_LEN, CLIENT_STALLED_MAX, CLIENT_STALLED_WHEN_FULL_MAX, GREETING_MAX,
-    LONG_PIPELINE_BYTES_MIN, TURN_CONNECTION_BYTES_MAX, TURN_REQUEST_BYTES_MAX, TURN_SMALL_BYTES_MAX,
+    CLIENT_IDLE_MAX, CLIENT_REQUEST_MAX, CLIENT_SMALL_REPLY_LEN, CLIENT_STALLED_MAX,
+    CLIENT_STALLED_WHEN_FULL_MAX, GREETING_MAX, LONG_PIPELINE_BYTES_MIN, TURN_CONNECTION_BYTES_MAX,
+    TURN_REQUEST_BYTES_MAX, TURN_SMALL_BYTES_MAX,
 };
 use super::network::client_id;
 use super::stream::StreamEnd;
@@ -20,36 +24,51 @@ use crate::server::admission::greeting_slots::GreetingSlots;
 
 impl Server {
     /// Reads requests of a client, within its limits.
-    pub(crate) fn serve_client(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
+    pub(crate) fn serve_client(
+        &mut self,
+        key: ConnectionKey,
+        now: Instant,
+    ) -> Result<ReadStatus, CloseReason> {
         let Some(client) = self.network.client(key) else { return Ok(ReadStatus::Drained) };
         if client.http.is_none() && self.node.is_restricted() {
             // Its user may have been added or removed since.
-            client.move_to(&self.node.account(client_id(key)), self.clients_max).map_err(CloseReason::Refuse)?;
+            client
+                .move_to(&self.node.account(client_id(key)), self.clients_max)
+                .map_err(CloseReason::Refuse)?;
         }
         let account = Rc::clone(client.account());
         if !account.may_work() {
             self.network.defer(key);
             return Ok(ReadStatus::Drained);
         }
-        if client.input.amount() > 0 && !account.has_room_of(Resource::Input, self.network.clients_input_max) {
+        if client.input.amount() > 0
+            && !account.has_room_of(Resource::Input, self.network.clients_input_max)
+        {
             self.close_incomplete_requests(&account, now);
         }
         let is_full = self.is_turn_full();
         let Server { node, network, clock, request_bytes, .. } = self;
         let Some(connection) = network.get_mut(key) else { return Ok(ReadStatus::Drained) };
-        let (unsent, pending) = (connection.stream.output.len(), connection.stream.input.pending_len());
-        let ConnectionState::Client(client) = &mut connection.state else { return Ok(ReadStatus::Drained) };
+        let (unsent, pending) =
+            (connection.stream.output.len(), connection.stream.input.pending_len());
+        let ConnectionState::Client(client) = &mut connection.state else {
+            return Ok(ReadStatus::Drained);
+        };
         client.used = now;
-        if connection.stream.read_closed && client.http.as_ref().is_some_and(|exchange| exchange.is_endless()) {
+        if connection.stream.read_closed
+            && client.http.as_ref().is_some_and(|exchange| exchange.is_endless())
+        {
             return Err(StreamEnd::Eof.into()); // nobody watches any more
         }
         if !client.may_send_request(unsent) {
             client.paused = true;
             return Ok(ReadStatus::Drained);
         }
-        // In a full turn small requests are still read, so that they do not wait behind many large ones.
+        // In a full turn small requests are still read, so that they do not wait behind many large
+        // ones.
         let is_one_request = client.unfinished_since.is_some() || client.http.is_some();
-        let is_large = pending >= if is_one_request { READ_BUFFER_LEN } else { LONG_PIPELINE_BYTES_MIN };
+        let is_large =
+            pending >= if is_one_request { READ_BUFFER_LEN } else { LONG_PIPELINE_BYTES_MIN };
         if *request_bytes >= TURN_SMALL_BYTES_MAX || (is_full && is_large) {
             return Ok(ReadStatus::More);
         }
@@ -68,9 +87,14 @@ impl Server {
                     node.request(client_id(key), request_id, request, clock.micros(received));
                     client.in_flight += 1;
                 }
-                // The client is newer than this node. It gets an error, and may continue with requests that both know.
+                // The client is newer than this node. It gets an error, and may continue with
+                // requests that both know.
                 Err(RequestError::Unknown { request_id, .. }) => {
-                    wire::encode_reply(request_id, &Reply::Rejected { reason: RejectedReason::Version }, output.buffer());
+                    wire::encode_reply(
+                        request_id,
+                        &Reply::Rejected { reason: RejectedReason::Version },
+                        output.buffer(),
+                    );
                     answered = true;
                     node.requests.shares.charge(&account, REQUEST_WORK + frame.body.len());
                 }
@@ -107,21 +131,33 @@ impl Server {
         let closing: Vec<(ConnectionKey, CloseReason)> = self
             .network
             .iter()
-            .filter_map(|(key, connection)| Some((key, timeout_reason(connection, self.network.clients_output_max, peer_silent_max, now)?)))
+            .filter_map(|(key, connection)| {
+                Some((
+                    key,
+                    timeout_reason(
+                        connection,
+                        self.network.clients_output_max,
+                        peer_silent_max,
+                        now,
+                    )?,
+                ))
+            })
             .collect();
         for (key, reason) in closing {
             self.network.close_later(key, reason);
         }
     }
 
-    /// The incomplete requests of a user hold too much memory: closes the oldest until a quarter of the limit is free, so that the next request does not cause
-    /// another search.
+    /// The incomplete requests of a user hold too much memory: closes the oldest until a quarter of
+    /// the limit is free, so that the next request does not cause another search.
     fn close_incomplete_requests(&mut self, account: &Account, now: Instant) {
         let mut unfinished: Vec<(Instant, ConnectionKey)> = self
             .network
             .iter()
             .filter_map(|(key, connection)| match &connection.state {
-                ConnectionState::Client(client) if client.account().id == account.id && client.input.amount() > 0 => {
+                ConnectionState::Client(client)
+                    if client.account().id == account.id && client.input.amount() > 0 =>
+                {
                     Some((client.unfinished_since?, key))
                 }
                 _ => None,
@@ -132,19 +168,36 @@ impl Server {
             if account.has_room_of(Resource::Input, self.network.clients_input_max / 4 * 3) {
                 return;
             }
-            self.close(key, CloseReason::Violation("incomplete requests use too much memory, and its own is the oldest".to_owned()), now);
+            self.close(
+                key,
+                CloseReason::Violation(
+                    "incomplete requests use too much memory, and its own is the oldest".to_owned(),
+                ),
+                now,
+            );
         }
     }
 }
 
 /// Why a connection has timed out, if it has.
-fn timeout_reason(connection: &Connection, output_max: usize, peer_silent_max: Duration, now: Instant) -> Option<CloseReason> {
+fn timeout_reason(
+    connection: &Connection,
+    output_max: usize,
+    peer_silent_max: Duration,
+    now: Instant,
+) -> Option<CloseReason> {
     let late = |since: Instant, max: Duration| now.duration_since(since) >= max;
     let bad = |what: &str| Some(CloseReason::Violation(what.to_owned()));
     let client = match &connection.state {
-        ConnectionState::Handshaking { since } if late(*since, GREETING_MAX) => return bad("it sent no greeting in time"),
-        ConnectionState::Closing { since } if late(*since, GREETING_MAX) => return Some(CloseReason::Idle),
-        ConnectionState::Peer { heard, .. } if late(*heard, peer_silent_max) => return bad("no message from this peer in time"),
+        ConnectionState::Handshaking { since } if late(*since, GREETING_MAX) => {
+            return bad("it sent no greeting in time");
+        }
+        ConnectionState::Closing { since } if late(*since, GREETING_MAX) => {
+            return Some(CloseReason::Idle);
+        }
+        ConnectionState::Peer { heard, .. } if late(*heard, peer_silent_max) => {
+            return bad("no message from this peer in time");
+        }
         ConnectionState::Client(client) => client,
         _ => return None,
     };
@@ -153,7 +206,8 @@ fn timeout_reason(connection: &Connection, output_max: usize, peer_silent_max: D
     }
     let output = &connection.stream.output;
     // While the output of its user is at its limit, a client that does not read gets less time.
-    let is_in_the_way = output.len() > CLIENT_SMALL_REPLY_LEN && !client.account().has_room_of(Resource::Output, output_max);
+    let is_in_the_way = output.len() > CLIENT_SMALL_REPLY_LEN
+        && !client.account().has_room_of(Resource::Output, output_max);
     let max = if is_in_the_way { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
     if output.waiting_since().is_some_and(|since| late(since, max)) {
         return bad("it does not read its replies");
@@ -163,5 +217,8 @@ fn timeout_reason(connection: &Connection, output_max: usize, peer_silent_max: D
     if client.unfinished_since.is_some_and(|since| !is_ours && late(since, CLIENT_REQUEST_MAX)) {
         return bad("it does not finish its request");
     }
-    connection.idle_since().is_some_and(|since| late(since, CLIENT_IDLE_MAX)).then_some(CloseReason::Idle)
+    connection
+        .idle_since()
+        .is_some_and(|since| late(since, CLIENT_IDLE_MAX))
+        .then_some(CloseReason::Idle)
 }

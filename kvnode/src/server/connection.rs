@@ -10,7 +10,9 @@ use node::shares::{Account, Hold, Resource};
 use raft::NodeId;
 use slotmap::new_key_type;
 use tls::Refusal;
-use wire::{DecodeError, Frame, FrameBuffer, FrameError, Purpose, Refused, RefusedReason, RequestError};
+use wire::{
+    DecodeError, Frame, FrameBuffer, FrameError, Purpose, Refused, RefusedReason, RequestError,
+};
 
 use super::http::exchange::Exchange;
 use super::limits::{CLIENT_IN_FLIGHT_MAX, CLIENT_OUTPUT_BYTES_MAX, TURN_CONNECTION_BYTES_MAX};
@@ -37,7 +39,8 @@ pub(crate) enum ConnectionState {
     Handshaking {
         since: Instant,
     },
-    /// We have sent a refusal. Input is read and dropped: closing with unread input would send a reset, and the refusal could be lost.
+    /// We have sent a refusal. Input is read and dropped: closing with unread input would send a
+    /// reset, and the refusal could be lost.
     Closing {
         since: Instant,
     },
@@ -57,7 +60,8 @@ pub(crate) enum ConnectionState {
     },
 }
 
-/// A follower catches up with the leader before it refuses a token. Meanwhile the connection is not read.
+/// A follower catches up with the leader before it refuses a token. Meanwhile the connection is not
+/// read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TokenCheck {
     None,
@@ -90,8 +94,11 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(account: &Rc<Account>, now: Instant) -> Client {
-        let (place, output, input) =
-            (account.hold(Resource::Connections, 0), account.hold(Resource::Output, 0), account.hold(Resource::Input, 0));
+        let (place, output, input) = (
+            account.hold(Resource::Connections, 0),
+            account.hold(Resource::Output, 0),
+            account.hold(Resource::Input, 0),
+        );
         Client {
             used: now,
             in_flight: 0,
@@ -114,15 +121,23 @@ impl Client {
         &self.place.account
     }
 
-    /// From now on it counts for this user. `Err`: the user has its share of `clients_max` connections already.
-    pub(crate) fn move_to(&mut self, account: &Rc<Account>, clients_max: usize) -> Result<(), Refused> {
+    /// From now on it counts for this user. `Err`: the user has its share of `clients_max`
+    /// connections already.
+    pub(crate) fn move_to(
+        &mut self,
+        account: &Rc<Account>,
+        clients_max: usize,
+    ) -> Result<(), Refused> {
         if self.place.amount() > 0 && Rc::ptr_eq(account, self.account()) {
             return Ok(());
         }
-        // Only those of limited users are counted: the idle connections of others are closed when there are too many.
+        // Only those of limited users are counted: the idle connections of others are closed when
+        // there are too many.
         if account.is_limited() && !account.has_room_of(Resource::Connections, clients_max) {
-            let message =
-                format!("this user has {} connections to this node, which is its share: close some", account.held(Resource::Connections));
+            let message = format!(
+                "this user has {} connections to this node, which is its share: close some",
+                account.held(Resource::Connections)
+            );
             return Err(Refused { reason: RefusedReason::TooManyConnections, message });
         }
         self.place = account.hold(Resource::Connections, account.is_limited().into());
@@ -131,7 +146,8 @@ impl Client {
         Ok(())
     }
 
-    /// It speaks HTTP, and has not sent the head of a request yet: since when. Until then it is treated like a connection without a greeting.
+    /// It speaks HTTP, and has not sent the head of a request yet: since when. Until then it is
+    /// treated like a connection without a greeting.
     pub(crate) fn is_new_since(&self) -> Option<Instant> {
         self.http.as_ref().filter(|exchange| exchange.is_new).map(|exchange| exchange.since)
     }
@@ -183,12 +199,16 @@ impl CloseReason {
     /// The reason as `Link` sees it.
     pub(crate) fn disconnect(&self) -> Disconnect {
         match self {
-            CloseReason::Stream(StreamEnd::Error(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+            CloseReason::Stream(StreamEnd::Error(error))
+                if error.kind() == std::io::ErrorKind::ConnectionRefused =>
+            {
                 Disconnect::ConnectionRefused
             }
             CloseReason::Stream(end) if end.by_peer() => Disconnect::ByPeer,
             CloseReason::Stream(_) => Disconnect::Failed,
-            CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(_) => Disconnect::Refused,
+            CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(_) => {
+                Disconnect::Refused
+            }
             CloseReason::Link(end) => *end,
             CloseReason::Idle => Disconnect::Failed,
         }
@@ -202,7 +222,9 @@ impl std::fmt::Display for CloseReason {
             CloseReason::Violation(what) => f.write_str(what),
             CloseReason::Refuse(refused) => write!(f, "refused: {}", refused.message),
             CloseReason::RefusedByPeer(refused) => write!(f, "refused by it: {}", refused.message),
-            CloseReason::Link(Disconnect::ConnectTimeout) => f.write_str("cannot connect: no answer within the election timeout"),
+            CloseReason::Link(Disconnect::ConnectTimeout) => {
+                f.write_str("cannot connect: no answer within the election timeout")
+            }
             CloseReason::Link(Disconnect::Silent) => f.write_str("silent"),
             CloseReason::Link(_) => f.write_str("failed"),
             CloseReason::Idle => f.write_str("idle"),
@@ -213,7 +235,9 @@ impl std::fmt::Display for CloseReason {
 impl From<StreamEnd> for CloseReason {
     fn from(end: StreamEnd) -> CloseReason {
         match &end {
-            StreamEnd::Error(error) => Refusal::of(error).map(|refusal| refusal.clone().into()).unwrap_or(CloseReason::Stream(end)),
+            StreamEnd::Error(error) => Refusal::of(error)
+                .map(|refusal| refusal.clone().into())
+                .unwrap_or(CloseReason::Stream(end)),
             StreamEnd::Eof => CloseReason::Stream(end),
         }
     }
@@ -229,7 +253,9 @@ impl From<Refusal> for CloseReason {
 impl From<FrameError> for CloseReason {
     fn from(error: FrameError) -> CloseReason {
         match error.is_tls() {
-            true => Refusal("it uses TLS, and this node was started without --tls".to_owned()).into(),
+            true => {
+                Refusal("it uses TLS, and this node was started without --tls".to_owned()).into()
+            }
             false => CloseReason::Violation(error.to_string()),
         }
     }
@@ -256,7 +282,12 @@ pub(crate) enum ReadStatus {
 }
 
 impl Connection {
-    pub(crate) fn new(mut stream: Stream, remote: SocketAddr, accepted_by: Option<ListenerKind>, state: ConnectionState) -> Connection {
+    pub(crate) fn new(
+        mut stream: Stream,
+        remote: SocketAddr,
+        accepted_by: Option<ListenerKind>,
+        state: ConnectionState,
+    ) -> Connection {
         if let ConnectionState::Dialled { purpose, .. } = state {
             stream.size_for(purpose);
         }
@@ -288,17 +319,21 @@ impl Connection {
         }
     }
 
-    /// Since when it has been idle. `None` while a client waits for a reply or we have not read its data. A connection without a whole greeting
-    /// counts as idle, whatever it sends.
+    /// Since when it has been idle. `None` while a client waits for a reply or we have not read its
+    /// data. A connection without a whole greeting counts as idle, whatever it sends.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         match &self.state {
-            ConnectionState::Handshaking { since } | ConnectionState::Closing { since } => Some(*since),
+            ConnectionState::Handshaking { since } | ConnectionState::Closing { since } => {
+                Some(*since)
+            }
             ConnectionState::Client(client) => {
                 if let Some(since) = client.is_new_since() {
                     return Some(since);
                 }
                 let is_unread = self.queued || self.stream.readable || client.is_deferred;
-                let is_served = client.in_flight > 0 || client.unfinished_since.is_some() || !self.stream.output.is_empty();
+                let is_served = client.in_flight > 0
+                    || client.unfinished_since.is_some()
+                    || !self.stream.output.is_empty();
                 (!is_unread && !is_served).then_some(client.used)
             }
             ConnectionState::Peer { .. } | ConnectionState::Dialled { .. } => None,
@@ -316,11 +351,13 @@ impl Connection {
         true
     }
 
-    /// After a read: `whole` if a complete request came, `stopped` if we stopped reading, so that the rest is not late.
+    /// After a read: `whole` if a complete request came, `stopped` if we stopped reading, so that
+    /// the rest is not late.
     pub(crate) fn note_request(&mut self, whole: bool, stopped: bool, now: Instant) {
         if let ConnectionState::Client(client) = &mut self.state {
-            let is_part =
-                !stopped && (self.stream.input.pending_len() > 0 || client.http.as_ref().is_some_and(|exchange| exchange.upload.is_some()));
+            let is_part = !stopped
+                && (self.stream.input.pending_len() > 0
+                    || client.http.as_ref().is_some_and(|exchange| exchange.upload.is_some()));
             let since = client.unfinished_since.filter(|_| !whole);
             client.unfinished_since = is_part.then(|| since.unwrap_or(now));
         }
@@ -335,12 +372,18 @@ impl Connection {
         Ok(if self.stream.readable { ReadStatus::More } else { ReadStatus::Drained })
     }
 
-    /// Passes each frame to `each`, with a time at which it had been received, until nothing is left, `each` breaks, or the connection has had its share of the turn. Adds the bytes read to
+    /// Passes each frame to `each`, with a time at which it had been received, until nothing is
+    /// left, `each` breaks, or the connection has had its share of the turn. Adds the bytes read to
     /// `count`.
     pub(crate) fn read(
         &mut self,
         count: &mut u64,
-        each: impl FnMut(Frame<'_>, &mut Output, &mut ConnectionState, Instant) -> Result<ControlFlow<()>, CloseReason>,
+        each: impl FnMut(
+            Frame<'_>,
+            &mut Output,
+            &mut ConnectionState,
+            Instant,
+        ) -> Result<ControlFlow<()>, CloseReason>,
     ) -> Result<ReadStatus, CloseReason> {
         self.read_share(TURN_CONNECTION_BYTES_MAX, count, each)
     }
@@ -350,12 +393,19 @@ impl Connection {
         &mut self,
         share: usize,
         count: &mut u64,
-        mut each: impl FnMut(Frame<'_>, &mut Output, &mut ConnectionState, Instant) -> Result<ControlFlow<()>, CloseReason>,
+        mut each: impl FnMut(
+            Frame<'_>,
+            &mut Output,
+            &mut ConnectionState,
+            Instant,
+        ) -> Result<ControlFlow<()>, CloseReason>,
     ) -> Result<ReadStatus, CloseReason> {
         let mut taken = 0;
         loop {
             while let Some(frame) = self.stream.input.next()? {
-                if each(frame, &mut self.stream.output, &mut self.state, self.stream.received)?.is_break() {
+                if each(frame, &mut self.stream.output, &mut self.state, self.stream.received)?
+                    .is_break()
+                {
                     return Ok(ReadStatus::More);
                 }
             }
@@ -395,7 +445,9 @@ mod tests {
         assert_eq!(connection.idle_since(), Some(start));
 
         let client = |connection: &mut Connection, change: fn(&mut Client)| {
-            let ConnectionState::Client(client) = &mut connection.state else { panic!("a client stays one") };
+            let ConnectionState::Client(client) = &mut connection.state else {
+                panic!("a client stays one")
+            };
             change(client);
         };
         client(&mut connection, |client| client.in_flight = 1);

@@ -14,7 +14,8 @@ use super::slow_turns::{Step, Turn};
 use crate::exit::Failure;
 
 impl Server {
-    /// Waits for events, then runs one turn. Returns the signal that stops the node, if there was one.
+    /// Waits for events, then runs one turn. Returns the signal that stops the node, if there was
+    /// one.
     pub(crate) fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Failure> {
         self.take_events(events, self.until_next_turn(Instant::now()))?;
         let mut sockets = Sockets::new(self, events);
@@ -87,7 +88,8 @@ impl Environment for Sockets<'_> {
     }
 
     fn read_clients(&mut self) -> Result<(), Failure> {
-        // Clients that got their replies early in this turn may have sent new requests. These share the next sync or round of reads.
+        // Clients that got their replies early in this turn may have sent new requests. These share
+        // the next sync or round of reads.
         if self.now.elapsed() >= POLL_AGAIN_AFTER {
             self.server.take_events(self.events, Duration::ZERO)?;
         }
@@ -121,7 +123,8 @@ impl Environment for Sockets<'_> {
         self.server.resume_replies();
         self.server.serve_links(self.now);
         self.now = Instant::now();
-        self.server.node.audit_stalled = self.server.network.audit.as_mut().is_some_and(|audit| audit.release_written(self.now));
+        self.server.node.audit_stalled =
+            self.server.network.audit.as_mut().is_some_and(|audit| audit.release_written(self.now));
         self.times.end_step(Step::Send);
     }
 }

@@ -1,7 +1,8 @@
 //! Group commit: a leader waits a moment for more writes before it syncs.
 //!
-//! Clients that have just got their replies send their next writes within microseconds. Without the wait the first of them would get a sync of its own,
-//! and the others would wait for the next. A single client never waits, since its batches are all alike.
+//! Clients that have just got their replies send their next writes within microseconds. Without the
+//! wait the first of them would get a sync of its own, and the others would wait for the next. A
+//! single client never waits, since its batches are all alike.
 
 use std::os::fd::AsFd as _;
 use std::time::{Duration, Instant};
@@ -15,9 +16,14 @@ use super::connection::ListenerKind;
 use crate::exit::Failure;
 
 impl Server {
-    /// Reads requests while writes keep arriving. If the batch is then smaller than the last one, waits for more: for half the time of the last sync at most.
+    /// Reads requests while writes keep arriving. If the batch is then smaller than the last one,
+    /// waits for more: for half the time of the last sync at most.
     pub(crate) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Failure> {
-        let Some(wait_us) = self.node.gather_us().filter(|_| self.node.raft().log().unsaved_bytes() > 0) else { return Ok(()) };
+        let Some(wait_us) =
+            self.node.gather_us().filter(|_| self.node.raft().log().unsaved_bytes() > 0)
+        else {
+            return Ok(());
+        };
         let until = Instant::now() + Duration::from_micros(GATHER_US_MAX);
         let mut wait_left = Duration::from_micros(wait_us);
         while self.may_read_more()
@@ -33,10 +39,16 @@ impl Server {
             if self.node.replica.gather_us() == 0 || wait_left.is_zero() || !self.may_read_more() {
                 break;
             }
-            // mio would round the time up to a millisecond. After an error the loop just comes back sooner.
+            // mio would round the time up to a millisecond. After an error the loop just comes back
+            // sooner.
             let timeout = wait_left.min(until - start);
-            let _ = ppoll(&mut [PollFd::new(self.poll.registry().as_fd(), PollFlags::POLLIN)], Some(timeout.into()), None);
-            wait_left = wait_left.saturating_sub(start.elapsed()); // reading only gets counts as waiting
+            let _ = ppoll(
+                &mut [PollFd::new(self.poll.registry().as_fd(), PollFlags::POLLIN)],
+                Some(timeout.into()),
+                None,
+            );
+            // reading only gets counts as waiting
+            wait_left = wait_left.saturating_sub(start.elapsed());
         }
         // A listener may have become ready meanwhile. It causes no second event.
         self.has_more_to_accept |= self.listeners.iter().any(|listener| listener.pending);

@@ -1,5 +1,6 @@
-//! HTTP: translates requests and responses to and from the native protocol. An HTTP connection is a client like any other, with the same limits, but it has one
-//! request at a time, because responses have no request ids.
+//! HTTP: translates requests and responses to and from the native protocol. An HTTP connection is a
+//! client like any other, with the same limits, but it has one request at a time, because responses
+//! have no request ids.
 
 mod body; // bodies of requests
 mod browsers; // keeps foreign web pages out
@@ -26,7 +27,9 @@ use response::Response;
 use wire::{AccessToken, CallId, Refused, RefusedReason, SessionId};
 
 use super::Server;
-use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ReadStatus, TokenCheck};
+use super::connection::{
+    Client, CloseReason, Connection, ConnectionKey, ConnectionState, ReadStatus, TokenCheck,
+};
 use super::limits::TURN_CONNECTION_BYTES_MAX;
 use super::network::client_id;
 
@@ -51,15 +54,24 @@ fn task(head: &Head<'_>, now: Index) -> Task {
         ("/metrics", "GET" | "HEAD") => Task::Scrape(head.origin.map(str::to_owned)),
         ("/", "GET" | "HEAD") => Task::Respond(page::page()),
         ("/members", "GET" | "HEAD") => Task::Members,
-        ("/" | "/livez" | "/readyz" | "/members" | "/metrics", _) => Task::Respond(Response::not_allowed("GET, HEAD")),
+        ("/" | "/livez" | "/readyz" | "/members" | "/metrics", _) => {
+            Task::Respond(Response::not_allowed("GET, HEAD"))
+        }
         _ => keys::task(head, now).unwrap_or_else(Task::Respond),
     }
 }
 
 impl Server {
-    /// Handles the next request of an HTTP client, or goes on with the last one. After the last response it ends the connection.
-    pub(crate) fn serve_http(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
-        let Some(Client { http: Some(exchange), paused, .. }) = self.network.client(key) else { return Ok(ReadStatus::Drained) };
+    /// Handles the next request of an HTTP client, or goes on with the last one. After the last
+    /// response it ends the connection.
+    pub(crate) fn serve_http(
+        &mut self,
+        key: ConnectionKey,
+        now: Instant,
+    ) -> Result<ReadStatus, CloseReason> {
+        let Some(Client { http: Some(exchange), paused, .. }) = self.network.client(key) else {
+            return Ok(ReadStatus::Drained);
+        };
         if exchange.goes_on {
             *paused = true;
             self.ask_node(key, now);
@@ -70,11 +82,14 @@ impl Server {
             self.network.linger(key);
             return Ok(ReadStatus::More);
         }
-        // Reads until there is a whole request, nothing is left, or the connection has had its share of the turn.
+        // Reads until there is a whole request, nothing is left, or the connection has had its
+        // share of the turn.
         let mut taken = 0;
         let (task, connection) = loop {
             let task = self.read_head(key, now).or_else(|| self.read_body(key));
-            let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
+            let Some(connection) = self.network.get_mut(key) else {
+                return Ok(ReadStatus::Drained);
+            };
             if connection.token_check == TokenCheck::CatchingUp {
                 return Ok(ReadStatus::Drained);
             }
@@ -84,11 +99,16 @@ impl Server {
             taken += connection.stream.fill()?;
         };
         let (is_whole, received) = (task.is_some(), connection.stream.received);
-        let status = if connection.stream.readable && !is_whole { ReadStatus::More } else { ReadStatus::Drained };
+        let status = if connection.stream.readable && !is_whole {
+            ReadStatus::More
+        } else {
+            ReadStatus::Drained
+        };
         connection.note_request(is_whole, is_whole, now);
         if let Some(client) = self.network.client(key) {
             client.paused = is_whole; // the next request waits until the response is sent
-            let work = if matches!(task, Some(Task::Scrape(_))) { SCRAPE_WORK } else { REQUEST_WORK };
+            let work =
+                if matches!(task, Some(Task::Scrape(_))) { SCRAPE_WORK } else { REQUEST_WORK };
             self.node.requests.shares.charge(client.account(), work + taken);
         }
         self.request_bytes += taken;
@@ -101,7 +121,8 @@ impl Server {
         Ok(status)
     }
 
-    /// Reads the head of a request. Returns what to do, unless more must be read first. No body is read before its client is authenticated.
+    /// Reads the head of a request. Returns what to do, unless more must be read first. No body is
+    /// read before its client is authenticated.
     fn read_head(&mut self, key: ConnectionKey, now: Instant) -> Option<Task> {
         self.network.exchange(key).filter(|(exchange, _)| exchange.upload.is_none())?;
         let stream = &self.network.get(key)?.stream;
@@ -114,21 +135,27 @@ impl Server {
             }
         };
         let refusal = self.refuse_web_page(&head, stream.socket.is_encrypted());
-        let mut task = refusal.map_or_else(|| task(&head, self.node.state().last_applied().index), Task::Respond);
-        let (mut exchange, token) = (Exchange::of(&head, stream.received), head.token.map(|token| AccessToken(token.to_owned())));
+        let mut task = refusal
+            .map_or_else(|| task(&head, self.node.state().last_applied().index), Task::Respond);
+        let (mut exchange, token) = (
+            Exchange::of(&head, stream.received),
+            head.token.map(|token| AccessToken(token.to_owned())),
+        );
         let Head { len, body, awaits_continue, .. } = head;
         if self.catches_up_for(key, token.as_ref(), now) {
             return None;
         }
         if !matches!(task, Task::Respond(_) | Task::Request(HttpRequestKind::IsReady))
-            && let Err(response) = self.authenticate(key, token.as_ref(), matches!(task, Task::Write(_)), now)
+            && let Err(response) =
+                self.authenticate(key, token.as_ref(), matches!(task, Task::Write(_)), now)
         {
             task = Task::Respond(response);
         }
         let Connection { stream, greeting_slot, .. } = self.network.get_mut(key)?;
         stream.input.consume(len);
         greeting_slot.take_if(|_| stream.socket.certificate().is_some());
-        // An unauthenticated client gets one response. That does not count against its address, which may be that of a proxy.
+        // An unauthenticated client gets one response. That does not count against its address,
+        // which may be that of a proxy.
         exchange.closes |= greeting_slot.is_some() && stream.socket.is_encrypted();
         let (current, output) = self.network.exchange(key)?;
         *current = exchange;
@@ -153,20 +180,33 @@ impl Server {
     ) -> Result<(), Response<'static>> {
         let Server { node, network, error_limits, .. } = self;
         let input_max = network.clients_input_max;
-        let Some(Connection { stream, remote, greeting_slot, state: ConnectionState::Client(client), .. }) = network.get_mut(key) else {
+        let Some(Connection {
+            stream,
+            remote,
+            greeting_slot,
+            state: ConnectionState::Client(client),
+            ..
+        }) = network.get_mut(key)
+        else {
             return Ok(());
         };
         let takes_tokens = node.takes_tokens();
         let identify = |credentials| node.identify(client_id(key), credentials);
-        let identified = error_limits.check((&stream.socket, *remote), token, takes_tokens, identify);
-        match identified.and_then(|()| client.move_to(&node.account(client_id(key)), self.clients_max)) {
-            Ok(()) if is_write && !client.account().has_room_of(Resource::Input, input_max) => Err(refusal::too_many()),
+        let identified =
+            error_limits.check((&stream.socket, *remote), token, takes_tokens, identify);
+        match identified
+            .and_then(|()| client.move_to(&node.account(client_id(key)), self.clients_max))
+        {
+            Ok(()) if is_write && !client.account().has_room_of(Resource::Input, input_max) => {
+                Err(refusal::too_many())
+            }
             Ok(()) => {
                 *greeting_slot = None;
                 Ok(())
             }
             Err(refused @ Refused { reason: RefusedReason::NoUser, .. }) => {
-                let (response, remote) = (Response::text("401 Unauthorized", refused.message.clone()), *remote);
+                let (response, remote) =
+                    (Response::text("401 Unauthorized", refused.message.clone()), *remote);
                 self.log_closed(remote, &CloseReason::Refuse(refused), now);
                 Err(response.with("WWW-Authenticate: Bearer"))
             }
@@ -176,7 +216,11 @@ impl Server {
 
     /// Reads the body of a write. Returns what to do when it is complete.
     fn read_body(&mut self, key: ConnectionKey) -> Option<Task> {
-        let Connection { stream, state: ConnectionState::Client(Client { http: Some(exchange), .. }), .. } = self.network.get_mut(key)?
+        let Connection {
+            stream,
+            state: ConnectionState::Client(Client { http: Some(exchange), .. }),
+            ..
+        } = self.network.get_mut(key)?
         else {
             return None;
         };
@@ -188,10 +232,14 @@ impl Server {
                 return Some(Task::Respond(response));
             }
         }
-        let (write, _, value) = exchange.upload.take_if(|(_, framing, _)| *framing == Framing::END)?;
+        let (write, _, value) =
+            exchange.upload.take_if(|(_, framing, _)| *framing == Framing::END)?;
         self.next_session = SessionId(self.next_session.0.wrapping_add(1));
         let birth_index = self.node.state().last_applied().index;
-        Some(write.with_value(&value, CallId { session: self.next_session, birth_index, seq: 1, first_unanswered: 1 }))
+        Some(write.with_value(
+            &value,
+            CallId { session: self.next_session, birth_index, seq: 1, first_unanswered: 1 },
+        ))
     }
 
     fn carry_out(&mut self, key: ConnectionKey, task: Task, received: Instant) {
@@ -222,8 +270,15 @@ impl Server {
     /// Repeats the requests that have failed since the last tick.
     pub(crate) fn retry_http(&mut self, now: Instant) {
         for key in std::mem::take(&mut self.network.retries) {
-            if let Some(Client { http: Some(exchange), in_flight: 1.., .. }) = self.network.client(key) {
-                self.node.request(client_id(key), 0, exchange.ask.request(), self.clock.micros(now));
+            if let Some(Client { http: Some(exchange), in_flight: 1.., .. }) =
+                self.network.client(key)
+            {
+                self.node.request(
+                    client_id(key),
+                    0,
+                    exchange.ask.request(),
+                    self.clock.micros(now),
+                );
             }
         }
     }
@@ -231,10 +286,17 @@ impl Server {
     /// Ends requests that have waited for too long. Runs once a second.
     pub(crate) fn end_late_requests(&mut self, now: Instant) {
         let is_late = |connection: &Connection| match &connection.state {
-            ConnectionState::Client(Client { http: Some(exchange), in_flight: 1.., .. }) => exchange.is_late(now),
+            ConnectionState::Client(Client { http: Some(exchange), in_flight: 1.., .. }) => {
+                exchange.is_late(now)
+            }
             _ => false,
         };
-        let late: Vec<ConnectionKey> = self.network.iter().filter(|(_, connection)| is_late(connection)).map(|(key, _)| key).collect();
+        let late: Vec<ConnectionKey> = self
+            .network
+            .iter()
+            .filter(|(_, connection)| is_late(connection))
+            .map(|(key, _)| key)
+            .collect();
         for key in late {
             self.network.end_late_request(key);
         }

@@ -11,9 +11,10 @@ pub(crate) struct IdleConnections {
 }
 
 impl IdleConnections {
-    /// Returns the connection that has been idle for longest. `all` lists the listener's connections; it is searched only when no result of the last
-    /// search is still valid, so that many new connections cost one search, not one each. `idle_since` may return a time after `now`: such a
-    /// connection is closed later than new ones.
+    /// Returns the connection that has been idle for longest. `all` lists the listener's
+    /// connections; it is searched only when no result of the last search is still valid, so that
+    /// many new connections cost one search, not one each. `idle_since` may return a time after
+    /// `now`: such a connection is closed later than new ones.
     pub(crate) fn take_longest_idle<All: Iterator<Item = ConnectionKey>>(
         &mut self,
         now: Instant,
@@ -30,7 +31,10 @@ impl IdleConnections {
         longest
     }
 
-    fn take_found(&mut self, idle_since: &impl Fn(ConnectionKey) -> Option<Instant>) -> Option<ConnectionKey> {
+    fn take_found(
+        &mut self,
+        idle_since: &impl Fn(ConnectionKey) -> Option<Instant>,
+    ) -> Option<ConnectionKey> {
         while let Some((since, key)) = self.found.pop() {
             if idle_since(key) == Some(since) {
                 return Some(key);
@@ -54,7 +58,8 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| Some(start + Duration::from_secs(seconds));
         let mut connections: SlotMap<ConnectionKey, Option<Instant>> = SlotMap::with_key();
-        let [newest, gone, busy, oldest, active] = [9, 2, 0, 1, 3].map(|seconds| connections.insert(at(seconds)));
+        let [newest, gone, busy, oldest, active] =
+            [9, 2, 0, 1, 3].map(|seconds| connections.insert(at(seconds)));
         connections[busy] = None;
         let (mut idle, searches) = (IdleConnections::default(), Cell::new(0));
         let mut longest = |connections: &SlotMap<ConnectionKey, Option<Instant>>, now| {
@@ -62,7 +67,9 @@ mod tests {
                 searches.set(searches.get() + 1);
                 connections.keys()
             };
-            idle.take_longest_idle(start + Duration::from_secs(now), all, |key| connections.get(key).copied().flatten())
+            idle.take_longest_idle(start + Duration::from_secs(now), all, |key| {
+                connections.get(key).copied().flatten()
+            })
         };
         assert_eq!(longest(&connections, 10), Some(oldest));
         connections.remove(oldest);

@@ -1,4 +1,5 @@
-//! The outgoing connections to all peers, three to each: what is due, and when to log that a peer is lost or back.
+//! The outgoing connections to all peers, three to each: what is due, and when to log that a peer
+//! is lost or back.
 
 pub(crate) mod resolver; // name lookups
 pub(crate) mod seeds; // the addresses of `--peer`
@@ -16,10 +17,12 @@ use wire::Purpose;
 use super::connection::{CloseReason, ConnectionKey};
 use super::limits::PEER_SILENT_MIN;
 
-/// A peer that has never answered is reported after this time, or after twice the election timeout if that is longer.
+/// A peer that has never answered is reported after this time, or after twice the election timeout
+/// if that is longer.
 const FIRST_GREETING_MIN: Duration = Duration::from_secs(2);
 
-/// A busy node has several turns per millisecond. No timer of a link is that precise. It is less than the shortest tick.
+/// A busy node has several turns per millisecond. No timer of a link is that precise. It is less
+/// than the shortest tick.
 const POLL_INTERVAL_MIN: Duration = Duration::from_micros(900);
 
 pub(crate) struct Links {
@@ -75,7 +78,12 @@ pub(crate) enum Destination {
 
 impl Links {
     pub(crate) fn new(timeouts: LinkTimeouts, seed: u64) -> Links {
-        Links { timeouts, peers: BTreeMap::new(), random: fastrand::Rng::with_seed(seed), polled: None }
+        Links {
+            timeouts,
+            peers: BTreeMap::new(),
+            random: fastrand::Rng::with_seed(seed),
+            polled: None,
+        }
     }
 
     /// Interval of pings.
@@ -88,12 +96,23 @@ impl Links {
         PEER_SILENT_MIN.max(2 * SILENT_ELECTIONS_MAX * self.timeouts.election)
     }
 
-    /// Updates the list of members. A changed address is used from the next dial on. Returns the connections to removed members, to be closed.
-    pub(crate) fn set_members(&mut self, members: Vec<(NodeId, String, String)>, now: Instant) -> Vec<ConnectionKey> {
-        let gone: Vec<NodeId> = self.peers.keys().filter(|id| members.iter().all(|(member, ..)| member != *id)).copied().collect();
+    /// Updates the list of members. A changed address is used from the next dial on. Returns the
+    /// connections to removed members, to be closed.
+    pub(crate) fn set_members(
+        &mut self,
+        members: Vec<(NodeId, String, String)>,
+        now: Instant,
+    ) -> Vec<ConnectionKey> {
+        let gone: Vec<NodeId> = self
+            .peers
+            .keys()
+            .filter(|id| members.iter().all(|(member, ..)| member != *id))
+            .copied()
+            .collect();
         let peers = gone.iter().filter_map(|id| self.peers.remove(id)).collect::<Vec<_>>();
         for (id, name, address) in members {
-            // A member's address was checked when it joined; skip one that this version cannot parse.
+            // A member's address was checked when it joined; skip one that this version cannot
+            // parse.
             let Ok(address) = address.parse::<Address>() else { continue };
             match self.peers.get_mut(&id) {
                 Some(peer) => {
@@ -118,7 +137,10 @@ impl Links {
                 }
             }
         }
-        peers.into_iter().flat_map(|peer| peer.slots.into_iter().filter_map(|slot| slot.key)).collect()
+        peers
+            .into_iter()
+            .flat_map(|peer| peer.slots.into_iter().filter_map(|slot| slot.key))
+            .collect()
     }
 
     pub(crate) fn poll(&mut self, now: Instant, due: &mut Vec<ConnectionAction>) {
@@ -130,7 +152,9 @@ impl Links {
             for (slot, purpose) in peer.slots.iter_mut().zip(Purpose::ALL) {
                 while let Some(action) = peer.links[purpose].poll(now, self.random.f64()) {
                     match (action, slot.key) {
-                        (LinkAction::Dial, _) => due.push(ConnectionAction::Dial { peer: id, purpose }),
+                        (LinkAction::Dial, _) => {
+                            due.push(ConnectionAction::Dial { peer: id, purpose })
+                        }
                         (LinkAction::Ping, Some(key)) => due.push(ConnectionAction::Ping { key }),
                         (LinkAction::Close(end), Some(key)) => {
                             slot.key = None;
@@ -177,7 +201,13 @@ impl Links {
         }
     }
 
-    pub(crate) fn greeted(&mut self, peer: NodeId, purpose: Purpose, incarnation: Incarnation, now: Instant) -> Option<PeerEvent> {
+    pub(crate) fn greeted(
+        &mut self,
+        peer: NodeId,
+        purpose: Purpose,
+        incarnation: Incarnation,
+        now: Instant,
+    ) -> Option<PeerEvent> {
         let peer = self.peers.get_mut(&peer)?;
         if purpose == Purpose::Control {
             if peer.reachability == Reachability::Lost {
@@ -210,7 +240,8 @@ impl Links {
         }
     }
 
-    /// A connection has ended or could not be made. Ignored if `key` is not the link's current connection.
+    /// A connection has ended or could not be made. Ignored if `key` is not the link's current
+    /// connection.
     pub(crate) fn ended(
         &mut self,
         peer: NodeId,
@@ -242,7 +273,13 @@ impl Links {
     }
 
     /// The link has closed a connection itself (`ConnectionAction::Close`).
-    pub(crate) fn timed_out(&mut self, peer: NodeId, purpose: Purpose, reason: &CloseReason, now: Instant) {
+    pub(crate) fn timed_out(
+        &mut self,
+        peer: NodeId,
+        purpose: Purpose,
+        reason: &CloseReason,
+        now: Instant,
+    ) {
         let first_greeting_max = self.first_greeting_max();
         if let Some(peer) = self.peers.get_mut(&peer)
             && purpose == Purpose::Control
@@ -284,9 +321,16 @@ impl Links {
 
 impl Peer {
     /// Logs once that the control link is down. A refusal is logged elsewhere, with its reason.
-    fn log_unreachable(&mut self, reason: &CloseReason, first_greeting_max: Duration, now: Instant) {
+    fn log_unreachable(
+        &mut self,
+        reason: &CloseReason,
+        first_greeting_max: Duration,
+        now: Instant,
+    ) {
         match self.reachability {
-            _ if matches!(reason.disconnect(), Disconnect::Refused) => self.reachability = Reachability::Lost,
+            _ if matches!(reason.disconnect(), Disconnect::Refused) => {
+                self.reachability = Reachability::Lost
+            }
             Reachability::Reached => {
                 self.reachability = Reachability::Lost;
                 tracing::warn!("{} ({}) is lost: {reason}", self.name, self.address);
@@ -313,12 +357,17 @@ mod tests {
 
     use super::*;
 
-    const PACE: LinkTimeouts = LinkTimeouts { heartbeat: Duration::from_millis(50), election: Duration::from_millis(300) };
+    const PACE: LinkTimeouts =
+        LinkTimeouts { heartbeat: Duration::from_millis(50), election: Duration::from_millis(300) };
 
     fn closed(links: &mut Links, now: Instant) -> Vec<Purpose> {
         let mut due = Vec::new();
         links.poll(now, &mut due);
-        due.into_iter().filter_map(|due| if let ConnectionAction::Close { purpose, .. } = due { Some(purpose) } else { None }).collect()
+        due.into_iter()
+            .filter_map(|due| {
+                if let ConnectionAction::Close { purpose, .. } = due { Some(purpose) } else { None }
+            })
+            .collect()
     }
 
     #[test]
@@ -336,7 +385,10 @@ mod tests {
             links.ended(peer, Purpose::Control, Some(key), reason, start);
             links.is_plain(peer)
         };
-        assert!(!dial(false, &CloseReason::Link(Disconnect::ConnectionRefused)), "it says nothing about TLS");
+        assert!(
+            !dial(false, &CloseReason::Link(Disconnect::ConnectionRefused)),
+            "it says nothing about TLS"
+        );
         assert!(dial(true, &refused("it does not use TLS")));
         assert!(dial(false, &CloseReason::Link(Disconnect::ConnectionRefused)));
         assert!(!dial(true, &refused("this address expects TLS")));
@@ -377,7 +429,10 @@ mod tests {
         links.ended(peer, Purpose::Control, Some(key), &CloseReason::Link(Disconnect::ByPeer), now);
         let mut due = Vec::new();
         links.poll(now, &mut due);
-        assert!(matches!(due[..], [ConnectionAction::Dial { purpose: Purpose::Control, .. }]), "{due:?}");
+        assert!(
+            matches!(due[..], [ConnectionAction::Dial { purpose: Purpose::Control, .. }]),
+            "{due:?}"
+        );
     }
 
     #[test]
@@ -392,7 +447,13 @@ mod tests {
         assert_eq!(dials(&mut links), 0);
         links.set_members(vec![(peer, "n2".into(), "127.0.0.1:7217".into())], now);
         assert_eq!(dials(&mut links), Purpose::ALL.len());
-        links.ended(peer, Purpose::Control, None, &CloseReason::Link(Disconnect::ConnectionRefused), now);
+        links.ended(
+            peer,
+            Purpose::Control,
+            None,
+            &CloseReason::Link(Disconnect::ConnectionRefused),
+            now,
+        );
         assert_eq!(dials(&mut links), 0, "it pauses after a refusal");
         links.dial_now(peer, false, now);
         assert_eq!(dials(&mut links), 1);

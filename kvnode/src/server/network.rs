@@ -1,4 +1,5 @@
-//! All connections and their output. Messages and replies are encoded into each connection's buffer, which is written to the socket once per turn.
+//! All connections and their output. Messages and replies are encoded into each connection's
+//! buffer, which is written to the socket once per turn.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -16,10 +17,13 @@ use slotmap::{Key, KeyData, SlotMap};
 use wire::limits::READ_BUFFER_LEN;
 use wire::{PeerFrame, Purpose, Reply};
 
-use super::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, TokenCheck};
+use super::connection::{
+    Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, TokenCheck,
+};
 use super::http::exchange::Exchange;
 use super::limits::{
-    CLIENT_OUTPUT_BYTES_MAX, CLIENT_SMALL_REPLY_LEN, clients_input_bytes_max, clients_output_bytes_max, unauthenticated_bytes,
+    CLIENT_OUTPUT_BYTES_MAX, CLIENT_SMALL_REPLY_LEN, clients_input_bytes_max,
+    clients_output_bytes_max, unauthenticated_bytes,
 };
 use super::stream::Output;
 use super::work_queues::{WorkQueues, work_for};
@@ -68,7 +72,10 @@ pub(crate) struct Network {
 
 /// Keys are at least 2^32 as numbers, so small tokens are free for listeners and the like.
 pub(crate) fn token(key: ConnectionKey) -> Token {
-    Token(usize::try_from(key.data().as_ffi()).expect("64-bit tokens: this program is for 64-bit machines"))
+    Token(
+        usize::try_from(key.data().as_ffi())
+            .expect("64-bit tokens: this program is for 64-bit machines"),
+    )
 }
 
 pub(crate) fn key(token: Token) -> ConnectionKey {
@@ -80,7 +87,13 @@ pub(crate) fn client_id(key: ConnectionKey) -> ClientId {
 }
 
 impl Network {
-    pub(crate) fn new(registry: Registry, trace: Option<ApplyTrace>, slice: Duration, memory: Option<u64>, now: Instant) -> Network {
+    pub(crate) fn new(
+        registry: Registry,
+        trace: Option<ApplyTrace>,
+        slice: Duration,
+        memory: Option<u64>,
+        now: Instant,
+    ) -> Network {
         Network {
             registry,
             connections: SlotMap::with_key(),
@@ -125,8 +138,11 @@ impl Network {
         self.incoming_count += usize::from(connection.accepted_by == Some(ListenerKind::Peer));
         let key = self.connections.insert(connection);
         let socket = self.connections[key].stream.socket.tcp_mut();
-        // Register both interests once. The poll is edge-triggered, so an idle writable socket costs one event in its life.
-        if let Err(error) = self.registry.register(socket, token(key), Interest::READABLE | Interest::WRITABLE) {
+        // Register both interests once. The poll is edge-triggered, so an idle writable socket
+        // costs one event in its life.
+        if let Err(error) =
+            self.registry.register(socket, token(key), Interest::READABLE | Interest::WRITABLE)
+        {
             self.remove(key);
             return Err(error);
         }
@@ -154,10 +170,14 @@ impl Network {
         // Dropping the socket would do the same, so an error does not matter.
         let _ = self.registry.deregister(connection.stream.socket.tcp_mut());
         match connection.state {
-            ConnectionState::Dialled { peer, purpose, .. } if self.routes.get(&(peer, purpose)) == Some(&key) => {
+            ConnectionState::Dialled { peer, purpose, .. }
+                if self.routes.get(&(peer, purpose)) == Some(&key) =>
+            {
                 self.routes.remove(&(peer, purpose));
             }
-            ConnectionState::Peer { node, purpose, .. } if self.accepted.get(&(node, purpose)) == Some(&key) => {
+            ConnectionState::Peer { node, purpose, .. }
+                if self.accepted.get(&(node, purpose)) == Some(&key) =>
+            {
                 self.accepted.remove(&(node, purpose));
             }
             _ => {}
@@ -165,13 +185,14 @@ impl Network {
         Some(connection)
     }
 
-    /// Ends our side of a connection on which everything is sent, and waits for the other side: closing with unread input would send a reset, and the last
-    /// response could be lost.
+    /// Ends our side of a connection on which everything is sent, and waits for the other side:
+    /// closing with unread input would send a reset, and the last response could be lost.
     pub(crate) fn linger(&mut self, key: ConnectionKey) {
         let since = self.now;
         let Some(connection) = self.connections.get_mut(key) else { return };
         connection.stream.socket.finish();
-        let _ = connection.stream.socket.tcp().shutdown(Shutdown::Write); // it may have ended by itself
+        // it may have ended by itself
+        let _ = connection.stream.socket.tcp().shutdown(Shutdown::Write);
         connection.state = ConnectionState::Closing { since };
     }
 
@@ -182,13 +203,21 @@ impl Network {
 
     /// The state of an HTTP connection, and where its response goes.
     pub(crate) fn exchange(&mut self, key: ConnectionKey) -> Option<(&mut Exchange, &mut Vec<u8>)> {
-        let Connection { stream, state: ConnectionState::Client(client), .. } = self.connections.get_mut(key)? else { return None };
+        let Connection { stream, state: ConnectionState::Client(client), .. } =
+            self.connections.get_mut(key)?
+        else {
+            return None;
+        };
         Some((client.http.as_mut()?, stream.output.buffer()))
     }
 
     /// Responds to an HTTP request that has waited for too long.
     pub(crate) fn end_late_request(&mut self, key: ConnectionKey) {
-        let Some(Connection { stream, state: ConnectionState::Client(client), .. }) = self.connections.get_mut(key) else { return };
+        let Some(Connection { stream, state: ConnectionState::Client(client), .. }) =
+            self.connections.get_mut(key)
+        else {
+            return;
+        };
         if let Some(exchange) = &mut client.http {
             client.in_flight = 0;
             exchange.time_out(stream.output.buffer());
@@ -241,13 +270,19 @@ impl Network {
     fn count_unauthenticated(&mut self, key: ConnectionKey) {
         let Some(connection) = self.connections.get_mut(key) else { return };
         let counts = connection.greeting_slot.is_some() && connection.stream.socket.is_encrypted();
-        let bytes = if counts { unauthenticated_bytes(connection.stream.socket.received_len()) } else { 0 };
+        let bytes =
+            if counts { unauthenticated_bytes(connection.stream.socket.received_len()) } else { 0 };
         self.unauthenticated_bytes += bytes;
-        self.unauthenticated_bytes -= std::mem::replace(&mut connection.unauthenticated_bytes, bytes);
+        self.unauthenticated_bytes -=
+            std::mem::replace(&mut connection.unauthenticated_bytes, bytes);
     }
 
     pub(crate) fn client(&mut self, key: ConnectionKey) -> Option<&mut Client> {
-        if let ConnectionState::Client(client) = &mut self.connections.get_mut(key)?.state { Some(client) } else { None }
+        if let ConnectionState::Client(client) = &mut self.connections.get_mut(key)?.state {
+            Some(client)
+        } else {
+            None
+        }
     }
 
     /// Reads this client when its user may work again.
@@ -262,7 +297,11 @@ impl Network {
 
     /// Call it after each turn.
     pub(crate) fn resume_deferred(&mut self) {
-        let due: Vec<_> = self.deferred.extract_if(.., |_, (account, _)| account.may_work()).flat_map(|(_, (_, keys))| keys).collect();
+        let due: Vec<_> = self
+            .deferred
+            .extract_if(.., |_, (account, _)| account.may_work())
+            .flat_map(|(_, (_, keys))| keys)
+            .collect();
         for key in &due {
             self.client(*key).into_iter().for_each(|client| client.is_deferred = false);
         }
@@ -313,7 +352,9 @@ impl Network {
         let ConnectionState::Client(client) = &mut connection.state else { return };
         client.output.resize(connection.stream.output.len());
         let body_len = client.http.as_ref().map_or(0, |exchange| exchange.body_len());
-        client.input.resize((connection.stream.input.allocated_len() + body_len).saturating_sub(READ_BUFFER_LEN));
+        client.input.resize(
+            (connection.stream.input.allocated_len() + body_len).saturating_sub(READ_BUFFER_LEN),
+        );
     }
 
     /// Calls `notify` for each waiting client that has room for replies again.
@@ -350,7 +391,9 @@ impl Network {
 
     /// Writes the output of each connection: all peers, then clients for a limited time.
     pub(crate) fn flush_all(&mut self) {
-        for (kind, time) in [(ListenerKind::Peer, Duration::MAX), (ListenerKind::Client, self.slice)] {
+        for (kind, time) in
+            [(ListenerKind::Peer, Duration::MAX), (ListenerKind::Client, self.slice)]
+        {
             work_for(time, || {
                 let next = self.queues(kind).unsent.pop_front();
                 next.inspect(|key| self.flush(*key)).is_some()
@@ -374,14 +417,20 @@ impl Network {
                         self.queue(key);
                     }
                 }
-                ConnectionState::Peer { .. } | ConnectionState::Dialled { .. } => self.peer_bytes += count as u64,
+                ConnectionState::Peer { .. } | ConnectionState::Dialled { .. } => {
+                    self.peer_bytes += count as u64
+                }
                 ConnectionState::Handshaking { .. } | ConnectionState::Closing { .. } => {}
             },
             Err(end) => self.close_later(key, CloseReason::Stream(end)),
         }
     }
 
-    fn link_output(&mut self, to: NodeId, purpose: Purpose) -> Option<(ConnectionKey, &mut Output)> {
+    fn link_output(
+        &mut self,
+        to: NodeId,
+        purpose: Purpose,
+    ) -> Option<(ConnectionKey, &mut Output)> {
         let key = *self.routes.get(&(to, purpose))?;
         Some((key, &mut self.connections.get_mut(key)?.stream.output))
     }
@@ -395,19 +444,28 @@ impl Network {
         match self.trace.take().map(ApplyTrace::reopen) {
             None => tracing::info!("SIGHUP: nothing to reload; settings change with a restart"),
             Some(Ok(trace)) => {
-                tracing::info!("SIGHUP: opened {} again; settings change with a restart", trace.path().display());
+                tracing::info!(
+                    "SIGHUP: opened {} again; settings change with a restart",
+                    trace.path().display()
+                );
                 self.trace = Some(trace);
             }
-            Some(Err(failure)) => tracing::error!("SIGHUP: {failure}. Tracing is off until a restart; the node continues"),
+            Some(Err(failure)) => tracing::error!(
+                "SIGHUP: {failure}. Tracing is off until a restart; the node continues"
+            ),
         }
     }
 
     fn trace(&mut self, act: impl FnOnce(&mut ApplyTrace) -> io::Result<()>) {
         let Some(trace) = &mut self.trace else { return };
         if let Err(error) = act(trace) {
-            // A failed trace must not stop the node. It ends here, since a trace with a gap would mislead.
+            // A failed trace must not stop the node. It ends here, since a trace with a gap would
+            // mislead.
             let path = trace.path().display();
-            tracing::error!("cannot write to --apply-trace {path}: {error}. Tracing is off until a restart; the node continues");
+            tracing::error!(
+                "cannot write to --apply-trace {path}: {error}. Tracing is off until a restart; \
+                 the node continues"
+            );
             self.trace = None;
         }
     }
@@ -438,7 +496,14 @@ impl Outbox for Network {
 
     fn forward(&mut self, to: NodeId, frame: &[u8]) {
         match self.link_output(to, Purpose::Entries) {
-            Some((key, output)) if PeerLinks::has_room(Purpose::Entries, output.len(), frame.len(), LINK_OUTPUT_BYTES_MAX) => {
+            Some((key, output))
+                if PeerLinks::has_room(
+                    Purpose::Entries,
+                    output.len(),
+                    frame.len(),
+                    LINK_OUTPUT_BYTES_MAX,
+                ) =>
+            {
                 output.buffer().extend_from_slice(frame);
                 self.mark_unsent(key);
             }
@@ -493,7 +558,9 @@ impl Outbox for Network {
         let Some(connection) = self.connections.get_mut(key) else { return usize::MAX };
         let ConnectionState::Client(client) = &mut connection.state else { return usize::MAX };
         let unsent = connection.stream.output.len();
-        if unsent < CLIENT_OUTPUT_BYTES_MAX && client.account().has_room_of(Resource::Output, self.clients_output_max) {
+        if unsent < CLIENT_OUTPUT_BYTES_MAX
+            && client.account().has_room_of(Resource::Output, self.clients_output_max)
+        {
             return usize::MAX;
         }
         if !std::mem::replace(&mut client.awaits_room, true) {

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use sd_notify::NotifyState;
 
-/// The node has recovered and listens. It may not have a leader yet; the status says what it waits for.
+/// The node has recovered and listens. It may not have a leader yet; the status says what it waits
+/// for.
 pub(crate) fn ready(status: &str) {
     let _ = sd_notify::notify(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
@@ -14,14 +15,17 @@ pub(crate) fn status(status: &str) {
     let _ = sd_notify::notify(&[NotifyState::Status(status)]);
 }
 
-/// The node still loads its data. The start fails if it says nothing more for `us_max` microseconds, unless `TimeoutStartSec=` allows more.
+/// The node still loads its data. The start fails if it says nothing more for `us_max`
+/// microseconds, unless `TimeoutStartSec=` allows more.
 pub(crate) fn loading(status: &str, us_max: u32) {
-    let _ = sd_notify::notify(&[NotifyState::Status(status), NotifyState::ExtendTimeoutUsec(us_max)]);
+    let _ =
+        sd_notify::notify(&[NotifyState::Status(status), NotifyState::ExtendTimeoutUsec(us_max)]);
 }
 
 /// Calls `reload` while the service manager shows the node as reloading.
 pub(crate) fn while_reloading(reload: impl FnOnce()) {
-    let reloading = NotifyState::monotonic_usec_now().and_then(|now| sd_notify::notify(&[NotifyState::Reloading, now]));
+    let reloading = NotifyState::monotonic_usec_now()
+        .and_then(|now| sd_notify::notify(&[NotifyState::Reloading, now]));
     reload();
     if reloading.is_ok() {
         let _ = sd_notify::notify(&[NotifyState::Ready]);
@@ -32,7 +36,8 @@ pub(crate) fn stopping() {
     let _ = sd_notify::notify(&[NotifyState::Stopping]);
 }
 
-/// Tells the service manager twice per `WatchdogSec=` that the event loop runs. Otherwise it restarts the node.
+/// Tells the service manager twice per `WatchdogSec=` that the event loop runs. Otherwise it
+/// restarts the node.
 pub(crate) struct Watchdog {
     interval: Option<Duration>,
     next: Instant,

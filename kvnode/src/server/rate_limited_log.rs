@@ -16,7 +16,12 @@ pub(crate) struct RateLimitedLog {
 
 impl RateLimitedLog {
     /// Returns whether the line was written.
-    pub(crate) fn add(&mut self, remote: SocketAddr, what: impl fmt::Display, now: Instant) -> bool {
+    pub(crate) fn add(
+        &mut self,
+        remote: SocketAddr,
+        what: impl fmt::Display,
+        now: Instant,
+    ) -> bool {
         self.summarise(now);
         self.second.get_or_insert(now);
         let has_room = self.written < CLOSED_LINES_PER_SECOND_MAX;

@@ -16,43 +16,63 @@ impl Server {
                 Event::CommittedEntriesLost { index } => {
                     let PeerHello { name, peer_addr, .. } = self.node.hello(None);
                     tracing::error!(
-                        "the cluster has lost committed entries, from {index} on: this node has them, and most others do not, probably because they were \
-                     restored from older data. It cannot follow them. To continue with its data, stop all nodes and see `kvnode help recover`; \
-                     otherwise stop this node, and then: kvcli member replace {name} {name}={peer_addr}"
+                        "the cluster has lost committed entries, from {index} on: this node has \
+                         them, and most others do not, probably because they were restored from \
+                         older data. It cannot follow them. To continue with its data, stop all \
+                         nodes and see `kvnode help recover`; otherwise stop this node, and then: \
+                         kvcli member replace {name} {name}={peer_addr}"
                     );
                 }
                 Event::Installed { from, last, bytes } => {
-                    tracing::info!("caught up to {last} by a snapshot of {bytes} bytes from {}", self.node.name_of(*from));
+                    tracing::info!(
+                        "caught up to {last} by a snapshot of {bytes} bytes from {}",
+                        self.node.name_of(*from)
+                    );
                 }
                 Event::SnapshotRefused { from, last, reason } => {
                     let from = self.node.name_of(*from);
-                    tracing::warn!("the snapshot of {last} from {from} cannot be used: {reason}; requesting it again");
+                    tracing::warn!(
+                        "the snapshot of {last} from {from} cannot be used: {reason}; requesting \
+                         it again"
+                    );
                 }
                 Event::SlowSync { sync_us } => {
                     let ms = sync_us / 1_000;
                     tracing::warn!(
-                        "a sync took {ms} ms, longer than the election timeout: another node may lead by now. If this happens often, raise --election-ticks"
+                        "a sync took {ms} ms, longer than the election timeout: another node may \
+                         lead by now. If this happens often, raise --election-ticks"
                     );
                 }
                 Event::Refused { .. } => {} // logged when its connections are closed
                 Event::Disk(Notice::TailCut { segment, offset }) => {
                     tracing::warn!(
-                        "{segment}: the bytes from offset {offset} on are no whole batch, and were cut off as an unfinished write"
+                        "{segment}: the bytes from offset {offset} on are no whole batch, and \
+                         were cut off as an unfinished write"
                     );
                 }
-                Event::Disk(Notice::Damaged(damage)) => tracing::warn!("damage found, repairing it: {damage}"),
+                Event::Disk(Notice::Damaged(damage)) => {
+                    tracing::warn!("damage found, repairing it: {damage}")
+                }
                 Event::Disk(Notice::Repaired) => tracing::info!("the damage is repaired"),
                 Event::Refilling(missing) => tracing::warn!(
-                    "{missing}. This node serves no clients until a leader has sent them again, and keeps the damaged files until then. If there is \
-                     no leader, start the other members; `kvcli doctor` says more"
+                    "{missing}. This node serves no clients until a leader has sent them again, \
+                     and keeps the damaged files until then. If there is no leader, start the \
+                     other members; `kvcli doctor` says more"
                 ),
                 Event::Refilled => tracing::info!("all lost entries were received again"),
                 Event::DiskFull => {
-                    tracing::warn!("the disk is full: as leader this node hands over, or refuses writes that add data");
+                    tracing::warn!(
+                        "the disk is full: as leader this node hands over, or refuses writes that \
+                         add data"
+                    );
                 }
                 Event::DiskHasRoom => tracing::info!("the disk has free space again"),
-                Event::NoRoomForSnapshot => tracing::warn!("disk full, cannot write a snapshot: the log cannot be compacted"),
-                Event::RoomForSnapshot => tracing::info!("a snapshot was written: the disk has free space again"),
+                Event::NoRoomForSnapshot => tracing::warn!(
+                    "disk full, cannot write a snapshot: the log cannot be compacted"
+                ),
+                Event::RoomForSnapshot => {
+                    tracing::info!("a snapshot was written: the disk has free space again")
+                }
                 Event::Role { role, term, leader, reason } => {
                     self.log.set_fields(&self.name, role, *term);
                     let led = std::mem::replace(&mut self.leads, *role == RoleName::Leader);
@@ -60,15 +80,24 @@ impl Server {
                     match (role, leader) {
                         (RoleName::Leader, _) => tracing::info!("elected"),
                         (RoleName::Follower, None) if led => tracing::info!("lost leadership"),
-                        (RoleName::Follower, Some(leader)) => tracing::info!("follows {}", self.node.name_of(*leader)),
+                        (RoleName::Follower, Some(leader)) => {
+                            tracing::info!("follows {}", self.node.name_of(*leader))
+                        }
                         (RoleName::Follower, None) => tracing::info!("no leader"),
-                        (RoleName::PreCandidate, _) => tracing::info!("asks for pre-votes{because}"),
+                        (RoleName::PreCandidate, _) => {
+                            tracing::info!("asks for pre-votes{because}")
+                        }
                         (RoleName::Candidate, _) => tracing::info!("asks for votes{because}"),
                     }
                 }
             }
         }
         let leader = self.node.leader().map_or("none", |leader| self.node.name_of(leader));
-        notify::status(&format!("{} {} {}, leader: {leader}", self.name, self.node.raft().role(), self.node.raft().term()));
+        notify::status(&format!(
+            "{} {} {}, leader: {leader}",
+            self.name,
+            self.node.raft().role(),
+            self.node.raft().term()
+        ));
     }
 }

@@ -7,11 +7,15 @@ use nix::poll::{PollFd, PollFlags, PollTimeout};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd, siginfo};
 
-/// Signals with their usual effect: reports of a fault in this process, the request for a core dump, job control, and those that are ignored by
-/// default. (Rust ignores SIGPIPE: a broken connection is a write error.) All others would end the process without a log line.
+/// Signals with their usual effect: reports of a fault in this process, the request for a core
+/// dump, job control, and those that are ignored by default. (Rust ignores SIGPIPE: a broken
+/// connection is a write error.) All others would end the process without a log line.
 const LEFT_ALONE: [Signal; 15] = {
     use Signal::*;
-    [SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE, SIGSEGV, SIGSYS, SIGQUIT, SIGTSTP, SIGTTIN, SIGTTOU, SIGCHLD, SIGURG, SIGWINCH, SIGPIPE]
+    [
+        SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE, SIGSEGV, SIGSYS, SIGQUIT, SIGTSTP, SIGTTIN,
+        SIGTTOU, SIGCHLD, SIGURG, SIGWINCH, SIGPIPE,
+    ]
 };
 
 /// The effect of SIGHUP.
@@ -37,13 +41,16 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Blocks the signals for this thread and all threads that it starts, and opens the descriptor that receives them. Call it before any other
-    /// thread exists.
+    /// Blocks the signals for this thread and all threads that it starts, and opens the descriptor
+    /// that receives them. Call it before any other thread exists.
     pub(crate) fn block(on_hangup: OnHangup) -> io::Result<Signals> {
         let mut mask = SigSet::all();
         LEFT_ALONE.into_iter().for_each(|signal| mask.remove(signal));
         mask.thread_block()?;
-        Ok(Signals { fd: SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?, on_hangup })
+        Ok(Signals {
+            fd: SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
+            on_hangup,
+        })
     }
 
     /// The next signal, if one has come.
@@ -52,7 +59,8 @@ impl Signals {
         Some(request(&info, self.on_hangup))
     }
 
-    /// Whether a signal has asked to stop. Used before the event loop runs; other signals are dropped.
+    /// Whether a signal has asked to stop. Used before the event loop runs; other signals are
+    /// dropped.
     pub(crate) fn ask_to_stop(&self) -> bool {
         std::iter::from_fn(|| self.take()).any(|request| matches!(request, Request::Stop(_)))
     }
@@ -61,7 +69,10 @@ impl Signals {
     pub(crate) fn wait(&self, timeout_ms: u16) {
         use std::os::fd::AsFd;
         // After an error the wait is only shorter.
-        let _ = nix::poll::poll(&mut [PollFd::new(self.fd.as_fd(), PollFlags::POLLIN)], PollTimeout::from(timeout_ms));
+        let _ = nix::poll::poll(
+            &mut [PollFd::new(self.fd.as_fd(), PollFlags::POLLIN)],
+            PollTimeout::from(timeout_ms),
+        );
     }
 
     pub(crate) fn raw_fd(&self) -> RawFd {
@@ -76,8 +87,13 @@ fn request(info: &siginfo, on_hangup: OnHangup) -> Request {
         Some(Signal::SIGHUP) if on_hangup == OnHangup::Reload => Request::Reload,
         Some(Signal::SIGHUP) => Request::Stop(Signal::SIGHUP),
         signal => {
-            let name = signal.map_or_else(|| format!("signal {number}"), |signal| signal.to_string());
-            let sender = if info.ssi_pid == 0 { String::new() } else { format!(" from process {}", info.ssi_pid) };
+            let name =
+                signal.map_or_else(|| format!("signal {number}"), |signal| signal.to_string());
+            let sender = if info.ssi_pid == 0 {
+                String::new()
+            } else {
+                format!(" from process {}", info.ssi_pid)
+            };
             Request::Unknown(name + &sender)
         }
     }

@@ -1,4 +1,5 @@
-//! The slowest recent turns of the event loop, and the time of each step in them. A request that took long has waited for one of these.
+//! The slowest recent turns of the event loop, and the time of each step in them. A request that
+//! took long has waited for one of these.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -70,7 +71,9 @@ impl SlowTurns {
 
     /// The rank of a turn, from 1, the name of a step, and its time.
     pub(crate) fn steps(&self) -> impl Iterator<Item = (usize, &'static str, Duration)> {
-        self.0.iter().zip(1..).flat_map(|(turn, rank)| STEP_NAMES.into_iter().zip(turn.times).map(move |(name, time)| (rank, name, time)))
+        self.0.iter().zip(1..).flat_map(|(turn, rank)| {
+            STEP_NAMES.into_iter().zip(turn.times).map(move |(name, time)| (rank, name, time))
+        })
     }
 }
 
@@ -85,7 +88,10 @@ mod tests {
             let mut turn = Turn::begin(start + Duration::from_secs(at_s));
             turn.add(step, Duration::from_millis(ms));
             slow.add(turn);
-            slow.steps().map(|(rank, name, time)| (rank, name, time.as_millis())).filter(|(.., ms)| *ms > 0).collect::<Vec<_>>()
+            slow.steps()
+                .map(|(rank, name, time)| (rank, name, time.as_millis()))
+                .filter(|(.., ms)| *ms > 0)
+                .collect::<Vec<_>>()
         };
         add(0, Step::Sync, 90);
         add(1, Step::Peers, 2);

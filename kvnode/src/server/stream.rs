@@ -18,7 +18,8 @@ pub(crate) struct Stream {
     pub(crate) input: FrameBuffer,
     pub(crate) output: Output,
     pub(crate) readable: bool,
-    /// The remote has closed its side. Read until end of file: a short read does not mean that the socket is empty.
+    /// The remote has closed its side. Read until end of file: a short read does not mean that the
+    /// socket is empty.
     pub(crate) read_closed: bool,
     /// A time at which all bytes of `input` had been received.
     pub(crate) received: Instant,
@@ -31,11 +32,14 @@ pub(crate) enum StreamEnd {
 }
 
 impl StreamEnd {
-    /// Whether the remote process or its kernel ended it (end of file, reset), not a timeout or an error on our side.
+    /// Whether the remote process or its kernel ended it (end of file, reset), not a timeout or an
+    /// error on our side.
     pub(crate) fn by_peer(&self) -> bool {
         match self {
             StreamEnd::Eof => true,
-            StreamEnd::Error(error) => matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe),
+            StreamEnd::Error(error) => {
+                matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
+            }
         }
     }
 }
@@ -52,10 +56,18 @@ impl std::fmt::Display for StreamEnd {
 impl Stream {
     pub(crate) fn new(socket: Socket<TcpStream>, body_len_max: usize) -> Stream {
         let input = FrameBuffer::new(body_len_max);
-        Stream { socket, input, output: Output::default(), readable: false, read_closed: false, received: Instant::now() }
+        Stream {
+            socket,
+            input,
+            output: Output::default(),
+            readable: false,
+            read_closed: false,
+            received: Instant::now(),
+        }
     }
 
-    /// Reads once and returns the number of bytes. Call it when `input` has no whole frame and `readable` is set.
+    /// Reads once and returns the number of bytes. Call it when `input` has no whole frame and
+    /// `readable` is set.
     pub(crate) fn fill(&mut self) -> Result<usize, StreamEnd> {
         let space = self.input.space();
         let space_len = space.len();
@@ -65,9 +77,11 @@ impl Stream {
                 Ok(count) => {
                     self.received = Instant::now();
                     self.input.filled(count);
-                    // A short read has emptied the kernel's buffer, with TLS not always, and more data causes a new event. But an end of file that came
-                    // in the same event as the data causes none.
-                    self.readable = count == space_len || !self.socket.is_drained() || self.read_closed;
+                    // A short read has emptied the kernel's buffer, with TLS not always, and more
+                    // data causes a new event. But an end of file that came in the same event as
+                    // the data causes none.
+                    self.readable =
+                        count == space_len || !self.socket.is_drained() || self.read_closed;
                     return Ok(count);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -176,7 +190,8 @@ impl Output {
             if count > 0 || self.waiting_since.is_none() {
                 self.waiting_since = Some(now);
             }
-            // Move the rest to the front only once it is less than half, so that moving stays cheap.
+            // Move the rest to the front only once it is less than half, so that moving stays
+            // cheap.
             if self.sent > self.bytes.len() / 2 {
                 self.bytes.drain(..self.sent);
                 self.sent = 0;
@@ -221,7 +236,8 @@ mod tests {
         let mut sink = Sink { taken: Vec::new(), room: 0 };
         let mut expected = Vec::new();
         for round in 0..200_usize {
-            let bytes: Vec<u8> = (0..round % 37).map(|i| u8::try_from((round + i) % 251).unwrap()).collect();
+            let bytes: Vec<u8> =
+                (0..round % 37).map(|i| u8::try_from((round + i) % 251).unwrap()).collect();
             output.buffer().extend_from_slice(&bytes);
             expected.extend_from_slice(&bytes);
             sink.room = round % 23;

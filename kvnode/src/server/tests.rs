@@ -17,7 +17,8 @@ use crate::config::flags::{Cluster, LogBytes, LogFormat, Tuning};
 pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
     let anywhere = || "127.0.0.1:0".parse::<Address>().unwrap();
     let identity = wanted(&Cluster(vec![("n1".to_owned(), anywhere())]), "n1", "").unwrap();
-    data::init(&mut RealDisk::create(dir).unwrap(), &identity, &first_entry(&identity.members)).unwrap();
+    data::init(&mut RealDisk::create(dir).unwrap(), &identity, &first_entry(&identity.members))
+        .unwrap();
     let addresses = Addresses {
         listen_client: anywhere(),
         listen_peer: anywhere(),
@@ -37,8 +38,10 @@ pub(crate) fn server(dir: &std::path::Path) -> Box<Server> {
 
 /// Number of connections of a listener that were greeted or refused.
 fn greeted(server: &Server, kind: ListenerKind) -> usize {
-    let is_greeted =
-        |connection: &Connection| connection.accepted_by == Some(kind) && !matches!(connection.state, ConnectionState::Handshaking { .. });
+    let is_greeted = |connection: &Connection| {
+        connection.accepted_by == Some(kind)
+            && !matches!(connection.state, ConnectionState::Handshaking { .. })
+    };
     server.network.iter().filter(|(_, connection)| is_greeted(connection)).count()
 }
 
@@ -58,7 +61,8 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
         server.turn(&mut events).unwrap();
     }
 
-    // With no time for clients, a turn serves one client and all connections of the peers' listener.
+    // With no time for clients, a turn serves one client and all connections of the peers'
+    // listener.
     server.network.slice = Duration::ZERO;
     let mut hello = Vec::new();
     wire::encode_hello(&wire::Hello::Client { cluster_id: None, token: None }, &mut hello);
@@ -75,7 +79,8 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
         server.turn(&mut events).unwrap();
     }
 
-    // The clients' listener is full now. One more client replaces the one that has been idle for longest.
+    // The clients' listener is full now. One more client replaces the one that has been idle for
+    // longest.
     server.clients_max = CROWD;
     let longest = server
         .network
@@ -106,20 +111,30 @@ fn many_busy_clients_delay_neither_peers_nor_new_clients() {
     while server.network.has_work() {
         server.turn(&mut events).unwrap();
     }
-    let waiting =
-        server.network.iter().find(|(_, connection)| connection.accepted_by == Some(ListenerKind::Client)).map(|(key, _)| key).unwrap();
-    let ConnectionState::Client(client) = &mut server.network.get_mut(waiting).unwrap().state else { panic!("all of them are clients") };
+    let waiting = server
+        .network
+        .iter()
+        .find(|(_, connection)| connection.accepted_by == Some(ListenerKind::Client))
+        .map(|(key, _)| key)
+        .unwrap();
+    let ConnectionState::Client(client) = &mut server.network.get_mut(waiting).unwrap().state
+    else {
+        panic!("all of them are clients")
+    };
     client.in_flight = 1;
     server.close_timed_out(Instant::now() + limits::CLIENT_IDLE_MAX);
     while server.network.has_work() {
         server.turn(&mut events).unwrap();
     }
-    assert!(server.network.count(ListenerKind::Client) == 1 && server.network.get(waiting).is_some());
+    assert!(
+        server.network.count(ListenerKind::Client) == 1 && server.network.get(waiting).is_some()
+    );
 }
 
 const FULL: usize = limits::TURN_REQUEST_BYTES_MAX;
 
-/// Reads the clients in a turn that has taken `request_bytes` already. The node is not driven, so it answers nothing.
+/// Reads the clients in a turn that has taken `request_bytes` already. The node is not driven, so
+/// it answers nothing.
 fn read_clients(server: &mut Server, request_bytes: usize) {
     server.take_events(&mut Events::with_capacity(POLL_EVENTS_MAX), Duration::ZERO).unwrap();
     server.accept(Instant::now());
@@ -159,7 +174,9 @@ pub(crate) fn greeted_client(server: &mut Server) -> TcpStream {
 /// Connects a client that sends `count` gets at once. The server has taken the first.
 fn pipelining_client(server: &mut Server, count: u64) -> TcpStream {
     let (mut stream, mut gets) = (greeted_client(server), Vec::new());
-    (1..=count).for_each(|id| wire::encode_request(id, &wire::Request::Get { key: &[b'k'; 100] }, &mut gets));
+    (1..=count).for_each(|id| {
+        wire::encode_request(id, &wire::Request::Get { key: &[b'k'; 100] }, &mut gets)
+    });
     stream.write_all(&gets).unwrap();
     full_turns_until(server, |server| !in_flight(server).contains(&0));
     stream
@@ -185,10 +202,16 @@ fn full_turns_serve_a_small_request_that_comes_in_pieces() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
     let (mut stream, mut get) = (greeted_client(&mut server), Vec::new());
-    wire::encode_request(1, &wire::Request::Get { key: &[b'k'; limits::LONG_PIPELINE_BYTES_MIN] }, &mut get);
+    wire::encode_request(
+        1,
+        &wire::Request::Get { key: &[b'k'; limits::LONG_PIPELINE_BYTES_MIN] },
+        &mut get,
+    );
     let (first, last) = get.split_at(get.len() - 1);
     stream.write_all(first).unwrap();
-    full_turns_until(&mut server, |server| server.network.iter().any(|(_, client)| client.stream.input.pending_len() == first.len()));
+    full_turns_until(&mut server, |server| {
+        server.network.iter().any(|(_, client)| client.stream.input.pending_len() == first.len())
+    });
     stream.write_all(last).unwrap();
     full_turns_until(&mut server, |server| in_flight(server) == [1]);
 }
@@ -198,9 +221,14 @@ fn full_turns_serve_a_small_http_request_behind_another() {
     let dir = tempfile::tempdir().unwrap();
     let mut server = server(dir.path());
     let mut stream = TcpStream::connect(server.listeners[HTTP_LISTENER.0].address).unwrap();
-    let request = format!("GET /livez HTTP/1.1\r\nHost: n1\r\nPadding: {}\r\n\r\n", "p".repeat(limits::LONG_PIPELINE_BYTES_MIN));
+    let request = format!(
+        "GET /livez HTTP/1.1\r\nHost: n1\r\nPadding: {}\r\n\r\n",
+        "p".repeat(limits::LONG_PIPELINE_BYTES_MIN)
+    );
     stream.write_all(request.repeat(2).as_bytes()).unwrap();
-    let pending_len = |server: &Server| server.network.iter().map(|(_, client)| client.stream.input.pending_len()).sum::<usize>();
+    let pending_len = |server: &Server| {
+        server.network.iter().map(|(_, client)| client.stream.input.pending_len()).sum::<usize>()
+    };
     full_turns_until(&mut server, |server| pending_len(server) == request.len());
     server.network.flush_all(); // the second request waits for the first response
     read_clients(&mut server, FULL);

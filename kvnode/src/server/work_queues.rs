@@ -1,5 +1,6 @@
-//! Queues of connections to read, to flush and to close. There is one set for peers, which every turn empties, and one for clients, which a turn
-//! serves for a limited time. So a peer's message never waits for many clients.
+//! Queues of connections to read, to flush and to close. There is one set for peers, which every
+//! turn empties, and one for clients, which a turn serves for a limited time. So a peer's message
+//! never waits for many clients.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -31,7 +32,8 @@ impl WorkQueues {
     }
 }
 
-/// Calls `piece` until it returns false or `time` has passed. The first call is not timed. Returns whether there may be more.
+/// Calls `piece` until it returns false or `time` has passed. The first call is not timed. Returns
+/// whether there may be more.
 pub(crate) fn work_for(time: Duration, mut piece: impl FnMut() -> bool) -> bool {
     let mut start = None; // most queues are empty, and need no clock
     while piece() {

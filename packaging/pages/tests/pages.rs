@@ -5,16 +5,38 @@ use std::process::Command;
 #[test]
 fn every_program_has_manual_pages_and_completions() {
     let share = tempfile::tempdir().unwrap();
-    assert!(Command::new(env!("CARGO_BIN_EXE_pages")).arg(share.path()).status().unwrap().success());
-    let read = |name: &str| std::fs::read_to_string(share.path().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
-    for (program, command, option) in [("kvnode", "run", "listen-client"), ("kvcli", "delete", "must-exist"), ("chaos", "sim", "profile")] {
-        assert!(read(&format!("man/man1/{program}.1")).contains(&format!("{program}\\-{command}(1)")), "{program}");
-        assert!(read(&format!("man/man1/{program}-{command}.1")).contains(&option.replace('-', "\\-")), "{program}");
-        assert!(read(&format!("zsh/site-functions/_{program}")).contains(&format!("--{option}")), "{program}");
-        assert!(read(&format!("fish/vendor_completions.d/{program}.fish")).contains(option), "{program}");
+    assert!(
+        Command::new(env!("CARGO_BIN_EXE_pages")).arg(share.path()).status().unwrap().success()
+    );
+    let read = |name: &str| {
+        std::fs::read_to_string(share.path().join(name))
+            .unwrap_or_else(|error| panic!("{name}: {error}"))
+    };
+    for (program, command, option) in [
+        ("kvnode", "run", "listen-client"),
+        ("kvcli", "delete", "must-exist"),
+        ("chaos", "sim", "profile"),
+    ] {
+        assert!(
+            read(&format!("man/man1/{program}.1")).contains(&format!("{program}\\-{command}(1)")),
+            "{program}"
+        );
+        assert!(
+            read(&format!("man/man1/{program}-{command}.1")).contains(&option.replace('-', "\\-")),
+            "{program}"
+        );
+        assert!(
+            read(&format!("zsh/site-functions/_{program}")).contains(&format!("--{option}")),
+            "{program}"
+        );
+        assert!(
+            read(&format!("fish/vendor_completions.d/{program}.fish")).contains(option),
+            "{program}"
+        );
     }
     // As bash does it after `kvcli delete --` and Tab.
-    let script = "source \"$1\"; COMP_WORDS=(kvcli delete --); COMP_CWORD=2; _kvcli kvcli -- delete; echo \"${COMPREPLY[*]}\"";
+    let script = "source \"$1\"; COMP_WORDS=(kvcli delete --); COMP_CWORD=2; _kvcli kvcli -- \
+                  delete; echo \"${COMPREPLY[*]}\"";
     let file = share.path().join("bash-completion/completions/kvcli.bash");
     let offered = |script: &str| {
         let output = Command::new("bash").args(["-c", script, "bash"]).arg(&file).output().unwrap();

@@ -1,5 +1,5 @@
-//! The history of a cluster, and the invariants that depend on it: Raft's five safety properties (figure 3), votes that survive crashes, and
-//! reads that see every write before them.
+//! The history of a cluster, and the invariants that depend on it: Raft's five safety properties
+//! (figure 3), votes that survive crashes, and reads that see every write before them.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,8 @@ pub(crate) enum Fact {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Committed {
     term: Term,
-    /// The lowest term in which a node knew of the commit: leaders of later terms must hold the entry.
+    /// The lowest term in which a node knew of the commit: leaders of later terms must hold the
+    /// entry.
     known_in: Term,
 }
 
@@ -62,14 +63,22 @@ impl History {
     pub(crate) fn learn(&mut self, fact: &Fact) -> Checked {
         match fact {
             Fact::Leads { term, leader } => {
-                let votes = self.votes.iter().filter(|((given_in, _), candidate)| given_in == term && *candidate == leader).count();
+                let votes = self
+                    .votes
+                    .iter()
+                    .filter(|((given_in, _), candidate)| given_in == term && *candidate == leader)
+                    .count();
                 ensure(votes >= 2, || format!("{leader} leads {term} with {votes} of 3 votes"))?;
                 let known = *self.leaders.entry(*term).or_insert(*leader);
-                ensure(known == *leader, || format!("{known} and {leader} both lead {term} (Election Safety)"))
+                ensure(known == *leader, || {
+                    format!("{known} and {leader} both lead {term} (Election Safety)")
+                })
             }
             Fact::Voted { term, voter, candidate } => {
                 let known = *self.votes.entry((*term, *voter)).or_insert(*candidate);
-                ensure(known == *candidate, || format!("{voter} voted for {known} and for {candidate} in {term}"))
+                ensure(known == *candidate, || {
+                    format!("{voter} voted for {known} and for {candidate} in {term}")
+                })
             }
             Fact::Committed { entry, known_in } => self.commit(*entry, *known_in),
             Fact::NextCall(read) => {
@@ -77,8 +86,16 @@ impl History {
                 Ok(())
             }
             Fact::Served { read, index } => {
-                let floor = self.read_floors.remove(read).ok_or_else(|| format!("r{} is answered twice, or was never asked", read.0))?;
-                ensure(floor <= *index, || format!("r{} may be served at {index}, but {floor} was committed when it was asked", read.0))
+                let floor = self
+                    .read_floors
+                    .remove(read)
+                    .ok_or_else(|| format!("r{} is answered twice, or was never asked", read.0))?;
+                ensure(floor <= *index, || {
+                    format!(
+                        "r{} may be served at {index}, but {floor} was committed when it was asked",
+                        read.0
+                    )
+                })
             }
             Fact::Failed(read) => {
                 self.read_floors.remove(read);
@@ -99,7 +116,10 @@ impl History {
         let known = &mut self.committed[at];
         known.known_in = known.known_in.min(known_in);
         ensure(known.term == entry.term, || {
-            format!("{entry} is committed, and so is {}/{} (State Machine Safety)", entry.index, known.term)
+            format!(
+                "{entry} is committed, and so is {}/{} (State Machine Safety)",
+                entry.index, known.term
+            )
         })
     }
 
@@ -108,7 +128,10 @@ impl History {
     }
 
     fn committed(&self) -> impl Iterator<Item = (EntryId, Term)> {
-        (1..).map(Index).zip(&self.committed).map(|(index, known)| (EntryId { index, term: known.term }, known.known_in))
+        (1..)
+            .map(Index)
+            .zip(&self.committed)
+            .map(|(index, known)| (EntryId { index, term: known.term }, known.known_in))
     }
 
     /// Checks one node against the history.
@@ -119,24 +142,38 @@ impl History {
             let is_gone = entry.index < log.base().index; // compared as applied, below
             if entry.index <= raft.commit_index() && !is_gone {
                 ensure(held == Some(entry.term), || {
-                    format!("{raft} committed another {} than {entry} (State Machine Safety)", entry.index)
+                    format!(
+                        "{raft} committed another {} than {entry} (State Machine Safety)",
+                        entry.index
+                    )
                 })?;
             }
             if raft.is_leader() && known_in < raft.term() && !is_gone {
-                ensure(held == Some(entry.term), || format!("{raft} lacks {entry}, committed in {known_in} (Leader Completeness)"))?;
+                ensure(held == Some(entry.term), || {
+                    format!("{raft} lacks {entry}, committed in {known_in} (Leader Completeness)")
+                })?;
             }
         }
         for (applied, known) in node.applied.iter().zip(self.committed().map(|(entry, _)| entry)) {
-            ensure(*applied == known, || format!("{raft} applied {applied}, committed is {known} (State Machine Safety)"))?;
+            ensure(*applied == known, || {
+                format!("{raft} applied {applied}, committed is {known} (State Machine Safety)")
+            })?;
         }
-        ensure(node.applied.len() <= self.committed.len(), || format!("{raft} applied what nobody committed"))
+        ensure(node.applied.len() <= self.committed.len(), || {
+            format!("{raft} applied what nobody committed")
+        })
     }
 
-    /// Checks that a majority of the disks holds every committed entry, or knows that it has lost it.
+    /// Checks that a majority of the disks holds every committed entry, or knows that it has lost
+    /// it.
     pub(crate) fn check_disks(&self, nodes: [&Node; 3]) -> Checked {
         for (entry, _) in self.committed() {
-            let has_lost = |node: &Node| node.raft.floor().is_some_and(|floor| entry.rank() <= floor.rank());
-            let copies = nodes.iter().filter(|node| node.on_disk(entry.index) == Some(entry.term) || has_lost(node)).count();
+            let has_lost =
+                |node: &Node| node.raft.floor().is_some_and(|floor| entry.rank() <= floor.rank());
+            let copies = nodes
+                .iter()
+                .filter(|node| node.on_disk(entry.index) == Some(entry.term) || has_lost(node))
+                .count();
             ensure(copies >= 2, || format!("{entry} is committed and on {copies} of 3 disks"))?;
         }
         Ok(())
@@ -150,7 +187,9 @@ pub(crate) fn check_log_matching(one: &LogPositions, other: &LogPositions) -> Ch
     let mut matched = false;
     for index in (first.0..=last.0).rev().map(Index) {
         let agrees = one.term_at(index) == other.term_at(index);
-        ensure(agrees || !matched, || format!("two logs agree above {index} and not there (Log Matching)"))?;
+        ensure(agrees || !matched, || {
+            format!("two logs agree above {index} and not there (Log Matching)")
+        })?;
         matched = agrees;
     }
     Ok(())

@@ -1,15 +1,19 @@
-//! Every order of events, to a stated depth: a breadth-first search over clusters of three real [`raft::Raft`] values.
+//! Every order of events, to a stated depth: a breadth-first search over clusters of three real
+//! [`raft::Raft`] values.
 //!
-//! Random schedules find likely errors; this search finds every error within its depth. The network is a multiset: any message
-//! in it may arrive next, at once or long after its term, repeatedly, or never, which is a loss. A save may end at any time; a crash loses
-//! unsaved data; a timeout may expire at any time. A *model* defines the start of a search and the number of events of each kind.
+//! Random schedules find likely errors; this search finds every error within its depth. The network
+//! is a multiset: any message in it may arrive next, at once or long after its term, repeatedly, or
+//! never, which is a loss. A save may end at any time; a crash loses unsaved data; a timeout may
+//! expire at any time. A *model* defines the start of a search and the number of events of each
+//! kind.
 //!
-//! A node is a value and a step is a function of it, so each (state of a node, input) is computed once, by raft itself, and looked up from
-//! then on: clusters are many, states of one node are few. A cluster is three numbers of node states, the numbers of the messages in
-//! flight, the number of a history and what may still happen.
+//! A node is a value and a step is a function of it, so each (state of a node, input) is computed
+//! once, by raft itself, and looked up from then on: clusters are many, states of one node are few.
+//! A cluster is three numbers of node states, the numbers of the messages in flight, the number of
+//! a history and what may still happen.
 //!
-//! After every step: raft's own asserts and invariants, and what `history` says of the cluster as a whole. The first breach ends the search
-//! with the shortest way to it.
+//! After every step: raft's own asserts and invariants, and what `history` says of the cluster as a
+//! whole. The first breach ends the search with the shortest way to it.
 
 #[path = "../suite/disk.rs"]
 mod disk; // what survives a crash, as in the other tests

@@ -96,7 +96,12 @@ fn node(id: u64, append_bytes_max: usize, disk: Disk) -> Node {
 }
 
 fn disk(term: u64, terms: &[u64]) -> Disk {
-    let meta = |(index, term): (u64, &u64)| EntryMeta { index: Index(index), term: Term(*term), payload_len: 10, kind: EntryKind::Command };
+    let meta = |(index, term): (u64, &u64)| EntryMeta {
+        index: Index(index),
+        term: Term(*term),
+        payload_len: 10,
+        kind: EntryKind::Command,
+    };
     let entries = (1..).zip(terms).map(meta).collect();
     Disk { hard_state: HardState { term: Term(term), voted_for: None }, entries, ..Disk::default() }
 }
@@ -126,7 +131,12 @@ const ELECTIONS: Model = Model {
 
 const REPLICATION: Model = Model {
     name: "replication",
-    left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Propose).and(1, Kind::Crash).and(ANY, Kind::LateSave),
+    left: Budget::nothing()
+        .and(1, Kind::Campaign)
+        .and(1, Kind::Forget)
+        .and(1, Kind::Propose)
+        .and(1, Kind::Crash)
+        .and(ANY, Kind::LateSave),
     depths: [14, 30],
     sees: Seen { term_max: 2, committed_max: 3, ..LED.sees },
     ..LED
@@ -135,13 +145,18 @@ const REPLICATION: Model = Model {
 /// Duplicated and reordered appends.
 const DUPLICATES: Model = Model {
     name: "duplicates",
-    left: Budget::nothing().and(2, Kind::Propose).and(1, Kind::Repeat).and(1, Kind::Campaign).and(1, Kind::Forget),
+    left: Budget::nothing()
+        .and(2, Kind::Propose)
+        .and(1, Kind::Repeat)
+        .and(1, Kind::Campaign)
+        .and(1, Kind::Forget),
     depths: [10, 16],
     sees: Seen { committed_max: 3, ..LED.sees },
     ..LED
 };
 
-/// One entry in an append, so that an older one can reach a majority before the first of the leader's own term (figure 8).
+/// One entry in an append, so that an older one can reach a majority before the first of the
+/// leader's own term (figure 8).
 const FIGURE_8: Model = Model {
     name: "figure 8",
     nodes: || [node(1, 1, disk(2, &[1])), node(2, 1, disk(2, &[2])), node(3, 1, disk(2, &[]))],
@@ -155,7 +170,13 @@ const FIGURE_8: Model = Model {
 /// Logs that an earlier leader left in three lengths and two terms.
 const DIVERGED_LOGS: Model = Model {
     name: "diverged logs",
-    nodes: || [node(1, ALL, disk(2, &[1, 1])), node(2, ALL, disk(2, &[1, 2])), node(3, ALL, disk(2, &[1]))],
+    nodes: || {
+        [
+            node(1, ALL, disk(2, &[1, 1])),
+            node(2, ALL, disk(2, &[1, 2])),
+            node(3, ALL, disk(2, &[1])),
+        ]
+    },
     before: &[],
     left: Budget::nothing().and(2, Kind::Campaign).and(1, Kind::Beat).and(1, Kind::LateSave),
     depths: [11, 17],
@@ -163,10 +184,17 @@ const DIVERGED_LOGS: Model = Model {
     ..LED
 };
 
-/// The longest log has the older term, and there are only elections, so that the search can be deep.
+/// The longest log has the older term, and there are only elections, so that the search can be
+/// deep.
 const LONGER_LOG_OF_OLDER_TERM: Model = Model {
     name: "longer log of an older term",
-    nodes: || [node(1, ALL, disk(2, &[1, 1, 1])), node(2, ALL, disk(2, &[1, 2])), node(3, ALL, disk(2, &[1]))],
+    nodes: || {
+        [
+            node(1, ALL, disk(2, &[1, 1, 1])),
+            node(2, ALL, disk(2, &[1, 2])),
+            node(3, ALL, disk(2, &[1])),
+        ]
+    },
     left: Budget::nothing().and(2, Kind::Campaign),
     depths: [18, 40],
     ..DIVERGED_LOGS
@@ -183,7 +211,11 @@ const HEARTBEATS: Model = Model {
 /// A leader is deposed, and any node may get a read.
 const READS: Model = Model {
     name: "reads",
-    left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Propose).and(1, Kind::Read),
+    left: Budget::nothing()
+        .and(1, Kind::Campaign)
+        .and(1, Kind::Forget)
+        .and(1, Kind::Propose)
+        .and(1, Kind::Read),
     depths: [14, 40],
     sees: Seen { term_max: 2, committed_max: 3, reads: 1, installs: 0 },
     ..LED
@@ -207,10 +239,16 @@ const RESTARTS: Model = Model {
     ..LED
 };
 
-/// Answers to heartbeats do not wait for the disk: a node may give one in a term that it forgets in a crash.
+/// Answers to heartbeats do not wait for the disk: a node may give one in a term that it forgets in
+/// a crash.
 const HEARTBEAT_REPLIES: Model = Model {
     name: "heartbeat replies",
-    left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Forget).and(1, Kind::Crash).and(1, Kind::Read).and(2, Kind::LateSave),
+    left: Budget::nothing()
+        .and(1, Kind::Campaign)
+        .and(1, Kind::Forget)
+        .and(1, Kind::Crash)
+        .and(1, Kind::Read)
+        .and(2, Kind::LateSave),
     depths: [13, 40],
     sees: Seen { term_max: 2, committed_max: 2, reads: 1, installs: 0 },
     ..LED
@@ -218,7 +256,12 @@ const HEARTBEAT_REPLIES: Model = Model {
 
 const SNAPSHOTS: Model = Model {
     name: "snapshots",
-    left: Budget::nothing().and(1, Kind::Propose).and(2, Kind::Compact).and(1, Kind::Beat).and(1, Kind::Crash).and(1, Kind::LateSave),
+    left: Budget::nothing()
+        .and(1, Kind::Propose)
+        .and(2, Kind::Compact)
+        .and(1, Kind::Beat)
+        .and(1, Kind::Crash)
+        .and(1, Kind::LateSave),
     depths: [12, 40],
     sees: Seen { committed_max: 2, installs: 1, ..LED.sees },
     ..LED
@@ -236,13 +279,19 @@ const DAMAGE: Model = Model {
 /// A node loses its log, and crashes while it gets entries or a snapshot again.
 const REFILL: Model = Model {
     name: "refill",
-    left: Budget::nothing().and(1, Kind::Damage).and(1, Kind::Break).and(1, Kind::Compact).and(1, Kind::Crash).and(1, Kind::LateSave),
+    left: Budget::nothing()
+        .and(1, Kind::Damage)
+        .and(1, Kind::Break)
+        .and(1, Kind::Compact)
+        .and(1, Kind::Crash)
+        .and(1, Kind::LateSave),
     depths: [12, 40],
     sees: Seen { installs: 1, ..LED.sees },
     ..LED
 };
 
-/// Searches to the depth for tests, to that of `cargo xtask explore` (`KVRAFT_EXPLORE=deep`), or to a given one.
+/// Searches to the depth for tests, to that of `cargo xtask explore` (`KVRAFT_EXPLORE=deep`), or to
+/// a given one.
 fn explore(model: Model) {
     let [in_tests, deep] = model.depths;
     let asked = std::env::var("KVRAFT_EXPLORE").ok();
@@ -256,9 +305,11 @@ fn explore(model: Model) {
         Ok(searched) => {
             println!("\n{searched}");
             let Seen { term_max, committed_max, reads, installs } = searched.seen;
-            let has_seen = model.sees.term_max <= term_max && model.sees.committed_max <= committed_max;
+            let has_seen =
+                model.sees.term_max <= term_max && model.sees.committed_max <= committed_max;
             assert!(
-                depth < in_tests || (has_seen && model.sees.reads <= reads && model.sees.installs <= installs),
+                depth < in_tests
+                    || (has_seen && model.sees.reads <= reads && model.sees.installs <= installs),
                 "too little happens: {:?} is to be seen at least",
                 model.sees
             );

@@ -20,7 +20,8 @@ pub(crate) struct InTransit {
 pub(crate) enum Event {
     /// Its election timeout runs out.
     Campaign,
-    /// It has received nothing from a leader for the shortest election timeout: now it accepts vote requests.
+    /// It has received nothing from a leader for the shortest election timeout: now it accepts vote
+    /// requests.
     Forget,
     /// A leader without replies steps down, or is asked to.
     StepDown,
@@ -32,7 +33,8 @@ pub(crate) enum Event {
     Break(NodeId),
     /// The pending save is on disk.
     Saved,
-    /// The process is killed and restarted at once. A longer downtime would be the same as lost messages.
+    /// The process is killed and restarted at once. A longer downtime would be the same as lost
+    /// messages.
     Crash {
         save_survives: bool,
     },
@@ -77,7 +79,14 @@ impl Node {
         let membership = Membership::of_voters((1..=3).map(NodeId));
         let recovered = Recovered { membership, ..disk.recover() };
         let applied = disk.snapshot.clone().map_or_else(Vec::new, |snapshot| snapshot.applied);
-        Node { raft: Raft::new(config.clone(), recovered), config, disk, outstanding: None, applied, fetched: None }
+        Node {
+            raft: Raft::new(config.clone(), recovered),
+            config,
+            disk,
+            outstanding: None,
+            applied,
+            fetched: None,
+        }
     }
 
     pub(crate) fn id(&self) -> NodeId {
@@ -88,7 +97,15 @@ impl Node {
     pub(crate) fn hash(&self) -> u128 {
         let half = |salt: u64| {
             let mut hasher = DefaultHasher::new();
-            (salt, self.config.id, self.config.incarnation, &self.applied, &self.fetched, &self.disk).hash(&mut hasher);
+            (
+                salt,
+                self.config.id,
+                self.config.incarnation,
+                &self.applied,
+                &self.fetched,
+                &self.disk,
+            )
+                .hash(&mut hasher);
             if let Some(Save { id: _, hard_state, commit_index, entries }) = &self.outstanding {
                 (hard_state, commit_index, entries).hash(&mut hasher);
             }
@@ -119,7 +136,9 @@ impl Node {
         if raft.leader().is_some() {
             events.push(Event::Read(ReadId(0)));
         }
-        if raft.log().base().index < raft.applied_index() && raft.snapshot().index < raft.applied_index() {
+        if raft.log().base().index < raft.applied_index()
+            && raft.snapshot().index < raft.applied_index()
+        {
             events.push(Event::Compact);
         }
         if self.can_install() {
@@ -139,13 +158,17 @@ impl Node {
 
     /// The term of the entry that its disk holds at a position, in the log or in a snapshot.
     pub(crate) fn on_disk(&self, index: Index) -> Option<Term> {
-        let in_snapshot = self.snapshot().and_then(|snapshot| snapshot.applied.iter().find(|entry| entry.index == index));
+        let in_snapshot = self
+            .snapshot()
+            .and_then(|snapshot| snapshot.applied.iter().find(|entry| entry.index == index));
         in_snapshot.map(|entry| entry.term).or_else(|| self.disk.term_at(index))
     }
 
     fn can_install(&self) -> bool {
         let is_needed = |snapshot: &Snapshot| self.raft.needs_snapshot(snapshot.last());
-        self.fetched.as_ref().is_some_and(is_needed) && !self.raft.is_leader() && !self.raft.has_outstanding_save()
+        self.fetched.as_ref().is_some_and(is_needed)
+            && !self.raft.is_leader()
+            && !self.raft.has_outstanding_save()
     }
 
     pub(crate) fn receive(&mut self, mail: &InTransit, saves_late: bool) -> StepOutput {
@@ -162,9 +185,19 @@ impl Node {
             }
             Event::Damage { knows_end } => {
                 let Disk { hard_state, base, entries, .. } = std::mem::take(&mut self.disk);
-                let last = if *knows_end { entries.last().map_or(base, |meta| meta.id()) } else { EntryId::end_of(hard_state.term) };
-                self.disk.hard_state = if *knows_end { hard_state } else { HardState { term: hard_state.term.next(), voted_for: None } };
-                return self.restart(self.raft.floor().into_iter().chain([last]).max_by_key(|floor| floor.rank()));
+                let last = if *knows_end {
+                    entries.last().map_or(base, |meta| meta.id())
+                } else {
+                    EntryId::end_of(hard_state.term)
+                };
+                self.disk.hard_state = if *knows_end {
+                    hard_state
+                } else {
+                    HardState { term: hard_state.term.next(), voted_for: None }
+                };
+                return self.restart(
+                    self.raft.floor().into_iter().chain([last]).max_by_key(|floor| floor.rank()),
+                );
             }
             Event::CrashInstalling => {
                 self.disk.snapshot = self.fetched.take();
@@ -192,7 +225,10 @@ impl Node {
                 node.raft.saved(save.id);
             }
             Event::Compact => {
-                let snapshot = Snapshot { applied: node.applied.clone(), membership: node.raft.membership().clone() };
+                let snapshot = Snapshot {
+                    applied: node.applied.clone(),
+                    membership: node.raft.membership().clone(),
+                };
                 let last = snapshot.last();
                 node.disk.snapshot = Some(snapshot);
                 node.raft.snapshot_taken(last);
@@ -210,7 +246,9 @@ impl Node {
                 node.raft.install(last, membership);
                 said.facts.push(Fact::Installed);
             }
-            Event::Crash { .. } | Event::CrashInstalling | Event::Damage { .. } => unreachable!("done above"),
+            Event::Crash { .. } | Event::CrashInstalling | Event::Damage { .. } => {
+                unreachable!("done above")
+            }
         })
     }
 
@@ -222,7 +260,11 @@ impl Node {
     }
 
     /// One input and the turns that follow: send, save, release promises, apply.
-    fn step(&mut self, saves_late: bool, input: impl FnOnce(&mut Node, &mut StepOutput)) -> StepOutput {
+    fn step(
+        &mut self,
+        saves_late: bool,
+        input: impl FnOnce(&mut Node, &mut StepOutput),
+    ) -> StepOutput {
         let mut said = StepOutput::default();
         let (led, commit_index) = (self.raft.is_leader(), self.raft.commit_index());
         self.checked(|node| input(node, &mut said));
@@ -245,7 +287,8 @@ impl Node {
             said.facts.push(Fact::Leads { term: self.raft.term(), leader: self.id() });
         }
         for index in (commit_index.0 + 1..=self.raft.commit_index().0).map(Index) {
-            said.facts.push(Fact::Committed { entry: self.entry(index), known_in: self.raft.term() });
+            said.facts
+                .push(Fact::Committed { entry: self.entry(index), known_in: self.raft.term() });
         }
         said
     }
@@ -273,7 +316,8 @@ impl Node {
             }
             self.checked(|node| node.raft.applied(last));
         }
-        said.facts.extend(released.reads.into_iter().map(|(read, index)| Fact::Served { read, index }));
+        said.facts
+            .extend(released.reads.into_iter().map(|(read, index)| Fact::Served { read, index }));
         said.facts.extend(released.reads_failed.into_iter().map(Fact::Failed));
     }
 

@@ -102,11 +102,21 @@ pub(crate) struct Seen {
 
 impl fmt::Display for Searched {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Searched { model, states, transitions, depth, is_complete, elapsed, node_states, seen } = self;
+        let Searched { model, states, transitions, depth, is_complete, elapsed, node_states, seen } =
+            self;
         let Seen { term_max, committed_max, reads, installs } = seen;
         let end = if *is_complete { "nothing left" } else { "cut there" };
-        write!(f, "{model:<12} {states} states, {transitions} transitions, depth {depth} ({end}), {:.1} s; ", elapsed.as_secs_f64())?;
-        write!(f, "{node_states} states of a node; terms to {term_max}, commits to i{committed_max}, {reads} reads, {installs} installs")
+        write!(
+            f,
+            "{model:<12} {states} states, {transitions} transitions, depth {depth} ({end}), {:.1} \
+             s; ",
+            elapsed.as_secs_f64()
+        )?;
+        write!(
+            f,
+            "{node_states} states of a node; terms to {term_max}, commits to i{committed_max}, \
+             {reads} reads, {installs} installs"
+        )
     }
 }
 
@@ -135,8 +145,10 @@ pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Breach>
     let begun = Instant::now();
     let mut space = Space::new(model);
     let start = space.start().map_err(|why| Breach { why, way: Vec::new() })?;
-    // Clusters are remembered by 64 bits: of 50 million, two share them with a chance of 1 in 15,000, and one of those is then missed.
-    let fingerprint = |cluster: &Cluster| BuildHasherDefault::<DefaultHasher>::default().hash_one(cluster);
+    // Clusters are remembered by 64 bits: of 50 million, two share them with a chance of 1 in
+    // 15,000, and one of those is then missed.
+    let fingerprint =
+        |cluster: &Cluster| BuildHasherDefault::<DefaultHasher>::default().hash_one(cluster);
     let mut visited = HashSet::from([fingerprint(&start)]);
     let mut came_from: Vec<(u32, Option<Move>)> = vec![(0, None)];
     let mut layer = vec![(0u32, start)];
@@ -146,7 +158,8 @@ pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Breach>
         for (parent, cluster) in &layer {
             for step in space.moves(cluster) {
                 searched.transitions += 1;
-                let breach = |space: &Space, why| Breach { why, way: space.way(&came_from, *parent, step) };
+                let breach =
+                    |space: &Space, why| Breach { why, way: space.way(&came_from, *parent, step) };
                 let reached = match space.follow(cluster, step) {
                     Ok(Some(reached)) => reached,
                     Ok(None) => continue,
@@ -154,7 +167,10 @@ pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Breach>
                 };
                 if visited.insert(fingerprint(&reached)) {
                     space.check(&reached).map_err(|why| breach(&space, why))?;
-                    next.push((u32::try_from(came_from.len()).expect("memory ends before"), reached));
+                    next.push((
+                        u32::try_from(came_from.len()).expect("memory ends before"),
+                        reached,
+                    ));
                     came_from.push((*parent, Some(step)));
                 }
             }
@@ -163,7 +179,14 @@ pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Breach>
         layer = next;
     }
     let (states, node_states) = (visited.len(), space.nodes.len());
-    Ok(Searched { states, node_states, is_complete: layer.is_empty(), elapsed: begun.elapsed(), seen: space.seen, ..searched })
+    Ok(Searched {
+        states,
+        node_states,
+        is_complete: layer.is_empty(),
+        elapsed: begun.elapsed(),
+        seen: space.seen,
+        ..searched
+    })
 }
 
 impl Space {
@@ -183,14 +206,18 @@ impl Space {
         }
     }
 
-    /// The start of the model: its nodes after their start and after the events before the search, without losses and delays.
+    /// The start of the model: its nodes after their start and after the events before the search,
+    /// without losses and delays.
     fn start(&mut self) -> Result<Cluster, String> {
         let nodes = (self.model.nodes)().map(|node| self.know(node));
         let history = self.histories.number(History::default());
         let mut cluster = Cluster { nodes, history, left: [u8::MAX; KINDS], mails: Box::default() };
         for (node, event) in self.model.before {
             let input = Input::Event(self.events.number(event.clone()));
-            cluster = self.quiet(cluster, Move { at: node - 1, input, save_is_late: false, repeats: false })?;
+            cluster = self.quiet(
+                cluster,
+                Move { at: node - 1, input, save_is_late: false, repeats: false },
+            )?;
             while let Some(first) = cluster.mails.first().copied() {
                 let step = self.delivery(first);
                 cluster = self.quiet(cluster, step)?;
@@ -258,14 +285,21 @@ impl Space {
                 let event = self.events.get(number);
                 if event.kind().is_none_or(left) {
                     if let Event::Read(_) = event {
-                        let asked = self.model.left.0[Kind::Read as usize] - cluster.left[Kind::Read as usize];
+                        let asked = self.model.left.0[Kind::Read as usize]
+                            - cluster.left[Kind::Read as usize];
                         number = self.events.number(Event::Read(ReadId(u64::from(asked) + 1)));
                     }
-                    push(Move { at, input: Input::Event(number), save_is_late: false, repeats: false });
+                    push(Move {
+                        at,
+                        input: Input::Event(number),
+                        save_is_late: false,
+                        repeats: false,
+                    });
                 }
             }
             if let Some((from, wanted)) = self.node(node).wants()
-                && let Some(snapshot) = self.node(cluster.nodes[usize::from(place(from))]).snapshot()
+                && let Some(snapshot) =
+                    self.node(cluster.nodes[usize::from(place(from))]).snapshot()
                 && wanted.index <= snapshot.last().index
             {
                 let number = self.events.number(Event::Fetch(snapshot.clone()));
@@ -275,13 +309,14 @@ impl Space {
         moves
     }
 
-    /// The cluster after a move. `None`: it leads to no new state. If a message changes nothing, the cluster that still has it in transit can
-    /// reach all states that the one without it can.
+    /// The cluster after a move. `None`: it leads to no new state. If a message changes nothing,
+    /// the cluster that still has it in transit can reach all states that the one without it can.
     fn follow(&mut self, cluster: &Cluster, step: Move) -> Result<Option<Cluster>, String> {
         let Move { at, input, save_is_late, repeats } = step;
         let node = cluster.nodes[usize::from(at)];
         let number = self.step(node, input, save_is_late)?;
-        let Step { node: then, mails, facts, save_is_late: is_late } = &self.step_values[number as usize];
+        let Step { node: then, mails, facts, save_is_late: is_late } =
+            &self.step_values[number as usize];
         if (*then == node && mails.is_empty() && facts.is_empty()) || *is_late != save_is_late {
             return Ok(None);
         }
@@ -308,7 +343,10 @@ impl Space {
                 history.learn(fact)?;
                 match fact {
                     Fact::Leads { term, .. } => self.seen.term_max = self.seen.term_max.max(term.0),
-                    Fact::Committed { .. } => self.seen.committed_max = self.seen.committed_max.max(history.committed_count()),
+                    Fact::Committed { .. } => {
+                        self.seen.committed_max =
+                            self.seen.committed_max.max(history.committed_count())
+                    }
                     Fact::Served { .. } => self.seen.reads += 1,
                     Fact::Installed => self.seen.installs += 1,
                     Fact::Voted { .. } | Fact::NextCall(_) | Fact::Failed(_) => {}
@@ -328,10 +366,12 @@ impl Space {
             Input::InTransit(mail) => then.receive(self.mails.get(mail), saves_late),
             Input::Event(event) => then.happen(self.events.get(event), saves_late),
         };
-        let StepOutput { mails, facts, save_is_late } = catch_unwind(AssertUnwindSafe(take)).map_err(|panic| {
-            let text = panic.downcast_ref::<String>().cloned();
-            text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
-        })?;
+        let StepOutput { mails, facts, save_is_late } = catch_unwind(AssertUnwindSafe(take))
+            .map_err(|panic| {
+                let text = panic.downcast_ref::<String>().cloned();
+                text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+                    .unwrap_or_default()
+            })?;
         let mut mails: Vec<u32> = mails.into_iter().map(|mail| self.mails.number(mail)).collect();
         mails.sort_unstable();
         let step = Step { node: self.know(then), mails, facts, save_is_late };
@@ -341,13 +381,17 @@ impl Space {
         Ok(number)
     }
 
-    /// Checks the invariants of a cluster. Those of two nodes, or of a node and the history, are checked once for each such pair.
+    /// Checks the invariants of a cluster. Those of two nodes, or of a node and the history, are
+    /// checked once for each such pair.
     fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
         let [one, two, three] = cluster.nodes;
         let history = self.histories.get(cluster.history);
         for (left, right) in [(one, two), (one, three), (two, three)] {
             if self.matching.insert((left, right)) {
-                check_log_matching(self.nodes[left as usize].node.raft.log(), self.nodes[right as usize].node.raft.log())?;
+                check_log_matching(
+                    self.nodes[left as usize].node.raft.log(),
+                    self.nodes[right as usize].node.raft.log(),
+                )?;
             }
         }
         for node in cluster.nodes {

@@ -1,5 +1,6 @@
-//! A cluster in memory: real nodes, a queue for a network, a vector for a disk. After every input the node's own invariants are
-//! checked, and Raft's five safety properties across all nodes (figure 3).
+//! A cluster in memory: real nodes, a queue for a network, a vector for a disk. After every input
+//! the node's own invariants are checked, and Raft's five safety properties across all nodes
+//! (figure 3).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
@@ -150,7 +151,12 @@ impl Cluster {
         };
         let recovered = Recovered { membership, ..disk.recover() };
         let applied = recovered.applied_index;
-        let later: Vec<EntryId> = recovered.entries.iter().map(EntryMeta::id).filter(|entry| applied < entry.index).collect();
+        let later: Vec<EntryId> = recovered
+            .entries
+            .iter()
+            .map(EntryMeta::id)
+            .filter(|entry| applied < entry.index)
+            .collect();
         let mut raft = Raft::new(config.clone(), recovered);
         for entry in later {
             if let Some(membership) = self.memberships.get(&entry) {
@@ -198,7 +204,8 @@ impl Cluster {
     }
 
     pub(crate) fn leader(&self) -> Option<u64> {
-        let leaders = self.members.values().filter(|member| member.is_up && member.raft.is_leader());
+        let leaders =
+            self.members.values().filter(|member| member.is_up && member.raft.is_leader());
         leaders.max_by_key(|member| member.raft.term()).map(|member| member.raft.id().0)
     }
 
@@ -235,7 +242,11 @@ impl Cluster {
         }
         // If `has_ready` is false, there must really be no output.
         let mut idle = self.member(node).raft.clone();
-        assert_eq!((idle.take_ready(), idle.take_released()), (Ready::default(), Released::default()), "n{node} has more than it says");
+        assert_eq!(
+            (idle.take_ready(), idle.take_released()),
+            (Ready::default(), Released::default()),
+            "n{node} has more than it says"
+        );
     }
 
     fn finish(&mut self, node: u64, save: &Save) {
@@ -252,9 +263,14 @@ impl Cluster {
         if let Some((first, last)) = released.committed {
             self.trace.push(format!("n{node} applies {first}..{last}"));
             let member = self.members.get_mut(&NodeId(node)).unwrap();
-            assert_eq!(member.applied.last().map_or(Index(0), |entry| entry.index).next(), first, "a gap in what n{node} applies");
+            assert_eq!(
+                member.applied.last().map_or(Index(0), |entry| entry.index).next(),
+                first,
+                "a gap in what n{node} applies"
+            );
             for index in (first.0..=last.0).map(Index) {
-                let term = member.raft.log().term_at(index).expect("handed out entries are in the log");
+                let term =
+                    member.raft.log().term_at(index).expect("handed out entries are in the log");
                 assert_eq!(member.disk.term_at(index), Some(term), "{index} is on disk");
                 member.applied.push(EntryId { index, term });
             }
@@ -289,8 +305,13 @@ impl Cluster {
         let mut memberships = Vec::new();
         if let Message::Append { entries, .. } = &message {
             let log = self.raft(node).log();
-            let news = entries.iter().map(EntryMeta::id).filter(|entry| log.base().index < entry.index && !log.holds(*entry));
-            memberships.extend(news.filter_map(|entry| Some((entry, self.memberships.get(&entry)?.clone()))));
+            let news = entries
+                .iter()
+                .map(EntryMeta::id)
+                .filter(|entry| log.base().index < entry.index && !log.holds(*entry));
+            memberships.extend(
+                news.filter_map(|entry| Some((entry, self.memberships.get(&entry)?.clone()))),
+            );
         }
         self.input(node, |raft| {
             raft.step(NodeId(from), message);
@@ -309,7 +330,11 @@ impl Cluster {
         self.members.insert(NodeId(node), member);
     }
 
-    pub(crate) fn propose_membership(&mut self, node: u64, membership: Membership) -> Result<EntryId, MembershipError> {
+    pub(crate) fn propose_membership(
+        &mut self,
+        node: u64,
+        membership: Membership,
+    ) -> Result<EntryId, MembershipError> {
         let entry = self.input(node, |raft| raft.propose_membership(membership.clone(), 10))?;
         self.memberships.insert(entry, membership);
         Ok(entry)
@@ -317,12 +342,18 @@ impl Cluster {
 
     /// The number of membership changes that were committed.
     pub(crate) fn committed_changes(&self) -> usize {
-        self.memberships.keys().filter(|entry| self.safety.committed.get(&entry.index).is_some_and(|(term, _)| *term == entry.term)).count()
+        self.memberships
+            .keys()
+            .filter(|entry| {
+                self.safety.committed.get(&entry.index).is_some_and(|(term, _)| *term == entry.term)
+            })
+            .count()
     }
 
     /// As of the last entry that this node has applied.
     fn applied_membership(&self, node: u64) -> Membership {
-        let newest = self.member(node).applied.iter().rev().find_map(|entry| self.memberships.get(entry));
+        let newest =
+            self.member(node).applied.iter().rev().find_map(|entry| self.memberships.get(entry));
         newest.unwrap_or(&self.first_membership).clone()
     }
 
@@ -367,7 +398,8 @@ impl Cluster {
         self.settle();
     }
 
-    /// The node starts an election; the others have had no contact with a leader for long enough to accept its requests.
+    /// The node starts an election; the others have had no contact with a leader for long enough to
+    /// accept its requests.
     pub(crate) fn campaign(&mut self, node: u64) {
         for other in self.ids() {
             if let Some(leader) = self.raft(other).leader() {
@@ -378,7 +410,8 @@ impl Cluster {
         self.turn(node);
     }
 
-    /// Like `campaign`, with all following messages, and a tick of the new leader, which sends the commit index.
+    /// Like `campaign`, with all following messages, and a tick of the new leader, which sends the
+    /// commit index.
     pub(crate) fn elect(&mut self, node: u64) {
         self.campaign(node);
         self.settle();
@@ -437,7 +470,12 @@ impl Cluster {
         self.trace.push(notation(self.raft(node)));
         self.turn(node);
         // This breaks the connections of all others to it.
-        for other in self.ids().into_iter().filter(|other| *other != node && self.is_up(*other)).collect::<Vec<_>>() {
+        for other in self
+            .ids()
+            .into_iter()
+            .filter(|other| *other != node && self.is_up(*other))
+            .collect::<Vec<_>>()
+        {
             self.input(other, |raft| raft.peer_unreachable(NodeId(node)));
         }
     }
@@ -466,18 +504,26 @@ impl Cluster {
         self.compact(node, self.raft(node).snapshot().index);
     }
 
-    /// A whole transfer at one instant: of the snapshot that the node has requested, or of the newer one that the leader has by now. Returns whether
-    /// there was a snapshot to fetch.
+    /// A whole transfer at one instant: of the snapshot that the node has requested, or of the
+    /// newer one that the leader has by now. Returns whether there was a snapshot to fetch.
     pub(crate) fn fetch(&mut self, node: u64) -> bool {
-        let Some((leader, wanted)) = self.raft(node).wanted_snapshot().filter(|(leader, _)| self.is_up(leader.0)) else { return false };
+        let Some((leader, wanted)) =
+            self.raft(node).wanted_snapshot().filter(|(leader, _)| self.is_up(leader.0))
+        else {
+            return false;
+        };
         let has_it = |snapshot: &&Snapshot| wanted.index <= snapshot.last().index;
-        let Some(snapshot) = self.members[&leader].disk.snapshot.as_ref().filter(has_it).cloned() else { return false };
+        let Some(snapshot) = self.members[&leader].disk.snapshot.as_ref().filter(has_it).cloned()
+        else {
+            return false;
+        };
         self.trace.push(format!("n{node} fetches the snapshot {} from {leader}", snapshot.last()));
         self.members.get_mut(&NodeId(node)).unwrap().fetched = Some(snapshot);
         true
     }
 
-    /// Installs the fetched snapshot, if it is still needed and no save is pending. Returns whether it was installed.
+    /// Installs the fetched snapshot, if it is still needed and no save is pending. Returns whether
+    /// it was installed.
     pub(crate) fn install(&mut self, node: u64) -> bool {
         let Some(snapshot) = self.take_fetched(node) else { return false };
         self.safety.check_snapshot(&snapshot);
@@ -499,10 +545,15 @@ impl Cluster {
 
     fn take_fetched(&mut self, node: u64) -> Option<Snapshot> {
         let Member { raft, fetched, .. } = self.members.get_mut(&NodeId(node)).unwrap();
-        fetched.take_if(|snapshot| !raft.is_leader() && !raft.has_outstanding_save() && raft.needs_snapshot(snapshot.last()))
+        fetched.take_if(|snapshot| {
+            !raft.is_leader()
+                && !raft.has_outstanding_save()
+                && raft.needs_snapshot(snapshot.last())
+        })
     }
 
-    /// The process is killed during an install: the snapshot has its name, the log is still the old one.
+    /// The process is killed during an install: the snapshot has its name, the log is still the old
+    /// one.
     pub(crate) fn crash_installing(&mut self, node: u64) {
         if let Some(snapshot) = self.take_fetched(node) {
             self.members.get_mut(&NodeId(node)).unwrap().disk.snapshot = Some(snapshot);
@@ -522,7 +573,13 @@ impl Cluster {
 
     /// The pending save has reached the disk, and raft knows it; no turn follows yet.
     pub(crate) fn finish_save_only(&mut self, node: u64) {
-        let save = self.members.get_mut(&NodeId(node)).unwrap().outstanding.take().expect("a save is under way");
+        let save = self
+            .members
+            .get_mut(&NodeId(node))
+            .unwrap()
+            .outstanding
+            .take()
+            .expect("a save is under way");
         self.finish(node, &save);
     }
 
@@ -546,10 +603,12 @@ impl Safety {
             if is_new {
                 for (index, (entry, known_in)) in &self.committed {
                     let held = raft.log().term_at(*index);
-                    let is_in_snapshot = *index < raft.log().base().index; // compared when it was taken or installed
+                    // compared when it was taken or installed
+                    let is_in_snapshot = *index < raft.log().base().index;
                     assert!(
                         term <= *known_in || is_in_snapshot || held == Some(*entry),
-                        "{raft} lacks {index}/{entry}, committed in {known_in} (Leader Completeness)"
+                        "{raft} lacks {index}/{entry}, committed in {known_in} (Leader \
+                         Completeness)"
                     );
                 }
             }
@@ -560,7 +619,11 @@ impl Safety {
                 self.committed.insert(index, (entry, term));
                 continue;
             };
-            assert_eq!(known.0, entry, "{raft} committed {index}/{entry}, another node {index}/{} (State Machine Safety)", known.0);
+            assert_eq!(
+                known.0, entry,
+                "{raft} committed {index}/{entry}, another node {index}/{} (State Machine Safety)",
+                known.0
+            );
             if known.1 <= term {
                 if index.0 + 8 < raft.commit_index().0 {
                     break; // what is below was checked when it was committed
@@ -579,14 +642,23 @@ impl Safety {
         assert_eq!(snapshot.applied.len() as u64, snapshot.last().index.0, "a snapshot with gaps");
         for entry in &snapshot.applied {
             let (committed, _) = self.committed[&entry.index];
-            assert_eq!(committed, entry.term, "the snapshot {} holds {entry}, which was not committed", snapshot.last());
+            assert_eq!(
+                committed,
+                entry.term,
+                "the snapshot {} holds {entry}, which was not committed",
+                snapshot.last()
+            );
         }
     }
 
     fn check_read(&mut self, read: ReadId, index: Index) {
         self.reads_served += 1;
         if let Some(floor) = self.read_floors.get(&read) {
-            assert!(*floor <= index, "r{} may be served at {index}, but {floor} was committed when it was asked", read.0);
+            assert!(
+                *floor <= index,
+                "r{} may be served at {index}, but {floor} was committed when it was asked",
+                read.0
+            );
         }
     }
 }

@@ -60,15 +60,25 @@ impl Disk {
 
     /// The base batch of an installed snapshot: nothing of the log is left.
     pub(crate) fn replace_log(&mut self, base: EntryId, hard_state: HardState) {
-        *self = Disk { hard_state, commit_index: base.index, snapshot: self.snapshot.take(), base, entries: Vec::new() };
+        *self = Disk {
+            hard_state,
+            commit_index: base.index,
+            snapshot: self.snapshot.take(),
+            base,
+            entries: Vec::new(),
+        };
     }
 
-    /// Recovery before a start: the rest of the log is kept only if the log holds the last entry of the snapshot.
+    /// Recovery before a start: the rest of the log is kept only if the log holds the last entry of
+    /// the snapshot.
     pub(crate) fn recover(&mut self) -> Recovered {
         let snapshot = self.snapshot.as_ref().map(Snapshot::last).unwrap_or_default();
         if self.term_at(snapshot.index) != Some(snapshot.term) {
             let raised = HardState { term: snapshot.term, voted_for: None };
-            self.replace_log(snapshot, if self.hard_state.term < snapshot.term { raised } else { self.hard_state });
+            self.replace_log(
+                snapshot,
+                if self.hard_state.term < snapshot.term { raised } else { self.hard_state },
+            );
         }
         Recovered {
             hard_state: self.hard_state,

@@ -1,5 +1,5 @@
-//! Messages from outside never cause a panic, and invalid ones change nothing. Raft's safety does not cover malicious members, but a node must not
-//! stop because of them.
+//! Messages from outside never cause a panic, and invalid ones change nothing. Raft's safety does
+//! not cover malicious members, but a node must not stop because of them.
 
 use proptest::prelude::*;
 use raft::*;
@@ -17,7 +17,13 @@ fn follower() -> Cluster {
 }
 
 fn assert_ignores(mut cluster: Cluster, from: u64, message: Message) {
-    let state = |cluster: &Cluster| (crate::cluster::notation(cluster.raft(1)), cluster.terms(1), cluster.raft(1).wanted_snapshot());
+    let state = |cluster: &Cluster| {
+        (
+            crate::cluster::notation(cluster.raft(1)),
+            cluster.terms(1),
+            cluster.raft(1).wanted_snapshot(),
+        )
+    };
     let before = state(&cluster);
     cluster.step(1, from, message.clone());
     assert_eq!(state(&cluster), before, "{message}");
@@ -42,12 +48,17 @@ fn an_append_that_conflicts_with_the_base_is_ignored() {
         assert_eq!((cluster.raft(1).log().base(), cluster.terms(1)), (entry_id(2, 1), vec![3]));
         cluster
     };
-    assert_ignores(compacted(), 2, append(4, (0, 0), &[0, 0, 0, 4], 3)); // a lower term at the base, and behind it
+    // a lower term at the base, and behind it
+    assert_ignores(compacted(), 2, append(4, (0, 0), &[0, 0, 0, 4], 3));
     assert_ignores(compacted(), 2, append(4, (0, 0), &[1, 2, 3, 4], 3));
     assert_ignores(compacted(), 2, append(4, (1, 1), &[2], 3));
     let mut cluster = compacted();
     cluster.step(1, 2, append(4, (0, 0), &[1, 1, 3, 4], 3));
-    assert_eq!((cluster.terms(1), cluster.commit(1)), (vec![3, 4], 3), "one that agrees with it is taken");
+    assert_eq!(
+        (cluster.terms(1), cluster.commit(1)),
+        (vec![3, 4], 3),
+        "one that agrees with it is taken"
+    );
     assert_eq!(said(&mut cluster), [(2, accepted(4, 4))]);
     cluster.step(1, 2, append(4, (0, 0), &[1], 1));
     assert_eq!(said(&mut cluster), [(2, accepted(4, 2))], "what is below the base is held");
@@ -65,16 +76,21 @@ fn an_append_that_would_overwrite_entries_of_the_current_term_is_ignored() {
         assert_eq!(said(&mut cluster), [(2, accepted(4, 5))]);
     };
     with_own_term(append(4, (3, 3), &[3], 2));
-    with_own_term(append(4, (2, 1), &[2], 2)); // an entry of an older term, but those of this one would go with it
+    // an entry of an older term, but those of this one would go with it
+    with_own_term(append(4, (2, 1), &[2], 2));
 }
 
 #[test]
 fn an_append_that_contradicts_an_earlier_one_of_its_term_is_ignored() {
     let mut cluster = follower();
-    cluster.input(1, |raft| raft.step(NodeId(2), append(4, (2, 1), &[2, 2], 2))); // of older terms, instead of the 3
+    // of older terms, instead of the 3
+    cluster.input(1, |raft| raft.step(NodeId(2), append(4, (2, 1), &[2, 2], 2)));
     cluster.input(1, |raft| raft.step(NodeId(2), append(4, (2, 1), &[3], 2)));
     cluster.turn(1);
-    assert_eq!((cluster.terms(1), said(&mut cluster)), (vec![1, 1, 2, 2], vec![(2, accepted(4, 4))]));
+    assert_eq!(
+        (cluster.terms(1), said(&mut cluster)),
+        (vec![1, 1, 2, 2], vec![(2, accepted(4, 4))])
+    );
     cluster.step(1, 3, append(5, (2, 1), &[3], 2));
     assert_eq!(cluster.terms(1), [1, 1, 3], "the leader of another term is not bound by that");
 }
@@ -83,7 +99,8 @@ fn an_append_that_contradicts_an_earlier_one_of_its_term_is_ignored() {
 fn votes_that_arrive_before_the_vote_request_is_sent_do_not_count() {
     let mut cluster = lone(RoleName::PreCandidate, 3, start(3, &[1], 1));
     for message in [pre_vote_reply(4, true), vote_reply(4, true)] {
-        cluster.input(1, |raft| raft.step(NodeId(2), message)); // all before the save of the term and the vote
+        // all before the save of the term and the vote
+        cluster.input(1, |raft| raft.step(NodeId(2), message));
     }
     assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::Candidate, Term(4)));
     cluster.turn(1);
@@ -96,7 +113,17 @@ fn votes_that_arrive_before_the_vote_request_is_sent_do_not_count() {
 fn an_append_with_a_gap_is_ignored() {
     let entries = vec![meta(4, 4), meta(6, 4)];
     let (prev_log_index, prev_log_term) = (Index(3), Term(3));
-    assert_ignores(follower(), 2, Message::Append { term: Term(4), prev_log_index, prev_log_term, leader_commit: Index(0), entries });
+    assert_ignores(
+        follower(),
+        2,
+        Message::Append {
+            term: Term(4),
+            prev_log_index,
+            prev_log_term,
+            leader_commit: Index(0),
+            entries,
+        },
+    );
 }
 
 #[test]
@@ -173,10 +200,20 @@ fn a_read_is_not_confirmed_by_a_reply_to_another_message() {
         cluster.read(1, 5).unwrap();
         cluster.turn(1);
         let asked = said(&mut cluster);
-        assert!(matches!(&asked[..], [(2, Message::Heartbeat { read_tag, .. }), (3, _)] if *read_tag == tag(1, 1)), "{asked:?}");
+        assert!(
+            matches!(
+                &asked[..],
+                [(2, Message::Heartbeat { read_tag, .. }), (3, _)] if *read_tag == tag(1, 1)
+            ),
+            "{asked:?}"
+        );
         cluster.step(1, 2, Message::HeartbeatReply { term: Term(1), read_tag, disk_full: false });
         assert_eq!(cluster.member(1).reads, [], "confirmed by {read_tag:?}");
-        cluster.step(1, 2, Message::HeartbeatReply { term: Term(1), read_tag: tag(1, 1), disk_full: false });
+        cluster.step(
+            1,
+            2,
+            Message::HeartbeatReply { term: Term(1), read_tag: tag(1, 1), disk_full: false },
+        );
         assert_eq!(cluster.member(1).reads, [(ReadId(5), Index(1))]);
     }
 }
@@ -198,10 +235,12 @@ fn a_follower_accepts_a_read_index_only_from_its_leader() {
 }
 
 fn any_message() -> impl Strategy<Value = Message> {
-    let number = || prop_oneof![8 => 0u64..7, 1 => any::<u64>(), 1 => Just(TERM_AND_INDEX_LIMIT - 1)];
+    let number =
+        || prop_oneof![8 => 0u64..7, 1 => any::<u64>(), 1 => Just(TERM_AND_INDEX_LIMIT - 1)];
     let (term, index) = (move || number().prop_map(Term), move || number().prop_map(Index));
     let entry = (index(), term()).prop_map(|(index, term)| EntryMeta { term, ..meta(index.0, 0) });
-    let tag = (0u64..3, 0u64..4).prop_map(|(incarnation, round)| ReadTag { incarnation: Incarnation(incarnation), round });
+    let tag = (0u64..3, 0u64..4)
+        .prop_map(|(incarnation, round)| ReadTag { incarnation: Incarnation(incarnation), round });
     let (tag, token_or_none) = (tag.clone(), proptest::option::of(tag));
     let entries = prop_oneof![
         proptest::collection::vec(entry, 0..4),
@@ -213,23 +252,32 @@ fn any_message() -> impl Strategy<Value = Message> {
     ];
     let outcome = prop_oneof![
         index().prop_map(|match_index| AppendOutcome::Accepted { match_index }),
-        (index(), index(), term()).prop_map(|(prev_log_index, hint_index, hint_term)| AppendOutcome::Rejected {
-            prev_log_index,
-            hint_index,
-            hint_term
+        (index(), index(), term()).prop_map(|(prev_log_index, hint_index, hint_term)| {
+            AppendOutcome::Rejected { prev_log_index, hint_index, hint_term }
         }),
     ];
     prop_oneof![
-        1 => (term(), index(), term()).prop_map(|(term, last_log_index, last_log_term)| Message::PreVote { term, last_log_index, last_log_term }),
-        1 => (term(), any::<bool>()).prop_map(|(term, vote_granted)| Message::PreVoteReply { term, vote_granted }),
-        1 => (term(), index(), term(), any::<bool>()).prop_map(|(term, last_log_index, last_log_term, transfer)| Message::RequestVote {
+        1 => (term(), index(), term()).prop_map(
+            |(term, last_log_index, last_log_term)| Message::PreVote {
+                term, last_log_index, last_log_term
+            }
+        ),
+        1 => (term(), any::<bool>()).prop_map(
+            |(term, vote_granted)| Message::PreVoteReply { term, vote_granted }
+        ),
+        1 => (term(), index(), term(), any::<bool>())
+            .prop_map(|(term, last_log_index, last_log_term, transfer)| Message::RequestVote {
             term,
             last_log_index,
             last_log_term,
             transfer
         }),
-        1 => (term(), any::<bool>()).prop_map(|(term, vote_granted)| Message::RequestVoteReply { term, vote_granted }),
-        3 => (term(), index(), term(), index(), entries).prop_map(|(term, prev_log_index, prev_log_term, leader_commit, entries)| Message::Append {
+        1 => (term(), any::<bool>()).prop_map(
+            |(term, vote_granted)| Message::RequestVoteReply { term, vote_granted }
+        ),
+        3 => (term(), index(), term(), index(), entries).prop_map(|(
+            term, prev_log_index, prev_log_term, leader_commit, entries
+        )| Message::Append {
             term,
             prev_log_index,
             prev_log_term,
@@ -237,35 +285,46 @@ fn any_message() -> impl Strategy<Value = Message> {
             entries
         }),
         2 => (term(), outcome).prop_map(|(term, outcome)| Message::AppendReply { term, outcome }),
-        2 => (term(), index(), term()).prop_map(|(term, index, last_term)| Message::InstallSnapshot {
+        2 => (term(), index(), term())
+            .prop_map(|(term, index, last_term)| Message::InstallSnapshot {
             term,
             last_included: EntryId { index, term: last_term }
         }),
-        1 => (term(), index(), token_or_none.clone()).prop_map(|(term, leader_commit, read_tag)| Message::Heartbeat {
+        1 => (term(), index(), token_or_none.clone())
+            .prop_map(|(term, leader_commit, read_tag)| Message::Heartbeat {
             term,
             leader_commit,
             read_tag
         }),
-        1 => (term(), token_or_none, any::<bool>()).prop_map(|(term, read_tag, disk_full)| Message::HeartbeatReply {
+        1 => (term(), token_or_none, any::<bool>())
+            .prop_map(|(term, read_tag, disk_full)| Message::HeartbeatReply {
             term,
             read_tag,
             disk_full,
         }),
         1 => (term(), tag.clone()).prop_map(|(term, tag)| Message::ReadIndex { term, tag }),
-        1 => (term(), tag, index()).prop_map(|(term, tag, index)| Message::ReadIndexReply { term, tag, index }),
+        1 => (term(), tag, index()).prop_map(
+            |(term, tag, index)| Message::ReadIndexReply { term, tag, index }
+        ),
     ]
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(
+        ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() }
+    )]
 
     #[test]
     fn random_messages_in_any_role_break_no_invariant(
         role in 0usize..4,
         // Several messages may come in one turn, as from a socket.
-        messages in proptest::collection::vec((1u64..6, any_message(), 0u32..6, 0u8..8, any::<bool>()), 1..60),
+        messages in proptest::collection::vec(
+            (1u64..6, any_message(), 0u32..6, 0u8..8, any::<bool>()), 1..60
+        ),
     ) {
-        let role = [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader][role];
+        let role = [
+            RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader
+        ][role];
         let mut cluster = lone(role, 3, start(2, &[1, 1, 2], 1));
         for (read, (from, message, ticks, doing, ends_turn)) in (0..).zip(messages) {
             let _shows_well = message.to_string();
@@ -274,14 +333,18 @@ proptest! {
                 continue;
             }
             cluster.turn(1);
-            let _refused_without_leader = (cluster.propose(1), cluster.input(1, |raft| raft.read(ReadId(read))));
+            let _refused_without_leader = (
+                cluster.propose(1), cluster.input(1, |raft| raft.read(ReadId(read)))
+            );
             cluster.tick(1, ticks);
             let raft = cluster.raft(1);
             match doing {
                 0 if raft.snapshot().index < raft.applied_index() => cluster.take_snapshot(1),
                 1 => cluster.compact(1, raft.snapshot().index),
-                2..5 => if let Some((_, last)) = raft.wanted_snapshot().filter(|(_, last)| last.index < Index(100)) {
-                    let applied = (1..=last.index.0).map(|index| EntryId { index: Index(index), ..last }).collect();
+                2..5 => if let Some((_, last)) =
+                    raft.wanted_snapshot().filter(|(_, last)| last.index < Index(100)) {
+                    let applied = (1..=last.index.0)
+                        .map(|index| EntryId { index: Index(index), ..last }).collect();
                     let membership = raft.membership().clone();
                     cluster.install_unchecked(1, Snapshot { applied, membership });
                 },

@@ -1,6 +1,7 @@
-//! Lab cases T-1 to T-24 (TinyKV 2AA). The labs know neither pre-vote nor check-quorum; where that changes an outcome, ours is shown
-//! and a line says why. Base timeout 10 ticks, a heartbeat per tick. Node 1 is under test; where a lab table votes for nodes 1 and 2,
-//! the peers here are 2 and 3.
+//! Lab cases T-1 to T-24 (TinyKV 2AA). The labs know neither pre-vote nor check-quorum; where that
+//! changes an outcome, ours is shown and a line says why. Base timeout 10 ticks, a heartbeat per
+//! tick. Node 1 is under test; where a lab table votes for nodes 1 and 2, the peers here are 2
+//! and 3.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use raft::*;
 use crate::cluster::{Cluster, Start, config, start};
 use crate::words::*;
 
-const ROLES: [RoleName; 4] = [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];
+const ROLES: [RoleName; 4] =
+    [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];
 
 fn is_follower_at(cluster: &Cluster, term: u64) -> bool {
     cluster.raft(1).role() == RoleName::Follower && cluster.raft(1).term() == Term(term)
@@ -68,7 +70,8 @@ fn t06_a_follower_without_a_leader_asks_for_pre_votes_and_then_campaigns_once() 
 fn t07_a_candidate_without_a_majority_starts_another_election() {
     let mut cluster = lone(RoleName::Candidate, 3, Start::default());
     (0..19).for_each(|_| cluster.tick(1, 1));
-    // Ours: it falls back to pre-votes, so an isolated candidate does not raise its term again and again.
+    // Ours: it falls back to pre-votes, so an isolated candidate does not raise its term again and
+    // again.
     assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::PreCandidate, Term(1)));
     assert_eq!(said(&mut cluster), to_each([2, 3], &pre_vote(2, (0, 0))));
     cluster.step(1, 2, pre_vote_reply(2, true));
@@ -92,21 +95,37 @@ fn t08_leader_election_in_one_round() {
     ];
     for (count, votes, role) in cases {
         // Alone, it leads at once; otherwise the pre-votes are given and the votes decide.
-        let mut cluster =
-            if count == 1 { lone(RoleName::Leader, 1, Start::default()) } else { lone(RoleName::Candidate, count, Start::default()) };
+        let mut cluster = if count == 1 {
+            lone(RoleName::Leader, 1, Start::default())
+        } else {
+            lone(RoleName::Candidate, count, Start::default())
+        };
         (2..).zip(votes).for_each(|(peer, granted)| cluster.step(1, peer, vote_reply(1, *granted)));
-        assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (role, Term(1)), "{count} nodes, votes {votes:?}");
+        assert_eq!(
+            (cluster.raft(1).role(), cluster.raft(1).term()),
+            (role, Term(1)),
+            "{count} nodes, votes {votes:?}"
+        );
     }
 }
 
 #[test]
 fn t09_a_follower_votes_once_per_term() {
-    for (voted_for, requester, granted) in
-        [(None, 2, true), (None, 3, true), (Some(2), 2, true), (Some(3), 3, true), (Some(2), 3, false), (Some(3), 2, false)]
-    {
+    for (voted_for, requester, granted) in [
+        (None, 2, true),
+        (None, 3, true),
+        (Some(2), 2, true),
+        (Some(3), 3, true),
+        (Some(2), 3, false),
+        (Some(3), 2, false),
+    ] {
         let mut cluster = lone(RoleName::Follower, 3, Start { voted_for, ..start(1, &[], 0) });
         cluster.step(1, requester, vote(1, (0, 0)));
-        assert_eq!(said(&mut cluster), [(requester, vote_reply(1, granted))], "voted for {voted_for:?}, asked by {requester}");
+        assert_eq!(
+            said(&mut cluster),
+            [(requester, vote_reply(1, granted))],
+            "voted for {voted_for:?}, asked by {requester}"
+        );
     }
 }
 
@@ -172,7 +191,9 @@ fn t12_candidate_election_timeouts_cover_their_range() {
 /// Of 1000 rounds, in how many two or more of five nodes time out first at the same tick.
 fn conflicts(role: RoleName) -> usize {
     let is_conflict = |round: u64| {
-        let ticks: Vec<u32> = (0..5).map(|node| ticks_to_first_message(&mut seeded(role, round * 5 + node))).collect();
+        let ticks: Vec<u32> = (0..5)
+            .map(|node| ticks_to_first_message(&mut seeded(role, round * 5 + node)))
+            .collect();
         let first = ticks.iter().min().unwrap();
         ticks.iter().filter(|ticks| *ticks == first).count() > 1
     };
@@ -204,7 +225,11 @@ fn t15_leader_election_needs_a_majority() {
         let mut cluster = Cluster::new(count);
         (2..2 + silent).for_each(|node| cluster.crash(node, false));
         cluster.elect(1);
-        assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (role, Term(term)), "{count} nodes, {silent} silent");
+        assert_eq!(
+            (cluster.raft(1).role(), cluster.raft(1).term()),
+            (role, Term(term)),
+            "{count} nodes, {silent} silent"
+        );
     }
 }
 
@@ -214,7 +239,11 @@ fn t16_every_node_can_lead_in_turn() {
     for leader in 1..=3 {
         cluster.elect(leader);
         for node in 1..=3 {
-            assert_eq!(cluster.raft(node).is_leader(), node == leader, "n{node}, when n{leader} was elected");
+            assert_eq!(
+                cluster.raft(node).is_leader(),
+                node == leader,
+                "n{node}, when n{leader} was elected"
+            );
             assert_eq!(cluster.raft(node).leader(), Some(NodeId(leader)));
         }
     }
@@ -228,7 +257,10 @@ fn t17_a_node_in_any_role_without_a_leader_votes_for_a_newer_log() {
         cluster.step(1, 2, vote(term + 1, (42, term + 1)));
         if role == RoleName::Leader {
             // Ours: a leader with a live majority ignores the request, its term included.
-            assert_eq!((cluster.raft(1).role(), cluster.raft(1).term(), said(&mut cluster)), (role, Term(term), vec![]));
+            assert_eq!(
+                (cluster.raft(1).role(), cluster.raft(1).term(), said(&mut cluster)),
+                (role, Term(term), vec![])
+            );
             continue;
         }
         assert_eq!(said(&mut cluster), [(2, vote_reply(term + 1, true))], "as {role}");
@@ -268,14 +300,20 @@ fn outvoted() -> Cluster {
 fn t19_a_candidate_that_lost_becomes_a_follower_on_a_heartbeat() {
     let mut cluster = outvoted();
     cluster.step(3, 1, heartbeat(3, 0));
-    assert_eq!((cluster.raft(3).role(), cluster.raft(3).term(), cluster.raft(3).leader()), (RoleName::Follower, Term(3), Some(NodeId(1))));
+    assert_eq!(
+        (cluster.raft(3).role(), cluster.raft(3).term(), cluster.raft(3).leader()),
+        (RoleName::Follower, Term(3), Some(NodeId(1)))
+    );
 }
 
 #[test]
 fn t20_a_candidate_that_lost_becomes_a_follower_on_an_append() {
     let mut cluster = outvoted();
     cluster.step(3, 1, append(3, (3, 3), &[], 0));
-    assert_eq!((cluster.raft(3).role(), cluster.raft(3).term(), cluster.raft(3).leader()), (RoleName::Follower, Term(3), Some(NodeId(1))));
+    assert_eq!(
+        (cluster.raft(3).role(), cluster.raft(3).term(), cluster.raft(3).leader()),
+        (RoleName::Follower, Term(3), Some(NodeId(1)))
+    );
 }
 
 #[test]
@@ -284,14 +322,16 @@ fn t21_a_follower_that_hears_nothing_cannot_disrupt_its_leader() {
     cluster.elect(1);
     (0..19).for_each(|_| cluster.tick(3, 1));
     cluster.settle();
-    // Ours: node 2 has contact with the leader and ignores the pre-vote. Node 3 stays in term 2, and a late heartbeat makes it a follower again.
+    // Ours: node 2 has contact with the leader and ignores the pre-vote. Node 3 stays in term 2,
+    // and a late heartbeat makes it a follower again.
     assert_eq!((cluster.raft(3).role(), cluster.raft(3).term()), (RoleName::PreCandidate, Term(2)));
     cluster.step(3, 1, heartbeat(2, 0));
     cluster.settle();
     assert!(cluster.raft(1).is_leader());
     assert_eq!((cluster.raft(3).role(), cluster.raft(1).term()), (RoleName::Follower, Term(2)));
 
-    // A node that became candidate, because a majority had lost contact with the leader, answers with its term: the leader steps down.
+    // A node that became candidate, because a majority had lost contact with the leader, answers
+    // with its term: the leader steps down.
     cluster.isolate(1);
     cluster.campaign(3);
     cluster.settle();
@@ -307,7 +347,10 @@ fn t22_only_a_leader_sends_heartbeats() {
     for role in ROLES {
         let mut cluster = lone(role, 3, Start::default());
         cluster.tick(1, 1);
-        let beats = said(&mut cluster).into_iter().filter(|(_, message)| matches!(message, Message::Heartbeat { .. })).count();
+        let beats = said(&mut cluster)
+            .into_iter()
+            .filter(|(_, message)| matches!(message, Message::Heartbeat { .. }))
+            .count();
         assert_eq!(beats, if role == RoleName::Leader { 2 } else { 0 }, "as {role}");
     }
 }
@@ -330,10 +373,17 @@ fn t24_a_split_vote_is_settled_by_the_next_election() {
     cluster.campaign(3); // at once: both have the other's pre-vote, and each votes for itself
     cluster.settle();
     for node in [2, 3] {
-        assert_eq!((cluster.raft(node).role(), cluster.raft(node).term()), (RoleName::Candidate, Term(3)), "n{node}");
+        assert_eq!(
+            (cluster.raft(node).role(), cluster.raft(node).term()),
+            (RoleName::Candidate, Term(3)),
+            "n{node}"
+        );
     }
     cluster.elect(2);
     assert!(cluster.raft(2).is_leader());
     assert_eq!(cluster.raft(2).term(), Term(4));
-    assert_eq!((cluster.raft(3).role(), cluster.raft(3).leader()), (RoleName::Follower, Some(NodeId(2))));
+    assert_eq!(
+        (cluster.raft(3).role(), cluster.raft(3).leader()),
+        (RoleName::Follower, Some(NodeId(2)))
+    );
 }

@@ -1,4 +1,5 @@
-//! Lab cases T-25 to T-53 (TinyKV 2AB, 2AC and the restart rows of 2C). Node 1 is under test unless a case names others.
+//! Lab cases T-25 to T-53 (TinyKV 2AB, 2AC and the restart rows of 2C). Node 1 is under test unless
+//! a case names others.
 
 use raft::*;
 
@@ -25,7 +26,11 @@ fn t26_acknowledged_entries_are_committed_applied_and_announced() {
     [2, 3].into_iter().for_each(|peer| cluster.step(1, peer, accepted(1, 2)));
     assert_eq!(cluster.commit(1), 2);
     assert_eq!(cluster.member(1).applied.last().unwrap().index, Index(2));
-    assert_eq!(said(&mut cluster), [], "the news waits for the next append, or for a tick without one");
+    assert_eq!(
+        said(&mut cluster),
+        [],
+        "the news waits for the next append, or for a tick without one"
+    );
     cluster.propose(1).unwrap();
     cluster.turn(1);
     assert_eq!(said(&mut cluster), to_each([2, 3], &append(1, (2, 1), &[1], 2)));
@@ -33,9 +38,17 @@ fn t26_acknowledged_entries_are_committed_applied_and_announced() {
 
 #[test]
 fn t27_an_entry_is_committed_exactly_when_a_majority_has_it() {
-    for (count, acks, is_committed) in
-        [(1, 0, true), (3, 0, false), (3, 1, true), (3, 2, true), (5, 0, false), (5, 1, false), (5, 2, true), (5, 3, true), (5, 4, true)]
-    {
+    for (count, acks, is_committed) in [
+        (1, 0, true),
+        (3, 0, false),
+        (3, 1, true),
+        (3, 2, true),
+        (5, 0, false),
+        (5, 1, false),
+        (5, 2, true),
+        (5, 3, true),
+        (5, 4, true),
+    ] {
         let mut cluster = settled_leader(count, Start::default());
         cluster.propose(1).unwrap();
         cluster.turn(1);
@@ -53,7 +66,8 @@ fn t28_inherited_entries_are_committed_with_the_first_own_one() {
         cluster.turn(1);
         cluster.step(1, 2, accepted(3, old + 2));
         assert_eq!(cluster.commit(1), old + 2);
-        let applied: Vec<u64> = cluster.member(1).applied.iter().map(|entry| entry.term.0).collect();
+        let applied: Vec<u64> =
+            cluster.member(1).applied.iter().map(|entry| entry.term.0).collect();
         assert_eq!(applied, [log, vec![3, 3]].concat(), "all at once, in order");
     }
 }
@@ -63,7 +77,8 @@ fn t29_a_follower_applies_exactly_the_committed_entries() {
     for (terms, commit) in [(&[1][..], 1), (&[1, 1], 2), (&[1, 1], 1), (&[1, 1, 1], 2)] {
         let mut cluster = lone(RoleName::Follower, 3, start(1, &[], 0));
         cluster.step(1, 2, append(1, (0, 0), terms, commit));
-        let applied: Vec<u64> = cluster.member(1).applied.iter().map(|entry| entry.index.0).collect();
+        let applied: Vec<u64> =
+            cluster.member(1).applied.iter().map(|entry| entry.index.0).collect();
         assert_eq!(applied, (1..=commit).collect::<Vec<_>>(), "of {terms:?}");
     }
 }
@@ -75,7 +90,9 @@ fn t30_an_append_is_accepted_if_the_previous_entry_matches() {
         ((1, 1), accepted(2, 1)),
         ((2, 2), accepted(2, 2)),
         ((2, 1), rejected(2, 2, (1, 1))),
-        ((3, 3), rejected(3, 3, (2, 2))), // an entry of term 3 before term 3: ours takes that for nonsense, so the append is of term 3
+        // an entry of term 3 before term 3: ours takes that for nonsense, so the append is of term
+        // 3
+        ((3, 3), rejected(3, 3, (2, 2))),
     ] {
         let mut cluster = lone(RoleName::Follower, 3, start(2, &[1, 2], 1));
         cluster.step(1, 2, append(2.max(prev.1), prev, &[], 1));
@@ -95,7 +112,13 @@ fn t31_an_append_replaces_only_conflicting_entries() {
         let mut cluster = lone(RoleName::Follower, 3, start(4, &[1, 2], 0));
         cluster.step(1, 2, append(4, prev, terms, 0));
         assert_eq!(cluster.terms(1), log, "after {prev:?}");
-        let saved: Vec<u64> = cluster.member(1).saved.iter().flat_map(|save| &save.entries).map(|entry| entry.index.0).collect();
+        let saved: Vec<u64> = cluster
+            .member(1)
+            .saved
+            .iter()
+            .flat_map(|save| &save.entries)
+            .map(|entry| entry.index.0)
+            .collect();
         assert_eq!(saved, written, "after {prev:?}: written is what is new");
     }
 }
@@ -112,7 +135,8 @@ fn t32_a_leader_repairs_any_follower_log() {
         &[1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
     ];
     for follower in followers {
-        let mut cluster = Cluster::with(&[start(8, &leader, 10), start(8, follower, 0), start(8, &[], 0)]);
+        let mut cluster =
+            Cluster::with(&[start(8, &leader, 10), start(8, follower, 0), start(8, &[], 0)]);
         cluster.elect(1);
         cluster.propose(1).unwrap();
         cluster.settle();
@@ -127,7 +151,11 @@ fn t33_vote_requests_contain_the_last_entry() {
         let term = last.1;
         let mut cluster = lone(RoleName::Follower, 3, start(term, log, 0));
         (0..19).for_each(|_| cluster.tick(1, 1));
-        assert_eq!(said(&mut cluster), to_each([2, 3], &pre_vote(term + 1, last)), "ours: first the pre-vote, of the same form");
+        assert_eq!(
+            said(&mut cluster),
+            to_each([2, 3], &pre_vote(term + 1, last)),
+            "ours: first the pre-vote, of the same form"
+        );
         cluster.step(1, 2, pre_vote_reply(term + 1, true));
         assert_eq!(said(&mut cluster), to_each([2, 3], &vote(term + 1, last)));
     }
@@ -146,11 +174,19 @@ fn t34_a_voter_refuses_a_candidate_whose_log_is_behind() {
         (&[2], 1, 2, false),
         (&[2, 1], 1, 1, false),
     ] {
-        // A log whose terms fall cannot be: the lab's [2, 1] stands here as [2, 2], newer and longer alike.
-        let log: Vec<u64> = log.iter().scan(0, |highest, term| (*highest = (*term).max(*highest), Some(*highest)).1).collect();
+        // A log whose terms fall cannot be: the lab's [2, 1] stands here as [2, 2], newer and
+        // longer alike.
+        let log: Vec<u64> = log
+            .iter()
+            .scan(0, |highest, term| (*highest = (*term).max(*highest), Some(*highest)).1)
+            .collect();
         let mut cluster = lone(RoleName::Follower, 3, start(2, &log, 0));
         cluster.step(1, 2, vote(3, (last_index, last_term)));
-        assert_eq!(said(&mut cluster), [(2, vote_reply(3, granted))], "own {log:?}, candidate i{last_index}/t{last_term}");
+        assert_eq!(
+            said(&mut cluster),
+            [(2, vote_reply(3, granted))],
+            "own {log:?}, candidate i{last_index}/t{last_term}"
+        );
     }
 }
 
@@ -170,21 +206,30 @@ fn t36_progress_follows_every_proposal() {
     for proposal in 1..=5 {
         cluster.propose(1).unwrap();
         cluster.settle();
-        // Ours: a leader keeps no progress of itself; what it counts for itself is what its own disk holds.
+        // Ours: a leader keeps no progress of itself; what it counts for itself is what its own
+        // disk holds.
         assert_eq!(cluster.raft(1).log().stable_index(), Index(proposal + 1));
         let (_, progress) = cluster.raft(1).progress().next().unwrap();
-        assert_eq!((progress.match_index(), progress.next_index()), (Index(proposal + 1), Index(proposal + 2)));
+        assert_eq!(
+            (progress.match_index(), progress.next_index()),
+            (Index(proposal + 1), Index(proposal + 2))
+        );
     }
 }
 
 #[test]
 fn t37_a_newer_entry_that_was_never_committed_may_be_lost() {
     let voted = |log: &[u64]| Start { voted_for: Some(3), ..start(2, log, 0) };
-    let mut cluster = Cluster::with(&[start(1, &[1], 0), start(1, &[1], 0), voted(&[2]), voted(&[]), voted(&[])]);
+    let mut cluster =
+        Cluster::with(&[start(1, &[1], 0), start(1, &[1], 0), voted(&[2]), voted(&[]), voted(&[])]);
     cluster.campaign(1);
     cluster.settle();
     assert!(is_follower(&cluster, 1), "refused by a majority");
-    assert_eq!(cluster.raft(1).term(), Term(2), "ours: the refusals lift its term, and the pre-vote nobody else's");
+    assert_eq!(
+        cluster.raft(1).term(),
+        Term(2),
+        "ours: the refusals lift its term, and the pre-vote nobody else's"
+    );
     cluster.elect(1);
     assert!(cluster.raft(1).is_leader());
     assert_eq!(cluster.raft(1).term(), Term(3));
@@ -204,7 +249,8 @@ fn t38_entries_reach_every_log_in_order() {
     cluster.propose(1).unwrap();
     cluster.settle();
     cluster.beat(1);
-    (1..=3).for_each(|node| assert_eq!((cluster.commit(node), cluster.terms(node)), (2, vec![1, 1])));
+    (1..=3)
+        .for_each(|node| assert_eq!((cluster.commit(node), cluster.terms(node)), (2, vec![1, 1])));
     cluster.elect(2);
     cluster.propose(2).unwrap();
     cluster.settle();
@@ -267,7 +313,8 @@ fn t42_a_candidate_that_lost_does_not_disturb_the_winner() {
     cluster.input(3, Raft::campaign);
     cluster.settle();
     assert!(cluster.raft(1).is_leader());
-    // Ours: node 2 has contact with its leader, so node 3 gets no pre-vote, and its term stays 0, also after the cut.
+    // Ours: node 2 has contact with its leader, so node 3 gets no pre-vote, and its term stays 0,
+    // also after the cut.
     assert_eq!((cluster.raft(3).role(), cluster.raft(3).term()), (RoleName::PreCandidate, Term(0)));
     cluster.heal();
     cluster.input(3, Raft::campaign);
@@ -275,7 +322,11 @@ fn t42_a_candidate_that_lost_does_not_disturb_the_winner() {
     cluster.beat(1);
     assert!(cluster.raft(1).is_leader());
     for node in 1..=3 {
-        assert_eq!((cluster.raft(node).term(), cluster.terms(node)), (Term(1), vec![1]), "n{node}: one term and one log");
+        assert_eq!(
+            (cluster.raft(node).term(), cluster.terms(node)),
+            (Term(1), vec![1]),
+            "n{node}: one term and one log"
+        );
     }
 }
 
@@ -290,7 +341,10 @@ fn t43_an_isolated_candidate_becomes_a_follower_when_it_returns() {
     cluster.settle();
     cluster.beat(3);
     assert!(is_follower(&cluster, 1));
-    assert_eq!((cluster.raft(1).term(), cluster.terms(1), cluster.commit(1)), (Term(1), vec![1, 1], 2));
+    assert_eq!(
+        (cluster.raft(1).term(), cluster.terms(1), cluster.commit(1)),
+        (Term(1), vec![1, 1], 2)
+    );
 }
 
 #[test]
@@ -310,11 +364,14 @@ fn t44_messages_of_an_old_leader_are_ignored() {
 
 #[test]
 fn t45_a_proposal_needs_a_majority() {
-    for (count, silent, is_taken) in [(3, 0, true), (3, 1, true), (3, 2, false), (4, 2, false), (5, 2, true)] {
+    for (count, silent, is_taken) in
+        [(3, 0, true), (3, 1, true), (3, 2, false), (4, 2, false), (5, 2, true)]
+    {
         let mut cluster = Cluster::new(count);
         (2..2 + silent).for_each(|node| cluster.crash(node, false));
         cluster.elect(1);
-        // Ours: without a majority no node becomes candidate, so the term stays 0 and the proposal is refused.
+        // Ours: without a majority no node becomes candidate, so the term stays 0 and the proposal
+        // is refused.
         assert_eq!(cluster.propose(1).is_ok(), is_taken);
         cluster.settle();
         if is_taken {
@@ -322,7 +379,11 @@ fn t45_a_proposal_needs_a_majority() {
         }
         for node in (1..=count).filter(|node| cluster.is_up(*node)) {
             let expected = if is_taken { (vec![1, 1], 2, Term(1)) } else { (vec![], 0, Term(0)) };
-            assert_eq!((cluster.terms(node), cluster.commit(node), cluster.raft(node).term()), expected, "n{node} of {count}");
+            assert_eq!(
+                (cluster.terms(node), cluster.commit(node), cluster.raft(node).term()),
+                expected,
+                "n{node} of {count}"
+            );
         }
     }
 }
@@ -333,7 +394,8 @@ fn t46_a_follower_commits_only_entries_that_the_append_covers() {
         (3, (2, 3), &[][..], 3, 2, 0, false),
         (3, (3, 3), &[], 3, 2, 0, false),
         (2, (1, 1), &[], 1, 2, 1, true),
-        // Ours: the entry of term 2 behind it would go with it, and no leader takes back what is of its own term.
+        // Ours: the entry of term 2 behind it would go with it, and no leader takes back what is of
+        // its own term.
         (2, (0, 0), &[2], 1, 2, 0, false),
         (3, (0, 0), &[2], 1, 1, 1, true),
         (2, (2, 2), &[2, 2], 3, 4, 3, true),
@@ -347,9 +409,16 @@ fn t46_a_follower_commits_only_entries_that_the_append_covers() {
         let mut cluster = lone(RoleName::Follower, 3, start(2, &[1, 2], 0));
         cluster.step(1, 2, append(term, prev, terms, leader_commit));
         let answer = said(&mut cluster);
-        let accepts = matches!(answer[..], [(2, Message::AppendReply { outcome: AppendOutcome::Accepted { .. }, .. })]);
+        let accepts = matches!(
+            answer[..],
+            [(2, Message::AppendReply { outcome: AppendOutcome::Accepted { .. }, .. })]
+        );
         let state = (cluster.raft(1).log().last_index().0, cluster.commit(1), accepts);
-        assert_eq!(state, (last, commit, is_accepted), "after {prev:?}, entries {terms:?}, leader commit {leader_commit}");
+        assert_eq!(
+            state,
+            (last, commit, is_accepted),
+            "after {prev:?}, entries {terms:?}, leader commit {leader_commit}"
+        );
     }
 }
 
@@ -367,7 +436,11 @@ fn t47_a_vote_depends_on_the_log_an_earlier_vote_and_the_role() {
             assert_eq!(said, [(2, vote_reply(3, granted))], "candidate i{last_index}/t{last_term}");
         }
     }
-    assert_eq!(answer(RoleName::Follower, Some(2), 3, (3, 2)), [(2, vote_reply(3, true))], "the same candidate again");
+    assert_eq!(
+        answer(RoleName::Follower, Some(2), 3, (3, 2)),
+        [(2, vote_reply(3, true))],
+        "the same candidate again"
+    );
     assert_eq!(answer(RoleName::Follower, Some(3), 3, (3, 2)), [(2, vote_reply(3, false))]);
     assert_eq!(answer(RoleName::Candidate, None, 2, (3, 2)), [(2, vote_reply(3, false))]);
     // Ours: a leader with a live majority does not answer at all.
@@ -376,8 +449,15 @@ fn t47_a_vote_depends_on_the_log_an_earlier_vote_and_the_role() {
 
 #[test]
 fn t48_every_role_steps_down_on_a_newer_term() {
-    for (role, start_term) in [(RoleName::Follower, 1), (RoleName::PreCandidate, 1), (RoleName::Candidate, 0), (RoleName::Leader, 0)] {
-        for (message, leader) in [(vote(3, (5, 3)), None), (append(3, (0, 0), &[], 0), Some(NodeId(2)))] {
+    for (role, start_term) in [
+        (RoleName::Follower, 1),
+        (RoleName::PreCandidate, 1),
+        (RoleName::Candidate, 0),
+        (RoleName::Leader, 0),
+    ] {
+        for (message, leader) in
+            [(vote(3, (5, 3)), None), (append(3, (0, 0), &[], 0), Some(NodeId(2)))]
+        {
             let mut cluster = lone(role, 3, start(start_term, &[], 0));
             let log = cluster.terms(1);
             cluster.step(1, 2, message);
@@ -387,7 +467,11 @@ fn t48_every_role_steps_down_on_a_newer_term() {
                 assert!(cluster.raft(1).is_leader());
                 continue;
             }
-            assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::Follower, Term(3)), "as {role}");
+            assert_eq!(
+                (cluster.raft(1).role(), cluster.raft(1).term()),
+                (RoleName::Follower, Term(3)),
+                "as {role}"
+            );
             assert_eq!(cluster.raft(1).leader(), leader, "a request to vote names no leader");
         }
     }
@@ -428,11 +512,26 @@ fn t50_next_index_runs_ahead_of_acknowledgements() {
 }
 
 fn alone(base: EntryId, terms: &[u64], commit: u64, applied: u64) -> Raft {
-    let entries = (base.index.0 + 1..).zip(terms).map(|(index, term)| crate::cluster::meta(index, *term)).collect();
+    let entries = (base.index.0 + 1..)
+        .zip(terms)
+        .map(|(index, term)| crate::cluster::meta(index, *term))
+        .collect();
     let (commit_index, applied_index) = (Index(commit), Index(applied));
-    let hard_state = HardState { term: Term(if terms.is_empty() { 0 } else { 1 }), voted_for: None };
+    let hard_state =
+        HardState { term: Term(if terms.is_empty() { 0 } else { 1 }), voted_for: None };
     let membership = Membership::of_voters([NodeId(1)]);
-    Raft::new(config(1, 1), Recovered { hard_state, commit_index, applied_index, snapshot: base, base, entries, membership })
+    Raft::new(
+        config(1, 1),
+        Recovered {
+            hard_state,
+            commit_index,
+            applied_index,
+            snapshot: base,
+            base,
+            entries,
+            membership,
+        },
+    )
 }
 
 #[test]
@@ -450,7 +549,11 @@ fn t51_a_proposal_is_saved_and_committed_in_one_turn() {
     let ready = raft.take_ready();
     let save = ready.save.expect("the entry is not on disk");
     assert_eq!(save.entries.iter().map(EntryMeta::id).collect::<Vec<_>>(), [id]);
-    assert_eq!(raft.take_released(), Released::default(), "ours: nothing is committed before the save is done");
+    assert_eq!(
+        raft.take_released(),
+        Released::default(),
+        "ours: nothing is committed before the save is done"
+    );
     raft.saved(save.id);
     assert_eq!(raft.take_released().committed, Some((id.index, id.index)));
     raft.applied(id.index);
@@ -462,7 +565,10 @@ fn t52_a_restarted_node_applies_entries_known_to_be_committed() {
     let mut raft = alone(EntryId::default(), &[1, 1], 1, 0);
     assert!(raft.has_ready());
     assert_eq!(raft.take_ready(), Ready::default(), "no change of hard state");
-    assert_eq!(raft.take_released(), Released { committed: Some((Index(1), Index(1))), ..Released::default() });
+    assert_eq!(
+        raft.take_released(),
+        Released { committed: Some((Index(1), Index(1))), ..Released::default() }
+    );
     raft.applied(Index(1));
     assert!(!raft.has_ready());
 }

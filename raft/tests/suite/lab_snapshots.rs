@@ -1,16 +1,34 @@
-//! The teaching labs' cases of snapshots, T-54 to T-59 (`tests/lab-cases.tsv`). Where ours differs, the test says so.
+//! The teaching labs' cases of snapshots, T-54 to T-59 (`tests/lab-cases.tsv`). Where ours differs,
+//! the test says so.
 
 use raft::*;
 
 use crate::cluster::{Cluster, config, meta};
 use crate::words::*;
 
-/// Node 1 after a restart: its log begins after `snapshot` with entries of these terms, and `commit` of all are known to be committed.
+/// Node 1 after a restart: its log begins after `snapshot` with entries of these terms, and
+/// `commit` of all are known to be committed.
 fn restarted(snapshot: EntryId, terms: &[u64], commit: u64, membership: Membership) -> Raft {
-    let entries = (snapshot.index.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect();
-    let (term, commit_index, applied_index) = (snapshot.term.max(Term(terms.last().copied().unwrap_or(0))), Index(commit), snapshot.index);
+    let entries =
+        (snapshot.index.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect();
+    let (term, commit_index, applied_index) = (
+        snapshot.term.max(Term(terms.last().copied().unwrap_or(0))),
+        Index(commit),
+        snapshot.index,
+    );
     let hard_state = HardState { term, voted_for: None };
-    Raft::new(config(1, 1), Recovered { hard_state, commit_index, applied_index, snapshot, base: snapshot, entries, membership })
+    Raft::new(
+        config(1, 1),
+        Recovered {
+            hard_state,
+            commit_index,
+            applied_index,
+            snapshot,
+            base: snapshot,
+            entries,
+            membership,
+        },
+    )
 }
 
 fn voters(ids: std::ops::RangeInclusive<u64>) -> Membership {
@@ -52,8 +70,14 @@ fn t54_an_installed_snapshot_replaces_the_log_and_the_membership() {
     let before = raft.facts();
     raft.install(entry_id(11, 11), voters(1..=3));
     raft.check(&before);
-    assert_eq!((raft.log().last_index(), raft.log().term_at(Index(11)), raft.membership()), (Index(11), Some(Term(11)), &voters(1..=3)));
-    assert_eq!((raft.commit_index(), raft.applied_index(), raft.log().stable_index()), (Index(11), Index(11), Index(11)));
+    assert_eq!(
+        (raft.log().last_index(), raft.log().term_at(Index(11)), raft.membership()),
+        (Index(11), Some(Term(11)), &voters(1..=3))
+    );
+    assert_eq!(
+        (raft.commit_index(), raft.applied_index(), raft.log().stable_index()),
+        (Index(11), Index(11), Index(11))
+    );
     assert_eq!((raft.snapshot(), raft.wanted_snapshot()), (entry_id(11, 11), None));
     assert_eq!(turn(&mut raft), [(2, accepted(11, 11))]);
 }
@@ -63,7 +87,8 @@ fn t55_a_snapshot_of_committed_entries_is_not_needed() {
     let mut raft = restarted(EntryId::default(), &[1, 1, 1], 3, voters(1..=2));
     turn(&mut raft);
     assert!(!raft.needs_snapshot(entry_id(1, 1)));
-    // Ours: the reply tells the leader that the follower has these entries; otherwise it would offer the snapshot for ever.
+    // Ours: the reply tells the leader that the follower has these entries; otherwise it would
+    // offer the snapshot for ever.
     assert_eq!(step(&mut raft, 2, offer(1, (1, 1))), [(2, accepted(1, 3))]);
     assert_eq!((raft.wanted_snapshot(), raft.commit_index()), (None, Index(3)));
 }
@@ -75,8 +100,15 @@ fn t56_a_leader_offers_one_snapshot_to_a_peer_that_needs_compacted_entries() {
     turn(&mut raft);
     step(&mut raft, 2, pre_vote_reply(12, true));
     let probe = step(&mut raft, 2, vote_reply(12, true));
-    assert_eq!((raft.is_leader(), probe), (true, vec![(2, append(12, (11, 11), &[12], 11))].into_iter().map(as_noop).collect()));
-    assert_eq!(step(&mut raft, 2, rejected(12, 11, (9, 10))), [(2, offer(12, (11, 11)))], "it needs entry 10");
+    assert_eq!(
+        (raft.is_leader(), probe),
+        (true, vec![(2, append(12, (11, 11), &[12], 11))].into_iter().map(as_noop).collect())
+    );
+    assert_eq!(
+        step(&mut raft, 2, rejected(12, 11, (9, 10))),
+        [(2, offer(12, (11, 11)))],
+        "it needs entry 10"
+    );
     assert_eq!(raft.peers_in_snapshot().collect::<Vec<_>>(), [NodeId(2)]);
     for _ in 0..3 {
         raft.propose(10).unwrap();
@@ -96,7 +128,10 @@ fn as_noop((to, mut message): (u64, Message)) -> (u64, Message) {
 fn t57_a_node_that_offers_a_snapshot_is_the_leader() {
     let mut raft = restarted(EntryId::default(), &[], 0, voters(1..=2));
     step(&mut raft, 2, offer(2, (11, 1)));
-    assert_eq!((raft.role(), raft.term(), raft.leader()), (RoleName::Follower, Term(2), Some(NodeId(2))));
+    assert_eq!(
+        (raft.role(), raft.term(), raft.leader()),
+        (RoleName::Follower, Term(2), Some(NodeId(2)))
+    );
 }
 
 #[test]

@@ -1,8 +1,10 @@
-//! The teaching labs' rounds of snapshots, R-D1, R-D2, R-D4, R-D6 and R-D7 (`tests/lab-cases.tsv`), on the core: a service takes a
-//! snapshot at every tenth entry and keeps nothing of the log below it, while nodes are cut off or dead.
+//! The teaching labs' rounds of snapshots, R-D1, R-D2, R-D4, R-D6 and R-D7 (`tests/lab-cases.tsv`),
+//! on the core: a service takes a snapshot at every tenth entry and keeps nothing of the log below
+//! it, while nodes are cut off or dead.
 //!
-//! Time is ticks: the labs' heartbeat of 100 ms is one, so an agreement has 100 of them for the labs' 10 s. The labs count the bytes that
-//! a node persists beside its snapshot; here that is what a node of ours writes: the hard state and the entries, encoded.
+//! Time is ticks: the labs' heartbeat of 100 ms is one, so an agreement has 100 of them for the
+//! labs' 10 s. The labs count the bytes that a node persists beside its snapshot; here that is what
+//! a node of ours writes: the hard state and the entries, encoded.
 
 use raft::*;
 
@@ -34,7 +36,12 @@ struct Service {
 
 impl Service {
     fn new(seed: u64) -> Service {
-        Service { cluster: Cluster::new(NODES), away: None, random: fastrand::Rng::with_seed(seed), longest: 0 }
+        Service {
+            cluster: Cluster::new(NODES),
+            away: None,
+            random: fastrand::Rng::with_seed(seed),
+            longest: 0,
+        }
     }
 
     fn connected(&self) -> impl Iterator<Item = u64> + use<'_> {
@@ -45,17 +52,27 @@ impl Service {
     fn log_bytes(&self, node: u64) -> u64 {
         let raft = self.cluster.raft(node);
         let entries = raft.log().from(raft.snapshot().index.next());
-        HARD_STATE_LEN + entries.map(|entry| ENTRY_HEADER_LEN as u64 + u64::from(entry.payload_len)).sum::<u64>()
+        HARD_STATE_LEN
+            + entries
+                .map(|entry| ENTRY_HEADER_LEN as u64 + u64::from(entry.payload_len))
+                .sum::<u64>()
     }
 
-    /// The labs' service gets one entry at a time; ours may get several, and checks only once after them.
+    /// The labs' service gets one entry at a time; ours may get several, and checks only once after
+    /// them.
     fn take_snapshots(&mut self) {
         for node in 1..=NODES {
             let raft = self.cluster.raft(node);
             let round = |index: Index| (index.0 + 1) / SNAPSHOT_EVERY;
-            if self.cluster.is_up(node) && round(raft.snapshot().index) < round(raft.applied_index()) {
+            if self.cluster.is_up(node)
+                && round(raft.snapshot().index) < round(raft.applied_index())
+            {
                 self.cluster.compact_all(node);
-                assert_eq!(self.cluster.raft(node).log().base(), self.cluster.raft(node).snapshot(), "the log is trimmed");
+                assert_eq!(
+                    self.cluster.raft(node).log().base(),
+                    self.cluster.raft(node).snapshot(),
+                    "the log is trimmed"
+                );
             }
         }
     }
@@ -74,7 +91,9 @@ impl Service {
                 self.cluster.deliver(envelope);
                 continue;
             }
-            let wants = self.connected().find(|node| self.cluster.is_up(*node) && self.cluster.raft(*node).wanted_snapshot().is_some());
+            let wants = self.connected().find(|node| {
+                self.cluster.is_up(*node) && self.cluster.raft(*node).wanted_snapshot().is_some()
+            });
             match wants {
                 Some(node) if self.cluster.fetch(node) && self.cluster.install(node) => {}
                 _ => return,
@@ -92,7 +111,9 @@ impl Service {
     }
 
     fn leader(&self) -> Option<u64> {
-        let leaders = self.connected().filter(|node| self.cluster.is_up(*node) && self.cluster.raft(*node).is_leader());
+        let leaders = self
+            .connected()
+            .filter(|node| self.cluster.is_up(*node) && self.cluster.raft(*node).is_leader());
         leaders.max_by_key(|node| self.cluster.raft(*node).term())
     }
 
@@ -111,11 +132,17 @@ impl Service {
         let mut offered: Option<EntryId> = None;
         for _ in 0..AGREEMENT_TICKS {
             // It may have been accepted by a leader that lost it: then it is proposed again.
-            if offered.is_none_or(|entry| self.leader().is_some_and(|leader| !self.cluster.raft(leader).log().holds(entry))) {
+            if offered.is_none_or(|entry| {
+                self.leader().is_some_and(|leader| !self.cluster.raft(leader).log().holds(entry))
+            }) {
                 offered = self.leader().and_then(|leader| self.cluster.propose(leader).ok());
                 self.settle();
             }
-            let applied = |entry: &EntryId| (1..=NODES).filter(|node| self.cluster.member(*node).applied.contains(entry)).count();
+            let applied = |entry: &EntryId| {
+                (1..=NODES)
+                    .filter(|node| self.cluster.member(*node).applied.contains(entry))
+                    .count()
+            };
             match offered {
                 Some(entry) if nodes <= applied(&entry) => return entry.index,
                 _ => self.tick(),
@@ -157,7 +184,11 @@ impl Service {
         let (snapshot, term) = (self.cluster.raft(node).snapshot(), self.cluster.raft(node).term());
         self.cluster.restart(node);
         let raft = self.cluster.raft(node);
-        assert_eq!((raft.snapshot(), raft.log().base(), raft.term()), (snapshot, snapshot, term), "a restart is from what was persisted");
+        assert_eq!(
+            (raft.snapshot(), raft.log().base(), raft.term()),
+            (snapshot, snapshot, term),
+            "a restart is from what was persisted"
+        );
         let restored = self.cluster.member(node).applied.contains(&snapshot);
         assert!(restored || snapshot == EntryId::default(), "the snapshot {snapshot} was wiped");
     }
@@ -208,9 +239,16 @@ fn rounds(fault: Fault, seed: u64) -> usize {
         service.check_log_bytes();
     }
     service.check_equal();
-    assert!(service.cluster.safety.compactions > 30, "{} compactions", service.cluster.safety.compactions);
+    assert!(
+        service.cluster.safety.compactions > 30,
+        "{} compactions",
+        service.cluster.safety.compactions
+    );
     assert!(service.longest > 200, "nothing was ever in the log: {} bytes", service.longest);
-    println!("{fault:?}: at most {} bytes beside a snapshot, {} installs", service.longest, service.cluster.safety.installs);
+    println!(
+        "{fault:?}: at most {} bytes beside a snapshot, {} installs",
+        service.longest, service.cluster.safety.installs
+    );
     service.cluster.safety.installs
 }
 
@@ -253,7 +291,10 @@ fn r_d6_all_nodes_restart_from_snapshot_and_tail() {
             service.check_log_bytes();
         }
         service.check_equal();
-        assert!((1..=NODES).all(|node| service.cluster.raft(node).snapshot().index > Index(20)), "snapshots are taken");
+        assert!(
+            (1..=NODES).all(|node| service.cluster.raft(node).snapshot().index > Index(20)),
+            "snapshots are taken"
+        );
     }
 }
 
@@ -264,7 +305,8 @@ fn r_d7_the_first_write_after_a_restart_leaves_the_snapshot_in_place() {
     for _ in 0..11 {
         service.agree(3);
     }
-    let snapshots: Vec<EntryId> = (1..=NODES).map(|node| service.cluster.raft(node).snapshot()).collect();
+    let snapshots: Vec<EntryId> =
+        (1..=NODES).map(|node| service.cluster.raft(node).snapshot()).collect();
     assert!(snapshots.iter().all(|snapshot| snapshot.index >= Index(9)), "{snapshots:?}");
     for _ in 0..2 {
         service.restart_all(); // asserts that each begins with its snapshot

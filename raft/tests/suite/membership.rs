@@ -1,4 +1,5 @@
-//! Membership changes: learners, one voter at a time, and nodes that were removed. Random ones are in `properties`.
+//! Membership changes: learners, one voter at a time, and nodes that were removed. Random ones are
+//! in `properties`.
 
 use raft::*;
 
@@ -21,7 +22,9 @@ fn led(count: u64, others: &[u64]) -> Cluster {
 /// The leader proposes it, and all messages are delivered.
 #[track_caller]
 fn change(cluster: &mut Cluster, leader: u64, voters: &[u64], learners: &[u64]) -> EntryId {
-    let entry = cluster.propose_membership(leader, membership(voters, learners)).expect("nothing is under way");
+    let entry = cluster
+        .propose_membership(leader, membership(voters, learners))
+        .expect("nothing is under way");
     cluster.settle();
     cluster.beat(leader);
     entry
@@ -40,7 +43,11 @@ fn learners_receive_the_log_and_do_not_count_towards_a_majority() {
     cluster.settle();
     cluster.beat(1);
     assert_eq!(cluster.raft(4).log().last(), cluster.raft(1).log().last());
-    assert_eq!((cluster.commit(1), cluster.member(1).reads.len()), (before, 0), "n1 and two learners are no majority of three voters");
+    assert_eq!(
+        (cluster.commit(1), cluster.member(1).reads.len()),
+        (before, 0),
+        "n1 and two learners are no majority of three voters"
+    );
     for _ in 0..20 {
         cluster.tick(1, 1);
         cluster.settle();
@@ -76,24 +83,34 @@ fn a_new_member_has_caught_up_once_a_round_fits_into_an_election_timeout() {
     assert!(cluster.raft(1).has_caught_up(NodeId(4)));
     cluster.isolate(4);
     (0..20).for_each(|_| cluster.tick_all());
-    assert!(!cluster.raft(1).has_caught_up(NodeId(4)), "nothing is missing, but it does not answer");
+    assert!(
+        !cluster.raft(1).has_caught_up(NodeId(4)),
+        "nothing is missing, but it does not answer"
+    );
 }
 
 #[test]
 fn a_second_change_waits_until_the_first_is_committed() {
     let mut cluster = led(3, &[4, 5]);
     cluster.propose_membership(1, membership(&[1, 2, 3, 4], &[])).expect("nothing is under way");
-    assert_eq!(cluster.propose_membership(1, membership(&[1, 2, 3, 4, 5], &[])), Err(MembershipError::Unsettled));
+    assert_eq!(
+        cluster.propose_membership(1, membership(&[1, 2, 3, 4, 5], &[])),
+        Err(MembershipError::Unsettled)
+    );
     cluster.settle();
     change(&mut cluster, 1, &[1, 2, 3, 4, 5], &[]);
     assert_eq!(cluster.raft(5).membership(), &membership(&[1, 2, 3, 4, 5], &[]));
 }
 
-/// Otherwise the majority of the new members may not share a node with one that has committed an older change.
+/// Otherwise the majority of the new members may not share a node with one that has committed an
+/// older change.
 #[test]
 fn a_change_waits_for_an_entry_of_the_leaders_own_term() {
     let mut cluster = lone(RoleName::Leader, 3, start(1, &[1, 1], 2));
-    assert_eq!(cluster.propose_membership(1, membership(&[1, 2], &[])), Err(MembershipError::Unsettled));
+    assert_eq!(
+        cluster.propose_membership(1, membership(&[1, 2], &[])),
+        Err(MembershipError::Unsettled)
+    );
     cluster.step(1, 2, accepted(2, 3));
     assert!(cluster.propose_membership(1, membership(&[1, 2], &[])).is_ok());
 }
@@ -108,7 +125,10 @@ fn a_change_that_is_truncated_is_undone() {
     cluster.elect(2);
     cluster.heal();
     (0..3).for_each(|_| cluster.tick_all());
-    assert_eq!((cluster.raft(1).leader(), cluster.raft(1).membership()), (Some(NodeId(2)), &membership(&[1, 2, 3], &[])));
+    assert_eq!(
+        (cluster.raft(1).leader(), cluster.raft(1).membership()),
+        (Some(NodeId(2)), &membership(&[1, 2, 3], &[]))
+    );
 }
 
 #[test]

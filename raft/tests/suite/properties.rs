@@ -1,5 +1,5 @@
-//! Random schedules of crashes, losses, duplicates, reorderings, slow disks and inputs. The cluster checks safety after every input. At
-//! the end all faults are healed, and it must serve again.
+//! Random schedules of crashes, losses, duplicates, reorderings, slow disks and inputs. The cluster
+//! checks safety after every input. At the end all faults are healed, and it must serve again.
 
 use proptest::prelude::*;
 
@@ -123,7 +123,9 @@ fn event() -> impl Strategy<Value = Event> {
         3 => byte().prop_map(|node| Event::StopHolding { node }),
         2 => (byte(), byte()).prop_map(|(one, other)| Event::Cut { one, other }),
         3 => Just(Event::Heal),
-        2 => (byte(), any::<bool>()).prop_map(|(node, save_survives)| Event::Crash { node, save_survives }),
+        2 => (byte(), any::<bool>()).prop_map(
+            |(node, save_survives)| Event::Crash { node, save_survives }
+        ),
         8 => byte().prop_map(|node| Event::Restart { node }),
         3 => byte().prop_map(|node| Event::TakeSnapshot { node }),
         4 => (byte(), 0u8..6).prop_map(|(node, kept)| Event::Compact { node, kept }),
@@ -151,9 +153,11 @@ impl Run {
         Some(self.node(byte)).filter(|node| self.cluster.is_up(*node))
     }
 
-    /// The node that gets a client's request: mostly the leader, or one that still believes to be it.
+    /// The node that gets a client's request: mostly the leader, or one that still believes to be
+    /// it.
     fn asked(&self, byte: u8) -> Option<u64> {
-        let believes = |node: &u64| self.cluster.is_up(*node) && self.cluster.raft(*node).is_leader();
+        let believes =
+            |node: &u64| self.cluster.is_up(*node) && self.cluster.raft(*node).is_leader();
         match byte {
             0..80 => self.up(byte),
             80..160 => self.cluster.ids().into_iter().find(believes),
@@ -163,7 +167,9 @@ impl Run {
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Tick { node, ticks } => self.up(node).into_iter().for_each(|node| self.cluster.tick(node, u32::from(ticks))),
+            Event::Tick { node, ticks } => {
+                self.up(node).into_iter().for_each(|node| self.cluster.tick(node, u32::from(ticks)))
+            }
             Event::TickAll { ticks } => {
                 for node in self.cluster.ids().repeat(usize::from(ticks)) {
                     if self.cluster.is_up(node) {
@@ -204,7 +210,9 @@ impl Run {
                 }
             }
             Event::LeaderLost { node } => {
-                if let Some((node, leader)) = self.up(node).and_then(|node| Some((node, self.cluster.raft(node).leader()?))) {
+                if let Some((node, leader)) =
+                    self.up(node).and_then(|node| Some((node, self.cluster.raft(node).leader()?)))
+                {
                     self.cluster.input(node, |raft| raft.leader_lost(leader));
                     self.cluster.turn(node);
                 }
@@ -215,24 +223,42 @@ impl Run {
                     && node != leader
                 {
                     self.cluster.isolate(leader);
-                    let up: Vec<u64> = self.cluster.ids().into_iter().filter(|node| self.cluster.is_up(*node)).collect();
-                    up.iter().for_each(|node| self.cluster.input(*node, |raft| raft.leader_lost(raft::NodeId(leader))));
+                    let up: Vec<u64> = self
+                        .cluster
+                        .ids()
+                        .into_iter()
+                        .filter(|node| self.cluster.is_up(*node))
+                        .collect();
+                    up.iter().for_each(|node| {
+                        self.cluster.input(*node, |raft| raft.leader_lost(raft::NodeId(leader)))
+                    });
                     self.cluster.input(node, raft::Raft::campaign);
                     self.cluster.settle();
                 }
             }
             Event::Unreachable { node, peer } => {
                 let peer = raft::NodeId(self.node(peer));
-                self.up(node).into_iter().for_each(|node| self.cluster.input(node, |raft| raft.peer_unreachable(peer)));
+                self.up(node)
+                    .into_iter()
+                    .for_each(|node| self.cluster.input(node, |raft| raft.peer_unreachable(peer)));
             }
-            Event::StepDown { node } => self.up(node).into_iter().for_each(|node| self.cluster.input(node, raft::Raft::step_down)),
+            Event::StepDown { node } => self
+                .up(node)
+                .into_iter()
+                .for_each(|node| self.cluster.input(node, raft::Raft::step_down)),
             Event::HoldSaves { node } => self.cluster.hold_saves(self.node(node)),
-            Event::FinishSave { node } => self.up(node).into_iter().for_each(|node| self.cluster.finish_save(node)),
-            Event::StopHolding { node } => self.up(node).into_iter().for_each(|node| self.cluster.stop_holding(node)),
+            Event::FinishSave { node } => {
+                self.up(node).into_iter().for_each(|node| self.cluster.finish_save(node))
+            }
+            Event::StopHolding { node } => {
+                self.up(node).into_iter().for_each(|node| self.cluster.stop_holding(node))
+            }
             Event::Settle => self.cluster.settle(),
             Event::Cut { one, other } => self.cluster.cut(self.node(one), self.node(other)),
             Event::Heal => self.cluster.heal(),
-            Event::Crash { node, save_survives } => self.up(node).into_iter().for_each(|node| self.cluster.crash(node, save_survives)),
+            Event::Crash { node, save_survives } => {
+                self.up(node).into_iter().for_each(|node| self.cluster.crash(node, save_survives))
+            }
             Event::Restart { node } => {
                 let node = self.node(node);
                 if !self.cluster.is_up(node) {
@@ -240,13 +266,20 @@ impl Run {
                 }
             }
             Event::TakeSnapshot { node } => {
-                let has_news = |node: &u64| self.cluster.raft(*node).snapshot().index < self.cluster.raft(*node).applied_index();
-                self.up(node).filter(has_news).into_iter().for_each(|node| self.cluster.take_snapshot(node));
+                let has_news = |node: &u64| {
+                    self.cluster.raft(*node).snapshot().index
+                        < self.cluster.raft(*node).applied_index()
+                };
+                self.up(node)
+                    .filter(has_news)
+                    .into_iter()
+                    .for_each(|node| self.cluster.take_snapshot(node));
             }
             // The last entries are often kept, for followers that are only a little behind.
             Event::Compact { node, kept } => {
                 if let Some(node) = self.up(node) {
-                    let (base, snapshot) = (self.cluster.raft(node).log().base(), self.cluster.raft(node).snapshot());
+                    let (base, snapshot) =
+                        (self.cluster.raft(node).log().base(), self.cluster.raft(node).snapshot());
                     let to = snapshot.index.0.saturating_sub(u64::from(kept));
                     if base.index.0 < to {
                         self.cluster.compact(node, raft::Index(to));
@@ -254,10 +287,17 @@ impl Run {
                 }
             }
             // The first node that has a snapshot to fetch or to install: most nodes have none.
-            Event::Fetch { node } => _ = self.all_up_from(node).into_iter().any(|node| self.cluster.fetch(node)),
-            Event::Install { node } => _ = self.all_up_from(node).into_iter().any(|node| self.cluster.install(node)),
-            Event::CrashInstalling { node } => self.up(node).into_iter().for_each(|node| self.cluster.crash_installing(node)),
-            // A node is cut off while the leader commits entries and compacts its log, so it will probably need a snapshot.
+            Event::Fetch { node } => {
+                _ = self.all_up_from(node).into_iter().any(|node| self.cluster.fetch(node))
+            }
+            Event::Install { node } => {
+                _ = self.all_up_from(node).into_iter().any(|node| self.cluster.install(node))
+            }
+            Event::CrashInstalling { node } => {
+                self.up(node).into_iter().for_each(|node| self.cluster.crash_installing(node))
+            }
+            // A node is cut off while the leader commits entries and compacts its log, so it will
+            // probably need a snapshot.
             Event::LeaveBehind { node: byte } => {
                 if let (Some(node), Some(leader)) = (self.up(byte), self.cluster.leader())
                     && node != leader
@@ -266,7 +306,10 @@ impl Run {
                     let _refused_if_deposed = self.cluster.propose(leader);
                     self.cluster.settle();
                     self.happen(Event::TakeSnapshot { node: u8::try_from(leader - 1).unwrap() });
-                    self.happen(Event::Compact { node: u8::try_from(leader - 1).unwrap(), kept: 0 });
+                    self.happen(Event::Compact {
+                        node: u8::try_from(leader - 1).unwrap(),
+                        kept: 0,
+                    });
                     self.cluster.heal();
                     if byte < 128 {
                         self.cluster.beat(leader);
@@ -284,7 +327,8 @@ impl Run {
                         membership.learners.insert(changed);
                     }
                     if !membership.voters.is_empty() {
-                        let _refused_if_unsettled = self.cluster.propose_membership(node, membership);
+                        let _refused_if_unsettled =
+                            self.cluster.propose_membership(node, membership);
                         self.cluster.turn(node);
                     }
                 }
@@ -292,7 +336,8 @@ impl Run {
             Event::Transfer { node, to } => {
                 if let Some(node) = self.asked(node) {
                     let to = raft::NodeId(self.node(to));
-                    let _refused_if_behind = self.cluster.input(node, |raft| raft.transfer_leadership(Some(to)));
+                    let _refused_if_behind =
+                        self.cluster.input(node, |raft| raft.transfer_leadership(Some(to)));
                     self.cluster.turn(node);
                 }
             }
@@ -301,7 +346,10 @@ impl Run {
 
     /// All running nodes, beginning with this one.
     fn all_up_from(&self, byte: u8) -> Vec<u64> {
-        (0..self.count).map(|offset| (u64::from(byte) + offset) % self.count + 1).filter(|node| self.cluster.is_up(*node)).collect()
+        (0..self.count)
+            .map(|offset| (u64::from(byte) + offset) % self.count + 1)
+            .filter(|node| self.cluster.is_up(*node))
+            .collect()
     }
 
     fn take(&mut self, at: u8) -> Option<crate::cluster::Envelope> {
@@ -315,7 +363,8 @@ impl Run {
         }
     }
 
-    /// Ends all faults. Within a few timeouts there must be a leader, and a new entry must be committed on all nodes.
+    /// Ends all faults. Within a few timeouts there must be a leader, and a new entry must be
+    /// committed on all nodes.
     fn recover(&mut self) {
         self.cluster.heal();
         for node in self.cluster.ids() {
@@ -339,18 +388,26 @@ impl Run {
                 self.cluster.settle();
             }
             let Some(id) = proposed else { continue };
-            let members: Vec<u64> = self.cluster.raft(leader).membership().members().map(|member| member.0).collect();
+            let members: Vec<u64> =
+                self.cluster.raft(leader).membership().members().map(|member| member.0).collect();
             let log = self.cluster.raft(leader).log();
             if log.base().index < id.index && !log.holds(id) {
                 proposed = None; // lost with an old leader, legally
                 continue;
             }
-            let applied = |node: &u64| self.cluster.member(*node).applied.last().is_some_and(|last| id.index <= last.index);
+            let applied = |node: &u64| {
+                self.cluster.member(*node).applied.last().is_some_and(|last| id.index <= last.index)
+            };
             if members.iter().all(applied) {
                 return;
             }
         }
-        let state: Vec<String> = self.cluster.ids().into_iter().map(|node| crate::cluster::notation(self.cluster.raft(node))).collect();
+        let state: Vec<String> = self
+            .cluster
+            .ids()
+            .into_iter()
+            .map(|node| crate::cluster::notation(self.cluster.raft(node)))
+            .collect();
         panic!("no progress in 400 ticks without faults: {state:?}");
     }
 }
@@ -359,13 +416,20 @@ fn run(count: u64, events: &[Event]) {
     let mut run = Run { cluster: Cluster::new(count), count, reads: 0 };
     events.iter().for_each(|event| run.happen(*event));
     run.recover();
-    let logs: Vec<_> = run.cluster.ids().into_iter().map(|node| run.cluster.member(node).applied.clone()).collect();
+    let logs: Vec<_> = run
+        .cluster
+        .ids()
+        .into_iter()
+        .map(|node| run.cluster.member(node).applied.clone())
+        .collect();
     let shortest = logs.iter().map(Vec::len).min().unwrap();
     assert!(logs.iter().all(|log| log[..shortest] == logs[0][..shortest]));
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 192, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(
+        ProptestConfig { cases: 192, failure_persistence: None, ..ProptestConfig::default() }
+    )]
 
     #[test]
     fn three_nodes_stay_safe_and_recover(events in proptest::collection::vec(event(), 1..600)) {
@@ -383,12 +447,20 @@ proptest! {
 fn random_schedules_exercise_leaders_commits_reads_snapshots_and_membership_changes() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let (mut terms, mut committed, mut reads, mut compactions, mut installs, mut changes) = (0, 0, 0, 0, 0, 0);
+    let (mut terms, mut committed, mut reads, mut compactions, mut installs, mut changes) =
+        (0, 0, 0, 0, 0, 0);
     for _ in 0..20 {
-        let events = proptest::collection::vec(event(), 600).new_tree(&mut runner).unwrap().current();
+        let events =
+            proptest::collection::vec(event(), 600).new_tree(&mut runner).unwrap().current();
         let mut run = Run { cluster: Cluster::new(3), count: 3, reads: 0 };
         events.iter().for_each(|event| run.happen(*event));
-        terms += run.cluster.ids().into_iter().map(|node| run.cluster.raft(node).term().0).max().unwrap();
+        terms += run
+            .cluster
+            .ids()
+            .into_iter()
+            .map(|node| run.cluster.raft(node).term().0)
+            .max()
+            .unwrap();
         committed += run.cluster.safety.committed.len();
         reads += run.cluster.safety.reads_served;
         compactions += run.cluster.safety.compactions;
@@ -396,15 +468,25 @@ fn random_schedules_exercise_leaders_commits_reads_snapshots_and_membership_chan
         changes += run.cluster.committed_changes();
     }
     let happened = format!(
-        "{terms} terms, {committed} commits, {reads} reads, {compactions} compactions, {installs} installs, {changes} changes in 20 runs"
+        "{terms} terms, {committed} commits, {reads} reads, {compactions} compactions, {installs} \
+         installs, {changes} changes in 20 runs"
     );
-    assert!(50 < terms && 300 < committed && 50 < reads && 50 < compactions && 10 < installs && 5 < changes, "{happened}");
+    assert!(
+        50 < terms
+            && 300 < committed
+            && 50 < reads
+            && 50 < compactions
+            && 10 < installs
+            && 5 < changes,
+        "{happened}"
+    );
 }
 
 #[test]
 fn the_same_seed_and_the_same_inputs_give_the_same_run() {
     let run = |seed| {
-        let configs = (1..=3).map(|id| (crate::cluster::config(id, seed + id), crate::cluster::Start::default()));
+        let configs = (1..=3)
+            .map(|id| (crate::cluster::config(id, seed + id), crate::cluster::Start::default()));
         let mut cluster = Cluster::build(3, configs.collect());
         (0..60).for_each(|_| cluster.tick_all());
         let leader = cluster.leader().expect("a leader within 60 ticks");

@@ -1,4 +1,5 @@
-//! Rules that are too long for a script: which messages a node accepts at which time, and how much it may send.
+//! Rules that are too long for a script: which messages a node accepts at which time, and how much
+//! it may send.
 
 use raft::*;
 
@@ -20,14 +21,29 @@ fn requests_to_vote_are_ignored_until_the_minimum_timeout_has_passed() {
         for message in [vote(9, (9, 8)), pre_vote(9, (9, 8))] {
             cluster.step(1, 3, message);
         }
-        assert_eq!((cluster.raft(1).term(), said(&mut cluster)), (Term(1), vec![]), "the leader was heard");
+        assert_eq!(
+            (cluster.raft(1).term(), said(&mut cluster)),
+            (Term(1), vec![]),
+            "the leader was heard"
+        );
         cluster.tick(1, 1);
     }
-    assert_eq!(cluster.raft(1).leader(), Some(NodeId(2)), "this seed waits longer than the minimum");
+    assert_eq!(
+        cluster.raft(1).leader(),
+        Some(NodeId(2)),
+        "this seed waits longer than the minimum"
+    );
     cluster.step(1, 3, pre_vote(9, (9, 8)));
-    assert_eq!((cluster.raft(1).term(), said(&mut cluster)), (Term(1), vec![(3, pre_vote_reply(9, true))]), "a pre-vote changes no term");
+    assert_eq!(
+        (cluster.raft(1).term(), said(&mut cluster)),
+        (Term(1), vec![(3, pre_vote_reply(9, true))]),
+        "a pre-vote changes no term"
+    );
     cluster.step(1, 3, vote(9, (9, 8)));
-    assert_eq!((cluster.raft(1).term(), said(&mut cluster)), (Term(9), vec![(3, vote_reply(9, true))]));
+    assert_eq!(
+        (cluster.raft(1).term(), said(&mut cluster)),
+        (Term(9), vec![(3, vote_reply(9, true))])
+    );
 }
 
 /// On a slow link an append takes longer than an election timeout.
@@ -39,7 +55,11 @@ fn a_partly_received_append_counts_as_a_heartbeat_for_both_sides() {
             cluster.tick(1, 1);
             cluster.input(1, |raft| raft.append_progress(NodeId(peer)));
         }
-        assert_eq!(cluster.raft(1).leader(), leader, "n1 follows n2, and part of an append comes from n{peer}");
+        assert_eq!(
+            cluster.raft(1).leader(),
+            leader,
+            "n1 follows n2, and part of an append comes from n{peer}"
+        );
     }
     let mut cluster = settled_leader(3, Start::default());
     for _ in 0..100 {
@@ -53,13 +73,21 @@ fn a_partly_received_append_counts_as_a_heartbeat_for_both_sides() {
 
 #[test]
 fn a_leadership_transfer_may_replace_a_live_leader() {
-    let transfer = |term| Message::RequestVote { term: Term(term), last_log_index: Index(9), last_log_term: Term(1), transfer: true };
+    let transfer = |term| Message::RequestVote {
+        term: Term(term),
+        last_log_index: Index(9),
+        last_log_term: Term(1),
+        transfer: true,
+    };
     let mut cluster = follower(1);
     cluster.step(1, 3, transfer(2));
     assert_eq!(said(&mut cluster), [(3, vote_reply(2, true))]);
     let mut cluster = settled_leader(3, Start::default());
     cluster.step(1, 3, transfer(2));
-    assert_eq!((cluster.raft(1).is_leader(), said(&mut cluster)), (false, vec![(3, vote_reply(2, true))]));
+    assert_eq!(
+        (cluster.raft(1).is_leader(), said(&mut cluster)),
+        (false, vec![(3, vote_reply(2, true))])
+    );
 }
 
 #[test]
@@ -83,16 +111,28 @@ fn a_node_that_stands_for_election_knows_why() {
         })
     };
     assert_eq!(reason(&|_| ()), Some(ElectionReason::Silence));
-    assert_eq!(reason(&|cluster| cluster.input(1, |raft| raft.leader_lost(NodeId(2)))), Some(ElectionReason::LeaderEnded));
-    assert_eq!(reason(&|cluster| cluster.step(1, 2, Message::TimeoutNow { term: Term(1) })), Some(ElectionReason::Transfer));
+    assert_eq!(
+        reason(&|cluster| cluster.input(1, |raft| raft.leader_lost(NodeId(2)))),
+        Some(ElectionReason::LeaderEnded)
+    );
+    assert_eq!(
+        reason(&|cluster| cluster.step(1, 2, Message::TimeoutNow { term: Term(1) })),
+        Some(ElectionReason::Transfer)
+    );
 }
 
 #[test]
 fn only_a_refusal_with_a_higher_term_raises_the_term_of_a_pre_candidate() {
-    for (refusal, term, role) in [(5, 5, RoleName::Follower), (1, 1, RoleName::PreCandidate), (0, 1, RoleName::PreCandidate)] {
+    for (refusal, term, role) in
+        [(5, 5, RoleName::Follower), (1, 1, RoleName::PreCandidate), (0, 1, RoleName::PreCandidate)]
+    {
         let mut cluster = lone(RoleName::PreCandidate, 3, start(1, &[], 0));
         cluster.step(1, 2, pre_vote_reply(refusal, false));
-        assert_eq!((cluster.raft(1).term(), cluster.raft(1).role()), (Term(term), role), "refused with {refusal}");
+        assert_eq!(
+            (cluster.raft(1).term(), cluster.raft(1).role()),
+            (Term(term), role),
+            "refused with {refusal}"
+        );
     }
 }
 
@@ -183,9 +223,17 @@ fn a_save_started_before_a_vote_does_not_cover_it() {
     cluster.step(1, 3, vote_reply(2, true)); // of a liar: nobody was asked yet
     cluster.queue.clear();
     cluster.finish_save(1);
-    assert_eq!((cluster.raft(1).role(), said(&mut cluster)), (RoleName::Candidate, vec![]), "save 1 holds no vote");
+    assert_eq!(
+        (cluster.raft(1).role(), said(&mut cluster)),
+        (RoleName::Candidate, vec![]),
+        "save 1 holds no vote"
+    );
     cluster.finish_save(1);
-    assert_eq!(cluster.raft(1).role(), RoleName::Candidate, "what the liar said counts for nothing later, either");
+    assert_eq!(
+        cluster.raft(1).role(),
+        RoleName::Candidate,
+        "what the liar said counts for nothing later, either"
+    );
     cluster.step(1, 2, vote_reply(2, true));
     assert!(cluster.raft(1).is_leader());
 }
@@ -212,7 +260,8 @@ fn a_heartbeat_reply_does_not_wait_for_the_disk() {
     assert_eq!(said(&mut cluster), [(3, heartbeat_reply(1))], "of an older term");
 }
 
-/// Ticks until a leader steps down whose last entry reaches no follower. Its followers answer heartbeats; `act` does the rest in every tick.
+/// Ticks until a leader steps down whose last entry reaches no follower. Its followers answer
+/// heartbeats; `act` does the rest in every tick.
 fn ticks_led(cluster: &mut Cluster, mut act: impl FnMut(&mut Cluster)) -> u32 {
     let last = cluster.propose(1).expect("it leads").index.0;
     cluster.turn(1);
@@ -231,19 +280,33 @@ fn ticks_led(cluster: &mut Cluster, mut act: impl FnMut(&mut Cluster)) -> u32 {
 #[test]
 fn a_leader_whose_heartbeats_arrive_but_not_its_entries_steps_down() {
     let answer = |disk_full| Message::HeartbeatReply { term: Term(1), read_tag: None, disk_full };
-    let answers = |cluster: &mut Cluster, peers: &[u64]| peers.iter().for_each(|peer| cluster.step(1, *peer, answer(false)));
+    let answers = |cluster: &mut Cluster, peers: &[u64]| {
+        peers.iter().for_each(|peer| cluster.step(1, *peer, answer(false)))
+    };
     let mut cluster = settled_leader(3, Start::default());
-    assert_eq!(ticks_led(&mut cluster, |cluster| answers(cluster, &[2, 3])), 100, "ten election timeouts");
+    assert_eq!(
+        ticks_led(&mut cluster, |cluster| answers(cluster, &[2, 3])),
+        100,
+        "ten election timeouts"
+    );
     // The timers of the others expire before its own.
     (0..20).for_each(|_| cluster.tick(1, 1));
     assert_eq!(cluster.raft(1).role(), RoleName::Follower);
 
     let mut cluster = settled_leader(3, Start::default());
-    assert_eq!(ticks_led(&mut cluster, |cluster| answers(cluster, &[2])), 1_000, "n2 alone could not lead either");
+    assert_eq!(
+        ticks_led(&mut cluster, |cluster| answers(cluster, &[2])),
+        1_000,
+        "n2 alone could not lead either"
+    );
 
     let mut cluster = settled_leader(3, Start::default());
     let full = |cluster: &mut Cluster| (2..=3).for_each(|peer| cluster.step(1, peer, answer(true)));
-    assert_eq!(ticks_led(&mut cluster, full), 1_000, "their disks are full: nobody could do better");
+    assert_eq!(
+        ticks_led(&mut cluster, full),
+        1_000,
+        "their disks are full: nobody could do better"
+    );
 
     let mut cluster = settled_leader(3, Start::default());
     let slow = |cluster: &mut Cluster| {
@@ -258,10 +321,14 @@ fn a_leader_sends_heartbeats_on_request_without_a_tick() {
     let mut cluster = settled_leader(3, start(1, &[1, 1], 2));
     cluster.input(1, |raft| raft.send_heartbeats());
     cluster.turn(1);
-    assert!(matches!(said(&mut cluster)[..], [(2, Message::Heartbeat { .. }), (3, Message::Heartbeat { .. })]));
+    assert!(matches!(
+        said(&mut cluster)[..],
+        [(2, Message::Heartbeat { .. }), (3, Message::Heartbeat { .. })]
+    ));
 }
 
-/// For example because its disk did not really sync. The node still votes in elections, so it must get the missing entries again soon.
+/// For example because its disk did not really sync. The node still votes in elections, so it must
+/// get the missing entries again soon.
 #[test]
 fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
     let mut cluster = settled_leader(3, start(1, &[1, 1], 2));
@@ -272,10 +339,19 @@ fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
     cluster.turn(1);
     assert_eq!(said(&mut cluster), [(2, append(2, (3, 2), &[], 3))]);
     cluster.step(1, 2, rejected(2, 3, (1, 1)));
-    let [(2, Message::Append { prev_log_index: Index(1), entries, .. })] = &said(&mut cluster)[..] else { panic!("it is not believed") };
-    assert_eq!(entries.iter().map(EntryMeta::id).collect::<Vec<_>>(), [entry_id(2, 1), entry_id(3, 2)]);
+    let [(2, Message::Append { prev_log_index: Index(1), entries, .. })] = &said(&mut cluster)[..]
+    else {
+        panic!("it is not believed")
+    };
+    assert_eq!(
+        entries.iter().map(EntryMeta::id).collect::<Vec<_>>(),
+        [entry_id(2, 1), entry_id(3, 2)]
+    );
     cluster.step(1, 2, accepted(2, 3));
-    assert_eq!(cluster.raft(1).progress().next().map(|(_, progress)| progress.match_index()), Some(Index(3)));
+    assert_eq!(
+        cluster.raft(1).progress().next().map(|(_, progress)| progress.match_index()),
+        Some(Index(3))
+    );
 }
 
 #[test]
@@ -303,7 +379,11 @@ fn replies_that_wait_for_one_save_do_not_accumulate() {
     cluster.finish_save(1);
     assert_eq!(said(&mut cluster), [(2, accepted(1, 1))], "the rest relies on the next save");
     cluster.finish_save(1);
-    assert_eq!(said(&mut cluster), [(2, accepted(1, 3)), (2, rejected(1, 9, (3, 1)))], "the one that covers most, and the newest no");
+    assert_eq!(
+        said(&mut cluster),
+        [(2, accepted(1, 3)), (2, rejected(1, 9, (3, 1)))],
+        "the one that covers most, and the newest no"
+    );
 }
 
 #[test]
@@ -335,7 +415,8 @@ fn a_hundred_entries_of_divergence_take_four_appends_at_most() {
     let (mut leader, mut other) = (vec![1; 10], vec![1; 10]);
     leader.extend([[2; 25], [4; 25]].concat());
     other.extend([[3; 25], [5; 25]].concat());
-    let mut cluster = Cluster::with(&[start(6, &leader, 0), start(6, &leader, 0), start(6, &other, 0)]);
+    let mut cluster =
+        Cluster::with(&[start(6, &leader, 0), start(6, &leader, 0), start(6, &other, 0)]);
     cluster.crash(2, false);
     // Node 3's log is newer, so node 2 has to elect node 1 before node 3 gets a request.
     cluster.restart(2);
@@ -345,7 +426,9 @@ fn a_hundred_entries_of_divergence_take_four_appends_at_most() {
     cluster.tick(1, 1);
     let mut appends = 0;
     while let Some(envelope) = cluster.queue.pop_front() {
-        appends += usize::from(envelope.to == NodeId(3) && matches!(envelope.message, Message::Append { .. }));
+        appends += usize::from(
+            envelope.to == NodeId(3) && matches!(envelope.message, Message::Append { .. }),
+        );
         cluster.deliver(envelope);
     }
     assert_eq!(cluster.terms(3), cluster.terms(1));
@@ -368,7 +451,8 @@ fn the_number_of_waiting_reads_is_bounded() {
     assert_eq!(leader.read(1, 0), Err(ReadError::NoLeader));
 }
 
-/// Requests received by three nodes while `act` runs, with the default timeouts; answers are not counted, as in the labs.
+/// Requests received by three nodes while `act` runs, with the default timeouts; answers are not
+/// counted, as in the labs.
 fn requests(cluster: &mut Cluster, act: impl FnOnce(&mut Cluster)) -> usize {
     cluster.trace.clear();
     act(cluster);
@@ -385,7 +469,9 @@ fn requests(cluster: &mut Cluster, act: impl FnOnce(&mut Cluster)) -> usize {
 /// The budgets of lab case R-B10.
 #[test]
 fn traffic_stays_within_the_budget_of_the_lab() {
-    let configs = (1..=3).map(|id| (Config { election_ticks: 30, heartbeat_ticks: 5, ..config(id, id) }, Start::default()));
+    let configs = (1..=3).map(|id| {
+        (Config { election_ticks: 30, heartbeat_ticks: 5, ..config(id, id) }, Start::default())
+    });
     let mut cluster = Cluster::build(3, configs.collect());
     let election = requests(&mut cluster, |cluster| cluster.elect(1));
     assert!((1..=30).contains(&election), "{election} for the first election");
@@ -451,18 +537,24 @@ fn a_sole_voter_counts_its_vote_only_after_its_save() {
     for term in [1, 2] {
         cluster.input(1, Raft::campaign);
         cluster.turn(1);
-        assert_eq!((cluster.raft(1).term(), cluster.raft(1).role()), (Term(term), RoleName::Candidate));
+        assert_eq!(
+            (cluster.raft(1).term(), cluster.raft(1).role()),
+            (Term(term), RoleName::Candidate)
+        );
     }
-    // The finished save holds the vote of term 1. It must not count as a vote in term 2, which a crash now would lose.
+    // The finished save holds the vote of term 1. It must not count as a vote in term 2, which a
+    // crash now would lose.
     cluster.finish_save(1);
     assert_eq!((cluster.raft(1).term(), cluster.raft(1).role()), (Term(2), RoleName::Candidate));
     cluster.finish_save(1);
     assert_eq!((cluster.raft(1).term(), cluster.raft(1).role()), (Term(2), RoleName::Leader));
 }
 
-/// Node 1 has committed entry 2 with node 2, and has not applied it. A heartbeat is due in three ticks.
+/// Node 1 has committed entry 2 with node 2, and has not applied it. A heartbeat is due in three
+/// ticks.
 fn just_committed() -> Cluster {
-    let configs = (1..=3).map(|id| (Config { heartbeat_ticks: 3, ..config(id, id) }, Start::default()));
+    let configs =
+        (1..=3).map(|id| (Config { heartbeat_ticks: 3, ..config(id, id) }, Start::default()));
     let mut cluster = Cluster::build(3, configs.collect());
     cluster.elect(1);
     cluster.beat(1);

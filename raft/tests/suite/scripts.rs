@@ -1,5 +1,6 @@
-//! Runs the protocol scripts in `tests/scripts/*`: commands, and then the events and messages of every node.
-//! `UPDATE_GOLDENFILES=1 cargo test -p kvraft-raft` writes the expected output; read the difference before you commit it.
+//! Runs the protocol scripts in `tests/scripts/*`: commands, and then the events and messages of
+//! every node. `UPDATE_GOLDENFILES=1 cargo test -p kvraft-raft` writes the expected output; read
+//! the difference before you commit it.
 
 use std::error::Error;
 use std::str::FromStr;
@@ -44,7 +45,11 @@ impl goldenscript::Runner for Runner {
 }
 
 impl Runner {
-    fn execute(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
+    fn execute(
+        &mut self,
+        name: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Result<String, Box<dyn Error>> {
         let mut output = String::new();
         match name {
             "cluster" => self.cluster = build(args)?,
@@ -79,7 +84,9 @@ impl Runner {
             "step_down" => self.cluster.input(node(args)?, Raft::step_down),
             "lost" => {
                 let leader = key_node(args, "leader")?.ok_or("leader=?")?;
-                nodes(args)?.into_iter().for_each(|node| self.cluster.input(node, |raft| raft.leader_lost(NodeId(leader))));
+                nodes(args)?.into_iter().for_each(|node| {
+                    self.cluster.input(node, |raft| raft.leader_lost(NodeId(leader)))
+                });
             }
             "unreachable" => {
                 let peer = key_node(args, "peer")?.ok_or("peer=?")?;
@@ -96,7 +103,10 @@ impl Runner {
                 let (chosen, kept) = self.choose(args)?;
                 self.cluster.queue = kept.into();
                 for envelope in chosen {
-                    output.push_str(&format!("{} -> {} {} (dropped)\n", envelope.from, envelope.to, envelope.message));
+                    output.push_str(&format!(
+                        "{} -> {} {} (dropped)\n",
+                        envelope.from, envelope.to, envelope.message
+                    ));
                 }
             }
             "repeat" => {
@@ -115,9 +125,14 @@ impl Runner {
                 nodes(args)?.into_iter().for_each(|node| self.cluster.crash(node, save_survives));
             }
             "restart" => nodes(args)?.into_iter().for_each(|node| self.cluster.restart(node)),
-            "snapshot" => nodes(args)?.into_iter().for_each(|node| self.cluster.take_snapshot(node)),
+            "snapshot" => {
+                nodes(args)?.into_iter().for_each(|node| self.cluster.take_snapshot(node))
+            }
             "compact" => {
-                let (to, node) = (args.take_key("to").map(|to| to.trim_start_matches('i').parse()).transpose()?, node(args)?);
+                let (to, node) = (
+                    args.take_key("to").map(|to| to.trim_start_matches('i').parse()).transpose()?,
+                    node(args)?,
+                );
                 let to = to.map_or_else(|| self.cluster.raft(node).snapshot().index, Index);
                 self.cluster.compact(node, to);
             }
@@ -146,9 +161,14 @@ impl Runner {
             "log" => {
                 for node in self.nodes_or_all(args)? {
                     let entries = self.cluster.raft(node).log().from(Index(1));
-                    let entries: Vec<String> = entries.map(|entry| entry.id().to_string()).collect();
+                    let entries: Vec<String> =
+                        entries.map(|entry| entry.id().to_string()).collect();
                     let base = self.cluster.raft(node).log().base();
-                    let base = if base == EntryId::default() { String::new() } else { format!(" (up to {base})") };
+                    let base = if base == EntryId::default() {
+                        String::new()
+                    } else {
+                        format!(" (up to {base})")
+                    };
                     output.push_str(format!("n{node}:{base} {}", entries.join(" ")).trim_end());
                     output.push('\n');
                 }
@@ -160,8 +180,14 @@ impl Runner {
                         (_, true) => "snapshot",
                         _ => "probe",
                     };
-                    let (matched, next, inflight) = (progress.match_index(), progress.next_index(), progress.inflight_appends());
-                    output.push_str(&format!("{peer}: {pace}, match {matched}, next {next}, {inflight} in flight\n"));
+                    let (matched, next, inflight) = (
+                        progress.match_index(),
+                        progress.next_index(),
+                        progress.inflight_appends(),
+                    );
+                    output.push_str(&format!(
+                        "{peer}: {pace}, match {matched}, next {next}, {inflight} in flight\n"
+                    ));
                 }
             }
             other => return Err(format!("no such command: {other}").into()),
@@ -170,11 +196,15 @@ impl Runner {
     }
 
     /// Splits the messages in transit: at most `max` between the named nodes, and the rest.
-    fn choose(&self, args: &mut ArgumentConsumer<'_>) -> Result<(Vec<Envelope>, Vec<Envelope>), Box<dyn Error>> {
+    fn choose(
+        &self,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Result<(Vec<Envelope>, Vec<Envelope>), Box<dyn Error>> {
         let (from, to) = (key_node(args, "from")?, key_node(args, "to")?);
         let mut max = number(args, "max", usize::MAX)?;
         let is_chosen = |envelope: &Envelope| {
-            let is_between = from.is_none_or(|id| id == envelope.from.0) && to.is_none_or(|id| id == envelope.to.0);
+            let is_between = from.is_none_or(|id| id == envelope.from.0)
+                && to.is_none_or(|id| id == envelope.to.0);
             let is_chosen = is_between && max > 0;
             max -= usize::from(is_chosen);
             is_chosen
@@ -200,24 +230,42 @@ fn build(args: &mut ArgumentConsumer<'_>) -> Result<Cluster, Box<dyn Error>> {
         let start = args.take_key(&format!("n{id}")).map_or(Ok(Start::default()), parse_start)?;
         let config = config(id, seed + id);
         starts.push((
-            Config { heartbeat_ticks, append_bytes_max, inflight_appends_max, uncommitted_bytes_max, unsaved_bytes_max, ..config },
+            Config {
+                heartbeat_ticks,
+                append_bytes_max,
+                inflight_appends_max,
+                uncommitted_bytes_max,
+                unsaved_bytes_max,
+                ..config
+            },
             start,
         ));
     }
     Ok(Cluster::build(count, starts))
 }
 
-/// `1 1 2x3, t5, i2`: terms of the entries (three of term 2), then the node's term and commit index.
+/// `1 1 2x3, t5, i2`: terms of the entries (three of term 2), then the node's term and commit
+/// index.
 fn parse_start(text: &str) -> Result<Start, Box<dyn Error>> {
-    let [log, term, commit] = text.split(", ").collect::<Vec<_>>()[..] else { return Err("a start is written TERMS, tN, iN".into()) };
+    let [log, term, commit] = text.split(", ").collect::<Vec<_>>()[..] else {
+        return Err("a start is written TERMS, tN, iN".into());
+    };
     let mut terms = Vec::new();
     for word in log.split_whitespace() {
         let (term, count) = word.split_once('x').unwrap_or((word, "1"));
         terms.extend(std::iter::repeat_n(term.parse::<u64>()?, count.parse()?));
     }
-    let number =
-        |text: &str, letter| Ok::<u64, Box<dyn Error>>(text.strip_prefix(letter).ok_or("terms are written t1, indexes i1")?.parse()?);
-    Ok(Start { term: number(term, 't')?, voted_for: None, log: terms, commit: number(commit, 'i')? })
+    let number = |text: &str, letter| {
+        Ok::<u64, Box<dyn Error>>(
+            text.strip_prefix(letter).ok_or("terms are written t1, indexes i1")?.parse()?,
+        )
+    };
+    Ok(Start {
+        term: number(term, 't')?,
+        voted_for: None,
+        log: terms,
+        commit: number(commit, 'i')?,
+    })
 }
 
 fn parse_node(text: &str) -> Result<u64, Box<dyn Error>> {
@@ -236,7 +284,11 @@ fn key_node(args: &mut ArgumentConsumer<'_>, key: &str) -> Result<Option<u64>, B
     args.take_key(key).map(parse_node).transpose()
 }
 
-fn number<T: FromStr<Err: Error + 'static>>(args: &mut ArgumentConsumer<'_>, key: &str, default: T) -> Result<T, Box<dyn Error>> {
+fn number<T: FromStr<Err: Error + 'static>>(
+    args: &mut ArgumentConsumer<'_>,
+    key: &str,
+    default: T,
+) -> Result<T, Box<dyn Error>> {
     Ok(args.take_key(key).map_or(Ok(default), str::parse)?)
 }
 
@@ -252,8 +304,10 @@ macro_rules! scripts {
         #[test]
         fn every_script_has_a_test() {
             let mut listed: Vec<String> = vec![$(stringify!($script).to_string()),*];
-            let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts")).unwrap();
-            let mut written: Vec<String> = files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
+            let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"))
+                .unwrap();
+            let mut written: Vec<String> =
+                files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
             listed.sort();
             written.sort();
             assert_eq!(listed, written, "every script needs a file and a line here");

@@ -1,4 +1,5 @@
-//! Rules of snapshots that are too long for a script: which state an install keeps, and which requests are invalid.
+//! Rules of snapshots that are too long for a script: which state an install keeps, and which
+//! requests are invalid.
 
 use raft::*;
 
@@ -37,7 +38,11 @@ fn an_offer_that_covers_unsaved_entries_is_answered_after_their_save() {
     cluster.step(1, 2, offer(4, (3, 4)));
     assert_eq!((cluster.commit(1), said(&mut cluster)), (3, vec![]));
     cluster.finish_save(1);
-    assert_eq!(said(&mut cluster), [(2, accepted(4, 3))], "one answer to both the append and the offer");
+    assert_eq!(
+        said(&mut cluster),
+        [(2, accepted(4, 3))],
+        "one answer to both the append and the offer"
+    );
 }
 
 #[test]
@@ -52,9 +57,16 @@ fn the_newest_snapshot_offer_is_accepted() {
     let mut cluster = follower(&[1], 1);
     for (last, wanted) in [((5, 2), (5, 2)), ((9, 4), (9, 4)), ((7, 3), (9, 4))] {
         cluster.step(1, 2, offer(4, last));
-        assert_eq!(cluster.raft(1).wanted_snapshot(), Some((NodeId(2), entry_id(wanted.0, wanted.1))), "after {last:?}");
+        assert_eq!(
+            cluster.raft(1).wanted_snapshot(),
+            Some((NodeId(2), entry_id(wanted.0, wanted.1))),
+            "after {last:?}"
+        );
     }
-    assert!(cluster.raft(1).needs_snapshot(entry_id(5, 2)), "a transfer of the first one is still worth something");
+    assert!(
+        cluster.raft(1).needs_snapshot(entry_id(5, 2)),
+        "a transfer of the first one is still worth something"
+    );
 }
 
 #[test]
@@ -74,7 +86,9 @@ fn an_offer_is_dropped_after_a_leader_change_or_when_the_log_has_caught_up() {
     void("its time is up", |cluster| (0..40).for_each(|_| cluster.tick(1, 1)));
     void("another leads", |cluster| cluster.step(1, 3, heartbeat(5, 0)));
     void("the log holds the entry", |cluster| cluster.step(1, 2, append(4, (1, 1), &[4], 1)));
-    void("more than that is committed", |cluster| cluster.step(1, 2, append(4, (1, 1), &[4, 4], 3)));
+    void("more than that is committed", |cluster| {
+        cluster.step(1, 2, append(4, (1, 1), &[4, 4], 3))
+    });
     let mut cluster = wanting();
     cluster.step(1, 2, heartbeat(4, 1));
     assert!(cluster.raft(1).wanted_snapshot().is_some(), "the same leader is still alive");
@@ -87,10 +101,17 @@ fn a_snapshot_offer_counts_as_a_heartbeat() {
         cluster.tick(1, 5);
         cluster.step(1, 2, offer(4, (2, 4)));
     }
-    assert_eq!((cluster.raft(1).role(), cluster.raft(1).leader()), (RoleName::Follower, Some(NodeId(2))));
+    assert_eq!(
+        (cluster.raft(1).role(), cluster.raft(1).leader()),
+        (RoleName::Follower, Some(NodeId(2)))
+    );
     let mut cluster = lone(RoleName::Candidate, 3, start(3, &[], 0));
     cluster.step(1, 2, offer(4, (2, 4)));
-    assert_eq!((cluster.raft(1).role(), cluster.raft(1).leader()), (RoleName::Follower, Some(NodeId(2))), "of its own term");
+    assert_eq!(
+        (cluster.raft(1).role(), cluster.raft(1).leader()),
+        (RoleName::Follower, Some(NodeId(2))),
+        "of its own term"
+    );
 }
 
 #[test]
@@ -100,7 +121,8 @@ fn acknowledgements_that_wait_for_a_save_are_dropped_by_an_install() {
     cluster.step(1, 2, append(4, (1, 1), &[4, 4], 1)); // save 1 begins
     cluster.step(1, 2, append(4, (3, 4), &[4], 1)); // waits for save 2
     cluster.step(1, 2, offer(4, (9, 4)));
-    // Nothing may be installed while a save is outstanding. It ends, and save 2 is not begun before the install.
+    // Nothing may be installed while a save is outstanding. It ends, and save 2 is not begun before
+    // the install.
     cluster.finish_save_only(1);
     cluster.install_unchecked(1, snapshot((9, 4)));
     assert_eq!(said(&mut cluster), [(2, accepted(4, 9))], "one promise, of all that is on disk");
@@ -118,7 +140,10 @@ fn a_vote_that_waits_for_its_save_is_sent_after_it_despite_an_install() {
     cluster.finish_save(1);
     assert_eq!(said(&mut cluster), [(3, vote_reply(5, true))]);
     let saves = &cluster.member(1).saved;
-    assert_eq!(saves.last().map(|save| save.hard_state), Some(HardState { term: Term(5), voted_for: Some(NodeId(3)) }));
+    assert_eq!(
+        saves.last().map(|save| save.hard_state),
+        Some(HardState { term: Term(5), voted_for: Some(NodeId(3)) })
+    );
     assert!(saves.last().is_some_and(|save| save.entries.is_empty()));
 }
 
@@ -141,7 +166,10 @@ fn a_follower_accepts_appends_after_an_installed_snapshot() {
     assert_eq!(said(&mut cluster), [(2, rejected(4, 5, (3, 4)))], "the hint is the base");
     cluster.step(1, 2, append(4, (3, 4), &[4, 4], 4));
     assert_eq!((said(&mut cluster), cluster.commit(1)), (vec![(2, accepted(4, 5))], 4));
-    assert_eq!(cluster.member(1).applied, (1..=4).map(|index| entry_id(index, 4)).collect::<Vec<_>>());
+    assert_eq!(
+        cluster.member(1).applied,
+        (1..=4).map(|index| entry_id(index, 4)).collect::<Vec<_>>()
+    );
 }
 
 #[test]
@@ -152,7 +180,10 @@ fn a_waiting_read_is_served_from_an_installed_snapshot() {
     let tag = ReadTag { incarnation: Incarnation(1), round: 1 };
     cluster.install_unchecked(1, snapshot((9, 4)));
     cluster.step(1, 2, Message::ReadIndexReply { term: Term(4), tag, index: Index(8) });
-    assert_eq!((cluster.member(1).reads.clone(), cluster.raft(1).applied_index()), (vec![(ReadId(7), Index(8))], Index(9)));
+    assert_eq!(
+        (cluster.member(1).reads.clone(), cluster.raft(1).applied_index()),
+        (vec![(ReadId(7), Index(8))], Index(9))
+    );
 }
 
 #[test]
@@ -163,7 +194,8 @@ fn a_leader_offers_its_newest_snapshot() {
     cluster.turn(1);
     cluster.step(1, 2, accepted(2, 5));
     cluster.queue.clear();
-    // Node 3 has lost entries after 4 that it had acknowledged, which a correct node never does; its request is harmless.
+    // Node 3 has lost entries after 4 that it had acknowledged, which a correct node never does;
+    // its request is harmless.
     cluster.take_snapshot(1);
     cluster.compact(1, Index(5));
     assert_eq!(cluster.raft(1).peers_in_snapshot().count(), 0, "what is in flight may yet arrive");
@@ -181,17 +213,26 @@ fn a_leader_offers_its_newest_snapshot() {
     cluster.step(1, 3, heartbeat_reply(2));
     assert_eq!(said(&mut cluster), [(3, offer(2, (8, 2)))]);
     cluster.step(1, 3, accepted(2, 5)); // it had finished with the first one
-    let [(3, Message::Append { prev_log_index: Index(5), .. })] = &said(&mut cluster)[..] else { panic!("the base is enough to go on") };
+    let [(3, Message::Append { prev_log_index: Index(5), .. })] = &said(&mut cluster)[..] else {
+        panic!("the base is enough to go on")
+    };
 }
 
 #[test]
 fn a_restarted_leader_offers_its_snapshot_and_not_the_base_below_it() {
-    let mut cluster = Cluster::with(&[start(1, &[1, 1, 1, 1, 1], 5), start(1, &[1, 1, 1, 1, 1], 5), start(1, &[1], 1)]);
+    let mut cluster = Cluster::with(&[
+        start(1, &[1, 1, 1, 1, 1], 5),
+        start(1, &[1, 1, 1, 1, 1], 5),
+        start(1, &[1], 1),
+    ]);
     cluster.take_snapshot(1);
     cluster.compact(1, Index(3));
     cluster.crash(1, false);
     cluster.restart(1);
-    assert_eq!((cluster.raft(1).snapshot(), cluster.raft(1).log().base()), (entry_id(5, 1), entry_id(3, 1)));
+    assert_eq!(
+        (cluster.raft(1).snapshot(), cluster.raft(1).log().base()),
+        (entry_id(5, 1), entry_id(3, 1))
+    );
     cluster.elect(1);
     assert_eq!(cluster.raft(3).wanted_snapshot(), Some((NodeId(1), entry_id(5, 1))));
 }
@@ -213,12 +254,18 @@ fn a_late_rejection_ends_the_snapshot_offer_only_for_an_index_in_the_log() {
     for hint in [(0, 0), (4, 2), (5, 2), (7, 1)] {
         let mut cluster = waiting();
         cluster.step(1, 3, rejected(2, 7, hint));
-        assert_eq!(said(&mut cluster), [], "{hint:?} is no place in the log, and no new reason for an offer");
+        assert_eq!(
+            said(&mut cluster),
+            [],
+            "{hint:?} is no place in the log, and no new reason for an offer"
+        );
     }
     for (hint, place) in [((6, 2), 6), ((7, 2), 6)] {
         let mut cluster = waiting();
         cluster.step(1, 3, rejected(2, 7, hint));
-        let [(3, Message::Append { prev_log_index, .. })] = &said(&mut cluster)[..] else { panic!("{hint:?} is a place in the log") };
+        let [(3, Message::Append { prev_log_index, .. })] = &said(&mut cluster)[..] else {
+            panic!("{hint:?} is a place in the log")
+        };
         assert_eq!(*prev_log_index, Index(place));
     }
 }
@@ -236,7 +283,10 @@ fn a_leader_can_compact_its_own_no_op() {
         cluster.settle();
     }
     assert!(cluster.raft(1).own_term_committed());
-    assert_eq!((cluster.terms(1).len(), cluster.commit(3), cluster.member(1).reads.len()), (0, 6, 5));
+    assert_eq!(
+        (cluster.terms(1).len(), cluster.commit(3), cluster.member(1).reads.len()),
+        (0, 6, 5)
+    );
 }
 
 #[test]

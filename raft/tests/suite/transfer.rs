@@ -40,11 +40,19 @@ fn a_transfer_waits_until_the_voter_has_all_entries_and_they_are_committed() {
     cluster.propose(1).expect("it leads");
     cluster.turn(1);
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
-    assert!(!said(&mut cluster).iter().any(|(_, message)| matches!(message, Message::TimeoutNow { .. })));
+    assert!(
+        !said(&mut cluster)
+            .iter()
+            .any(|(_, message)| matches!(message, Message::TimeoutNow { .. }))
+    );
     assert_eq!(cluster.propose(1), Err(ProposeError::Busy));
     let (term, last) = (cluster.raft(1).term().0, cluster.raft(1).log().last_index().0);
     cluster.step(1, 3, accepted(term, last));
-    assert_eq!((cluster.commit(1), said(&mut cluster)), (last, vec![]), "committed, but n2 does not have it");
+    assert_eq!(
+        (cluster.commit(1), said(&mut cluster)),
+        (last, vec![]),
+        "committed, but n2 does not have it"
+    );
     cluster.step(1, 2, accepted(term, last));
     assert!(said(&mut cluster).contains(&(2, Message::TimeoutNow { term: Term(term) })));
 }
@@ -56,7 +64,11 @@ fn a_transfer_waits_until_the_leader_has_saved_all_entries() {
     cluster.propose(1).expect("it leads");
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
     cluster.settle();
-    assert_eq!(cluster.commit(1), cluster.raft(1).log().last_index().0, "the followers are a majority");
+    assert_eq!(
+        cluster.commit(1),
+        cluster.raft(1).log().last_index().0,
+        "the followers are a majority"
+    );
     assert_eq!(cluster.leader(), Some(1));
     cluster.finish_save(1);
     cluster.settle();
@@ -67,7 +79,10 @@ fn a_transfer_waits_until_the_leader_has_saved_all_entries() {
 fn leadership_is_not_transferred_to_a_learner_or_to_a_node_that_is_behind() {
     let mut cluster = led();
     assert_eq!(transfer(&mut cluster, Some(9)), Err(TransferError::NotAVoter));
-    assert_eq!(cluster.input(2, |raft| raft.transfer_leadership(None)), Err(TransferError::NotLeader));
+    assert_eq!(
+        cluster.input(2, |raft| raft.transfer_leadership(None)),
+        Err(TransferError::NotLeader)
+    );
     cluster.isolate(2);
     for _ in 0..15 {
         cluster.propose(1).expect("it leads");
@@ -120,7 +135,9 @@ fn a_second_transfer_replaces_the_first_and_one_to_the_leader_itself_cancels_it(
 fn a_transfer_ends_when_its_target_is_removed() {
     let mut cluster = led();
     cluster.hold_saves(1);
-    cluster.propose_membership(1, Membership::of_voters([1, 3].map(NodeId))).expect("nothing is under way");
+    cluster
+        .propose_membership(1, Membership::of_voters([1, 3].map(NodeId)))
+        .expect("nothing is under way");
     cluster.turn(1);
     assert_eq!(transfer(&mut cluster, Some(2)), Err(TransferError::NotAVoter));
 }
@@ -135,8 +152,17 @@ fn a_timeout_now_message_is_accepted_only_from_the_present_leader() {
         assert_eq!((cluster.raft(1).role(), said(&mut cluster)), (RoleName::Follower, vec![]));
     }
     cluster.step(1, 2, Message::TimeoutNow { term: Term(1) });
-    let vote = Message::RequestVote { term: Term(2), last_log_index: Index(1), last_log_term: Term(1), transfer: true };
-    assert_eq!(said(&mut cluster), to_each([2, 3], &vote), "the others still hear the leader, and vote all the same");
+    let vote = Message::RequestVote {
+        term: Term(2),
+        last_log_index: Index(1),
+        last_log_term: Term(1),
+        transfer: true,
+    };
+    assert_eq!(
+        said(&mut cluster),
+        to_each([2, 3], &vote),
+        "the others still hear the leader, and vote all the same"
+    );
 }
 
 #[test]

@@ -7,15 +7,28 @@ use crate::cluster::{Cluster, Envelope, Start, meta};
 pub(crate) fn append(term: u64, prev: (u64, u64), terms: &[u64], commit: u64) -> Message {
     let entries = (prev.0 + 1..).zip(terms).map(|(index, term)| meta(index, *term)).collect();
     let (prev_log_index, prev_log_term) = (Index(prev.0), Term(prev.1));
-    Message::Append { term: Term(term), prev_log_index, prev_log_term, leader_commit: Index(commit), entries }
+    Message::Append {
+        term: Term(term),
+        prev_log_index,
+        prev_log_term,
+        leader_commit: Index(commit),
+        entries,
+    }
 }
 
 pub(crate) fn accepted(term: u64, match_index: u64) -> Message {
-    Message::AppendReply { term: Term(term), outcome: AppendOutcome::Accepted { match_index: Index(match_index) } }
+    Message::AppendReply {
+        term: Term(term),
+        outcome: AppendOutcome::Accepted { match_index: Index(match_index) },
+    }
 }
 
 pub(crate) fn rejected(term: u64, prev: u64, hint: (u64, u64)) -> Message {
-    let outcome = AppendOutcome::Rejected { prev_log_index: Index(prev), hint_index: Index(hint.0), hint_term: Term(hint.1) };
+    let outcome = AppendOutcome::Rejected {
+        prev_log_index: Index(prev),
+        hint_index: Index(hint.0),
+        hint_term: Term(hint.1),
+    };
     Message::AppendReply { term: Term(term), outcome }
 }
 
@@ -36,7 +49,12 @@ pub(crate) fn offer(term: u64, last: (u64, u64)) -> Message {
 }
 
 pub(crate) fn vote(term: u64, last: (u64, u64)) -> Message {
-    Message::RequestVote { term: Term(term), last_log_index: Index(last.0), last_log_term: Term(last.1), transfer: false }
+    Message::RequestVote {
+        term: Term(term),
+        last_log_index: Index(last.0),
+        last_log_term: Term(last.1),
+        transfer: false,
+    }
 }
 
 pub(crate) fn vote_reply(term: u64, vote_granted: bool) -> Message {
@@ -44,14 +62,19 @@ pub(crate) fn vote_reply(term: u64, vote_granted: bool) -> Message {
 }
 
 pub(crate) fn pre_vote(term: u64, last: (u64, u64)) -> Message {
-    Message::PreVote { term: Term(term), last_log_index: Index(last.0), last_log_term: Term(last.1) }
+    Message::PreVote {
+        term: Term(term),
+        last_log_index: Index(last.0),
+        last_log_term: Term(last.1),
+    }
 }
 
 pub(crate) fn pre_vote_reply(term: u64, vote_granted: bool) -> Message {
     Message::PreVoteReply { term: Term(term), vote_granted }
 }
 
-/// Node 1 of so many, without the others, in this role. Its messages so far are removed. A candidate or a leader is one term higher.
+/// Node 1 of so many, without the others, in this role. Its messages so far are removed. A
+/// candidate or a leader is one term higher.
 pub(crate) fn lone(role: RoleName, count: u64, start: Start) -> Cluster {
     let mut cluster = Cluster::lone(count, start);
     let term = cluster.raft(1).term().0 + 1;
@@ -69,7 +92,8 @@ pub(crate) fn lone(role: RoleName, count: u64, start: Start) -> Cluster {
     cluster
 }
 
-/// A leader of term `start.term + 1` whose no-op, and everything before it, every follower has acknowledged.
+/// A leader of term `start.term + 1` whose no-op, and everything before it, every follower has
+/// acknowledged.
 pub(crate) fn settled_leader(count: u64, start: Start) -> Cluster {
     let mut cluster = lone(RoleName::Leader, count, start);
     let (term, last) = (cluster.raft(1).term().0, cluster.raft(1).log().last_index().0);
@@ -85,6 +109,9 @@ pub(crate) fn said(cluster: &mut Cluster) -> Vec<(u64, Message)> {
 }
 
 /// The same message to each of these peers.
-pub(crate) fn to_each(peers: impl IntoIterator<Item = u64>, message: &Message) -> Vec<(u64, Message)> {
+pub(crate) fn to_each(
+    peers: impl IntoIterator<Item = u64>,
+    message: &Message,
+) -> Vec<(u64, Message)> {
     peers.into_iter().map(|peer| (peer, message.clone())).collect()
 }

@@ -1,4 +1,5 @@
-//! Curves as SVG, on logarithmic axes. The picture has no background, and its colours are readable on light and dark pages.
+//! Curves as SVG, on logarithmic axes. The picture has no background, and its colours are readable
+//! on light and dark pages.
 
 use std::path::Path;
 
@@ -6,7 +7,8 @@ use anyhow::Result;
 use plotters::prelude::*;
 
 const GREY: RGBColor = RGBColor(125, 133, 144);
-const CURVES: [(&str, RGBColor); 2] = [("puts", RGBColor(219, 109, 40)), ("gets", RGBColor(47, 129, 247))];
+const CURVES: [(&str, RGBColor); 2] =
+    [("puts", RGBColor(219, 109, 40)), ("gets", RGBColor(47, 129, 247))];
 
 pub(crate) struct Chart {
     pub(crate) title: &'static str,
@@ -16,8 +18,12 @@ pub(crate) struct Chart {
 
 /// Draws four charts with the same vertical axis.
 pub(crate) fn draw(charts: &[Chart], path: &Path) -> Result<()> {
-    let rates = charts.iter().flat_map(|chart| &chart.points).flat_map(|(_, rates)| rates.map(|rate| rate.max(1.0)));
-    let (low, high) = rates.fold((f64::MAX, 1.0), |(low, high), rate| (rate.min(low), rate.max(high)));
+    let rates = charts
+        .iter()
+        .flat_map(|chart| &chart.points)
+        .flat_map(|(_, rates)| rates.map(|rate| rate.max(1.0)));
+    let (low, high) =
+        rates.fold((f64::MAX, 1.0), |(low, high), rate| (rate.min(low), rate.max(high)));
     let font = || ("sans-serif", 17).into_font().color(&GREY);
     let picture = SVGBackend::new(path, (880, 620)).into_drawing_area();
     for (Chart { title, points }, area) in charts.iter().zip(picture.split_evenly((2, 2))) {
@@ -28,14 +34,28 @@ pub(crate) fn draw(charts: &[Chart], path: &Path) -> Result<()> {
         let mut chart = builder.build_cartesian_2d(x_axis, (low / 2.0..high * 2.0).log_scale())?;
         let format = |value: &f64| label(value.round() as u32);
         let mut mesh = chart.configure_mesh();
-        mesh.x_desc(*title).y_desc("calls per second").x_label_formatter(&format).y_label_formatter(&format).label_style(font());
-        mesh.axis_style(GREY).bold_line_style(GREY.mix(0.35)).light_line_style(GREY.mix(0.1)).draw()?;
+        mesh.x_desc(*title)
+            .y_desc("calls per second")
+            .x_label_formatter(&format)
+            .y_label_formatter(&format)
+            .label_style(font());
+        mesh.axis_style(GREY)
+            .bold_line_style(GREY.mix(0.35))
+            .light_line_style(GREY.mix(0.1))
+            .draw()?;
         for (at, (name, colour)) in CURVES.into_iter().enumerate() {
-            let (curve, style) = (points.iter().map(|(x, rates)| (f64::from(*x), rates[at].max(1.0))), colour.filled().stroke_width(2));
+            let (curve, style) = (
+                points.iter().map(|(x, rates)| (f64::from(*x), rates[at].max(1.0))),
+                colour.filled().stroke_width(2),
+            );
             let drawn = chart.draw_series(LineSeries::new(curve, style).point_size(3))?;
             drawn.label(name).legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
         }
-        chart.configure_series_labels().position(SeriesLabelPosition::LowerLeft).label_font(font()).draw()?;
+        chart
+            .configure_series_labels()
+            .position(SeriesLabelPosition::LowerLeft)
+            .label_font(font())
+            .draw()?;
     }
     Ok(picture.present()?)
 }

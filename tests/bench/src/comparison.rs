@@ -1,4 +1,5 @@
-//! The table of all stores. They take turns, so that all meet the same changes in the speed of the machine.
+//! The table of all stores. They take turns, so that all meet the same changes in the speed of the
+//! machine.
 
 use anyhow::{Result, ensure};
 
@@ -23,7 +24,11 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
         cluster.run(puts, Plan::Calls(0..puts.keys)).await?;
     }
     let others: String = names[1..].iter().map(|name| format!(" {name} | ratio |")).collect();
-    report.line(&format!("| point | {} |{others}\n|---|{}", names[0], "---:|".repeat(2 * names.len() - 1)));
+    report.line(&format!(
+        "| point | {} |{others}\n|---|{}",
+        names[0],
+        "---:|".repeat(2 * names.len() - 1)
+    ));
     for (name, point) in POINTS {
         if options.points.is_empty() || options.points.iter().any(|chosen| chosen == name) {
             report.line(&row(name, &measure(&clusters, point, rounds, options.seconds).await?));
@@ -39,13 +44,20 @@ fn start(options: &Options, report: &mut Report) -> Result<Vec<(String, Cluster)
     let mut columns = Vec::new();
     for store in &options.stores {
         match store {
-            Store::Kvraft => columns.push((format!("kvraft {}", version(&options.programs.join("kvnode"))?), kvraft(&options.programs)?)),
+            Store::Kvraft => columns.push((
+                format!("kvraft {}", version(&options.programs.join("kvnode"))?),
+                kvraft(&options.programs)?,
+            )),
             Store::Etcd => match launcher::find_in_path("etcd") {
-                Some(program) => columns.push((format!("etcd {}", version(&program)?), Cluster::Etcd(Etcd::start()?))),
+                Some(program) => columns
+                    .push((format!("etcd {}", version(&program)?), Cluster::Etcd(Etcd::start()?))),
                 None => report.line("etcd not run: install package etcd-server\n"),
             },
             Store::Redis => match launcher::find_in_path("redis-server") {
-                Some(program) => columns.push((format!("Redis {}", version(&program)?), Cluster::Redis(Redis::start()?))),
+                Some(program) => columns.push((
+                    format!("Redis {}", version(&program)?),
+                    Cluster::Redis(Redis::start()?),
+                )),
                 None => report.line("Redis not run: install package redis-server\n"),
             },
         }
@@ -57,7 +69,12 @@ fn start(options: &Options, report: &mut Report) -> Result<Vec<(String, Cluster)
 }
 
 /// The runs of each cluster. Each round begins with another cluster.
-async fn measure(clusters: &[Cluster], point: Point, rounds: u32, seconds: f64) -> Result<Vec<Vec<Figures>>> {
+async fn measure(
+    clusters: &[Cluster],
+    point: Point,
+    rounds: u32,
+    seconds: f64,
+) -> Result<Vec<Vec<Figures>>> {
     let mut runs: Vec<Vec<Figures>> = clusters.iter().map(|_| Vec::new()).collect();
     for round in 0..rounds as usize {
         for (at, cluster) in clusters.iter().enumerate().cycle().skip(round).take(clusters.len()) {
@@ -75,7 +92,11 @@ fn row(name: &str, columns: &[Vec<Figures>]) -> String {
     for (at, runs) in columns.iter().enumerate() {
         cells.push(if runs.is_empty() { String::new() } else { summary(runs) });
         if at > 0 {
-            cells.push(if runs.is_empty() || columns[0].is_empty() { String::new() } else { format!("{:.2}", ratio(&columns[0], runs)) });
+            cells.push(if runs.is_empty() || columns[0].is_empty() {
+                String::new()
+            } else {
+                format!("{:.2}", ratio(&columns[0], runs))
+            });
         }
     }
     format!("| {} |", cells.join(" | "))

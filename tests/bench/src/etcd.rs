@@ -1,4 +1,5 @@
-//! A cluster of etcd, and its protocol: gRPC. The messages are those of etcd's `rpc.proto`, with only the fields that we use.
+//! A cluster of etcd, and its protocol: gRPC. The messages are those of etcd's `rpc.proto`, with
+//! only the fields that we use.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -32,7 +33,12 @@ impl Etcd {
     pub(crate) fn start() -> Result<Etcd> {
         let (dir, mut addresses) = (TempDir::with_prefix("bench-etcd-")?, free_addresses(6)?);
         let peers = addresses.split_off(3);
-        let members = peers.iter().enumerate().map(|(at, peer)| format!("n{at}=http://{peer}")).collect::<Vec<_>>().join(",");
+        let members = peers
+            .iter()
+            .enumerate()
+            .map(|(at, peer)| format!("n{at}=http://{peer}"))
+            .collect::<Vec<_>>()
+            .join(",");
         let mut processes = Vec::new();
         for (at, (client, peer)) in addresses.iter().zip(&peers).enumerate() {
             let args = format!(
@@ -57,7 +63,8 @@ impl Etcd {
     async fn leader(&self) -> Result<&str> {
         let mut leader = None;
         for address in &self.addresses {
-            let status: StatusResponse = request(&connect(address).await?, "Maintenance/Status", ()).await?;
+            let status: StatusResponse =
+                request(&connect(address).await?, "Maintenance/Status", ()).await?;
             if status.header.member_id == status.leader {
                 leader = Some(address.as_str());
             }
@@ -69,8 +76,11 @@ impl Etcd {
 async fn connect(address: &str) -> Result<Channel> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    let (channel, connection) =
-        h2::client::Builder::new().initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES).handshake(stream).await?;
+    let (channel, connection) = h2::client::Builder::new()
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .handshake(stream)
+        .await?;
     tokio::task::spawn_local(connection);
     Ok(channel)
 }
@@ -91,20 +101,28 @@ async fn execute(channel: &Channel, operation: Operation, call: &Call<'_>) -> Re
     match operation {
         Operation::Put => request(channel, "KV/Put", put(0)).await?,
         Operation::Get => {
-            let response: RangeResponse = request(channel, "KV/Range", RangeRequest { key: call.key(0).into() }).await?;
+            let response: RangeResponse =
+                request(channel, "KV/Range", RangeRequest { key: call.key(0).into() }).await?;
             ensure!(response.count == 1, "no value");
         }
         Operation::Transaction => {
-            let compare = [0, 1].map(|which| Compare { result: GREATER, key: call.key(which).into(), version: 0 }).into();
+            let compare = [0, 1]
+                .map(|which| Compare { result: GREATER, key: call.key(which).into(), version: 0 })
+                .into();
             let success = [0, 1].map(|which| RequestOp { request_put: put(which) }).into();
-            let response: TxnResponse = request(channel, "KV/Txn", TxnRequest { compare, success }).await?;
+            let response: TxnResponse =
+                request(channel, "KV/Txn", TxnRequest { compare, success }).await?;
             ensure!(response.succeeded, "a check failed");
         }
     }
     Ok(())
 }
 
-async fn request<R: Message + Default>(channel: &Channel, method: &str, message: impl Message) -> Result<R> {
+async fn request<R: Message + Default>(
+    channel: &Channel,
+    method: &str,
+    message: impl Message,
+) -> Result<R> {
     let mut bytes = Vec::with_capacity(GRPC_HEADER_LEN + message.encoded_len());
     bytes.push(0);
     bytes.extend(u32::try_from(message.encoded_len())?.to_be_bytes());
@@ -138,10 +156,19 @@ messages! {
     PutRequest { key: Vec<u8> = (bytes, tag = 1), value: Vec<u8> = (bytes, tag = 2) }
     RangeRequest { key: Vec<u8> = (bytes, tag = 1) }
     RangeResponse { count: i64 = (int64, tag = 4) }
-    Compare { result: i32 = (int32, tag = 1), key: Vec<u8> = (bytes, tag = 3), version: i64 = (int64, required, tag = 4) }
+    Compare {
+        result: i32 = (int32, tag = 1),
+        key: Vec<u8> = (bytes, tag = 3),
+        version: i64 = (int64, required, tag = 4)
+    }
     RequestOp { request_put: PutRequest = (message, required, tag = 2) }
-    TxnRequest { compare: Vec<Compare> = (message, repeated, tag = 1), success: Vec<RequestOp> = (message, repeated, tag = 2) }
+    TxnRequest {
+        compare: Vec<Compare> = (message, repeated, tag = 1),
+        success: Vec<RequestOp> = (message, repeated, tag = 2)
+    }
     TxnResponse { succeeded: bool = (bool, tag = 2) }
     ResponseHeader { member_id: u64 = (uint64, tag = 2) }
-    StatusResponse { header: ResponseHeader = (message, required, tag = 1), leader: u64 = (uint64, tag = 4) }
+    StatusResponse {
+        header: ResponseHeader = (message, required, tag = 1), leader: u64 = (uint64, tag = 4)
+    }
 }

@@ -1,7 +1,9 @@
-//! Instructions of a node per put and per get, counted by callgrind. Unlike times, they do not depend on the load of the machine.
+//! Instructions of a node per put and per get, counted by callgrind. Unlike times, they do not
+//! depend on the load of the machine.
 //!
-//! One client sends the same batches to a cluster of one node, each after the last is answered. Ticks are long and snapshots are off. A run
-//! without these calls is subtracted. Replication, snapshots and the kernel's work are not counted.
+//! One client sends the same batches to a cluster of one node, each after the last is answered.
+//! Ticks are long and snapshots are off. A run without these calls is subtracted. Replication,
+//! snapshots and the kernel's work are not counted.
 
 use std::path::Path;
 use std::time::Instant;
@@ -27,23 +29,32 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let baseline = instructions(&options.programs, Operation::Get, 0).await?;
     let mut counted = format!("{platform}\n");
     for (name, operation) in [("put", Operation::Put), ("get", Operation::Get)] {
-        let per_call = (instructions(&options.programs, operation, CALLS).await? - baseline) / f64::from(CALLS);
+        let per_call = (instructions(&options.programs, operation, CALLS).await? - baseline)
+            / f64::from(CALLS);
         counted += &format!("{name} {per_call:.0}\n");
     }
     print!("instructions per call, {counted}");
     if options.write {
         return Ok(std::fs::write(in_repository(RECORD), counted)?);
     }
-    let recorded = std::fs::read_to_string(in_repository(RECORD)).with_context(|| format!("cannot read {RECORD}; --write creates it"))?;
-    let recorded_platform = recorded.lines().next().with_context(|| format!("{RECORD} is empty"))?;
+    let recorded = std::fs::read_to_string(in_repository(RECORD))
+        .with_context(|| format!("cannot read {RECORD}; --write creates it"))?;
+    let recorded_platform =
+        recorded.lines().next().with_context(|| format!("{RECORD} is empty"))?;
     if recorded_platform != platform {
-        println!("not compared: recorded with another compiler or architecture, {recorded_platform}");
+        println!(
+            "not compared: recorded with another compiler or architecture, {recorded_platform}"
+        );
         return Ok(());
     }
     for name in ["put", "get"] {
-        let percent = (number_after(name, &counted)? / number_after(name, &recorded)? - 1.0) * 100.0;
+        let percent =
+            (number_after(name, &counted)? / number_after(name, &recorded)? - 1.0) * 100.0;
         println!("{name}: {percent:+.1} % compared with {RECORD}");
-        ensure!(percent.abs() <= CHANGE_PERCENT_MAX, "more than {CHANGE_PERCENT_MAX} %; if intended: cargo xtask bench --guard --write");
+        ensure!(
+            percent.abs() <= CHANGE_PERCENT_MAX,
+            "more than {CHANGE_PERCENT_MAX} %; if intended: cargo xtask bench --guard --write"
+        );
     }
     Ok(())
 }
@@ -54,7 +65,10 @@ async fn instructions(programs: &Path, operation: Operation, calls: u32) -> Resu
     let out = format!("--callgrind-out-file={}", profile.path().display());
     let mut cluster = Kvraft::start(programs, 1, |node| {
         node.wrapper = ["valgrind", "--tool=callgrind", "--vgdb=no", &out].map(String::from).into();
-        node.run_args = ["--tick=1s", "--heartbeat-ticks=1", "--election-ticks=2", "--max-log-bytes=-1"].map(String::from).into();
+        node.run_args =
+            ["--tick=1s", "--heartbeat-ticks=1", "--election-ticks=2", "--max-log-bytes=-1"]
+                .map(String::from)
+                .into();
     })?;
     // A batch of 32 fits into one read of the node.
     let puts = Point::new(Operation::Put, 1, 32);
@@ -63,9 +77,12 @@ async fn instructions(programs: &Path, operation: Operation, calls: u32) -> Resu
     let node = &mut cluster.nodes[0];
     node.terminate()?;
     node.wait_until(Instant::now() + WAIT_MAX)?;
-    number_after("summary:", &std::fs::read_to_string(profile.path())?).with_context(|| format!("no profile:{}", node.log_end(5)))
+    number_after("summary:", &std::fs::read_to_string(profile.path())?)
+        .with_context(|| format!("no profile:{}", node.log_end(5)))
 }
 
 fn number_after(word: &str, text: &str) -> Result<f64> {
-    text.lines().find_map(|line| line.strip_prefix(word)?.trim().parse().ok()).with_context(|| format!("no line `{word} N`"))
+    text.lines()
+        .find_map(|line| line.strip_prefix(word)?.trim().parse().ok())
+        .with_context(|| format!("no line `{word} N`"))
 }

@@ -1,4 +1,5 @@
-//! A cluster of kvraft, and its protocol. It uses `wire`, not `clerk`: the generator shares the processor with the nodes, so it must be cheap.
+//! A cluster of kvraft, and its protocol. It uses `wire`, not `clerk`: the generator shares the
+//! processor with the nodes, so it must be cheap.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -7,7 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use launcher::Node;
 use tempfile::TempDir;
-use wire::{CallId, Condition, FrameBuffer, Hello, KeyWrite, NodeStatus, Op, OwnedTransaction, Reply, Request};
+use wire::{
+    CallId, Condition, FrameBuffer, Hello, KeyWrite, NodeStatus, Op, OwnedTransaction, Reply,
+    Request,
+};
 use wire::{RoleName, SessionId, WriteOutcome, Written};
 
 use crate::load::{Call, Figures, Plan};
@@ -25,14 +29,20 @@ pub(crate) struct Kvraft {
 }
 
 impl Kvraft {
-    pub(crate) fn start(programs: &Path, count: usize, configure: impl Fn(&mut Node)) -> Result<Kvraft> {
+    pub(crate) fn start(
+        programs: &Path,
+        count: usize,
+        configure: impl Fn(&mut Node),
+    ) -> Result<Kvraft> {
         let (kvnode, dir) = (programs.join("kvnode"), TempDir::with_prefix("bench-kvraft-")?);
-        let node =
-            |(pair, number): (&[String], u32)| Node::new(&kvnode, dir.path(), &format!("n{number}"), pair[0].clone(), pair[1].clone());
+        let node = |(pair, number): (&[String], u32)| {
+            Node::new(&kvnode, dir.path(), &format!("n{number}"), pair[0].clone(), pair[1].clone())
+        };
         let mut addresses = free_addresses(3 * count)?;
         let http_addrs = addresses.split_off(2 * count);
         let mut nodes: Vec<Node> = addresses.chunks(2).zip(1..).map(node).collect();
-        let members: Vec<String> = nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
+        let members: Vec<String> =
+            nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
         for (node, http_addr) in nodes.iter_mut().zip(&http_addrs) {
             let init = node.init_command(&members.join(",")).output();
             let init = init.with_context(|| format!("cannot run {}", kvnode.display()))?;
@@ -41,7 +51,12 @@ impl Kvraft {
             node.run_args.extend(["--listen-http".to_owned(), http_addr.clone()]);
             node.start(node.run_command(), launcher::spawn)?;
         }
-        Ok(Kvraft { nodes, http_addrs, session_ids: RefCell::new(fastrand::Rng::with_seed(1)), _dir: dir })
+        Ok(Kvraft {
+            nodes,
+            http_addrs,
+            session_ids: RefCell::new(fastrand::Rng::with_seed(1)),
+            _dir: dir,
+        })
     }
 
     pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
@@ -49,12 +64,16 @@ impl Kvraft {
         let mut connections = Vec::new();
         for _ in 0..point.connections {
             let session = SessionId(self.session_ids.borrow_mut().u128(..));
-            let first_call = CallId { session, birth_index: leader.applied_index, seq: 1, first_unanswered: 1 };
-            connections.push((connect(&leader.client_addr)?, Session { first_call, command: Vec::new() }));
+            let first_call =
+                CallId { session, birth_index: leader.applied_index, seq: 1, first_unanswered: 1 };
+            connections
+                .push((connect(&leader.client_addr)?, Session { first_call, command: Vec::new() }));
         }
         let figures = pipeline::run(point, plan, connections).await?;
         if figures.errors > 0 {
-            self.nodes.iter().for_each(|node| eprintln!("the log of {}:{}", node.name, node.log_end(5)));
+            self.nodes
+                .iter()
+                .for_each(|node| eprintln!("the log of {}:{}", node.name, node.log_end(5)));
         }
         // Under callgrind the metrics would add to the count of instructions.
         if slow_turns::has_stall(&figures) && self.nodes[0].wrapper.is_empty() {
@@ -67,27 +86,38 @@ impl Kvraft {
         eprintln!("a call took {} ms. The slowest turns of the last two minutes:", call_us / 1000);
         for (node, http_addr) in self.nodes.iter().zip(&self.http_addrs) {
             let role = if node.client_addr == leader.client_addr { "leader" } else { "follower" };
-            let steps = slow_turns::slowest(http_addr).unwrap_or_else(|error| format!("unknown: {error:#}"));
+            let steps = slow_turns::slowest(http_addr)
+                .unwrap_or_else(|error| format!("unknown: {error:#}"));
             eprintln!("  {} {role}: {steps}", node.name);
         }
     }
 
-    /// Waits for a leader that serves. Fails if any node is down, because the others would be faster without it.
+    /// Waits for a leader that serves. Fails if any node is down, because the others would be
+    /// faster without it.
     pub(crate) async fn leader(&self) -> Result<NodeStatus> {
         wait_for(async || {
             let mut all = Vec::new();
             for node in &self.nodes {
-                all.push(status(&node.client_addr).with_context(|| format!("{} does not answer:{}", node.name, node.log_end(5)))?);
+                all.push(status(&node.client_addr).with_context(|| {
+                    format!("{} does not answer:{}", node.name, node.log_end(5))
+                })?);
             }
-            all.into_iter().find(|status| status.role == RoleName::Leader && status.formed).context("kvraft has no leader")
+            all.into_iter()
+                .find(|status| status.role == RoleName::Leader && status.formed)
+                .context("kvraft has no leader")
         })
         .await
     }
 
-    /// Kills a follower and starts it again. Returns the time from its start until it has answered a linearizable get.
+    /// Kills a follower and starts it again. Returns the time from its start until it has answered
+    /// a linearizable get.
     pub(crate) async fn restart_follower(&mut self) -> Result<Duration> {
         let leader = self.leader().await?;
-        let node = self.nodes.iter_mut().find(|node| node.client_addr != leader.client_addr).context("no follower")?;
+        let node = self
+            .nodes
+            .iter_mut()
+            .find(|node| node.client_addr != leader.client_addr)
+            .context("no follower")?;
         node.kill()?;
         let started = Instant::now();
         node.start(node.run_command(), launcher::spawn)?;
@@ -95,13 +125,19 @@ impl Kvraft {
             Reply::Value { .. } => Ok(started.elapsed()),
             other => bail!("{other:?}"),
         };
-        wait_in_steps(Duration::from_millis(5), get).await.with_context(|| format!("{} does not serve:{}", node.name, node.log_end(5)))
+        wait_in_steps(Duration::from_millis(5), get)
+            .await
+            .with_context(|| format!("{} does not serve:{}", node.name, node.log_end(5)))
     }
 
-    /// The longest log and snapshots that any node has now. Files that vanish meanwhile do not count.
+    /// The longest log and snapshots that any node has now. Files that vanish meanwhile do not
+    /// count.
     pub(crate) fn disk_mib_max(&self) -> u64 {
         let bytes = |node: &Node| -> u64 {
-            let files = ["log", "snapshot"].into_iter().flat_map(|dir| std::fs::read_dir(node.data_dir.join(dir))).flatten();
+            let files = ["log", "snapshot"]
+                .into_iter()
+                .flat_map(|dir| std::fs::read_dir(node.data_dir.join(dir)))
+                .flatten();
             files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
         };
         self.nodes.iter().map(bytes).max().unwrap_or(0) >> 20
@@ -111,7 +147,11 @@ impl Kvraft {
     pub(crate) fn resident_mib_max(&self) -> Result<u64> {
         self.nodes.iter().filter_map(Node::pid).try_fold(0, |max, pid| {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-            let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).context("a node has ended")?;
+            let kib = status
+                .split_whitespace()
+                .skip_while(|word| *word != "VmHWM:")
+                .nth(1)
+                .context("a node has ended")?;
             Ok(u64::max(max, kib.parse::<u64>()? >> 10))
         })
     }
@@ -155,7 +195,14 @@ struct Session {
 }
 
 impl Protocol for Session {
-    fn encode(&mut self, operation: Operation, call: &Call<'_>, id: u64, first_unanswered: u64, out: &mut Vec<u8>) {
+    fn encode(
+        &mut self,
+        operation: Operation,
+        call: &Call<'_>,
+        id: u64,
+        first_unanswered: u64,
+        out: &mut Vec<u8>,
+    ) {
         let (key, value) = (&call.key(0), call.value);
         let mut transaction = OwnedTransaction::default();
         let op = match operation {
@@ -170,18 +217,29 @@ impl Protocol for Session {
             }
         };
         self.command.clear();
-        wire::encode_write(&CallId { seq: id, first_unanswered, ..self.first_call }, &op, &mut self.command);
+        wire::encode_write(
+            &CallId { seq: id, first_unanswered, ..self.first_call },
+            &op,
+            &mut self.command,
+        );
         wire::encode_request(id, &Request::Write { command: &self.command }, out);
     }
 
     fn decode(&mut self, input: &mut FrameBuffer) -> Result<Option<(u64, Result<()>)>> {
         let Some(frame) = input.next()? else { return Ok(None) };
-        // `decode_reply` would copy the value. This is `Reply::Value` (2), its position, and `Some` (1): see docs/reference/protocol.md.
+        // `decode_reply` would copy the value. This is `Reply::Value` (2), its position, and `Some`
+        // (1): see docs/reference/protocol.md.
         if let Some((id, [2, _, _, _, _, _, _, _, _, 1, ..])) = frame.body.split_first_chunk() {
             return Ok(Some((u64::from_le_bytes(*id), Ok(()))));
         }
         Ok(Some(match wire::decode_reply(frame)? {
-            (id, Reply::Written(Written { outcome: WriteOutcome::Done | WriteOutcome::Committed, .. })) => (id, Ok(())),
+            (
+                id,
+                Reply::Written(Written {
+                    outcome: WriteOutcome::Done | WriteOutcome::Committed,
+                    ..
+                }),
+            ) => (id, Ok(())),
             (id, other) => (id, Err(anyhow!("{other:?}"))),
         }))
     }

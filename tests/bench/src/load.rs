@@ -1,4 +1,5 @@
-//! The calls of one run, and their figures. The loop is closed: a client makes its next call when one is answered.
+//! The calls of one run, and their figures. The loop is closed: a client makes its next call when
+//! one is answered.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -62,12 +63,21 @@ pub(crate) struct Load {
 
 impl Load {
     /// Runs `client` for each of `connections`, until all have ended.
-    pub(crate) async fn run<C, F>(point: Point, plan: Plan, connections: Vec<C>, client: fn(C, Rc<Load>) -> F) -> Result<Figures>
+    pub(crate) async fn run<C, F>(
+        point: Point,
+        plan: Plan,
+        connections: Vec<C>,
+        client: fn(C, Rc<Load>) -> F,
+    ) -> Result<Figures>
     where
         F: Future<Output = Result<()>> + 'static,
     {
         fastrand::seed(1);
-        let length = if let Plan::Seconds(seconds) = plan { Duration::try_from_secs_f64(seconds)? } else { Duration::ZERO };
+        let length = if let Plan::Seconds(seconds) = plan {
+            Duration::try_from_secs_f64(seconds)?
+        } else {
+            Duration::ZERO
+        };
         let start = Instant::now() + length / 4;
         let load = Rc::new(Load {
             point,
@@ -84,7 +94,9 @@ impl Load {
             clients.spawn_local(client(connection, load.clone()));
         }
         while !clients.is_empty() {
-            if let Ok(Some(ended)) = tokio::time::timeout(Duration::from_secs(1), clients.join_next()).await {
+            if let Ok(Some(ended)) =
+                tokio::time::timeout(Duration::from_secs(1), clients.join_next()).await
+            {
                 ended?.unwrap_or_else(|error| load.failed(error));
             } else if load.last_answer.get().elapsed() > SILENCE_MAX {
                 load.failed(anyhow!("no answer for {SILENCE_MAX:?}"));
@@ -93,7 +105,11 @@ impl Load {
         }
         let (errors, latency_us) = (load.errors.get(), load.latency_us.borrow().clone());
         ensure!(errors == 0 || !load.is_counted(), "{errors} calls failed, but all are needed");
-        Ok(Figures { per_second: load.done.get() as f64 / length.as_secs_f64(), latency_us, errors })
+        Ok(Figures {
+            per_second: load.done.get() as f64 / length.as_secs_f64(),
+            latency_us,
+            errors,
+        })
     }
 
     /// Whether the plan is a number of calls.
@@ -104,10 +120,16 @@ impl Load {
     /// `None`: the run is over.
     pub(crate) fn next_call(&self, now: Instant) -> Option<Call<'_>> {
         let number = match &mut *self.plan.borrow_mut() {
-            Plan::Seconds(_) => (now < self.window.end).then(|| fastrand::u32(..self.point.keys))?,
+            Plan::Seconds(_) => {
+                (now < self.window.end).then(|| fastrand::u32(..self.point.keys))?
+            }
             Plan::Calls(numbers) => numbers.next()?,
         };
-        Some(Call { number, keys: self.point.keys, value: &self.random_bytes[fastrand::usize(..VALUE_OFFSETS)..][..self.point.value_len] })
+        Some(Call {
+            number,
+            keys: self.point.keys,
+            value: &self.random_bytes[fastrand::usize(..VALUE_OFFSETS)..][..self.point.value_len],
+        })
     }
 
     pub(crate) fn answered(&self, sent: Instant, now: Instant, outcome: Result<()>) {
@@ -115,7 +137,8 @@ impl Load {
         if let Err(error) = outcome {
             self.failed(error);
         } else if now >= self.window.start {
-            // Also after the window: otherwise a stall at its end would be missing from the latencies.
+            // Also after the window: otherwise a stall at its end would be missing from the
+            // latencies.
             self.latency_us.borrow_mut().saturating_record((now - sent).as_micros() as u64);
             self.done.update(|done| done + u64::from(now < self.window.end));
         }
@@ -134,7 +157,8 @@ pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
 }
 
-/// The median ratio of calls per second within a round. Slow changes of the machine's speed cancel out.
+/// The median ratio of calls per second within a round. Slow changes of the machine's speed cancel
+/// out.
 pub(crate) fn ratio(runs: &[Figures], others: &[Figures]) -> f64 {
     median(runs.iter().zip(others).map(|(run, other)| run.per_second / other.per_second))
 }
@@ -142,7 +166,8 @@ pub(crate) fn ratio(runs: &[Figures], others: &[Figures]) -> f64 {
 /// `calls/s (p50, p99, max)` as medians of the runs, and the sum of their errors.
 pub(crate) fn summary(runs: &[Figures]) -> String {
     let per_second = median(runs.iter().map(|run| run.per_second));
-    let [p50, p99, max] = [0.5, 0.99, 1.0].map(|at| median(runs.iter().map(|run| run.latency_us.value_at_quantile(at) as f64 / 1e3)));
+    let [p50, p99, max] = [0.5, 0.99, 1.0]
+        .map(|at| median(runs.iter().map(|run| run.latency_us.value_at_quantile(at) as f64 / 1e3)));
     let errors: u64 = runs.iter().map(|run| run.errors).sum();
     let errors = if errors == 0 { String::new() } else { format!(", {errors} errors") };
     format!("{per_second:.0}/s ({p50:.2}, {p99:.2}, {max:.1}){errors}")

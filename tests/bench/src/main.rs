@@ -1,6 +1,8 @@
-//! `cargo xtask bench`: starts clusters on this machine and measures them. One thread generates the load for every store.
+//! `cargo xtask bench`: starts clusters on this machine and measures them. One thread generates the
+//! load for every store.
 //!
-//! It never retries a call: a failed one is counted and shown. To measure a cluster that already runs, use `kvcli bench`.
+//! It never retries a call: a failed one is counted and shown. To measure a cluster that already
+//! runs, use `kvcli bench`.
 
 mod chart; // curves as SVG
 mod cluster; // a running store of any kind

@@ -11,7 +11,11 @@ use crate::point::POINTS;
 #[command(bin_name = "cargo xtask bench")]
 pub(crate) struct Options {
     /// The rows of the table [default: all]
-    #[arg(value_name = "POINT", value_parser = PossibleValuesParser::new(POINTS.map(|(name, _)| name)), conflicts_with = "job")]
+    #[arg(
+        value_name = "POINT",
+        value_parser = PossibleValuesParser::new(POINTS.map(|(name, _)| name)),
+        conflicts_with = "job"
+    )]
     pub(crate) points: Vec<String>,
     /// Runs of each store at each point [default: 5; with --growth: 1]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
@@ -20,7 +24,12 @@ pub(crate) struct Options {
     #[arg(long, value_name = "S", default_value_t = 2.0)]
     pub(crate) seconds: f64,
     /// The columns of the table
-    #[arg(long, value_delimiter = ',', default_value = "kvraft,etcd,redis", conflicts_with = "job")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "kvraft,etcd,redis",
+        conflicts_with = "job"
+    )]
     pub(crate) stores: Vec<Store>,
     /// Measure the kvnode in DIR; without this, xtask builds one
     #[arg(long, value_name = "DIR")]
@@ -32,13 +41,29 @@ pub(crate) struct Options {
     #[arg(long, group = "job")]
     pub(crate) growth: bool,
     /// With --growth: only this curve
-    #[arg(long, value_name = "NAME", value_parser = ["clients", "bytes", "keys", "nodes", "large"], requires = "growth", conflicts_with = "write")]
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_parser = ["clients", "bytes", "keys", "nodes", "large"],
+        requires = "growth",
+        conflicts_with = "write"
+    )]
     pub(crate) curve: Option<String>,
     /// Where the curve of keys ends
-    #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = value_parser!(u32).range(10_000..))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 5_000_000,
+        value_parser = value_parser!(u32).range(10_000..)
+    )]
     pub(crate) keys_max: u32,
     /// The data of the large state, in MiB
-    #[arg(long, value_name = "N", default_value_t = 2048, value_parser = value_parser!(u32).range(1..=1 << 20))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 2048,
+        value_parser = value_parser!(u32).range(1..=1 << 20)
+    )]
     pub(crate) large_mib: u32,
     /// How long the large state is overwritten. It must be long enough for several snapshots
     #[arg(long, value_name = "S", default_value_t = 300.0)]

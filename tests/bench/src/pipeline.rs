@@ -1,6 +1,8 @@
-//! Calls in flight on many connections, in one loop. All due requests of a connection share one write, and all replies of a read share one look at the clock.
+//! Calls in flight on many connections, in one loop. All due requests of a connection share one
+//! write, and all replies of a read share one look at the clock.
 //!
-//! The generator shares the processor with the store, so it must be cheap. A task for each connection would cost a microsecond more per call.
+//! The generator shares the processor with the store, so it must be cheap. A task for each
+//! connection would cost a microsecond more per call.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -17,12 +19,20 @@ use crate::load::{Call, Figures, Load, Plan};
 use crate::point::{Operation, Point};
 use crate::process::WAIT_MAX;
 
-/// How often the loop lets other tasks run: they notice an interrupt, or a store that does not answer.
+/// How often the loop lets other tasks run: they notice an interrupt, or a store that does not
+/// answer.
 const YIELD_EVERY: Duration = Duration::from_millis(100);
 
 /// The calls of a connection have ids from 1.
 pub(crate) trait Protocol {
-    fn encode(&mut self, operation: Operation, call: &Call<'_>, id: u64, first_unanswered: u64, out: &mut Vec<u8>);
+    fn encode(
+        &mut self,
+        operation: Operation,
+        call: &Call<'_>,
+        id: u64,
+        first_unanswered: u64,
+        out: &mut Vec<u8>,
+    );
     /// Consumes the next reply, if it is complete. Returns the id and the outcome of its call.
     fn decode(&mut self, input: &mut FrameBuffer) -> Result<Option<(u64, Result<()>)>>;
 }
@@ -79,17 +89,29 @@ fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
     }
 }
 
-pub(crate) async fn run(point: Point, plan: Plan, connections: Vec<(Connection, impl Protocol + 'static)>) -> Result<Figures> {
-    let clients = connections.into_iter().map(|(connection, protocol)| Client::new(connection, protocol)).collect();
+pub(crate) async fn run(
+    point: Point,
+    plan: Plan,
+    connections: Vec<(Connection, impl Protocol + 'static)>,
+) -> Result<Figures> {
+    let clients = connections
+        .into_iter()
+        .map(|(connection, protocol)| Client::new(connection, protocol))
+        .collect();
     Load::run(point, plan, vec![clients], run_clients).await
 }
 
 async fn run_clients(clients: Vec<Client<impl Protocol>>, load: Rc<Load>) -> Result<()> {
     let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(clients.len()));
-    for (number, Client { connection: Connection { stream, .. }, .. }) in clients.iter().enumerate() {
+    for (number, Client { connection: Connection { stream, .. }, .. }) in clients.iter().enumerate()
+    {
         stream.set_nonblocking(true)?;
         // Each is writable at once, and then makes its first calls.
-        poll.registry().register(&mut SourceFd(&stream.as_raw_fd()), Token(number), Interest::READABLE | Interest::WRITABLE)?;
+        poll.registry().register(
+            &mut SourceFd(&stream.as_raw_fd()),
+            Token(number),
+            Interest::READABLE | Interest::WRITABLE,
+        )?;
     }
     let (mut running, mut memory, mut yielded) = (clients.len(), Vec::new(), Instant::now());
     let mut clients: Vec<_> = clients.into_iter().map(Some).collect();
@@ -99,7 +121,9 @@ async fn run_clients(clients: Vec<Client<impl Protocol>>, load: Rc<Load>) -> Res
             other => other?,
         }
         for event in &events {
-            let has_ended = |client: &mut Client<_>| client.step(&load, &mut memory).map_err(|error| load.failed(error)) != Ok(true);
+            let has_ended = |client: &mut Client<_>| {
+                client.step(&load, &mut memory).map_err(|error| load.failed(error)) != Ok(true)
+            };
             running -= usize::from(clients[event.token().0].take_if(has_ended).is_some());
         }
         if yielded.elapsed() > YIELD_EVERY {
@@ -124,7 +148,8 @@ impl<P: Protocol> Client<P> {
         Client { connection, protocol, first_unanswered: 1, calls: VecDeque::new() }
     }
 
-    /// Reads replies, and sends the next requests. Returns whether any are unanswered. All clients read into the same `memory`.
+    /// Reads replies, and sends the next requests. Returns whether any are unanswered. All clients
+    /// read into the same `memory`.
     fn step(&mut self, load: &Load, memory: &mut Vec<u8>) -> Result<bool> {
         self.connection.input.borrow_memory(memory);
         let now = loop {
@@ -141,7 +166,13 @@ impl<P: Protocol> Client<P> {
                 && let Some(call) = load.next_call(now)
             {
                 let id = self.first_unanswered + self.calls.len() as u64;
-                self.protocol.encode(load.point.operation, &call, id, self.first_unanswered, &mut self.connection.output);
+                self.protocol.encode(
+                    load.point.operation,
+                    &call,
+                    id,
+                    self.first_unanswered,
+                    &mut self.connection.output,
+                );
                 self.calls.push_back(Some(now));
             }
         }
@@ -151,7 +182,10 @@ impl<P: Protocol> Client<P> {
 
     fn take_replies(&mut self, load: &Load, now: Instant) -> Result<()> {
         while let Some((id, outcome)) = self.protocol.decode(&mut self.connection.input)? {
-            let sent = self.calls.get_mut(id.wrapping_sub(self.first_unanswered) as usize).and_then(Option::take);
+            let sent = self
+                .calls
+                .get_mut(id.wrapping_sub(self.first_unanswered) as usize)
+                .and_then(Option::take);
             load.answered(sent.context("a reply without a request")?, now, outcome);
         }
         while self.calls.pop_front_if(|sent| sent.is_none()).is_some() {

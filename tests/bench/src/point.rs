@@ -36,5 +36,8 @@ pub(crate) const POINTS: [(&str, Point); 11] = [
     ("get-256", Point::new(Operation::Get, 256, 1)),
     ("get-8x32", Point::new(Operation::Get, 8, 32)),
     ("txn-64", Point::new(Operation::Transaction, 64, 1)),
-    ("put-16-64KiB", Point { value_len: 64 << 10, keys: 1_000, ..Point::new(Operation::Put, 16, 1) }),
+    (
+        "put-16-64KiB",
+        Point { value_len: 64 << 10, keys: 1_000, ..Point::new(Operation::Put, 16, 1) },
+    ),
 ];

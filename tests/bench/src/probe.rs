@@ -16,9 +16,15 @@ pub(crate) fn measure() -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut client = TcpStream::connect(listener.local_addr()?)?;
     let (server, _) = listener.accept()?;
-    std::thread::spawn(move || while (&server).read_exact(&mut [0]).and_then(|()| (&server).write_all(&[0])).is_ok() {});
-    let round_trip_us = median_us(|| client.write_all(&[0]).and_then(|()| client.read_exact(&mut [0])))?;
-    Ok(format!("{sync_us:.0} µs to overwrite and sync 4 KiB, {round_trip_us:.0} µs for a round trip over loopback"))
+    std::thread::spawn(move || {
+        while (&server).read_exact(&mut [0]).and_then(|()| (&server).write_all(&[0])).is_ok() {}
+    });
+    let round_trip_us =
+        median_us(|| client.write_all(&[0]).and_then(|()| client.read_exact(&mut [0])))?;
+    Ok(format!(
+        "{sync_us:.0} µs to overwrite and sync 4 KiB, {round_trip_us:.0} µs for a round trip over \
+         loopback"
+    ))
 }
 
 fn median_us(mut step: impl FnMut() -> io::Result<()>) -> Result<f64> {
@@ -31,11 +37,15 @@ fn median_us(mut step: impl FnMut() -> io::Result<()>) -> Result<f64> {
     Ok(median(times.into_iter()))
 }
 
-/// Waits until the machine writes almost nothing, at most 3 s. The snapshot of one store must not slow down the run of the next.
+/// Waits until the machine writes almost nothing, at most 3 s. The snapshot of one store must not
+/// slow down the run of the next.
 pub(crate) async fn wait_for_idle_disk() {
     let pages_dirtied = || {
         let counters = std::fs::read_to_string("/proc/vmstat").unwrap_or_default();
-        counters.lines().find_map(|line| line.strip_prefix("nr_dirtied ")?.parse::<u64>().ok()).unwrap_or(0)
+        counters
+            .lines()
+            .find_map(|line| line.strip_prefix("nr_dirtied ")?.parse::<u64>().ok())
+            .unwrap_or(0)
     };
     for _ in 0..30 {
         let before = pages_dirtied();

@@ -33,13 +33,23 @@ impl Drop for Process {
 
 /// The first number with dots in the output of `program --version`.
 pub(crate) fn version(program: &Path) -> Result<String> {
-    let output = Command::new(program).arg("--version").output().with_context(|| format!("cannot run {}", program.display()))?;
+    let output = Command::new(program)
+        .arg("--version")
+        .output()
+        .with_context(|| format!("cannot run {}", program.display()))?;
     let text = String::from_utf8(output.stdout)?;
-    Ok(text.split([' ', '=', '\n']).find(|word| word.contains('.')).context("no version")?.to_owned())
+    Ok(text
+        .split([' ', '=', '\n'])
+        .find(|word| word.contains('.'))
+        .context("no version")?
+        .to_owned())
 }
 
 pub(crate) fn free_addresses(count: usize) -> Result<Vec<String>> {
-    Ok(launcher::free_addresses([127, 0, 0, 1].into(), count)?.iter().map(ToString::to_string).collect())
+    Ok(launcher::free_addresses([127, 0, 0, 1].into(), count)?
+        .iter()
+        .map(ToString::to_string)
+        .collect())
 }
 
 /// Repeats `attempt` until it succeeds.
@@ -48,7 +58,10 @@ pub(crate) async fn wait_for<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<
 }
 
 /// The same with another pause between the attempts.
-pub(crate) async fn wait_in_steps<T>(pause: Duration, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+pub(crate) async fn wait_in_steps<T>(
+    pause: Duration,
+    attempt: impl AsyncFn() -> Result<T>,
+) -> Result<T> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         match timeout(WAIT_MAX, attempt()).await? {

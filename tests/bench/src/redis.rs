@@ -1,4 +1,5 @@
-//! A primary of Redis with two replicas, and its protocol. All three sync every write, but the primary does not wait for the replicas.
+//! A primary of Redis with two replicas, and its protocol. All three sync every write, but the
+//! primary does not wait for the replicas.
 
 use std::io::Write;
 
@@ -24,13 +25,19 @@ impl Redis {
         let mut processes = Vec::new();
         for address in &addresses {
             let (host, port) = address.split_once(':').context("no port")?;
-            let mut config =
-                format!("bind {host}\nport {port}\nsave \"\"\nappendonly yes\nappendfsync always\nrepl-diskless-sync-delay 0\n");
+            let mut config = format!(
+                "bind {host}\nport {port}\nsave \"\"\nappendonly yes\nappendfsync \
+                 always\nrepl-diskless-sync-delay 0\n"
+            );
             if *address != primary {
                 config += &format!("replicaof {}\n", primary.replace(':', " "));
             }
             std::fs::write(dir.path().join(format!("{port}.conf")), config)?;
-            processes.push(Process::start("redis-server", &format!("../{port}.conf"), &dir.path().join(port))?);
+            processes.push(Process::start(
+                "redis-server",
+                &format!("../{port}.conf"),
+                &dir.path().join(port),
+            )?);
         }
         Ok(Redis { primary, _processes: processes, _dir: dir })
     }
@@ -68,14 +75,17 @@ impl Protocol for Resp {
     }
 
     fn decode(&mut self, input: &mut FrameBuffer) -> Result<Option<(u64, Result<()>)>> {
-        let Some(line_len) = input.pending().iter().position(|byte| *byte == b'\r') else { return Ok(None) };
+        let Some(line_len) = input.pending().iter().position(|byte| *byte == b'\r') else {
+            return Ok(None);
+        };
         let line = str::from_utf8(&input.pending()[..line_len])?;
         let value_len = line.strip_prefix('$').and_then(|len| len.parse::<usize>().ok());
         let len = line_len + 2 + value_len.map_or(0, |len| len + 2);
         if input.pending_len() < len {
             return Ok(None);
         }
-        let outcome = if line == "+OK" || value_len.is_some() { Ok(()) } else { Err(anyhow!("{line}")) };
+        let outcome =
+            if line == "+OK" || value_len.is_some() { Ok(()) } else { Err(anyhow!("{line}")) };
         input.consume(len);
         self.replies += 1;
         Ok(Some((self.replies, outcome)))

@@ -1,4 +1,5 @@
-//! What a job prints, between two probes of the machine. It is Markdown, and can replace a marked part of docs/performance.md.
+//! What a job prints, between two probes of the machine. It is Markdown, and can replace a marked
+//! part of docs/performance.md.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,13 +13,21 @@ pub(crate) struct Report(String);
 impl Report {
     pub(crate) fn begin(rounds: u32, seconds: f64) -> Result<Report> {
         let date = String::from_utf8(Command::new("date").arg("+%F").output()?.stdout)?;
-        let commit = Command::new("git").args(["rev-parse", "--short", "HEAD"]).current_dir(in_repository(".")).output();
-        let commit =
-            commit.ok().filter(|git| git.status.success()).map_or(Ok("unknown".to_owned()), |git| String::from_utf8(git.stdout))?;
+        let commit = Command::new("git")
+            .args(["rev-parse", "--short", "HEAD"])
+            .current_dir(in_repository("."))
+            .output();
+        let commit = commit
+            .ok()
+            .filter(|git| git.status.success())
+            .map_or(Ok("unknown".to_owned()), |git| String::from_utf8(git.stdout))?;
         let (commit, date) = (commit.trim(), date.trim());
         let cores = std::thread::available_parallelism()?;
         let mut report = Report(String::new());
-        report.line(&format!("Commit {commit}, {date}, {cores} cores, {rounds} x {seconds} s. In brackets: p50, p99 and maximum in ms."));
+        report.line(&format!(
+            "Commit {commit}, {date}, {cores} cores, {rounds} x {seconds} s. In brackets: p50, \
+             p99 and maximum in ms."
+        ));
         report.line(&format!("The machine before: {}.\n", probe::measure()?));
         Ok(report)
     }
@@ -34,9 +43,16 @@ impl Report {
         self.line(&format!("\nThe machine afterwards: {}.", probe::measure()?));
         let Some(part) = part else { return Ok(()) };
         let path = in_repository("docs/performance.md");
-        let (text, begin, end) = (std::fs::read_to_string(&path)?, format!("<!-- begin {part} -->"), format!("<!-- end {part} -->"));
-        let (before, rest) = text.split_once(&begin).with_context(|| format!("{} has no {begin}", path.display()))?;
-        let (_, after) = rest.split_once(&end).with_context(|| format!("{} has no {end}", path.display()))?;
+        let (text, begin, end) = (
+            std::fs::read_to_string(&path)?,
+            format!("<!-- begin {part} -->"),
+            format!("<!-- end {part} -->"),
+        );
+        let (before, rest) = text
+            .split_once(&begin)
+            .with_context(|| format!("{} has no {begin}", path.display()))?;
+        let (_, after) =
+            rest.split_once(&end).with_context(|| format!("{} has no {end}", path.display()))?;
         Ok(std::fs::write(path, format!("{before}{begin}\n\n{}\n{end}{after}", self.0))?)
     }
 }

@@ -1,5 +1,6 @@
-//! How many seeds, rounds and clients a test runs. `cargo xtask test` sets `KVRAFT_QUICK`, and tests run a tenth of them.
-//! `cargo xtask test --full`, CI, the mutants and a plain `cargo test` run all.
+//! How many seeds, rounds and clients a test runs. `cargo xtask test` sets `KVRAFT_QUICK`, and
+//! tests run a tenth of them. `cargo xtask test --full`, CI, the mutants and a plain `cargo test`
+//! run all.
 
 const QUICK_DIVISOR: u8 = 10;
 
@@ -13,10 +14,12 @@ pub fn share<N: From<u8> + Ord + std::ops::Div<Output = N>>(full: N) -> N {
     if is_quick() { (full / N::from(QUICK_DIVISOR)).max(N::from(1)) } else { full }
 }
 
-/// All of `cases`, or in a quick run every tenth, but at least one. The seed of the run decides which, so that several runs cover all.
+/// All of `cases`, or in a quick run every tenth, but at least one. The seed of the run decides
+/// which, so that several runs cover all.
 pub fn sample<I: IntoIterator>(cases: I) -> impl Iterator<Item = I::Item> {
     let cases: Vec<I::Item> = cases.into_iter().collect();
     let step = if is_quick() { cases.len().clamp(1, QUICK_DIVISOR.into()) } else { 1 };
-    let seed: usize = std::env::var("KVRAFT_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0);
+    let seed: usize =
+        std::env::var("KVRAFT_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0);
     cases.into_iter().skip(seed % step).step_by(step)
 }

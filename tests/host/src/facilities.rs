@@ -1,4 +1,5 @@
-//! Programs and privileges that some tests need. A probe never runs our own programs, so a bug in them cannot cause a skip.
+//! Programs and privileges that some tests need. A probe never runs our own programs, so a bug in
+//! them cannot cause a skip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
@@ -27,37 +28,61 @@ const PACKAGES: [(&str, &str); 15] = [
 
 /// The packages that tests need and that are not installed.
 pub fn missing_packages() -> BTreeSet<&'static str> {
-    let programs = PACKAGES.into_iter().filter(|(program, _)| !succeeds(&format!("command -v {program}"))).map(|(_, package)| package);
+    let programs = PACKAGES
+        .into_iter()
+        .filter(|(program, _)| !succeeds(&format!("command -v {program}")))
+        .map(|(_, package)| package);
     programs.chain((!succeeds(REQUESTS)).then_some("python3-requests")).collect()
 }
 
 /// What `facility` needs, if it does not work here. A process tries each facility once.
 pub fn unmet_need(facility: &str) -> Option<&'static str> {
     static KNOWN: Mutex<BTreeMap<String, Option<&str>>> = Mutex::new(BTreeMap::new());
-    *KNOWN.lock().expect("no probe has panicked").entry(facility.to_owned()).or_insert_with(|| probe(facility))
+    *KNOWN
+        .lock()
+        .expect("no probe has panicked")
+        .entry(facility.to_owned())
+        .or_insert_with(|| probe(facility))
 }
 
 fn probe(facility: &str) -> Option<&'static str> {
     let (need, works) = match facility {
         "browser" => ("chromium", succeeds("chromium --version")),
-        "containers" => ("root, namespaces, iproute2, curl, openssl and the yq that wraps jq", succeeds(CONTAINERS)),
+        "containers" => (
+            "root, namespaces, iproute2, curl, openssl and the yq that wraps jq",
+            succeeds(CONTAINERS),
+        ),
         "curl" => ("curl", succeeds("curl --version")),
         "files" => ("a limit of 5,000 open files (ulimit -Hn)", succeeds("ulimit -Sn 5000")),
         "iptables" => ("root and iptables", succeeds("iptables -w -S")),
         "ipv6" => ("IPv6 on loopback", TcpListener::bind("[::1]:0").is_ok()),
-        "mount" => ("root, util-linux and mount namespaces", succeeds("unshare --mount mount -t tmpfs probe /mnt")),
-        "netns" => ("root, iproute2 and network namespaces", succeeds("unshare --net ip link set lo up")),
+        "mount" => (
+            "root, util-linux and mount namespaces",
+            succeeds("unshare --mount mount -t tmpfs probe /mnt"),
+        ),
+        "netns" => {
+            ("root, iproute2 and network namespaces", succeeds("unshare --net ip link set lo up"))
+        }
         "prometheus" => ("prometheus and curl", succeeds("prometheus --version; curl --version")),
         "openssl" => ("openssl", succeeds("openssl version")),
-        "proxies" => {
-            ("nginx, haproxy, Node 18 and Python's requests", succeeds(&format!("nginx -v; haproxy -v; node -e fetch; {REQUESTS}")))
-        }
+        "proxies" => (
+            "nginx, haproxy, Node 18 and Python's requests",
+            succeeds(&format!("nginx -v; haproxy -v; node -e fetch; {REQUESTS}")),
+        ),
         "promtool" => ("promtool", succeeds("promtool --version")),
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
-        "systemd" => ("root, systemd, dpkg, iproute2, overlayfs and writable control groups", succeeds(SYSTEMD)),
+        "systemd" => (
+            "root, systemd, dpkg, iproute2, overlayfs and writable control groups",
+            succeeds(SYSTEMD),
+        ),
         "systemd-analyze" => ("systemd", succeeds("systemd-analyze --version")),
-        "terminal" => ("script and pseudo-terminals", succeeds("script -qec true /dev/null < /dev/null")),
-        "tun" => ("root, iproute2 and /dev/net/tun", succeeds("unshare --net ip tuntap add kv0 mode tun")),
+        "terminal" => {
+            ("script and pseudo-terminals", succeeds("script -qec true /dev/null < /dev/null"))
+        }
+        "tun" => (
+            "root, iproute2 and /dev/net/tun",
+            succeeds("unshare --net ip tuntap add kv0 mode tun"),
+        ),
         "userns" => ("root, iproute2 and user namespaces for ordinary users", succeeds(USERNS)),
         _ => panic!("no such facility: {facility}"),
     };
@@ -70,13 +95,14 @@ const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
 const CONTAINERS: &str = "curl --version; openssl version; echo 'a: 1' | yq --arg b c .a
     unshare --net --pid --fork --mount-proc sh -ec 'ip link add type bridge; ip link add type veth'";
 
-/// With seccomp, a strict container or Yama, strace fails only when it attaches to a process that is not its child.
+/// With seccomp, a strict container or Yama, strace fails only when it attaches to a process that
+/// is not its child.
 const PTRACE: &str = "strace -o /dev/null -p $$ &
     until grep -q '^TracerPid:.[1-9]' /proc/$$/status; do kill -0 $!; sleep 0.05; done";
 
 /// Creates namespaces as an ordinary user who is root inside.
-const USERNS: &str = "setpriv --reuid=65534 --regid=65534 --clear-groups \
-    unshare --user --map-root-user --net --mount --pid --fork ip link set lo up";
+const USERNS: &str = "setpriv --reuid=65534 --regid=65534 --clear-groups unshare --user \
+                      --map-root-user --net --mount --pid --fork ip link set lo up";
 
 /// A separate systemd needs an overlay over this machine's files, and writable control groups.
 const SYSTEMD: &str = "systemctl --version; dpkg-deb --version
@@ -84,6 +110,7 @@ const SYSTEMD: &str = "systemctl --version; dpkg-deb --version
         ip link set lo up
         mount -t tmpfs probe /mnt; mkdir /mnt/upper /mnt/work /mnt/root
         mount -t overlay probe -o lowerdir=/,upperdir=/mnt/upper,workdir=/mnt/work /mnt/root
-        if [ $(stat -f -c %T /sys/fs/cgroup) = cgroup2fs ]; then mount -t cgroup2 probe /mnt/root/mnt
+        if [ $(stat -f -c %T /sys/fs/cgroup) = cgroup2fs ]; then mount -t cgroup2 probe \
+                       /mnt/root/mnt
         else mount -t cgroup -o none,name=systemd probe /mnt/root/mnt; fi
         test -w /mnt/root/mnt/cgroup.procs'";

@@ -1,5 +1,5 @@
-//! What tests need from the machine, and what they report about it: skipped tests and repeated runs.
-//! It has no dependencies, because `xtask` uses it, too.
+//! What tests need from the machine, and what they report about it: skipped tests and repeated
+//! runs. It has no dependencies, because `xtask` uses it, too.
 
 mod facilities; // programs and privileges that some tests need
 
@@ -17,7 +17,8 @@ pub const NOTES: &str = "KVRAFT_NOTES";
 /// The beginning of the note of a skipped test.
 pub const SKIPPED: &str = "skipped: ";
 
-/// Whether the test `name` must be skipped because `facility` does not work here. If so, it prints the name and the need.
+/// Whether the test `name` must be skipped because `facility` does not work here. If so, it prints
+/// the name and the need.
 #[must_use]
 pub fn lacks(facility: &str, name: &str) -> bool {
     unmet_need(facility).inspect(|need| note(&format!("{SKIPPED}{name}: needs {need}"))).is_some()
@@ -27,7 +28,11 @@ pub fn lacks(facility: &str, name: &str) -> bool {
 pub fn repeated(reason: impl Display) {
     let (thread, reason) = (std::thread::current(), reason.to_string());
     println!("{reason}");
-    note(&format!("repeated: {}: {}", thread.name().unwrap_or("a test"), reason.lines().next().unwrap_or_default()));
+    note(&format!(
+        "repeated: {}: {}",
+        thread.name().unwrap_or("a test"),
+        reason.lines().next().unwrap_or_default()
+    ));
 }
 
 fn note(line: &str) {
@@ -35,7 +40,8 @@ fn note(line: &str) {
     if let Some(path) = std::env::var_os(NOTES) {
         let file = std::fs::OpenOptions::new().append(true).open(path);
         // One write, because other tests append, too.
-        file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes())).expect("the file of notes is writable");
+        file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()))
+            .expect("the file of notes is writable");
     }
 }
 
@@ -44,9 +50,13 @@ pub fn report(line: impl Display) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// The seed of all random choices in a test. Printed with its name, so that a failure can be repeated.
+/// The seed of all random choices in a test. Printed with its name, so that a failure can be
+/// repeated.
 pub fn seed() -> u64 {
-    let seed = std::env::var("KVRAFT_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(fresh_seed);
+    let seed = std::env::var("KVRAFT_SEED")
+        .ok()
+        .and_then(|seed| seed.parse().ok())
+        .unwrap_or_else(fresh_seed);
     println!("seed={seed} (KVRAFT_SEED={seed} draws the same again)");
     seed
 }
@@ -62,8 +72,9 @@ pub fn temp_dir() -> PathBuf {
 
 /// A file system in memory, if there is one that has 2 GiB free and can run programs.
 ///
-/// On a busy disk a sync can take longer than an election timeout, and then a correct cluster is unavailable. A disk would prove no more:
-/// a killed process leaves the page cache, so tests check syncs with strace and with simulated disks.
+/// On a busy disk a sync can take longer than an election timeout, and then a correct cluster is
+/// unavailable. A disk would prove no more: a killed process leaves the page cache, so tests check
+/// syncs with strace and with simulated disks.
 pub fn memory_dir() -> Option<PathBuf> {
     const PROBE: &str = "test -w /dev/shm; test $(($(stat -f -c '%a * %S' /dev/shm) >> 30)) -ge 2
         ! grep ' /dev/shm ' /proc/mounts | tail -n 1 | grep -q noexec";

@@ -1,4 +1,5 @@
-//! `HOST:PORT`, as people write it: on command lines, in configuration, in what members tell of each other.
+//! `HOST:PORT`, as people write it: on command lines, in configuration, in what members tell of
+//! each other.
 //!
 //! A host name stays a name. Its addresses can change, so it is looked up for each connection.
 //!
@@ -31,8 +32,8 @@ pub struct Address {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Host {
     Ip(IpAddr),
-    /// A link-local address and the name or number of its interface. It is looked up like a host name, because an interface that is created
-    /// again has another number.
+    /// A link-local address and the name or number of its interface. It is looked up like a host
+    /// name, because an interface that is created again has another number.
     Zoned(Ipv6Addr, String),
     Name(String),
 }
@@ -43,8 +44,8 @@ enum Host {
 pub struct AddressError(String);
 
 impl Address {
-    /// Parses the address of a server to connect to: `HOST:PORT`, or a host alone, as in `db1`, `10.0.0.1` or `::1`.
-    /// Port 0 is an error.
+    /// Parses the address of a server to connect to: `HOST:PORT`, or a host alone, as in `db1`,
+    /// `10.0.0.1` or `::1`. Port 0 is an error.
     pub fn with_default_port(text: &str, default: u16) -> Result<Address, AddressError> {
         parse(text, Some(default))
     }
@@ -73,7 +74,8 @@ impl Address {
         Ok((host, self.port).to_socket_addrs()?.collect())
     }
 
-    /// The first socket address of the host. This can take seconds, unless the address is a [literal](Address::literal).
+    /// The first socket address of the host. This can take seconds, unless the address is a
+    /// [literal](Address::literal).
     pub fn look_up(&self) -> Result<SocketAddr, String> {
         if let Some(socket) = self.literal() {
             return Ok(socket);
@@ -87,17 +89,21 @@ impl Address {
     pub fn literal(&self) -> Option<SocketAddr> {
         match &self.host {
             Host::Ip(ip) => Some(SocketAddr::new(*ip, self.port)),
-            Host::Name(name) if name.eq_ignore_ascii_case("localhost") => Some((Ipv4Addr::LOCALHOST, self.port).into()),
+            Host::Name(name) if name.eq_ignore_ascii_case("localhost") => {
+                Some((Ipv4Addr::LOCALHOST, self.port).into())
+            }
             Host::Zoned(..) | Host::Name(_) => None,
         }
     }
 
-    /// Whether it can be reached only from its own machine. A name other than `localhost` is not looked up.
+    /// Whether it can be reached only from its own machine. A name other than `localhost` is not
+    /// looked up.
     pub fn is_loopback(&self) -> bool {
         self.literal().is_some_and(|socket| socket.ip().is_loopback())
     }
 
-    /// Whether it stands for all addresses of this machine. Nobody can connect to such an address from elsewhere.
+    /// Whether it stands for all addresses of this machine. Nobody can connect to such an address
+    /// from elsewhere.
     pub fn is_wildcard(&self) -> bool {
         match &self.host {
             Host::Ip(ip) => ip.is_unspecified(),
@@ -118,7 +124,10 @@ impl FromStr for Address {
 fn parse(text: &str, default_port: Option<u16>) -> Result<Address, AddressError> {
     let example = default_port.unwrap_or(7217);
     let bad = |why: &str| {
-        Err(AddressError(format!("{text:?} is not an address: {why}; write HOST:PORT, as in 10.0.0.1:{example} or [::1]:{example}")))
+        Err(AddressError(format!(
+            "{text:?} is not an address: {why}; write HOST:PORT, as in 10.0.0.1:{example} or \
+             [::1]:{example}"
+        )))
     };
     if text.len() > ADDRESS_LEN_MAX {
         return bad("it is too long");
@@ -127,26 +136,37 @@ fn parse(text: &str, default_port: Option<u16>) -> Result<Address, AddressError>
         return bad(&format!("it is a URL, so leave out {scheme}://"));
     }
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
-        let Some((host, rest)) = rest.split_once(']') else { return bad("the closing bracket is missing") };
+        let Some((host, rest)) = rest.split_once(']') else {
+            return bad("the closing bracket is missing");
+        };
         let host = match parse_ipv6(host) {
             Ok(host) => host,
             Err(why) => return bad(why),
         };
         match rest.strip_prefix(':') {
-            None if !rest.is_empty() => return bad("something other than a port follows the bracket"),
+            None if !rest.is_empty() => {
+                return bad("something other than a port follows the bracket");
+            }
             port => (host, port),
         }
     } else if let Some((host, port)) = ipv6_and_port(text) {
         // `::1:7117` is an IPv6 address too, but hardly ever the one that was meant.
-        let whole = if default_port.is_some() { format!(" (or [{text}], if all of it is the address)") } else { String::new() };
-        return Err(AddressError(format!("{text:?}: an IPv6 address with a port needs brackets: write [{host}]:{port}{whole}")));
+        let whole = if default_port.is_some() {
+            format!(" (or [{text}], if all of it is the address)")
+        } else {
+            String::new()
+        };
+        return Err(AddressError(format!(
+            "{text:?}: an IPv6 address with a port needs brackets: write [{host}]:{port}{whole}"
+        )));
     } else if text.matches(':').count() > 1 {
         match parse_ipv6(text) {
             Ok(host) => (host, None),
             Err(why) => return bad(why),
         }
     } else {
-        let (host, port) = text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port)));
+        let (host, port) =
+            text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port)));
         let host = if let Ok(ip) = host.parse() {
             Host::Ip(IpAddr::V4(ip))
         } else if host.is_empty() {
@@ -174,7 +194,9 @@ fn parse_ipv6(text: &str) -> Result<Host, &'static str> {
     match (ip.parse(), zone) {
         (Ok(ip), None) => Ok(Host::Ip(IpAddr::V6(ip))),
         (Ok(_), Some("")) => Err("the zone after its % is missing"),
-        (Ok(ip), Some(zone)) if zone.bytes().all(|byte| byte.is_ascii_graphic() && !b",=[]%/".contains(&byte)) => {
+        (Ok(ip), Some(zone))
+            if zone.bytes().all(|byte| byte.is_ascii_graphic() && !b",=[]%/".contains(&byte)) =>
+        {
             Ok(Host::Zoned(ip, zone.to_owned()))
         }
         (Ok(_), Some(_)) => Err("the zone has characters that no interface name has"),
@@ -188,7 +210,8 @@ fn ipv6_and_port(text: &str) -> Option<(Ipv6Addr, u16)> {
 }
 
 fn parse_port(text: &str) -> Option<u16> {
-    text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit())) // `+1` is a number too
+    // `+1` is a number too
+    text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 impl fmt::Display for Address {
@@ -211,7 +234,14 @@ mod tests {
 
     #[test]
     fn addresses_print_as_they_were_written() {
-        for text in ["127.0.0.1:7117", "[::1]:7217", "[fe80::1%eth0.7]:7217", "db-1.example.org:7217", "localhost:0", "kv_1:65535"] {
+        for text in [
+            "127.0.0.1:7117",
+            "[::1]:7217",
+            "[fe80::1%eth0.7]:7217",
+            "db-1.example.org:7217",
+            "localhost:0",
+            "kv_1:65535",
+        ] {
             assert_eq!(address(text).to_string(), text);
         }
     }
@@ -233,7 +263,11 @@ mod tests {
             ("a.example:65535", "a.example:65535"),
         ];
         for (text, expected) in cases {
-            assert_eq!(Address::with_default_port(text, 7117).unwrap().to_string(), expected, "{text}");
+            assert_eq!(
+                Address::with_default_port(text, 7117).unwrap().to_string(),
+                expected,
+                "{text}"
+            );
         }
     }
 
@@ -265,10 +299,21 @@ mod tests {
         ];
         for (text, why) in cases {
             let message = text.parse::<Address>().unwrap_err().to_string();
-            assert!(message.contains(why) && message.contains(&format!("{text:?}")), "{text}: {message}");
+            assert!(
+                message.contains(why) && message.contains(&format!("{text:?}")),
+                "{text}: {message}"
+            );
         }
-        assert!(Address::with_default_port("a:0", 7117).unwrap_err().to_string().contains("port 0"));
-        assert!(format!("{}:1", "a".repeat(ADDRESS_LEN_MAX)).parse::<Address>().unwrap_err().to_string().contains("too long"));
+        assert!(
+            Address::with_default_port("a:0", 7117).unwrap_err().to_string().contains("port 0")
+        );
+        assert!(
+            format!("{}:1", "a".repeat(ADDRESS_LEN_MAX))
+                .parse::<Address>()
+                .unwrap_err()
+                .to_string()
+                .contains("too long")
+        );
     }
 
     #[test]

@@ -6,8 +6,13 @@ use crate::Address;
 
 /// Parses `NAME=HOST:PORT`. The error says what is wrong and how to write it.
 pub fn parse_member(text: &str) -> Result<(String, Address), String> {
-    let (name, address) = text.split_once('=').ok_or_else(|| format!("{text:?}: a member is written NAME=HOST:PORT"))?;
-    let (name, address) = (parse_name(name)?, address.parse::<Address>().map_err(|error| format!("member {name}: {error}"))?);
+    let (name, address) = text
+        .split_once('=')
+        .ok_or_else(|| format!("{text:?}: a member is written NAME=HOST:PORT"))?;
+    let (name, address) = (
+        parse_name(name)?,
+        address.parse::<Address>().map_err(|error| format!("member {name}: {error}"))?,
+    );
     if address.port == 0 || address.is_wildcard() {
         return Err(format!("member {name}: other nodes cannot connect to {address}"));
     }
@@ -23,7 +28,9 @@ pub fn parse_name(name: &str) -> Result<String, String> {
     if name.len() > NAME_LEN_MAX {
         return bad("it is too long");
     }
-    if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b)) || !name.as_bytes()[0].is_ascii_alphanumeric() {
+    if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+        || !name.as_bytes()[0].is_ascii_alphanumeric()
+    {
         return bad("letters, digits, '-', '_' and '.', beginning with a letter or digit");
     }
     Ok(name.to_owned())

@@ -1,4 +1,5 @@
-//! Any bytes as a stream, cut into reads as the first bytes say: with the checksums found in it, and with the right ones.
+//! Any bytes as a stream, cut into reads as the first bytes say: with the checksums found in it,
+//! and with the right ones.
 #![no_main]
 
 #[path = "../checks.rs"]

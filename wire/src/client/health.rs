@@ -1,5 +1,6 @@
-//! What is wrong with a node, judged from its status. `kvcli status`, `kvcli doctor` and the metric `kvnode_finding` all call [`findings`]; the status
-//! page and an alert read that metric. So they cannot disagree.
+//! What is wrong with a node, judged from its status. `kvcli status`, `kvcli doctor` and the metric
+//! `kvnode_finding` all call [`findings`]; the status page and an alert read that metric. So they
+//! cannot disagree.
 
 use std::fmt;
 
@@ -9,9 +10,11 @@ use crate::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 const DAY_S: u64 = 24 * 60 * 60;
 /// Syncs of a good disk take a few milliseconds at most.
 const SLOW_SYNC_US: u64 = 50_000;
-/// The figure covers the last minutes. If there were only a few syncs, the slowest one determines it.
+/// The figure covers the last minutes. If there were only a few syncs, the slowest one determines
+/// it.
 const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
-/// A disk should have room for three snapshots and this much log. It is full at little more than two, and half of this.
+/// A disk should have room for three snapshots and this much log. It is full at little more than
+/// two, and half of this.
 const LOG_ROOM_BYTES: u64 = 192 << 20;
 
 /// One repair may be bad luck. This many in a day are a failing disk.
@@ -53,11 +56,15 @@ pub struct Rule {
 impl Rule {
     /// What to do for the node with this name and peer address.
     pub fn steps(&self, name: &str, peer_addr: &str) -> Vec<String> {
-        self.next.iter().map(|step| step.replace("NAME", name).replace("HOST:PORT", peer_addr)).collect()
+        self.next
+            .iter()
+            .map(|step| step.replace("NAME", name).replace("HOST:PORT", peer_addr))
+            .collect()
     }
 }
 
-/// Something that should be equal on all members. `kvcli doctor` compares it; the status page and an alert compare the metric `kvnode_shared_setting`.
+/// Something that should be equal on all members. `kvcli doctor` compares it; the status page and
+/// an alert compare the metric `kvnode_shared_setting`.
 #[derive(Debug)]
 pub struct SharedSetting {
     /// What is wrong if it differs.
@@ -72,13 +79,19 @@ pub struct SharedSetting {
 pub const SHARED_SETTINGS: [SharedSetting; 5] = [
     SharedSetting {
         summary: "members run different versions",
-        next: "install the newest on the others, one after the other, and after each: kvcli wait --all",
+        next: "install the newest on the others, one after the other, and after each: kvcli wait \
+               --all",
         value: |node| Some(node.version.clone()),
     },
     SharedSetting {
         summary: "members have different election timeouts and heartbeats",
-        next: "use the same --tick, --election-ticks and --heartbeat-ticks on all: kvnode config show",
-        value: |node| node.setup.as_ref().map(|setup| format!("{}/{} ms", setup.election_us / 1000, setup.heartbeat_us / 1000)),
+        next: "use the same --tick, --election-ticks and --heartbeat-ticks on all: kvnode config \
+               show",
+        value: |node| {
+            node.setup.as_ref().map(|setup| {
+                format!("{}/{} ms", setup.election_us / 1000, setup.heartbeat_us / 1000)
+            })
+        },
     },
     SharedSetting {
         summary: "only some members serve HTTP and metrics",
@@ -92,75 +105,114 @@ pub const SHARED_SETTINGS: [SharedSetting; 5] = [
     },
     SharedSetting {
         summary: "only some members run with --insecure",
-        next: "remove that setting once all nodes and clients have certificates: kvnode config show",
+        next: "remove that setting once all nodes and clients have certificates: kvnode config \
+               show",
         value: |node| is_set(node, "insecure"),
     },
 ];
 
 fn is_set(node: &NodeStatus, name: &str) -> Option<String> {
-    node.settings().next().map(|_| if node.setting(name).is_some() { "yes" } else { "no" }.to_owned())
+    node.settings()
+        .next()
+        .map(|_| if node.setting(name).is_some() { "yes" } else { "no" }.to_owned())
 }
 
-const CHECK_LINKS: &[&str] = &["see whether it and the others reach each other at their peer addresses: kvcli member list"];
+const CHECK_LINKS: &[&str] =
+    &["see whether it and the others reach each other at their peer addresses: kvcli member list"];
 const FREE_DISK: &[&str] = &[
-    "free space on the disk with its data, or enlarge it to four times the data and 1 GiB at least; the node resumes automatically: df DIR",
+    "free space on the disk with its data, or enlarge it to four times the data and 1 GiB at \
+     least; the node resumes automatically: df DIR",
     "or, unless it is behind, delete keys: kvcli delete --prefix P",
 ];
-const FREE_MEMORY: &[&str] =
-    &["delete keys: kvcli delete --prefix P", "or restart all members with a higher limit: kvnode run --max-data-bytes SIZE"];
-const RENEW: &[&str] =
-    &["renew it where the CA is kept: kvnode certs node NAME HOST", "copy the new file to its machine: the node uses it at once"];
+const FREE_MEMORY: &[&str] = &[
+    "delete keys: kvcli delete --prefix P",
+    "or restart all members with a higher limit: kvnode run --max-data-bytes SIZE",
+];
+const RENEW: &[&str] = &[
+    "renew it where the CA is kept: kvnode certs node NAME HOST",
+    "copy the new file to its machine: the node uses it at once",
+];
 
 /// The node has no leader. That may be the fault of others.
-pub const NO_LEADER: Rule = Rule { severity: Severity::Unfit, summary: "knows no leader", next: CHECK_LINKS };
+pub const NO_LEADER: Rule =
+    Rule { severity: Severity::Unfit, summary: "knows no leader", next: CHECK_LINKS };
 const REFUSED: Rule = Rule {
     severity: Severity::Unfit,
     summary: "refused by the others",
     next: &["replace it with a new, empty member: kvcli member replace NAME NAME=HOST:PORT"],
 };
-const REFILLING: Rule =
-    Rule { severity: Severity::Unfit, summary: "it has lost entries, and gets them again", next: &["wait for it: kvcli wait --all"] };
+const REFILLING: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "it has lost entries, and gets them again",
+    next: &["wait for it: kvcli wait --all"],
+};
 const NO_SOURCE: Rule = Rule {
     severity: Severity::Unfit,
     summary: "it has lost entries, and waits for a leader that has them",
     next: &[
         "start all other members, and keep its data directory: kvnode run --data-dir DIR",
-        "if they elect no leader, stop them and find the best intact copy: kvnode recover --data-dir DIR",
-        "if no copy is intact: kvnode restore --backup FILE --data-dir NEW_DIR --new-cluster NAME=HOST:PORT",
+        "if they elect no leader, stop them and find the best intact copy: kvnode recover \
+         --data-dir DIR",
+        "if no copy is intact: kvnode restore --backup FILE --data-dir NEW_DIR --new-cluster \
+         NAME=HOST:PORT",
     ],
 };
-const DAMAGED: Rule = Rule { severity: Severity::Unfit, summary: "it repairs a damaged file", next: &["wait for it: kvcli wait --all"] };
+const DAMAGED: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "it repairs a damaged file",
+    next: &["wait for it: kvcli wait --all"],
+};
 const NO_ROOM_TO_REPAIR: Rule = Rule {
     severity: Severity::Unfit,
     summary: "it needs space to repair a damaged file",
-    next: &["do not stop it, and make a backup: kvcli backup FILE", "free space on the disk with its data: df DIR"],
+    next: &[
+        "do not stop it, and make a backup: kvcli backup FILE",
+        "free space on the disk with its data: df DIR",
+    ],
 };
 const BAD_DISK: Rule = Rule {
     severity: Severity::Warning,
     summary: "its disk keeps damaging files",
     next: &["stop it, and give it a new disk: kvcli member replace NAME NAME=HOST:PORT"],
 };
-const DISK_FULL: Rule = Rule { severity: Severity::Unfit, summary: "its disk is full", next: FREE_DISK };
-const BEHIND: Rule = Rule { severity: Severity::Unfit, summary: "it is behind", next: &["wait for it: kvcli wait --all"] };
-const CUT_OFF: Rule = Rule { severity: Severity::Unfit, summary: "it cannot reach another voter", next: CHECK_LINKS };
-const MEMORY_FULL: Rule = Rule { severity: Severity::Refusing, summary: "its memory is full", next: FREE_MEMORY };
+const DISK_FULL: Rule =
+    Rule { severity: Severity::Unfit, summary: "its disk is full", next: FREE_DISK };
+const BEHIND: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "it is behind",
+    next: &["wait for it: kvcli wait --all"],
+};
+const CUT_OFF: Rule =
+    Rule { severity: Severity::Unfit, summary: "it cannot reach another voter", next: CHECK_LINKS };
+const MEMORY_FULL: Rule =
+    Rule { severity: Severity::Refusing, summary: "its memory is full", next: FREE_MEMORY };
 const AUDIT_STALLED: Rule = Rule {
     severity: Severity::Refusing,
     summary: "it cannot write its audit log, and refuses writes once too many lines wait",
     next: &[
-        "free space on the disk with the file of --audit-log; the node resumes automatically: df FILE",
+        "free space on the disk with the file of --audit-log; the node resumes automatically: df \
+         FILE",
         "if it leads, let another member lead: kvcli transfer-leader",
     ],
 };
-const CERTIFICATE_REFUSED: Rule =
-    Rule { severity: Severity::Refusing, summary: "others refuse its certificate; its log says why", next: RENEW };
-const CERTIFICATE_EXPIRES: Rule = Rule { severity: Severity::Warning, summary: "its certificate expires soon", next: RENEW };
-const DISK_NEARLY_FULL: Rule = Rule { severity: Severity::Warning, summary: "its disk is nearly full", next: FREE_DISK };
-const MEMORY_NEARLY_FULL: Rule = Rule { severity: Severity::Warning, summary: "its memory is nearly full", next: FREE_MEMORY };
+const CERTIFICATE_REFUSED: Rule = Rule {
+    severity: Severity::Refusing,
+    summary: "others refuse its certificate; its log says why",
+    next: RENEW,
+};
+const CERTIFICATE_EXPIRES: Rule =
+    Rule { severity: Severity::Warning, summary: "its certificate expires soon", next: RENEW };
+const DISK_NEARLY_FULL: Rule =
+    Rule { severity: Severity::Warning, summary: "its disk is nearly full", next: FREE_DISK };
+const MEMORY_NEARLY_FULL: Rule =
+    Rule { severity: Severity::Warning, summary: "its memory is nearly full", next: FREE_MEMORY };
 const SLOW_DISK: Rule = Rule {
     severity: Severity::Warning,
     summary: "its disk is slow",
-    next: &["measure what clients see: kvcli bench", "if it leads, let another member lead: kvcli transfer-leader"],
+    next: &[
+        "measure what clients see: kvcli bench",
+        "if it leads, let another member lead: kvcli transfer-leader",
+    ],
 };
 const COPY_ON_WRITE: Rule = Rule {
     severity: Severity::Warning,
@@ -188,7 +240,8 @@ impl fmt::Display for Finding {
 pub struct Context<'a> {
     /// The node lacks at least this many entries that it should have applied by now.
     pub entries_behind: u64,
-    /// Members that are down or without a leader. It is not this node's fault if it cannot reach them.
+    /// Members that are down or without a leader. It is not this node's fault if it cannot reach
+    /// them.
     pub absent: &'a [raft::NodeId],
     /// Seconds since 1970.
     pub now_s: u64,
@@ -196,7 +249,8 @@ pub struct Context<'a> {
 
 /// Everything that is wrong with a node, the worst first.
 pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
-    let (setup, behind, mut found) = (node.setup.clone().unwrap_or_default(), context.entries_behind, Vec::new());
+    let (setup, behind, mut found) =
+        (node.setup.clone().unwrap_or_default(), context.entries_behind, Vec::new());
     let mut add = |rule, text| found.push(Finding { rule, text });
     if !node.refused.is_empty() && (node.leader.is_none() || behind > 0) {
         add(&REFUSED, Some(format!("refused by the others: {}", node.refused)));
@@ -205,30 +259,54 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         add(rule, Some(format!("{}. {}", rule.summary, setup.damage)));
     } else if node.leader.is_none() {
         add(&NO_LEADER, None);
-    } else if let Some(peer) = node.members.iter().find(|peer| setup.unreached.contains(&peer.id) && !context.absent.contains(&peer.id)) {
+    } else if let Some(peer) = node
+        .members
+        .iter()
+        .find(|peer| setup.unreached.contains(&peer.id) && !context.absent.contains(&peer.id))
+    {
         add(&CUT_OFF, Some(format!("it cannot reach {}", peer.name)));
     } else if behind > 0 && !node.disk_full {
-        add(&BEHIND, Some(format!("{behind} {} behind", if behind == 1 { "entry" } else { "entries" })));
+        add(
+            &BEHIND,
+            Some(format!("{behind} {} behind", if behind == 1 { "entry" } else { "entries" })),
+        );
     }
 
-    let needed = node.snapshot_bytes.saturating_mul(2).saturating_add(LOG_ROOM_BYTES).saturating_sub(node.log_bytes);
+    let needed = node
+        .snapshot_bytes
+        .saturating_mul(2)
+        .saturating_add(LOG_ROOM_BYTES)
+        .saturating_sub(node.log_bytes);
     if node.disk_full {
         add(&DISK_FULL, None);
     } else if let Some(free) = setup.disk_free_bytes.filter(|free| *free < needed) {
         add(
             &DISK_NEARLY_FULL,
-            Some(format!("its disk is nearly full: {}MiB are free, and snapshots may need {}MiB", free >> 20, needed >> 20)),
+            Some(format!(
+                "its disk is nearly full: {}MiB are free, and snapshots may need {}MiB",
+                free >> 20,
+                needed >> 20
+            )),
         );
     }
     if SLOW_SYNC_US < node.fsync_us_p99 && SYNCS_COUNT_AFTER_MS <= node.uptime_ms {
-        add(&SLOW_DISK, Some(format!("its disk is slow: one sync in a hundred takes {} ms or longer", node.fsync_us_p99 / 1000)));
+        add(
+            &SLOW_DISK,
+            Some(format!(
+                "its disk is slow: one sync in a hundred takes {} ms or longer",
+                node.fsync_us_p99 / 1000
+            )),
+        );
     }
     if !setup.refilling && !setup.damage.is_empty() {
         let rule = if node.disk_full { &NO_ROOM_TO_REPAIR } else { &DAMAGED };
         add(rule, Some(format!("{}: {}", rule.summary, setup.damage)));
     }
     if BAD_DISK_REPAIRS <= setup.repairs {
-        add(&BAD_DISK, Some(format!("{}: {} repairs in the last day", BAD_DISK.summary, setup.repairs)));
+        add(
+            &BAD_DISK,
+            Some(format!("{}: {} repairs in the last day", BAD_DISK.summary, setup.repairs)),
+        );
     }
     if setup.audit_stalled {
         add(&AUDIT_STALLED, None);
@@ -244,13 +322,21 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         } else {
             (&MEMORY_NEARLY_FULL, "beyond that it refuses writes")
         };
-        add(rule, Some(format!("keys and values take {}MiB of {}MiB; {effect}", node.data_bytes >> 20, max >> 20)));
+        add(
+            rule,
+            Some(format!(
+                "keys and values take {}MiB of {}MiB; {effect}",
+                node.data_bytes >> 20,
+                max >> 20
+            )),
+        );
     }
     match setup.certificate_until_s.map(|until_s| until_s.saturating_sub(context.now_s)) {
         Some(0) => add(&CERTIFICATE_REFUSED, None),
-        Some(left_s) if left_s < 30 * DAY_S => {
-            add(&CERTIFICATE_EXPIRES, Some(format!("its certificate expires in {} days", left_s / DAY_S)))
-        }
+        Some(left_s) if left_s < 30 * DAY_S => add(
+            &CERTIFICATE_EXPIRES,
+            Some(format!("its certificate expires in {} days", left_s / DAY_S)),
+        ),
         _ => {}
     }
     found.sort_by_key(|finding| finding.rule.severity);

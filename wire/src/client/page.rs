@@ -13,7 +13,8 @@ encoded! {
         pub scan: u64,
         /// The log index of the whole scan.
         pub position: Index,
-        /// For a stale scan: milliseconds since the node was up to date with its leader. `None`: not since it started.
+        /// For a stale scan: milliseconds since the node was up to date with its leader. `None`:
+        /// not since it started.
         pub age_ms: Option<u64>,
         /// Whether this is the last page. Then the node has closed the scan.
         pub last: bool,
@@ -77,9 +78,16 @@ impl Field<'_, Vec<Item>> for Items {
         let mut items: Vec<Item> = Many::read(reader, what)?;
         if !reader.is_empty() {
             for _ in 0..u32::read(reader, what)? {
-                let (place, lease) = (u32::read(reader, what)? as usize, KeyLease::read(reader, what)?);
-                items.get_mut(place).ok_or(DecodeError::OutOfRange { what, offset: reader.offset(), found: place as u64 })?.lease =
-                    Some(lease);
+                let (place, lease) =
+                    (u32::read(reader, what)? as usize, KeyLease::read(reader, what)?);
+                items
+                    .get_mut(place)
+                    .ok_or(DecodeError::OutOfRange {
+                        what,
+                        offset: reader.offset(),
+                        found: place as u64,
+                    })?
+                    .lease = Some(lease);
             }
         }
         Ok(items)

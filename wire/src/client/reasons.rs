@@ -19,7 +19,8 @@ encoded! {
         Log = 5,
         /// The last change of the membership is not committed yet.
         Changing = 6,
-        /// Others wait to write keys that clients cache. No such claim is renewed, and no new one made.
+        /// Others wait to write keys that clients cache. No such claim is renewed, and no new one
+        /// made.
         Unwanted = 7,
         /// Too many lines wait to be written to the audit log.
         Audit = 8,
@@ -43,8 +44,9 @@ encoded! {
         Sequence = 5,
         /// The operation is above the level of the cluster.
         Level = 6,
-        /// More than `KEYS_MAX` keys, checks or writes; keys of more than `KEYS_LEN_MAX` bytes to read, or values of more than `VALUES_LEN_MAX`; or a
-        /// transaction of more than `TRANSACTION_LEN_MAX` bytes, or one that changes more than `CHANGED_VALUES_LEN_MAX`.
+        /// More than `KEYS_MAX` keys, checks or writes; keys of more than `KEYS_LEN_MAX` bytes to
+        /// read, or values of more than `VALUES_LEN_MAX`; or a transaction of more than
+        /// `TRANSACTION_LEN_MAX` bytes, or one that changes more than `CHANGED_VALUES_LEN_MAX`.
         TooLarge = 7,
         /// The transaction writes a key twice.
         KeyWrittenTwice = 8,

@@ -1,5 +1,5 @@
-//! The status of a node. Later versions may add fields at the end, which a reader ignores if it does not know them. No field is ever moved, resized
-//! or removed.
+//! The status of a node. Later versions may add fields at the end, which a reader ignores if it
+//! does not know them. No field is ever moved, resized or removed.
 
 use raft::{ClusterId, Index, NodeId, Term};
 
@@ -78,7 +78,8 @@ encoded! {
         pub uptime_ms: u64,
         /// Its version.
         pub version: String as Version,
-        /// Whether all first members have announced themselves. Until then the cluster does not serve.
+        /// Whether all first members have announced themselves. Until then the cluster does not
+        /// serve.
         pub formed: bool,
         /// The members, as this node knows them.
         pub members: Vec<MemberStatus>,
@@ -105,13 +106,15 @@ encoded! {
         pub election_us: u64,
         /// Its interval of heartbeats in microseconds.
         pub heartbeat_us: u64,
-        /// Until when others accept its certificate, in seconds since 1970. 0: they refuse it. `None`: no TLS.
+        /// Until when others accept its certificate, in seconds since 1970. 0: they refuse it.
+        /// `None`: no TLS.
         pub certificate_until_s: Option<u64>,
         /// Whether its file system needs new space to overwrite a file.
         pub copy_on_write: bool as Later<bool>,
         /// The voters to which it has no connection.
         pub unreached: Vec<NodeId> as Later<Vec<NodeId>>,
-        /// Time since it last finished to check all its files, in milliseconds. `None`: not since its start.
+        /// Time since it last finished to check all its files, in milliseconds. `None`: not since
+        /// its start.
         pub scrub_age_ms: Option<u64> as Later<Option<u64>>,
         /// How often it has repaired its files in the last day, since its start.
         pub repairs: u64 as Later<u64>,
@@ -121,7 +124,8 @@ encoded! {
         pub refilling: bool as Later<bool>,
         /// Whether lines have waited for seconds to be written to its audit log.
         pub audit_stalled: bool as Later<bool>,
-        /// The settings that it was given, as `NAME=VALUE` or `NAME`, and always `listen-client`. Empty: its version does not tell.
+        /// The settings that it was given, as `NAME=VALUE` or `NAME`, and always `listen-client`.
+        /// Empty: its version does not tell.
         pub settings: Vec<String> as Later<Vec<Explanation>>,
     }
 
@@ -162,7 +166,10 @@ impl Field<'_, Option<NodeSetup>> for Added {
 impl NodeStatus {
     /// The name and the value of each setting that the node was given. A switch has an empty value.
     pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.setup.iter().flat_map(|setup| &setup.settings).map(|setting| setting.split_once('=').unwrap_or((setting, "")))
+        self.setup
+            .iter()
+            .flat_map(|setup| &setup.settings)
+            .map(|setting| setting.split_once('=').unwrap_or((setting, "")))
     }
 
     /// The value of one of these.
@@ -267,16 +274,20 @@ mod tests {
             (RoleName::Leader, "04"),
             (RoleName::Learner, "05"),
         ] {
-            let counted: String = (4..=20).map(|n| format!("{n:02x}00000000000000 ")).collect(); // term to uptime
+            // term to uptime
+            let counted: String = (4..=20).map(|n| format!("{n:02x}00000000000000 ")).collect();
             let bytes = format!(
-                "01000000000000000000000000000000 0200000000000000 0200 6e32 0300 633a31 0400 703a3232
+                "01000000000000000000000000000000 0200000000000000 0200 6e32 0300 633a31 0400 \
+                 703a3232
                 {code} 01 01 0300000000000000 # role, voter, leader
                 {counted}
                 0500 302e312e30 00 0100 # version, formed, members
                 1500000000000000 0100 6e 01 0000 0100 70 00 01 01 1600000000000000
                 0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
-                01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 1b00000000000000 # setup
-                00 0200000000000000 0100 78 01 00 0100 0100 79 # scrub, repairs, damage, refilling, audit, settings"
+                01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 \
+                 1b00000000000000 # setup
+                00 0200000000000000 0100 78 01 00 0100 0100 79 # scrub, repairs, damage, \
+                 refilling, audit, settings"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -284,7 +295,10 @@ mod tests {
             assert_eq!(NodeStatus::decode(&out), Ok(status(role)));
             let mut frame = Vec::new();
             crate::encode_reply(7, &crate::Reply::Status(Box::new(status(role))), &mut frame);
-            assert_eq!(frame[crate::FRAME_HEADER_LEN..], [hex("0700000000000000 03"), out].concat());
+            assert_eq!(
+                frame[crate::FRAME_HEADER_LEN..],
+                [hex("0700000000000000 03"), out].concat()
+            );
         }
     }
 
@@ -293,10 +307,15 @@ mod tests {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
         let earlier = bytes.len() - 64; // without the setup
-        for len in (0..bytes.len()).filter(|len| ![0, 34, 35, 45, 46, 54, 57, 58, 59].map(|known| earlier + known).contains(len)) {
+        for len in (0..bytes.len()).filter(|len| {
+            ![0, 34, 35, 45, 46, 54, 57, 58, 59].map(|known| earlier + known).contains(len)
+        }) {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }
-        assert_eq!(NodeStatus::decode(&bytes[..earlier]), Ok(NodeStatus { setup: None, ..status(RoleName::Leader) }));
+        assert_eq!(
+            NodeStatus::decode(&bytes[..earlier]),
+            Ok(NodeStatus { setup: None, ..status(RoleName::Leader) })
+        );
         bytes.extend_from_slice(b"and more");
         assert_eq!(NodeStatus::decode(&bytes), Ok(status(RoleName::Leader)));
     }

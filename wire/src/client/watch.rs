@@ -29,7 +29,8 @@ encoded! {
         pub key: Vec<u8>,
         /// The key's version afterwards; the last one if the key is gone.
         pub version: u64,
-        /// The new value, or the appended bytes. Empty if the key is gone, or if only keys were requested.
+        /// The new value, or the appended bytes. Empty if the key is gone, or if only keys were
+        /// requested.
         pub value: Vec<u8>,
         /// Whether the key belongs to a lease now.
         pub leased: bool,

@@ -30,10 +30,14 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// The members of a sorted set that are prefixes of `key`, the longest first. `floor` returns the greatest member at or before its argument, with its value.
+/// The members of a sorted set that are prefixes of `key`, the longest first. `floor` returns the
+/// greatest member at or before its argument, with its value.
 ///
 /// Each search shortens the key, so the work does not grow with the number of unrelated members.
-pub fn prefixes_of<'a, T>(key: &[u8], floor: impl Fn(&[u8]) -> Option<(&'a [u8], T)>) -> impl Iterator<Item = (&'a [u8], T)> {
+pub fn prefixes_of<'a, T>(
+    key: &[u8],
+    floor: impl Fn(&[u8]) -> Option<(&'a [u8], T)>,
+) -> impl Iterator<Item = (&'a [u8], T)> {
     let mut len = Some(key.len());
     std::iter::from_fn(move || {
         loop {
@@ -55,9 +59,17 @@ mod tests {
     fn all_prefixes_of_a_key_are_found_the_longest_first() {
         let words = ["", "a", "aa", "aab", "ab", "abb", "b", "ba"].map(str::as_bytes);
         for (chosen, key) in (0..=u8::MAX).flat_map(|chosen| words.map(|key| (chosen, key))) {
-            let set = || (0..words.len()).rev().filter(|place| chosen >> place & 1 == 1).map(|place| (words[place], ()));
+            let set = || {
+                (0..words.len())
+                    .rev()
+                    .filter(|place| chosen >> place & 1 == 1)
+                    .map(|place| (words[place], ()))
+            };
             let found = prefixes_of(key, |key| set().find(|(member, ())| *member <= key));
-            assert!(found.eq(set().filter(|(member, ())| key.starts_with(member))), "{chosen:b} {key:?}");
+            assert!(
+                found.eq(set().filter(|(member, ())| key.starts_with(member))),
+                "{chosen:b} {key:?}"
+            );
         }
     }
 

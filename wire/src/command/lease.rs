@@ -36,7 +36,11 @@ impl Field<'_> for LeaseId {
 
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<LeaseId, DecodeError> {
         let offset = reader.offset();
-        NonZeroU64::new(u64::read(reader, what)?).map(LeaseId).ok_or(DecodeError::OutOfRange { what, offset, found: 0 })
+        NonZeroU64::new(u64::read(reader, what)?).map(LeaseId).ok_or(DecodeError::OutOfRange {
+            what,
+            offset,
+            found: 0,
+        })
     }
 
     fn write(value: &LeaseId, out: &mut Vec<u8>) {

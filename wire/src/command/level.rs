@@ -2,10 +2,12 @@
 
 use crate::codec::Version;
 
-/// The highest level that this program supports. An operation or a format that older programs do not know needs a new one.
+/// The highest level that this program supports. An operation or a format that older programs do
+/// not know needs a new one.
 pub const LEVEL_MAX: u16 = if cfg!(feature = "next-level") { 5 } else { 4 };
 
-/// From this level on, sessions, leases and claims have owners, and a user may have several tokens. Programs that support it accept forwarded requests.
+/// From this level on, sessions, leases and claims have owners, and a user may have several tokens.
+/// Programs that support it accept forwarded requests.
 pub const OWNERS_LEVEL: u16 = 4;
 
 encoded! {
@@ -27,8 +29,8 @@ impl ClusterLevel {
         ClusterLevel { level: 1, version: "0.2.0".to_owned(), pinned: None }
     }
 
-    /// An entry either raises the level or changes its limit. The other half of it may be out of date, since it was written before entries in front of it
-    /// were applied.
+    /// An entry either raises the level or changes its limit. The other half of it may be out of
+    /// date, since it was written before entries in front of it were applied.
     pub fn apply(&mut self, entry: ClusterLevel) {
         if self.level < entry.level {
             if self.pinned.is_none_or(|pinned| entry.level <= pinned) {

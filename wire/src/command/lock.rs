@@ -1,6 +1,8 @@
-//! Named locks. A claim holds its lock or waits for it, and belongs to a lease. The claims of a lock are served in the order of the log.
+//! Named locks. A claim holds its lock or waits for it, and belongs to a lease. The claims of a
+//! lock are served in the order of the log.
 //!
-//! A client's cache is a claim, too, of all keys that begin with its name: nobody writes them before the claim has ended.
+//! A client's cache is a claim, too, of all keys that begin with its name: nobody writes them
+//! before the claim has ended.
 
 use raft::Index;
 
@@ -17,7 +19,8 @@ encoded! {
         Claim {
             /// The name of the lock.
             name: &'a [u8],
-            /// Whether others may hold it at the same time, if they have claimed it in this way, too.
+            /// Whether others may hold it at the same time, if they have claimed it in this way,
+            /// too.
             shared: bool,
             /// Its lease. The claim ends with it.
             lease: NewLease,
@@ -29,14 +32,16 @@ encoded! {
             /// The claim's token.
             token: Index,
         } = 2,
-        /// Claims the keys with a prefix, for a cache. Until the claim has ended, a write of such a key takes effect only if it checks that claim. The
-        /// position of the reply is the token, and the id of a lease of its own.
+        /// Claims the keys with a prefix, for a cache. Until the claim has ended, a write of such a
+        /// key takes effect only if it checks that claim. The position of the reply is the token,
+        /// and the id of a lease of its own.
         Cache {
             /// The prefix, at most `CACHE_PREFIX_LEN_MAX` bytes.
             prefix: &'a [u8],
             /// Whether others may cache such keys at the same time.
             shared: bool,
-            /// How long it lasts without a renewal, in milliseconds of cluster time, at most `CACHE_TTL_MS_MAX`.
+            /// How long it lasts without a renewal, in milliseconds of cluster time, at most
+            /// `CACHE_TTL_MS_MAX`.
             ttl_ms: u64,
         } = 3,
     }
@@ -76,7 +81,9 @@ impl<'a> LockOp<'a> {
     /// The name of the lock.
     pub fn name(&self) -> &'a [u8] {
         match self {
-            LockOp::Claim { name, .. } | LockOp::Release { name, .. } | LockOp::Cache { prefix: name, .. } => name,
+            LockOp::Claim { name, .. }
+            | LockOp::Release { name, .. }
+            | LockOp::Cache { prefix: name, .. } => name,
         }
     }
 
@@ -89,7 +96,9 @@ impl<'a> LockOp<'a> {
         validate_key(self.name())?;
         match *self {
             LockOp::Claim { lease, .. } => lease.validate(),
-            LockOp::Cache { prefix, .. } if prefix.len() > CACHE_PREFIX_LEN_MAX => Err(RejectedReason::KeyTooLong),
+            LockOp::Cache { prefix, .. } if prefix.len() > CACHE_PREFIX_LEN_MAX => {
+                Err(RejectedReason::KeyTooLong)
+            }
             LockOp::Cache { ttl_ms, .. } if ttl_ms > CACHE_TTL_MS_MAX => Err(RejectedReason::Ttl),
             LockOp::Cache { ttl_ms, .. } => NewLease::Ttl { ttl_ms }.validate(),
             LockOp::Release { .. } => Ok(()),

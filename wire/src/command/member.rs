@@ -8,7 +8,8 @@ encoded! {
     /// One member in the payload of a membership entry.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Member {
-        /// Its id: for those who joined later, the index of the entry that added them. Never used again.
+        /// Its id: for those who joined later, the index of the entry that added them. Never used
+        /// again.
         pub id: NodeId,
         /// Its part in the cluster.
         pub role: MemberRole,
@@ -56,7 +57,10 @@ encoded! {
 
 impl Member {
     /// Reads a member of a list with ascending ids. `last` is the id of the previous one.
-    pub(crate) fn read_next(reader: &mut Reader<'_>, last: &mut NodeId) -> Result<Member, DecodeError> {
+    pub(crate) fn read_next(
+        reader: &mut Reader<'_>,
+        last: &mut NodeId,
+    ) -> Result<Member, DecodeError> {
         let offset = reader.offset();
         let member = Member::read(reader, "member")?;
         if member.id <= *last {

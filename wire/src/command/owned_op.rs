@@ -14,14 +14,16 @@ const WRITE: u8 = 1;
 #[derive(Clone, PartialEq, Eq)]
 pub struct OwnedOp {
     bytes: Vec<u8>,
-    /// Found before encoding: an invalid operation may have no encoding, or one that is decoded as something else.
+    /// Found before encoding: an invalid operation may have no encoding, or one that is decoded as
+    /// something else.
     validity: Result<(), RejectedReason>,
 }
 
 impl From<Op<'_>> for OwnedOp {
     fn from(op: Op<'_>) -> OwnedOp {
         let (mut bytes, validity) = (Vec::with_capacity(SHORT_COMMAND_LEN), op.validate());
-        // An invalid write of one key needs its bytes, too: the resume token of a load may have their checksum.
+        // An invalid write of one key needs its bytes, too: the resume token of a load may have
+        // their checksum.
         if validity.is_ok() || op.key().is_some() && Op::longest_bytes(&op) <= FRAME_BODY_LEN_MAX {
             op.encode(&mut bytes);
         }
@@ -68,11 +70,15 @@ mod tests {
 
     use super::*;
     use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX};
-    use crate::{KeyWrite, LeaseOp, OwnedTransaction, Request, SessionId, UserOp, encode_request, encode_write, encode_write_request};
+    use crate::{
+        KeyWrite, LeaseOp, OwnedTransaction, Request, SessionId, UserOp, encode_request,
+        encode_write, encode_write_request,
+    };
 
     #[test]
     fn an_owned_operation_has_the_request_and_the_checksum_of_the_borrowed_one() {
-        let call = CallId { session: SessionId(1), birth_index: Index(2), seq: 4, first_unanswered: 3 };
+        let call =
+            CallId { session: SessionId(1), birth_index: Index(2), seq: 4, first_unanswered: 3 };
         for key in [b"k".as_slice(), &vec![0; KEY_LEN_MAX + 1]] {
             let op = Op::Put { key, value: b"v" };
             let owned = OwnedOp::from(op);
@@ -92,10 +98,16 @@ mod tests {
         (0..=u16::MAX).for_each(|_| uncountable.write(KeyWrite::Delete { key: b"k" }));
         for (op, reason) in [
             (Op::Delete { key: b"" }, RejectedReason::KeyEmpty),
-            (Op::Put { key: b"k", value: &vec![0; FRAME_BODY_LEN_MAX + 1] }, RejectedReason::ValueTooLong),
+            (
+                Op::Put { key: b"k", value: &vec![0; FRAME_BODY_LEN_MAX + 1] },
+                RejectedReason::ValueTooLong,
+            ),
             (Op::Lease(LeaseOp::Grant { ttl_ms: 0 }), RejectedReason::Ttl),
             (Op::Transaction(uncountable.borrow()), RejectedReason::TooLarge),
-            (Op::User(UserOp::Remove { name: &"n".repeat(NAME_LEN_MAX + 1) }), RejectedReason::TooLarge),
+            (
+                Op::User(UserOp::Remove { name: &"n".repeat(NAME_LEN_MAX + 1) }),
+                RejectedReason::TooLarge,
+            ),
         ] {
             let owned = OwnedOp::from(op);
             assert_eq!((owned.validate(), owned.borrow()), (Err(reason), None));

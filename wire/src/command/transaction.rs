@@ -13,8 +13,8 @@ use crate::command::lease::NewLease;
 use crate::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
 
 encoded! {
-    /// All writes take effect if all checks hold; otherwise none does. It borrows its items and decodes them as they are needed, so that copying one
-    /// costs nothing.
+    /// All writes take effect if all checks hold; otherwise none does. It borrows its items and
+    /// decodes them as they are needed, so that copying one costs nothing.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Transaction<'a> {
         /// What must hold before.
@@ -82,7 +82,8 @@ encoded! {
         PutLeased {
             /// The key.
             key: &'a [u8],
-            /// Its lease. All keys with a lease of their own share one, which has the position of the transaction as its id.
+            /// Its lease. All keys with a lease of their own share one, which has the position of
+            /// the transaction as its id.
             lease: NewLease,
             /// The new value.
             value: &'a [u8],
@@ -138,7 +139,9 @@ impl<'a> Transaction<'a> {
 
     /// The lease of each write that has one.
     fn leases(&self) -> impl Iterator<Item = NewLease> {
-        self.writes().filter_map(|write| if let KeyWrite::PutLeased { lease, .. } = write { Some(lease) } else { None })
+        self.writes().filter_map(|write| {
+            if let KeyWrite::PutLeased { lease, .. } = write { Some(lease) } else { None }
+        })
     }
 
     /// The encoded length of all checks and writes, in bytes.
@@ -148,17 +151,26 @@ impl<'a> Transaction<'a> {
 
     /// Checks the limits. No key may be written twice: there is no order among the writes.
     pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
-        if self.encoded_len() > TRANSACTION_LEN_MAX || usize::from(self.checks.count.max(self.writes.count)) > KEYS_MAX {
+        if self.encoded_len() > TRANSACTION_LEN_MAX
+            || usize::from(self.checks.count.max(self.writes.count)) > KEYS_MAX
+        {
             return Err(RejectedReason::TooLarge);
         }
-        self.checks().map(|check| check.key).chain(self.writes().map(|write| write.key())).try_for_each(validate_key)?;
+        self.checks()
+            .map(|check| check.key)
+            .chain(self.writes().map(|write| write.key()))
+            .try_for_each(validate_key)?;
         self.leases().try_for_each(|lease| lease.validate())?;
         let mut own = self.leases().filter(|lease| matches!(lease, NewLease::Ttl { .. }));
         if own.next().is_some_and(|first| own.any(|other| other != first)) {
             return Err(RejectedReason::TtlsDiffer);
         }
         let mut written = BTreeSet::new();
-        if self.writes().all(|write| written.insert(write.key())) { Ok(()) } else { Err(RejectedReason::KeyWrittenTwice) }
+        if self.writes().all(|write| written.insert(write.key())) {
+            Ok(())
+        } else {
+            Err(RejectedReason::KeyWrittenTwice)
+        }
     }
 }
 
@@ -172,7 +184,8 @@ pub struct OwnedTransaction {
 impl OwnedTransaction {
     /// Adds a check.
     pub fn check(&mut self, key: &[u8], condition: Condition<'_>) {
-        // A higher index cannot be decoded. No log reaches this one either, so the check means the same.
+        // A higher index cannot be decoded. No log reaches this one either, so the check means the
+        // same.
         let highest = Index(TERM_AND_INDEX_LIMIT - 1);
         let condition = match condition {
             Condition::UnchangedSince(index) => Condition::UnchangedSince(index.min(highest)),
@@ -190,7 +203,10 @@ impl OwnedTransaction {
     /// The same, borrowed.
     pub fn borrow(&self) -> Transaction<'_> {
         let [(check_count, checks), (write_count, writes)] = [&self.checks, &self.writes];
-        Transaction { checks: List::new(*check_count, checks), writes: List::new(*write_count, writes) }
+        Transaction {
+            checks: List::new(*check_count, checks),
+            writes: List::new(*write_count, writes),
+        }
     }
 }
 
@@ -234,7 +250,8 @@ impl<'a, T: Field<'a>> ExactSizeIterator for Items<'a, T> {}
 impl<'a, T: Field<'a>> Field<'a> for List<'a, T> {
     fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<List<'a, T>, DecodeError> {
         let count = u16::read(reader, what)?;
-        let bytes = reader.passed(|reader| (0..count).try_for_each(|_| T::read(reader, what).map(drop)))?;
+        let bytes =
+            reader.passed(|reader| (0..count).try_for_each(|_| T::read(reader, what).map(drop)))?;
         Ok(List::new(count, bytes))
     }
 
@@ -288,14 +305,26 @@ mod tests {
 
     #[test]
     fn a_transaction_is_read_as_it_was_written() {
-        let mut transaction = with(&[put(b"a", b"1"), KeyWrite::Delete { key: b"b" }, KeyWrite::Incr { key: b"c", amount: -1 }]);
-        let conditions =
-            [Condition::Absent, Condition::Present, Condition::Value(b""), Condition::Version(7), Condition::UnchangedSince(Index(9))];
+        let mut transaction = with(&[
+            put(b"a", b"1"),
+            KeyWrite::Delete { key: b"b" },
+            KeyWrite::Incr { key: b"c", amount: -1 },
+        ]);
+        let conditions = [
+            Condition::Absent,
+            Condition::Present,
+            Condition::Value(b""),
+            Condition::Version(7),
+            Condition::UnchangedSince(Index(9)),
+        ];
         conditions.iter().for_each(|condition| transaction.check(b"k", *condition));
-        let call = CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let call =
+            CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let mut bytes = Vec::new();
         encode_write(&call, &Op::Transaction(transaction.borrow()), &mut bytes);
-        let Ok(Command::Write { op: Op::Transaction(read), .. }) = Command::decode(&bytes) else { panic!("{bytes:?}") };
+        let Ok(Command::Write { op: Op::Transaction(read), .. }) = Command::decode(&bytes) else {
+            panic!("{bytes:?}")
+        };
         assert_eq!(read, transaction.borrow());
         assert_eq!(read.checks().map(|check| check.condition).collect::<Vec<_>>(), conditions);
         assert_eq!(read.writes().map(|write| write.key()).collect::<Vec<_>>(), [b"a", b"b", b"c"]);
@@ -314,9 +343,13 @@ mod tests {
 
     #[test]
     fn a_transaction_is_valid_up_to_its_limits_and_writes_no_key_twice() {
-        let verdict = |transaction: OwnedTransaction| Op::Transaction(transaction.borrow()).validate();
+        let verdict =
+            |transaction: OwnedTransaction| Op::Transaction(transaction.borrow()).validate();
         assert_eq!(verdict(with(&[])), Ok(()));
-        assert_eq!(verdict(with(&[put(b"a", b"1"), put(b"a", b"1")])), Err(RejectedReason::KeyWrittenTwice));
+        assert_eq!(
+            verdict(with(&[put(b"a", b"1"), put(b"a", b"1")])),
+            Err(RejectedReason::KeyWrittenTwice)
+        );
         assert_eq!(verdict(with(&[put(b"", b"")])), Err(RejectedReason::KeyEmpty));
         let value = vec![0; TRANSACTION_LEN_MAX - 10];
         assert_eq!(verdict(with(&[put(b"a", &value)])), Ok(()));

@@ -13,7 +13,8 @@ use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX};
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessToken(pub String);
 
-/// SHA-256 of an `AccessToken`. Tokens are random, so their hash needs no salt, and the time that it takes to look one up says nothing about a token.
+/// SHA-256 of an `AccessToken`. Tokens are random, so their hash needs no salt, and the time that
+/// it takes to look one up says nothing about a token.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct TokenHash(pub [u8; 32]);
 
@@ -169,7 +170,8 @@ encoded! {
         NotGranted = 3,
         /// It is the last admin of all keys: nobody could change the users any more.
         LastAdmin = 4,
-        /// All users together would need more than `USERS_LEN_MAX` bytes, or the admin of a prefix has used its share of them.
+        /// All users together would need more than `USERS_LEN_MAX` bytes, or the admin of a prefix
+        /// has used its share of them.
         TooMany = 5,
         /// The user has `TOKENS_MAX` tokens.
         TooManyTokens = 6,
@@ -212,9 +214,10 @@ impl<'a> UserOp<'a> {
     pub fn name(&self) -> &'a str {
         match self {
             UserOp::Add { name } | UserOp::Remove { name } | UserOp::SetToken { name, .. } => name,
-            UserOp::Grant { name, .. } | UserOp::Revoke { name, .. } | UserOp::AddToken { name, .. } | UserOp::RevokeTokens { name } => {
-                name
-            }
+            UserOp::Grant { name, .. }
+            | UserOp::Revoke { name, .. }
+            | UserOp::AddToken { name, .. }
+            | UserOp::RevokeTokens { name } => name,
         }
     }
 
@@ -266,18 +269,27 @@ impl User {
 
     /// The prefixes of `key` for which it has this role or a higher one.
     pub fn granted<'a>(&'a self, role: Role, key: &[u8]) -> impl Iterator<Item = &'a [u8]> {
-        [Role::Admin, Role::Write, Role::Read].into_iter().filter(move |held| role <= *held).flat_map(move |held| {
-            let floor = move |key: &[u8]| {
-                let end = self.grants.partition_point(|grant| (grant.role, &grant.prefix[..]) <= (held, key));
-                self.grants[..end].last().filter(|grant| grant.role == held).map(|grant| (&grant.prefix[..], ()))
-            };
-            prefixes_of(key, floor).map(|(prefix, ())| prefix)
-        })
+        [Role::Admin, Role::Write, Role::Read]
+            .into_iter()
+            .filter(move |held| role <= *held)
+            .flat_map(move |held| {
+                let floor = move |key: &[u8]| {
+                    let end = self
+                        .grants
+                        .partition_point(|grant| (grant.role, &grant.prefix[..]) <= (held, key));
+                    self.grants[..end]
+                        .last()
+                        .filter(|grant| grant.role == held)
+                        .map(|grant| (&grant.prefix[..], ()))
+                };
+                prefixes_of(key, floor).map(|(prefix, ())| prefix)
+            })
     }
 
     /// Whether a role allows this for all keys of a range.
     pub fn may_in_range(&self, role: Role, from: &[u8], to: Option<&[u8]>) -> bool {
-        let is_within = |prefix: &[u8]| prefix_end(prefix).is_none_or(|end| to.is_some_and(|to| *to <= *end));
+        let is_within =
+            |prefix: &[u8]| prefix_end(prefix).is_none_or(|end| to.is_some_and(|to| *to <= *end));
         self.granted(role, from).any(is_within)
     }
 }

@@ -21,8 +21,13 @@ struct Counting;
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-#[expect(unsafe_code, reason = "the only way to see every allocation; all work is handed to the system's allocator unchanged")]
-// SAFETY: the system's allocator keeps the contract, and counting touches no memory that it hands out.
+#[expect(
+    unsafe_code,
+    reason = "the only way to see every allocation; all work is handed to the system's allocator \
+              unchanged"
+)]
+// SAFETY: the system's allocator keeps the contract, and counting touches no memory that it hands
+// out.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.set(ALLOCATED.get() + layout.size());
@@ -42,8 +47,9 @@ fn allocated_by<T>(work: impl FnOnce() -> T) -> usize {
     ALLOCATED.get() - before
 }
 
-/// The factor is what a value takes more in memory than on the wire: an entry's header of 24 is known by 32, a member of 16 by some 100,
-/// and lists double as they grow. The constant covers the box of a status and small lists.
+/// The factor is what a value takes more in memory than on the wire: an entry's header of 24 is
+/// known by 32, a member of 16 by some 100, and lists double as they grow. The constant covers the
+/// box of a status and small lists.
 fn assert_in_proportion(bytes: &[u8]) {
     let allowed = 4096 + 16 * bytes.len();
     for kind in Kind::ALL {
@@ -84,13 +90,16 @@ fn the_test_allocator_counts_allocations() {
 
 #[test]
 fn reading_a_write_allocates_nothing() {
-    let call = CallId { session: SessionId(1), birth_index: raft::Index(1), seq: 1, first_unanswered: 1 };
+    let call =
+        CallId { session: SessionId(1), birth_index: raft::Index(1), seq: 1, first_unanswered: 1 };
     let (mut payload, mut frame) = (Vec::new(), Vec::new());
     wire::encode_write(&call, &Op::Put { key: b"key", value: &[7; 1000] }, &mut payload);
     wire::encode_request(1, &wire::Request::Write { command: &payload }, &mut frame);
     let frame = Frame { kind: Kind::Request, body: &frame[wire::FRAME_HEADER_LEN..] };
     let allocated = allocated_by(|| {
-        let Ok((1, wire::Request::Write { command })) = wire::decode_request(frame) else { panic!("a good request") };
+        let Ok((1, wire::Request::Write { command })) = wire::decode_request(frame) else {
+            panic!("a good request")
+        };
         Command::decode(command).is_ok()
     });
     assert_eq!(allocated, 0);
@@ -98,12 +107,16 @@ fn reading_a_write_allocates_nothing() {
 
 proptest! {
     #[test]
-    fn decoding_any_bytes_allocates_in_proportion_to_their_length(bytes in vec(any::<u8>(), 0..2000)) {
+    fn decoding_any_bytes_allocates_in_proportion_to_their_length(
+        bytes in vec(any::<u8>(), 0..2000)
+    ) {
         assert_in_proportion(&bytes);
     }
 
     #[test]
-    fn decoding_a_false_length_allocates_in_proportion_to_the_real_length(frame in strategies::frame(), at in any::<Position>()) {
+    fn decoding_a_false_length_allocates_in_proportion_to_the_real_length(
+        frame in strategies::frame(), at in any::<Position>()
+    ) {
         let mut body = frame[wire::FRAME_HEADER_LEN..].to_vec();
         assert_in_proportion(&body);
         if !body.is_empty() {

@@ -1,4 +1,5 @@
-//! The fuzz targets of `fuzz/` as properties: any bytes, damaged messages, and streams cut into reads anywhere.
+//! The fuzz targets of `fuzz/` as properties: any bytes, damaged messages, and streams cut into
+//! reads anywhere.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -16,7 +17,8 @@ proptest! {
     /// Nearly right is where mistakes hide: one byte changed, some cut off or added.
     #[test]
     fn no_decoder_panics_on_a_damaged_message(
-        frame in strategies::frame(), at in any::<Position>(), byte in any::<u8>(), len in any::<Position>(), tail in vec(any::<u8>(), 0..3),
+        frame in strategies::frame(), at in any::<Position>(), byte in any::<u8>(),
+            len in any::<Position>(), tail in vec(any::<u8>(), 0..3),
     ) {
         let mut body = frame[wire::FRAME_HEADER_LEN..].to_vec();
         checks::decoders(&body);
@@ -31,7 +33,9 @@ proptest! {
     }
 
     #[test]
-    fn no_decoder_panics_on_a_damaged_log_payload(payload in strategies::payload(), at in any::<Position>(), byte in any::<u8>()) {
+    fn no_decoder_panics_on_a_damaged_log_payload(
+        payload in strategies::payload(), at in any::<Position>(), byte in any::<u8>()
+    ) {
         let mut payload = payload;
         checks::decoders(&payload);
         let at = at.index(payload.len());
@@ -41,7 +45,8 @@ proptest! {
 
     #[test]
     fn a_stream_gives_the_same_frames_however_it_is_split(
-        frames in vec(strategies::frame(), 0..20), tail in vec(any::<u8>(), 0..30), read_lens in vec(1_usize..200, 0..20),
+        frames in vec(strategies::frame(), 0..20), tail in vec(any::<u8>(), 0..30),
+            read_lens in vec(1_usize..200, 0..20),
     ) {
         let mut stream = frames.concat();
         stream.extend_from_slice(&tail);
@@ -51,7 +56,8 @@ proptest! {
 
     #[test]
     fn a_damaged_stream_gives_the_same_frames_and_error_however_it_is_split(
-        frames in vec(strategies::frame(), 1..10), at in any::<Position>(), byte in any::<u8>(), read_lens in vec(1_usize..200, 0..20),
+        frames in vec(strategies::frame(), 1..10), at in any::<Position>(), byte in any::<u8>(),
+            read_lens in vec(1_usize..200, 0..20),
     ) {
         let mut stream = frames.concat();
         let at = at.index(stream.len());
@@ -62,7 +68,9 @@ proptest! {
     }
 
     #[test]
-    fn large_frames_are_found_in_bounded_memory(lens in vec(0..FRAME_BODY_LEN_MAX - 64, 1..4), read_len in 1_000_usize..2_000_000) {
+    fn large_frames_are_found_in_bounded_memory(
+        lens in vec(0..FRAME_BODY_LEN_MAX - 64, 1..4), read_len in 1_000_usize..2_000_000
+    ) {
         let mut stream = Vec::new();
         for len in lens {
             wire::encode_request(1, &wire::Request::Write { command: &vec![7; len] }, &mut stream);

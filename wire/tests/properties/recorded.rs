@@ -23,7 +23,13 @@ fn with_frame<T>(bytes: &[u8], read: impl FnOnce(Frame<'_>) -> T) -> T {
 
 /// `Request Write Put`: the kind of a frame, and the variants in it.
 fn name(frame: Frame<'_>) -> String {
-    let variant = |value: &dyn Debug| format!("{value:?}").split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned();
+    let variant = |value: &dyn Debug| {
+        format!("{value:?}")
+            .split(|c: char| !c.is_alphanumeric())
+            .next()
+            .unwrap_or_default()
+            .to_owned()
+    };
     let is_decoded = "an encoder wrote it";
     let inner = match frame.kind {
         Kind::Hello => variant(&wire::decode_hello(frame).expect(is_decoded)),
@@ -57,7 +63,8 @@ fn record(file: &Path) {
         }
     }
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let lines: String = recorded.iter().map(|(name, bytes)| format!("{name}: {}\n", hex(bytes))).collect();
+    let lines: String =
+        recorded.iter().map(|(name, bytes)| format!("{name}: {}\n", hex(bytes))).collect();
     std::fs::create_dir_all(file.parent().expect("a directory")).expect("a directory");
     std::fs::write(file, lines).expect("it can be written");
 }
@@ -69,20 +76,35 @@ fn frames_of_every_version_are_read() {
         record(&versions.join(env!("CARGO_PKG_VERSION")).join("frames"));
     }
     let mut kinds = Vec::new();
-    for version in std::fs::read_dir(&versions).expect("a directory").map(|entry| entry.expect("an entry").path()) {
+    for version in std::fs::read_dir(&versions)
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").path())
+    {
         let Ok(frames) = std::fs::read_to_string(version.join("frames")) else { continue };
         for (recorded, hex) in frames.lines().filter_map(|line| line.split_once(": ")) {
-            let digits = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal digits");
+            let digits =
+                |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal digits");
             let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(digits).collect();
             with_frame(&bytes, |frame| {
                 assert_eq!(name(frame), recorded, "{}", version.display());
                 let mut again = Vec::new();
-                assert!(checks::encode_again(frame, &mut again).is_some(), "{} {recorded} is refused", version.display());
+                assert!(
+                    checks::encode_again(frame, &mut again).is_some(),
+                    "{} {recorded} is refused",
+                    version.display()
+                );
                 // Only a later field may follow.
-                assert!(again[FRAME_HEADER_LEN..].starts_with(frame.body), "{} {recorded} is misread", version.display());
+                assert!(
+                    again[FRAME_HEADER_LEN..].starts_with(frame.body),
+                    "{} {recorded} is misread",
+                    version.display()
+                );
                 kinds.push(frame.kind);
             });
         }
     }
-    assert!(Kind::ALL.iter().all(|kind| kinds.contains(kind)), "some kinds were never recorded: {kinds:?}");
+    assert!(
+        Kind::ALL.iter().all(|kind| kinds.contains(kind)),
+        "some kinds were never recorded: {kinds:?}"
+    );
 }

@@ -48,7 +48,9 @@ proptest! {
     fn request(id in any::<u64>(), request in strategies::request()) {
         let mut out = Vec::new();
         wire::encode_request(id, &request.request(), &mut out);
-        received(&out, |frame| assert_eq!(wire::decode_request(frame), Ok((id, request.request()))));
+        received(
+            &out, |frame| assert_eq!(wire::decode_request(frame), Ok((id, request.request())))
+        );
     }
 
     #[test]

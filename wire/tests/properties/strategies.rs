@@ -6,14 +6,21 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use raft::{AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Incarnation, Index, Message, NodeId, ReadTag, Start, Term};
+use raft::{
+    AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Incarnation, Index, Message,
+    NodeId, ReadTag, Start, Term,
+};
 use wire::client::WriteError;
-use wire::limits::{ADDRESS_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX, VERSION_LEN_MAX};
+use wire::limits::{
+    ADDRESS_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX, VERSION_LEN_MAX,
+};
 use wire::{
-    AccessToken, Announce, BusyReason, CallId, ChangeKind, ClaimState, ClusterLevel, Command, Condition, Expect, Grant, Hello, KeyLease,
-    KeyWrite, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp, Member, MemberAddress, MemberChange, MemberRole, MemberStatus, NewLease,
-    NodeStatus, Op, OwnedTransaction, PeerFrame, PeerHello, Purpose, Refused, RefusedReason, RejectedReason, Reply, Request, Role,
-    RoleName, SessionId, TokenHash, User, UserError, UserOp, Value, Welcome, WriteOutcome, Written,
+    AccessToken, Announce, BusyReason, CallId, ChangeKind, ClaimState, ClusterLevel, Command,
+    Condition, Expect, Grant, Hello, KeyLease, KeyWrite, LeaseId, LeaseOp, LeaseStatus, LockClaim,
+    LockOp, Member, MemberAddress, MemberChange, MemberRole, MemberStatus, NewLease, NodeStatus,
+    Op, OwnedTransaction, PeerFrame, PeerHello, Purpose, Refused, RefusedReason, RejectedReason,
+    Reply, Request, Role, RoleName, SessionId, TokenHash, User, UserError, UserOp, Value, Welcome,
+    WriteOutcome, Written,
 };
 
 const LIMIT: u64 = raft::TERM_AND_INDEX_LIMIT;
@@ -52,55 +59,81 @@ fn text(len_max: usize) -> impl Strategy<Value = String> {
 }
 
 /// Mostly a few, sometimes as many as allowed.
-fn list<T: std::fmt::Debug + Clone + 'static>(item: impl Strategy<Value = T> + 'static) -> impl Strategy<Value = Vec<T>> {
+fn list<T: std::fmt::Debug + Clone + 'static>(
+    item: impl Strategy<Value = T> + 'static,
+) -> impl Strategy<Value = Vec<T>> {
     let item = item.boxed();
     prop_oneof![8 => vec(item.clone(), 0..4), 1 => vec(item, MEMBERS_MAX)]
 }
 
 fn peer_hello() -> impl Strategy<Value = PeerHello> {
-    let texts = (text(NAME_LEN_MAX), text(ADDRESS_LEN_MAX), text(ADDRESS_LEN_MAX), text(ADDRESS_LEN_MAX), text(VERSION_LEN_MAX));
-    (node(), option::of(node()), disk_id(), any::<u64>(), texts, (any::<u16>(), list(start()), term(), entry_id())).prop_map(
-        |(node, to, disk_id, incarnation, (name, client_addr, peer_addr, http_addr, version), (level, starts, term, last_entry))| {
-            PeerHello {
+    let texts = (
+        text(NAME_LEN_MAX),
+        text(ADDRESS_LEN_MAX),
+        text(ADDRESS_LEN_MAX),
+        text(ADDRESS_LEN_MAX),
+        text(VERSION_LEN_MAX),
+    );
+    (
+        node(),
+        option::of(node()),
+        disk_id(),
+        any::<u64>(),
+        texts,
+        (any::<u16>(), list(start()), term(), entry_id()),
+    )
+        .prop_map(
+            |(
                 node,
-                name,
                 to,
                 disk_id,
-                incarnation: Incarnation(incarnation),
-                client_addr,
-                peer_addr,
-                version,
-                level,
-                starts,
-                term,
-                last_entry,
-                http_addr,
-                max_data_bytes: last_entry.index.0,
-                members: Vec::new(),
-            }
-        },
-    )
+                incarnation,
+                (name, client_addr, peer_addr, http_addr, version),
+                (level, starts, term, last_entry),
+            )| {
+                PeerHello {
+                    node,
+                    name,
+                    to,
+                    disk_id,
+                    incarnation: Incarnation(incarnation),
+                    client_addr,
+                    peer_addr,
+                    version,
+                    level,
+                    starts,
+                    term,
+                    last_entry,
+                    http_addr,
+                    max_data_bytes: last_entry.index.0,
+                    members: Vec::new(),
+                }
+            },
+        )
 }
 
 fn start() -> impl Strategy<Value = Start> {
-    any::<(u32, u64)>().prop_map(|(number, incarnation)| Start { number, incarnation: Incarnation(incarnation) })
+    any::<(u32, u64)>()
+        .prop_map(|(number, incarnation)| Start { number, incarnation: Incarnation(incarnation) })
 }
 
 fn level() -> impl Strategy<Value = ClusterLevel> {
-    (any::<u16>(), text(VERSION_LEN_MAX), option::of(any::<u16>())).prop_map(|(level, version, pinned)| ClusterLevel {
-        level,
-        version,
-        pinned,
-    })
+    (any::<u16>(), text(VERSION_LEN_MAX), option::of(any::<u16>()))
+        .prop_map(|(level, version, pinned)| ClusterLevel { level, version, pinned })
 }
 
 pub(crate) fn hello() -> impl Strategy<Value = Hello> {
     let purpose = select(vec![Purpose::Control, Purpose::Entries, Purpose::Snapshot]);
     prop_oneof![
-        (option::of(cluster_id()), option::of(text(TOKEN_LEN_MAX)))
-            .prop_map(|(cluster_id, token)| Hello::Client { cluster_id, token: token.map(AccessToken) }),
+        (option::of(cluster_id()), option::of(text(TOKEN_LEN_MAX))).prop_map(
+            |(cluster_id, token)| Hello::Client { cluster_id, token: token.map(AccessToken) }
+        ),
         text(NAME_LEN_MAX).prop_map(|name| Hello::Join { name }),
-        (cluster_id(), purpose, peer_hello()).prop_map(|(cluster_id, purpose, peer)| Hello::Peer { cluster_id, purpose, peer }),
+        (cluster_id(), purpose, peer_hello()).prop_map(|(cluster_id, purpose, peer)| Hello::Peer {
+            cluster_id,
+            purpose,
+            peer
+        }),
     ]
 }
 
@@ -116,8 +149,15 @@ fn member_addresses() -> impl Strategy<Value = Vec<MemberAddress>> {
 
 /// The answer to a client.
 pub(crate) fn welcome() -> impl Strategy<Value = Result<Welcome, Refused>> {
-    let welcome = (cluster_id(), node(), index(), option::of(node()), member_addresses(), text(VERSION_LEN_MAX)).prop_map(
-        |(cluster_id, node, applied_index, leader, members, version)| Welcome {
+    let welcome = (
+        cluster_id(),
+        node(),
+        index(),
+        option::of(node()),
+        member_addresses(),
+        text(VERSION_LEN_MAX),
+    )
+        .prop_map(|(cluster_id, node, applied_index, leader, members, version)| Welcome {
             cluster_id,
             node,
             applied_index,
@@ -125,15 +165,23 @@ pub(crate) fn welcome() -> impl Strategy<Value = Result<Welcome, Refused>> {
             members,
             version,
             origin: wire::Origin::Known(node.0),
-        },
-    );
+        });
     prop_oneof![welcome.prop_map(Ok), refused().prop_map(Err)]
 }
 
 fn refused() -> impl Strategy<Value = Refused> {
     use RefusedReason::*;
-    let reason =
-        select(vec![WrongCluster, WrongVersion, WrongDisk, WrongNode, NotAMember, NotHello, TooManyConnections, BadMessage, Loading]);
+    let reason = select(vec![
+        WrongCluster,
+        WrongVersion,
+        WrongDisk,
+        WrongNode,
+        NotAMember,
+        NotHello,
+        TooManyConnections,
+        BadMessage,
+        Loading,
+    ]);
     (reason, text(MESSAGE_LEN_MAX)).prop_map(|(reason, message)| Refused { reason, message })
 }
 
@@ -160,13 +208,25 @@ impl OwnedRequest {
             OwnedRequest::Write(command) => Request::Write { command },
             OwnedRequest::Get(key) => Request::Get { key },
             OwnedRequest::GetStale(key) => Request::GetStale { key },
-            OwnedRequest::GetMany(stale, keys) => Request::GetMany { stale: *stale, keys: keys.iter().map(Vec::as_slice).collect() },
-            OwnedRequest::Scan { stale, keys_only, from, to, limit } => {
-                Request::Scan(wire::Scan { stale: *stale, keys_only: *keys_only, from, to: to.as_deref(), limit: *limit })
+            OwnedRequest::GetMany(stale, keys) => {
+                Request::GetMany { stale: *stale, keys: keys.iter().map(Vec::as_slice).collect() }
             }
+            OwnedRequest::Scan { stale, keys_only, from, to, limit } => Request::Scan(wire::Scan {
+                stale: *stale,
+                keys_only: *keys_only,
+                from,
+                to: to.as_deref(),
+                limit: *limit,
+            }),
             OwnedRequest::ScanNext(scan) => Request::ScanNext { scan: *scan },
             OwnedRequest::Watch { from, to, since, keys_only, wait_ms } => {
-                Request::Watch(wire::Watch { from, to: to.as_deref(), since: *since, keys_only: *keys_only, wait_ms: *wait_ms })
+                Request::Watch(wire::Watch {
+                    from,
+                    to: to.as_deref(),
+                    since: *since,
+                    keys_only: *keys_only,
+                    wait_ms: *wait_ms,
+                })
             }
             OwnedRequest::Status => Request::Status,
             OwnedRequest::Members => Request::Members,
@@ -181,20 +241,36 @@ impl OwnedRequest {
 
 pub(crate) fn request() -> impl Strategy<Value = OwnedRequest> {
     let scan = (any::<[bool; 2]>(), bytes(), option::of(bytes()), option::of(any::<u64>()))
-        .prop_map(|([stale, keys_only], from, to, limit)| OwnedRequest::Scan { stale, keys_only, from, to, limit });
-    let watch = (bytes(), option::of(bytes()), index(), any::<bool>(), any::<u32>())
-        .prop_map(|(from, to, since, keys_only, wait_ms)| OwnedRequest::Watch { from, to, since, keys_only, wait_ms });
+        .prop_map(|([stale, keys_only], from, to, limit)| OwnedRequest::Scan {
+            stale,
+            keys_only,
+            from,
+            to,
+            limit,
+        });
+    let watch = (bytes(), option::of(bytes()), index(), any::<bool>(), any::<u32>()).prop_map(
+        |(from, to, since, keys_only, wait_ms)| OwnedRequest::Watch {
+            from,
+            to,
+            since,
+            keys_only,
+            wait_ms,
+        },
+    );
     prop_oneof![
         1 => watch,
         1 => bytes().prop_map(OwnedRequest::GetStale),
-        1 => (any::<bool>(), vec(bytes(), 0..4)).prop_map(|(stale, keys)| OwnedRequest::GetMany(stale, keys)),
+        1 => (any::<bool>(), vec(bytes(), 0..4))
+            .prop_map(|(stale, keys)| OwnedRequest::GetMany(stale, keys)),
         2 => scan,
         1 => any::<u64>().prop_map(OwnedRequest::ScanNext),
         4 => payload().prop_map(OwnedRequest::Write),
         2 => bytes().prop_map(OwnedRequest::Get),
         1 => Just(OwnedRequest::Status),
         1 => Just(OwnedRequest::Members),
-        1 => (proptest::option::of(index()), member_change()).prop_map(|(tried_after, change)| OwnedRequest::ChangeMembers(tried_after, change)),
+        1 => (proptest::option::of(index()), member_change()).prop_map(
+            |(tried_after, change)| OwnedRequest::ChangeMembers(tried_after, change)
+        ),
         1 => option::of(text(NAME_LEN_MAX)).prop_map(OwnedRequest::TransferLeader),
         1 => option::of(any::<u16>()).prop_map(OwnedRequest::PinLevel),
     ]
@@ -221,7 +297,11 @@ fn written() -> impl Strategy<Value = Written> {
         UserUnchanged(UserError::LastAdmin),
     ];
     let outcome = select([&incremented[..], &others].concat());
-    (outcome, any::<u64>(), index()).prop_map(|(outcome, version, position)| Written { outcome, version, position })
+    (outcome, any::<u64>(), index()).prop_map(|(outcome, version, position)| Written {
+        outcome,
+        version,
+        position,
+    })
 }
 
 fn lease_id() -> impl Strategy<Value = LeaseId> {
@@ -229,11 +309,8 @@ fn lease_id() -> impl Strategy<Value = LeaseId> {
 }
 
 fn lease_status() -> impl Strategy<Value = LeaseStatus> {
-    (lease_id(), any::<[u64; 3]>()).prop_map(|(lease, [ttl_ms, remaining_ms, key_count])| LeaseStatus {
-        lease,
-        ttl_ms,
-        remaining_ms,
-        key_count,
+    (lease_id(), any::<[u64; 3]>()).prop_map(|(lease, [ttl_ms, remaining_ms, key_count])| {
+        LeaseStatus { lease, ttl_ms, remaining_ms, key_count }
     })
 }
 
@@ -242,14 +319,16 @@ fn key_lease() -> impl Strategy<Value = KeyLease> {
 }
 
 fn lock_claim() -> impl Strategy<Value = LockClaim> {
-    (bytes(), index(), any::<[bool; 3]>(), key_lease()).prop_map(|(name, token, [shared, held, cache], lease)| LockClaim {
-        name,
-        token,
-        shared,
-        held,
-        cache,
-        lease,
-    })
+    (bytes(), index(), any::<[bool; 3]>(), key_lease()).prop_map(
+        |(name, token, [shared, held, cache], lease)| LockClaim {
+            name,
+            token,
+            shared,
+            held,
+            cache,
+            lease,
+        },
+    )
 }
 
 fn role() -> impl Strategy<Value = Role> {
@@ -259,38 +338,55 @@ fn role() -> impl Strategy<Value = Role> {
 fn user() -> impl Strategy<Value = User> {
     let grant = (role(), bytes()).prop_map(|(role, prefix)| Grant { role, prefix });
     let tokens = vec(any::<[u8; 32]>().prop_map(TokenHash), 0..3);
-    (text(NAME_LEN_MAX), tokens, vec(grant, 0..4)).prop_map(|(name, tokens, grants)| User { name, tokens, grants })
+    (text(NAME_LEN_MAX), tokens, vec(grant, 0..4)).prop_map(|(name, tokens, grants)| User {
+        name,
+        tokens,
+        grants,
+    })
 }
 
 fn holders() -> impl Strategy<Value = Vec<wire::Holder>> {
     vec(
-        (text(NAME_LEN_MAX), text(NAME_LEN_MAX), any::<u64>()).prop_map(|(user, host, since_ms)| wire::Holder { user, host, since_ms }),
+        (text(NAME_LEN_MAX), text(NAME_LEN_MAX), any::<u64>())
+            .prop_map(|(user, host, since_ms)| wire::Holder { user, host, since_ms }),
         0..3,
     )
 }
 
 pub(crate) fn reply() -> impl Strategy<Value = Reply> {
     let value = || {
-        (bytes(), any::<u64>(), index(), option::of(key_lease())).prop_map(|(value, version, modified, lease)| Value {
+        (bytes(), any::<u64>(), index(), option::of(key_lease()))
+            .prop_map(|(value, version, modified, lease)| Value { value, version, modified, lease })
+    };
+    let stale_value = (option::of(value()), index(), option::of(any::<u64>()))
+        .prop_map(|(value, position, age_ms)| Reply::StaleValue { value, position, age_ms });
+    let item = (bytes(), bytes(), any::<u64>(), index(), option::of(key_lease())).prop_map(
+        |(key, value, version, modified, lease)| wire::Item {
+            key,
             value,
             version,
             modified,
             lease,
-        })
-    };
-    let stale_value = (option::of(value()), index(), option::of(any::<u64>())).prop_map(|(value, position, age_ms)| Reply::StaleValue {
-        value,
-        position,
-        age_ms,
-    });
-    let item = (bytes(), bytes(), any::<u64>(), index(), option::of(key_lease()))
-        .prop_map(|(key, value, version, modified, lease)| wire::Item { key, value, version, modified, lease });
+        },
+    );
     let page = (any::<u64>(), index(), option::of(any::<u64>()), any::<bool>(), vec(item, 0..4))
-        .prop_map(|(scan, position, age_ms, last, items)| Reply::Page(wire::Page { scan, position, age_ms, last, items }));
-    let kind = select(vec![ChangeKind::Put, ChangeKind::Append, ChangeKind::Delete, ChangeKind::Expire]);
-    let change = (index(), kind, bytes(), any::<u64>(), bytes(), any::<bool>())
-        .prop_map(|(position, kind, key, version, value, leased)| wire::Change { position, kind, key, version, value, leased });
-    let changes = (index(), vec(change, 0..4)).prop_map(|(position, changes)| Reply::Changes { position, changes });
+        .prop_map(|(scan, position, age_ms, last, items)| {
+            Reply::Page(wire::Page { scan, position, age_ms, last, items })
+        });
+    let kind =
+        select(vec![ChangeKind::Put, ChangeKind::Append, ChangeKind::Delete, ChangeKind::Expire]);
+    let change = (index(), kind, bytes(), any::<u64>(), bytes(), any::<bool>()).prop_map(
+        |(position, kind, key, version, value, leased)| wire::Change {
+            position,
+            kind,
+            key,
+            version,
+            value,
+            leased,
+        },
+    );
+    let changes = (index(), vec(change, 0..4))
+        .prop_map(|(position, changes)| Reply::Changes { position, changes });
     let busy = select(vec![
         BusyReason::Uncommitted,
         BusyReason::Waiting,
@@ -302,13 +398,31 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
     ]);
     use RejectedReason::*;
     let new = [Ttl, TtlsDiffer, NoSuchPosition];
-    let rejected = select([&[KeyEmpty, KeyTooLong, ValueTooLong, Version, Sequence, Level, TooLarge, KeyWrittenTwice][..], &new].concat());
+    let rejected = select(
+        [
+            &[
+                KeyEmpty,
+                KeyTooLong,
+                ValueTooLong,
+                Version,
+                Sequence,
+                Level,
+                TooLarge,
+                KeyWrittenTwice,
+            ][..],
+            &new,
+        ]
+        .concat(),
+    );
     prop_oneof![
         written().prop_map(Reply::Written),
-        (option::of(value()), index()).prop_map(|(value, position)| Reply::Value { value, position }),
+        (option::of(value()), index())
+            .prop_map(|(value, position)| Reply::Value { value, position }),
         status().prop_map(|status| Reply::Status(Box::new(status))),
-        (option::of(node()), member_addresses()).prop_map(|(leader, members)| Reply::Members { leader, members }),
-        (option::of(node()), text(ADDRESS_LEN_MAX)).prop_map(|(leader, client_addr)| Reply::NotLeader { leader, client_addr }),
+        (option::of(node()), member_addresses())
+            .prop_map(|(leader, members)| Reply::Members { leader, members }),
+        (option::of(node()), text(ADDRESS_LEN_MAX))
+            .prop_map(|(leader, client_addr)| Reply::NotLeader { leader, client_addr }),
         busy.prop_map(|reason| Reply::Busy { reason }),
         list(text(NAME_LEN_MAX)).prop_map(|missing| Reply::Forming { missing }),
         Just(Reply::Replaced),
@@ -318,21 +432,51 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         page,
         changes,
         index().prop_map(|oldest| Reply::PositionGone { oldest }),
-        (option::of(user()), any::<bool>()).prop_map(|(user, enforced)| Reply::Caller { user, enforced }),
+        (option::of(user()), any::<bool>())
+            .prop_map(|(user, enforced)| Reply::Caller { user, enforced }),
         Just(Reply::ScanLost),
         rejected.prop_map(|reason| Reply::Rejected { reason }),
         index().prop_map(|position| Reply::Changed { position }),
-        (index(), any::<bool>(), vec(lease_status(), 0..4), holders(), any::<u64>())
-            .prop_map(|(position, last, leases, holders, time_ms)| Reply::Leases { position, last, leases, holders, time_ms }),
-        (index(), select(vec![ClaimState::Held, ClaimState::Waiting, ClaimState::Ended, ClaimState::Unwanted]))
+        (index(), any::<bool>(), vec(lease_status(), 0..4), holders(), any::<u64>()).prop_map(
+            |(position, last, leases, holders, time_ms)| Reply::Leases {
+                position,
+                last,
+                leases,
+                holders,
+                time_ms
+            }
+        ),
+        (
+            index(),
+            select(vec![
+                ClaimState::Held,
+                ClaimState::Waiting,
+                ClaimState::Ended,
+                ClaimState::Unwanted
+            ])
+        )
             .prop_map(|(position, state)| Reply::Claim { position, state }),
-        (index(), any::<bool>(), vec(lock_claim(), 0..4), holders(), any::<u64>())
-            .prop_map(|(position, last, claims, holders, time_ms)| Reply::Locks { position, last, claims, holders, time_ms }),
+        (index(), any::<bool>(), vec(lock_claim(), 0..4), holders(), any::<u64>()).prop_map(
+            |(position, last, claims, holders, time_ms)| Reply::Locks {
+                position,
+                last,
+                claims,
+                holders,
+                time_ms
+            }
+        ),
         node().prop_map(|leader| Reply::Transferred { leader }),
-        (text(MESSAGE_LEN_MAX), any::<bool>()).prop_map(|(message, denied)| Reply::Refused { message, denied }),
-        (index(), any::<(u64, u64, bool, Vec<u8>)>()).prop_map(|(position, (time_ms, total_len, last, records))| Reply::Backup(
-            wire::BackupPart { position, time_ms, total_len, last, records }
-        )),
+        (text(MESSAGE_LEN_MAX), any::<bool>())
+            .prop_map(|(message, denied)| Reply::Refused { message, denied }),
+        (index(), any::<(u64, u64, bool, Vec<u8>)>()).prop_map(
+            |(position, (time_ms, total_len, last, records))| Reply::Backup(wire::BackupPart {
+                position,
+                time_ms,
+                total_len,
+                last,
+                records
+            })
+        ),
         (index(), vec(user(), 0..4)).prop_map(|(position, users)| Reply::Users { position, users }),
         text(MESSAGE_LEN_MAX).prop_map(|message| Reply::Unavailable { message }),
     ]
@@ -341,72 +485,97 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
 pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
     use RoleName::*;
     let role = select(vec![Follower, PreCandidate, Candidate, Leader, Learner]);
-    let texts = (text(NAME_LEN_MAX), text(ADDRESS_LEN_MAX), text(ADDRESS_LEN_MAX), text(VERSION_LEN_MAX));
-    let member = (node(), text(NAME_LEN_MAX), text(ADDRESS_LEN_MAX), text(ADDRESS_LEN_MAX), member_role(), any::<bool>())
-        .prop_map(|(id, name, client_addr, peer_addr, role, announced)| MemberStatus { id, name, role, client_addr, peer_addr, announced });
-    let numbers = (any::<[u64; 11]>(), vec(index(), 6));
-    (cluster_id(), (node(), option::of(node()), term()), texts, role, any::<[bool; 3]>(), numbers, list(member), level()).prop_map(
-        |(
-            cluster_id,
-            (id, leader, term),
-            (name, client_addr, peer_addr, version),
-            role,
-            [voter, formed, disk_full],
-            (n, i),
-            members,
-            level,
-        )| {
-            NodeStatus {
-                cluster_id,
-                id,
-                name,
-                client_addr,
-                peer_addr,
-                role,
-                voter,
-                leader,
-                term,
-                first_log_index: i[0],
-                last_log_index: i[1],
-                commit_index: i[2],
-                applied_index: i[3],
-                snapshot_index: i[4],
-                log_bytes: n[0],
-                snapshot_bytes: n[1],
-                keys: n[2],
-                data_bytes: n[3],
-                sessions: n[4],
-                state_digest: n[5],
-                digest_index: i[5],
-                peer_messages_received: n[6],
-                peer_bytes: n[7],
-                fsync_us_p99: n[8],
-                uptime_ms: n[9],
-                version,
-                formed,
-                members,
-                disk_full,
-                max_data_bytes: Some(n[10]).filter(|_| !formed),
-                level,
-                level_max: 1,
-                refused: String::new(),
-                setup: formed.then_some(wire::client::status::NodeSetup {
-                    disk_free_bytes: Some(n[0]),
-                    election_us: n[1],
-                    heartbeat_us: n[2],
-                    certificate_until_s: voter.then_some(n[3]),
-                    scrub_age_ms: disk_full.then_some(5),
-                    repairs: disk_full.into(),
-                    damage: "a file".into(),
-                    refilling: disk_full,
-                    settings: vec!["insecure".into()],
-                    copy_on_write: disk_full,
-                    unreached: leader.into_iter().collect(),
-                    audit_stalled: true,
-                }),
-            }
-        },
+    let texts =
+        (text(NAME_LEN_MAX), text(ADDRESS_LEN_MAX), text(ADDRESS_LEN_MAX), text(VERSION_LEN_MAX));
+    let member = (
+        node(),
+        text(NAME_LEN_MAX),
+        text(ADDRESS_LEN_MAX),
+        text(ADDRESS_LEN_MAX),
+        member_role(),
+        any::<bool>(),
     )
+        .prop_map(|(id, name, client_addr, peer_addr, role, announced)| MemberStatus {
+            id,
+            name,
+            role,
+            client_addr,
+            peer_addr,
+            announced,
+        });
+    let numbers = (any::<[u64; 11]>(), vec(index(), 6));
+    (
+        cluster_id(),
+        (node(), option::of(node()), term()),
+        texts,
+        role,
+        any::<[bool; 3]>(),
+        numbers,
+        list(member),
+        level(),
+    )
+        .prop_map(
+            |(
+                cluster_id,
+                (id, leader, term),
+                (name, client_addr, peer_addr, version),
+                role,
+                [voter, formed, disk_full],
+                (n, i),
+                members,
+                level,
+            )| {
+                NodeStatus {
+                    cluster_id,
+                    id,
+                    name,
+                    client_addr,
+                    peer_addr,
+                    role,
+                    voter,
+                    leader,
+                    term,
+                    first_log_index: i[0],
+                    last_log_index: i[1],
+                    commit_index: i[2],
+                    applied_index: i[3],
+                    snapshot_index: i[4],
+                    log_bytes: n[0],
+                    snapshot_bytes: n[1],
+                    keys: n[2],
+                    data_bytes: n[3],
+                    sessions: n[4],
+                    state_digest: n[5],
+                    digest_index: i[5],
+                    peer_messages_received: n[6],
+                    peer_bytes: n[7],
+                    fsync_us_p99: n[8],
+                    uptime_ms: n[9],
+                    version,
+                    formed,
+                    members,
+                    disk_full,
+                    max_data_bytes: Some(n[10]).filter(|_| !formed),
+                    level,
+                    level_max: 1,
+                    refused: String::new(),
+                    setup: formed.then_some(wire::client::status::NodeSetup {
+                        disk_free_bytes: Some(n[0]),
+                        election_us: n[1],
+                        heartbeat_us: n[2],
+                        certificate_until_s: voter.then_some(n[3]),
+                        scrub_age_ms: disk_full.then_some(5),
+                        repairs: disk_full.into(),
+                        damage: "a file".into(),
+                        refilling: disk_full,
+                        settings: vec!["insecure".into()],
+                        copy_on_write: disk_full,
+                        unreached: leader.into_iter().collect(),
+                        audit_stalled: true,
+                    }),
+                }
+            },
+        )
 }
 
 /// A command with bytes of its own.
@@ -425,7 +594,9 @@ pub(crate) enum OwnedCommand {
 impl OwnedCommand {
     pub(crate) fn command(&self) -> Command<'_> {
         match self {
-            OwnedCommand::Transaction(call, transaction) => Command::Write { call: *call, op: Op::Transaction(transaction.borrow()) },
+            OwnedCommand::Transaction(call, transaction) => {
+                Command::Write { call: *call, op: Op::Transaction(transaction.borrow()) }
+            }
             OwnedCommand::Announce(announce) => Command::Announce(announce.clone()),
             OwnedCommand::SetLevel(level) => Command::SetLevel(level.clone()),
             OwnedCommand::Expire => Command::Expire,
@@ -461,13 +632,26 @@ impl OwnedCommand {
                     1 => Op::Append { key, value },
                     2 => Op::Delete { key },
                     3 => Op::Cas { key, expect, value },
-                    4 => Op::PutLeased { key, expect: Some(expect), lease: new_lease(call.seq), value },
+                    4 => Op::PutLeased {
+                        key,
+                        expect: Some(expect),
+                        lease: new_lease(call.seq),
+                        value,
+                    },
                     5 => Op::PutLeased { key, expect: None, lease: new_lease(call.seq), value },
                     6 => Op::Lease(lease_op(call.seq)),
                     7 => Op::DeletePrefix { prefix: key },
-                    8 => Op::Lock(LockOp::Claim { name: key, shared: call.seq.is_multiple_of(2), lease: new_lease(call.seq) }),
+                    8 => Op::Lock(LockOp::Claim {
+                        name: key,
+                        shared: call.seq.is_multiple_of(2),
+                        lease: new_lease(call.seq),
+                    }),
                     9 => Op::Lock(LockOp::Release { name: key, token: call.birth_index }),
-                    10 => Op::Lock(LockOp::Cache { prefix: key, shared: call.seq.is_multiple_of(2), ttl_ms: call.seq }),
+                    10 => Op::Lock(LockOp::Cache {
+                        prefix: key,
+                        shared: call.seq.is_multiple_of(2),
+                        ttl_ms: call.seq,
+                    }),
                     _ => Op::Incr { key, amount: call.seq.cast_signed() },
                 };
                 Command::Write { call: *call, op }
@@ -522,25 +706,54 @@ fn transaction() -> impl Strategy<Value = OwnedTransaction> {
 
 pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
     let call = || {
-        (any::<u128>(), index(), any::<[u64; 2]>()).prop_map(|(session, birth_index, [seq, first_unanswered])| CallId {
-            session: SessionId(session),
-            birth_index,
-            seq,
-            first_unanswered,
-        })
+        (any::<u128>(), index(), any::<[u64; 2]>()).prop_map(
+            |(session, birth_index, [seq, first_unanswered])| CallId {
+                session: SessionId(session),
+                birth_index,
+                seq,
+                first_unanswered,
+            },
+        )
     };
-    let write = (call(), 0_u8..12, bytes(), (0_u8..3, bytes(), any::<u64>()), bytes())
-        .prop_map(|(call, op, key, expect, value)| OwnedCommand::Write { call, op, key, expect, value });
-    let announce = (node(), disk_id(), text(ADDRESS_LEN_MAX), text(ADDRESS_LEN_MAX), any::<u16>(), start(), option::of(start())).prop_map(
-        |(node, disk_id, client_addr, peer_addr, level, start, refused_start)| {
-            OwnedCommand::Announce(Announce { node, disk_id, client_addr, peer_addr, level, start, refused_start })
-        },
+    let write = (call(), 0_u8..12, bytes(), (0_u8..3, bytes(), any::<u64>()), bytes()).prop_map(
+        |(call, op, key, expect, value)| OwnedCommand::Write { call, op, key, expect, value },
     );
-    let user = (call(), text(NAME_LEN_MAX), 0_u8..8, role(), bytes())
-        .prop_map(|(call, name, which, role, prefix)| OwnedCommand::User(call, name, which, role, prefix));
+    let announce = (
+        node(),
+        disk_id(),
+        text(ADDRESS_LEN_MAX),
+        text(ADDRESS_LEN_MAX),
+        any::<u16>(),
+        start(),
+        option::of(start()),
+    )
+        .prop_map(|(node, disk_id, client_addr, peer_addr, level, start, refused_start)| {
+            OwnedCommand::Announce(Announce {
+                node,
+                disk_id,
+                client_addr,
+                peer_addr,
+                level,
+                start,
+                refused_start,
+            })
+        });
+    let user = (call(), text(NAME_LEN_MAX), 0_u8..8, role(), bytes()).prop_map(
+        |(call, name, which, role, prefix)| OwnedCommand::User(call, name, which, role, prefix),
+    );
     let admin = any::<[u8; 32]>().prop_map(|hash| OwnedCommand::AddAdmin(TokenHash(hash)));
-    let transaction = (call(), transaction()).prop_map(|(call, transaction)| OwnedCommand::Transaction(call, transaction));
-    prop_oneof![4 => write, 2 => transaction, 1 => user, 1 => admin, 1 => announce, 1 => level().prop_map(OwnedCommand::SetLevel), 1 => Just(OwnedCommand::Expire), 1 => vec(index(), 0..4).prop_map(OwnedCommand::EndCaches)]
+    let transaction = (call(), transaction())
+        .prop_map(|(call, transaction)| OwnedCommand::Transaction(call, transaction));
+    prop_oneof![
+        4 => write,
+        2 => transaction,
+        1 => user,
+        1 => admin,
+        1 => announce,
+        1 => level().prop_map(OwnedCommand::SetLevel),
+        1 => Just(OwnedCommand::Expire),
+        1 => vec(index(), 0..4).prop_map(OwnedCommand::EndCaches)
+    ]
 }
 
 fn member_role() -> impl Strategy<Value = MemberRole> {
@@ -548,19 +761,22 @@ fn member_role() -> impl Strategy<Value = MemberRole> {
 }
 
 fn member_change() -> impl Strategy<Value = MemberChange> {
-    (0..4, text(NAME_LEN_MAX), text(NAME_LEN_MAX), text(ADDRESS_LEN_MAX), any::<bool>()).prop_map(|(way, old, name, peer_addr, force)| {
-        match way {
+    (0..4, text(NAME_LEN_MAX), text(NAME_LEN_MAX), text(ADDRESS_LEN_MAX), any::<bool>()).prop_map(
+        |(way, old, name, peer_addr, force)| match way {
             0 => MemberChange::Add { name, peer_addr, learner: force },
             1 => MemberChange::Promote { name, force },
             2 => MemberChange::Remove { name, force },
             _ => MemberChange::Replace { old, name, peer_addr, force },
-        }
-    })
+        },
+    )
 }
 
 pub(crate) fn membership() -> impl Strategy<Value = Vec<Member>> {
     list((node(), text(NAME_LEN_MAX), text(ADDRESS_LEN_MAX), member_role())).prop_map(|members| {
-        let mut members: Vec<_> = members.into_iter().map(|(id, name, peer_addr, role)| Member { id, name, peer_addr, role }).collect();
+        let mut members: Vec<_> = members
+            .into_iter()
+            .map(|(id, name, peer_addr, role)| Member { id, name, peer_addr, role })
+            .collect();
         members.sort_by_key(|member| member.id);
         members.dedup_by_key(|member| member.id);
         members
@@ -583,67 +799,85 @@ pub(crate) fn payload() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn tag() -> impl Strategy<Value = ReadTag> {
-    any::<[u64; 2]>().prop_map(|[incarnation, round]| ReadTag { incarnation: Incarnation(incarnation), round })
+    any::<[u64; 2]>()
+        .prop_map(|[incarnation, round]| ReadTag { incarnation: Incarnation(incarnation), round })
 }
 
 fn append() -> impl Strategy<Value = (Message, Vec<u8>)> {
     let kind = select(vec![EntryKind::Command, EntryKind::NoOp, EntryKind::Membership]);
     let entry = (any::<u64>(), kind, bytes());
     // Terms rise by small steps from the entry before to the leader's.
-    (0..LIMIT / 2, index(), index(), vec((0_u64..3, entry), 0..6), 0_u64..3).prop_map(|(prev_term, prev, leader_commit, steps, more)| {
-        let prev_log_index = Index(prev.0 / 2);
-        let (mut term, mut index) = (Term(prev_term), prev_log_index);
-        let (mut entries, mut bytes) = (Vec::new(), Vec::new());
-        for (step, (time_ms, kind, payload)) in steps {
-            (term, index) = (Term(term.0 + step), index.next());
-            let header = EntryHeader { term, time_ms, payload_len: u32::try_from(payload.len()).unwrap(), kind };
-            entries.push(header.meta(index));
-            bytes.extend_from_slice(&header.encode());
-            bytes.extend_from_slice(&payload);
-        }
-        let term = Term(term.0 + more);
-        (Message::Append { term, prev_log_index, prev_log_term: Term(prev_term), leader_commit, entries }, bytes)
-    })
+    (0..LIMIT / 2, index(), index(), vec((0_u64..3, entry), 0..6), 0_u64..3).prop_map(
+        |(prev_term, prev, leader_commit, steps, more)| {
+            let prev_log_index = Index(prev.0 / 2);
+            let (mut term, mut index) = (Term(prev_term), prev_log_index);
+            let (mut entries, mut bytes) = (Vec::new(), Vec::new());
+            for (step, (time_ms, kind, payload)) in steps {
+                (term, index) = (Term(term.0 + step), index.next());
+                let header = EntryHeader {
+                    term,
+                    time_ms,
+                    payload_len: u32::try_from(payload.len()).unwrap(),
+                    kind,
+                };
+                entries.push(header.meta(index));
+                bytes.extend_from_slice(&header.encode());
+                bytes.extend_from_slice(&payload);
+            }
+            let term = Term(term.0 + more);
+            (
+                Message::Append {
+                    term,
+                    prev_log_index,
+                    prev_log_term: Term(prev_term),
+                    leader_commit,
+                    entries,
+                },
+                bytes,
+            )
+        },
+    )
 }
 
 /// A message, and the bytes of its entries.
 pub(crate) fn message() -> impl Strategy<Value = (Message, Vec<u8>)> {
     let outcome = prop_oneof![
         index().prop_map(|match_index| AppendOutcome::Accepted { match_index }),
-        (index(), index(), term()).prop_map(|(prev_log_index, hint_index, hint_term)| AppendOutcome::Rejected {
-            prev_log_index,
-            hint_index,
-            hint_term
+        (index(), index(), term()).prop_map(|(prev_log_index, hint_index, hint_term)| {
+            AppendOutcome::Rejected { prev_log_index, hint_index, hint_term }
         }),
     ];
     let bare = prop_oneof![
-        (term(), index(), term()).prop_map(|(term, last_log_index, last_log_term)| Message::PreVote {
-            term,
-            last_log_index,
-            last_log_term
+        (term(), index(), term()).prop_map(|(term, last_log_index, last_log_term)| {
+            Message::PreVote { term, last_log_index, last_log_term }
         }),
-        (term(), any::<bool>()).prop_map(|(term, vote_granted)| Message::PreVoteReply { term, vote_granted }),
-        (term(), index(), term(), any::<bool>()).prop_map(|(term, last_log_index, last_log_term, transfer)| Message::RequestVote {
-            term,
-            last_log_index,
-            last_log_term,
-            transfer
-        }),
-        (term(), any::<bool>()).prop_map(|(term, vote_granted)| Message::RequestVoteReply { term, vote_granted }),
+        (term(), any::<bool>())
+            .prop_map(|(term, vote_granted)| Message::PreVoteReply { term, vote_granted }),
+        (term(), index(), term(), any::<bool>()).prop_map(
+            |(term, last_log_index, last_log_term, transfer)| Message::RequestVote {
+                term,
+                last_log_index,
+                last_log_term,
+                transfer
+            }
+        ),
+        (term(), any::<bool>())
+            .prop_map(|(term, vote_granted)| Message::RequestVoteReply { term, vote_granted }),
         (term(), outcome).prop_map(|(term, outcome)| Message::AppendReply { term, outcome }),
-        (term(), index(), option::of(tag())).prop_map(|(term, leader_commit, read_tag)| Message::Heartbeat {
-            term,
-            leader_commit,
-            read_tag
+        (term(), index(), option::of(tag())).prop_map(|(term, leader_commit, read_tag)| {
+            Message::Heartbeat { term, leader_commit, read_tag }
         }),
-        (term(), option::of(tag()), any::<bool>()).prop_map(|(term, read_tag, disk_full)| Message::HeartbeatReply {
-            term,
-            read_tag,
-            disk_full,
+        (term(), option::of(tag()), any::<bool>()).prop_map(|(term, read_tag, disk_full)| {
+            Message::HeartbeatReply { term, read_tag, disk_full }
         }),
         (term(), tag()).prop_map(|(term, tag)| Message::ReadIndex { term, tag }),
-        (term(), tag(), index()).prop_map(|(term, tag, index)| Message::ReadIndexReply { term, tag, index }),
-        (term(), entry_id()).prop_map(|(term, last_included)| Message::InstallSnapshot { term, last_included }),
+        (term(), tag(), index()).prop_map(|(term, tag, index)| Message::ReadIndexReply {
+            term,
+            tag,
+            index
+        }),
+        (term(), entry_id())
+            .prop_map(|(term, last_included)| Message::InstallSnapshot { term, last_included }),
         term().prop_map(|term| Message::TimeoutNow { term }),
     ];
     prop_oneof![2 => append(), 5 => bare.prop_map(|message| (message, Vec::new()))]
@@ -660,16 +894,19 @@ impl OwnedPeerFrame {
     pub(crate) fn frame(&self) -> PeerFrame<'_> {
         match self {
             OwnedPeerFrame::Bare(frame) => frame.clone(),
-            OwnedPeerFrame::Chunk { last, file_len, offset, bytes } => {
-                PeerFrame::SnapshotChunk { last: *last, file_len: *file_len, offset: *offset, bytes }
-            }
+            OwnedPeerFrame::Chunk { last, file_len, offset, bytes } => PeerFrame::SnapshotChunk {
+                last: *last,
+                file_len: *file_len,
+                offset: *offset,
+                bytes,
+            },
         }
     }
 }
 
 pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
-    let file =
-        prop_oneof![3 => 0_u64..100, 1 => 0..=u64::MAX - 40].prop_flat_map(|offset| (Just(offset), bytes(), 0..=u64::MAX - 40 - offset));
+    let file = prop_oneof![3 => 0_u64..100, 1 => 0..=u64::MAX - 40]
+        .prop_flat_map(|offset| (Just(offset), bytes(), 0..=u64::MAX - 40 - offset));
     let chunk = (entry_id(), file).prop_map(|(last, (offset, bytes, behind))| {
         let file_len = offset + bytes.len() as u64 + behind;
         OwnedPeerFrame::Chunk { last, file_len, offset, bytes }
@@ -678,20 +915,29 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
         Just(PeerFrame::Ping),
         Just(PeerFrame::Pong),
         Just(PeerFrame::Progress),
-        (any::<u64>(), option::of(text(NAME_LEN_MAX)), text(NAME_LEN_MAX)).prop_map(|(id, certificate, from)| PeerFrame::Forward {
+        (any::<u64>(), option::of(text(NAME_LEN_MAX)), text(NAME_LEN_MAX)).prop_map(
+            |(id, certificate, from)| PeerFrame::Forward {
+                id,
+                credentials: wire::Credentials { certificate, token: None, from },
+                request: Request::Write { command: b"any" }
+            }
+        ),
+        (any::<u64>(), index()).prop_map(|(id, position)| PeerFrame::ForwardReply {
             id,
-            credentials: wire::Credentials { certificate, token: None, from },
-            request: Request::Write { command: b"any" }
+            reply: Reply::Changed { position }
         }),
-        (any::<u64>(), index()).prop_map(|(id, position)| PeerFrame::ForwardReply { id, reply: Reply::Changed { position } }),
-        (entry_id(), any::<u64>(), any::<bool>()).prop_map(|(last, offset, damaged)| PeerFrame::SnapshotFetch { last, offset, damaged }),
-        (index(), any::<u64>()).prop_map(|(index, digest)| PeerFrame::StateDigest { index, digest }),
-        (node(), disk_id(), any::<u32>(), text(ADDRESS_LEN_MAX)).prop_map(|(node, disk_id, start_number, peer_addr)| PeerFrame::Moved {
-            node,
-            disk_id,
-            start_number,
-            peer_addr
-        }),
+        (entry_id(), any::<u64>(), any::<bool>())
+            .prop_map(|(last, offset, damaged)| PeerFrame::SnapshotFetch { last, offset, damaged }),
+        (index(), any::<u64>())
+            .prop_map(|(index, digest)| PeerFrame::StateDigest { index, digest }),
+        (node(), disk_id(), any::<u32>(), text(ADDRESS_LEN_MAX)).prop_map(
+            |(node, disk_id, start_number, peer_addr)| PeerFrame::Moved {
+                node,
+                disk_id,
+                start_number,
+                peer_addr
+            }
+        ),
     ];
     prop_oneof![1 => chunk, 3 => bare.prop_map(OwnedPeerFrame::Bare)]
 }
@@ -713,12 +959,22 @@ pub(crate) fn frame() -> impl Strategy<Value = Vec<u8>> {
             Ok(peer) => wire::encode_peer_welcome(peer, out),
             Err(refused) => wire::encode_refused(refused, out),
         })),
-        (cluster_id(), node(), membership()).prop_map(move |(cluster_id, node, members)| encoded(&|out| {
-            wire::encode_invitation(&wire::Invitation { cluster_id, node, members: members.clone() }, out)
+        (cluster_id(), node(), membership()).prop_map(move |(cluster_id, node, members)| encoded(
+            &|out| {
+                wire::encode_invitation(
+                    &wire::Invitation { cluster_id, node, members: members.clone() },
+                    out,
+                )
+            }
+        )),
+        (any::<u64>(), request()).prop_map(move |(id, request)| encoded(&|out| {
+            wire::encode_request(id, &request.request(), out)
         })),
-        (any::<u64>(), request()).prop_map(move |(id, request)| encoded(&|out| wire::encode_request(id, &request.request(), out))),
-        (any::<u64>(), reply()).prop_map(move |(id, reply)| encoded(&|out| wire::encode_reply(id, &reply, out))),
-        message().prop_map(move |(message, entries)| encoded(&|out| wire::encode_raft(&message, &entries, out))),
+        (any::<u64>(), reply())
+            .prop_map(move |(id, reply)| encoded(&|out| wire::encode_reply(id, &reply, out))),
+        message().prop_map(move |(message, entries)| encoded(&|out| wire::encode_raft(
+            &message, &entries, out
+        ))),
         peer_frame().prop_map(move |frame| encoded(&|out| wire::encode_peer(&frame.frame(), out))),
     ]
 }

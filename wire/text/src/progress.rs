@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 /// Interval of progress messages.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// One line on standard error, which each message replaces. Shows nothing unless that is a terminal.
+/// One line on standard error, which each message replaces. Shows nothing unless that is a
+/// terminal.
 pub struct Progress {
     began: Instant,
     /// The time of the last message. `None`: stderr is not a terminal.
@@ -36,7 +37,8 @@ impl Progress {
             && shown.elapsed() >= INTERVAL
         {
             *shown = Instant::now();
-            let _ = write!(io::stderr(), "\r\x1b[K{}", text(self.began.elapsed())); // ignore errors of stderr
+            // ignore errors of stderr
+            let _ = write!(io::stderr(), "\r\x1b[K{}", text(self.began.elapsed()));
         }
     }
 
@@ -53,8 +55,11 @@ impl Progress {
 }
 
 fn bar(doing: &str, done: u64, total: Option<u64>, time: Duration) -> String {
-    let amount = format!("{} MiB, {:.0} MiB/s", done >> 20, (done >> 20) as f64 / time.as_secs_f64());
-    let Some(percent) = total.and_then(|total| (done.min(total) * 100).checked_div(total)) else { return format!("{doing} {amount}") };
+    let amount =
+        format!("{} MiB, {:.0} MiB/s", done >> 20, (done >> 20) as f64 / time.as_secs_f64());
+    let Some(percent) = total.and_then(|total| (done.min(total) * 100).checked_div(total)) else {
+        return format!("{doing} {amount}");
+    };
     let cells: String = (1..=25).map(|cell| if 4 * cell <= percent { '#' } else { '-' }).collect();
     format!("{doing} [{cells}] {percent:3} %  {amount}")
 }
@@ -66,7 +71,10 @@ mod tests {
     #[test]
     fn a_bar_needs_a_total_and_never_exceeds_it() {
         let shown = |total| bar("reading", 8 << 20, total, Duration::from_secs(2));
-        assert_eq!(shown(Some(40 << 20)), "reading [#####--------------------]  20 %  8 MiB, 4 MiB/s");
+        assert_eq!(
+            shown(Some(40 << 20)),
+            "reading [#####--------------------]  20 %  8 MiB, 4 MiB/s"
+        );
         assert!(shown(Some(1)).contains("#] 100 %"));
         assert_eq!([shown(None), shown(Some(0))], ["reading 8 MiB, 4 MiB/s"; 2]);
     }

@@ -1,12 +1,18 @@
 //! Tables for people.
 
-/// A line per row. Columns are as wide as their widest cell, with two blanks between them and none at the end of a line.
+/// A line per row. Columns are as wide as their widest cell, with two blanks between them and none
+/// at the end of a line.
 pub fn table<C: AsRef<str>>(rows: &[impl AsRef<[C]>]) -> String {
     let columns = rows.iter().map(|row| row.as_ref().len()).max().unwrap_or(0);
-    let width = |column| rows.iter().filter_map(|row| Some(row.as_ref().get::<usize>(column)?.as_ref().chars().count())).max();
+    let width = |column| {
+        rows.iter()
+            .filter_map(|row| Some(row.as_ref().get::<usize>(column)?.as_ref().chars().count()))
+            .max()
+    };
     let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
     let line = |row: &[C]| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{:width$}", cell.as_ref()));
+        let cells =
+            row.iter().zip(&widths).map(|(cell, width)| format!("{:width$}", cell.as_ref()));
         format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
     };
     rows.iter().map(|row| line(row.as_ref())).collect()

@@ -1,7 +1,10 @@
-//! Splits a line into words and joins words to a line, both like in `sh`, but without variables, globs and the like.
+//! Splits a line into words and joins words to a line, both like in `sh`, but without variables,
+//! globs and the like.
 //!
-//! The crate `shlex` would not replace this. Completion needs the offset of the last word in a line with an open quote, so the scanner must stay. Also, `shlex`
-//! drops the rest of a line after a word that begins with `#`, which is a valid key or value, and it cannot quote control characters as `$'...'`.
+//! The crate `shlex` would not replace this. Completion needs the offset of the last word in a line
+//! with an open quote, so the scanner must stay. Also, `shlex` drops the rest of a line after a
+//! word that begins with `#`, which is a valid key or value, and it cannot quote control characters
+//! as `$'...'`.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
@@ -21,7 +24,8 @@ pub fn split(line: &[u8]) -> Result<Vec<OsString>, Unclosed> {
     }
 }
 
-/// For a line that is still being typed: returns the complete words, the offset of the last one, and the last one itself.
+/// For a line that is still being typed: returns the complete words, the offset of the last one,
+/// and the last one itself.
 pub fn unfinished(line: &[u8]) -> (Vec<OsString>, usize, Vec<u8>) {
     let Scanned { mut words, in_word, .. } = scan(line);
     let (begin, last) = words.pop_if(|_| in_word).unwrap_or((line.len(), Vec::new()));
@@ -64,12 +68,15 @@ fn scan(line: &[u8]) -> Scanned {
     scanned
 }
 
-/// Quotes bytes as one word of a shell command. If they are not plain text, the shell must be bash, zsh or ksh.
+/// Quotes bytes as one word of a shell command. If they are not plain text, the shell must be bash,
+/// zsh or ksh.
 pub fn quote(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-./:,=@%+".contains(byte);
     match str::from_utf8(bytes) {
         Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.into(),
-        Ok(text) if !text.chars().any(char::is_control) => format!("'{}'", text.replace('\'', r"'\''")),
+        Ok(text) if !text.chars().any(char::is_control) => {
+            format!("'{}'", text.replace('\'', r"'\''"))
+        }
         _ => {
             let mut quoted = String::from("$'");
             for chunk in bytes.utf8_chunks() {
@@ -78,9 +85,13 @@ pub fn quote(bytes: &[u8]) -> String {
                         '\'' | '\\' => quoted.extend(['\\', c]),
                         '\n' => quoted += r"\n",
                         '\t' => quoted += r"\t",
-                        // Three octal digits: after `\x1` a hexadecimal digit of the text would be taken as part of the number.
+                        // Three octal digits: after `\x1` a hexadecimal digit of the text would be
+                        // taken as part of the number.
                         c if c.is_ascii_control() => octal(&mut quoted, c as u8),
-                        c if c.is_control() => c.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| octal(&mut quoted, byte)),
+                        c if c.is_control() => c
+                            .encode_utf8(&mut [0; 4])
+                            .bytes()
+                            .for_each(|byte| octal(&mut quoted, byte)),
                         c => quoted.push(c),
                     }
                 }
@@ -109,7 +120,11 @@ mod tests {
     use super::*;
 
     fn words(line: &str) -> Vec<String> {
-        split(line.as_bytes()).unwrap().into_iter().map(|word| word.into_string().unwrap()).collect()
+        split(line.as_bytes())
+            .unwrap()
+            .into_iter()
+            .map(|word| word.into_string().unwrap())
+            .collect()
     }
 
     #[test]
@@ -143,7 +158,11 @@ mod tests {
             ("get ''", 1, 4, ""),
         ] {
             let (words, at, word) = unfinished(line.as_bytes());
-            assert_eq!((words.len(), at, word.as_slice()), (complete, begin, last.as_bytes()), "{line:?}");
+            assert_eq!(
+                (words.len(), at, word.as_slice()),
+                (complete, begin, last.as_bytes()),
+                "{line:?}"
+            );
         }
     }
 
@@ -179,8 +198,11 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn a_shell_reads_quoted_words_as_the_same_bytes(bytes in proptest::collection::vec(1u8.., 0..40)) {
-            let output = Command::new("bash").args(["-c", &format!("printf %s {}", quote(&bytes))]).output();
+        fn a_shell_reads_quoted_words_as_the_same_bytes(
+            bytes in proptest::collection::vec(1u8.., 0..40)
+        ) {
+            let output =
+                Command::new("bash").args(["-c", &format!("printf %s {}", quote(&bytes))]).output();
             prop_assume!(output.is_ok()); // no bash here
             prop_assert_eq!(output.unwrap().stdout, bytes);
         }

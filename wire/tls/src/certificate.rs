@@ -16,21 +16,35 @@ impl<'a> Certificate<'a> {
         X509Certificate::from_der(der).ok().map(|(_, parsed)| Certificate(parsed))
     }
 
-    /// The user that it names: its common name, or without one its first DNS name or URI. Several common names are an error.
+    /// The user that it names: its common name, or without one its first DNS name or URI. Several
+    /// common names are an error.
     pub fn user(&self) -> Result<Option<&str>, Refusal> {
         let mut names = self.0.subject().iter_common_name();
         match (names.next(), names.next()) {
             (Some(name), None) => Ok(name.as_str().ok()),
-            (Some(_), Some(_)) => {
-                Err(Refusal("its certificate has several common names: issue one with only the name of the user".to_owned()))
-            }
+            (Some(_), Some(_)) => Err(Refusal(
+                "its certificate has several common names: issue one with only the name of the \
+                 user"
+                    .to_owned(),
+            )),
             (None, _) => Ok(self.alternative_names().next()),
         }
     }
 
     pub(crate) fn alternative_names(&self) -> impl Iterator<Item = &str> {
-        let names = self.0.subject_alternative_name().into_iter().flatten().flat_map(|names| &names.value.general_names);
-        names.filter_map(|name| if let GeneralName::DNSName(name) | GeneralName::URI(name) = name { Some(*name) } else { None })
+        let names = self
+            .0
+            .subject_alternative_name()
+            .into_iter()
+            .flatten()
+            .flat_map(|names| &names.value.general_names);
+        names.filter_map(|name| {
+            if let GeneralName::DNSName(name) | GeneralName::URI(name) = name {
+                Some(*name)
+            } else {
+                None
+            }
+        })
     }
 
     /// Whether its subject has [`NODE_UNIT`].
@@ -40,7 +54,9 @@ impl<'a> Certificate<'a> {
 
     /// Whether a server may use it.
     pub fn is_for_servers(&self) -> bool {
-        self.0.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth))
+        self.0
+            .extended_key_usage()
+            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth))
     }
 
     /// Its `SubjectPublicKeyInfo`, in DER.

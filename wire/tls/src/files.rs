@@ -13,7 +13,10 @@ use rustls::pki_types::UnixTime;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection,
+    SupportedProtocolVersion,
+};
 
 use crate::pem::{
     FileError, Trust, {self},
@@ -32,12 +35,14 @@ pub struct Files {
     pub cert: PathBuf,
     /// The private key of the certificate.
     pub key: PathBuf,
-    /// The CAs whose certificates it accepts: one, or an old and a new one. Their revocation lists may follow.
+    /// The CAs whose certificates it accepts: one, or an old and a new one. Their revocation lists
+    /// may follow.
     pub ca: PathBuf,
 }
 
 impl Files {
-    /// One file with everything, as `kvnode certs` makes it. All certificates but that of the key are CAs.
+    /// One file with everything, as `kvnode certs` makes it. All certificates but that of the key
+    /// are CAs.
     pub fn in_one(path: PathBuf) -> Files {
         Files { cert: path.clone(), key: path.clone(), ca: path }
     }
@@ -50,9 +55,9 @@ pub struct Versions([Option<(u64, i64, i64)>; 3]);
 impl Versions {
     /// As the files are now.
     pub fn of(files: &Files) -> Versions {
-        Versions(
-            [&files.cert, &files.key, &files.ca].map(|file| file.metadata().ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))),
-        )
+        Versions([&files.cert, &files.key, &files.ca].map(|file| {
+            file.metadata().ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))
+        }))
     }
 }
 
@@ -66,22 +71,37 @@ struct Loaded {
 
 impl Loaded {
     fn new(files: &Files, has_own: bool) -> Result<Loaded, FileError> {
-        let own = has_own.then(|| pem::own(&files.cert, &files.key, &files.ca, &provider())).transpose()?;
-        let trust = Trust::load(&files.ca, own.as_ref().filter(|_| files.cert == files.ca).map(|own| &own.cert[0]))?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), provider()).with_crls(trust.lists.clone());
-        let verifier = verifier.allow_unknown_revocation_status().build().map_err(|_| FileError::bad_list(&files.ca))?;
-        let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).expect("ring has TLS 1.3");
+        let own = has_own
+            .then(|| pem::own(&files.cert, &files.key, &files.ca, &provider()))
+            .transpose()?;
+        let trust = Trust::load(
+            &files.ca,
+            own.as_ref().filter(|_| files.cert == files.ca).map(|own| &own.cert[0]),
+        )?;
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), provider())
+                .with_crls(trust.lists.clone());
+        let verifier = verifier
+            .allow_unknown_revocation_status()
+            .build()
+            .map_err(|_| FileError::bad_list(&files.ca))?;
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .expect("ring has TLS 1.3");
         let builder = builder.with_webpki_verifier(Arc::clone(&verifier));
         let mut config = match &own {
             None => builder.with_no_client_auth(),
-            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own)))),
+            Some(own) => {
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))))
+            }
         };
         config.resumption = Resumption::disabled();
         Ok(Loaded { own, trust, verifier, config: Arc::new(config) })
     }
 }
 
-/// Dials with TLS. A clone costs nothing. It reads its files again when they have changed, and keeps the old content while the new one cannot be used.
+/// Dials with TLS. A clone costs nothing. It reads its files again when they have changed, and
+/// keeps the old content while the new one cannot be used.
 #[derive(Clone)]
 pub struct Client(Arc<Mutex<Dialler>>);
 
@@ -92,17 +112,21 @@ struct Dialler {
 }
 
 impl Client {
-    /// `own` is the certificate to show and its key. Servers must have a certificate of a CA in the file `ca`.
+    /// `own` is the certificate to show and its key. Servers must have a certificate of a CA in the
+    /// file `ca`.
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Client, FileError> {
         let (cert, key) = own.unwrap_or((ca, ca));
         let files = Files { cert: cert.to_owned(), key: key.to_owned(), ca: ca.to_owned() };
-        let (versions, loaded) = (Versions::of(&files), Arc::new(Loaded::new(&files, own.is_some())?));
+        let (versions, loaded) =
+            (Versions::of(&files), Arc::new(Loaded::new(&files, own.is_some())?));
         Ok(Client(Arc::new(Mutex::new(Dialler { source: Some((files, versions)), loaded }))))
     }
 
-    /// The other side must have a certificate that names `host`. It is checked while the socket is read.
+    /// The other side must have a certificate that names `host`. It is checked while the socket is
+    /// read.
     pub fn connect<S>(&self, socket: S, host: &str) -> Result<Socket<S>, Refusal> {
-        let Dialler { source, loaded } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Dialler { source, loaded } =
+            &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((files, versions)) = source
             && let now = Versions::of(files)
             && now != *versions
@@ -136,46 +160,79 @@ pub struct Node {
 }
 
 impl Node {
-    /// Also returns warnings for the operator: others will refuse the certificate of the node `name`, now or soon, or the key is not secret.
-    /// Without a name, the first one in the certificate is assumed.
-    pub fn load<'a>(files: &Files, name: impl Into<Option<&'a str>>) -> Result<(Node, Vec<String>), FileError> {
+    /// Also returns warnings for the operator: others will refuse the certificate of the node
+    /// `name`, now or soon, or the key is not secret. Without a name, the first one in the
+    /// certificate is assumed.
+    pub fn load<'a>(
+        files: &Files,
+        name: impl Into<Option<&'a str>>,
+    ) -> Result<(Node, Vec<String>), FileError> {
         let loaded = Arc::new(Loaded::new(files, true)?);
         let own = loaded.own.as_ref().expect("it was requested");
-        let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&loaded.trust.roots), provider());
-        let builder = builder.with_crls(loaded.trust.lists.clone()).allow_unknown_revocation_status();
+        let builder = WebPkiClientVerifier::builder_with_provider(
+            Arc::clone(&loaded.trust.roots),
+            provider(),
+        );
+        let builder =
+            builder.with_crls(loaded.trust.lists.clone()).allow_unknown_revocation_status();
         let strict = builder.clone().build().map_err(|_| FileError::bad_list(&files.ca))?;
-        let lenient = builder.allow_unauthenticated().build().map_err(|_| FileError::bad_list(&files.ca))?;
+        let lenient =
+            builder.allow_unauthenticated().build().map_err(|_| FileError::bad_list(&files.ca))?;
 
         // The same checks that a peer makes, when it dials and when it is dialled.
         let leaf = pem::parsed(&own.cert[0]);
-        let valid = server_name(name.into().or(leaf.alternative_names().next()).unwrap_or("a-member")).and_then(|name| {
-            loaded.verifier.verify_server_cert(&own.cert[0], &own.cert[1..], &name, &[], UnixTime::now())?;
-            strict.verify_client_cert(&own.cert[0], &own.cert[1..], UnixTime::now())?;
-            let ends = own.cert.iter().map(|der| u64::try_from(pem::parsed(der).0.validity().not_after.timestamp()).unwrap_or(0));
-            // An intermediate CA that has expired is not a part of the chain that was just accepted.
-            Ok(ends.filter(|end_s| UnixTime::now().as_secs() <= *end_s).min().unwrap_or(0))
-        });
+        let valid =
+            server_name(name.into().or(leaf.alternative_names().next()).unwrap_or("a-member"))
+                .and_then(|name| {
+                    loaded.verifier.verify_server_cert(
+                        &own.cert[0],
+                        &own.cert[1..],
+                        &name,
+                        &[],
+                        UnixTime::now(),
+                    )?;
+                    strict.verify_client_cert(&own.cert[0], &own.cert[1..], UnixTime::now())?;
+                    let ends = own.cert.iter().map(|der| {
+                        u64::try_from(pem::parsed(der).0.validity().not_after.timestamp())
+                            .unwrap_or(0)
+                    });
+                    // An intermediate CA that has expired is not a part of the chain that was just
+                    // accepted.
+                    Ok(ends.filter(|end_s| UnixTime::now().as_secs() <= *end_s).min().unwrap_or(0))
+                });
         let expiry = match &valid {
             Err(refusal) => Some(format!("others will refuse this node: {refusal}")),
             Ok(until_s) => {
                 let left = Duration::from_secs(until_s.saturating_sub(UnixTime::now().as_secs()));
-                (left < EXPIRES_SOON).then(|| format!("the certificate expires in {} days", left.as_secs() / DAY.as_secs()))
+                (left < EXPIRES_SOON).then(|| {
+                    format!("the certificate expires in {} days", left.as_secs() / DAY.as_secs())
+                })
             }
         };
         let expiry = expiry.map(|what| format!("{}: {what}", files.cert.display()));
         let warnings = exposed_key(&files.key).into_iter().chain(expiry).collect();
         let config = |verifier, versions: &[&'static SupportedProtocolVersion]| {
-            let builder =
-                ServerConfig::builder_with_provider(provider()).with_protocol_versions(versions).expect("ring has these versions");
-            let mut config =
-                builder.with_client_cert_verifier(verifier).with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
-            (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+            let builder = ServerConfig::builder_with_provider(provider())
+                .with_protocol_versions(versions)
+                .expect("ring has these versions");
+            let mut config = builder
+                .with_client_cert_verifier(verifier)
+                .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
+            (config.session_storage, config.send_tls13_tickets) =
+                (Arc::new(NoServerSessionStorage {}), 0);
             Arc::new(config)
         };
-        let (server, for_anyone, for_http) =
-            (config(strict, &[&TLS13]), config(Arc::clone(&lenient), &[&TLS13]), config(lenient, &[&TLS13, &TLS12]));
-        let client = Client(Arc::new(Mutex::new(Dialler { source: None, loaded: Arc::clone(&loaded) })));
-        Ok((Node { server, for_anyone, for_http, loaded, client, valid_until_s: valid.ok() }, warnings))
+        let (server, for_anyone, for_http) = (
+            config(strict, &[&TLS13]),
+            config(Arc::clone(&lenient), &[&TLS13]),
+            config(lenient, &[&TLS13, &TLS12]),
+        );
+        let client =
+            Client(Arc::new(Mutex::new(Dialler { source: None, loaded: Arc::clone(&loaded) })));
+        Ok((
+            Node { server, for_anyone, for_http, loaded, client, valid_until_s: valid.ok() },
+            warnings,
+        ))
     }
 
     /// Whether the other side of an older connection has a certificate that is revoked now.
@@ -188,12 +245,14 @@ impl Node {
         accept(&self.server, socket)
     }
 
-    /// The same, but the other side may have no certificate. Then it must identify itself in another way.
+    /// The same, but the other side may have no certificate. Then it must identify itself in
+    /// another way.
     pub fn accept_anyone<S>(&self, socket: S) -> Result<Socket<S>, Refusal> {
         accept(&self.for_anyone, socket)
     }
 
-    /// Like `accept_anyone`, but also with TLS 1.2: by default, nginx before 1.23.4 offers its backends nothing newer.
+    /// Like `accept_anyone`, but also with TLS 1.2: by default, nginx before 1.23.4 offers its
+    /// backends nothing newer.
     pub fn accept_http<S>(&self, socket: S) -> Result<Socket<S>, Refusal> {
         accept(&self.for_http, socket)
     }
@@ -214,12 +273,21 @@ impl fmt::Debug for Node {
 pub fn exposed_key(path: &Path) -> Option<String> {
     let mode = path.metadata().ok()?.permissions().mode();
     let path = path.display();
-    (mode & 0o007 != 0).then(|| format!("{path}: every user of this machine can read this file, and pose as its owner: chmod 600 {path}"))
+    (mode & 0o007 != 0).then(|| {
+        format!(
+            "{path}: every user of this machine can read this file, and pose as its owner: chmod \
+             600 {path}"
+        )
+    })
 }
 
-#[expect(deprecated, reason = "the alternative has post-quantum key exchange, but is a far larger library in C")]
+#[expect(
+    deprecated,
+    reason = "the alternative has post-quantum key exchange, but is a far larger library in C"
+)]
 fn provider() -> Arc<CryptoProvider> {
-    // The dialling side chooses the key exchange group. P-384, which no client needs, takes so long that a flood of handshakes would stop a node.
+    // The dialling side chooses the key exchange group. P-384, which no client needs, takes so long
+    // that a flood of handshakes would stop a node.
     let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }

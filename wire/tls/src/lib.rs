@@ -1,8 +1,10 @@
-//! A TCP connection, plain or with TLS 1.3, for one thread with many of them: [`Socket`] reads and writes like the TCP socket that it wraps, and never waits for a
-//! handshake. Certificates come from files. Both sides of a connection show one, unless a client has none.
+//! A TCP connection, plain or with TLS 1.3, for one thread with many of them: [`Socket`] reads and
+//! writes like the TCP socket that it wraps, and never waits for a handshake. Certificates come
+//! from files. Both sides of a connection show one, unless a client has none.
 //!
-//! This crate verifies certificates, and turns every failure into a message for an operator. It knows no frames, members or clusters. A session
-//! is never resumed: each connection checks the certificates again.
+//! This crate verifies certificates, and turns every failure into a message for an operator. It
+//! knows no frames, members or clusters. A session is never resumed: each connection checks the
+//! certificates again.
 //!
 //! ```no_run
 //! use std::io::Write;

@@ -1,4 +1,5 @@
-//! Reads certificates, keys and revocation lists. Each error names the file, the reason and the remedy.
+//! Reads certificates, keys and revocation lists. Each error names the file, the reason and the
+//! remedy.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -37,16 +38,22 @@ impl FileError {
     pub(crate) fn bad_list(path: &Path) -> FileError {
         FileError::new(
             path,
-            "its revocation list cannot be used: make a complete one of version 2, as `openssl ca -gencrl` does if crlnumber is set",
+            "its revocation list cannot be used: make a complete one of version 2, as `openssl ca \
+             -gencrl` does if crlnumber is set",
         )
     }
 }
 
 fn read<T: PemObject>(path: &Path) -> Result<Vec<T>, FileError> {
-    let bytes = std::fs::read(path).map_err(|error| FileError::new(path, format!("{error}. Check its path and its permissions")))?;
+    let bytes = std::fs::read(path).map_err(|error| {
+        FileError::new(path, format!("{error}. Check its path and its permissions"))
+    })?;
     let text = String::from_utf8_lossy(&bytes);
     if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
-        return Err(FileError::new(path, "its key is encrypted with a passphrase. Remove that: openssl pkey -in FILE -out NEW"));
+        return Err(FileError::new(
+            path,
+            "its key is encrypted with a passphrase. Remove that: openssl pkey -in FILE -out NEW",
+        ));
     }
     T::pem_slice_iter(&bytes).collect::<Result<_, _>>().map_err(|_| FileError::damaged(path))
 }
@@ -57,45 +64,72 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
     if all.is_empty() {
         return Err(FileError::new(
             path,
-            "it has no certificate in PEM format. Name another file, or convert it: openssl x509 -inform der -in FILE",
+            "it has no certificate in PEM format. Name another file, or convert it: openssl x509 \
+             -inform der -in FILE",
         ));
     }
-    if all.iter().all(|der| Certificate::parse(der).is_some()) { Ok(all) } else { Err(FileError::damaged(path)) }
+    if all.iter().all(|der| Certificate::parse(der).is_some()) {
+        Ok(all)
+    } else {
+        Err(FileError::damaged(path))
+    }
 }
 
 pub(crate) fn parsed(der: &[u8]) -> Certificate<'_> {
     Certificate::parse(der).expect("`certificates` has checked it")
 }
 
-/// The key, its certificate, and the intermediate CAs that others need to check it. These may be in `cert` or in `ca`, in any order.
-pub(crate) fn own(cert: &Path, key: &Path, ca: &Path, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, FileError> {
+/// The key, its certificate, and the intermediate CAs that others need to check it. These may be in
+/// `cert` or in `ca`, in any order.
+pub(crate) fn own(
+    cert: &Path,
+    key: &Path,
+    ca: &Path,
+    provider: &CryptoProvider,
+) -> Result<Arc<CertifiedKey>, FileError> {
     let mut all = certificates(cert)?;
     let bad_key = |problem| FileError::new(key, problem);
     let der = read::<PrivateKeyDer<'static>>(key)?.into_iter().next();
     let der = der.ok_or_else(|| {
-        bad_key("it has no private key in PEM format. Name another file, or convert it: openssl pkey -inform der -in FILE")
+        bad_key(
+            "it has no private key in PEM format. Name another file, or convert it: openssl pkey \
+             -inform der -in FILE",
+        )
     })?;
-    let unsupported =
-        "this kind of key cannot be used. Make one of ECDSA with the curve P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
+    let unsupported = "this kind of key cannot be used. Make one of ECDSA with the curve P-256 or \
+                       P-384, Ed25519, or RSA with 2048 to 4096 bits";
     let signer = provider.key_provider.load_private_key(der).map_err(|_| bad_key(unsupported))?;
-    let place = all.iter().position(|der| signer.public_key().is_some_and(|public| *public == *parsed(der).public_key()));
-    let leaf = all.remove(
-        place.ok_or_else(|| bad_key("this key belongs to another certificate. Use a certificate and a key that were made together"))?,
-    );
+    let place = all.iter().position(|der| {
+        signer.public_key().is_some_and(|public| *public == *parsed(der).public_key())
+    });
+    let leaf = all.remove(place.ok_or_else(|| {
+        bad_key(
+            "this key belongs to another certificate. Use a certificate and a key that were made \
+             together",
+        )
+    })?);
     if parsed(&leaf).0.version() != X509Version::V3 {
         return Err(FileError::new(
             cert,
-            "the certificate is not of X.509 version 3. Issue it with an extension, such as extendedKeyUsage",
+            "the certificate is not of X.509 version 3. Issue it with an extension, such as \
+             extendedKeyUsage",
         ));
     }
     if ParsedCertificate::try_from(&leaf).is_err() {
-        return Err(FileError::new(cert, "the certificate has an invalid field or an unknown critical extension. Issue it without that"));
+        return Err(FileError::new(
+            cert,
+            "the certificate has an invalid field or an unknown critical extension. Issue it \
+             without that",
+        ));
     }
     all.extend(certificates(ca)?);
     let mut chain = vec![leaf];
     let is_missing = |chain: &[CertificateDer<'_>], der: &CertificateDer<'_>| {
         let ca = parsed(der);
-        ca.0.is_ca() && !ca.names_issuer(&ca) && !chain.contains(der) && chain.iter().any(|known| parsed(known).names_issuer(&ca))
+        ca.0.is_ca()
+            && !ca.names_issuer(&ca)
+            && !chain.contains(der)
+            && chain.iter().any(|known| parsed(known).names_issuer(&ca))
     };
     while let Some(place) = all.iter().position(|der| is_missing(&chain, der)) {
         chain.push(all.remove(place));
@@ -117,24 +151,36 @@ impl Trust {
         let mut roots = RootCertStore::empty();
         // Only the first list of a CA is consulted, and operators append newer ones.
         let lists = read(path)?.into_iter().rev().collect();
-        let mut trust = Trust { roots: Arc::new(RootCertStore::empty()), lists, revoked: BTreeSet::new() };
+        let mut trust =
+            Trust { roots: Arc::new(RootCertStore::empty()), lists, revoked: BTreeSet::new() };
         for der in &trust.lists {
-            let (_, list) = CertificateRevocationList::from_der(der).map_err(|_| FileError::bad_list(path))?;
-            trust
-                .revoked
-                .extend(list.iter_revoked_certificates().map(|entry| (list.issuer().as_raw().to_vec(), entry.raw_serial().to_vec())));
+            let (_, list) =
+                CertificateRevocationList::from_der(der).map_err(|_| FileError::bad_list(path))?;
+            trust.revoked.extend(
+                list.iter_revoked_certificates()
+                    .map(|entry| (list.issuer().as_raw().to_vec(), entry.raw_serial().to_vec())),
+            );
         }
-        for ca in certificates(path)?.into_iter().filter(|der| Some(der) != own && !trust.is_revoked(der)) {
+        for ca in
+            certificates(path)?.into_iter().filter(|der| Some(der) != own && !trust.is_revoked(der))
+        {
             roots.add(ca).map_err(|_| FileError::damaged(path))?;
         }
         if roots.is_empty() {
-            return Err(FileError::new(path, "after its first certificate there is none of a CA. Append that: cat ca.crt >> FILE"));
+            return Err(FileError::new(
+                path,
+                "after its first certificate there is none of a CA. Append that: cat ca.crt >> \
+                 FILE",
+            ));
         }
         Ok(Trust { roots: Arc::new(roots), ..trust })
     }
 
     pub(crate) fn is_revoked(&self, der: &[u8]) -> bool {
-        let is_listed = |Certificate(parsed)| self.revoked.contains(&(parsed.issuer().as_raw().to_vec(), parsed.raw_serial().to_vec()));
+        let is_listed = |Certificate(parsed)| {
+            self.revoked
+                .contains(&(parsed.issuer().as_raw().to_vec(), parsed.raw_serial().to_vec()))
+        };
         !self.revoked.is_empty() && Certificate::parse(der).is_some_and(is_listed)
     }
 }

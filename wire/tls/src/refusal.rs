@@ -15,7 +15,8 @@ impl Refusal {
         error.get_ref()?.downcast_ref()
     }
 
-    /// The first bytes of the other side are not TLS. The message is sent to it as well if it has dialled.
+    /// The first bytes of the other side are not TLS. The message is sent to it as well if it has
+    /// dialled.
     pub(crate) fn not_tls(we_dialled: bool) -> Refusal {
         let words = match we_dialled {
             true => "it does not use TLS, and this side does: see --tls",
@@ -37,12 +38,13 @@ impl From<Error> for Refusal {
             Error::NoCertificatesPresented => "it shows no certificate: it needs --tls".to_owned(),
             Error::InvalidCertificate(error) => certificate(error),
             Error::AlertReceived(alert) => refused_by_it(*alert),
-            Error::PeerIncompatible(_) => {
-                "it supports neither TLS 1.3 nor the same kinds of keys: update it, or use a key of ECDSA with P-256".to_owned()
-            }
-            Error::InvalidCertRevocationList(_) => {
-                "the revocation list in the file of --tls is not signed by the CA that it names: make it again".to_owned()
-            }
+            Error::PeerIncompatible(_) => "it supports neither TLS 1.3 nor the same kinds of \
+                                           keys: update it, or use a key of ECDSA with P-256"
+                .to_owned(),
+            Error::InvalidCertRevocationList(_) => "the revocation list in the file of --tls is \
+                                                    not signed by the CA that it names: make it \
+                                                    again"
+                .to_owned(),
             _ => "it has sent something that is not valid in TLS".to_owned(),
         })
     }
@@ -56,39 +58,58 @@ fn certificate(error: &CertificateError) -> String {
             "its certificate is not valid yet: are the clocks of both machines correct?".to_owned()
         }
         E::UnknownIssuer => "its certificate is not from a CA in the file of --tls".to_owned(),
-        E::BadSignature => "its certificate is not from a CA in the file of --tls, but from one of the same name".to_owned(),
+        E::BadSignature => "its certificate is not from a CA in the file of --tls, but from one \
+                            of the same name"
+            .to_owned(),
         E::NotValidForNameContext { expected, presented } => {
             let named: Vec<&str> = presented.iter().map(|name| name_in(name)).collect();
             let named = if named.is_empty() { "nobody".to_owned() } else { named.join(", ") };
             format!("its certificate does not name {}, but {named}", expected.to_str())
         }
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
-            "its certificate is not for this side of a connection: a client needs the purpose clientAuth, and a node also serverAuth".to_owned()
+            "its certificate is not for this side of a connection: a client needs the purpose \
+             clientAuth, and a node also serverAuth"
+                .to_owned()
         }
         E::Revoked => "its certificate is revoked: issue a new one, with a new key".to_owned(),
- E::UnsupportedSignatureAlgorithmContext { .. } | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
- "its certificate has an unsupported signature: sign it with SHA-256 or SHA-384, by a CA with a key of P-256, P-384, Ed25519 or RSA".to_owned()
- }
- _ => "its certificate cannot be used: issue one of X.509 version 3 that is not itself a CA, within the constraints of its CAs".to_owned(),
+        E::UnsupportedSignatureAlgorithmContext { .. }
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "its certificate has an unsupported signature: sign it with SHA-256 or SHA-384, by a \
+             CA with a key of P-256, P-384, Ed25519 or RSA"
+                .to_owned()
+        }
+        _ => "its certificate cannot be used: issue one of X.509 version 3 that is not itself a \
+              CA, within the constraints of its CAs"
+            .to_owned(),
     }
 }
 
 /// `DnsName("n1")` and `IpAddress(127.0.0.1)` as people write them.
 fn name_in(presented: &str) -> &str {
-    let inner = presented.split_once('(').map_or(presented, |(_, inner)| inner.trim_end_matches(')'));
+    let inner =
+        presented.split_once('(').map_or(presented, |(_, inner)| inner.trim_end_matches(')'));
     inner.trim_matches('"')
 }
 
 fn refused_by_it(alert: AlertDescription) -> String {
     let why = match alert {
-        AlertDescription::CertificateRequired => return "it requires a certificate: set --tls".to_owned(),
+        AlertDescription::CertificateRequired => {
+            return "it requires a certificate: set --tls".to_owned();
+        }
         AlertDescription::CertificateExpired => "has expired, or is not valid yet",
-        AlertDescription::UnknownCA | AlertDescription::DecryptError => "is not from a CA that it knows",
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+            "is not from a CA that it knows"
+        }
         AlertDescription::BadCertificate => "does not name the member or host that it has dialled",
         AlertDescription::UnsupportedCertificate => "is not for this side of a connection",
         AlertDescription::CertificateRevoked => "is revoked: issue a new one, with a new key",
         AlertDescription::CertificateUnknown => "it cannot use: its log says why",
-        other => return format!("it has ended the TLS handshake with alert {}: its log says why", u8::from(other)),
+        other => {
+            return format!(
+                "it has ended the TLS handshake with alert {}: its log says why",
+                u8::from(other)
+            );
+        }
     };
     format!("it refuses the certificate of this side, which {why}")
 }

@@ -13,13 +13,15 @@ use rustls::{Connection, Error};
 use crate::certificate::Certificate;
 use crate::refusal::Refusal;
 
-/// Bytes that wait for the end of a handshake, and those encrypted at once. The rest stays with the caller.
+/// Bytes that wait for the end of a handshake, and those encrypted at once. The rest stays with the
+/// caller.
 const BUFFERED_LEN_MAX: usize = 64 << 10;
 
 /// `S` is the TCP socket, blocking or not. Reading and writing also advance the handshake.
 ///
-/// After `write` has returned `WouldBlock`, the next call must begin with the same bytes: they may be encrypted already. In return, all bytes that it has
-/// accepted after the handshake are in the kernel: nothing is left to flush.
+/// After `write` has returned `WouldBlock`, the next call must begin with the same bytes: they may
+/// be encrypted already. In return, all bytes that it has accepted after the handshake are in the
+/// kernel: nothing is left to flush.
 pub enum Socket<S> {
     /// Without TLS.
     Plain(S),
@@ -38,7 +40,8 @@ pub struct Secured<S> {
     heard: bool,
     received_len: usize,
     state: State,
-    /// The first bytes, which were read to find out whether they are TLS. They come before those in the socket.
+    /// The first bytes, which were read to find out whether they are TLS. They come before those in
+    /// the socket.
     first: Vec<u8>,
 }
 
@@ -51,14 +54,17 @@ enum State {
     Secured,
     /// TLS is optional, and the other side does not use it.
     Plain,
-    /// The other side does not use TLS, and is told in plain text that it must. Input is read and dropped.
+    /// The other side does not use TLS, and is told in plain text that it must. Input is read and
+    /// dropped.
     NotSecured,
-    /// The handshake or a record was invalid. The other side has got an alert. Pending output is not sent, because it would be unencrypted. Input is dropped, too.
+    /// The handshake or a record was invalid. The other side has got an alert. Pending output is
+    /// not sent, because it would be unencrypted. Input is dropped, too.
     Failed,
 }
 
-/// Whether a connection begins with TLS; `None`: more bytes are needed. A record of a handshake begins with 22, 3 and a minor version that is not 0. A frame begins
-/// with its length, and the third byte of that is 0 in a greeting.
+/// Whether a connection begins with TLS; `None`: more bytes are needed. A record of a handshake
+/// begins with 22, 3 and a minor version that is not 0. A frame begins with its length, and the
+/// third byte of that is 0 in a greeting.
 fn is_tls(first: &[u8]) -> Option<bool> {
     match first {
         [] | [22] | [22, 3] => None,
@@ -71,10 +77,20 @@ impl<S> Socket<S> {
     pub(crate) fn with_session(socket: S, mut session: Connection) -> Socket<S> {
         session.set_buffer_limit(Some(BUFFERED_LEN_MAX));
         let (state, first) = (State::Secured, Vec::new());
-        Socket::Tls(Box::new(Secured { socket, session, encrypted_len: 0, drained: false, heard: false, received_len: 0, state, first }))
+        Socket::Tls(Box::new(Secured {
+            socket,
+            session,
+            encrypted_len: 0,
+            drained: false,
+            heard: false,
+            received_len: 0,
+            state,
+            first,
+        }))
     }
 
-    /// The same for a socket that was accepted, but TLS is optional. The first bytes of the other side decide.
+    /// The same for a socket that was accepted, but TLS is optional. The first bytes of the other
+    /// side decide.
     #[must_use]
     pub fn or_plain(mut self) -> Socket<S> {
         if let Socket::Tls(secured) = &mut self {
@@ -99,7 +115,8 @@ impl<S> Socket<S> {
         }
     }
 
-    /// After a read that has not filled its buffer: whether the next would find nothing. Always true without TLS.
+    /// After a read that has not filled its buffer: whether the next would find nothing. Always
+    /// true without TLS.
     pub fn is_drained(&self) -> bool {
         match self {
             Socket::Plain(_) => true,
@@ -109,7 +126,10 @@ impl<S> Socket<S> {
 
     /// Whether a part of the handshake waits until the socket is writable. Then call `flush`.
     pub fn is_unflushed(&self) -> bool {
-        matches!(self, Socket::Tls(secured) if secured.state == State::Secured && secured.session.wants_write())
+        matches!(
+            self,
+            Socket::Tls(secured) if secured.state == State::Secured && secured.session.wants_write()
+        )
     }
 
     /// Whether the connection uses TLS.
@@ -132,13 +152,18 @@ impl<S> Socket<S> {
         if let Socket::Tls(secured) = self { secured.received_len } else { 0 }
     }
 
-    /// Checks that the certificate of the other side contains this name. Without TLS the check passes.
+    /// Checks that the certificate of the other side contains this name. Without TLS the check
+    /// passes.
     pub fn check_name(&self, name: &str) -> Result<(), Refusal> {
         let Socket::Tls(secured) = self else { return Ok(()) };
         if secured.state == State::Plain {
             return Ok(());
         }
-        let certificate = secured.session.peer_certificates().and_then(<[_]>::first).ok_or(Error::NoCertificatesPresented)?;
+        let certificate = secured
+            .session
+            .peer_certificates()
+            .and_then(<[_]>::first)
+            .ok_or(Error::NoCertificatesPresented)?;
         verify_server_name(&ParsedCertificate::try_from(certificate)?, &server_name(name)?)?;
         Ok(())
     }
@@ -151,8 +176,9 @@ pub fn check_name(name: &str) -> Result<(), Refusal> {
 
 /// The name as it appears in a certificate.
 pub(crate) fn server_name(name: &str) -> Result<ServerName<'static>, Refusal> {
-    ServerName::try_from(name.to_owned())
-        .map_err(|_| Refusal(format!("no certificate can name {name:?}: with TLS, names must be valid in DNS")))
+    ServerName::try_from(name.to_owned()).map_err(|_| {
+        Refusal(format!("no certificate can name {name:?}: with TLS, names must be valid in DNS"))
+    })
 }
 
 impl<S: Read + Write> Socket<S> {
@@ -208,7 +234,12 @@ impl<S: Read + Write> Secured<S> {
             };
         }
         if self.state != State::Secured {
-            return Input { socket: &mut self.socket, drained: &mut self.drained, first: &mut self.first }.read(bytes);
+            return Input {
+                socket: &mut self.socket,
+                drained: &mut self.drained,
+                first: &mut self.first,
+            }
+            .read(bytes);
         }
         // It ends soon: rustls accepts few records without content.
         loop {
@@ -218,7 +249,11 @@ impl<S: Read + Write> Secured<S> {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 result => return result,
             }
-            let mut input = Input { socket: &mut self.socket, drained: &mut self.drained, first: &mut self.first };
+            let mut input = Input {
+                socket: &mut self.socket,
+                drained: &mut self.drained,
+                first: &mut self.first,
+            };
             match self.session.read_tls(&mut input)? {
                 0 => return Ok(0),
                 len => self.received_len += len,
@@ -228,7 +263,14 @@ impl<S: Read + Write> Secured<S> {
                     self.heard = true;
                     // If the socket is full, the rest goes with the next write or flush.
                     match self.flush() {
-                        Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return Err(error),
+                        Err(error)
+                            if !matches!(
+                                error.kind(),
+                                ErrorKind::WouldBlock | ErrorKind::Interrupted
+                            ) =>
+                        {
+                            return Err(error);
+                        }
                         _ => {}
                     }
                 }
@@ -258,7 +300,8 @@ impl<S: Read + Write> Secured<S> {
             self.flush()?;
             self.encrypted_len = self.session.writer().write(bytes)?;
             if self.encrypted_len == 0 {
-                return Err(ErrorKind::WouldBlock.into()); // the handshake is not finished, and enough waits for it
+                // the handshake is not finished, and enough waits for it
+                return Err(ErrorKind::WouldBlock.into());
             }
         }
         self.flush()?;
@@ -275,7 +318,8 @@ impl<S: Read + Write> Secured<S> {
     }
 }
 
-/// Reads from the TCP socket. Notes whether a read has emptied the kernel's buffer: then the caller need not ask again before the next event.
+/// Reads from the TCP socket. Notes whether a read has emptied the kernel's buffer: then the caller
+/// need not ask again before the next event.
 struct Input<'a, S> {
     socket: &'a mut S,
     drained: &'a mut bool,

@@ -1,4 +1,5 @@
-//! Tests of accepted and refused handshakes, and of the errors on both sides. Certificates are made here, so that any of them can be wrong.
+//! Tests of accepted and refused handshakes, and of the errors on both sides. Certificates are made
+//! here, so that any of them can be wrong.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -11,7 +12,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::thread;
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose as Purpose, IsCa, Issuer, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose as Purpose, IsCa, Issuer,
+    KeyPair,
+};
 use tempfile::TempDir;
 use time::{Duration, OffsetDateTime};
 
@@ -27,7 +31,11 @@ struct Ca {
 
 impl Ca {
     fn new() -> Ca {
-        let (dir, key, mut params) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap(), CertificateParams::default());
+        let (dir, key, mut params) = (
+            tempfile::tempdir().unwrap(),
+            KeyPair::generate().unwrap(),
+            CertificateParams::default(),
+        );
         params.distinguished_name.push(DnType::CommonName, "a CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         std::fs::write(dir.path().join("ca.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
@@ -62,7 +70,8 @@ fn params(name: &str, purposes: &[Purpose], [from, until]: [i64; 2]) -> Certific
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     params.extended_key_usages = purposes.to_vec();
     let now = OffsetDateTime::now_utc();
-    (params.not_before, params.not_after) = (now + Duration::days(from), now + Duration::days(until));
+    (params.not_before, params.not_after) =
+        (now + Duration::days(from), now + Duration::days(until));
     params
 }
 
@@ -78,15 +87,20 @@ fn words(error: &io::Error) -> String {
     Refusal::of(error).map_or_else(|| error.to_string(), |refusal| refusal.0.clone())
 }
 
-/// What the server and the client say after the client has dialled `n1`, sent five bytes and waited for five.
+/// What the server and the client say after the client has dialled `n1`, sent five bytes and waited
+/// for five.
 fn meet(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let accepted = listener.accept().unwrap().0;
-    let mut accepted =
-        server.map_or_else(|| Socket::Plain(accepted.try_clone().unwrap()), |node| node.accept(accepted.try_clone().unwrap()).unwrap());
-    let mut dialled = client
-        .map_or_else(|| Socket::Plain(dialled.try_clone().unwrap()), |client| client.connect(dialled.try_clone().unwrap(), "n1").unwrap());
+    let mut accepted = server.map_or_else(
+        || Socket::Plain(accepted.try_clone().unwrap()),
+        |node| node.accept(accepted.try_clone().unwrap()).unwrap(),
+    );
+    let mut dialled = client.map_or_else(
+        || Socket::Plain(dialled.try_clone().unwrap()),
+        |client| client.connect(dialled.try_clone().unwrap(), "n1").unwrap(),
+    );
     let mut bytes = [0; 5];
     thread::scope(|scope| {
         let server = scope.spawn(move || {
@@ -97,10 +111,14 @@ fn meet(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
             accepted.finish();
             let _ = accepted.tcp().shutdown(Shutdown::Write);
             let _ = accepted.tcp_mut().read_to_end(&mut Vec::new());
-            heard.map_or_else(|error| words(&error), |()| String::from_utf8_lossy(&bytes).into_owned())
+            heard.map_or_else(
+                |error| words(&error),
+                |()| String::from_utf8_lossy(&bytes).into_owned(),
+            )
         });
         let heard = dialled.write_all(b"hello").and_then(|()| dialled.read_exact(&mut bytes));
-        let heard = heard.map_or_else(|error| words(&error), |()| String::from_utf8_lossy(&bytes).into_owned());
+        let heard = heard
+            .map_or_else(|error| words(&error), |()| String::from_utf8_lossy(&bytes).into_owned());
         let _ = dialled.tcp().shutdown(Shutdown::Both);
         [server.join().unwrap(), heard]
     })
@@ -108,13 +126,17 @@ fn meet(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
 
 #[track_caller]
 fn assert_told([server, client]: [String; 2], at_server: &str, at_client: &str) {
-    assert!(server.contains(at_server) && client.contains(at_client), "server: {server}\nclient: {client}");
+    assert!(
+        server.contains(at_server) && client.contains(at_client),
+        "server: {server}\nclient: {client}"
+    );
 }
 
 #[test]
 fn nodes_and_clients_of_one_ca_talk_to_each_other() {
     let ca = Ca::new();
-    let (n1, n2, alice) = (ca.node("n1"), ca.node("n2"), ca.sign("alice", &[Purpose::ClientAuth], [-1, 365]));
+    let (n1, n2, alice) =
+        (ca.node("n1"), ca.node("n2"), ca.sign("alice", &[Purpose::ClientAuth], [-1, 365]));
     for own in [&n2, &alice] {
         assert_eq!(meet(Some(&node(&n1)), Some(&client(&ca.file(), own))), ["hello", "world"]);
     }
@@ -124,29 +146,55 @@ fn nodes_and_clients_of_one_ca_talk_to_each_other() {
 #[test]
 fn a_client_reads_its_files_again_when_they_have_changed() {
     let ca = Ca::new();
-    let (server, used, renewed) = (node(&ca.node("n1")), ca.sign("n2", &BOTH, [-9, -2]), ca.node("n2"));
+    let (server, used, renewed) =
+        (node(&ca.node("n1")), ca.sign("n2", &BOTH, [-9, -2]), ca.node("n2"));
     let dialler = client(&ca.file(), &used);
     std::fs::rename(&renewed.cert, &used.cert).unwrap();
-    assert!(meet(Some(&server), Some(&dialler))[0].contains("expired"), "the new certificate is of no use without its key");
+    assert!(
+        meet(Some(&server), Some(&dialler))[0].contains("expired"),
+        "the new certificate is of no use without its key"
+    );
     std::fs::rename(&renewed.key, &used.key).unwrap();
-    assert_eq!(meet(Some(&server), Some(&dialler)), meet(Some(&server), Some(&client(&ca.file(), &ca.node("n3")))));
+    assert_eq!(
+        meet(Some(&server), Some(&dialler)),
+        meet(Some(&server), Some(&client(&ca.file(), &ca.node("n3"))))
+    );
 }
 
 #[test]
 fn an_expired_certificate_is_refused() {
     let ca = Ca::new();
     let (good, expired) = (ca.node("n1"), ca.sign("n1", &BOTH, [-9, -1]));
-    assert_told(meet(Some(&node(&good)), Some(&client(&ca.file(), &expired))), "its certificate has expired", "which has expired");
-    assert_told(meet(Some(&node(&expired)), Some(&client(&ca.file(), &good))), "which has expired", "its certificate has expired");
-    assert!(Node::load(&expired, "n1").unwrap().1[0].contains("others will refuse this node: its certificate has expired"));
+    assert_told(
+        meet(Some(&node(&good)), Some(&client(&ca.file(), &expired))),
+        "its certificate has expired",
+        "which has expired",
+    );
+    assert_told(
+        meet(Some(&node(&expired)), Some(&client(&ca.file(), &good))),
+        "which has expired",
+        "its certificate has expired",
+    );
+    assert!(
+        Node::load(&expired, "n1").unwrap().1[0]
+            .contains("others will refuse this node: its certificate has expired")
+    );
 }
 
 #[test]
 fn a_certificate_that_is_not_valid_yet_is_refused() {
     let ca = Ca::new();
     let (good, early) = (ca.node("n1"), ca.sign("n1", &BOTH, [1, 9]));
-    assert_told(meet(Some(&node(&good)), Some(&client(&ca.file(), &early))), "not valid yet", "not valid yet");
-    assert_told(meet(Some(&node(&early)), Some(&client(&ca.file(), &good))), "not valid yet", "not valid yet");
+    assert_told(
+        meet(Some(&node(&good)), Some(&client(&ca.file(), &early))),
+        "not valid yet",
+        "not valid yet",
+    );
+    assert_told(
+        meet(Some(&node(&early)), Some(&client(&ca.file(), &good))),
+        "not valid yet",
+        "not valid yet",
+    );
 }
 
 #[test]
@@ -154,20 +202,40 @@ fn a_self_signed_certificate_is_refused() {
     let ca = Ca::new();
     let (good, key) = (ca.node("n1"), KeyPair::generate().unwrap());
     let own = ca.write(&params("n1", &BOTH, [-1, 365]).self_signed(&key).unwrap().pem(), &key);
-    assert_told(meet(Some(&node(&good)), Some(&client(&ca.file(), &own))), "not from a CA in the file", "not from a CA");
-    assert_told(meet(Some(&node(&own)), Some(&client(&ca.file(), &good))), "not from a CA", "not from a CA in the file");
+    assert_told(
+        meet(Some(&node(&good)), Some(&client(&ca.file(), &own))),
+        "not from a CA in the file",
+        "not from a CA",
+    );
+    assert_told(
+        meet(Some(&node(&own)), Some(&client(&ca.file(), &good))),
+        "not from a CA",
+        "not from a CA in the file",
+    );
 }
 
 #[test]
 fn a_certificate_of_another_ca_is_refused() {
     let (ca, other) = (Ca::new(), Ca::new());
     let (good, foreign) = (ca.node("n1"), other.node("n1"));
-    assert_told(meet(Some(&node(&good)), Some(&client(&ca.file(), &foreign))), "not from a CA in the file", "not from a CA");
-    assert_told(meet(Some(&node(&foreign)), Some(&client(&ca.file(), &good))), "not from a CA", "not from a CA in the file");
+    assert_told(
+        meet(Some(&node(&good)), Some(&client(&ca.file(), &foreign))),
+        "not from a CA in the file",
+        "not from a CA",
+    );
+    assert_told(
+        meet(Some(&node(&foreign)), Some(&client(&ca.file(), &good))),
+        "not from a CA",
+        "not from a CA in the file",
+    );
 
     // While one CA replaces the other, both are in the file.
     let both = ca.dir.path().join("both.crt");
-    std::fs::write(&both, [ca.file(), other.file()].map(|file| std::fs::read_to_string(file).unwrap()).concat()).unwrap();
+    std::fs::write(
+        &both,
+        [ca.file(), other.file()].map(|file| std::fs::read_to_string(file).unwrap()).concat(),
+    )
+    .unwrap();
     let with_both_cas = node(&Files { ca: both.clone(), ..good });
     assert_eq!(meet(Some(&with_both_cas), Some(&client(&both, &foreign))), ["hello", "world"]);
 }
@@ -175,16 +243,29 @@ fn a_certificate_of_another_ca_is_refused() {
 #[test]
 fn the_certificate_of_another_member_or_of_a_client_is_refused() {
     let ca = Ca::new();
-    let (n1, n2, alice) = (ca.node("n1"), ca.node("n2"), ca.sign("n1", &[Purpose::ClientAuth], [-1, 365]));
-    assert_told(meet(Some(&node(&n2)), Some(&client(&ca.file(), &n1))), "does not name the member or host", "does not name n1, but n2");
-    assert_told(meet(Some(&node(&alice)), Some(&client(&ca.file(), &n1))), "not for this side", "a node also serverAuth");
+    let (n1, n2, alice) =
+        (ca.node("n1"), ca.node("n2"), ca.sign("n1", &[Purpose::ClientAuth], [-1, 365]));
+    assert_told(
+        meet(Some(&node(&n2)), Some(&client(&ca.file(), &n1))),
+        "does not name the member or host",
+        "does not name n1, but n2",
+    );
+    assert_told(
+        meet(Some(&node(&alice)), Some(&client(&ca.file(), &n1))),
+        "not for this side",
+        "a node also serverAuth",
+    );
     assert!(Node::load(&n2, "n1").unwrap().1[0].contains("does not name n1, but n2"));
 
     // A node that accepts a connection learns the name later, from the greeting.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut dialled = client(&ca.file(), &n2).connect(TcpStream::connect(listener.local_addr().unwrap()).unwrap(), "n1").unwrap();
+    let mut dialled = client(&ca.file(), &n2)
+        .connect(TcpStream::connect(listener.local_addr().unwrap()).unwrap(), "n1")
+        .unwrap();
     let mut accepted = node(&n1).accept(listener.accept().unwrap().0).unwrap();
-    let peer = thread::spawn(move || dialled.write_all(b"hello").and_then(|()| dialled.read_exact(&mut [0])));
+    let peer = thread::spawn(move || {
+        dialled.write_all(b"hello").and_then(|()| dialled.read_exact(&mut [0]))
+    });
     accepted.read_exact(&mut [0; 5]).unwrap();
     assert_eq!(accepted.check_name("n2"), Ok(()));
     assert!(accepted.check_name("n1").unwrap_err().0.contains("does not name n1, but n2"));
@@ -197,7 +278,11 @@ fn the_certificate_of_another_member_or_of_a_client_is_refused() {
 fn a_client_without_certificate_is_refused() {
     let ca = Ca::new();
     let nobody = Client::load(&ca.file(), None).unwrap();
-    assert_told(meet(Some(&node(&ca.node("n1"))), Some(&nobody)), "it shows no certificate", "set --tls");
+    assert_told(
+        meet(Some(&node(&ca.node("n1"))), Some(&nobody)),
+        "it shows no certificate",
+        "set --tls",
+    );
 }
 
 #[test]
@@ -205,7 +290,11 @@ fn both_sides_get_an_error_if_only_one_uses_tls() {
     let ca = Ca::new();
     let n1 = ca.node("n1");
     assert_told(meet(Some(&node(&n1)), None), "this address expects TLS", "world");
-    assert_told(meet(None, Some(&client(&ca.file(), &n1))), "\u{16}\u{3}\u{1}", "it does not use TLS");
+    assert_told(
+        meet(None, Some(&client(&ca.file(), &n1))),
+        "\u{16}\u{3}\u{1}",
+        "it does not use TLS",
+    );
 }
 
 #[test]
@@ -215,9 +304,14 @@ fn where_plain_text_is_allowed_the_first_bytes_decide() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let secured = (Some(client(&ca.file(), &n1)), b"hello", true, false);
     // That of a frame may be 22, too, as that of TLS is.
-    for (dials_with, said, is_encrypted, name_is_right) in [secured, (None, b"hello", false, true), (None, b"\x16\x03\0\0x", false, true)] {
+    for (dials_with, said, is_encrypted, name_is_right) in
+        [secured, (None, b"hello", false, true), (None, b"\x16\x03\0\0x", false, true)]
+    {
         let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let mut dialled = dials_with.map_or(Socket::Plain(dialled.try_clone().unwrap()), |client| client.connect(dialled, "n1").unwrap());
+        let mut dialled = dials_with
+            .map_or(Socket::Plain(dialled.try_clone().unwrap()), |client| {
+                client.connect(dialled, "n1").unwrap()
+            });
         let mut accepted = node(&n1).accept(listener.accept().unwrap().0).unwrap().or_plain();
         let other = thread::spawn(move || {
             let mut bytes = [0; 5];
@@ -227,7 +321,10 @@ fn where_plain_text_is_allowed_the_first_bytes_decide() {
         accepted.read_exact(&mut bytes).unwrap();
         accepted.write_all(b"world").unwrap();
         assert_eq!((&bytes, &other.join().unwrap().unwrap()), (said, b"world"));
-        assert_eq!((accepted.is_encrypted(), accepted.check_name("n2").is_ok()), (is_encrypted, name_is_right));
+        assert_eq!(
+            (accepted.is_encrypted(), accepted.check_name("n2").is_ok()),
+            (is_encrypted, name_is_right)
+        );
     }
 }
 
@@ -237,20 +334,33 @@ fn one_file_can_have_everything_and_its_owner_is_no_ca() {
     let n1 = ca.node("n1");
     let in_one = |files: &Files| {
         let path = files.cert.with_extension("pem");
-        let parts = [&files.cert, &files.key, &files.ca].map(|file| std::fs::read_to_string(file).unwrap());
+        let parts =
+            [&files.cert, &files.key, &files.ca].map(|file| std::fs::read_to_string(file).unwrap());
         std::fs::write(&path, parts.concat()).unwrap();
         Files::in_one(path)
     };
     let (one, own) = (in_one(&n1), in_one(&ca.sign("alice", &[Purpose::ClientAuth], [-1, 365])));
     assert_eq!(meet(Some(&node(&one)), Some(&client(&own.ca, &own))), ["hello", "world"]);
 
-    let issuer = Issuer::new(params("n1", &BOTH, [-1, 365]), KeyPair::from_pem(&std::fs::read_to_string(&n1.key).unwrap()).unwrap());
+    let issuer = Issuer::new(
+        params("n1", &BOTH, [-1, 365]),
+        KeyPair::from_pem(&std::fs::read_to_string(&n1.key).unwrap()).unwrap(),
+    );
     let forged = Ca { dir: tempfile::tempdir().unwrap(), issuer };
     std::fs::copy(&one.ca, forged.file()).unwrap();
-    assert_told(meet(Some(&node(&one)), Some(&client(&own.ca, &forged.node("n2")))), "not from a CA", "not from a CA");
+    assert_told(
+        meet(Some(&node(&one)), Some(&client(&own.ca, &forged.node("n2")))),
+        "not from a CA",
+        "not from a CA",
+    );
 
     std::fs::copy(&n1.cert, &one.ca).unwrap();
-    assert!(Node::load(&Files { key: n1.key, ..one }, "n1").unwrap_err().problem.contains("there is none of a CA"));
+    assert!(
+        Node::load(&Files { key: n1.key, ..one }, "n1")
+            .unwrap_err()
+            .problem
+            .contains("there is none of a CA")
+    );
 }
 
 #[test]
@@ -258,12 +368,26 @@ fn a_node_knows_when_its_certificate_expires() {
     let ca = Ca::new();
     let days = |days: i64| {
         let (node, warnings) = Node::load(&ca.sign("n1", &BOTH, [-1, days]), "n1").unwrap();
-        let left_s = node.valid_until_s.map(|until_s| until_s as i64 - OffsetDateTime::now_utc().unix_timestamp());
+        let left_s = node
+            .valid_until_s
+            .map(|until_s| until_s as i64 - OffsetDateTime::now_utc().unix_timestamp());
         (left_s.map(|left_s| (left_s + 3600) / (24 * 3600)), warnings)
     };
     assert_eq!(days(90), (Some(90), Vec::new()));
-    assert!(matches!(&days(20), (Some(20), warnings) if warnings[0].contains("the certificate expires in ")), "{:?}", days(20));
-    assert!(matches!(&days(-1), (None, warnings) if warnings[0].contains("its certificate has expired")), "{:?}", days(-1));
+    assert!(
+        matches!(
+            &days(20), (Some(20), warnings) if warnings[0].contains("the certificate expires in ")
+        ),
+        "{:?}",
+        days(20)
+    );
+    assert!(
+        matches!(
+            &days(-1), (None, warnings) if warnings[0].contains("its certificate has expired")
+        ),
+        "{:?}",
+        days(-1)
+    );
 }
 
 #[test]
@@ -271,9 +395,18 @@ fn files_that_cannot_be_used_are_named() {
     let ca = Ca::new();
     let (n1, n2) = (ca.node("n1"), ca.node("n2"));
     let error = |files: Files| Node::load(&files, "n1").unwrap_err().to_string();
-    assert!(error(Files { key: n2.key, ..n1.clone() }).contains("key: this key belongs to another certificate"));
-    assert!(error(Files { cert: n1.key.clone(), ..n1.clone() }).contains("key: it has no certificate in PEM format"));
-    assert!(error(Files { key: n1.cert.clone(), ..n1.clone() }).contains("crt: it has no private key in PEM format"));
+    assert!(
+        error(Files { key: n2.key, ..n1.clone() })
+            .contains("key: this key belongs to another certificate")
+    );
+    assert!(
+        error(Files { cert: n1.key.clone(), ..n1.clone() })
+            .contains("key: it has no certificate in PEM format")
+    );
+    assert!(
+        error(Files { key: n1.cert.clone(), ..n1.clone() })
+            .contains("crt: it has no private key in PEM format")
+    );
     assert!(error(Files { ca: "none".into(), ..n1 }).starts_with("none: No such file"));
 }
 
@@ -318,7 +451,11 @@ fn connected(room: usize) -> (Socket<End>, Socket<End>, Rc<RefCell<VecDeque<u8>>
     let ca = Ca::new();
     let n1 = ca.node("n1");
     let (here, there) = (Rc::default(), Rc::default());
-    let end = |input: &Rc<_>, output: &Rc<_>| End { input: Rc::clone(input), output: Rc::clone(output), room };
+    let end = |input: &Rc<_>, output: &Rc<_>| End {
+        input: Rc::clone(input),
+        output: Rc::clone(output),
+        room,
+    };
     let dialled = client(&ca.file(), &n1).connect(end(&here, &there), "n1").unwrap();
     (node(&n1).accept(end(&there, &here)).unwrap(), dialled, there)
 }
@@ -331,7 +468,8 @@ fn after_an_invalid_record_nothing_is_sent_in_plain_text() {
     }
     assert_eq!(accepted.write(b"a secret").unwrap(), 8);
     input.borrow_mut().extend(b"\x17\x03\x03\x00\x05xxxxx");
-    let error = std::iter::repeat_with(|| accepted.read(&mut [0; 100])).find_map(Result::err).unwrap();
+    let error =
+        std::iter::repeat_with(|| accepted.read(&mut [0; 100])).find_map(Result::err).unwrap();
     assert!(words(&error).contains("not valid in TLS"), "{error}");
     assert_eq!(accepted.write(b"another secret").unwrap_err().kind(), ErrorKind::BrokenPipe);
 }

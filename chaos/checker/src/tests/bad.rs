@@ -1,4 +1,5 @@
-//! Changes one answer of a good history to cause each anomaly: the checker must find it and name it correctly.
+//! Changes one answer of a good history to cause each anomaly: the checker must find it and name it
+//! correctly.
 
 use fastrand::Rng;
 
@@ -12,7 +13,8 @@ use crate::verdict::Anomaly::{
 };
 use crate::{Limits, OPS_MAX, Verdict, check};
 
-/// Changes an execution on a key of its choice; returns the anomalies that are correct names for it. `None`: the execution has no suitable place.
+/// Changes an execution on a key of its choice; returns the anomalies that are correct names for
+/// it. `None`: the execution has no suitable place.
 type Mutation = fn(&mut Rng, &mut Execution) -> Option<&'static [Anomaly]>;
 
 const APPENDS: [(&str, Mutation); 9] = [
@@ -91,12 +93,15 @@ fn shuffled(rng: &mut Rng, choices: impl Iterator<Item = usize>) -> Vec<usize> {
 
 impl Execution {
     fn reads(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.ops.len()).filter(|read| matches!(self.ops[*read].call, Call::Get { .. }) && acked(&self.ops[*read]))
+        (0..self.ops.len()).filter(|read| {
+            matches!(self.ops[*read].call, Call::Get { .. }) && acked(&self.ops[*read])
+        })
     }
 
     /// The write of a value on the same key.
     fn writer(&self, key: Option<&[u8]>, value: &[u8]) -> Option<usize> {
-        (0..self.ops.len()).find(|op| self.ops[*op].call.key() == key && written(&self.ops[*op]) == value)
+        (0..self.ops.len())
+            .find(|op| self.ops[*op].call.key() == key && written(&self.ops[*op]) == value)
     }
 
     /// A read, the last word that it shows, and the append of that.
@@ -105,20 +110,30 @@ impl Execution {
         let last = |read: usize| found(&self.ops[read]).and_then(|value| words(value).pop());
         reads
             .into_iter()
-            .filter_map(|read| last(read).and_then(|word| Some((read, word.clone(), self.writer(self.ops[read].call.key(), &word)?))))
+            .filter_map(|read| {
+                last(read).and_then(|word| {
+                    Some((read, word.clone(), self.writer(self.ops[read].call.key(), &word)?))
+                })
+            })
             .collect()
     }
 
     fn shows(&self, read: usize, key: Option<&[u8]>, word: &[u8]) -> bool {
-        self.ops[read].call.key() == key && found(&self.ops[read]).is_some_and(|value| words(value).iter().any(|other| other == word))
+        self.ops[read].call.key() == key
+            && found(&self.ops[read])
+                .is_some_and(|value| words(value).iter().any(|other| other == word))
     }
 
     /// Whether a read must show this append.
     fn had_to_show(&self, read: usize, append: usize) -> bool {
         let (ops, key) = (&self.ops, self.ops[read].call.key());
         let first = found(&ops[read]).and_then(|value| self.writer(key, words(value).first()?));
-        let could_be_covered = first.is_some_and(|first| matches!(ops[first].call, Call::Put { .. }) && !over(&ops[first], &ops[append]));
-        matches!(ops[append].call, Call::Append { .. }) && over(&ops[append], &ops[read]) && !could_be_covered
+        let could_be_covered = first.is_some_and(|first| {
+            matches!(ops[first].call, Call::Put { .. }) && !over(&ops[first], &ops[append])
+        });
+        matches!(ops[append].call, Call::Append { .. })
+            && over(&ops[append], &ops[read])
+            && !could_be_covered
     }
 
     /// Changes the words of every read of a key.
@@ -140,8 +155,13 @@ impl Execution {
 fn stale_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let (read, word, _) = execution.last_words(rng).into_iter().find(|(read, word, append)| {
         let (ops, key) = (&execution.ops, execution.ops[*read].call.key());
-        let others: Vec<usize> = execution.reads().filter(|other| other != read && execution.shows(*other, key, word)).collect();
-        execution.had_to_show(*read, *append) && !others.is_empty() && others.iter().all(|other| !over(&ops[*other], &ops[*read]))
+        let others: Vec<usize> = execution
+            .reads()
+            .filter(|other| other != read && execution.shows(*other, key, word))
+            .collect();
+        execution.had_to_show(*read, *append)
+            && !others.is_empty()
+            && others.iter().all(|other| !over(&ops[*other], &ops[*read]))
     })?;
     let shorter = found(&execution.ops[read])?.strip_suffix(&word[..])?.to_vec();
     set(&mut execution.ops[read], &shorter);
@@ -149,11 +169,14 @@ fn stale_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [An
 }
 
 fn went_back_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, word, append) = execution.last_words(rng).into_iter().find(|(read, word, append)| {
-        let (ops, key) = (&execution.ops, execution.ops[*read].call.key());
-        matches!(ops[*append].call, Call::Append { .. })
-            && execution.reads().any(|other| execution.shows(other, key, word) && over(&ops[other], &ops[*read]))
-    })?;
+    let (read, word, append) =
+        execution.last_words(rng).into_iter().find(|(read, word, append)| {
+            let (ops, key) = (&execution.ops, execution.ops[*read].call.key());
+            matches!(ops[*append].call, Call::Append { .. })
+                && execution.reads().any(|other| {
+                    execution.shows(other, key, word) && over(&ops[other], &ops[*read])
+                })
+        })?;
     execution.ops[append].outcome = Outcome::Unknown;
     let shorter = found(&execution.ops[read])?.strip_suffix(&word[..])?.to_vec();
     set(&mut execution.ops[read], &shorter);
@@ -161,14 +184,19 @@ fn went_back_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static
 }
 
 fn lost_append(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, word, _) = execution.last_words(rng).into_iter().find(|(read, _, append)| execution.had_to_show(*read, *append))?;
+    let (read, word, _) = execution
+        .last_words(rng)
+        .into_iter()
+        .find(|(read, _, append)| execution.had_to_show(*read, *append))?;
     execution.rewrite(execution.key_of(read), |shown| shown.retain(|other| *other != word));
     Some(&[LostWrite])
 }
 
 fn twice(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    let (read, word, _) =
-        execution.last_words(rng).into_iter().rfind(|(_, _, append)| matches!(execution.ops[*append].call, Call::Append { .. }))?;
+    let (read, word, _) = execution
+        .last_words(rng)
+        .into_iter()
+        .rfind(|(_, _, append)| matches!(execution.ops[*append].call, Call::Append { .. }))?;
     execution.rewrite(execution.key_of(read), |shown| {
         if let Some(place) = shown.iter().position(|other| *other == word) {
             shown.insert(place, word.clone());
@@ -202,25 +230,39 @@ fn reordered(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
         shown.windows(2).find_map(|pair| {
             let [first, second] = [&pair[0], &pair[1]].map(|word| execution.writer(key, word));
             let fits = over(&execution.ops[first?], &execution.ops[second?])
-                && execution.reads().all(|other| execution.shows(other, key, &pair[0]) == execution.shows(other, key, &pair[1]));
+                && execution.reads().all(|other| {
+                    execution.shows(other, key, &pair[0]) == execution.shows(other, key, &pair[1])
+                });
             fits.then(|| (key.map(Into::into), pair[0].clone(), pair[1].clone()))
         })
     })?;
     execution.rewrite(key, |shown| {
-        if let (Some(a), Some(b)) = (shown.iter().position(|word| *word == first), shown.iter().position(|word| *word == second)) {
+        if let (Some(a), Some(b)) = (
+            shown.iter().position(|word| *word == first),
+            shown.iter().position(|word| *word == second),
+        ) {
             shown.swap(a, b);
         }
     });
     Some(&[ReorderedWrites])
 }
 
-/// A read, the put that it shows, and the put before, which had returned when the later one was called.
-fn overwritten(rng: &mut Rng, execution: &Execution, last_only: bool) -> Option<(usize, usize, usize)> {
+/// A read, the put that it shows, and the put before, which had returned when the later one was
+/// called.
+fn overwritten(
+    rng: &mut Rng,
+    execution: &Execution,
+    last_only: bool,
+) -> Option<(usize, usize, usize)> {
     let ops = &execution.ops;
     shuffled(rng, execution.reads()).into_iter().find_map(|read| {
         let key = ops[read].call.key();
         let new = execution.writer(key, found(&ops[read])?)?;
-        let is_put = |put: usize| ops[put].call.key() == key && !written(&ops[put]).is_empty() && ops[put].outcome != Outcome::Fail;
+        let is_put = |put: usize| {
+            ops[put].call.key() == key
+                && !written(&ops[put]).is_empty()
+                && ops[put].outcome != Outcome::Fail
+        };
         if last_only && (new + 1..ops.len()).any(is_put) {
             return None;
         }
@@ -232,8 +274,12 @@ fn overwritten(rng: &mut Rng, execution: &Execution, last_only: bool) -> Option<
 fn stale_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let (read, new, old) = overwritten(rng, execution, false)?;
     let value = written(&execution.ops[old]).to_vec();
-    let others =
-        execution.reads().filter(|other| *other != read && found(&execution.ops[*other]) == Some(written(&execution.ops[new]))).count();
+    let others = execution
+        .reads()
+        .filter(|other| {
+            *other != read && found(&execution.ops[*other]) == Some(written(&execution.ops[new]))
+        })
+        .count();
     if others == 0 || !over(&execution.ops[new], &execution.ops[read]) {
         return None;
     }
@@ -243,8 +289,12 @@ fn stale_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anoma
 
 fn went_back_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let (read, new, old) = overwritten(rng, execution, false)?;
-    let (value, newer) = (written(&execution.ops[old]).to_vec(), written(&execution.ops[new]).to_vec());
-    execution.reads().find(|other| found(&execution.ops[*other]) == Some(&newer) && over(&execution.ops[*other], &execution.ops[read]))?;
+    let (value, newer) =
+        (written(&execution.ops[old]).to_vec(), written(&execution.ops[new]).to_vec());
+    execution.reads().find(|other| {
+        found(&execution.ops[*other]) == Some(&newer)
+            && over(&execution.ops[*other], &execution.ops[read])
+    })?;
     execution.ops[new].outcome = Outcome::Unknown;
     set(&mut execution.ops[read], &value);
     Some(&[NonMonotonicRead])
@@ -255,7 +305,8 @@ fn lost_put(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomal
     if !over(&execution.ops[new], &execution.ops[read]) {
         return None;
     }
-    let (value, newer) = (written(&execution.ops[old]).to_vec(), written(&execution.ops[new]).to_vec());
+    let (value, newer) =
+        (written(&execution.ops[old]).to_vec(), written(&execution.ops[new]).to_vec());
     for other in execution.reads().collect::<Vec<_>>() {
         if found(&execution.ops[other]) == Some(&newer) {
             set(&mut execution.ops[other], &value);
@@ -284,9 +335,15 @@ fn future(rng: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]
     let ops = &execution.ops;
     let (read, value) = shuffled(rng, execution.reads()).into_iter().find_map(|read| {
         let end = ops[read].return_ns?;
-        let later = ops.iter().filter(|op| op.call.key() == ops[read].call.key() && op.call_ns > end && acked(op));
+        let later = ops
+            .iter()
+            .filter(|op| op.call.key() == ops[read].call.key() && op.call_ns > end && acked(op));
         let value = later.map(written).find(|value| !value.is_empty())?.to_vec();
-        let before = if matches!(ops[read].call, Call::Get { .. }) { found(&ops[read]).unwrap_or_default() } else { b"" };
+        let before = if matches!(ops[read].call, Call::Get { .. }) {
+            found(&ops[read]).unwrap_or_default()
+        } else {
+            b""
+        };
         let is_append = ops.iter().any(|op| matches!(op.call, Call::Append { .. }));
         Some((read, if is_append { [before, &value].concat() } else { value }))
     })?;
@@ -310,7 +367,10 @@ fn put(key: &[u8], value: &str) -> (Call, Answer) {
 }
 
 fn cas(expect: Option<&str>, value: &str) -> (Call, Answer) {
-    (Call::Cas { key: b"zz".into(), expect: expect.map(Into::into), value: value.into() }, Answer::Flag(true))
+    (
+        Call::Cas { key: b"zz".into(), expect: expect.map(Into::into), value: value.into() },
+        Answer::Flag(true),
+    )
 }
 
 fn get(value: Option<&str>) -> (Call, Answer) {
@@ -318,7 +378,16 @@ fn get(value: Option<&str>) -> (Call, Answer) {
 }
 
 fn two_cas(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
-    behind(execution, vec![put(b"zz", "a"), cas(Some("a"), "b"), get(Some("b")), cas(Some("a"), "c"), get(Some("c"))]);
+    behind(
+        execution,
+        vec![
+            put(b"zz", "a"),
+            cas(Some("a"), "b"),
+            get(Some("b")),
+            cas(Some("a"), "c"),
+            get(Some("c")),
+        ],
+    );
     Some(&[WrongCas { swapped: true }])
 }
 
@@ -347,10 +416,14 @@ fn delete_forgotten(_: &mut Rng, execution: &mut Execution) -> Option<&'static [
 /// For each key alone every scan is correct; together they show the two writes in both orders.
 fn torn_scan(_: &mut Rng, execution: &mut Execution) -> Option<&'static [Anomaly]> {
     let scan = |items: &[(&[u8], &str)]| {
-        let items = items.iter().map(|(key, value)| (key.to_vec(), value.as_bytes().to_vec())).collect();
+        let items =
+            items.iter().map(|(key, value)| (key.to_vec(), value.as_bytes().to_vec())).collect();
         (Call::Scan { from: Some(b"y".into()), to: None, limit: None }, Answer::List(items))
     };
-    behind(execution, vec![put(b"y", "1"), put(b"zz", "1"), scan(&[(b"y", "1")]), scan(&[(b"zz", "1")])]);
+    behind(
+        execution,
+        vec![put(b"y", "1"), put(b"zz", "1"), scan(&[(b"y", "1")]), scan(&[(b"zz", "1")])],
+    );
     // All concurrent.
     for op in execution.ops.iter_mut().rev().take(4) {
         (op.call_ns, op.return_ns) = (20_000_000, Some(20_000_100));
@@ -370,8 +443,12 @@ struct Bad {
     by_key: bool,
 }
 
-const KINDS: [(Workload, &[(&str, Mutation)]); 4] =
-    [(Workload::Append, &APPENDS), (Workload::Register, &REGISTERS), (Workload::Mixed, &OTHERS), (Workload::Words, &WORDS)];
+const KINDS: [(Workload, &[(&str, Mutation)]); 4] = [
+    (Workload::Append, &APPENDS),
+    (Workload::Register, &REGISTERS),
+    (Workload::Mixed, &OTHERS),
+    (Workload::Words, &WORDS),
+];
 
 fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
     let mut all = Vec::new();
@@ -379,13 +456,20 @@ fn bad(seeds: std::ops::Range<u64>) -> Vec<Bad> {
         for (workload, mutations) in KINDS {
             for (name, mutation) in mutations {
                 let mut rng = Rng::with_seed(seed);
-                let ops = if matches!(workload, Workload::Mixed | Workload::Words) { 30 } else { 90 };
+                let ops =
+                    if matches!(workload, Workload::Mixed | Workload::Words) { 30 } else { 90 };
                 let unknown = if rng.bool() { 0 } else { 15 };
                 let spread = rng.u64(1..12);
-                let mut execution = make(&mut rng, Shape { workload, ops, keys: 3, spread, unknown });
+                let mut execution =
+                    make(&mut rng, Shape { workload, ops, keys: 3, spread, unknown });
                 if let Some(names) = mutation(&mut rng, &mut execution) {
                     let history = execution.history();
-                    all.push(Bad { what: format!("seed {seed} {workload:?}, {name}"), history, names, by_key: *name != "torn scan" });
+                    all.push(Bad {
+                        what: format!("seed {seed} {workload:?}, {name}"),
+                        history,
+                        names,
+                        by_key: *name != "torn scan",
+                    });
                 }
             }
         }
@@ -402,11 +486,16 @@ pub(super) fn not_caught(seeds: std::ops::Range<u64>) -> Vec<String> {
             match check(history, &Limits::default()) {
                 Verdict::Violation(violation) if names.contains(&violation.anomaly) => {
                     let count = violation.ops.len();
-                    if !(1..=OPS_MAX).contains(&count) || violation.drawing.lines().count() > 10 || violation.sentences.len() <= count {
+                    if !(1..=OPS_MAX).contains(&count)
+                        || violation.drawing.lines().count() > 10
+                        || violation.sentences.len() <= count
+                    {
                         wrong.push(format!("{what} {how}, explained badly: {violation}"));
                     }
                 }
-                Verdict::Violation(violation) => wrong.push(format!("{what} {how}, misnamed: {violation}")),
+                Verdict::Violation(violation) => {
+                    wrong.push(format!("{what} {how}, misnamed: {violation}"))
+                }
                 verdict => wrong.push(format!("{what} {how}: {verdict:?}")),
             }
         }
@@ -425,25 +514,46 @@ fn a_value_that_a_read_shows_twice_is_a_duplicate_also_after_a_put() {
     let says = |shown: &str| {
         let mut history = History::new();
         let append = Call::Append { key: key(0), value: b"a;".into() };
-        history.push(Op::new(1, Call::Put { key: key(0), value: b"p;".into() }, 10).ok(20, Answer::Done)).unwrap();
+        history
+            .push(
+                Op::new(1, Call::Put { key: key(0), value: b"p;".into() }, 10).ok(20, Answer::Done),
+            )
+            .unwrap();
         history.push(Op::new(1, append, 30).ok(40, Answer::Done)).unwrap();
-        history.push(Op::new(1, Call::Get { key: key(0) }, 50).ok(60, Answer::Value(Some(shown.into())))).unwrap();
+        history
+            .push(
+                Op::new(1, Call::Get { key: key(0) }, 50).ok(60, Answer::Value(Some(shown.into()))),
+            )
+            .unwrap();
         match check(&history, &Limits::default()) {
             Verdict::Violation(violation) => (violation.anomaly, violation.sentences.join(" ")),
             other => panic!("{other:?}"),
         }
     };
     let (anomaly, why) = says("p;a;a;");
-    assert!(anomaly == Duplicate && why.contains("shows \"a;\" twice; it was written once."), "{anomaly}: {why}");
+    assert!(
+        anomaly == Duplicate && why.contains("shows \"a;\" twice; it was written once."),
+        "{anomaly}: {why}"
+    );
     let (anomaly, why) = says("p;x;");
-    assert!(anomaly == PhantomValue && why.contains("shows bytes that no call wrote."), "{anomaly}: {why}");
+    assert!(
+        anomaly == PhantomValue && why.contains("shows bytes that no call wrote."),
+        "{anomaly}: {why}"
+    );
     let (anomaly, why) = says("p;");
-    assert!(anomaly == LostWrite && why.contains("shows nothing of \"a;\". Nor does any other read."), "{anomaly}: {why}");
+    assert!(
+        anomaly == LostWrite && why.contains("shows nothing of \"a;\". Nor does any other read."),
+        "{anomaly}: {why}"
+    );
     let (anomaly, why) = says("a;p;");
-    assert!(anomaly == ReorderedWrites && why.contains("shows \"p;\" after \"a;\"."), "{anomaly}: {why}");
+    assert!(
+        anomaly == ReorderedWrites && why.contains("shows \"p;\" after \"a;\"."),
+        "{anomaly}: {why}"
+    );
 }
 
-/// The history reduced to these operations: other reads are left out, and other writes may have happened at any time or never.
+/// The history reduced to these operations: other reads are left out, and other writes may have
+/// happened at any time or never.
 pub(super) fn only(history: &History, ops: &[usize]) -> History {
     let mut named = History::new();
     for (id, op) in history.ops().iter().enumerate() {
@@ -462,9 +572,14 @@ pub(super) fn only(history: &History, ops: &[usize]) -> History {
 fn the_reported_operations_alone_prove_the_violation() {
     for Bad { what, history, .. } in bad(400..400 + effort::share(100)) {
         let history = history.without_positions();
-        let Verdict::Violation(violation) = check(&history, &Limits::default()) else { panic!("{what}: not caught") };
+        let Verdict::Violation(violation) = check(&history, &Limits::default()) else {
+            panic!("{what}: not caught")
+        };
         let named = only(&history, &violation.ops);
-        assert!(matches!(check(&named, &Limits::default()), Verdict::Violation(_)), "{what}: {violation}");
+        assert!(
+            matches!(check(&named, &Limits::default()), Verdict::Violation(_)),
+            "{what}: {violation}"
+        );
     }
 }
 
@@ -474,19 +589,29 @@ fn with_positions_every_changed_result_is_a_violation() {
     let mut changed = 0;
     for seed in 0..200 {
         let mut rng = Rng::with_seed(seed);
-        let mut execution = make(&mut rng, Shape { workload: Workload::Scans, ops: 60, keys: 3, spread: 20, unknown: 0 });
-        let Some(op) = shuffled(&mut rng, 0..60).into_iter().find(|op| !matches!(execution.ops[*op].outcome, Outcome::Ok(Answer::Done)))
+        let mut execution = make(
+            &mut rng,
+            Shape { workload: Workload::Scans, ops: 60, keys: 3, spread: 20, unknown: 0 },
+        );
+        let Some(op) = shuffled(&mut rng, 0..60)
+            .into_iter()
+            .find(|op| !matches!(execution.ops[*op].outcome, Outcome::Ok(Answer::Done)))
         else {
             continue;
         };
         let op = &mut execution.ops[op];
         op.outcome = Outcome::Ok(match op.outcome.clone() {
             Outcome::Ok(Answer::Flag(flag)) => Answer::Flag(!flag),
-            Outcome::Ok(Answer::Value(value)) => Answer::Value(value.is_none().then(|| b"a".into())),
-            Outcome::Ok(Answer::List(items)) if items.is_empty() => continue, // its limit may be 0
-            Outcome::Ok(Answer::List(items)) => {
-                Answer::List(items.into_iter().map(|(key, value)| (key, [value, b"a".into()].concat())).collect())
+            Outcome::Ok(Answer::Value(value)) => {
+                Answer::Value(value.is_none().then(|| b"a".into()))
             }
+            Outcome::Ok(Answer::List(items)) if items.is_empty() => continue, // its limit may be 0
+            Outcome::Ok(Answer::List(items)) => Answer::List(
+                items
+                    .into_iter()
+                    .map(|(key, value)| (key, [value, b"a".into()].concat()))
+                    .collect(),
+            ),
             outcome => panic!("{outcome:?}"),
         });
         changed += 1;
@@ -501,7 +626,10 @@ fn every_mutation_is_applied_often() {
     let all = bad(0..150);
     for (workload, mutations) in KINDS {
         for (name, _) in mutations {
-            let count = all.iter().filter(|bad| bad.what.ends_with(&format!("{workload:?}, {name}"))).count();
+            let count = all
+                .iter()
+                .filter(|bad| bad.what.ends_with(&format!("{workload:?}, {name}")))
+                .count();
             assert!(count >= 15, "{workload:?}, {name}: made {count} times of 150");
         }
     }
@@ -510,7 +638,10 @@ fn every_mutation_is_applied_often() {
 #[test]
 fn positions_alone_reveal_every_kind_of_violation() {
     for Bad { what, history, .. } in bad(200..260) {
-        assert!(!matches!(witness(&Prepared::new(&history), &Limits::default()), Witness::Fits), "{what}");
+        assert!(
+            !matches!(witness(&Prepared::new(&history), &Limits::default()), Witness::Fits),
+            "{what}"
+        );
     }
 }
 
@@ -545,7 +676,9 @@ fn the_text_of_a_violation() {
     let mut stale = Op::new(3, get(), 3_500_000).ok(4_500_000, shown(".1")).at(4);
     stale.node = Some("n2".into());
     history.push(stale).unwrap();
-    let Verdict::Violation(violation) = check(&history, &Limits::default()) else { panic!("not noticed") };
+    let Verdict::Violation(violation) = check(&history, &Limits::default()) else {
+        panic!("not noticed")
+    };
     assert_eq!(
         violation.to_string(),
         "\
@@ -568,10 +701,24 @@ stale read on key \"k1\": a read does not show a write that had completed before
 fn only_the_different_part_of_long_values_is_shown() {
     let mut history = History::new();
     let words = |count: u32| (0..count).map(|word| format!("w{word};")).collect::<String>();
-    history.push(Op::new(1, Call::Put { key: key(1), value: words(100).into() }, 10).ok(20, Answer::Done).at(1)).unwrap();
+    history
+        .push(
+            Op::new(1, Call::Put { key: key(1), value: words(100).into() }, 10)
+                .ok(20, Answer::Done)
+                .at(1),
+        )
+        .unwrap();
     let changed = words(100).replace("w50;", "w5;");
-    history.push(Op::new(2, Call::Get { key: key(1) }, 30).ok(40, Answer::Value(Some(changed.into()))).at(1)).unwrap();
-    let Verdict::Violation(violation) = check(&history, &Limits::default()) else { panic!("not noticed") };
+    history
+        .push(
+            Op::new(2, Call::Get { key: key(1) }, 30)
+                .ok(40, Answer::Value(Some(changed.into())))
+                .at(1),
+        )
+        .unwrap();
+    let Verdict::Violation(violation) = check(&history, &Limits::default()) else {
+        panic!("not noticed")
+    };
     let text = violation.to_string();
     assert!(text.contains("w49;w50;w51;") && text.contains("w49;w5;w51;"), "{text}");
 }

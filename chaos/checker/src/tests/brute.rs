@@ -28,19 +28,30 @@ impl Store {
     }
 }
 
-/// Whether an order of the remaining operations, beginning with `store`, gives all answers and versions; `by_position`: and all positions.
+/// Whether an order of the remaining operations, beginning with `store`, gives all answers and
+/// versions; `by_position`: and all positions.
 fn some_order(ops: &[&Op], done: u32, store: &Store, by_position: bool) -> bool {
     let is_left = |index: &usize| done & 1 << index == 0;
     // An operation with a position did happen.
-    let may_never_be = |op: &Op| op.outcome == Outcome::Unknown && !(by_position && op.position.is_some());
-    let end = |op: &Op| if op.outcome == Outcome::Unknown { u64::MAX } else { op.return_ns.unwrap() };
+    let may_never_be =
+        |op: &Op| op.outcome == Outcome::Unknown && !(by_position && op.position.is_some());
+    let end =
+        |op: &Op| if op.outcome == Outcome::Unknown { u64::MAX } else { op.return_ns.unwrap() };
     if (0..ops.len()).filter(is_left).all(|index| may_never_be(ops[index])) {
         return true;
     }
-    let only_reads = |op: &Op| op.call.is_read() || matches!(op.outcome, Outcome::Ok(Answer::Flag(false) | Answer::CheckFailed(_)));
-    let behind = |a: &Op, b: &Op| a.position.zip(b.position).is_some_and(|(at, other)| (other, only_reads(b)) < (at, only_reads(a)));
+    let only_reads = |op: &Op| {
+        op.call.is_read()
+            || matches!(op.outcome, Outcome::Ok(Answer::Flag(false) | Answer::CheckFailed(_)))
+    };
+    let behind = |a: &Op, b: &Op| {
+        a.position
+            .zip(b.position)
+            .is_some_and(|(at, other)| (other, only_reads(b)) < (at, only_reads(a)))
+    };
     (0..ops.len()).filter(is_left).any(|index| {
-        if by_position && (0..ops.len()).filter(is_left).any(|other| behind(ops[index], ops[other])) {
+        if by_position && (0..ops.len()).filter(is_left).any(|other| behind(ops[index], ops[other]))
+        {
             return false;
         }
         if (0..ops.len()).filter(is_left).any(|other| end(ops[other]) < ops[index].call_ns) {
@@ -50,12 +61,19 @@ fn some_order(ops: &[&Op], done: u32, store: &Store, by_position: bool) -> bool 
         let answer = run(&mut next, &ops[index].call);
         let fits = match &ops[index].outcome {
             Outcome::Ok(Answer::Done) => !matches!(answer, Answer::CheckFailed(_)),
-            Outcome::Unknown => !matches!(answer, Answer::CheckFailed(_)) || may_never_be(ops[index]),
+            Outcome::Unknown => {
+                !matches!(answer, Answer::CheckFailed(_)) || may_never_be(ops[index])
+            }
             Outcome::Ok(told) => *told == answer,
             Outcome::Fail => false,
         };
-        let version = ops[index].call.key().and_then(|key| next.keys.get(key)).map_or(0, |(_, version)| *version);
-        fits && ops[index].version.is_none_or(|told| told == version) && some_order(ops, done | 1 << index, &next, by_position)
+        let version = ops[index]
+            .call
+            .key()
+            .and_then(|key| next.keys.get(key))
+            .map_or(0, |(_, version)| *version);
+        fits && ops[index].version.is_none_or(|told| told == version)
+            && some_order(ops, done | 1 << index, &next, by_position)
     })
 }
 
@@ -80,16 +98,29 @@ fn run(store: &mut Store, call: &Call) -> Answer {
             }
             return Answer::Flag(swaps);
         }
-        Call::GetMany { keys } => return Answer::List(keys.iter().filter_map(|key| Some((key.clone(), held(store, key)?))).collect()),
+        Call::GetMany { keys } => {
+            return Answer::List(
+                keys.iter().filter_map(|key| Some((key.clone(), held(store, key)?))).collect(),
+            );
+        }
         Call::Transaction { checks, writes } => {
-            if let Some(failed) = checks.iter().position(|(key, expect)| held(store, key) != *expect) {
+            if let Some(failed) =
+                checks.iter().position(|(key, expect)| held(store, key) != *expect)
+            {
                 return Answer::CheckFailed(failed);
             }
             writes.iter().for_each(|write| drop(run(store, write)));
         }
         Call::Scan { limit, .. } => {
             let limit = limit.map_or(9, |limit| usize::try_from(limit).unwrap());
-            return Answer::List(store.keys.iter().take(limit).map(|(key, (value, _))| (key.clone(), value.clone())).collect());
+            return Answer::List(
+                store
+                    .keys
+                    .iter()
+                    .take(limit)
+                    .map(|(key, (value, _))| (key.clone(), value.clone()))
+                    .collect(),
+            );
         }
     }
     Answer::Done
@@ -112,20 +143,24 @@ fn random(rng: &mut Rng, workload: Workload) -> History {
                 (Call::Get { key }, Answer::Value((!value.is_empty()).then_some(value)))
             }
             Workload::Words if rng.bool() => (Call::Put { key, value: unique }, Answer::Done),
-            Workload::Append | Workload::Words => (Call::Append { key, value: unique }, Answer::Done),
+            Workload::Append | Workload::Words => {
+                (Call::Append { key, value: unique }, Answer::Done)
+            }
             Workload::Register => (Call::Put { key, value: unique }, Answer::Done),
             Workload::Scans if rng.u8(..3) == 0 => {
                 let all = [(b"k0".to_vec(), letter(rng)), (b"k1".to_vec(), letter(rng))];
                 let limit = (rng.u8(..3) == 0).then_some(1);
                 let most = if limit.is_some() { 1 } else { 2 };
-                let items: Vec<_> = all.into_iter().filter(|_| rng.u8(..3) > 0).take(most).collect();
+                let items: Vec<_> =
+                    all.into_iter().filter(|_| rng.u8(..3) > 0).take(most).collect();
                 (Call::Scan { from: None, to: None, limit }, Answer::List(items))
             }
             Workload::Transactions if rng.u8(..3) > 0 => {
                 let call = several(rng, 2);
                 let answer = match &call {
                     Call::GetMany { keys } => {
-                        let found = |key: &Vec<u8>| (rng.u8(..3) > 0).then(|| (key.clone(), letter(rng)));
+                        let found =
+                            |key: &Vec<u8>| (rng.u8(..3) > 0).then(|| (key.clone(), letter(rng)));
                         Answer::List(keys.iter().filter_map(found).collect())
                     }
                     Call::Transaction { checks, .. } if !checks.is_empty() && rng.u8(..3) == 0 => {
@@ -138,8 +173,14 @@ fn random(rng: &mut Rng, workload: Workload) -> History {
             Workload::Mixed | Workload::Scans | Workload::Transactions => match rng.u8(..5) {
                 0 => (Call::Put { key, value: letter(rng) }, Answer::Done),
                 1 => (Call::Append { key, value: letter(rng) }, Answer::Done),
-                2 => (Call::Delete { key }, if rng.bool() { Answer::Done } else { Answer::Flag(rng.bool()) }),
-                3 => (Call::Cas { key, expect: rng.bool().then(|| letter(rng)), value: letter(rng) }, Answer::Flag(rng.bool())),
+                2 => (
+                    Call::Delete { key },
+                    if rng.bool() { Answer::Done } else { Answer::Flag(rng.bool()) },
+                ),
+                3 => (
+                    Call::Cas { key, expect: rng.bool().then(|| letter(rng)), value: letter(rng) },
+                    Answer::Flag(rng.bool()),
+                ),
                 _ => {
                     let value: Vec<u8> = (0..rng.usize(..3)).flat_map(|_| letter(rng)).collect();
                     (Call::Get { key }, Answer::Value((!value.is_empty()).then_some(value)))
@@ -171,7 +212,9 @@ fn truth(history: &History) -> bool {
 
 /// All operations except refused calls and reads without an answer.
 fn happened(history: &History) -> Vec<&Op> {
-    let counts = |op: &&Op| op.outcome != Outcome::Fail && !(op.outcome == Outcome::Unknown && op.call.is_read());
+    let counts = |op: &&Op| {
+        op.outcome != Outcome::Fail && !(op.outcome == Outcome::Unknown && op.call.is_read())
+    };
     history.ops().iter().filter(counts).collect()
 }
 
@@ -190,7 +233,10 @@ pub(super) fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize)
         linearizable += usize::from(truth);
         let verdict = check(&history, &Limits::default());
         if (verdict == Verdict::Linearizable) != truth || matches!(verdict, Verdict::Unknown(_)) {
-            disagreements.push(format!("seed {seed} {workload:?}, linearizable: {truth}, but {verdict:?} of {:#?}", history.ops()));
+            disagreements.push(format!(
+                "seed {seed} {workload:?}, linearizable: {truth}, but {verdict:?} of {:#?}",
+                history.ops()
+            ));
         }
     }
     (disagreements, linearizable)
@@ -199,8 +245,16 @@ pub(super) fn disagreements(seeds: std::ops::Range<u64>) -> (Vec<String>, usize)
 #[test]
 fn short_histories_get_the_verdict_of_a_brute_force_search() {
     let (disagreements, linearizable) = disagreements(0..share(40_000));
-    assert!(disagreements.is_empty(), "{} disagree, the first: {}", disagreements.len(), disagreements[0]);
-    assert!((share(10_000)..share(30_000)).contains(&linearizable), "{linearizable} are linearizable: one side is hardly tested");
+    assert!(
+        disagreements.is_empty(),
+        "{} disagree, the first: {}",
+        disagreements.len(),
+        disagreements[0]
+    );
+    assert!(
+        (share(10_000)..share(30_000)).contains(&linearizable),
+        "{linearizable} are linearizable: one side is hardly tested"
+    );
 }
 
 #[test]
@@ -213,7 +267,10 @@ fn a_brute_force_search_confirms_the_reported_operations() {
         let Verdict::Violation(violation) = check(&history, &Limits::default()) else { continue };
         violations += 1;
         let lines: String = history.ops().iter().map(line).collect();
-        assert!(!truth(&only(&history, &violation.ops)), "seed {seed} {workload:?}:\n{lines}{violation}");
+        assert!(
+            !truth(&only(&history, &violation.ops)),
+            "seed {seed} {workload:?}:\n{lines}{violation}"
+        );
     }
     assert!(violations > share(5000), "{violations} violations: hardly anything is tested");
 }
@@ -225,9 +282,18 @@ fn the_search_agrees_with_the_checks_that_need_no_search() {
         let mut rng = Rng::with_seed(seed);
         let history = random(&mut rng, WORKLOADS[usize::try_from(seed % 3).unwrap()]);
         let prepared = Prepared::new(&history);
-        let fits =
-            |(key, own): (usize, &Vec<_>)| matches!(search(&prepared.of_key(key, own), key..key + 1, &Limits::default()), Search::Fits);
-        assert_eq!(prepared.by_key().iter().enumerate().all(fits), truth(&history), "seed {seed}: {:#?}", history.ops());
+        let fits = |(key, own): (usize, &Vec<_>)| {
+            matches!(
+                search(&prepared.of_key(key, own), key..key + 1, &Limits::default()),
+                Search::Fits
+            )
+        };
+        assert_eq!(
+            prepared.by_key().iter().enumerate().all(fits),
+            truth(&history),
+            "seed {seed}: {:#?}",
+            history.ops()
+        );
     }
 }
 
@@ -241,7 +307,9 @@ fn invented_positions_do_not_make_a_bad_history_linearizable() {
         let mut history = History::new();
         for op in random(&mut rng, workload).ops() {
             let unplaced = op.outcome == Outcome::Unknown && rng.bool();
-            history.push(if unplaced { op.clone() } else { op.clone().at(op.call_ns + rng.u64(..4)) }).unwrap();
+            history
+                .push(if unplaced { op.clone() } else { op.clone().at(op.call_ns + rng.u64(..4)) })
+                .unwrap();
         }
         if let Witness::Fits = witness(&Prepared::new(&history), &Limits::default()) {
             passed += 1;
@@ -251,7 +319,8 @@ fn invented_positions_do_not_make_a_bad_history_linearizable() {
     assert!(passed > share(3000), "{passed} pass: hardly anything is tested");
 }
 
-/// With positions the verdict must match all orders that agree with them, with writes of unknown outcome at every possible place.
+/// With positions the verdict must match all orders that agree with them, with writes of unknown
+/// outcome at every possible place.
 #[test]
 fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
     let [mut fits, mut open] = [0; 2];
@@ -261,7 +330,8 @@ fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
         let mut history = History::new();
         for (number, op) in random(&mut rng, workload).ops().iter().enumerate() {
             let unplaced = op.outcome == Outcome::Unknown && rng.u8(..4) > 0;
-            // No two have one position: two reads of one position are of one state, whatever is unknown.
+            // No two have one position: two reads of one position are of one state, whatever is
+            // unknown.
             let position = 10 * (op.call_ns + rng.u64(..3)) + number as u64;
             history.push(if unplaced { op.clone() } else { op.clone().at(position) }).unwrap();
         }
@@ -277,10 +347,14 @@ fn histories_with_positions_get_the_verdict_of_a_brute_force_search() {
         assert_eq!(matches!(witness, Witness::Fits), truth, "seed {seed} {workload:?}:\n{lines}");
         fits += usize::from(truth);
     }
-    assert!((share(3000)..share(57_000)).contains(&fits) && open < share(1000), "{fits} fit, {open} are open: one side is hardly tested");
+    assert!(
+        (share(3000)..share(57_000)).contains(&fits) && open < share(1000),
+        "{fits} fit, {open} are open: one side is hardly tested"
+    );
 }
 
-/// Random versions, with and without positions: a history that some order explains must not be rejected.
+/// Random versions, with and without positions: a history that some order explains must not be
+/// rejected.
 #[test]
 fn versions_that_are_possible_are_not_rejected() {
     let [mut fits, mut wrong] = [0; 2];
@@ -290,9 +364,12 @@ fn versions_that_are_possible_are_not_rejected() {
         let with_positions = rng.bool();
         let mut history = History::new();
         for (number, op) in random(&mut rng, workload).ops().iter().enumerate() {
-            let version = Some(rng.u64(..4)).filter(|_| op.outcome != Outcome::Unknown && counts_versions(&op.call) && rng.bool());
+            let version = Some(rng.u64(..4)).filter(|_| {
+                op.outcome != Outcome::Unknown && counts_versions(&op.call) && rng.bool()
+            });
             let unplaced = op.outcome == Outcome::Unknown && rng.u8(..4) > 0 || !with_positions;
-            let position = Some(10 * (op.call_ns + rng.u64(..3)) + number as u64).filter(|_| !unplaced);
+            let position =
+                Some(10 * (op.call_ns + rng.u64(..3)) + number as u64).filter(|_| !unplaced);
             history.push(Op { version, position, ..op.clone() }).unwrap();
         }
         let truth = some_order(&happened(&history), 0, &Store::default(), with_positions);
@@ -302,7 +379,8 @@ fn versions_that_are_possible_are_not_rejected() {
             assert_eq!(verdict, Verdict::Linearizable, "seed {seed} {workload:?}:\n{lines}");
         }
         let by_answers = check(&history.clone().without_positions(), &Limits::default());
-        wrong += usize::from(by_answers == Verdict::Linearizable && verdict != Verdict::Linearizable);
+        wrong +=
+            usize::from(by_answers == Verdict::Linearizable && verdict != Verdict::Linearizable);
         fits += usize::from(truth);
     }
     assert!(

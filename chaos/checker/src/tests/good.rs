@@ -13,22 +13,35 @@ fn shapes(rng: &mut Rng) -> Vec<Shape> {
     let mut shapes = Vec::new();
     for workload in WORKLOADS {
         for unknown in [0, 12] {
-            // Histories that need a search are kept short, because concurrent operations are tried in every order.
-            let ops = if matches!(workload, Workload::Scans | Workload::Mixed | Workload::Transactions) {
-                rng.usize(1..60)
-            } else {
-                rng.usize(1..300)
-            };
-            shapes.push(Shape { workload, ops, keys: rng.u64(1..4), spread: rng.u64(..40), unknown });
+            // Histories that need a search are kept short, because concurrent operations are tried
+            // in every order.
+            let ops =
+                if matches!(workload, Workload::Scans | Workload::Mixed | Workload::Transactions) {
+                    rng.usize(1..60)
+                } else {
+                    rng.usize(1..300)
+                };
+            shapes.push(Shape {
+                workload,
+                ops,
+                keys: rng.u64(1..4),
+                spread: rng.u64(..40),
+                unknown,
+            });
         }
     }
     shapes
 }
 
-pub(super) fn executions(seeds: std::ops::Range<u64>) -> impl Iterator<Item = (u64, Shape, Execution)> {
+pub(super) fn executions(
+    seeds: std::ops::Range<u64>,
+) -> impl Iterator<Item = (u64, Shape, Execution)> {
     seeds.flat_map(|seed| {
         let mut rng = Rng::with_seed(seed);
-        shapes(&mut rng).into_iter().map(|shape| (seed, shape, make(&mut rng, shape))).collect::<Vec<_>>()
+        shapes(&mut rng)
+            .into_iter()
+            .map(|shape| (seed, shape, make(&mut rng, shape)))
+            .collect::<Vec<_>>()
     })
 }
 
@@ -42,9 +55,15 @@ pub(super) fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
             match check(history, &Limits::default()) {
                 Verdict::Linearizable => {}
                 Verdict::Violation(violation) => {
-                    rejected.push(format!("seed {seed} {:?} unknown {} {what}: {violation}", shape.workload, shape.unknown));
+                    rejected.push(format!(
+                        "seed {seed} {:?} unknown {} {what}: {violation}",
+                        shape.workload, shape.unknown
+                    ));
                 }
-                Verdict::Unknown(why) => rejected.push(format!("seed {seed} {:?} unknown {} {what}: {why}", shape.workload, shape.unknown)),
+                Verdict::Unknown(why) => rejected.push(format!(
+                    "seed {seed} {:?} unknown {} {what}: {why}",
+                    shape.workload, shape.unknown
+                )),
             }
         }
     }
@@ -54,7 +73,12 @@ pub(super) fn rejected(seeds: std::ops::Range<u64>) -> Vec<String> {
 #[test]
 fn histories_of_a_single_copy_are_linearizable() {
     let rejected = rejected(0..effort::share(300));
-    assert!(rejected.is_empty(), "{} good histories rejected, the first: {}", rejected.len(), rejected[0]);
+    assert!(
+        rejected.is_empty(),
+        "{} good histories rejected, the first: {}",
+        rejected.len(),
+        rejected[0]
+    );
 }
 
 /// The positions alone suffice, so that a million operations never need a search.
@@ -64,25 +88,33 @@ fn positions_alone_prove_a_history_linearizable() {
         let history = execution.history();
         match witness(&Prepared::new(&history), &Limits::default()) {
             Witness::Fits => {}
-            // A transaction of unknown outcome has happened, and has no position: that is left to the search.
+            // A transaction of unknown outcome has happened, and has no position: that is left to
+            // the search.
             Witness::Broken { certain: false, .. } if shape.workload == Workload::Transactions => {}
             Witness::Untold => panic!("seed {seed}: it has positions"),
-            Witness::Broken { violation, .. } => panic!("seed {seed} {:?}: {violation}", shape.workload),
+            Witness::Broken { violation, .. } => {
+                panic!("seed {seed} {:?}: {violation}", shape.workload)
+            }
         }
     }
 }
 
-/// Hundreds of writes of unknown outcome on one key: too many for a search. With positions for those that happened there is only one order to
-/// replay; the others never happened, and have no positions.
+/// Hundreds of writes of unknown outcome on one key: too many for a search. With positions for
+/// those that happened there is only one order to replay; the others never happened, and have no
+/// positions.
 #[test]
 fn unknown_writes_with_positions_need_no_search() {
-    let shape = Shape { workload: Workload::Scans, ops: 100_000, keys: 1, spread: 300, unknown: 300 };
+    let shape =
+        Shape { workload: Workload::Scans, ops: 100_000, keys: 1, spread: 300, unknown: 300 };
     let Execution { mut ops, happened } = make(&mut Rng::with_seed(417), shape);
     assert!(happened.len() > 100, "{} are too few", happened.len());
     for (number, position) in happened {
         ops[number].position = Some(position);
     }
-    let unknown = ops.iter().filter(|op| op.outcome == Outcome::Unknown && op.position.is_none() && !op.call.is_read()).count();
+    let unknown = ops
+        .iter()
+        .filter(|op| op.outcome == Outcome::Unknown && op.position.is_none() && !op.call.is_read())
+        .count();
     assert!(unknown > 50, "{unknown} are too few");
     let history = Execution { ops, happened: Vec::new() }.history();
     // A step per operation, and not one more.
@@ -110,7 +142,8 @@ fn the_same_history_gets_the_same_verdict() {
         for _ in 0..2 {
             assert_eq!(check(&history, &Limits::default()), Verdict::Linearizable);
         }
-        let phantom = Op::new(9, Call::Get { key: b"k0".into() }, 0).ok(1, Answer::Value(Some(b"phantom".into())));
+        let phantom = Op::new(9, Call::Get { key: b"k0".into() }, 0)
+            .ok(1, Answer::Value(Some(b"phantom".into())));
         history.push(phantom).unwrap();
         let verdict = check(&history, &Limits::default());
         assert!(matches!(verdict, Verdict::Violation(_)));
@@ -121,13 +154,20 @@ fn the_same_history_gets_the_same_verdict() {
 #[test]
 fn a_search_that_exceeds_its_limits_stops_and_names_the_key() {
     let mut history = History::new();
-    // Sixteen concurrent writes, two of the same value, and a read that none of their orders explains: all must be tried.
+    // Sixteen concurrent writes, two of the same value, and a read that none of their orders
+    // explains: all must be tried.
     for client in 0..16 {
         let (key, value) = (b"hot".to_vec(), vec![b'a' + u8::try_from(client % 15).unwrap()]);
-        let call = if client % 2 == 0 { Call::Append { key, value } } else { Call::Put { key, value } };
+        let call =
+            if client % 2 == 0 { Call::Append { key, value } } else { Call::Put { key, value } };
         history.push(Op::new(client, call, 0).ok(100, Answer::Done)).unwrap();
     }
-    history.push(Op::new(99, Call::Get { key: b"hot".into() }, 200).ok(300, Answer::Value(Some(b"zz".into())))).unwrap();
+    history
+        .push(
+            Op::new(99, Call::Get { key: b"hot".into() }, 200)
+                .ok(300, Answer::Value(Some(b"zz".into()))),
+        )
+        .unwrap();
     let limits = Limits { steps_max: 1000, states_max: 1_000_000 };
     let Verdict::Unknown(why) = check(&history, &limits) else { panic!("not given up") };
     assert_eq!(why.to_string(), "17 operations on key \"hot\" need more than 1000 steps to search");

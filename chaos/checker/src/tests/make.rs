@@ -23,13 +23,19 @@ pub(super) enum Workload {
     Words,
 }
 
-pub(super) const WORKLOADS: [Workload; 5] =
-    [Workload::Append, Workload::Register, Workload::Mixed, Workload::Scans, Workload::Transactions];
+pub(super) const WORKLOADS: [Workload; 5] = [
+    Workload::Append,
+    Workload::Register,
+    Workload::Mixed,
+    Workload::Scans,
+    Workload::Transactions,
+];
 
 /// An execution: operations in the order in which one copy did them.
 pub(super) struct Execution {
     pub(super) ops: Vec<Op>,
-    /// Unknown writes that happened, with their positions; only half of them have the position in the history.
+    /// Unknown writes that happened, with their positions; only half of them have the position in
+    /// the history.
     pub(super) happened: Vec<(usize, u64)>,
 }
 
@@ -48,7 +54,8 @@ pub(super) struct Shape {
     pub(super) workload: Workload,
     pub(super) ops: usize,
     pub(super) keys: u64,
-    /// How long an operation may take, before and after it takes effect; three take effect every ten.
+    /// How long an operation may take, before and after it takes effect; three take effect every
+    /// ten.
     pub(super) spread: u64,
     /// One in so many is unknown, and as many are refused; 0: none.
     pub(super) unknown: u64,
@@ -70,9 +77,13 @@ impl Copy {
             self.position += 1;
         }
         let deleted = self.deleted;
-        let write = |old: Option<&(Vec<u8>, u64)>, value: Vec<u8>| (value, old.map_or(deleted, |(_, version)| *version) + 1);
+        let write = |old: Option<&(Vec<u8>, u64)>, value: Vec<u8>| {
+            (value, old.map_or(deleted, |(_, version)| *version) + 1)
+        };
         let answer = match call {
-            Call::Get { key } => Answer::Value(self.values.get(key).map(|(value, _)| value.clone())),
+            Call::Get { key } => {
+                Answer::Value(self.values.get(key).map(|(value, _)| value.clone()))
+            }
             Call::Put { key, value } => {
                 let new = write(self.values.get(key), value.clone());
                 self.values.insert(key.clone(), new);
@@ -86,7 +97,12 @@ impl Copy {
             }
             Call::Delete { key } => {
                 let old = self.values.remove(key);
-                self.deleted = old.iter().map(|(_, version)| *version).chain([self.deleted]).max().unwrap_or_default();
+                self.deleted = old
+                    .iter()
+                    .map(|(_, version)| *version)
+                    .chain([self.deleted])
+                    .max()
+                    .unwrap_or_default();
                 Answer::Flag(old.is_some())
             }
             Call::Cas { key, expect, value } => {
@@ -103,7 +119,9 @@ impl Copy {
                 Answer::List(keys.iter().filter_map(held).collect())
             }
             Call::Transaction { checks, writes } => {
-                let holds = |(key, expect): &(Vec<u8>, Option<Vec<u8>>)| self.values.get(key).map(|(value, _)| value) == expect.as_ref();
+                let holds = |(key, expect): &(Vec<u8>, Option<Vec<u8>>)| {
+                    self.values.get(key).map(|(value, _)| value) == expect.as_ref()
+                };
                 if let Some(failed) = checks.iter().position(|check| !holds(check)) {
                     Answer::CheckFailed(failed)
                 } else {
@@ -114,12 +132,15 @@ impl Copy {
                 }
             }
             Call::Scan { from, to, limit } => {
-                let all = self
-                    .values
-                    .iter()
-                    .filter(|(key, _)| from.as_ref().is_none_or(|from| from <= key) && to.as_ref().is_none_or(|to| *key < to));
-                let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-                Answer::List(all.take(limit).map(|(key, (value, _))| (key.clone(), value.clone())).collect())
+                let all = self.values.iter().filter(|(key, _)| {
+                    from.as_ref().is_none_or(|from| from <= key)
+                        && to.as_ref().is_none_or(|to| *key < to)
+                });
+                let limit =
+                    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+                Answer::List(
+                    all.take(limit).map(|(key, (value, _))| (key.clone(), value.clone())).collect(),
+                )
             }
         };
         let version = match call {
@@ -137,7 +158,8 @@ pub(super) fn key(number: u64) -> Vec<u8> {
 /// A transaction, or a read, of some keys.
 pub(super) fn several(rng: &mut Rng, keys: u64) -> Call {
     let value = |rng: &mut Rng| vec![b'a' + rng.u8(..3)];
-    let mut some = |of_three: u8| (0..keys).map(key).filter(|_| rng.u8(..3) < of_three).collect::<Vec<_>>();
+    let mut some =
+        |of_three: u8| (0..keys).map(key).filter(|_| rng.u8(..3) < of_three).collect::<Vec<_>>();
     let (checked, written) = (some(1), some(2));
     if rng.u8(..3) == 0 {
         return Call::GetMany { keys: written };
@@ -156,7 +178,9 @@ fn call(rng: &mut Rng, shape: &Shape, number: usize) -> Call {
     let unique = format!(".{number}").into_bytes();
     let value = |rng: &mut Rng| vec![b'a' + rng.u8(..4)];
     match shape.workload {
-        Workload::Append | Workload::Register | Workload::Words if rng.u8(..5) < 2 => Call::Get { key },
+        Workload::Append | Workload::Register | Workload::Words if rng.u8(..5) < 2 => {
+            Call::Get { key }
+        }
         Workload::Words if rng.u8(..4) == 0 => Call::Put { key, value: unique },
         Workload::Append | Workload::Words => Call::Append { key, value: unique },
         Workload::Register => Call::Put { key, value: unique },
@@ -171,7 +195,9 @@ fn call(rng: &mut Rng, shape: &Shape, number: usize) -> Call {
             3..5 => Call::Put { key, value: value(rng) },
             5 => Call::Append { key, value: value(rng) },
             6 => Call::Delete { key },
-            _ => Call::Cas { key, expect: (rng.u8(..4) > 0).then(|| value(rng)), value: value(rng) },
+            _ => {
+                Call::Cas { key, expect: (rng.u8(..4) > 0).then(|| value(rng)), value: value(rng) }
+            }
         },
     }
 }
@@ -181,7 +207,8 @@ pub(super) fn make(rng: &mut Rng, shape: Shape) -> Execution {
     let (mut ops, mut happened) = (Vec::new(), Vec::new());
     for number in 0..shape.ops {
         let call = call(rng, &shape, number);
-        // Several take effect at one moment: if one ends when another begins, either may have been first.
+        // Several take effect at one moment: if one ends when another begins, either may have been
+        // first.
         let moment = 100_000 + number as u64 / 3 * 10;
         let mut op = Op::new(rng.u64(..8), call, moment - rng.u64(..=shape.spread));
         let fate = if shape.unknown == 0 { u64::MAX } else { rng.u64(..shape.unknown) };

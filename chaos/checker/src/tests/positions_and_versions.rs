@@ -49,20 +49,31 @@ fn named(history: &History) -> Anomaly {
 #[test]
 fn two_writes_at_one_position_are_a_fork_even_if_other_writes_have_none() {
     let other = |key: &[u8]| Call::Put { key: key.into(), value: b"v".into() };
-    assert_eq!(named(&in_turn([done(other(b"a")).at(1), done(other(b"b")).at(1), done(other(b"c"))])), Fork);
+    assert_eq!(
+        named(&in_turn([done(other(b"a")).at(1), done(other(b"b")).at(1), done(other(b"c"))])),
+        Fork
+    );
 }
 
 #[test]
 fn positions_must_match_the_real_time_order_even_if_some_are_missing() {
     let other = |key: &[u8]| Call::Put { key: key.into(), value: b"v".into() };
-    assert_eq!(named(&in_turn([done(other(b"a")).at(2), done(other(b"b")).at(1), done(other(b"c"))])), ReorderedWrites);
+    assert_eq!(
+        named(&in_turn([done(other(b"a")).at(2), done(other(b"b")).at(1), done(other(b"c"))])),
+        ReorderedWrites
+    );
 }
 
 #[test]
 fn a_key_with_all_positions_is_replayed_even_if_another_key_lacks_some() {
     let other = done(Call::Put { key: b"other".into(), value: b"v".into() });
     let overlapping = |op: Op| Op { call_ns: 10, return_ns: Some(50), ..op };
-    let ops = [done(put("a")).at(1), done(put("b")).at(2), Op::new(2, get(), 10).ok(20, found("a")).at(2), other];
+    let ops = [
+        done(put("a")).at(1),
+        done(put("b")).at(2),
+        Op::new(2, get(), 10).ok(20, found("a")).at(2),
+        other,
+    ];
     let mut history = History::new();
     ops.into_iter().for_each(|op| history.push(overlapping(op)).unwrap());
     assert_eq!(named(&history), WrongPosition);
@@ -81,12 +92,24 @@ fn a_good_history_is_linearizable_with_any_part_of_its_positions_and_versions() 
                 let version = op.version.filter(|_| rng.u8(..4) > 0);
                 history.push(Op { position, version, ..op.clone() }).unwrap();
             }
-            untold += usize::from(matches!(witness(&Prepared::new(&history), &Limits::default()), Witness::Untold));
+            untold += usize::from(matches!(
+                witness(&Prepared::new(&history), &Limits::default()),
+                Witness::Untold
+            ));
             let verdict = check(&history, &Limits::default());
-            assert_eq!(verdict, Verdict::Linearizable, "seed {seed} {:?} unknown {}", shape.workload, shape.unknown);
+            assert_eq!(
+                verdict,
+                Verdict::Linearizable,
+                "seed {seed} {:?} unknown {}",
+                shape.workload,
+                shape.unknown
+            );
         }
     }
-    assert!(untold > effort::share(1000), "{untold} say only some positions: hardly anything is tested");
+    assert!(
+        untold > effort::share(1000),
+        "{untold} say only some positions: hardly anything is tested"
+    );
 }
 
 fn versioned(op: Op, version: u64) -> Op {
@@ -101,7 +124,8 @@ fn absent() -> Op {
     Op::new(2, get(), 10).ok(20, Answer::Value(None))
 }
 
-/// After one put, a put of unknown outcome, and perhaps another call of unknown outcome: a read that says this version.
+/// After one put, a put of unknown outcome, and perhaps another call of unknown outcome: a read
+/// that says this version.
 fn after_unknown(unknown: Option<Call>, version: u64) -> Verdict {
     let mut ops = vec![versioned(done(put("a")).at(1), 1), Op::new(7, put("b"), 10)];
     ops.extend(unknown.map(|call| Op::new(8, call, 10)));
@@ -128,16 +152,26 @@ fn an_unknown_write_explains_at_most_one_version() {
         (delete(), 4, false),
     ] {
         let verdict = after_unknown(unknown.clone(), version);
-        assert_eq!(verdict == Verdict::Linearizable, fits, "{unknown:?}, version {version}: {verdict:?}");
+        assert_eq!(
+            verdict == Verdict::Linearizable,
+            fits,
+            "{unknown:?}, version {version}: {verdict:?}"
+        );
     }
 }
 
 #[test]
 fn an_unknown_write_that_was_counted_stays_counted() {
-    // Version 3 after two known puts shows that the unknown one was among them; a third known put then makes version 4.
+    // Version 3 after two known puts shows that the unknown one was among them; a third known put
+    // then makes version 4.
     let history = |last| {
         let known = |value: &str, position| done(put(value)).at(position);
-        in_turn([Op::new(7, put("u"), 10), known("a", 1), versioned(known("b", 3), 3), versioned(known("c", 4), last)])
+        in_turn([
+            Op::new(7, put("u"), 10),
+            known("a", 1),
+            versioned(known("b", 3), 3),
+            versioned(known("c", 4), last),
+        ])
     };
     assert_eq!(check(&history(4), &Limits::default()), Verdict::Linearizable);
     assert_eq!(named(&history(3)), LostWrite);
@@ -168,9 +202,19 @@ fn without_any_position(ops: impl IntoIterator<Item = Op>) -> History {
 
 #[test]
 fn a_version_above_the_number_of_writes_is_detected_without_positions() {
-    let history = |version| without_any_position([Op::new(7, put("b"), 10), done(put("a")), versioned(read("a"), version)]);
+    let history = |version| {
+        without_any_position([
+            Op::new(7, put("b"), 10),
+            done(put("a")),
+            versioned(read("a"), version),
+        ])
+    };
     assert_eq!(check(&history(1), &Limits::default()), Verdict::Linearizable);
-    assert_eq!(check(&history(2), &Limits::default()), Verdict::Linearizable, "the unknown put may have come first");
+    assert_eq!(
+        check(&history(2), &Limits::default()),
+        Verdict::Linearizable,
+        "the unknown put may have come first"
+    );
     assert_eq!(named(&history(3)), Duplicate);
     assert_eq!(named(&history(7)), Duplicate);
     assert_eq!(named(&history(0)), LostWrite);
@@ -195,14 +239,25 @@ fn versions_must_match_the_real_time_order_without_positions() {
     assert_eq!(check(&at_once([3, 1, 2]), &Limits::default()), Verdict::Linearizable);
     assert_eq!(named(&at_once([3, 2, 2])), Fork);
     let maybe = |value: &str| Op::new(7, put(value), 10);
-    let history = without_any_position([maybe("u"), maybe("v"), versioned(done(put("a")), 3), versioned(done(put("b")), 2)]);
+    let history = without_any_position([
+        maybe("u"),
+        maybe("v"),
+        versioned(done(put("a")), 3),
+        versioned(done(put("b")), 2),
+    ]);
     assert_eq!(named(&history), ReorderedWrites);
 }
 
 #[test]
 fn a_deleted_key_repeats_no_version_without_positions() {
     let delete = Op::new(7, Call::Delete { key: b"k".into() }, 10);
-    let history = |version| without_any_position([delete.clone(), versioned(done(put("a")), 1), versioned(done(put("b")), version)]);
+    let history = |version| {
+        without_any_position([
+            delete.clone(),
+            versioned(done(put("a")), 1),
+            versioned(done(put("b")), version),
+        ])
+    };
     assert_eq!(check(&history(2), &Limits::default()), Verdict::Linearizable);
     assert_eq!(named(&history(1)), LostWrite);
     assert_eq!(named(&history(3)), Duplicate);
@@ -210,13 +265,23 @@ fn a_deleted_key_repeats_no_version_without_positions() {
 
 #[test]
 fn the_deletion_of_another_key_may_raise_the_first_version() {
-    let other = |call: fn(Vec<u8>) -> Call, answer| Op::new(1, call(b"other".to_vec()), 10).ok(20, answer);
+    let other =
+        |call: fn(Vec<u8>) -> Call, answer| Op::new(1, call(b"other".to_vec()), 10).ok(20, answer);
     let write = || other(|key| Call::Put { key, value: b"v".into() }, Answer::Done);
     let delete = other(|key| Call::Delete { key }, Answer::Flag(true));
     for positions in [true, false] {
         let history = |version, deletes: bool| {
-            let ops = [write(), write(), if deletes { delete.clone() } else { write() }, versioned(done(put("a")), version)];
-            in_turn(ops.into_iter().zip(1..).map(|(op, position)| if positions { op.at(position) } else { op }))
+            let ops = [
+                write(),
+                write(),
+                if deletes { delete.clone() } else { write() },
+                versioned(done(put("a")), version),
+            ];
+            in_turn(
+                ops.into_iter()
+                    .zip(1..)
+                    .map(|(op, position)| if positions { op.at(position) } else { op }),
+            )
         };
         assert_eq!(check(&history(3, true), &Limits::default()), Verdict::Linearizable);
         assert_eq!(named(&history(4, true)), Duplicate);

@@ -13,7 +13,10 @@ fn pairs(values: &[(&str, &str)]) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// Moves money from a state of two accounts to another.
 fn transfer(from: &[(&str, &str)], to: &[(&str, &str)]) -> Call {
     let checks = pairs(from).into_iter().map(|(key, value)| (key, Some(value))).collect();
-    Call::Transaction { checks, writes: pairs(to).into_iter().map(|(key, value)| Call::Put { key, value }).collect() }
+    Call::Transaction {
+        checks,
+        writes: pairs(to).into_iter().map(|(key, value)| Call::Put { key, value }).collect(),
+    }
 }
 
 fn read(found: &[(&str, &str)]) -> (Call, Answer) {
@@ -29,7 +32,13 @@ fn history(ops: &[(Call, Answer, [u64; 3])]) -> History {
     let mut history = History::new();
     history.push(open).unwrap();
     for (number, (call, answer, [from, to, position])) in ops.iter().enumerate() {
-        history.push(Op::new(number as u64 + 1, call.clone(), *from).ok(*to, answer.clone()).at(*position)).unwrap();
+        history
+            .push(
+                Op::new(number as u64 + 1, call.clone(), *from)
+                    .ok(*to, answer.clone())
+                    .at(*position),
+            )
+            .unwrap();
     }
     history
 }
@@ -40,9 +49,11 @@ fn of((call, answer): (Call, Answer), times: [u64; 3]) -> (Call, Answer, [u64; 3
 
 /// The violations with and without positions.
 fn violations(history: &History) -> [Box<Violation>; 2] {
-    [history.clone(), history.clone().without_positions()].map(|history| match check(&history, &Limits::default()) {
-        Verdict::Violation(violation) => violation,
-        other => panic!("{other:?}"),
+    [history.clone(), history.clone().without_positions()].map(|history| {
+        match check(&history, &Limits::default()) {
+            Verdict::Violation(violation) => violation,
+            other => panic!("{other:?}"),
+        }
     })
 }
 
@@ -51,7 +62,9 @@ fn names(history: &History) -> [Anomaly; 2] {
 }
 
 fn is_good(history: &History) -> bool {
-    [history.clone(), history.clone().without_positions()].iter().all(|history| check(history, &Limits::default()) == Verdict::Linearizable)
+    [history.clone(), history.clone().without_positions()]
+        .iter()
+        .all(|history| check(history, &Limits::default()) == Verdict::Linearizable)
 }
 
 #[test]
@@ -75,8 +88,16 @@ fn a_check_that_does_not_hold_prevents_every_write() {
     let moved = || of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 20, 2]);
     let late = |answer| of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), answer), [30, 40, 3]);
     let seen = || of(read(&[("a", "0 z"), ("b", "10 z")]), [50, 60, 3]);
-    assert_eq!(names(&history(&[moved(), late(Answer::CheckFailed(0)), seen()])), [PhantomValue; 2], "its writes happened all the same");
-    assert_eq!(names(&history(&[moved(), late(Answer::Done), seen()])), [StaleRead; 2], "it has found a value that was replaced before");
+    assert_eq!(
+        names(&history(&[moved(), late(Answer::CheckFailed(0)), seen()])),
+        [PhantomValue; 2],
+        "its writes happened all the same"
+    );
+    assert_eq!(
+        names(&history(&[moved(), late(Answer::Done), seen()])),
+        [StaleRead; 2],
+        "it has found a value that was replaced before"
+    );
     // Concurrent transfers from one state: each key alone has an order.
     let rival = of((transfer(&BEGIN, &[("a", "0 z"), ("b", "10 z")]), Answer::Done), [10, 20, 3]);
     assert_eq!(names(&history(&[moved(), rival])), [WrongCheck { held: true }; 2]);
@@ -84,7 +105,8 @@ fn a_check_that_does_not_hold_prevents_every_write() {
 
 #[test]
 fn a_check_that_holds_does_not_fail() {
-    let refused = |check| history(&[of((transfer(&BEGIN, &MOVED), Answer::CheckFailed(check)), [10, 20, 2])]);
+    let refused =
+        |check| history(&[of((transfer(&BEGIN, &MOVED), Answer::CheckFailed(check)), [10, 20, 2])]);
     assert_eq!(names(&refused(0)), [WrongCheck { held: false }; 2]);
     assert_eq!(names(&refused(1)), [WrongCheck { held: false }; 2]);
 }
@@ -92,20 +114,32 @@ fn a_check_that_holds_does_not_fail() {
 #[test]
 fn a_transfer_that_happens_twice_is_found() {
     let add = |key: &str, value: &str| Call::Append { key: key.into(), value: value.into() };
-    let log = Call::Transaction { checks: Vec::new(), writes: vec![add("c", "-3;"), add("d", "+3;")] };
-    let get = |key: &str, value: &str| (Call::Get { key: key.into() }, Answer::Value(Some(value.into())));
-    let twice = |value| history(&[of((log.clone(), Answer::Done), [10, 20, 2]), of(get("d", value), [30, 40, 2])]);
+    let log =
+        Call::Transaction { checks: Vec::new(), writes: vec![add("c", "-3;"), add("d", "+3;")] };
+    let get =
+        |key: &str, value: &str| (Call::Get { key: key.into() }, Answer::Value(Some(value.into())));
+    let twice = |value| {
+        history(&[of((log.clone(), Answer::Done), [10, 20, 2]), of(get("d", value), [30, 40, 2])])
+    };
     assert!(is_good(&twice("+3;")));
     assert_eq!(names(&twice("+3;+3;")), [Duplicate; 2]);
     // With values that replace each other, the second time brings an old state back.
-    let [moved, back] = [of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 20, 2]), of(read(&MOVED), [50, 60, 3])];
+    let [moved, back] =
+        [of((transfer(&BEGIN, &MOVED), Answer::Done), [10, 20, 2]), of(read(&MOVED), [50, 60, 3])];
     let later = of((transfer(&MOVED, &[("a", "0 z"), ("b", "10 z")]), Answer::Done), [30, 40, 3]);
-    assert!(names(&history(&[moved, later, back])).iter().all(|name| matches!(name, StaleRead | LostWrite)));
+    assert!(
+        names(&history(&[moved, later, back]))
+            .iter()
+            .all(|name| matches!(name, StaleRead | LostWrite))
+    );
 }
 
 #[test]
 fn no_effect_precedes_its_call() {
-    let early = history(&[of(read(&MOVED), [10, 20, 2]), of((transfer(&BEGIN, &MOVED), Answer::Done), [30, 40, 2])]);
+    let early = history(&[
+        of(read(&MOVED), [10, 20, 2]),
+        of((transfer(&BEGIN, &MOVED), Answer::Done), [30, 40, 2]),
+    ]);
     assert_eq!(names(&early), [PhantomValue; 2]);
 }
 
@@ -119,7 +153,10 @@ fn a_transfer_of_unknown_outcome_happens_at_any_time_or_never() {
     };
     for position in [None, Some(2)] {
         let late = if position.is_some() { 2 } else { 1 };
-        assert!(is_good(&with(position, &[of(read(&BEGIN), [20, 30, 1]), of(read(&MOVED), [40, 50, late])])));
+        assert!(is_good(&with(
+            position,
+            &[of(read(&BEGIN), [20, 30, 1]), of(read(&MOVED), [40, 50, late])]
+        )));
         let torn = with(position, &[of(read(&[BEGIN[0], MOVED[1]]), [20, 30, late])]);
         assert_eq!(names(&torn), [TornRead; 2], "{position:?}");
     }
@@ -134,12 +171,16 @@ fn the_text_of_a_torn_read() {
         violations(&torn)[0].to_string(),
         "\
 torn read: a read shows several keys as they never were at one moment
-  A (#1): client 1, 1.000000 to 5.000000 ms, position 2: txn if \"a\" is \"10 x\" and \"b\" is \"0 x\": put \"a\" \"7 y\", put \"b\" \"3 y\" -> done.
-  B (#2): client 2, 2.000000 to 3.000000 ms, position 2: get \"a\", \"b\" -> {\"a\": \"10 x\", \"b\": \"3 y\"}.
+  A (#1): client 1, 1.000000 to 5.000000 ms, position 2: txn if \"a\" is \"10 x\" and \"b\" is \"0 \
+         x\": put \"a\" \"7 y\", put \"b\" \"3 y\" -> done.
+  B (#2): client 2, 2.000000 to 3.000000 ms, position 2: get \"a\", \"b\" -> {\"a\": \"10 x\", \
+         \"b\": \"3 y\"}.
   A found \"10 x\" under \"a\" and replaced it.
-  B shows \"3 y\" under \"b\", which was written at the same moment, and still the old state of \"a\".
+  B shows \"3 y\" under \"b\", which was written at the same moment, and still the old state of \
+         \"a\".
              1.000000 ms, then in order of time, not to scale
-  A 1        |-----------|      txn if \"a\" is \"10 x\" and \"b\" is \"0 x\": put \"a\" \"7 y\", put \"b\" \"3 y\" -> done
+  A 1        |-----------|      txn if \"a\" is \"10 x\" and \"b\" is \"0 x\": put \"a\" \"7 y\", \
+         put \"b\" \"3 y\" -> done
   B 2            |---|          get \"a\", \"b\" -> {\"a\": \"10 x\", \"b\": \"3 y\"}
 "
     );

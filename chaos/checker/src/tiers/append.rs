@@ -1,7 +1,9 @@
-//! Keys that are only appended to, with unique values: a read shows the whole order, so no search is necessary.
+//! Keys that are only appended to, with unique values: a read shows the whole order, so no search
+//! is necessary.
 //!
-//! The longest read gives the order of the appends that it shows; every other read must show a prefix of it. This gives every operation a
-//! position, and only the positions and the clock remain to be compared. Appends that no read shows come after all reads.
+//! The longest read gives the order of the appends that it shows; every other read must show a
+//! prefix of it. This gives every operation a position, and only the positions and the clock remain
+//! to be compared. Appends that no read shows come after all reads.
 
 use crate::history::Call;
 use crate::model::{Action, Event, Key, Prepared};
@@ -22,7 +24,8 @@ pub(crate) enum Writer {
 pub(crate) struct Words {
     /// In order.
     words: Vec<(Vec<u8>, Writer)>,
-    /// Values are split from the end, because some words are prefixes of others, and none is a suffix.
+    /// Values are split from the end, because some words are prefixes of others, and none is a
+    /// suffix.
     backwards: bool,
 }
 
@@ -49,7 +52,9 @@ impl Words {
         }
         let (mut found, mut rest) = (Vec::new(), &value[..]);
         while !rest.is_empty() {
-            let (word, by) = self.words[..self.words.partition_point(|(word, _)| word.as_slice() <= rest)].last()?;
+            let (word, by) = self.words
+                [..self.words.partition_point(|(word, _)| word.as_slice() <= rest)]
+                .last()?;
             rest = rest.strip_prefix(word.as_slice())?;
             found.push((*by, word.len()));
         }
@@ -67,12 +72,19 @@ struct Case<'a, 'h> {
     events: &'a [Event<'h>],
 }
 
-pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], refused: &[Refused<'_>]) -> Judged {
+pub(crate) fn judge(
+    prepared: &Prepared<'_>,
+    key: Key,
+    events: &[Event<'_>],
+    refused: &[Refused<'_>],
+) -> Judged {
     let mut words = Vec::new();
     let mut longest: Option<usize> = None;
     for (index, event) in events.iter().enumerate() {
         match event.does {
-            Action::Append { value, .. } if !value.is_empty() => words.push((value.to_vec(), Writer::Event(index))),
+            Action::Append { value, .. } if !value.is_empty() => {
+                words.push((value.to_vec(), Writer::Event(index)))
+            }
             Action::Read { found, .. } if found != Some(b"") => {
                 if longest.is_none_or(|longest| len(&events[longest]) < len(event)) {
                     longest = Some(index);
@@ -83,7 +95,9 @@ pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ref
     }
     for (id, write) in refused {
         match write {
-            Call::Append { value, .. } if !value.is_empty() => words.push((value.clone(), Writer::Refused(*id))),
+            Call::Append { value, .. } if !value.is_empty() => {
+                words.push((value.clone(), Writer::Refused(*id)))
+            }
             _ => {}
         }
     }
@@ -139,7 +153,11 @@ impl Case<'_, '_> {
             }
             match ends.binary_search(&len(event)) {
                 Ok(count) => ranked.push((2 * count, index)),
-                Err(_) => return Some(self.cut(words, index).err().unwrap_or_else(|| self.torn(longest, index))),
+                Err(_) => {
+                    return Some(
+                        self.cut(words, index).err().unwrap_or_else(|| self.torn(longest, index)),
+                    );
+                }
             }
         }
         let (behind, ahead) = order::contradiction(self.events, ranked)?;
@@ -150,7 +168,11 @@ impl Case<'_, '_> {
     fn cut(&self, words: &Words, read: usize) -> Result<Vec<(usize, usize)>, Box<Violation>> {
         let id = self.events[read].id;
         let Some(cut) = words.cut(found(&self.events[read])) else {
-            return Err(self.violation(Anomaly::PhantomValue, &[id], &[Explanation::Of(id, "shows bytes that no call appended".into())]));
+            return Err(self.violation(
+                Anomaly::PhantomValue,
+                &[id],
+                &[Explanation::Of(id, "shows bytes that no call appended".into())],
+            ));
         };
         let mut seen = vec![false; self.events.len()];
         let mut order = Vec::with_capacity(cut.len());
@@ -158,13 +180,17 @@ impl Case<'_, '_> {
             let index = match by {
                 Writer::Event(index) => index,
                 Writer::Refused(op) => {
-                    let why = Explanation::Of(id, "shows the value of an append that was refused".into());
+                    let why =
+                        Explanation::Of(id, "shows the value of an append that was refused".into());
                     return Err(self.violation(Anomaly::PhantomValue, &[id, op], &[why]));
                 }
             };
             if std::mem::replace(&mut seen[index], true) {
                 let append = self.events[index].id;
-                let why = Explanation::Of(id, format!("shows {} twice; it was appended once", self.word(index)));
+                let why = Explanation::Of(
+                    id,
+                    format!("shows {} twice; it was appended once", self.word(index)),
+                );
                 return Err(self.violation(Anomaly::Duplicate, &[id, append], &[why]));
             }
             order.push((index, len));
@@ -188,32 +214,52 @@ impl Case<'_, '_> {
         let common = orders[0].iter().zip(&orders[1]).take_while(|(a, b)| a == b).count();
         let [one, other] = [one, other].map(|read| self.events[read].id);
         let mut ops = vec![one, other];
-        let mut why = vec![Explanation::Text(format!("Appends that both show in the same order, from the first: {common}"))];
+        let mut why = vec![Explanation::Text(format!(
+            "Appends that both show in the same order, from the first: {common}"
+        ))];
         for (read, order) in [one, other].into_iter().zip(&orders) {
             if let Some((append, _)) = order.get(common) {
                 ops.push(self.events[*append].id);
                 why.push(Explanation::Of(read, format!("then shows {}", self.word(*append))));
             }
         }
-        why.push(Explanation::Text("An append adds at the end, so a single copy cannot have shown both".into()));
+        why.push(Explanation::Text(
+            "An append adds at the end, so a single copy cannot have shown both".into(),
+        ));
         self.violation(Anomaly::Fork, &ops, &why)
     }
 
     fn torn(&self, longest: usize, read: usize) -> Box<Violation> {
         let [longest, read] = [longest, read].map(|read| self.events[read].id);
-        self.violation(Anomaly::PhantomValue, &[read, longest], &[Explanation::Of(read, "shows only a part of an append".into())])
+        self.violation(
+            Anomaly::PhantomValue,
+            &[read, longest],
+            &[Explanation::Of(read, "shows only a part of an append".into())],
+        )
     }
 
-    /// `behind` comes after `ahead` in the order that the reads show, but had returned before `ahead` was called.
-    fn late(&self, order: &[(usize, usize)], shown: &[bool], behind: usize, ahead: usize) -> Box<Violation> {
+    /// `behind` comes after `ahead` in the order that the reads show, but had returned before
+    /// `ahead` was called.
+    fn late(
+        &self,
+        order: &[(usize, usize)],
+        shown: &[bool],
+        behind: usize,
+        ahead: usize,
+    ) -> Box<Violation> {
         let [last, first] = [behind, ahead].map(|index| &self.events[index]);
         let is_append = |event: &Event<'_>| matches!(event.does, Action::Append { .. });
         let mut ops = vec![first.id, last.id];
         let mut why = vec![Explanation::Before(last.id, first.id)];
         let anomaly = match (is_append(last), is_append(first)) {
             (true, true) => {
-                why.push(Explanation::Of(last.id, format!("comes after {} in every read that shows both", self.word(ahead))));
-                let both = self.events.iter().find(|event| len(event) > 0 && order.iter().map(|(_, len)| len).sum::<usize>() == len(event));
+                why.push(Explanation::Of(
+                    last.id,
+                    format!("comes after {} in every read that shows both", self.word(ahead)),
+                ));
+                let both = self.events.iter().find(|event| {
+                    len(event) > 0 && order.iter().map(|(_, len)| len).sum::<usize>() == len(event)
+                });
                 ops.extend(both.map(|event| event.id));
                 if shown[behind] { Anomaly::ReorderedWrites } else { Anomaly::LostWrite }
             }
@@ -227,18 +273,27 @@ impl Case<'_, '_> {
                 Anomaly::StaleRead
             }
             (true, false) => {
-                why.push(Explanation::Of(first.id, format!("does not show {}, nor does any other read", self.word(behind))));
+                why.push(Explanation::Of(
+                    first.id,
+                    format!("does not show {}, nor does any other read", self.word(behind)),
+                ));
                 Anomaly::LostWrite
             }
             (false, true) => {
-                why.push(Explanation::Of(last.id, format!("shows {} before any call appended it", self.word(ahead))));
+                why.push(Explanation::Of(
+                    last.id,
+                    format!("shows {} before any call appended it", self.word(ahead)),
+                ));
                 Anomaly::PhantomValue
             }
             (false, false) => {
                 let (append, _) = order[self.count(order, first)];
                 ops.push(self.events[append].id);
                 why.push(Explanation::Of(last.id, format!("shows {}", self.word(append))));
-                why.push(Explanation::Of(first.id, format!("no longer does: it shows {}", show_value(Some(found(first))))));
+                why.push(Explanation::Of(
+                    first.id,
+                    format!("no longer does: it shows {}", show_value(Some(found(first)))),
+                ));
                 Anomaly::NonMonotonicRead
             }
         };
@@ -248,7 +303,10 @@ impl Case<'_, '_> {
     /// The number of appends that a read shows.
     fn count(&self, order: &[(usize, usize)], read: &Event<'_>) -> usize {
         let mut left = len(read);
-        order.iter().take_while(|(_, len)| left.checked_sub(*len).map(|less| left = less).is_some()).count()
+        order
+            .iter()
+            .take_while(|(_, len)| left.checked_sub(*len).map(|less| left = less).is_some())
+            .count()
     }
 
     fn violation(&self, anomaly: Anomaly, ops: &[usize], why: &[Explanation]) -> Box<Violation> {

@@ -1,8 +1,9 @@
-//! Keys that are put and appended to, with unique values. A read is split into words, each from one write, so that a violation can be named
-//! exactly.
+//! Keys that are put and appended to, with unique values. A read is split into words, each from one
+//! write, so that a violation can be named exactly.
 //!
-//! A put replaces the whole value. The reads that begin with it show the appends up to the next put, and each of them must be a prefix of the
-//! longest. Violations that are not found here are left to the search.
+//! A put replaces the whole value. The reads that begin with it show the appends up to the next
+//! put, and each of them must be a prefix of the longest. Violations that are not found here are
+//! left to the search.
 
 use std::collections::HashMap;
 
@@ -19,7 +20,12 @@ pub(crate) struct Mixed<'a, 'h> {
     words: Words,
 }
 
-pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], refused: &[Refused<'_>]) -> Judged {
+pub(crate) fn judge(
+    prepared: &Prepared<'_>,
+    key: Key,
+    events: &[Event<'_>],
+    refused: &[Refused<'_>],
+) -> Judged {
     match Mixed::new(prepared, key, events, refused).and_then(|mixed| mixed.broken()) {
         Some(violation) => Judged::Broken(violation),
         None => Judged::NotMine,
@@ -28,7 +34,12 @@ pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ref
 
 impl<'a, 'h> Mixed<'a, 'h> {
     /// `None`: the key is not of this kind.
-    pub(crate) fn new(prepared: &'a Prepared<'h>, key: Key, events: &'a [Event<'h>], refused: &[Refused<'_>]) -> Option<Mixed<'a, 'h>> {
+    pub(crate) fn new(
+        prepared: &'a Prepared<'h>,
+        key: Key,
+        events: &'a [Event<'h>],
+        refused: &[Refused<'_>],
+    ) -> Option<Mixed<'a, 'h>> {
         let mut words = Vec::new();
         for (index, event) in events.iter().enumerate() {
             match event.does {
@@ -73,7 +84,8 @@ impl<'a, 'h> Mixed<'a, 'h> {
     }
 
     fn reads(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.events.len()).filter(|index| matches!(self.events[*index].does, Action::Read { .. }))
+        (0..self.events.len())
+            .filter(|index| matches!(self.events[*index].does, Action::Read { .. }))
     }
 
     /// The writes that a read shows, if they are unambiguous.
@@ -99,7 +111,9 @@ impl<'a, 'h> Mixed<'a, 'h> {
                 Ok(shown) => shown,
                 Err(violation) => return Some(violation),
             };
-            behind_others = behind_others.or_else(|| shown.iter().skip(1).position(|word| self.is_put(*word)).map(|at| (read, at + 1)));
+            behind_others = behind_others.or_else(|| {
+                shown.iter().skip(1).position(|word| self.is_put(*word)).map(|at| (read, at + 1))
+            });
             let longest = longest.entry(self.base(&shown)).or_insert(read);
             let [one, other] = [self.found(*longest), self.found(read)];
             if !one.starts_with(other) && !other.starts_with(one) {
@@ -115,22 +129,35 @@ impl<'a, 'h> Mixed<'a, 'h> {
         let [id, before_id, put_id] = [read, before, put].map(|index| self.events[index].id);
         let mut why = vec![Explanation::Of(
             id,
-            format!("shows {} before {}, but the put of the second replaced everything before it", self.word(before), self.word(put)),
+            format!(
+                "shows {} before {}, but the put of the second replaced everything before it",
+                self.word(before),
+                self.word(put)
+            ),
         )];
         let mut ops = vec![id, before_id, put_id];
-        let other = longest.get(&Some(put)).copied().filter(|other| self.shown(*other).is_some_and(|shown| shown.contains(&before)));
-        let Some(other) = other else { return Some(self.violation(Anomaly::PhantomValue, &ops, &why)) };
+        let other = longest
+            .get(&Some(put))
+            .copied()
+            .filter(|other| self.shown(*other).is_some_and(|shown| shown.contains(&before)));
+        let Some(other) = other else {
+            return Some(self.violation(Anomaly::PhantomValue, &ops, &why));
+        };
         ops.push(self.events[other].id);
         why.push(Explanation::Of(self.events[other].id, "shows them in the other order".into()));
         Some(self.violation(Anomaly::Fork, &ops, &why))
     }
 
-    /// The writes that a read shows: each must have been called before the read returned, occur only once, and not come after a write that was called
-    /// only after it had returned.
+    /// The writes that a read shows: each must have been called before the read returned, occur
+    /// only once, and not come after a write that was called only after it had returned.
     fn cut(&self, read: usize, seen: &mut [usize]) -> Result<Vec<usize>, Box<Violation>> {
         let id = self.events[read].id;
         let Some(cut) = self.words.cut(self.found(read)) else {
-            return Err(self.violation(Anomaly::PhantomValue, &[id], &[Explanation::Of(id, "shows bytes that no call wrote".into())]));
+            return Err(self.violation(
+                Anomaly::PhantomValue,
+                &[id],
+                &[Explanation::Of(id, "shows bytes that no call wrote".into())],
+            ));
         };
         let mut shown: Vec<usize> = Vec::with_capacity(cut.len());
         let mut last_called: Option<usize> = None;
@@ -138,25 +165,37 @@ impl<'a, 'h> Mixed<'a, 'h> {
             let index = match by {
                 Writer::Event(index) => index,
                 Writer::Refused(op) => {
-                    let why = Explanation::Of(id, "shows the value of a write that was refused".into());
+                    let why =
+                        Explanation::Of(id, "shows the value of a write that was refused".into());
                     return Err(self.violation(Anomaly::PhantomValue, &[id, op], &[why]));
                 }
             };
             let write = self.events[index].id;
             if std::mem::replace(&mut seen[index], read) == read {
-                let why = Explanation::Of(id, format!("shows {} twice; it was written once", self.word(index)));
+                let why = Explanation::Of(
+                    id,
+                    format!("shows {} twice; it was written once", self.word(index)),
+                );
                 return Err(self.violation(Anomaly::Duplicate, &[id, write], &[why]));
             }
             if self.over(read, index) {
-                let why =
-                    [Explanation::Before(id, write), Explanation::Of(id, format!("shows {} before any call wrote it", self.word(index)))];
+                let why = [
+                    Explanation::Before(id, write),
+                    Explanation::Of(
+                        id,
+                        format!("shows {} before any call wrote it", self.word(index)),
+                    ),
+                ];
                 return Err(self.violation(Anomaly::PhantomValue, &[id, write], &why));
             }
             if let Some(before) = last_called.filter(|before| self.over(index, *before)) {
                 let first = self.events[before].id;
                 let why = [
                     Explanation::Before(write, first),
-                    Explanation::Of(id, format!("shows {} after {}", self.word(index), self.word(before))),
+                    Explanation::Of(
+                        id,
+                        format!("shows {} after {}", self.word(index), self.word(before)),
+                    ),
                 ];
                 return Err(self.violation(Anomaly::ReorderedWrites, &[id, first, write], &why));
             }
@@ -168,20 +207,25 @@ impl<'a, 'h> Mixed<'a, 'h> {
         Ok(shown)
     }
 
-    /// Two reads that begin with the same put, or with none, and neither of which is a prefix of the other.
+    /// Two reads that begin with the same put, or with none, and neither of which is a prefix of
+    /// the other.
     fn fork(&self, one: usize, other: usize) -> Box<Violation> {
         let orders = [one, other].map(|read| self.shown(read).unwrap_or_default());
         let common = orders[0].iter().zip(&orders[1]).take_while(|(a, b)| a == b).count();
         let reads = [one, other].map(|read| self.events[read].id);
         let mut ops = reads.to_vec();
-        let mut why = vec![Explanation::Text(format!("Writes that both show in the same order, from the first: {common}"))];
+        let mut why = vec![Explanation::Text(format!(
+            "Writes that both show in the same order, from the first: {common}"
+        ))];
         for (read, order) in reads.into_iter().zip(&orders) {
             if let Some(write) = order.get(common) {
                 ops.push(self.events[*write].id);
                 why.push(Explanation::Of(read, format!("then shows {}", self.word(*write))));
             }
         }
-        why.push(Explanation::Text("An append adds at the end, so a single copy cannot have shown both".into()));
+        why.push(Explanation::Text(
+            "An append adds at the end, so a single copy cannot have shown both".into(),
+        ));
         self.violation(Anomaly::Fork, &ops, &why)
     }
 
@@ -191,7 +235,12 @@ impl<'a, 'h> Mixed<'a, 'h> {
 
     /// The operations that a read shows.
     pub(crate) fn ops_shown(&self, read: usize) -> Vec<usize> {
-        self.index(read).and_then(|read| self.shown(read)).unwrap_or_default().into_iter().map(|index| self.events[index].id).collect()
+        self.index(read)
+            .and_then(|read| self.shown(read))
+            .unwrap_or_default()
+            .into_iter()
+            .map(|index| self.events[index].id)
+            .collect()
     }
 
     fn index(&self, op: usize) -> Option<usize> {
@@ -207,7 +256,9 @@ impl<'a, 'h> Mixed<'a, 'h> {
         // An earlier read that shows more appends after the same put.
         let more = self.reads().find_map(|other| {
             let more = self.found(other);
-            let later = self.over(other, read) && more.len() > self.found(read).len() && more.starts_with(self.found(read));
+            let later = self.over(other, read)
+                && more.len() > self.found(read).len()
+                && more.starts_with(self.found(read));
             let more = self.shown(other).filter(|more| later && self.base(more) == base)?;
             Some((other, more[shown.len()]))
         });
@@ -215,23 +266,31 @@ impl<'a, 'h> Mixed<'a, 'h> {
             let why = vec![
                 Explanation::Before(id(other), op),
                 Explanation::Of(id(other), format!("shows {}", self.word(write))),
-                Explanation::Of(op, format!("no longer does: it shows {}", show_value(Some(self.found(read))))),
+                Explanation::Of(
+                    op,
+                    format!("no longer does: it shows {}", show_value(Some(self.found(read)))),
+                ),
             ];
             return Some((Anomaly::NonMonotonicRead, vec![op, id(other), id(write)], why));
         }
-        // The writes that were called after the put had returned, and had returned before the read was called.
+        // The writes that were called after the put had returned, and had returned before the read
+        // was called.
         let is_missing = |write: &usize| {
             !matches!(self.events[*write].does, Action::Read { .. })
                 && self.over(*write, read)
                 && base.is_none_or(|base| self.over(base, *write))
                 && !shown.contains(write)
         };
-        let write = (0..self.events.len()).filter(is_missing).max_by_key(|write| self.events[*write].end)?;
-        let mut why: Vec<Explanation> = base.map(|base| Explanation::Before(id(base), id(write))).into_iter().collect();
+        let write = (0..self.events.len())
+            .filter(is_missing)
+            .max_by_key(|write| self.events[*write].end)?;
+        let mut why: Vec<Explanation> =
+            base.map(|base| Explanation::Before(id(base), id(write))).into_iter().collect();
         why.push(Explanation::Before(id(write), op));
         why.push(Explanation::Of(op, format!("shows nothing of {}", self.word(write))));
         let ops: Vec<usize> = [op, id(write)].into_iter().chain(base.map(id)).collect();
-        let is_seen = self.reads().any(|other| self.shown(other).is_some_and(|shown| shown.contains(&write)));
+        let is_seen =
+            self.reads().any(|other| self.shown(other).is_some_and(|shown| shown.contains(&write)));
         if !is_seen {
             why.push(Explanation::Text("Nor does any other read".into()));
         }

@@ -1,8 +1,10 @@
-//! Inserts writes of unknown outcome into a given order of all other events: only where an answer needs one, and as late as possible.
+//! Inserts writes of unknown outcome into a given order of all other events: only where an answer
+//! needs one, and as late as possible.
 //!
-//! A step is the next event of the order, or a write that may have happened. If an answer matches the present value, no such write is needed
-//! before it. If it does not, only writes that bring the value nearer to the answer are tried. The remaining choice is small: between which
-//! events each append took effect.
+//! A step is the next event of the order, or a write that may have happened. If an answer matches
+//! the present value, no such write is needed before it. If it does not, only writes that bring the
+//! value nearer to the answer are tried. The remaining choice is small: between which events each
+//! append took effect.
 
 use std::collections::HashSet;
 
@@ -11,7 +13,8 @@ use crate::tiers::search::twins;
 
 pub(crate) enum Placed {
     Fits,
-    /// The furthest event that was reached and whose answer is impossible, counted from 0, and the value of the key there.
+    /// The furthest event that was reached and whose answer is impossible, counted from 0, and the
+    /// value of the key there.
     Stuck(usize, Option<Vec<u8>>),
     GaveUp,
 }
@@ -19,7 +22,8 @@ pub(crate) enum Placed {
 /// An event of the order.
 pub(crate) struct Next<'h> {
     pub(crate) event: Event<'h>,
-    /// The earliest end of this event and all later ones, on any key: all events before it must have been called by then.
+    /// The earliest end of this event and all later ones, on any key: all events before it must
+    /// have been called by then.
     pub(crate) over: u64,
     /// It happened together with the event before it: no write comes between them.
     pub(crate) is_joined: bool,
@@ -71,8 +75,10 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
                 }
                 continue;
             };
-            // The event that will show this append is known, so a wrong position is detected here, not only after all possible later steps.
-            if let (Action::Append { .. }, Lookahead::Found(shown, found), true) = (&next.event.does, ahead[frame.at], may_only_append)
+            // The event that will show this append is known, so a wrong position is detected here,
+            // not only after all possible later steps.
+            if let (Action::Append { .. }, Lookahead::Found(shown, found), true) =
+                (&next.event.does, ahead[frame.at], may_only_append)
                 && !model.value(key).is_some_and(|value| found.starts_with(value))
             {
                 if stuck.0 <= shown {
@@ -90,12 +96,19 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
             };
             let write = choice - 1;
             let twin_is_left = twin[write].is_some_and(|other| !used[other]);
-            if used[write] || twin_is_left || over_before(next.over, maybe.call) || !helps(&model, &next.event.does, ahead[frame.at]) {
+            if used[write]
+                || twin_is_left
+                || over_before(next.over, maybe.call)
+                || !helps(&model, &next.event.does, ahead[frame.at])
+            {
                 continue;
             }
             let Some(undo) = model.apply(&maybe.does) else { continue };
-            // A cas can replace any value. Without one, only appends that keep the present value as a prefix can follow.
-            if !undo.changed() || !(cas_left > 0 || leads_to(&model, key, &next.event.does, ahead[frame.at])) {
+            // A cas can replace any value. Without one, only appends that keep the present value as
+            // a prefix can follow.
+            if !undo.changed()
+                || !(cas_left > 0 || leads_to(&model, key, &next.event.does, ahead[frame.at]))
+            {
                 model.undo(undo);
                 continue;
             }
@@ -104,7 +117,9 @@ pub(crate) fn place(key: Key, order: &[Next<'_>], maybes: &[&Event<'_>], steps_m
             used_hash ^= spread(write as u128 + 1);
             frame.done = Some((Some(write), undo));
         }
-        if maybes.is_empty() || seen.insert(spread(model.hash() ^ spread(used_hash ^ forward as u128))) {
+        if maybes.is_empty()
+            || seen.insert(spread(model.hash() ^ spread(used_hash ^ forward as u128)))
+        {
             stack.push(Frame { at: forward, choice: 0, done: None });
         }
     }
@@ -128,23 +143,30 @@ fn look_ahead<'h>(order: &[Next<'h>]) -> Vec<Lookahead<'h>> {
     for at in (1..order.len()).rev() {
         ahead[at - 1] = match order[at].event.does {
             Action::Append { .. } => ahead[at],
-            Action::Read { found: Some(found), .. } | Action::Cas { expect: Some(found), swapped: Some(true), .. } => {
+            Action::Read { found: Some(found), .. }
+            | Action::Cas { expect: Some(found), swapped: Some(true), .. } => {
                 Lookahead::Found(at, found)
             }
             Action::Put { .. } | Action::Delete { .. } => Lookahead::Nobody,
-            Action::Read { .. } | Action::Cas { .. } | Action::Scan { .. } | Action::Many(_) => Lookahead::Something,
+            Action::Read { .. } | Action::Cas { .. } | Action::Scan { .. } | Action::Many(_) => {
+                Lookahead::Something
+            }
         };
     }
     ahead
 }
 
-/// Whether an additional write before this event can help. If the event is possible without it, or replaces the value, the write may as well come
-/// later or never.
+/// Whether an additional write before this event can help. If the event is possible without it, or
+/// replaces the value, the write may as well come later or never.
 fn helps(model: &Model, does: &Action<'_>, ahead: Lookahead<'_>) -> bool {
     match does {
         Action::Read { key, found } => model.value(*key) != *found,
-        Action::Delete { key, existed } => existed.is_some_and(|existed| existed != model.value(*key).is_some()),
-        Action::Cas { key, expect, swapped: Some(swapped), .. } => *swapped != (model.value(*key) == *expect),
+        Action::Delete { key, existed } => {
+            existed.is_some_and(|existed| existed != model.value(*key).is_some())
+        }
+        Action::Cas { key, expect, swapped: Some(swapped), .. } => {
+            *swapped != (model.value(*key) == *expect)
+        }
         Action::Append { .. } => !matches!(ahead, Lookahead::Nobody),
         Action::Cas { swapped: None, .. } => true,
         Action::Put { .. } | Action::Scan { .. } | Action::Many(_) => false,

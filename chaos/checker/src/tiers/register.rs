@@ -1,8 +1,9 @@
-//! Keys that are only put, with unique values: every read identifies its write, so no search is necessary (Gibbons and Korach,
-//! "Testing Shared Memories", 1997).
+//! Keys that are only put, with unique values: every read identifies its write, so no search is
+//! necessary (Gibbons and Korach, "Testing Shared Memories", 1997).
 //!
-//! In any valid order a write and its reads are adjacent. So one value must come before another if one operation on the first had returned
-//! before one on the second was called. The history is linearizable unless two values must each come before the other.
+//! In any valid order a write and its reads are adjacent. So one value must come before another if
+//! one operation on the first had returned before one on the second was called. The history is
+//! linearizable unless two values must each come before the other.
 
 use std::collections::HashMap;
 
@@ -27,7 +28,12 @@ struct Case<'a, 'h> {
     events: &'a [Event<'h>],
 }
 
-pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], refused: &[Refused<'_>]) -> Judged {
+pub(crate) fn judge(
+    prepared: &Prepared<'_>,
+    key: Key,
+    events: &[Event<'_>],
+    refused: &[Refused<'_>],
+) -> Judged {
     let mut zones: Vec<Zone> = Vec::new();
     let mut of_value: HashMap<&[u8], usize> = HashMap::new();
     for (index, event) in events.iter().enumerate() {
@@ -36,7 +42,12 @@ pub(crate) fn judge(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ref
                 if of_value.insert(value, zones.len()).is_some() {
                     return Judged::NotMine;
                 }
-                zones.push(Zone { write: index, is_read: false, first_over: index, last_called: index });
+                zones.push(Zone {
+                    write: index,
+                    is_read: false,
+                    first_over: index,
+                    last_called: index,
+                });
             }
             Action::Read { .. } => {}
             _ => return Judged::NotMine,
@@ -62,7 +73,12 @@ impl<'h> Case<'_, 'h> {
         }
     }
 
-    fn judge(&self, zones: &mut Vec<Zone>, of_value: &HashMap<&[u8], usize>, refused: &[Refused<'_>]) -> Option<Box<Violation>> {
+    fn judge(
+        &self,
+        zones: &mut Vec<Zone>,
+        of_value: &HashMap<&[u8], usize>,
+        refused: &[Refused<'_>],
+    ) -> Option<Box<Violation>> {
         let mut last_absent: Option<usize> = None;
         for (index, event) in self.events.iter().enumerate() {
             let Action::Read { found, .. } = event.does else { continue };
@@ -74,7 +90,10 @@ impl<'h> Case<'_, 'h> {
             let zone = &mut zones[*zone];
             if self.over(index, zone.write) {
                 let (read, write) = (event.id, self.events[zone.write].id);
-                let why = [Explanation::Before(read, write), Explanation::Of(read, "read it before anybody wrote it".into())];
+                let why = [
+                    Explanation::Before(read, write),
+                    Explanation::Of(read, "read it before anybody wrote it".into()),
+                ];
                 return Some(self.violation(Anomaly::PhantomValue, &[read, write], &why));
             }
             zone.is_read = true;
@@ -93,19 +112,26 @@ impl<'h> Case<'_, 'h> {
         {
             return Some(self.late(zones, zone, absent, None));
         }
-        // If one operation on a value had returned before another was called, the value excludes all others in between. The rest fit anywhere.
-        let (mut closed, open): (Vec<&Zone>, Vec<&Zone>) = zones.iter().partition(|zone| self.over(zone.first_over, zone.last_called));
+        // If one operation on a value had returned before another was called, the value excludes
+        // all others in between. The rest fit anywhere.
+        let (mut closed, open): (Vec<&Zone>, Vec<&Zone>) =
+            zones.iter().partition(|zone| self.over(zone.first_over, zone.last_called));
         closed.sort_by_key(|zone| self.events[zone.first_over].end);
-        let pair = closed.windows(2).map(|pair| (pair[0], pair[1])).find(|(a, b)| self.over(b.first_over, a.last_called));
+        let pair = closed
+            .windows(2)
+            .map(|pair| (pair[0], pair[1]))
+            .find(|(a, b)| self.over(b.first_over, a.last_called));
         let pair = pair.or_else(|| {
             open.into_iter().find_map(|zone| {
-                let before = closed.partition_point(|other| self.over(other.first_over, zone.last_called));
+                let before =
+                    closed.partition_point(|other| self.over(other.first_over, zone.last_called));
                 let other = *closed[..before].last()?;
                 self.over(zone.first_over, other.last_called).then_some((other, zone))
             })
         });
         let (a, b) = pair?;
-        // Each must come before the other. The explanation uses the read that is too old, if possible the one whose write came first.
+        // Each must come before the other. The explanation uses the read that is too old, if
+        // possible the one whose write came first.
         let score = |old: &Zone, new: &Zone| {
             let is_read = old.last_called != old.write;
             (is_read, self.over(old.write, new.write), new.first_over == new.write)
@@ -114,7 +140,8 @@ impl<'h> Case<'_, 'h> {
         Some(self.late(zones, new, old.last_called, Some(old)))
     }
 
-    /// `read` found `old` (`None`: no such key), although an operation on `new` had returned before it was called, and `old` came first.
+    /// `read` found `old` (`None`: no such key), although an operation on `new` had returned before
+    /// it was called, and `old` came first.
     fn late(&self, zones: &[Zone], new: &Zone, read: usize, old: Option<&Zone>) -> Box<Violation> {
         let id = |index: usize| self.events[index].id;
         let mut ops = vec![id(read), id(new.first_over), id(new.write)];
@@ -127,10 +154,16 @@ impl<'h> Case<'_, 'h> {
         }
         why.push(Explanation::Before(id(new.first_over), id(read)));
         let anomaly = if new.first_over != new.write {
-            why.push(Explanation::Of(id(new.first_over), format!("read {}", show_value(self.found(new.write)))));
+            why.push(Explanation::Of(
+                id(new.first_over),
+                format!("read {}", show_value(self.found(new.write))),
+            ));
             Anomaly::NonMonotonicRead
         } else if !new.is_read && !self.is_overwritten(zones, new) {
-            why.push(Explanation::Text(format!("No read ever showed {}", show_value(self.found(new.write)))));
+            why.push(Explanation::Text(format!(
+                "No read ever showed {}",
+                show_value(self.found(new.write))
+            )));
             Anomaly::LostWrite
         } else {
             Anomaly::StaleRead
@@ -142,14 +175,20 @@ impl<'h> Case<'_, 'h> {
     /// Whether a value was read that may have replaced the one of `zone`.
     fn is_overwritten(&self, zones: &[Zone], zone: &Zone) -> bool {
         zones.iter().any(|other| {
-            other.is_read && other.write != zone.write && !self.over(other.write, zone.write) && self.over(zone.write, other.last_called)
+            other.is_read
+                && other.write != zone.write
+                && !self.over(other.write, zone.write)
+                && self.over(zone.write, other.last_called)
         })
     }
 
     fn phantom(&self, read: usize, refused: &[Refused<'_>]) -> Box<Violation> {
         let id = self.events[read].id;
         let found = self.found(read).unwrap_or_default();
-        let by = refused.iter().find(|(_, write)| matches!(write, Call::Put { value, .. } if value == found)).map(|(id, _)| *id);
+        let by = refused
+            .iter()
+            .find(|(_, write)| matches!(write, Call::Put { value, .. } if value == found))
+            .map(|(id, _)| *id);
         let like = if by.is_none() { self.prepared.most_like(self.key, found) } else { None };
         let mut why = vec![match by {
             Some(_) => Explanation::Of(id, "read the value of a put that was refused".into()),

@@ -1,8 +1,10 @@
 //! The search for an order, for any history of one key or of keys that are connected by scans.
 //!
-//! The algorithm is that of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993): an operation may come next if it was called before any
-//! remaining one had returned. Try one, continue, and undo it if no order follows. As in Lowe ("Testing for Linearizability", 2017), the operation
-//! that returns first is tried first, and a set of operations that has led to the same state before is not tried again.
+//! The algorithm is that of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993): an
+//! operation may come next if it was called before any remaining one had returned. Try one,
+//! continue, and undo it if no order follows. As in Lowe ("Testing for Linearizability", 2017), the
+//! operation that returns first is tried first, and a set of operations that has led to the same
+//! state before is not tried again.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -38,7 +40,8 @@ struct Frame {
     /// The certain operations that may come next, ordered by their returns.
     candidates: Vec<usize>,
     next: usize,
-    /// Then the uncertain ones, in order of the calls: the last one that was tried, or the head of their ring. `None`: no more.
+    /// Then the uncertain ones, in order of the calls: the last one that was tried, or the head of
+    /// their ring. `None`: no more.
     maybe: Option<usize>,
     /// The next operation must have been called by then.
     first_end: u64,
@@ -48,12 +51,13 @@ struct Frame {
 
 struct Remaining<'e, 'h> {
     events: &'e [Event<'h>],
-    /// Two rings of the remaining events in order of their calls: one of the certain and one of the uncertain ones. The last two elements are their
-    /// heads.
+    /// Two rings of the remaining events in order of their calls: one of the certain and one of the
+    /// uncertain ones. The last two elements are their heads.
     next: Vec<usize>,
     prev: Vec<usize>,
     is_left: Vec<bool>,
-    /// For an uncertain write: the last earlier one with the same effect. It need not be tried before that one.
+    /// For an uncertain write: the last earlier one with the same effect. It need not be tried
+    /// before that one.
     twin: Vec<Option<usize>>,
     /// The number of remaining certain events.
     must: usize,
@@ -70,7 +74,11 @@ impl<'e, 'h> Remaining<'e, 'h> {
         let count = events.len();
         let mut next_read = vec![count; count + 1];
         for index in (0..count).rev() {
-            next_read[index] = if matches!(events[index].does, Action::Read { .. }) { index } else { next_read[index + 1] };
+            next_read[index] = if matches!(events[index].does, Action::Read { .. }) {
+                index
+            } else {
+                next_read[index + 1]
+            };
         }
         let maybes: Vec<usize> = (0..count).filter(|index| events[*index].maybe).collect();
         let mut twin = vec![None; count];
@@ -119,26 +127,36 @@ impl<'e, 'h> Remaining<'e, 'h> {
         }
     }
 
-    /// Whether the next remaining read has become impossible: only appends are left, and the present value is not a prefix of its result.
+    /// Whether the next remaining read has become impossible: only appends are left, and the
+    /// present value is not a prefix of its result.
     fn is_past(&self, model: &Model) -> bool {
-        let Some(next_read) = self.next_read.as_ref().filter(|_| self.resets == 0) else { return false };
+        let Some(next_read) = self.next_read.as_ref().filter(|_| self.resets == 0) else {
+            return false;
+        };
         let head = self.events.len();
         let mut read = next_read[self.next[head]];
         while read < head && !self.is_left[read] {
             read = next_read[read + 1];
         }
         match self.events.get(read).map(|event| &event.does) {
-            Some(Action::Read { key, found }) => {
-                model.value(*key).is_some_and(|value| !found.unwrap_or_default().starts_with(value) || found.is_none())
-            }
+            Some(Action::Read { key, found }) => model.value(*key).is_some_and(|value| {
+                !found.unwrap_or_default().starts_with(value) || found.is_none()
+            }),
             _ => false,
         }
     }
 
-    /// The events that may come next, and the number of examined ones. If an event only reads and is possible now, it is the only choice.
+    /// The events that may come next, and the number of examined ones. If an event only reads and
+    /// is possible now, it is the only choice.
     fn frame(&self, model: &mut Model) -> (Frame, u64) {
         let head = self.events.len();
-        let mut frame = Frame { candidates: Vec::new(), next: 0, maybe: Some(head + 1), first_end: u64::MAX, done: None };
+        let mut frame = Frame {
+            candidates: Vec::new(),
+            next: 0,
+            maybe: Some(head + 1),
+            first_end: u64::MAX,
+            done: None,
+        };
         let mut looked_at = 0;
         let mut at = self.next[head];
         while at != head {
@@ -162,14 +180,16 @@ impl<'e, 'h> Remaining<'e, 'h> {
         (frame, looked_at)
     }
 
-    /// The next event that a frame has to try. Uncertain events are not stored but searched again, because many may remain at every step.
+    /// The next event that a frame has to try. Uncertain events are not stored but searched again,
+    /// because many may remain at every step.
     fn following(&self, frame: &mut Frame) -> Option<usize> {
         if let Some(index) = frame.candidates.get(frame.next) {
             frame.next += 1;
             return Some(*index);
         }
         let at = self.next[frame.maybe?];
-        let is_candidate = self.events.get(at).is_some_and(|event| !over_before(frame.first_end, event.call));
+        let is_candidate =
+            self.events.get(at).is_some_and(|event| !over_before(frame.first_end, event.call));
         frame.maybe = is_candidate.then_some(at);
         frame.maybe
     }
@@ -177,7 +197,9 @@ impl<'e, 'h> Remaining<'e, 'h> {
 
 /// Whether the new value may not begin with the old one.
 fn resets(does: &Action<'_>) -> bool {
-    does.parts().iter().any(|part| matches!(part, Action::Put { .. } | Action::Delete { .. } | Action::Cas { .. }))
+    does.parts()
+        .iter()
+        .any(|part| matches!(part, Action::Put { .. } | Action::Delete { .. } | Action::Cas { .. }))
 }
 
 /// For each write, the last earlier one with the same effect.
@@ -190,7 +212,10 @@ pub(crate) fn twins<'e, 'h: 'e>(writes: impl Iterator<Item = &'e Event<'h>>) -> 
         Action::Cas { key, expect, value, .. } => Some((3, key, expect, value)),
         Action::Read { .. } | Action::Scan { .. } | Action::Many(_) => None,
     };
-    writes.enumerate().map(|(place, write)| does(&write.does).and_then(|does| last.insert(does, place))).collect()
+    writes
+        .enumerate()
+        .map(|(place, write)| does(&write.does).and_then(|does| last.insert(does, place)))
+        .collect()
 }
 
 /// Searches for an order of `events`, which are in order of their calls.
@@ -251,7 +276,15 @@ mod tests {
 
     fn put(call: u64, end: u64, value: &[u8]) -> Event<'_> {
         let maybe = end == u64::MAX;
-        Event { id: 0, call, end, maybe, position: None, version: None, does: Action::Put { key: 0, value } }
+        Event {
+            id: 0,
+            call,
+            end,
+            maybe,
+            position: None,
+            version: None,
+            does: Action::Put { key: 0, value },
+        }
     }
 
     fn fits(found: &Search) -> bool {
@@ -261,7 +294,8 @@ mod tests {
     #[test]
     fn unknown_writes_are_not_stored_for_every_step() {
         let values: Vec<[u8; 2]> = (0..1000_u16).map(u16::to_be_bytes).collect();
-        let mut events: Vec<Event<'_>> = values.iter().map(|value| put(1, u64::MAX, value)).collect();
+        let mut events: Vec<Event<'_>> =
+            values.iter().map(|value| put(1, u64::MAX, value)).collect();
         events.push(put(2, 3, b"known"));
         let (mut frame, _) = Remaining::new(&events, true).frame(&mut Model::new(0..1));
         assert_eq!(frame.candidates, [1000]);
@@ -272,19 +306,27 @@ mod tests {
 
     #[test]
     fn steps_and_stored_states_are_limited() {
-        // Any order fits, and the first is found with a step for each; 300, then 299 and so on are looked at and held.
+        // Any order fits, and the first is found with a step for each; 300, then 299 and so on are
+        // looked at and held.
         let values: Vec<[u8; 2]> = (0..300_u16).map(u16::to_be_bytes).collect();
         let events: Vec<Event<'_>> = values.iter().map(|value| put(1, 9, value)).collect();
         assert!(fits(&search(&events, 0..1, &Limits { steps_max: 50_000, states_max: 50_000 })));
-        assert!(matches!(search(&events, 0..1, &Limits { steps_max: 10_000, states_max: 50_000 }), Search::TooManySteps));
-        assert!(matches!(search(&events, 0..1, &Limits { steps_max: 50_000, states_max: 10_000 }), Search::TooManyStates));
+        assert!(matches!(
+            search(&events, 0..1, &Limits { steps_max: 10_000, states_max: 50_000 }),
+            Search::TooManySteps
+        ));
+        assert!(matches!(
+            search(&events, 0..1, &Limits { steps_max: 50_000, states_max: 10_000 }),
+            Search::TooManyStates
+        ));
     }
 
     /// Compared each with each, this would take hours.
     #[test]
     fn identical_writes_among_a_million_are_found_quickly() {
         let values: Vec<[u8; 4]> = (0..1_000_000_u32).map(u32::to_be_bytes).collect();
-        let events: Vec<Event<'_>> = values.iter().chain(&values[..1]).map(|value| put(1, u64::MAX, value)).collect();
+        let events: Vec<Event<'_>> =
+            values.iter().chain(&values[..1]).map(|value| put(1, u64::MAX, value)).collect();
         let twins = twins(events.iter());
         assert_eq!((twins[1_000_000], twins[..1_000_000].iter().flatten().count()), (Some(0), 0));
     }

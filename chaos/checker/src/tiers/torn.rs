@@ -1,7 +1,8 @@
-//! Finds reads of several keys that show a part of a transaction. Two operations prove that, so it is reported before the search begins.
+//! Finds reads of several keys that show a part of a transaction. Two operations prove that, so it
+//! is reported before the search begins.
 //!
-//! A read that shows one write of a transaction came after it. So it cannot show a value that the transaction has found under another key and
-//! replaced, if nobody wrote that value again.
+//! A read that shows one write of a transaction came after it. So it cannot show a value that the
+//! transaction has found under another key and replaced, if nobody wrote that value again.
 
 use std::collections::HashMap;
 
@@ -20,12 +21,18 @@ struct Writes<'e, 'h> {
 impl<'e, 'h> Writes<'e, 'h> {
     fn new(prepared: &'e Prepared<'h>) -> Writes<'e, 'h> {
         let none = vec![false; prepared.keys.len()];
-        let mut writes = Writes { of_value: HashMap::new(), is_appended: none.clone(), is_deleted: none };
+        let mut writes =
+            Writes { of_value: HashMap::new(), is_appended: none.clone(), is_deleted: none };
         for event in &prepared.events {
             for part in event.does.parts() {
                 match *part {
-                    Action::Put { key, value } | Action::Cas { key, value, swapped: None | Some(true), .. } => {
-                        writes.of_value.entry((key, value)).and_modify(|write| *write = None).or_insert(Some(event));
+                    Action::Put { key, value }
+                    | Action::Cas { key, value, swapped: None | Some(true), .. } => {
+                        writes
+                            .of_value
+                            .entry((key, value))
+                            .and_modify(|write| *write = None)
+                            .or_insert(Some(event));
                     }
                     Action::Append { key, .. } => writes.is_appended[key] = true,
                     Action::Delete { key, .. } => writes.is_deleted[key] = true,
@@ -48,30 +55,48 @@ impl<'e, 'h> Writes<'e, 'h> {
 }
 
 pub(crate) fn read(prepared: &Prepared<'_>) -> Option<Box<Violation>> {
-    let reads = || prepared.events.iter().filter(|event| event.does.key().is_none() && event.does.only_reads());
+    let reads = || {
+        prepared.events.iter().filter(|event| event.does.key().is_none() && event.does.only_reads())
+    };
     reads().next()?;
     let writes = Writes::new(prepared);
     reads().find_map(|read| {
         items(&read.does).into_iter().find_map(|(key, value)| {
-            let transaction = writes.of(key, value).filter(|write| matches!(write.does, Action::Many(_)))?;
+            let transaction =
+                writes.of(key, value).filter(|write| matches!(write.does, Action::Many(_)))?;
             let is_torn = |(other, old): &(Key, Option<&[u8]>)| {
                 let replaces = |part: &Action<'_>| match part {
                     Action::Put { value, .. } => Some(*value) != *old,
                     Action::Delete { .. } => old.is_some(),
                     _ => false,
                 };
-                shown(&read.does, *other) == Some(*old) && transaction.does.on(*other).any(replaces) && writes.is_never_again(*other, *old)
+                shown(&read.does, *other) == Some(*old)
+                    && transaction.does.on(*other).any(replaces)
+                    && writes.is_never_again(*other, *old)
             };
             let (other, old) = transaction.does.parts().iter().filter_map(found).find(is_torn)?;
             let [key, other] = [key, other].map(|key| show(prepared.keys[key]));
             let why = [
-                Explanation::Of(transaction.id, format!("found {} under {other} and replaced it", show_value(old))),
+                Explanation::Of(
+                    transaction.id,
+                    format!("found {} under {other} and replaced it", show_value(old)),
+                ),
                 Explanation::Of(
                     read.id,
-                    format!("shows {} under {key}, which was written at the same moment, and still the old state of {other}", show(value)),
+                    format!(
+                        "shows {} under {key}, which was written at the same moment, and still \
+                         the old state of {other}",
+                        show(value)
+                    ),
                 ),
             ];
-            Some(Violation::new(prepared.history, Anomaly::TornRead, None, &[read.id, transaction.id], &why))
+            Some(Violation::new(
+                prepared.history,
+                Anomaly::TornRead,
+                None,
+                &[read.id, transaction.id],
+                &why,
+            ))
         })
     })
 }
@@ -85,16 +110,21 @@ fn found<'h>(part: &Action<'h>) -> Option<(Key, Option<&'h [u8]>)> {
 fn items<'h>(does: &Action<'h>) -> Vec<(Key, &'h [u8])> {
     match does {
         Action::Scan { items, .. } => items.clone(),
-        does => does.parts().iter().filter_map(found).filter_map(|(key, value)| Some((key, value?))).collect(),
+        does => does
+            .parts()
+            .iter()
+            .filter_map(found)
+            .filter_map(|(key, value)| Some((key, value?)))
+            .collect(),
     }
 }
 
 /// What a read found under a key; `None`: it did not read it.
 fn shown<'h>(does: &Action<'h>, key: Key) -> Option<Option<&'h [u8]>> {
     match does {
-        Action::Scan { from, to, items } => {
-            (*from..*to).contains(&key).then(|| items.binary_search_by_key(&key, |(key, _)| *key).ok().map(|place| items[place].1))
-        }
+        Action::Scan { from, to, items } => (*from..*to).contains(&key).then(|| {
+            items.binary_search_by_key(&key, |(key, _)| *key).ok().map(|place| items[place].1)
+        }),
         does => does.on(key).find_map(found).map(|(_, value)| value),
     }
 }

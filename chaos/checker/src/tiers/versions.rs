@@ -1,9 +1,10 @@
-//! Checks versions. The version of a key grows by one with every write and never repeats. A deleted key that is created again continues above all
-//! its earlier versions; how far above depends on the store, which may have one counter for all deleted keys. Before the first delete, a version
-//! is the number of writes.
+//! Checks versions. The version of a key grows by one with every write and never repeats. A deleted
+//! key that is created again continues above all its earlier versions; how far above depends on the
+//! store, which may have one counter for all deleted keys. Before the first delete, a version is
+//! the number of writes.
 //!
-//! A given order limits the possible versions from both sides, up to the writes of unknown outcome. Without an order the clock does that, and a
-//! version is a position among the writes of its key.
+//! A given order limits the possible versions from both sides, up to the writes of unknown outcome.
+//! Without an order the clock does that, and a version is a position among the writes of its key.
 
 use std::ops::RangeInclusive;
 
@@ -25,13 +26,25 @@ struct Effect {
 }
 
 fn effect(does: &Action<'_>) -> Effect {
-    let none = Effect { from_nothing: false, writes: false, may_write: false, to_nothing: false, exists: false };
+    let none = Effect {
+        from_nothing: false,
+        writes: false,
+        may_write: false,
+        to_nothing: false,
+        exists: false,
+    };
     match does {
         Action::Put { .. } | Action::Append { .. } => Effect { writes: true, exists: true, ..none },
-        Action::Cas { expect, swapped: Some(true), .. } => Effect { from_nothing: expect.is_none(), writes: true, exists: true, ..none },
-        Action::Cas { expect, swapped: Some(false), .. } => Effect { exists: expect.is_none(), ..none },
+        Action::Cas { expect, swapped: Some(true), .. } => {
+            Effect { from_nothing: expect.is_none(), writes: true, exists: true, ..none }
+        }
+        Action::Cas { expect, swapped: Some(false), .. } => {
+            Effect { exists: expect.is_none(), ..none }
+        }
         Action::Cas { swapped: None, .. } => Effect { may_write: true, ..none },
-        Action::Read { found, .. } => Effect { to_nothing: found.is_none(), exists: found.is_some(), ..none },
+        Action::Read { found, .. } => {
+            Effect { to_nothing: found.is_none(), exists: found.is_some(), ..none }
+        }
         Action::Delete { .. } => Effect { to_nothing: true, ..none },
         Action::Scan { .. } | Action::Many(_) => none,
     }
@@ -39,7 +52,9 @@ fn effect(does: &Action<'_>) -> Effect {
 
 /// The version in an answer; a delete has none.
 fn claimed(event: &Event<'_>) -> Option<u64> {
-    event.version.filter(|_| event.end != u64::MAX && !matches!(event.does, Action::Delete { .. } | Action::Scan { .. }))
+    event.version.filter(|_| {
+        event.end != u64::MAX && !matches!(event.does, Action::Delete { .. } | Action::Scan { .. })
+    })
 }
 
 fn can_delete(does: &Action<'_>) -> bool {
@@ -54,18 +69,29 @@ fn can_write(does: &Action<'_>) -> bool {
 pub(crate) struct Ceiling {
     /// The call of the first delete that may have removed a key: before it, new keys begin at 1.
     first_delete: u64,
-    /// The call times of all writes, in order: each write raises the highest version by at most one.
+    /// The call times of all writes, in order: each write raises the highest version by at most
+    /// one.
     writes: Vec<u64>,
 }
 
 impl Ceiling {
     pub(crate) fn new(prepared: &Prepared<'_>) -> Ceiling {
-        let parts = || prepared.events.iter().flat_map(|event| event.does.parts().iter().map(|part| (event.call, part)));
-        let first_delete = parts().find(|(_, part)| can_delete(part)).map_or(u64::MAX, |(call, _)| call);
-        Ceiling { first_delete, writes: parts().filter(|(_, part)| can_write(part)).map(|(call, _)| call).collect() }
+        let parts = || {
+            prepared
+                .events
+                .iter()
+                .flat_map(|event| event.does.parts().iter().map(|part| (event.call, part)))
+        };
+        let first_delete =
+            parts().find(|(_, part)| can_delete(part)).map_or(u64::MAX, |(call, _)| call);
+        Ceiling {
+            first_delete,
+            writes: parts().filter(|(_, part)| can_write(part)).map(|(call, _)| call).collect(),
+        }
     }
 
-    /// The limit for events that took effect by `over`. `None`: no key can have been deleted by then.
+    /// The limit for events that took effect by `over`. `None`: no key can have been deleted by
+    /// then.
     fn at(&self, over: u64) -> Option<u64> {
         let can_be_deleted = !over_before(over, self.first_delete);
         can_be_deleted.then(|| self.writes.partition_point(|call| !over_before(over, *call)) as u64)
@@ -92,7 +118,13 @@ pub(crate) struct Known {
 
 impl Known {
     /// Processes the next event. If its version is impossible, returns the possible ones.
-    pub(crate) fn misfit(&mut self, event: &Event<'_>, over: u64, unplaced: Unplaced, ceiling: &Ceiling) -> Option<RangeInclusive<u64>> {
+    pub(crate) fn misfit(
+        &mut self,
+        event: &Event<'_>,
+        over: u64,
+        unplaced: Unplaced,
+        ceiling: &Ceiling,
+    ) -> Option<RangeInclusive<u64>> {
         let effect = effect(&event.does);
         let was_there = self.exists && !effect.from_nothing && !unplaced.is_deleted;
         let ceiling = ceiling.at(over);
@@ -117,8 +149,13 @@ impl Known {
     }
 }
 
-/// The first event of an order, all on one key, whose version is impossible, and the possible versions.
-pub(crate) fn misfit(order: &[Next<'_>], maybes: &[&Event<'_>], ceiling: &Ceiling) -> Option<(usize, RangeInclusive<u64>)> {
+/// The first event of an order, all on one key, whose version is impossible, and the possible
+/// versions.
+pub(crate) fn misfit(
+    order: &[Next<'_>],
+    maybes: &[&Event<'_>],
+    ceiling: &Ceiling,
+) -> Option<(usize, RangeInclusive<u64>)> {
     // Both in order of the calls.
     let (deletes, writes): (Vec<&Event<'_>>, Vec<&Event<'_>>) =
         maybes.iter().copied().partition(|maybe| matches!(maybe.does, Action::Delete { .. }));
@@ -129,22 +166,38 @@ pub(crate) fn misfit(order: &[Next<'_>], maybes: &[&Event<'_>], ceiling: &Ceilin
             called += 1;
         }
         let is_deleted = deletes.first().is_some_and(|delete| !over_before(next.over, delete.call));
-        let can = known.misfit(&next.event, next.over, Unplaced { writes: called as u64, is_deleted }, ceiling)?;
+        let can = known.misfit(
+            &next.event,
+            next.over,
+            Unplaced { writes: called as u64, is_deleted },
+            ceiling,
+        )?;
         Some((at, can))
     })
 }
 
 /// Finds a contradiction between the versions of a key and the clock.
-pub(crate) fn contradiction(prepared: &Prepared<'_>, key: Key, events: &[Event<'_>], ceiling: &Ceiling) -> Option<Box<Violation>> {
-    let told: Vec<(u64, usize)> = events.iter().enumerate().filter_map(|(index, event)| Some((claimed(event)?, index))).collect();
+pub(crate) fn contradiction(
+    prepared: &Prepared<'_>,
+    key: Key,
+    events: &[Event<'_>],
+    ceiling: &Ceiling,
+) -> Option<Box<Violation>> {
+    let told: Vec<(u64, usize)> = events
+        .iter()
+        .enumerate()
+        .filter_map(|(index, event)| Some((claimed(event)?, index)))
+        .collect();
     if told.is_empty() {
         return None;
     }
-    let violation =
-        |anomaly, ops: &[usize], why: &[Explanation]| Some(Violation::new(prepared.history, anomaly, Some(prepared.keys[key]), ops, why));
+    let violation = |anomaly, ops: &[usize], why: &[Explanation]| {
+        Some(Violation::new(prepared.history, anomaly, Some(prepared.keys[key]), ops, why))
+    };
     let writes: Vec<&Event<'_>> = events.iter().filter(|event| can_write(&event.does)).collect();
     let is_deleted = events.iter().any(|event| can_delete(&event.does));
-    let mut sure: Vec<&Event<'_>> = events.iter().filter(|event| !event.maybe && effect(&event.does).writes).collect();
+    let mut sure: Vec<&Event<'_>> =
+        events.iter().filter(|event| !event.maybe && effect(&event.does).writes).collect();
     sure.sort_by_key(|event| event.end);
     for (claimed, index) in &told {
         let event = &events[*index];
@@ -155,32 +208,53 @@ pub(crate) fn contradiction(prepared: &Prepared<'_>, key: Key, events: &[Event<'
         let own = writes.partition_point(|write| !over_before(event.end, write.call));
         let most = ceiling.at(event.end).unwrap_or(own as u64);
         if *claimed > most {
-            let ops: Vec<usize> =
-                [event.id].into_iter().chain(writes[..own].iter().rev().map(|write| write.id).take(OPS_MAX - 1)).collect();
-            let why = Explanation::Of(event.id, format!("says version {claimed}; no more than {most} writes can have happened by then"));
+            let ops: Vec<usize> = [event.id]
+                .into_iter()
+                .chain(writes[..own].iter().rev().map(|write| write.id).take(OPS_MAX - 1))
+                .collect();
+            let why = Explanation::Of(
+                event.id,
+                format!(
+                    "says version {claimed}; no more than {most} writes can have happened by then"
+                ),
+            );
             return violation(Anomaly::Duplicate, &ops, &[why]);
         }
         let over = sure.partition_point(|write| over_before(write.end, event.call));
         let least = (over as u64 + u64::from(effect.writes)).max(u64::from(effect.exists));
         if *claimed < least {
-            let ops: Vec<usize> = [event.id].into_iter().chain(sure[..over].iter().rev().map(|write| write.id).take(OPS_MAX - 1)).collect();
-            let why = Explanation::Of(event.id, format!("says version {claimed}; no fewer than {least} writes had happened when it did"));
+            let ops: Vec<usize> = [event.id]
+                .into_iter()
+                .chain(sure[..over].iter().rev().map(|write| write.id).take(OPS_MAX - 1))
+                .collect();
+            let why = Explanation::Of(
+                event.id,
+                format!(
+                    "says version {claimed}; no fewer than {least} writes had happened when it did"
+                ),
+            );
             return violation(Anomaly::LostWrite, &ops, &[why]);
         }
     }
     // If the key was deleted at some time, version 0 is possible at any moment.
     let told = told.into_iter().filter(|(claimed, _)| *claimed > 0 || !is_deleted);
-    let mut ranked: Vec<((u64, bool), usize)> =
-        told.map(|(claimed, index)| ((claimed, !effect(&events[index].does).writes), index)).collect();
+    let mut ranked: Vec<((u64, bool), usize)> = told
+        .map(|(claimed, index)| ((claimed, !effect(&events[index].does).writes), index))
+        .collect();
     ranked.sort_unstable();
     if let Some(pair) = ranked.windows(2).find(|pair| pair[0].0 == pair[1].0 && !pair[0].0.1) {
         let [one, other] = [pair[0].1, pair[1].1].map(|index| events[index].id);
-        let why = Explanation::Text(format!("Both made version {}, and no version occurs twice", pair[0].0.0));
+        let why = Explanation::Text(format!(
+            "Both made version {}, and no version occurs twice",
+            pair[0].0.0
+        ));
         return violation(Anomaly::Fork, &[one, other], &[why]);
     }
     let (behind, ahead) = order::contradiction(events, ranked)?;
     let [behind, ahead] = [behind, ahead].map(|index| &events[index]);
-    let says = |event: &Event<'_>| Explanation::Of(event.id, format!("says version {}", event.version.unwrap_or_default()));
+    let says = |event: &Event<'_>| {
+        Explanation::Of(event.id, format!("says version {}", event.version.unwrap_or_default()))
+    };
     let why = [Explanation::Before(behind.id, ahead.id), says(behind), says(ahead)];
     violation(order::name(behind, ahead), &[ahead.id, behind.id], &why)
 }

@@ -1,8 +1,9 @@
 //! Checks the order given by the positions: replays it on the model and compares it with the clock.
 //!
-//! A write is at its position; a read comes after the writes up to its own. A write of unknown outcome without a position is inserted where an
-//! answer needs it ([`crate::tiers::place`]). If the replay succeeds, the history is linearizable, even if the positions were invented: they are only a
-//! hint at the order. If it fails, the other tiers find out what was violated.
+//! A write is at its position; a read comes after the writes up to its own. A write of unknown
+//! outcome without a position is inserted where an answer needs it ([`crate::tiers::place`]). If
+//! the replay succeeds, the history is linearizable, even if the positions were invented: they are
+//! only a hint at the order. If it fails, the other tiers find out what was violated.
 
 use std::ops::RangeInclusive;
 
@@ -39,7 +40,8 @@ pub(crate) fn witness(prepared: &Prepared<'_>, limits: &Limits) -> Witness {
     ranked.sort_unstable();
     let untold = key_set(events.iter().filter(is_untold).filter(|event| !event.does.only_reads()));
     let replay = Replay { prepared, order: &ranked, untold };
-    if let Some((violation, key)) = replay.shared_position().or_else(|| replay.against_the_clock()) {
+    if let Some((violation, key)) = replay.shared_position().or_else(|| replay.against_the_clock())
+    {
         return Witness::Broken { violation, key, certain: true, by_time: true };
     }
     match replay.run(limits) {
@@ -50,7 +52,8 @@ pub(crate) fn witness(prepared: &Prepared<'_>, limits: &Limits) -> Witness {
 
 /// The keys of events, in order.
 fn key_set<'e, 'h: 'e>(events: impl Iterator<Item = &'e Event<'h>>) -> Vec<Key> {
-    let mut keys: Vec<Key> = events.flat_map(|event| event.does.parts().iter().filter_map(Action::key)).collect();
+    let mut keys: Vec<Key> =
+        events.flat_map(|event| event.does.parts().iter().filter_map(Action::key)).collect();
     keys.sort_unstable();
     keys.dedup();
     keys
@@ -70,11 +73,19 @@ impl<'h> Replay<'_, 'h> {
     }
 
     fn shared_position(&self) -> Option<(Box<Violation>, Option<Key>)> {
-        let shares = |place: &usize| self.order[*place].0 == self.order[place - 1].0 && !self.order[*place].0.1;
+        let shares = |place: &usize| {
+            self.order[*place].0 == self.order[place - 1].0 && !self.order[*place].0.1
+        };
         let place = (1..self.order.len()).find(shares)?;
         let [one, other] = [self.event(place - 1), self.event(place)];
-        let why = [Explanation::Text(format!("Both took effect at position {}: there are two logs", self.order[place].0.0))];
-        Some((self.violation(Anomaly::Fork, other.does.key(), &[one.id, other.id], &why), other.does.key()))
+        let why = [Explanation::Text(format!(
+            "Both took effect at position {}: there are two logs",
+            self.order[place].0.0
+        ))];
+        Some((
+            self.violation(Anomaly::Fork, other.does.key(), &[one.id, other.id], &why),
+            other.does.key(),
+        ))
     }
 
     fn against_the_clock(&self) -> Option<(Box<Violation>, Option<Key>)> {
@@ -86,7 +97,15 @@ impl<'h> Replay<'_, 'h> {
             Explanation::Of(behind.id, format!("took effect at position {late}")),
             Explanation::Of(ahead.id, format!("only at {early}")),
         ];
-        Some((self.violation(order::name(behind, ahead), ahead.does.key(), &[ahead.id, behind.id], &why), ahead.does.key()))
+        Some((
+            self.violation(
+                order::name(behind, ahead),
+                ahead.does.key(),
+                &[ahead.id, behind.id],
+                &why,
+            ),
+            ahead.does.key(),
+        ))
     }
 
     fn run(&self, limits: &Limits) -> Witness {
@@ -105,10 +124,12 @@ impl<'h> Replay<'_, 'h> {
         for (place, (_, index)) in self.order.iter().enumerate() {
             let event = &events[*index];
             if let Action::Scan { from, to, items } = &event.does {
-                let range = aside.partition_point(|key| key < from)..aside.partition_point(|key| key < to);
+                let range =
+                    aside.partition_point(|key| key < from)..aside.partition_point(|key| key < to);
                 put_aside[range].iter_mut().for_each(|places| places.push(place));
                 if let Some(key) = model.scan_differs(*from, *to, items, skip) {
-                    let read = event.at_key(key).next().expect("a scan reads every key in its range");
+                    let read =
+                        event.at_key(key).next().expect("a scan reads every key in its range");
                     return self.misfit(key, &read, last_write[key], model.value(key));
                 }
                 continue;
@@ -129,9 +150,16 @@ impl<'h> Replay<'_, 'h> {
                 if model.apply(&part.does).is_none() {
                     return self.misfit(key, &part, last_write[key], model.value(key));
                 }
-                if let Some(can) = versions[key].misfit(&part, event.end, Unplaced::default(), &ceiling) {
+                if let Some(can) =
+                    versions[key].misfit(&part, event.end, Unplaced::default(), &ceiling)
+                {
                     let violation = self.wrong_version(key, &part, last_write[key], &can);
-                    return Witness::Broken { violation, key: Some(key), certain: true, by_time: true };
+                    return Witness::Broken {
+                        violation,
+                        key: Some(key),
+                        certain: true,
+                        by_time: true,
+                    };
                 }
                 if !part.does.only_reads() {
                     last_write[key] = Some(event.id);
@@ -141,7 +169,13 @@ impl<'h> Replay<'_, 'h> {
         self.place_asides(&aside, &put_aside, &ceiling, limits)
     }
 
-    fn place_asides(&self, aside: &[Key], put_aside: &[Vec<usize>], ceiling: &Ceiling, limits: &Limits) -> Witness {
+    fn place_asides(
+        &self,
+        aside: &[Key],
+        put_aside: &[Vec<usize>],
+        ceiling: &Ceiling,
+        limits: &Limits,
+    ) -> Witness {
         if aside.is_empty() {
             return Witness::Fits;
         }
@@ -149,7 +183,8 @@ impl<'h> Replay<'_, 'h> {
         for place in (1..over.len()).rev() {
             over[place - 1] = over[place - 1].min(over[place]);
         }
-        // The writes of unknown outcome on each key. Those of a transaction happen together, or not at all.
+        // The writes of unknown outcome on each key. Those of a transaction happen together, or not
+        // at all.
         let mut maybes: Vec<Vec<(Event<'_>, bool)>> = vec![Vec::new(); aside.len()];
         for event in self.prepared.events.iter().filter(|event| event.maybe) {
             for part in event.does.parts().iter().filter(|part| !part.only_reads()) {
@@ -163,13 +198,25 @@ impl<'h> Replay<'_, 'h> {
             let mut order: Vec<Next<'_>> = Vec::with_capacity(places.len());
             for place in places {
                 let parts = self.event(*place).at_key(*key).enumerate();
-                order.extend(parts.map(|(part, event)| Next { event, over: over[*place], is_joined: part > 0 }));
+                order.extend(parts.map(|(part, event)| Next {
+                    event,
+                    over: over[*place],
+                    is_joined: part > 0,
+                }));
             }
-            let last_write = |at: usize| order[..at].iter().rev().find(|next| !next.event.does.only_reads()).map(|next| next.event.id);
+            let last_write = |at: usize| {
+                order[..at]
+                    .iter()
+                    .rev()
+                    .find(|next| !next.event.does.only_reads())
+                    .map(|next| next.event.id)
+            };
             let all: Vec<&Event<'_>> = maybes.iter().map(|(event, _)| event).collect();
-            let alone: Vec<&Event<'_>> = maybes.iter().filter(|(_, is_part)| !is_part).map(|(event, _)| event).collect();
+            let alone: Vec<&Event<'_>> =
+                maybes.iter().filter(|(_, is_part)| !is_part).map(|(event, _)| event).collect();
             let mut placed = place(*key, &order, &alone, limits.steps_max);
-            // If parts of transactions explain the answers of this key, the search must find out whether the whole transactions do.
+            // If parts of transactions explain the answers of this key, the search must find out
+            // whether the whole transactions do.
             if alone.len() < all.len() && !matches!(placed, Placed::Fits) {
                 placed = place(*key, &order, &all, limits.steps_max);
                 if let Placed::Fits = placed {
@@ -181,23 +228,41 @@ impl<'h> Replay<'_, 'h> {
             }
             if let Some((at, can)) = versions::misfit(&order, &all, ceiling) {
                 let violation = self.wrong_version(*key, &order[at].event, last_write(at), &can);
-                return Witness::Broken { violation, key: Some(*key), certain: true, by_time: true };
+                return Witness::Broken {
+                    violation,
+                    key: Some(*key),
+                    certain: true,
+                    by_time: true,
+                };
             }
             if let Placed::GaveUp = placed {
                 let violation = self.impossible(*key, &order[0].event, None, None);
-                open = Witness::Broken { violation, key: Some(*key), certain: false, by_time: false };
+                open =
+                    Witness::Broken { violation, key: Some(*key), certain: false, by_time: false };
             }
         }
         open
     }
 
-    fn misfit(&self, key: Key, event: &Event<'_>, last_write: Option<usize>, value: Option<&[u8]>) -> Witness {
+    fn misfit(
+        &self,
+        key: Key,
+        event: &Event<'_>,
+        last_write: Option<usize>,
+        value: Option<&[u8]>,
+    ) -> Witness {
         let violation = self.impossible(key, event, last_write, value);
         Witness::Broken { violation, key: Some(key), certain: true, by_time: false }
     }
 
     /// The answer of this event is impossible; `event`: its part on this key.
-    fn impossible(&self, key: Key, event: &Event<'_>, last_write: Option<usize>, value: Option<&[u8]>) -> Box<Violation> {
+    fn impossible(
+        &self,
+        key: Key,
+        event: &Event<'_>,
+        last_write: Option<usize>,
+        value: Option<&[u8]>,
+    ) -> Box<Violation> {
         let mut ops = vec![event.id];
         ops.extend(last_write);
         let found = match event.does {
@@ -209,14 +274,21 @@ impl<'h> Replay<'_, 'h> {
             (Some(value), Some(Some(found))) => show_against(value, found),
             (value, _) => show_value(value),
         };
-        let mut why = vec![Explanation::Text(format!("In order of the positions, {was} was there"))];
+        let mut why =
+            vec![Explanation::Text(format!("In order of the positions, {was} was there"))];
         let leaves = |does: &Action<'_>| match (does, found) {
-            (Action::Put { value, .. } | Action::Cas { value, .. }, Some(Some(found))) => *value == found,
+            (Action::Put { value, .. } | Action::Cas { value, .. }, Some(Some(found))) => {
+                *value == found
+            }
             (Action::Append { value, .. }, Some(Some(found))) => found.ends_with(value),
             (Action::Delete { .. }, Some(None)) => true,
             _ => false,
         };
-        let source = self.prepared.events.iter().find(|other| other.id != event.id && other.does.on(key).any(leaves));
+        let source = self
+            .prepared
+            .events
+            .iter()
+            .find(|other| other.id != event.id && other.does.on(key).any(leaves));
         let anomaly = match (found, source) {
             (Some(Some(found)), None) => {
                 why.push(Explanation::Of(event.id, "found a value that no call wrote".into()));
@@ -228,7 +300,10 @@ impl<'h> Replay<'_, 'h> {
             }
             (_, source) => {
                 ops.extend(source.map(|source| source.id));
-                why.push(Explanation::Of(event.id, "has a result as if another value had been there".into()));
+                why.push(Explanation::Of(
+                    event.id,
+                    "has a result as if another value had been there".into(),
+                ));
                 match source {
                     Some(source) if source.position > event.position => Anomaly::WrongPosition,
                     _ => Anomaly::StaleRead,
@@ -241,20 +316,43 @@ impl<'h> Replay<'_, 'h> {
     }
 
     /// `can`: the possible versions of the key.
-    fn wrong_version(&self, key: Key, event: &Event<'_>, last_write: Option<usize>, can: &RangeInclusive<u64>) -> Box<Violation> {
+    fn wrong_version(
+        &self,
+        key: Key,
+        event: &Event<'_>,
+        last_write: Option<usize>,
+        can: &RangeInclusive<u64>,
+    ) -> Box<Violation> {
         let claimed = event.version.unwrap_or_default();
         let ops: Vec<usize> = [event.id].into_iter().chain(last_write).collect();
         let (least, most) = (*can.start(), *can.end());
         let known = if least == most {
-            format!("says version {claimed}; after the writes before it the key was at version {most}")
+            format!(
+                "says version {claimed}; after the writes before it the key was at version {most}"
+            )
         } else {
-            format!("says version {claimed}; after the writes before it the key was at a version from {least} to {most}")
+            format!(
+                "says version {claimed}; after the writes before it the key was at a version from \
+                 {least} to {most}"
+            )
         };
         let anomaly = if claimed > most { Anomaly::Duplicate } else { Anomaly::LostWrite };
         self.violation(anomaly, Some(key), &ops, &[Explanation::Of(event.id, known)])
     }
 
-    fn violation(&self, anomaly: Anomaly, key: Option<Key>, ops: &[usize], why: &[Explanation]) -> Box<Violation> {
-        Violation::new(self.prepared.history, anomaly, key.map(|key| self.prepared.keys[key]), ops, why)
+    fn violation(
+        &self,
+        anomaly: Anomaly,
+        key: Option<Key>,
+        ops: &[usize],
+        why: &[Explanation],
+    ) -> Box<Violation> {
+        Violation::new(
+            self.prepared.history,
+            anomaly,
+            key.map(|key| self.prepared.keys[key]),
+            ops,
+            why,
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! The checks at the end of a run, when no call is pending: the state of the nodes must match the acknowledged writes.
+//! The checks at the end of a run, when no call is pending: the state of the nodes must match the
+//! acknowledged writes.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,10 @@ pub(crate) fn has_converged(world: &World) -> bool {
         let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
         applied == Some(world.checker.applied_index()) && host.damage.is_none()
     };
-    world.member_change.is_none() && !world.clerks.ledger.levels.is_too_low() && world.clerks.are_idle() && members(world).all(everywhere)
+    world.member_change.is_none()
+        && !world.clerks.ledger.levels.is_too_low()
+        && world.clerks.are_idle()
+        && members(world).all(everywhere)
 }
 
 /// All nodes except those that were refused because their disks were wiped.
@@ -43,11 +47,20 @@ pub(crate) fn members(world: &World) -> impl Iterator<Item = &Host> {
 pub(crate) fn describe(world: &World) -> String {
     let node = |host: &Host| match &host.process {
         Some(node) => {
-            let leader = node.leader().map_or("follows no leader".into(), |leader| format!("follows {leader}"));
+            let leader = node
+                .leader()
+                .map_or("follows no leader".into(), |leader| format!("follows {leader}"));
             let formed = if node.status().formed { "" } else { ", still forming" };
-            let damage =
-                if host.damage.is_some() { format!(", damaged: {}", node.store().damage().unwrap_or("unnoticed")) } else { String::new() };
-            format!("{}, {leader}, applied {}{formed}{damage}\n", node.raft(), node.state().last_applied())
+            let damage = if host.damage.is_some() {
+                format!(", damaged: {}", node.store().damage().unwrap_or("unnoticed"))
+            } else {
+                String::new()
+            };
+            format!(
+                "{}, {leader}, applied {}{formed}{damage}\n",
+                node.raft(),
+                node.state().last_applied()
+            )
         }
         None => format!("{} is down\n", host.identity.name),
     };
@@ -67,10 +80,24 @@ pub(crate) fn judge(world: &mut World) {
     for host in world.hosts.iter().filter(|host| host.refused) {
         let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
         let name = &host.identity.name;
-        must!(applied <= Some(Index(1)), "a refused node applies nothing", "{name} has applied {applied:?}");
+        must!(
+            applied <= Some(Index(1)),
+            "a refused node applies nothing",
+            "{name} has applied {applied:?}"
+        );
     }
-    let states = || digests.iter().map(|(index, term, digest)| format!("{digest:016x} at {index}/{term}")).collect::<Vec<_>>();
-    must!(digests.len() == 1, "replicas end in one state", "their digests are {}", states().join(" and "));
+    let states = || {
+        digests
+            .iter()
+            .map(|(index, term, digest)| format!("{digest:016x} at {index}/{term}"))
+            .collect::<Vec<_>>()
+    };
+    must!(
+        digests.len() == 1,
+        "replicas end in one state",
+        "their digests are {}",
+        states().join(" and ")
+    );
     compare_states(world);
     judge_outcomes(world);
     judge_history(world);
@@ -79,27 +106,50 @@ pub(crate) fn judge(world: &mut World) {
 /// Makes one more write, and a scan of all keys on every running node.
 fn last_calls(world: &mut World) {
     let up = |(_, host): &(usize, &Host)| host.process.is_some() && !host.refused;
-    let nodes: Vec<usize> = world.hosts.iter().enumerate().filter(up).map(|(node, _)| node).collect();
+    let nodes: Vec<usize> =
+        world.hosts.iter().enumerate().filter(up).map(|(node, _)| node).collect();
     recovery::begin_last_write(world);
     if !world.until(world.now_us + LAST_CALLS_US, recovery::last_write_is_done) {
-        broken(FailureKind::Liveness, "a cluster without faults serves", recovery::liveness_report(world));
+        broken(
+            FailureKind::Liveness,
+            "a cluster without faults serves",
+            recovery::liveness_report(world),
+        );
     }
-    // Resent requests open scans that nobody reads. They can keep a follower from opening its own until they time out.
-    let may_refuse_scans = world.hosts.iter().filter_map(|host| host.process.as_ref()).any(|node| node.open_scans() >= CLIENT_SCANS_MAX);
+    // Resent requests open scans that nobody reads. They can keep a follower from opening its own
+    // until they time out.
+    let may_refuse_scans = world
+        .hosts
+        .iter()
+        .filter_map(|host| host.process.as_ref())
+        .any(|node| node.open_scans() >= CLIENT_SCANS_MAX);
     let wait_us = LAST_CALLS_US + if may_refuse_scans { SCAN_IDLE_US_MAX } else { 0 };
     if !world.until(world.now_us + wait_us, |world| world.clerks.followers_are_current()) {
-        broken(FailureKind::Liveness, "followers learn of every change", recovery::liveness_report(world));
+        broken(
+            FailureKind::Liveness,
+            "followers learn of every change",
+            recovery::liveness_report(world),
+        );
     }
     scan_at(world, nodes);
 }
 
-/// Scans all keys on these nodes. A scan may be lost if its limits are small and a lease ends meanwhile, and is then made again.
+/// Scans all keys on these nodes. A scan may be lost if its limits are small and a lease ends
+/// meanwhile, and is then made again.
 fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
     let end_us = world.now_us + LAST_CALLS_US;
     while !nodes.is_empty() {
         let scan = |world: &mut World, node: usize| {
             let clerk = clerks::add_clerk(world, Some(node));
-            (node, clerks::submit(world, clerk, Request::Scan(Range::default()), end_us.saturating_sub(world.now_us)))
+            (
+                node,
+                clerks::submit(
+                    world,
+                    clerk,
+                    Request::Scan(Range::default()),
+                    end_us.saturating_sub(world.now_us),
+                ),
+            )
         };
         let scans: Vec<(usize, usize)> = nodes.drain(..).map(|node| scan(world, node)).collect();
         world.until(end_us + 1, has_converged);
@@ -108,7 +158,11 @@ fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
             match &call.outcome {
                 Some(Ok(_)) => {}
                 Some(Err(ClerkError::ScanLost { .. })) if world.now_us < end_us => nodes.push(node),
-                outcome => broken(FailureKind::Liveness, "a cluster without faults serves", format!("{call}: {}", ended(outcome.as_ref()))),
+                outcome => broken(
+                    FailureKind::Liveness,
+                    "a cluster without faults serves",
+                    format!("{call}: {}", ended(outcome.as_ref())),
+                ),
             }
         }
     }
@@ -119,11 +173,18 @@ fn compare_states(world: &World) {
     let ledger = &world.clerks.ledger;
     for host in members(world) {
         let Some(node) = &host.process else { continue };
-        let (count, sessions_max) = (node.state().session_count(), world.plan.workload.bounds.sessions_max);
-        must!(count <= sessions_max as u64, "sessions are bounded", "{} has {count}, and the limit is {sessions_max}", host.identity.name);
+        let (count, sessions_max) =
+            (node.state().session_count(), world.plan.workload.bounds.sessions_max);
+        must!(
+            count <= sessions_max as u64,
+            "sessions are bounded",
+            "{} has {count}, and the limit is {sessions_max}",
+            host.identity.name
+        );
         let (level, known) = (node.state().level(), &ledger.levels);
         must!(
-            (level.level, level.pinned) == (known.level, known.pinned) && level.level <= host.program,
+            (level.level, level.pinned) == (known.level, known.pinned)
+                && level.level <= host.program,
             "all nodes are at the level of the cluster",
             "{} has {level:?}, and a program for {}; the cluster is at {}, pinned at {:?}",
             host.identity.name,
@@ -145,11 +206,21 @@ fn compare_states(world: &World) {
     }
 }
 
-/// A call that ended as "not done" had no effect, and no call took effect twice, even if it was sent under several numbers.
+/// A call that ended as "not done" had no effect, and no call took effect twice, even if it was
+/// sent under several numbers.
 pub(crate) fn judge_outcomes(world: &World) {
     for call in &world.clerks.calls {
-        let effects: Vec<Index> = call.identities.iter().filter_map(|identity| world.clerks.ledger.effect(identity)).collect();
-        must!(effects.len() <= 1, "a call takes effect once", "{call} took effect at {}", list(&effects));
+        let effects: Vec<Index> = call
+            .identities
+            .iter()
+            .filter_map(|identity| world.clerks.ledger.effect(identity))
+            .collect();
+        must!(
+            effects.len() <= 1,
+            "a call takes effect once",
+            "{call} took effect at {}",
+            list(&effects)
+        );
         if let Some(Err(ClerkError::NotDone { endpoints })) = &call.outcome {
             must!(
                 effects.is_empty(),
@@ -173,8 +244,8 @@ pub(crate) fn judge_outcomes(world: &World) {
     }
 }
 
-/// With positions the order of the operations is known, and checking it is fast. For some seeds the checker must also find an order without
-/// positions, within its limits.
+/// With positions the order of the operations is known, and checking it is fast. For some seeds the
+/// checker must also find an order without positions, within its limits.
 pub(crate) fn judge_history(world: &mut World) {
     let clerks = &world.clerks;
     let verdict = checker::check(&history(&clerks.calls, Some(&clerks.ledger)), &Limits::default());
@@ -183,7 +254,8 @@ pub(crate) fn judge_history(world: &mut World) {
     }
     hold(&verdict);
     if world.plan.seed.is_multiple_of(ANSWERS_ALONE_EVERY) {
-        // Checking each key alone is sufficient (Herlihy and Wing 1990, locality), and one key with too many concurrent calls hides no other.
+        // Checking each key alone is sufficient (Herlihy and Wing 1990, locality), and one key with
+        // too many concurrent calls hides no other.
         let answers = history(&clerks.calls, None).without_positions();
         for key in clerks.ledger.keys().map(|key| shorten(key)) {
             let mut of_key = History::new();
@@ -192,16 +264,23 @@ pub(crate) fn judge_history(world: &mut World) {
             }
             let verdict = checker::check(&of_key, &ANSWERS_ALONE);
             hold(&verdict);
-            *(if verdict == Verdict::Linearizable { &mut world.report.keys_alone } else { &mut world.report.keys_given_up }) += 1;
+            *(if verdict == Verdict::Linearizable {
+                &mut world.report.keys_alone
+            } else {
+                &mut world.report.keys_given_up
+            }) += 1;
         }
-        // Transactions and scans connect keys: together they may contradict each other although each key is correct.
+        // Transactions and scans connect keys: together they may contradict each other although
+        // each key is correct.
         hold(&checker::check(&answers, &ANSWERS_ALONE));
     }
 }
 
 /// What an operation has done on one key. Of a transaction that is its write.
 fn on_key(op: &Op, key: &[u8]) -> Option<Op> {
-    let Call::Transaction { writes, .. } = &op.call else { return (op.call.key() == Some(key)).then(|| op.clone()) };
+    let Call::Transaction { writes, .. } = &op.call else {
+        return (op.call.key() == Some(key)).then(|| op.clone());
+    };
     let call = writes.iter().find(|write| write.key() == Some(key)).cloned()?;
     (!matches!(op.outcome, Outcome::Ok(Answer::CheckFailed(_)))).then(|| Op { call, ..op.clone() })
 }

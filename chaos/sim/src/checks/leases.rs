@@ -1,4 +1,5 @@
-//! The leases and locks as they must be after an entry: computed by separate code, from the log alone.
+//! The leases and locks as they must be after an entry: computed by separate code, from the log
+//! alone.
 
 use std::collections::BTreeMap;
 
@@ -33,9 +34,16 @@ struct Lease {
 }
 
 impl Leases {
-    /// The leases that have ended because of their time when an entry at `time_ms` comes, in contrast to `after` it.
-    pub(crate) fn timed_out<'a>(&'a self, after: &'a Leases, time_ms: u64) -> impl Iterator<Item = LeaseId> {
-        let is_over = move |(id, lease): &(&LeaseId, &Lease)| (1..time_ms).contains(&lease.end_ms) && !after.known.contains_key(id);
+    /// The leases that have ended because of their time when an entry at `time_ms` comes, in
+    /// contrast to `after` it.
+    pub(crate) fn timed_out<'a>(
+        &'a self,
+        after: &'a Leases,
+        time_ms: u64,
+    ) -> impl Iterator<Item = LeaseId> {
+        let is_over = move |(id, lease): &(&LeaseId, &Lease)| {
+            (1..time_ms).contains(&lease.end_ms) && !after.known.contains_key(id)
+        };
         self.known.iter().filter(is_over).map(|(id, _)| *id)
     }
 
@@ -43,13 +51,24 @@ impl Leases {
     pub(crate) fn pass(&mut self, time_ms: u64) -> Vec<Vec<u8>> {
         let mut gone = Vec::new();
         for _ in 0..ENDED_PER_ENTRY_MAX {
-            let over = self.known.iter().filter(|(_, lease)| lease.end_ms < time_ms).min_by_key(|(id, lease)| (lease.end_ms, **id));
+            let over = self
+                .known
+                .iter()
+                .filter(|(_, lease)| lease.end_ms < time_ms)
+                .min_by_key(|(id, lease)| (lease.end_ms, **id));
             let Some(id) = over.map(|(id, _)| *id) else { break };
-            if let Some(key) = self.keys.iter().find(|(_, of)| **of == id).map(|(key, _)| key.clone()) {
+            if let Some(key) =
+                self.keys.iter().find(|(_, of)| **of == id).map(|(key, _)| key.clone())
+            {
                 self.written(&key, None);
                 self.end_unused();
                 gone.push(key);
-            } else if let Some(claim) = self.claims.iter().find(|(_, claim)| claim.lease == id).map(|(claim, _)| claim.clone()) {
+            } else if let Some(claim) = self
+                .claims
+                .iter()
+                .find(|(_, claim)| claim.lease == id)
+                .map(|(claim, _)| claim.clone())
+            {
                 self.claims.remove(&claim);
                 self.end_unused();
             } else {
@@ -72,10 +91,14 @@ impl Leases {
         }
     }
 
-    /// All keys of a write were `written`. Leases that were granted with their keys, and have none any more, end now.
+    /// All keys of a write were `written`. Leases that were granted with their keys, and have none
+    /// any more, end now.
     pub(crate) fn end_unused(&mut self) {
         let Leases { known, keys, claims } = self;
-        known.retain(|id, lease| !lease.with_keys || keys.values().chain(claims.values().map(|claim| &claim.lease)).any(|of| of == id));
+        known.retain(|id, lease| {
+            !lease.with_keys
+                || keys.values().chain(claims.values().map(|claim| &claim.lease)).any(|of| of == id)
+        });
     }
 
     pub(crate) fn grant(&mut self, id: LeaseId, ttl_ms: u64, time_ms: u64, with_keys: bool) {
@@ -86,7 +109,8 @@ impl Leases {
     pub(crate) fn change(&mut self, op: LeaseOp, granted: LeaseId, time_ms: u64) -> Vec<Vec<u8>> {
         match op {
             LeaseOp::Grant { ttl_ms } => self.grant(granted, ttl_ms, time_ms, false),
-            LeaseOp::Keep { lease } | LeaseOp::Revoke { lease } if !self.is_alive(lease, time_ms) => {}
+            LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }
+                if !self.is_alive(lease, time_ms) => {}
             LeaseOp::Keep { lease } => {
                 let lease = self.known.get_mut(&lease).expect("it is alive");
                 lease.end_ms = time_ms + lease.ttl_ms;
@@ -102,7 +126,8 @@ impl Leases {
     /// Changes the claims of a lock.
     pub(crate) fn change_lock(&mut self, op: LockOp<'_>, index: Index, time_ms: u64) {
         match op {
-            LockOp::Claim { lease: NewLease::Existing { lease }, .. } if !self.is_alive(lease, time_ms) => {}
+            LockOp::Claim { lease: NewLease::Existing { lease }, .. }
+                if !self.is_alive(lease, time_ms) => {}
             LockOp::Claim { name, shared, lease } => {
                 let lease = match lease {
                     NewLease::Existing { lease } => lease,
@@ -131,28 +156,36 @@ impl Leases {
         self.end_unused();
     }
 
-    /// Whether a claim holds its lock; `None`: there is none. A lock belongs to its first claim, or to all in front of the first exclusive one.
+    /// Whether a claim holds its lock; `None`: there is none. A lock belongs to its first claim, or
+    /// to all in front of the first exclusive one.
     pub(crate) fn holds(&self, name: &[u8], token: Index) -> Option<bool> {
         let claim = self.claims.get(&(name.to_vec(), token))?;
         let mut before = self.claims.range((name.to_vec(), Index(0))..(name.to_vec(), token));
-        Some(claim.cache || before.all(|(_, before)| before.cache || (claim.shared && before.shared)))
+        Some(
+            claim.cache
+                || before.all(|(_, before)| before.cache || (claim.shared && before.shared)),
+        )
     }
 
     /// Whether a client has claimed a key for its cache that this operation must not write.
     pub(crate) fn forbid(&self, op: &Op<'_>) -> bool {
         let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
         let is_checked = |name: &[u8], token: Index| match op {
-            Op::Transaction(transaction) => {
-                transaction.checks().any(|check| check.key == name && check.condition == Condition::Locked(token))
-            }
+            Op::Transaction(transaction) => transaction
+                .checks()
+                .any(|check| check.key == name && check.condition == Condition::Locked(token)),
             _ => false,
         };
         let mut caches = self.claims.iter().filter(|(_, claim)| claim.cache);
         caches.any(|((prefix, token), claim)| match op {
             Op::DeletePrefix { prefix: deleted } => overlap(prefix, deleted),
             Op::Lease(LeaseOp::Revoke { lease }) => claim.lease == *lease,
-            Op::Lock(LockOp::Cache { prefix: other, shared, .. }) => overlap(prefix, other) && !(claim.shared && *shared),
-            op => op.keys().iter().any(|key| key.starts_with(prefix)) && !is_checked(prefix, *token),
+            Op::Lock(LockOp::Cache { prefix: other, shared, .. }) => {
+                overlap(prefix, other) && !(claim.shared && *shared)
+            }
+            op => {
+                op.keys().iter().any(|key| key.starts_with(prefix)) && !is_checked(prefix, *token)
+            }
         })
     }
 
@@ -175,7 +208,12 @@ impl Leases {
             lease: *id,
             ttl_ms: lease.ttl_ms,
             remaining_ms: lease.end_ms.saturating_sub(time_ms),
-            key_count: self.keys.values().chain(self.claims.values().map(|claim| &claim.lease)).filter(|of| *of == id).count() as u64,
+            key_count: self
+                .keys
+                .values()
+                .chain(self.claims.values().map(|claim| &claim.lease))
+                .filter(|of| *of == id)
+                .count() as u64,
         };
         self.known.iter().map(status).collect()
     }

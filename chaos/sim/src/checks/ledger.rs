@@ -1,5 +1,6 @@
-//! All applied entries, each once, in the order of the log, and their effects on the keys. The effects are computed here by separate code. Which
-//! commands ran is read from the nodes' states, not from their session tables.
+//! All applied entries, each once, in the order of the log, and their effects on the keys. The
+//! effects are computed here by separate code. Which commands ran is read from the nodes' states,
+//! not from their session tables.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -33,7 +34,8 @@ pub(crate) struct Ledger {
     pub(crate) timed_out: Vec<LeaseId>,
     /// Writes that had an effect, and where.
     effects: BTreeMap<Identity, Index>,
-    /// Renewals of a lease in the same millisecond as another one. The state does not show whether they had an effect or were refused.
+    /// Renewals of a lease in the same millisecond as another one. The state does not show whether
+    /// they had an effect or were refused.
     unseen: BTreeMap<Identity, Index>,
     pub(crate) levels: Levels,
     /// The number of entries that had no effect because the write was repeated or refused.
@@ -54,16 +56,32 @@ impl Ledger {
         let (EntryId { index, .. }, digest) = state.digest();
         let place = place(index);
         if let Some((known, known_digest)) = self.entries.get(place) {
-            must!(known == entry, "state machine safety (Raft 5.4.3)", "{id} applied another entry at {index} than others");
-            must!(*known_digest == digest, "the same entries lead to the same state", "{id} has another state at {index} than others");
+            must!(
+                known == entry,
+                "state machine safety (Raft 5.4.3)",
+                "{id} applied another entry at {index} than others"
+            );
+            must!(
+                *known_digest == digest,
+                "the same entries lead to the same state",
+                "{id} has another state at {index} than others"
+            );
             return;
         }
-        must!(place == self.entries.len(), "entries are applied in order", "{index} is applied before an earlier entry");
+        must!(
+            place == self.entries.len(),
+            "entries are applied in order",
+            "{index} is applied before an earlier entry"
+        );
         self.entries.push((entry.to_vec(), digest));
         let before = self.leases().cloned().unwrap_or_default();
         let (mut leases, time_ms) = (before.clone(), state.time_ms());
         let earlier_ms = std::mem::replace(&mut self.time_ms, time_ms);
-        must!(earlier_ms <= time_ms, "cluster time never goes back", "{id} at {index}: {time_ms} after {earlier_ms} ms");
+        must!(
+            earlier_ms <= time_ms,
+            "cluster time never goes back",
+            "{id} at {index}: {time_ms} after {earlier_ms} ms"
+        );
         let mut ended = leases.pass(time_ms);
         self.timed_out.extend(before.timed_out(&leases, time_ms));
         ended.iter().for_each(|key| self.set(key, index, None));
@@ -71,7 +89,10 @@ impl Ledger {
             self.write(identity, &op, index, state, &mut leases, &mut ended);
         }
         ended_caches(entry).into_iter().for_each(|token| leases.end_cache(token));
-        let lost = ended.iter().chain(leases.keys.keys()).find(|key| found(state, key).as_ref() != self.value(key));
+        let lost = ended
+            .iter()
+            .chain(leases.keys.keys())
+            .find(|key| found(state, key).as_ref() != self.value(key));
         must!(
             lost.is_none() && shows(state, &leases),
             "keys and leases end at the first entry whose time has come",
@@ -91,17 +112,32 @@ impl Ledger {
     }
 
     fn set(&mut self, key: &[u8], index: Index, after: Option<Value>) {
-        let deleted = self.value(key).filter(|_| after.is_none()).map_or(0, |deleted| deleted.version);
+        let deleted =
+            self.value(key).filter(|_| after.is_none()).map_or(0, |deleted| deleted.version);
         self.deleted_version = self.deleted_version.max(deleted);
         self.keys.entry(key.to_vec()).or_default().push((index, after));
     }
 
     /// A client's write was applied. It has had an effect if the state shows it.
-    fn write(&mut self, identity: Identity, op: &Op<'_>, index: Index, state: &State, leases: &mut Leases, ended: &mut Vec<Vec<u8>>) {
+    fn write(
+        &mut self,
+        identity: Identity,
+        op: &Op<'_>,
+        index: Index,
+        state: &State,
+        leases: &mut Leases,
+        ended: &mut Vec<Vec<u8>>,
+    ) {
         let time_ms = state.time_ms();
         let takes_effect = |ledger: &mut Ledger| {
             let earlier = ledger.effects.insert(identity, index);
-            must!(earlier.is_none(), "a call takes effect once", "{} by {}, at {index} and before", ShowOp(op), Named(identity));
+            must!(
+                earlier.is_none(),
+                "a call takes effect once",
+                "{} by {}, at {index} and before",
+                ShowOp(op),
+                Named(identity)
+            );
         };
         if leases.forbid(op) {
             let is_same = |key: &Vec<u8>| found(state, key).as_ref() == self.value(key);
@@ -117,7 +153,8 @@ impl Ledger {
         if let Op::Lease(change) = op {
             let mut changed = leases.clone();
             let gone = changed.change(*change, LeaseId::granted_at(index), time_ms);
-            let is_kept = matches!(change, LeaseOp::Keep { lease } if leases.is_alive(*lease, time_ms));
+            let is_kept =
+                matches!(change, LeaseOp::Keep { lease } if leases.is_alive(*lease, time_ms));
             if changed == *leases && is_kept {
                 self.unseen.entry(identity).or_insert(index);
             } else if changed != *leases && shows(state, &changed) {
@@ -138,7 +175,11 @@ impl Ledger {
             return;
         }
         if let Op::DeletePrefix { prefix } = op {
-            let keys: Vec<Vec<u8>> = self.keys().filter(|key| key.starts_with(prefix) && self.value(key).is_some()).cloned().collect();
+            let keys: Vec<Vec<u8>> = self
+                .keys()
+                .filter(|key| key.starts_with(prefix) && self.value(key).is_some())
+                .cloned()
+                .collect();
             if !keys.is_empty() && keys.iter().all(|key| state.get(key).is_none()) {
                 takes_effect(self);
                 for key in keys {
@@ -156,7 +197,10 @@ impl Ledger {
                     leases.grant(LeaseId::granted_at(index), ttl_ms, time_ms, true);
                 }
                 for (key, after) in changes {
-                    leases.written(key, after.as_ref().and_then(|value| value.lease).map(|lease| lease.lease));
+                    leases.written(
+                        key,
+                        after.as_ref().and_then(|value| value.lease).map(|lease| lease.lease),
+                    );
                     self.set(key, index, after);
                 }
                 leases.end_unused();
@@ -180,14 +224,25 @@ impl Ledger {
     }
 
     /// The new values of the keys if this write runs; `None`: no change.
-    fn changes<'a>(&self, op: &Op<'a>, index: Index, leases: &Leases, time_ms: u64) -> Option<Vec<(&'a [u8], Option<Value>)>> {
+    fn changes<'a>(
+        &self,
+        op: &Op<'a>,
+        index: Index,
+        leases: &Leases,
+        time_ms: u64,
+    ) -> Option<Vec<(&'a [u8], Option<Value>)>> {
         let has_lease = |op: &Op<'_>| match op {
-            Op::PutLeased { lease: NewLease::Existing { lease }, .. } => leases.is_alive(*lease, time_ms),
+            Op::PutLeased { lease: NewLease::Existing { lease }, .. } => {
+                leases.is_alive(*lease, time_ms)
+            }
             _ => true,
         };
         let Op::Transaction(transaction) = op else {
             let key = op.key().filter(|_| has_lease(op))?;
-            return Some(vec![(key, outcome(op, self.value(key), self.deleted_version + 1, index)?)]);
+            return Some(vec![(
+                key,
+                outcome(op, self.value(key), self.deleted_version + 1, index)?,
+            )]);
         };
         let is_true = |check: Check<'_>| match check.condition {
             Condition::Locked(token) => leases.holds(check.key, token) == Some(true),
@@ -204,7 +259,8 @@ impl Ledger {
             let before = self.value(write.key());
             match outcome(&Op::from(write), before, deleted_version + 1, index) {
                 Some(after) => {
-                    let deleted = before.filter(|_| after.is_none()).map_or(0, |deleted| deleted.version);
+                    let deleted =
+                        before.filter(|_| after.is_none()).map_or(0, |deleted| deleted.version);
                     deleted_version = deleted_version.max(deleted);
                     changes.push((write.key(), after));
                 }
@@ -217,7 +273,8 @@ impl Ledger {
 
     // After the loss of a majority.
 
-    /// A survivor of the lost cluster has this entry. If the cluster had committed another one in its place, that one and all later ones are lost.
+    /// A survivor of the lost cluster has this entry. If the cluster had committed another one in
+    /// its place, that one and all later ones are lost.
     pub(crate) fn recovers(&mut self, id: NodeId, state: &State, entry: &[u8]) {
         let before = state.last_applied().index.prev();
         if self.entries.get(place(before.next())).is_some_and(|(known, _)| known != entry) {
@@ -227,14 +284,25 @@ impl Ledger {
     }
 
     /// The new cluster begins with the entries up to `last`, and has one member.
-    pub(crate) fn ends_at(&mut self, last: Index, new: &data::Identity, level: &ClusterLevel, program: u16) {
+    pub(crate) fn ends_at(
+        &mut self,
+        last: Index,
+        new: &data::Identity,
+        level: &ClusterLevel,
+        program: u16,
+    ) {
         self.truncate(last);
         self.levels = Levels::of_new_cluster(new, level, program, self.levels.raised_count);
     }
 
     /// The last entry up to which both are the same.
     pub(crate) fn common_with(&self, other: &Ledger) -> Index {
-        let same = self.entries.iter().zip(&other.entries).take_while(|(own, theirs)| own == theirs).count();
+        let same = self
+            .entries
+            .iter()
+            .zip(&other.entries)
+            .take_while(|(own, theirs)| own == theirs)
+            .count();
         Index(same as u64)
     }
 
@@ -243,22 +311,34 @@ impl Ledger {
         self.effects.retain(|_, at| *at <= last);
         self.unseen.retain(|_, at| *at <= last);
         self.leases.retain(|(at, _)| *at <= last);
-        self.time_ms =
-            self.entries.last().map_or(0, |(entry, _)| EntryHeader::decode(entry).expect("what was applied is an entry").time_ms);
+        self.time_ms = self.entries.last().map_or(0, |(entry, _)| {
+            EntryHeader::decode(entry).expect("what was applied is an entry").time_ms
+        });
         self.deleted_version = 0;
         for history in self.keys.values_mut() {
             history.retain(|(since, _)| *since <= last);
-            let deleted = history.windows(2).filter(|pair| pair[1].1.is_none()).filter_map(|pair| pair[0].1.as_ref());
-            self.deleted_version = deleted.map(|value| value.version).fold(self.deleted_version, u64::max);
+            let deleted = history
+                .windows(2)
+                .filter(|pair| pair[1].1.is_none())
+                .filter_map(|pair| pair[0].1.as_ref());
+            self.deleted_version =
+                deleted.map(|value| value.version).fold(self.deleted_version, u64::max);
         }
         self.keys.retain(|_, history| !history.is_empty());
     }
 
     fn update_level(&mut self, state: &State, entry: &[u8]) {
-        let (header, payload) = (EntryHeader::decode(entry).expect("what was applied is an entry"), &entry[ENTRY_HEADER_LEN..]);
+        let (header, payload) = (
+            EntryHeader::decode(entry).expect("what was applied is an entry"),
+            &entry[ENTRY_HEADER_LEN..],
+        );
         match (header.kind, Command::decode(payload)) {
-            (EntryKind::Membership, _) => self.levels.members(&decode_membership(payload).expect("what was applied is a membership")),
-            (EntryKind::Command, Ok(Command::Announce(announce))) => self.levels.announce(&announce),
+            (EntryKind::Membership, _) => self
+                .levels
+                .members(&decode_membership(payload).expect("what was applied is a membership")),
+            (EntryKind::Command, Ok(Command::Announce(announce))) => {
+                self.levels.announce(&announce)
+            }
             _ => {}
         }
         self.levels.is_now(state.last_applied().index, state.level());
@@ -281,23 +361,39 @@ impl Ledger {
     }
 
     /// The keys from `first` on that had a value at `position`, in byte order.
-    pub(crate) fn values_from(&self, first: &[u8], position: Index) -> impl Iterator<Item = (&[u8], &Value)> {
+    pub(crate) fn values_from(
+        &self,
+        first: &[u8],
+        position: Index,
+    ) -> impl Iterator<Item = (&[u8], &Value)> {
         let keys = self.keys.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
         keys.filter_map(move |(key, history)| Some((&key[..], at(history, position)?)))
     }
 
-    /// All changes of the keys from `first` on, key by key: position, key, the value before and after.
-    pub(crate) fn changes_from(&self, first: &[u8]) -> impl Iterator<Item = (Index, &[u8], Option<&Value>, Option<&Value>)> {
+    /// All changes of the keys from `first` on, key by key: position, key, the value before and
+    /// after.
+    pub(crate) fn changes_from(
+        &self,
+        first: &[u8],
+    ) -> impl Iterator<Item = (Index, &[u8], Option<&Value>, Option<&Value>)> {
         let keys = self.keys.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
         keys.flat_map(|(key, history)| {
             let before = [None].into_iter().chain(history.iter().map(|(_, value)| value.as_ref()));
-            history.iter().zip(before).map(|((at, after), before)| (*at, &key[..], before, after.as_ref()))
+            history
+                .iter()
+                .zip(before)
+                .map(|((at, after), before)| (*at, &key[..], before, after.as_ref()))
         })
     }
 
     /// The length of the longest value that a key has had, bytes.
     pub(crate) fn longest(&self, key: &[u8]) -> usize {
-        let lens = self.keys.get(key).into_iter().flatten().filter_map(|(_, value)| Some(value.as_ref()?.value.len()));
+        let lens = self
+            .keys
+            .get(key)
+            .into_iter()
+            .flatten()
+            .filter_map(|(_, value)| Some(value.as_ref()?.value.len()));
         lens.max().unwrap_or(0)
     }
 
@@ -317,7 +413,10 @@ impl Ledger {
     }
 
     /// The earlier writes of the same session that took effect, and where.
-    pub(crate) fn effects_before(&self, (session, seq): Identity) -> impl Iterator<Item = (&Identity, &Index)> {
+    pub(crate) fn effects_before(
+        &self,
+        (session, seq): Identity,
+    ) -> impl Iterator<Item = (&Identity, &Index)> {
         self.effects.range((session, 0)..(session, seq))
     }
 
@@ -329,7 +428,10 @@ impl Ledger {
     /// The user that has sent the write at `position`.
     pub(crate) fn author_at(&self, position: Index) -> Option<&str> {
         let (entry, _) = self.entries.get(place(position))?;
-        Command::decode(&entry[ENTRY_HEADER_LEN..]).ok()?.into_write().map(|(author, ..)| author.user)
+        Command::decode(&entry[ENTRY_HEADER_LEN..])
+            .ok()?
+            .into_write()
+            .map(|(author, ..)| author.user)
     }
 
     /// The write that took effect at `position`.
@@ -355,8 +457,14 @@ fn write_in(entry: &[u8]) -> Option<(Identity, Op<'_>)> {
         return None;
     }
     match Command::decode(&entry[ENTRY_HEADER_LEN..]).expect("what was applied is a command") {
-        Command::Write { call, op } | Command::WriteBy { call, op, .. } => Some(((call.session, call.seq), op)),
-        Command::Announce(_) | Command::SetLevel(_) | Command::Expire | Command::EndCaches { .. } | Command::AddAdmin { .. } => None,
+        Command::Write { call, op } | Command::WriteBy { call, op, .. } => {
+            Some(((call.session, call.seq), op))
+        }
+        Command::Announce(_)
+        | Command::SetLevel(_)
+        | Command::Expire
+        | Command::EndCaches { .. }
+        | Command::AddAdmin { .. } => None,
     }
 }
 
@@ -375,7 +483,9 @@ fn holds(condition: Condition<'_>, is_now: Option<&Value>) -> bool {
         Condition::Value(value) => is_now.is_some_and(|is_now| is_now.value == value),
         Condition::Version(version) => is_now.is_some_and(|is_now| is_now.version == version),
         Condition::Locked(_) => unreachable!("it is about a lock"),
-        Condition::UnchangedSince(position) => is_now.is_some_and(|is_now| is_now.modified <= position),
+        Condition::UnchangedSince(position) => {
+            is_now.is_some_and(|is_now| is_now.modified <= position)
+        }
     }
 }
 
@@ -386,7 +496,8 @@ pub(crate) fn timeless(value: Value) -> Value {
 
 /// Whether the state has these leases and claims of locks.
 fn shows(state: &State, leases: &Leases) -> bool {
-    let claims = state.claims().into_iter().map(|claim| LockClaim { lease: of(claim.lease.lease), ..claim });
+    let claims =
+        state.claims().into_iter().map(|claim| LockClaim { lease: of(claim.lease.lease), ..claim });
     leases.list(state.time_ms()) == state.leases() && claims.eq(leases.claims())
 }
 
@@ -402,7 +513,9 @@ fn of(lease: LeaseId) -> KeyLease {
 pub(crate) fn own_ttl_ms(op: &Op<'_>) -> Option<u64> {
     match op {
         Op::PutLeased { lease: NewLease::Ttl { ttl_ms }, .. } => Some(*ttl_ms),
-        Op::Lock(LockOp::Claim { lease: NewLease::Ttl { ttl_ms }, .. } | LockOp::Cache { ttl_ms, .. }) => Some(*ttl_ms),
+        Op::Lock(
+            LockOp::Claim { lease: NewLease::Ttl { ttl_ms }, .. } | LockOp::Cache { ttl_ms, .. },
+        ) => Some(*ttl_ms),
         Op::Transaction(transaction) => transaction.writes().find_map(|write| match write {
             KeyWrite::PutLeased { .. } => own_ttl_ms(&Op::from(write)),
             _ => None,
@@ -412,7 +525,12 @@ pub(crate) fn own_ttl_ms(op: &Op<'_>) -> Option<u64> {
 }
 
 /// The new value of the key if this write runs; `None`: no change.
-fn outcome(op: &Op<'_>, before: Option<&Value>, new_version: u64, index: Index) -> Option<Option<Value>> {
+fn outcome(
+    op: &Op<'_>,
+    before: Option<&Value>,
+    new_version: u64,
+    index: Index,
+) -> Option<Option<Value>> {
     let lease = match op {
         Op::Append { .. } | Op::Incr { .. } => before.and_then(|before| before.lease),
         Op::PutLeased { lease: NewLease::Existing { lease }, .. } => Some(of(*lease)),
@@ -425,9 +543,15 @@ fn outcome(op: &Op<'_>, before: Option<&Value>, new_version: u64, index: Index) 
     };
     match op {
         Op::Put { value, .. } => set(value),
-        Op::PutLeased { expect, value, .. } if expect.is_none_or(|expect| holds(expect.into(), before)) => set(value),
+        Op::PutLeased { expect, value, .. }
+            if expect.is_none_or(|expect| holds(expect.into(), before)) =>
+        {
+            set(value)
+        }
         Op::PutLeased { .. } => None,
-        Op::Lease(_) | Op::Lock(_) | Op::DeletePrefix { .. } | Op::User(_) => unreachable!("it has no key"),
+        Op::Lease(_) | Op::Lock(_) | Op::DeletePrefix { .. } | Op::User(_) => {
+            unreachable!("it has no key")
+        }
         Op::Append { value, .. } => {
             let whole = [before.map_or(&[][..], |before| &before.value), value].concat();
             if whole.len() > VALUE_LEN_MAX { None } else { set(&whole) }
@@ -437,7 +561,9 @@ fn outcome(op: &Op<'_>, before: Option<&Value>, new_version: u64, index: Index) 
         Op::Cas { .. } => None,
         Op::Transaction(_) => unreachable!("its writes are judged one by one"),
         Op::Incr { amount, .. } => {
-            let number = before.map_or(Some(0), |before| std::str::from_utf8(&before.value).ok()?.parse::<i64>().ok())?;
+            let number = before.map_or(Some(0), |before| {
+                std::str::from_utf8(&before.value).ok()?.parse::<i64>().ok()
+            })?;
             set(number.checked_add(*amount)?.to_string().as_bytes())
         }
     }

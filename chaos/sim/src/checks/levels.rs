@@ -1,4 +1,5 @@
-//! The level of the cluster, followed through the log: it never falls, and never passes the pinned one or what a member has announced.
+//! The level of the cluster, followed through the log: it never falls, and never passes the pinned
+//! one or what a member has announced.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ pub(crate) struct Levels {
     pub(crate) pinned: Option<u16>,
     /// How often it has risen above that of this version, which every new cluster gets at once.
     pub(crate) raised_count: u64,
-    /// By member: its disk, and the highest level that its program supports. `None`: not announced yet.
+    /// By member: its disk, and the highest level that its program supports. `None`: not announced
+    /// yet.
     announced: BTreeMap<NodeId, Option<(DiskId, u16)>>,
 }
 
@@ -27,14 +29,22 @@ impl Default for Levels {
 
 impl Levels {
     /// The level stays that of the lost cluster. `new` names the only member.
-    pub(crate) fn of_new_cluster(new: &Identity, level: &ClusterLevel, program: u16, raised_count: u64) -> Levels {
+    pub(crate) fn of_new_cluster(
+        new: &Identity,
+        level: &ClusterLevel,
+        program: u16,
+        raised_count: u64,
+    ) -> Levels {
         let announced = [(new.node, Some((new.disk_id, program)))].into();
         Levels { level: level.level, pinned: level.pinned, raised_count, announced }
     }
 
     pub(crate) fn members(&mut self, members: &[Member]) {
         let announced = std::mem::take(&mut self.announced);
-        self.announced = members.iter().map(|member| (member.id, announced.get(&member.id).copied().flatten())).collect();
+        self.announced = members
+            .iter()
+            .map(|member| (member.id, announced.get(&member.id).copied().flatten()))
+            .collect();
     }
 
     pub(crate) fn announce(&mut self, announce: &Announce) {
@@ -57,13 +67,19 @@ impl Levels {
                 "{raised} at {index}, pinned at {pinned:?}"
             );
             let (is_supported, announced) = (self.is_supported(raised), &self.announced);
-            must!(is_supported, "the level rises only if all members support the next one", "{raised} at {index}: {announced:?}");
+            must!(
+                is_supported,
+                "the level rises only if all members support the next one",
+                "{raised} at {index}: {announced:?}"
+            );
         }
         (self.level, self.pinned) = (raised, now.pinned);
     }
 
     fn is_supported(&self, level: u16) -> bool {
-        self.announced.values().all(|announced| announced.is_some_and(|(_, supported)| level <= supported))
+        self.announced
+            .values()
+            .all(|announced| announced.is_some_and(|(_, supported)| level <= supported))
     }
 
     /// Whether the leader must raise the level.

@@ -1,5 +1,5 @@
-//! Compares the logs of all nodes. Index and term identify one entry and all entries before it (log matching), and every later leader holds
-//! all committed entries (leader completeness).
+//! Compares the logs of all nodes. Index and term identify one entry and all entries before it (log
+//! matching), and every later leader holds all committed entries (leader completeness).
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ pub(super) struct Logs {
     entries: Vec<Option<(Term, Entry)>>,
     /// Other entries at the same indexes.
     rivals: BTreeMap<EntryId, Entry>,
-    /// By index: the term of the committed entry, and the term of the first node that knew of the commit.
+    /// By index: the term of the committed entry, and the term of the first node that knew of the
+    /// commit.
     committed: Vec<(Term, Term)>,
     /// The last entry in the log of every leader at its election.
     elected: BTreeMap<Term, (NodeId, EntryId)>,
@@ -40,7 +41,10 @@ impl Logs {
             committed[position(at.index)] = (at.term, last.term);
             let known = self.known(at);
             entries[position(at.index)] = known.map(|entry| (at.term, entry));
-            at = EntryId { index: at.index.prev(), term: known.map_or(Term(0), |entry| entry.prev_term) };
+            at = EntryId {
+                index: at.index.prev(),
+                term: known.map_or(Term(0), |entry| entry.prev_term),
+            };
         }
         Logs { entries, committed, ..Logs::default() }
     }
@@ -53,8 +57,13 @@ impl Logs {
             for (index, (term, digest)) in (first_index.0..).map(Index).zip(entries) {
                 let (at, entry) = (EntryId { index, term }, Entry { digest, prev_term });
                 let known = self.learn(at, entry);
-                let rule = "one entry per index and term, and one log before it (log matching, Raft 5.3)";
-                must!(known == entry, rule, "{id} has written {at} as {entry:x?}, another node as {known:x?}");
+                let rule =
+                    "one entry per index and term, and one log before it (log matching, Raft 5.3)";
+                must!(
+                    known == entry,
+                    rule,
+                    "{id} has written {at} as {entry:x?}, another node as {known:x?}"
+                );
                 prev_term = term;
             }
         }
@@ -90,26 +99,39 @@ impl Logs {
             self.committed.push((Term(0), Term(0))); // stands before the first
         }
         let first_new = self.committed.len();
-        // The node may have compacted its log in the same turn: then the base of the log stands for all earlier entries.
+        // The node may have compacted its log in the same turn: then the base of the log stands for
+        // all earlier entries.
         let mut at = log.base();
         let mut compacted = Vec::new();
         while first_new as u64 <= at.index.0 {
             compacted.push(at);
             let before = self.known(at);
-            must!(before.is_some(), "committed entries are on a disk", "{id} has committed {at}, which is on no disk");
-            at = EntryId { index: at.index.prev(), term: before.map_or(Term(0), |entry| entry.prev_term) };
+            must!(
+                before.is_some(),
+                "committed entries are on a disk",
+                "{id} has committed {at}, which is on no disk"
+            );
+            at = EntryId {
+                index: at.index.prev(),
+                term: before.map_or(Term(0), |entry| entry.prev_term),
+            };
         }
         self.committed.extend(compacted.iter().rev().map(|at| (at.term, raft.term())));
         for index in (from.max(log.base().index.prev()).0 + 1..=to.0).map(Index) {
             let Some(term) = log.term_at(index) else { continue };
             let known = self.committed.get(position(index)).map_or(term, |(known, _)| *known);
             let rule = "committed entries stay committed (leader completeness, Raft 5.4)";
-            must!(known == term, rule, "{id} has committed {index} of {term}, another node of {known}");
+            must!(
+                known == term,
+                rule,
+                "{id} has committed {index} of {term}, another node of {known}"
+            );
             if position(index) == self.committed.len() {
                 self.committed.push((term, raft.term()));
             }
         }
-        // A deposed leader may learn only now that an entry was on a majority before that majority elected another leader.
+        // A deposed leader may learn only now that an entry was on a majority before that majority
+        // elected another leader.
         for (later, (leader, last)) in self.elected.range(raft.term().next()..) {
             for index in (first_new..self.committed.len()).map(|index| Index(index as u64)) {
                 self.must_hold(*leader, *later, *last, index);
@@ -117,19 +139,21 @@ impl Logs {
         }
     }
 
-    /// The leader of this term reports this commit index. The first node that knew of the commit may have seen a later term in the same turn.
+    /// The leader of this term reports this commit index. The first node that knew of the commit
+    /// may have seen a later term in the same turn.
     pub(super) fn committed_in(&mut self, term: Term, commit: Index) {
         let end = self.committed.len().min(position(commit) + 1);
         let later = |(_, known_in): &(Term, Term)| term < *known_in;
-        let first = end - self.committed[..end].iter().rev().take_while(|known| later(known)).count();
+        let first =
+            end - self.committed[..end].iter().rev().take_while(|known| later(known)).count();
         self.committed[first..end].iter_mut().for_each(|(_, known_in)| *known_in = term);
         for (later, (leader, last)) in self.elected.range(term.next()..).filter(|_| first < end) {
             self.must_hold(*leader, *later, *last, Index(end as u64 - 1));
         }
     }
 
-    /// A new leader must hold all entries that were committed before its term. Its votes may have been late, so later leaders may have been
-    /// elected and have committed more by now.
+    /// A new leader must hold all entries that were committed before its term. Its votes may have
+    /// been late, so later leaders may have been elected and have committed more by now.
     pub(super) fn elected(&mut self, raft: &Raft) {
         let (log, term) = (raft.log(), raft.term());
         // Entries of its own term were added after the election.
@@ -146,27 +170,40 @@ impl Logs {
 
     /// The last entry that is known to have been committed before this term.
     fn owed(&self, term: Term) -> Option<Index> {
-        self.committed.iter().rposition(|(_, known_in)| *known_in < term).map(|index| Index(index as u64))
+        self.committed
+            .iter()
+            .rposition(|(_, known_in)| *known_in < term)
+            .map(|index| Index(index as u64))
     }
 
-    /// Checks that a log which ends with `last` holds the committed entry at `index`, by following the entries backwards.
+    /// Checks that a log which ends with `last` holds the committed entry at `index`, by following
+    /// the entries backwards.
     fn must_hold(&self, leader: NodeId, leads: Term, last: EntryId, index: Index) {
         let rule = "a leader has all committed entries (leader completeness, Raft 5.4)";
         let committed = EntryId { index, term: self.committed[position(index)].0 };
-        must!(index <= last.index, rule, "{leader} leads {leads} with a log to {last}; {committed} is committed");
+        must!(
+            index <= last.index,
+            rule,
+            "{leader} leads {leads} with a log to {last}; {committed} is committed"
+        );
         let mut at = last;
         while index < at.index && !self.is_committed(at) {
             let Some(known) = self.known(at) else {
                 must!(
                     at.index <= Index(1),
                     rule,
-                    "{leader} leads {leads} with {at} in its log, which is on no disk; {committed} is committed"
+                    "{leader} leads {leads} with {at} in its log, which is on no disk; \
+                     {committed} is committed"
                 );
                 return; // every disk begins with the first entry
             };
             at = EntryId { index: at.index.prev(), term: known.prev_term };
         }
-        must!(self.is_committed(at), rule, "{leader} leads {leads} with {at} in its log; {committed} is committed");
+        must!(
+            self.is_committed(at),
+            rule,
+            "{leader} leads {leads} with {at} in its log; {committed} is committed"
+        );
     }
 
     fn is_committed(&self, at: EntryId) -> bool {
@@ -189,10 +226,16 @@ mod tests {
     use super::*;
     use crate::report::failure::catch;
 
-    /// Entries 1/t1, 2/t1 and 3/t3, all committed in their terms; beside them 3/t2 was written and lost.
+    /// Entries 1/t1, 2/t1 and 3/t3, all committed in their terms; beside them 3/t2 was written and
+    /// lost.
     fn logs() -> Logs {
-        let mut logs = Logs { committed: [0, 1, 1, 3].map(|term| (Term(term), Term(term))).to_vec(), ..Logs::default() };
-        for (index, term, prev_term) in [(1, 1, 0), (2, 1, 1), (3, 2, 1), (3, 3, 1), (4, 2, 2), (4, 3, 3)] {
+        let mut logs = Logs {
+            committed: [0, 1, 1, 3].map(|term| (Term(term), Term(term))).to_vec(),
+            ..Logs::default()
+        };
+        for (index, term, prev_term) in
+            [(1, 1, 0), (2, 1, 1), (3, 2, 1), (3, 3, 1), (4, 2, 2), (4, 3, 3)]
+        {
             let at = EntryId { index: Index(index), term: Term(term) };
             logs.learn(at, Entry { digest: index, prev_term: Term(prev_term) });
         }
@@ -202,7 +245,10 @@ mod tests {
     #[test]
     fn a_leader_must_have_the_entries_that_were_committed_before_its_term() {
         // The votes of term 2 may come late, when term 3 has committed already.
-        assert_eq!([1, 2, 3, 4].map(|term| logs().owed(Term(term))), [0, 2, 2, 3].map(|index| Some(Index(index))));
+        assert_eq!(
+            [1, 2, 3, 4].map(|term| logs().owed(Term(term))),
+            [0, 2, 2, 3].map(|index| Some(Index(index)))
+        );
     }
 
     #[test]
@@ -225,7 +271,10 @@ mod tests {
         assert_eq!(logs.owed(Term(4)), Some(Index(2)));
         logs.elected.insert(Term(4), (NodeId(2), EntryId { index: Index(4), term: Term(2) }));
         assert!(catch(|| logs.committed_in(Term(3), Index(2))).is_ok(), "nothing new");
-        assert!(catch(|| logs.committed_in(Term(3), Index(3))).is_err(), "the leader of term 4 does not hold it");
+        assert!(
+            catch(|| logs.committed_in(Term(3), Index(3))).is_err(),
+            "the leader of term 4 does not hold it"
+        );
         assert_eq!(logs.owed(Term(4)), Some(Index(3)));
     }
 

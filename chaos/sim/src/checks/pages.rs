@@ -11,12 +11,23 @@ use crate::report::words::shown;
 type Shown<'a> = (&'a [u8], &'a [u8], u64);
 
 /// Describes the first item of a scan that is missing, additional or different.
-pub(crate) fn first_difference<'a>(found: impl Iterator<Item = Shown<'a>>, mut known: impl Iterator<Item = Shown<'a>>) -> Option<String> {
-    let item = |(key, value, version): Shown<'_>| format!("{} with {}, version {version}", shown(key), shown(value));
+pub(crate) fn first_difference<'a>(
+    found: impl Iterator<Item = Shown<'a>>,
+    mut known: impl Iterator<Item = Shown<'a>>,
+) -> Option<String> {
+    let item = |(key, value, version): Shown<'_>| {
+        format!("{} with {}, version {version}", shown(key), shown(value))
+    };
     for (place, found) in (1..).zip(found) {
         match known.next() {
             Some(known) if known == found => {}
-            Some(known) => return Some(format!("item {place} is {}, and should be {}", item(found), item(known))),
+            Some(known) => {
+                return Some(format!(
+                    "item {place} is {}, and should be {}",
+                    item(found),
+                    item(known)
+                ));
+            }
             None => return Some(format!("item {place} is {}, and there are no more", item(found))),
         }
     }
@@ -24,8 +35,13 @@ pub(crate) fn first_difference<'a>(found: impl Iterator<Item = Shown<'a>>, mut k
 }
 
 /// The correct result of a scan at `position`.
-pub(crate) fn expected<'a>(range: &'a Range, position: Index, ledger: &'a Ledger) -> impl Iterator<Item = (&'a [u8], &'a [u8], u64)> {
-    let limit = range.limit.map_or(usize::MAX, |limit| usize::try_from(limit).expect("a small limit"));
+pub(crate) fn expected<'a>(
+    range: &'a Range,
+    position: Index,
+    ledger: &'a Ledger,
+) -> impl Iterator<Item = (&'a [u8], &'a [u8], u64)> {
+    let limit =
+        range.limit.map_or(usize::MAX, |limit| usize::try_from(limit).expect("a small limit"));
     let is_within = |(key, _): &(&[u8], &Value)| range.to.as_ref().is_none_or(|to| *key < &to[..]);
     let show = |(key, value): (&'a [u8], &'a Value)| {
         let shown = if range.keys_only { &[][..] } else { &value.value };

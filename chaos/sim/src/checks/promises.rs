@@ -1,4 +1,5 @@
-//! Checks the promises of nodes to each other and to clients against the data that would survive a power cut.
+//! Checks the promises of nodes to each other and to clients against the data that would survive a
+//! power cut.
 
 use node::ClientId;
 use raft::{AppendOutcome, EntryId, HardState, Index, Message, NodeId, Term};
@@ -21,7 +22,9 @@ impl Vote {
     pub(crate) fn of(id: NodeId, to: NodeId, message: &Message) -> Option<Vote> {
         match message {
             Message::RequestVote { term, .. } => Some(Vote { term: *term, candidate: id }),
-            Message::RequestVoteReply { term, vote_granted: true } => Some(Vote { term: *term, candidate: to }),
+            Message::RequestVoteReply { term, vote_granted: true } => {
+                Some(Vote { term: *term, candidate: to })
+            }
             _ => None,
         }
     }
@@ -30,7 +33,8 @@ impl Vote {
 /// If the sender claims to lead: its term and its commit index.
 pub(crate) fn leads(message: &Message) -> Option<(Term, Index)> {
     match message {
-        Message::Append { term, leader_commit, .. } | Message::Heartbeat { term, leader_commit, .. } => Some((*term, *leader_commit)),
+        Message::Append { term, leader_commit, .. }
+        | Message::Heartbeat { term, leader_commit, .. } => Some((*term, *leader_commit)),
         Message::InstallSnapshot { term, .. } => Some((*term, Index(0))),
         _ => None,
     }
@@ -44,36 +48,56 @@ pub(crate) fn is_kept(id: NodeId, to: NodeId, message: &Message, disk: &WatchedD
         must!(
             *match_index <= durable,
             rule,
-            "{id} acknowledges {match_index} to {to}, but after a power cut now it would have only {durable}"
+            "{id} acknowledges {match_index} to {to}, but after a power cut now it would have \
+             only {durable}"
         );
     }
     let Some(Vote { term: of, candidate }) = Vote::of(id, to, message) else { return };
     let HardState { term, voted_for } = disk.hard_state();
     let is_kept = of < term || (of, Some(candidate)) == (term, voted_for);
     let rule = "a vote is on the disk before it is sent";
-    must!(is_kept, rule, "{id} votes for {candidate} in {of}, but a power cut now would leave it {voted_for:?} in {term}");
+    must!(
+        is_kept,
+        rule,
+        "{id} votes for {candidate} in {of}, but a power cut now would leave it {voted_for:?} in \
+         {term}"
+    );
 }
 
 const TOLD_IS_ON_A_MAJORITY: &str = "acknowledged writes are on a majority of disks";
 
 impl Checker {
-    /// Checks that an acknowledged entry would be on enough disks after a power cut now. `holds`: whether the disk of this member would have it.
-    pub(crate) fn is_on_a_majority(&self, id: NodeId, entry: EntryId, holds: impl Fn(NodeId) -> bool) {
+    /// Checks that an acknowledged entry would be on enough disks after a power cut now. `holds`:
+    /// whether the disk of this member would have it.
+    pub(crate) fn is_on_a_majority(
+        &self,
+        id: NodeId,
+        entry: EntryId,
+        holds: impl Fn(NodeId) -> bool,
+    ) {
         let (changed_at, members) = &self.members;
-        let (voters, holders) = (members.voters.len(), members.voters.iter().filter(|voter| holds(**voter)).count());
-        // A majority of the voters before or after a change of one voter may be only half of the present ones. The other half elects no leader.
+        let (voters, holders) =
+            (members.voters.len(), members.voters.iter().filter(|voter| holds(**voter)).count());
+        // A majority of the voters before or after a change of one voter may be only half of the
+        // present ones. The other half elects no leader.
         let is_enough = voters < 2 * holders || Index(1) < *changed_at && voters == 2 * holders;
         must!(
             is_enough,
             TOLD_IS_ON_A_MAJORITY,
-            "{entry} is acknowledged; a power cut now, by {id}, would leave it on {holders} of {voters}"
+            "{entry} is acknowledged; a power cut now, by {id}, would leave it on {holders} of \
+             {voters}"
         );
     }
 
-    /// A node has sent a vote. Only sent votes count: one that was decided but neither saved nor sent may be decided again after a crash.
+    /// A node has sent a vote. Only sent votes count: one that was decided but neither saved nor
+    /// sent may be decided again after a crash.
     pub(crate) fn hear(&mut self, from: NodeId, Vote { term, candidate }: Vote) {
         let vote = *self.votes.entry((from, term)).or_insert(candidate);
-        must!(vote == candidate, "one vote per term (Raft 5.2)", "{from} votes for {candidate} in {term}, and has voted for {vote}");
+        must!(
+            vote == candidate,
+            "one vote per term (Raft 5.2)",
+            "{from} votes for {candidate} in {term}, and has voted for {vote}"
+        );
     }
 
     /// A node claims to lead. It may have led only during a turn, between two checks.
@@ -82,10 +106,20 @@ impl Checker {
         self.logs.committed_in(term, commit);
     }
 
-    /// A client gets the reply that its write took effect at `position`. `holds`: whether the disk of a member would have an entry after a power cut.
-    pub(crate) fn acknowledged(&mut self, id: NodeId, position: Index, holds: impl Fn(NodeId, EntryId) -> bool) {
+    /// A client gets the reply that its write took effect at `position`. `holds`: whether the disk
+    /// of a member would have an entry after a power cut.
+    pub(crate) fn acknowledged(
+        &mut self,
+        id: NodeId,
+        position: Index,
+        holds: impl Fn(NodeId, EntryId) -> bool,
+    ) {
         let Some(entry) = self.logs.committed_at(position) else {
-            must!(false, TOLD_IS_ON_A_MAJORITY, "{id} has acknowledged {position}, which no node has committed");
+            must!(
+                false,
+                TOLD_IS_ON_A_MAJORITY,
+                "{id} has acknowledged {position}, which no node has committed"
+            );
             return;
         };
         self.is_on_a_majority(id, entry, |member| holds(member, entry));
@@ -97,14 +131,26 @@ impl Checker {
     }
 
     /// A node gets a request.
-    pub(crate) fn asked(&mut self, id: NodeId, client: ClientId, request_id: u64, request: &Request<'_>) {
+    pub(crate) fn asked(
+        &mut self,
+        id: NodeId,
+        client: ClientId,
+        request_id: u64,
+        request: &Request<'_>,
+    ) {
         if matches!(request, Request::Get { .. } | Request::Scan(Scan { stale: false, .. })) {
             self.reads.entry((id, client, request_id)).or_insert(self.acknowledged);
         }
     }
 
     /// A node sends a reply, perhaps to a pending read.
-    pub(crate) fn answered(&mut self, id: NodeId, client: ClientId, request_id: u64, reply: &Reply) {
+    pub(crate) fn answered(
+        &mut self,
+        id: NodeId,
+        client: ClientId,
+        request_id: u64,
+        reply: &Reply,
+    ) {
         let Some(floor) = self.reads.remove(&(id, client, request_id)) else { return };
         let position = match reply {
             Reply::Value { position, .. } => *position,
@@ -112,20 +158,32 @@ impl Checker {
             _ => return,
         };
         let rule = "a read sees what was acknowledged before it began";
-        must!(floor <= position, rule, "{id} has answered a read with its state at {position}; {floor} had been acknowledged");
+        must!(
+            floor <= position,
+            rule,
+            "{id} has answered a read with its state at {position}; {floor} had been acknowledged"
+        );
     }
 }
 
 /// A node sends a reply to a client.
-pub(crate) fn check_reply(world: &mut World, node: usize, client: ClientId, request_id: u64, reply: &Reply) {
+pub(crate) fn check_reply(
+    world: &mut World,
+    node: usize,
+    client: ClientId,
+    request_id: u64,
+    reply: &Reply,
+) {
     let id = world.hosts[node].identity.node;
-    let Reply::Written(written) = reply else { return world.checker.answered(id, client, request_id, reply) };
+    let Reply::Written(written) = reply else {
+        return world.checker.answered(id, client, request_id, reply);
+    };
     let hosts = &world.hosts;
     world.checker.acknowledged(id, written.position, |member, entry| is_held(hosts, member, entry));
 }
 
-/// The disk of a node holds less than before. The newest acknowledged write, and with it all earlier ones, must still be on a majority of
-/// disks.
+/// The disk of a node holds less than before. The newest acknowledged write, and with it all
+/// earlier ones, must still be on a majority of disks.
 pub(crate) fn check_acknowledged(world: &World, node: usize) {
     if world.hosts[node].is_former {
         return; // the writes of its cluster are lost
@@ -136,7 +194,8 @@ pub(crate) fn check_acknowledged(world: &World, node: usize) {
     }
 }
 
-/// Whether the disk of a member would hold an entry after a power cut. A member without its disk counts with the old one: it cannot vote any more.
+/// Whether the disk of a member would hold an entry after a power cut. A member without its disk
+/// counts with the old one: it cannot vote any more.
 fn is_held(hosts: &[Host], member: NodeId, entry: EntryId) -> bool {
     hosts.iter().any(|host| !host.is_former && host.held(member, entry))
 }

@@ -1,7 +1,8 @@
-//! Accounts between which clients move money. A transfer happens only if both accounts are as its client has last seen them, so the sum of all balances
-//! never changes.
+//! Accounts between which clients move money. A transfer happens only if both accounts are as its
+//! client has last seen them, so the sum of all balances never changes.
 //!
-//! A balance is followed by the name of its write: `97 c3w17`. So no value occurs twice, and a read shows which transfers it has seen.
+//! A balance is followed by the name of its write: `97 c3w17`. So no value occurs twice, and a read
+//! shows which transfers it has seen.
 
 use fastrand::Rng;
 use wire::{Condition, KeyWrite, OwnedTransaction};
@@ -32,11 +33,15 @@ pub struct Change {
     pub value: Vec<u8>,
 }
 
-/// Draws the next transfer. A client that has seen no account creates them all. `name`: no other transfer has it.
+/// Draws the next transfer. A client that has seen no account creates them all. `name`: no other
+/// transfer has it.
 pub fn transfer(seen: impl Fn(&[u8]) -> Option<Account>, name: &str, rng: &mut Rng) -> Vec<Change> {
-    let mut known: Vec<(Vec<u8>, Account)> = accounts().filter_map(|key| Some((key.clone(), seen(&key)?))).collect();
+    let mut known: Vec<(Vec<u8>, Account)> =
+        accounts().filter_map(|key| Some((key.clone(), seen(&key)?))).collect();
     if known.len() < 2 {
-        return accounts().map(|key| Change { key, found: None, value: format!("{BALANCE} {name}").into_bytes() }).collect();
+        return accounts()
+            .map(|key| Change { key, found: None, value: format!("{BALANCE} {name}").into_bytes() })
+            .collect();
     }
     rng.shuffle(&mut known);
     let amount = rng.u64(..=balance(&known[0].1.value).unwrap_or(0));
@@ -55,7 +60,9 @@ pub fn transaction(changes: &[Change], rng: &mut Rng) -> OwnedTransaction {
     for Change { key, found, value } in changes {
         let condition = match found {
             None => Condition::Absent,
-            Some(Account { version: Some(version), .. }) if rng.bool() => Condition::Version(*version),
+            Some(Account { version: Some(version), .. }) if rng.bool() => {
+                Condition::Version(*version)
+            }
             Some(Account { value, .. }) => Condition::Value(value),
         };
         transaction.check(key, condition);
@@ -68,14 +75,18 @@ fn balance(value: &[u8]) -> Option<u64> {
     std::str::from_utf8(value).ok()?.split(' ').next()?.parse().ok()
 }
 
-/// What is wrong with the values of all accounts, if anything: all of them exist or none, and the sum of the balances is always the same.
+/// What is wrong with the values of all accounts, if anything: all of them exist or none, and the
+/// sum of the balances is always the same.
 pub fn wrong_total<'a>(values: impl Iterator<Item = &'a [u8]>) -> Option<String> {
     let balances: Vec<Option<u64>> = values.map(balance).collect();
-    let (total, expected) = (balances.iter().copied().sum::<Option<u64>>(), BALANCE * ACCOUNTS as u64);
+    let (total, expected) =
+        (balances.iter().copied().sum::<Option<u64>>(), BALANCE * ACCOUNTS as u64);
     match (balances.len(), total) {
         (0, _) => None,
         (ACCOUNTS, Some(total)) if total == expected => None,
-        (ACCOUNTS, Some(total)) => Some(format!("the balances add up to {total} instead of {expected}")),
+        (ACCOUNTS, Some(total)) => {
+            Some(format!("the balances add up to {total} instead of {expected}"))
+        }
         (ACCOUNTS, None) => Some("a balance is no number".into()),
         (count, _) => Some(format!("{count} of {ACCOUNTS} accounts exist")),
     }

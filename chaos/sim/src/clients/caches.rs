@@ -1,5 +1,5 @@
-//! Clerks that cache keys. What they read from memory must be what the log holds at that moment: a write can only have an effect once nobody reads the old
-//! value any more.
+//! Clerks that cache keys. What they read from memory must be what the log holds at that moment: a
+//! write can only have an effect once nobody reads the old value any more.
 
 use std::collections::BTreeMap;
 
@@ -60,10 +60,16 @@ pub(crate) struct OwnWrite {
 
 impl Cache {
     pub(crate) fn new(rate_permille: u64, rng: &mut Rng) -> Cache {
-        // The keys that all clerks use, one of them, those with leases, or those of which each has one owner.
+        // The keys that all clerks use, one of them, those with leases, or those of which each has
+        // one owner.
         let prefix = [&b"h"[..], b"h", b"h0", LEASED, OWNED, OWNED][rng.usize(0..6)];
         let is_exclusive = prefix == OWNED && rng.u32(0..4) > 0;
-        let upkeep = Upkeep::new(prefix.to_vec(), !is_exclusive, [300_000, 1_000_000, 3_000_000][rng.usize(0..3)], BYTES_MAX);
+        let upkeep = Upkeep::new(
+            prefix.to_vec(),
+            !is_exclusive,
+            [300_000, 1_000_000, 3_000_000][rng.usize(0..3)],
+            BYTES_MAX,
+        );
         let (jobs, writes, buffer) = (BTreeMap::new(), BTreeMap::new(), Buffer::default());
         Cache {
             prefix,
@@ -106,7 +112,9 @@ impl Cache {
         while let Some((job, request, timeout_us)) = self.upkeep.next(self.clock_us(now_us)) {
             self.jobs.insert(core.submit(now_us, request, timeout_us), job);
         }
-        let due_us = (self.upkeep.due_us()?.saturating_sub(self.ahead_us) * 1_000 / self.rate_permille + 1).max(now_us);
+        let due_us =
+            (self.upkeep.due_us()?.saturating_sub(self.ahead_us) * 1_000 / self.rate_permille + 1)
+                .max(now_us);
         if self.due_us.is_some_and(|known_us| now_us < known_us && known_us <= due_us) {
             return None;
         }
@@ -116,22 +124,31 @@ impl Cache {
 
     /// Whether this clerk alone may write the key.
     fn owns(&self, key: &[u8]) -> bool {
-        self.is_exclusive && key.starts_with(self.prefix) && self.upkeep.token().is_some() && !self.upkeep.is_unwanted()
+        self.is_exclusive
+            && key.starts_with(self.prefix)
+            && self.upkeep.token().is_some()
+            && !self.upkeep.is_unwanted()
     }
 
     /// Adds to the value of a key in memory. Returns whether that was possible.
     pub(crate) fn write_later(&mut self, now_us: u64, key: &[u8], added: &[u8]) -> bool {
-        let Some(token) = self.upkeep.token().filter(|_| self.owns(key) && self.writes.is_empty()) else { return false };
+        let Some(token) = self.upkeep.token().filter(|_| self.owns(key) && self.writes.is_empty())
+        else {
+            return false;
+        };
         if !self.buffer.written.is_empty() && self.buffer.token != token {
-            self.buffer = Buffer::default(); // the claim has ended before it was written, and the user is told
+            // the claim has ended before it was written, and the user is told
+            self.buffer = Buffer::default();
         }
         let found = match self.buffer.written.get(key) {
             Some((version, value)) => Some((*version, value.clone())),
-            None => {
-                self.read(now_us, key).map(|reading| reading.value.map_or((None, Vec::new()), |value| (Some(value.version), value.value)))
-            }
+            None => self.read(now_us, key).map(|reading| {
+                reading.value.map_or((None, Vec::new()), |value| (Some(value.version), value.value))
+            }),
         };
-        let Some((version, value)) = found.filter(|(_, value)| value.len() < 1_000) else { return false };
+        let Some((version, value)) = found.filter(|(_, value)| value.len() < 1_000) else {
+            return false;
+        };
         self.buffer.token = token;
         self.buffer.written.insert(key.to_vec(), (version, [&value, added].concat()));
         true
@@ -140,12 +157,17 @@ impl Cache {
     /// What is buffered as a write, if somebody waits for it or there is enough.
     pub(crate) fn take_buffer(&mut self) -> Option<(Request, OwnWrite)> {
         let is_due = self.upkeep.is_unwanted() || self.buffer.written.len() > 1;
-        if !is_due || self.buffer.written.is_empty() || self.upkeep.token() != Some(self.buffer.token) {
+        if !is_due
+            || self.buffer.written.is_empty()
+            || self.upkeep.token() != Some(self.buffer.token)
+        {
             return None;
         }
         let Buffer { token, written } = std::mem::take(&mut self.buffer);
         let mut transaction = OwnedTransaction::default();
-        written.iter().for_each(|(key, (_, value))| transaction.write(KeyWrite::Put { key, value }));
+        written
+            .iter()
+            .for_each(|(key, (_, value))| transaction.write(KeyWrite::Put { key, value }));
         transaction.check(self.prefix, Condition::Locked(token));
         let keys: Vec<Vec<u8>> = written.keys().cloned().collect();
         self.upkeep.writes(&keys);
@@ -159,10 +181,17 @@ impl Cache {
     }
 
     /// A call of the clerk has finished. Returns whether it was one of `keep_up`.
-    pub(crate) fn finished(&mut self, now_us: u64, call: CallNumber, outcome: &Result<Answer, ClerkError>) -> bool {
+    pub(crate) fn finished(
+        &mut self,
+        now_us: u64,
+        call: CallNumber,
+        outcome: &Result<Answer, ClerkError>,
+    ) -> bool {
         if let Some(OwnWrite { token, keys, .. }) = self.writes.remove(&call) {
             let written = match outcome {
-                Ok(Answer::Written(written)) if written.outcome == WriteOutcome::Committed => Ok(Some(written.position)),
+                Ok(Answer::Written(written)) if written.outcome == WriteOutcome::Committed => {
+                    Ok(Some(written.position))
+                }
                 Err(ClerkError::Unknown { .. }) => Err(()),
                 _ => Ok(None),
             };
@@ -170,7 +199,9 @@ impl Cache {
         }
         let Some(job) = self.jobs.remove(&call) else { return false };
         match outcome {
-            Ok(answer) if now_us < self.paused_until_us => self.unseen.push((job, Ok(answer.clone()))),
+            Ok(answer) if now_us < self.paused_until_us => {
+                self.unseen.push((job, Ok(answer.clone())))
+            }
             _ => self.upkeep.finished(self.clock_us(now_us), job, outcome),
         }
         true
@@ -179,8 +210,12 @@ impl Cache {
     /// The clerk has read this from the cluster.
     pub(crate) fn learn(&mut self, request: &Request, outcome: &Result<Answer, ClerkError>) {
         match (request, outcome) {
-            (Request::Get { key }, Ok(Answer::Value { value, position })) => self.upkeep.has_read(*position, key.clone(), value.clone()),
-            (Request::Scan(range), Ok(Answer::Page { page, .. })) if *range == Range::prefix(self.prefix) => {
+            (Request::Get { key }, Ok(Answer::Value { value, position })) => {
+                self.upkeep.has_read(*position, key.clone(), value.clone())
+            }
+            (Request::Scan(range), Ok(Answer::Page { page, .. }))
+                if *range == Range::prefix(self.prefix) =>
+            {
                 self.upkeep.has_read_all(page.position, page.items.clone());
             }
             _ => {}
@@ -213,14 +248,18 @@ impl Cache {
             Op::Put { key, value } => transaction.write(KeyWrite::Put { key, value }),
             _ => return None,
         }
-        let keys: Vec<Vec<u8>> = transaction.borrow().writes().map(|write| write.key().to_vec()).collect();
+        let keys: Vec<Vec<u8>> =
+            transaction.borrow().writes().map(|write| write.key().to_vec()).collect();
         let is_long = transaction.borrow().encoded_len() > wire::limits::TRANSACTION_LEN_MAX / 2;
         if is_long || !keys.iter().any(|key| key.starts_with(self.prefix)) {
             return None;
         }
         let token = self.upkeep.writes(&keys)?;
         transaction.check(self.prefix, Condition::Locked(token));
-        Some((Op::Transaction(transaction.borrow()).into(), OwnWrite { token, keys, found: Vec::new() }))
+        Some((
+            Op::Transaction(transaction.borrow()).into(),
+            OwnWrite { token, keys, found: Vec::new() },
+        ))
     }
 
     /// The write that `check_claim` has returned was submitted.
@@ -238,8 +277,10 @@ pub(crate) fn new_cache(world: &mut World, place: usize) -> Option<Cache> {
     if place + workload.cache_count < workload.clerk_count {
         return None;
     }
-    // A claim lasts for 5 % less time at the client than in the cluster, so the client's clock may run slower by as much.
-    let fastest = world.plan.clocks.iter().map(|clock| clock.rate_permille).max().expect("there are nodes");
+    // A claim lasts for 5 % less time at the client than in the cluster, so the client's clock may
+    // run slower by as much.
+    let fastest =
+        world.plan.clocks.iter().map(|clock| clock.rate_permille).max().expect("there are nodes");
     let rng = &mut world.clerks.rng;
     let rate_permille = fastest * rng.u64(workload.slowest_cache_permille..=1_200) / 1_000 + 1;
     Some(Cache::new(rate_permille, rng))
@@ -248,25 +289,39 @@ pub(crate) fn new_cache(world: &mut World, place: usize) -> Option<Cache> {
 /// Makes the calls that a clerk's cache needs now.
 pub(crate) fn keep_up(world: &mut World, number: u64) {
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
-    if let Some(due_us) = clerk.cache.as_mut().and_then(|cache| cache.keep_up(world.now_us, &mut clerk.core)) {
+    if let Some(due_us) =
+        clerk.cache.as_mut().and_then(|cache| cache.keep_up(world.now_us, &mut clerk.core))
+    {
         world.after(due_us - world.now_us, Event::Clerks(Due::Cache { clerk: number }));
     }
 }
 
-/// A clerk that caches keys alone adds to some of their values in its memory. Returns whether it does.
+/// A clerk that caches keys alone adds to some of their values in its memory. Returns whether it
+/// does.
 pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
-    let is_owner = world.clerks.living.get(&number).and_then(|clerk| clerk.cache.as_ref()).is_some_and(|cache| cache.is_exclusive);
+    let is_owner = world
+        .clerks
+        .living
+        .get(&number)
+        .and_then(|clerk| clerk.cache.as_ref())
+        .is_some_and(|cache| cache.is_exclusive);
     if !is_owner || world.clerks.rng.u32(0..4) == 0 {
         return false;
     }
     for _ in 0..world.clerks.rng.u32(1..8) {
-        let (key, value) = (owned_key(&mut world.clerks.rng), format!("b{};", world.report.buffered_writes));
-        let Some(cache) = world.clerks.living.get_mut(&number).and_then(|clerk| clerk.cache.as_mut()) else { break };
+        let (key, value) =
+            (owned_key(&mut world.clerks.rng), format!("b{};", world.report.buffered_writes));
+        let Some(cache) =
+            world.clerks.living.get_mut(&number).and_then(|clerk| clerk.cache.as_mut())
+        else {
+            break;
+        };
         cache.set_used(&key);
         if cache.write_later(world.now_us, &key, value.as_bytes()) {
             world.report.buffered_writes += 1;
         } else {
-            clerks::submit(world, number, Request::Get { key }, BUFFER_TIMEOUT_US); // next time it is known
+            // next time it is known
+            clerks::submit(world, number, Request::Get { key }, BUFFER_TIMEOUT_US);
         }
     }
     write_buffer(world, number);
@@ -281,8 +336,14 @@ pub(crate) fn write_buffer(world: &mut World, number: u64) {
     }
 }
 
-/// A buffered write has taken effect at this position. Nobody else may have written its keys since it had read them.
-pub(crate) fn check_buffered(world: &World, number: u64, found: &[(Vec<u8>, Option<u64>)], position: Index) {
+/// A buffered write has taken effect at this position. Nobody else may have written its keys since
+/// it had read them.
+pub(crate) fn check_buffered(
+    world: &World,
+    number: u64,
+    found: &[(Vec<u8>, Option<u64>)],
+    position: Index,
+) {
     for (key, version) in found {
         let before = world.clerks.ledger.value_at(key, position.prev()).map(|value| value.version);
         must!(
@@ -304,7 +365,8 @@ pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> 
 }
 
 fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<Value>> {
-    let Reading { value, .. } = world.clerks.living.get(&number)?.cache.as_ref()?.read(world.now_us, key)?;
+    let Reading { value, .. } =
+        world.clerks.living.get(&number)?.cache.as_ref()?.read(world.now_us, key)?;
     let latest = world.clerks.ledger.value(key);
     must!(
         value.clone().map(timeless).as_ref() == latest,
@@ -321,9 +383,15 @@ fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<Valu
 /// An entry was applied for the first time: reads all cached keys in the memory of every clerk.
 pub(crate) fn check_caches(world: &mut World) {
     let cached = |clerk: &Clerk| clerk.cache.as_ref().map(|cache| cache.prefix);
-    let caches: Vec<(u64, &[u8])> = world.clerks.living.iter().filter_map(|(number, clerk)| Some((*number, cached(clerk)?))).collect();
+    let caches: Vec<(u64, &[u8])> = world
+        .clerks
+        .living
+        .iter()
+        .filter_map(|(number, clerk)| Some((*number, cached(clerk)?)))
+        .collect();
     for (clerk, prefix) in caches {
-        let keys: Vec<Vec<u8>> = world.clerks.ledger.keys().filter(|key| key.starts_with(prefix)).cloned().collect();
+        let keys: Vec<Vec<u8>> =
+            world.clerks.ledger.keys().filter(|key| key.starts_with(prefix)).cloned().collect();
         keys.iter().for_each(|key| drop(read_memory(world, clerk, key)));
     }
 }

@@ -1,5 +1,6 @@
-//! Clients, which use the core of the real Clerk, and their faults. A clerk may be cut off from some nodes, interrupted or lost during a call;
-//! then another one with its own session replaces it. Some calls of unknown outcome are resumed later, by their tokens.
+//! Clients, which use the core of the real Clerk, and their faults. A clerk may be cut off from
+//! some nodes, interrupted or lost during a call; then another one with its own session replaces
+//! it. Some calls of unknown outcome are resumed later, by their tokens.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -85,7 +86,8 @@ pub(crate) struct Call {
     /// The items of a scan so far.
     pub(crate) items: Vec<Item>,
     pub(crate) resumes: u32,
-    /// After this write no older call of its session may take effect: it belongs to a load that was resumed.
+    /// After this write no older call of its session may take effect: it belongs to a load that was
+    /// resumed.
     pub(crate) fence: Option<Identity>,
     /// The position from which on that holds.
     pub(crate) fenced_at: Option<Index>,
@@ -98,10 +100,16 @@ impl fmt::Display for Call {
         match &self.request {
             Request::Get { key } => write!(f, "get {}", shown(key))?,
             Request::GetStale { key } => write!(f, "get {} --stale", shown(key))?,
-            Request::GetMany { keys, .. } => write!(f, "get {}", keys.iter().map(|key| shown(key)).collect::<Vec<_>>().join(" "))?,
+            Request::GetMany { keys, .. } => write!(
+                f,
+                "get {}",
+                keys.iter().map(|key| shown(key)).collect::<Vec<_>>().join(" ")
+            )?,
             Request::Scan(range) => Scans(range).fmt(f)?,
             Request::ScanNext { .. } => f.write_str("next page")?,
-            Request::Watch { range, since, .. } => write!(f, "watch after {since}: {}", Scans(range))?,
+            Request::Watch { range, since, .. } => {
+                write!(f, "watch after {since}: {}", Scans(range))?
+            }
             Request::Status { address } => write!(f, "status of {address}")?,
             Request::ChangeMembers(change) => write!(f, "{change:?}")?,
             Request::TransferLeader { to: Some(to) } => write!(f, "transfer-leader {to}")?,
@@ -146,13 +154,17 @@ impl Clerks {
 
     /// Whether all followers know of every change.
     pub(crate) fn followers_are_current(&self) -> bool {
-        self.living.values().filter_map(|clerk| clerk.follower.as_ref()).all(|follower| follower.is_current(&self.ledger))
+        self.living
+            .values()
+            .filter_map(|clerk| clerk.follower.as_ref())
+            .all(|follower| follower.is_current(&self.ledger))
     }
 
     pub(crate) fn describe(&self) -> String {
         let under_way = |clerk: &Clerk| {
             let calls = clerk.in_flight.iter().map(|(call, place)| {
-                let tried: Vec<String> = clerk.core.tried(*call).iter().map(ToString::to_string).collect();
+                let tried: Vec<String> =
+                    clerk.core.tried(*call).iter().map(ToString::to_string).collect();
                 format!("{}: {}\n", self.calls[*place], tried.join("; "))
             });
             calls.collect::<String>()
@@ -161,7 +173,8 @@ impl Clerks {
     }
 
     pub(crate) fn is_cut(&self, clerk: u64, node: usize) -> bool {
-        self.unreachable.contains(&node) || self.living.get(&clerk).is_some_and(|clerk| clerk.cut_from.contains(&node))
+        self.unreachable.contains(&node)
+            || self.living.get(&clerk).is_some_and(|clerk| clerk.cut_from.contains(&node))
     }
 
     /// Cuts a clerk off from these nodes, if it still exists.
@@ -172,7 +185,10 @@ impl Clerks {
     }
 
     pub(crate) fn connections_of(&self, clerk: u64) -> Vec<u64> {
-        self.living.get(&clerk).map(|clerk| clerk.connections.values().copied().collect()).unwrap_or_default()
+        self.living
+            .get(&clerk)
+            .map(|clerk| clerk.connections.values().copied().collect())
+            .unwrap_or_default()
     }
 
     /// A connection of a clerk has ended.
@@ -244,7 +260,8 @@ pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
     let timeouts = world.plan.workload.timeouts;
     let (session, seed) = (SessionId(rng.u128(..)), rng.u64(..));
     let is_loader = world.conditions.is_none() && rng.bool();
-    let mut core = Core::new(CoreConfig { endpoints, session, seed, cluster_id: None, token: None, timeouts });
+    let mut core =
+        Core::new(CoreConfig { endpoints, session, seed, cluster_id: None, token: None, timeouts });
     if is_loader {
         core.hold_session();
     }
@@ -276,12 +293,19 @@ pub(crate) fn submit(world: &mut World, number: u64, request: Request, timeout_u
     }
     let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
     let checked = clerk.cache.as_mut().and_then(|cache| cache.check_claim(&request));
-    let (request, own_write) = checked.map_or((request, None), |(request, write)| (request, Some(write)));
+    let (request, own_write) =
+        checked.map_or((request, None), |(request, write)| (request, Some(write)));
     submit_checked(world, number, request, own_write, timeout_us)
 }
 
 /// `own_write`: it checks the clerk's own claim.
-pub(crate) fn submit_checked(world: &mut World, number: u64, request: Request, own_write: Option<OwnWrite>, timeout_us: u64) -> usize {
+pub(crate) fn submit_checked(
+    world: &mut World,
+    number: u64,
+    request: Request,
+    own_write: Option<OwnWrite>,
+    timeout_us: u64,
+) -> usize {
     let place = note_call(world, number, request.clone(), timeout_us);
     let clerk = world.clerks.living.get_mut(&number).expect("a living clerk");
     let call = clerk.core.submit(world.now_us, request, timeout_us);
@@ -329,10 +353,12 @@ pub(crate) fn pump(world: &mut World, number: u64) {
         if actions.is_empty() {
             break;
         }
-        // A write gets its number when it is sent, and can get another one only when it is sent again.
+        // A write gets its number when it is sent, and can get another one only when it is sent
+        // again.
         for action in &actions {
             if let Action::Send { call: Some(call), .. } = action
-                && let (Some(place), Some(identity)) = (clerk.in_flight.get(call), clerk.core.identity(*call))
+                && let (Some(place), Some(identity)) =
+                    (clerk.in_flight.get(call), clerk.core.identity(*call))
                 && let identities = &mut world.clerks.calls[*place].identities
                 && !identities.contains(&identity)
             {
@@ -367,11 +393,24 @@ fn act(world: &mut World, number: u64, action: Action) {
             }
         }
         Action::Send { connection, bytes, .. } => {
-            let dialled = world.clerks.living.get(&number).and_then(|clerk| clerk.connections.get(&connection)).copied();
-            connections::send_up(world, dialled.expect("a clerk sends on what it has dialled"), bytes);
+            let dialled = world
+                .clerks
+                .living
+                .get(&number)
+                .and_then(|clerk| clerk.connections.get(&connection))
+                .copied();
+            connections::send_up(
+                world,
+                dialled.expect("a clerk sends on what it has dialled"),
+                bytes,
+            );
         }
         Action::Close { connection } => {
-            let dialled = world.clerks.living.get_mut(&number).and_then(|clerk| clerk.connections.remove(&connection));
+            let dialled = world
+                .clerks
+                .living
+                .get_mut(&number)
+                .and_then(|clerk| clerk.connections.remove(&connection));
             if let Some(dialled) = dialled {
                 connections::leave_connection(world, dialled, false);
             }
@@ -396,17 +435,23 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
         if cache.finished(world.now_us, call, &outcome) {
             return caches::write_buffer(world, number);
         }
-        if let Ok(Answer::Written(Written { outcome: WriteOutcome::Committed, position, .. })) = &outcome {
+        if let Ok(Answer::Written(Written { outcome: WriteOutcome::Committed, position, .. })) =
+            &outcome
+        {
             caches::check_buffered(world, number, &found, *position);
         }
     }
     let Some(clerk) = world.clerks.living.get_mut(&number) else { return };
     if let Some(follower) = clerk.follower.as_mut().filter(|follower| follower.call == Some(call)) {
         match outcome {
-            Err(ClerkError::PositionGone { .. }) => {
-                world.checker.reached.count(&mut vec!["a follower begins again since its position is gone"])
-            }
-            Err(ClerkError::ScanLost { .. }) => world.checker.reached.count(&mut vec!["a follower begins again since its scan is lost"]),
+            Err(ClerkError::PositionGone { .. }) => world
+                .checker
+                .reached
+                .count(&mut vec!["a follower begins again since its position is gone"]),
+            Err(ClerkError::ScanLost { .. }) => world
+                .checker
+                .reached
+                .count(&mut vec!["a follower begins again since its scan is lost"]),
             _ => {}
         }
         world.report.followed += u64::from(follower.take(outcome, &world.clerks.ledger));
@@ -421,11 +466,15 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
             record.items.append(&mut page.items);
             if let Some(cursor) = next {
                 let timeout_us = record.deadline_us.saturating_sub(world.now_us);
-                let next = clerk.core.submit(world.now_us, Request::ScanNext { cursor }, timeout_us);
+                let next =
+                    clerk.core.submit(world.now_us, Request::ScanNext { cursor }, timeout_us);
                 clerk.in_flight.insert(next, place);
                 return;
             }
-            Ok(Answer::Page { page: Page { items: std::mem::take(&mut record.items), ..page }, next })
+            Ok(Answer::Page {
+                page: Page { items: std::mem::take(&mut record.items), ..page },
+                next,
+            })
         }
         outcome => outcome,
     };
@@ -457,7 +506,8 @@ fn maybe_resume_later(world: &mut World, place: usize, token: ResumeToken) {
 fn resume_later(world: &mut World, place: usize, token: ResumeToken) {
     let rng = &mut world.clerks.rng;
     let longest_us = if rng.bool() { 200_000 } else { 4_000_000 };
-    // A call that is resumed after the end of the faults is resumed soon, so that the run need not wait for it.
+    // A call that is resumed after the end of the faults is resumed soon, so that the run need not
+    // wait for it.
     let left_us = world.plan.faulty_us.saturating_sub(world.now_us) + 200_000;
     let delay_us = rng.u64(10_000..longest_us).min(left_us);
     world.clerks.resumes_due += 1;
@@ -466,11 +516,14 @@ fn resume_later(world: &mut World, place: usize, token: ResumeToken) {
     world.after(delay_us, Event::Clerks(Due::Resume { call: place, token }));
 }
 
-/// Interrupts a load. It is resumed with another write; after that one, no earlier write of unknown outcome may take effect.
+/// Interrupts a load. It is resumed with another write; after that one, no earlier write of unknown
+/// outcome may take effect.
 fn interrupt_load(world: &mut World, number: u64) {
     let request = world.clerks.asks.next_write(&world.plan.workload, &mut world.clerks.rng);
     let digest = ResumeToken::digest_of(&request).expect("a write");
-    let Some(clerk) = world.clerks.living.get_mut(&number).filter(|clerk| clerk.is_loader) else { return };
+    let Some(clerk) = world.clerks.living.get_mut(&number).filter(|clerk| clerk.is_loader) else {
+        return;
+    };
     let Some(token) = clerk.core.leave_session(digest) else { return };
     let place = note_call(world, number, request, 0);
     let call = &mut world.clerks.calls[place];
@@ -481,7 +534,8 @@ fn interrupt_load(world: &mut World, number: u64) {
 
 fn resume(world: &mut World, place: usize, token: ResumeToken) {
     world.clerks.resumes_due -= 1;
-    if world.hosts.iter().all(|host| host.is_former || host.identity.cluster_id != token.cluster_id) {
+    if world.hosts.iter().all(|host| host.is_former || host.identity.cluster_id != token.cluster_id)
+    {
         return; // the cluster of the token was lost
     }
     world.report.resumes += 1;
@@ -503,7 +557,11 @@ fn resume(world: &mut World, place: usize, token: ResumeToken) {
 pub(crate) fn handle_due(world: &mut World, due: Due) {
     match due {
         Due::Tick { clerk, at_us } => {
-            let Some(due) = world.clerks.living.get_mut(&clerk).filter(|due| due.tick_us == Some(at_us)) else { return };
+            let Some(due) =
+                world.clerks.living.get_mut(&clerk).filter(|due| due.tick_us == Some(at_us))
+            else {
+                return;
+            };
             due.tick_us = None;
             record(world, clerk, |core, now_us| core.tick(now_us));
         }
@@ -532,7 +590,8 @@ fn call(world: &mut World) {
     let number = world.clerks.hired[rng.usize(0..world.clerks.hired.len())];
     for _ in 0..count {
         let rng = &mut world.clerks.rng;
-        let timeout_us = if rng.u32(0..4) == 0 { rng.u64(20_000..500_000) } else { rng.u64(500_000..4_000_000) };
+        let timeout_us =
+            if rng.u32(0..4) == 0 { rng.u64(20_000..500_000) } else { rng.u64(500_000..4_000_000) };
         let timeout_us = timeout_us.max(workload.write_us_max.unwrap_or(0));
         let request = world.clerks.asks.next(&workload, rng);
         if !caches::write_later(world, number) {
@@ -575,9 +634,11 @@ fn clerk_fault(world: &mut World) {
     }
     match rng.u32(0..7) {
         0 | 1 => {
-            // Often the clerk reaches only the leader. If that one is deposed, its clerks are the last to learn of it, and must not get stale
-            // answers.
-            let leads = |host: &crate::machine::Host| host.process.as_ref().is_some_and(|node| node.raft().is_leader());
+            // Often the clerk reaches only the leader. If that one is deposed, its clerks are the
+            // last to learn of it, and must not get stale answers.
+            let leads = |host: &crate::machine::Host| {
+                host.process.as_ref().is_some_and(|node| node.raft().is_leader())
+            };
             let leader = world.hosts.iter().position(leads).filter(|_| rng.u32(0..4) > 0);
             let is_cut = |node: &usize| leader.map_or_else(|| rng.bool(), |leader| *node != leader);
             let cut_from: BTreeSet<usize> = (0..world.hosts.len()).filter(is_cut).collect();
@@ -594,7 +655,8 @@ fn clerk_fault(world: &mut World) {
         2 | 3 => connections::break_connection_of_clerk(world, number),
         4 | 5 => {
             // The user interrupts the calls: each ends with what is known, and a token.
-            let calls: Vec<CallNumber> = world.clerks.living[&number].in_flight.keys().copied().collect();
+            let calls: Vec<CallNumber> =
+                world.clerks.living[&number].in_flight.keys().copied().collect();
             for call in calls {
                 record(world, number, |core, now_us| core.give_up(now_us, call));
             }
@@ -616,8 +678,17 @@ pub(crate) fn restart_clerks(world: &mut World) {
 
 fn replace(world: &mut World, place: usize, is_lost: bool) {
     world.report.clerks_lost += 1;
-    record!(world, "c{} is killed{}", world.clerks.hired[place], if is_lost { " with its machine" } else { "" });
-    let follower = world.clerks.living.get_mut(&world.clerks.hired[place]).and_then(|clerk| clerk.follower.take());
+    record!(
+        world,
+        "c{} is killed{}",
+        world.clerks.hired[place],
+        if is_lost { " with its machine" } else { "" }
+    );
+    let follower = world
+        .clerks
+        .living
+        .get_mut(&world.clerks.hired[place])
+        .and_then(|clerk| clerk.follower.take());
     remove_clerk(world, world.clerks.hired[place], is_lost);
     world.clerks.hired[place] = hire(world, place, follower.map(Follower::continued));
 }

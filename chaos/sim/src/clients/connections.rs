@@ -1,5 +1,6 @@
-//! Connections from clerks to nodes. Bytes arrive in order, in pieces and late; when a connection breaks, data in transit may be lost. The
-//! node's end does only what the server does: it decodes frames into requests, and encodes replies.
+//! Connections from clerks to nodes. Bytes arrive in order, in pieces and late; when a connection
+//! breaks, data in transit may be lost. The node's end does only what the server does: it decodes
+//! frames into requests, and encodes replies.
 
 use std::collections::VecDeque;
 
@@ -67,7 +68,9 @@ impl Connections {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Connection)> {
-        (1..).zip(&self.0).filter_map(|(number, open)| open.as_deref().map(|connection| (number, connection)))
+        (1..)
+            .zip(&self.0)
+            .filter_map(|(number, open)| open.as_deref().map(|connection| (number, connection)))
     }
 }
 
@@ -117,22 +120,37 @@ fn wire_delay_us(world: &mut World) -> u64 {
     if world.calm {
         return rng.u64(50..1_000);
     }
-    if rng.f64() < workload.stall { rng.u64(20_000..1_500_000) } else { rng.u64(50..=workload.delay_us_max.max(51)) }
+    if rng.f64() < workload.stall {
+        rng.u64(20_000..1_500_000)
+    } else {
+        rng.u64(50..=workload.delay_us_max.max(51))
+    }
 }
 
 pub(crate) fn dial(world: &mut World, clerk: u64, id: ConnectionId, address: &str) -> u64 {
     let address = Address::parse(address);
     let node = world.addresses.machine(address);
     let (up, down) = (Pipe::default(), Pipe::default());
-    let connection = Connection { clerk, id, node, address, incarnation: 0, up, down, is_left: false, input: None, why_over: "" };
+    let connection = Connection {
+        clerk,
+        id,
+        node,
+        address,
+        incarnation: 0,
+        up,
+        down,
+        is_left: false,
+        input: None,
+        why_over: "",
+    };
     let number = world.clerks.connections.add(connection);
     let delay_us = wire_delay_us(world);
     world.after(delay_us, Event::Wire(Wire::ConnectRequest(number)));
     number
 }
 
-/// Draws the delay of a request or a reply. `None`: the network conditions of a script have lost it. The connection ends too, so that the
-/// caller notices at once, as in the labs.
+/// Draws the delay of a request or a reply. `None`: the network conditions of a script have lost
+/// it. The connection ends too, so that the caller notices at once, as in the labs.
 fn call_delay_us(world: &mut World, number: u64, is_answer: bool) -> Option<u64> {
     let Some(conditions) = &world.conditions else { return Some(wire_delay_us(world)) };
     let delay_us = conditions.call_delay_us(is_answer, &mut world.clerks.rng);
@@ -179,10 +197,15 @@ fn send_down(world: &mut World, number: u64, bytes: Vec<u8>) {
 }
 
 pub(crate) fn handle_wire(world: &mut World, event: Wire) {
-    let (Wire::ConnectRequest(number) | Wire::Connected(number) | Wire::Up(number) | Wire::Down(number) | Wire::Over(number)) = event;
+    let (Wire::ConnectRequest(number)
+    | Wire::Connected(number)
+    | Wire::Up(number)
+    | Wire::Down(number)
+    | Wire::Over(number)) = event;
     let Some(connection) = world.clerks.connections.get(number) else { return };
     let (clerk, node) = (connection.clerk, connection.node);
-    let is_cut = !world.calm && (world.clerks.is_cut(clerk, node) || is_hidden_leader(world, clerk, node));
+    let is_cut =
+        !world.calm && (world.clerks.is_cut(clerk, node) || is_hidden_leader(world, clerk, node));
     // While a majority must serve, clerks reach only its nodes.
     if is_cut || !world.core.contains(&node) {
         // Neither side notices the loss: the event is repeated later.
@@ -201,7 +224,10 @@ pub(crate) fn handle_wire(world: &mut World, event: Wire) {
 /// Where clients have faults, every fourth reaches only followers.
 fn is_hidden_leader(world: &World, clerk: u64, node: usize) -> bool {
     let leads = world.hosts[node].process.as_ref().is_some_and(|node| node.raft().is_leader());
-    leads && clerk.is_multiple_of(4) && world.plan.workload.fault_every_us.is_some() && world.clerks.hired.contains(&clerk)
+    leads
+        && clerk.is_multiple_of(4)
+        && world.plan.workload.fault_every_us.is_some()
+        && world.clerks.hired.contains(&clerk)
 }
 
 fn connect_requested(world: &mut World, number: u64) {
@@ -215,7 +241,8 @@ fn connect_requested(world: &mut World, number: u64) {
         return world.after(delay_us + CONNECT_RETRY_US, Event::Wire(Wire::ConnectRequest(number)));
     }
     // The kernel accepts for a process that is paused.
-    if host.process.is_none() || host.is_former || host.address != connection.address || is_refused {
+    if host.process.is_none() || host.is_former || host.address != connection.address || is_refused
+    {
         connection.why_over = "";
         return world.after(delay_us, Event::Wire(Wire::Over(number)));
     }
@@ -273,7 +300,12 @@ fn flow_down(world: &mut World, number: u64) {
 }
 
 /// Schedules the arrival of the remaining data.
-fn flow_on(world: &mut World, number: u64, pipe: impl Fn(&mut Connection) -> &mut Pipe, event: Wire) {
+fn flow_on(
+    world: &mut World,
+    number: u64,
+    pipe: impl Fn(&mut Connection) -> &mut Pipe,
+    event: Wire,
+) {
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };
     let pipe = pipe(connection);
     match pipe.pieces.front().map(|(at_us, _)| *at_us) {
@@ -283,22 +315,35 @@ fn flow_on(world: &mut World, number: u64, pipe: impl Fn(&mut Connection) -> &mu
 }
 
 /// The node reads bytes.
-fn read(world: &mut World, number: u64, (clerk, node): (u64, usize), input: &mut Input, bytes: &[u8]) {
+fn read(
+    world: &mut World,
+    number: u64,
+    (clerk, node): (u64, usize),
+    input: &mut Input,
+    bytes: &[u8],
+) {
     input.buffer.push(bytes);
     while let Some(frame) = input.buffer.next().expect("what a clerk sends are frames") {
         if input.is_greeted {
-            let (request_id, request) = wire::decode_request(frame).expect("what a clerk asks is known");
+            let (request_id, request) =
+                wire::decode_request(frame).expect("what a clerk asks is known");
             record!(world, "c{clerk} -> n{} {}", node + 1, ShowRequest(&request));
             history::note_request(world, &request);
             let id = world.hosts[node].identity.node;
             world.checker.asked(id, ClientId(number), request_id, &request);
             let now_us = world.hosts[node].clock.micros(world.now_us);
-            process::pass_input(world, node, Source::Client, |node| node.request(ClientId(number), request_id, request, now_us));
+            process::pass_input(world, node, Source::Client, |node| {
+                node.request(ClientId(number), request_id, request, now_us)
+            });
             continue;
         }
-        let Ok(Hello::Client { cluster_id, .. }) = wire::decode_hello(frame) else { panic!("a clerk greets as one") };
+        let Ok(Hello::Client { cluster_id, .. }) = wire::decode_hello(frame) else {
+            panic!("a clerk greets as one")
+        };
         let Some(running) = &mut world.hosts[node].process else { return };
-        let welcome = running.client_greeted(ClientId(number), cluster_id, credentials(OTHERS)).expect("there is only one cluster here");
+        let welcome = running
+            .client_greeted(ClientId(number), cluster_id, credentials(OTHERS))
+            .expect("there is only one cluster here");
         let mut answer = Vec::new();
         wire::encode_welcome(&welcome, &mut answer);
         send_down(world, number, answer);
@@ -310,8 +355,11 @@ fn read(world: &mut World, number: u64, (clerk, node): (u64, usize), input: &mut
 /// A process has ended: its kernel closes its connections, and data in transit may be lost.
 pub(crate) fn reset_connections_of(world: &mut World, node: usize) {
     let incarnation = world.hosts[node].incarnation;
-    let theirs = |(_, connection): &(u64, &Connection)| connection.node == node && connection.incarnation == incarnation;
-    let numbers: Vec<u64> = world.clerks.connections.iter().filter(theirs).map(|(number, _)| number).collect();
+    let theirs = |(_, connection): &(u64, &Connection)| {
+        connection.node == node && connection.incarnation == incarnation
+    };
+    let numbers: Vec<u64> =
+        world.clerks.connections.iter().filter(theirs).map(|(number, _)| number).collect();
     for number in numbers {
         end_connection(world, number, "reset by the node's machine");
     }
@@ -326,7 +374,10 @@ pub(crate) fn break_connection_of_clerk(world: &mut World, clerk: u64) {
     let number = numbers[world.clerks.rng.usize(0..numbers.len())];
     let Some(connection) = world.clerks.connections.get(number) else { return };
     let (node, incarnation) = (connection.node, connection.incarnation);
-    if incarnation > 0 && world.hosts[node].incarnation == incarnation && !process::is_paused(world, node) {
+    if incarnation > 0
+        && world.hosts[node].incarnation == incarnation
+        && !process::is_paused(world, node)
+    {
         process::with_node(world, node, Source::Client, |node| node.client_gone(ClientId(number)));
     }
     end_connection(world, number, "reset on its way");
@@ -360,10 +411,13 @@ fn tell_over(world: &mut World, number: u64) {
         why => Reason::Closed(why.into()),
     };
     world.clerks.forget(connection.clerk, connection.id);
-    clerks::record(world, connection.clerk, |core, now_us| core.closed(now_us, connection.id, reason));
+    clerks::record(world, connection.clerk, |core, now_us| {
+        core.closed(now_us, connection.id, reason)
+    });
 }
 
-/// The clerk closes a connection, or is lost. Data that it sent before still arrives, unless its machine has failed too.
+/// The clerk closes a connection, or is lost. Data that it sent before still arrives, unless its
+/// machine has failed too.
 pub(crate) fn leave_connection(world: &mut World, number: u64, is_lost: bool) {
     let Some(connection) = world.clerks.connections.get_mut(number) else { return };
     connection.is_left = true;

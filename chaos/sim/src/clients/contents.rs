@@ -1,20 +1,23 @@
-//! The keys and values that clients write. They consist of words that contain their own name and length, so every byte of a reply can be checked,
-//! and a megabyte is stored, judged and shown as a few characters.
+//! The keys and values that clients write. They consist of words that contain their own name and
+//! length, so every byte of a reply can be checked, and a megabyte is stored, judged and shown as a
+//! few characters.
 //!
-//! A short word is its name and a semicolon: `c3w17;`. A longer one contains its length, followed by filler, in which every eight bytes end
-//! with their number: `c3w17:4096;.......8......16`, up to 4,096 bytes. A value may be several words, because of appends; a key may have more
-//! text after the filler.
+//! A short word is its name and a semicolon: `c3w17;`. A longer one contains its length, followed
+//! by filler, in which every eight bytes end with their number: `c3w17:4096;.......8......16`, up
+//! to 4,096 bytes. A value may be several words, because of appends; a key may have more text after
+//! the filler.
 //!
-//! A counter holds a number, to which every increment adds one. In a history it is written as that many strokes, and an increment as the
-//! append of one stroke: so the checker needs no arithmetic.
+//! A counter holds a number, to which every increment adds one. In a history it is written as that
+//! many strokes, and an increment as the append of one stroke: so the checker needs no arithmetic.
 
 use std::sync::LazyLock;
 
 use fastrand::Rng;
 use wire::limits::VALUE_LEN_MAX;
 
-static FILLER: LazyLock<Vec<u8>> =
-    LazyLock::new(|| (8..=VALUE_LEN_MAX).step_by(8).flat_map(|end| format!("{end:.>8}").into_bytes()).collect());
+static FILLER: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    (8..=VALUE_LEN_MAX).step_by(8).flat_map(|end| format!("{end:.>8}").into_bytes()).collect()
+});
 
 /// The maximum length of a word's name and length field, bytes.
 const HEAD_LEN_MAX: usize = 64;
@@ -50,7 +53,11 @@ pub fn shorten(bytes: &[u8]) -> Vec<u8> {
     let (mut short, mut rest) = (Vec::new(), bytes);
     while let Some((head, behind, filler)) = split(rest) {
         short.extend_from_slice(head);
-        let same = if behind.starts_with(filler) { filler.len() } else { behind.iter().zip(filler).take_while(|(a, b)| a == b).count() };
+        let same = if behind.starts_with(filler) {
+            filler.len()
+        } else {
+            behind.iter().zip(filler).take_while(|(a, b)| a == b).count()
+        };
         rest = &behind[same..];
         if same < filler.len() {
             let found = String::from_utf8_lossy(&rest[..rest.len().min(SHOWN_MAX)]);
@@ -59,7 +66,9 @@ pub fn shorten(bytes: &[u8]) -> Vec<u8> {
             } else {
                 format!("{found:?} and {} more bytes", rest.len().saturating_sub(SHOWN_MAX))
             };
-            short.extend_from_slice(format!("(wrong from byte {} on: {end})", head.len() + same).as_bytes());
+            short.extend_from_slice(
+                format!("(wrong from byte {} on: {end})", head.len() + same).as_bytes(),
+            );
             return short;
         }
     }
@@ -67,9 +76,13 @@ pub fn shorten(bytes: &[u8]) -> Vec<u8> {
     short
 }
 
-/// A value as it appears in a history: a word without its filler, or a stroke for each increment of a counter.
+/// A value as it appears in a history: a word without its filler, or a stroke for each increment of
+/// a counter.
 pub fn as_read(key: &[u8], value: &[u8]) -> Vec<u8> {
-    let count = std::str::from_utf8(value).ok().filter(|_| key.starts_with(COUNTER.as_bytes())).and_then(|digits| digits.parse().ok());
+    let count = std::str::from_utf8(value)
+        .ok()
+        .filter(|_| key.starts_with(COUNTER.as_bytes()))
+        .and_then(|digits| digits.parse().ok());
     count.map_or_else(|| shorten(value), |count: u16| STROKE.repeat(count.into()))
 }
 
@@ -89,7 +102,8 @@ pub fn lengthen(short: &[u8]) -> Vec<u8> {
 fn split(bytes: &[u8]) -> Option<(&[u8], &[u8], &'static [u8])> {
     let end = 1 + bytes.iter().take(HEAD_LEN_MAX).position(|byte| *byte == b';')?;
     let (head, behind) = bytes.split_at(end);
-    let len = head[..end - 1].rsplit(|byte| *byte == b':').next().filter(|digits| digits.len() + 1 < end);
+    let len =
+        head[..end - 1].rsplit(|byte| *byte == b':').next().filter(|digits| digits.len() + 1 < end);
     let len = len.and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<usize>().ok());
     let filler_len = len.map_or(0, |len| len.saturating_sub(end));
     Some((head, behind, FILLER.get(..filler_len)?))
@@ -114,7 +128,8 @@ mod tests {
 
     #[test]
     fn an_undamaged_value_can_be_abbreviated_and_restored() {
-        let value = [word("a", 0), word("b", 5000), word("c", 0), word("d", 100), b"tail".to_vec()].concat();
+        let value = [word("a", 0), word("b", 5000), word("c", 0), word("d", 100), b"tail".to_vec()]
+            .concat();
         assert_eq!(text(&shorten(&value)), "a;b:5000;c;d:100;tail");
         assert_eq!(lengthen(&shorten(&value)), value);
         for other in [&b""[..], b"no word", b"a:b;c", b";;", b"x:99999999;short"] {
@@ -132,6 +147,10 @@ mod tests {
         }
         assert_eq!(text(&shorten(&whole[..4096])), "a:5000;(wrong from byte 4096 on: the end)");
         let damaged = [&whole[..4096], b"x", &whole[4097..]].concat();
-        assert!(text(&shorten(&damaged)).starts_with("a:5000;(wrong from byte 4096 on: \"x"), "{}", text(&shorten(&damaged)));
+        assert!(
+            text(&shorten(&damaged)).starts_with("a:5000;(wrong from byte 4096 on: \"x"),
+            "{}",
+            text(&shorten(&damaged))
+        );
     }
 }

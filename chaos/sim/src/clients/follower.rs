@@ -1,9 +1,12 @@
-//! Clients that follow the keys of a range, as `Clerk::watch` does. Each keeps a view of these keys from what it is told. At every position that it
-//! reaches, the view must be the state.
+//! Clients that follow the keys of a range, as `Clerk::watch` does. Each keeps a view of these keys
+//! from what it is told. At every position that it reaches, the view must be the state.
 
 use std::collections::BTreeMap;
 
-use clerk::{Answer, CallNumber, Change, ChangeKind, ClerkError, Range, Request, Update, WatchOptions, WatchState};
+use clerk::{
+    Answer, CallNumber, Change, ChangeKind, ClerkError, Range, Request, Update, WatchOptions,
+    WatchState,
+};
 use raft::Index;
 use wire::Item;
 
@@ -26,13 +29,18 @@ pub(crate) struct Follower {
 impl Follower {
     pub(crate) fn new(range: Range) -> Follower {
         let range = Range { limit: None, ..range };
-        let follow = WatchState::new(WatchOptions { range: range.clone(), since: None, with_state: true });
+        let follow =
+            WatchState::new(WatchOptions { range: range.clone(), since: None, with_state: true });
         Follower { range, follow, call: None, view: BTreeMap::new(), reached: Index(0) }
     }
 
     /// Another clerk goes on from the position that this one had reached.
     pub(crate) fn continued(self) -> Follower {
-        let options = WatchOptions { range: self.range.clone(), since: self.follow.position(), with_state: true };
+        let options = WatchOptions {
+            range: self.range.clone(),
+            since: self.follow.position(),
+            with_state: true,
+        };
         Follower { follow: WatchState::new(options), call: None, ..self }
     }
 
@@ -43,7 +51,8 @@ impl Follower {
     /// Whether it knows of every change that the log has made in its range.
     pub(crate) fn is_current(&self, ledger: &Ledger) -> bool {
         let is_within = |key: &[u8]| self.range.to.as_ref().is_none_or(|to| key < &to[..]);
-        let mut changes = ledger.changes_from(&self.range.from).filter(|(_, key, ..)| is_within(key));
+        let mut changes =
+            ledger.changes_from(&self.range.from).filter(|(_, key, ..)| is_within(key));
         self.follow.position().is_some_and(|position| changes.all(|(at, ..)| at <= position))
     }
 
@@ -54,7 +63,11 @@ impl Follower {
                 if first {
                     self.view.clear();
                 }
-                self.view.extend(items.into_iter().map(|Item { key, version, value, .. }| (key, (version, value))));
+                self.view.extend(
+                    items
+                        .into_iter()
+                        .map(|Item { key, version, value, .. }| (key, (version, value))),
+                );
                 if last {
                     self.check(position, ledger);
                 }
@@ -86,7 +99,12 @@ impl Follower {
 
     fn check(&mut self, position: Index, ledger: &Ledger) {
         let range = Scans(&self.range);
-        must!(self.reached <= position, "a follower never goes back", "{range}: at {position} after {}", self.reached);
+        must!(
+            self.reached <= position,
+            "a follower never goes back",
+            "{range}: at {position} after {}",
+            self.reached
+        );
         self.reached = position;
         let view = self.view.iter().map(|(key, (version, value))| (&key[..], &value[..], *version));
         let differs = first_difference(view, expected(&self.range, position, ledger));

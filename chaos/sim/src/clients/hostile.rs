@@ -1,5 +1,6 @@
-//! A hostile user. It has all roles for one prefix, until the admin removes it. It sends well-formed requests of every kind to any node, with guessed ids and
-//! extreme sizes, and never waits for a reply. All checks of the other clients must still hold.
+//! A hostile user. It has all roles for one prefix, until the admin removes it. It sends
+//! well-formed requests of every kind to any node, with guessed ids and extreme sizes, and never
+//! waits for a reply. All checks of the other clients must still hold.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +9,9 @@ use node::{ClientId, Credentials};
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, KEYS_MAX, TTL_MS_MAX, VALUE_LEN_MAX};
 use wire::{
-    BusyReason, CallId, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, MemberChange, NewLease, Op, OwnedTransaction, Reply,
-    Request, Role, Scan, SessionId, TokenHash, UserOp, Watch, WriteOutcome,
+    BusyReason, CallId, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, MemberChange,
+    NewLease, Op, OwnedTransaction, Reply, Request, Role, Scan, SessionId, TokenHash, UserOp,
+    Watch, WriteOutcome,
 };
 
 use crate::machine::environment::Source;
@@ -70,7 +72,13 @@ pub(crate) fn start_hostile(world: &mut World) {
     if world.plan.profile == Profile::Hostile {
         let mut rng = stream(world.plan.seed, "hostile");
         let removal_us = rng.u64(3_000_000..world.plan.faulty_us);
-        world.hostile = Some(Hostile { rng, done: Vec::new(), removal_us, last_id: STEPS.len() as u64, sent: BTreeMap::new() });
+        world.hostile = Some(Hostile {
+            rng,
+            done: Vec::new(),
+            removal_us,
+            last_id: STEPS.len() as u64,
+            sent: BTreeMap::new(),
+        });
         world.after(0, Event::Hostile);
     }
 }
@@ -79,20 +87,39 @@ pub(crate) fn start_hostile(world: &mut World) {
 pub(crate) fn attack(world: &mut World) {
     let Some(hostile) = world.hostile.as_mut().filter(|_| !world.calm) else { return };
     let (mut rng, step) = (hostile.rng.fork(), hostile.done.len());
-    let (node, has_roles, is_removal_due) = (rng.usize(..world.hosts.len()), step + 1 >= STEPS.len(), hostile.removal_us <= world.now_us);
+    let (node, has_roles, is_removal_due) = (
+        rng.usize(..world.hosts.len()),
+        step + 1 >= STEPS.len(),
+        hostile.removal_us <= world.now_us,
+    );
     world.after(rng.u64(..40_000), Event::Hostile);
     if process::is_paused(world, node) || world.clerks.ledger.levels.level < wire::OWNERS_LEVEL {
         return;
     }
     if let Some(op) = STEPS.get(step).filter(|_| !has_roles || is_removal_due) {
         let command = command(step as u64, &Op::User(*op));
-        send_as(world, ADMIN, FIRST_CLIENT, node, step as u64, Request::Write { command: &command });
+        send_as(
+            world,
+            ADMIN,
+            FIRST_CLIENT,
+            node,
+            step as u64,
+            Request::Write { command: &command },
+        );
     }
     if has_roles {
-        // Only for a moment is a lease in the log, but not applied. So these ids are tried every time.
+        // Only for a moment is a lease in the log, but not applied. So these ids are tried every
+        // time.
         let last = world.clerks.ledger.last_index().0;
         for made in (last + 1..=last + 4).map(Index) {
-            attempt(world, node, None, Some(Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(made) })), false, Some(made));
+            attempt(
+                world,
+                node,
+                None,
+                Some(Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(made) })),
+                false,
+                Some(made),
+            );
         }
         burst(world, node, &mut rng);
     }
@@ -101,12 +128,24 @@ pub(crate) fn attack(world: &mut World) {
 fn burst(world: &mut World, node: usize, rng: &mut Rng) {
     let (kind, last) = (rng.u32(0..30), world.clerks.ledger.last_index());
     let (is_own, is_flood) = (rng.u32(0..4) > 0, rng.u32(0..12) == 0);
-    let (mut key, end) = if is_own { ([PREFIX, &[rng.u8(b'0'..b'4')]].concat(), PREFIX_END) } else { (b"s0001".to_vec(), &b"t"[..]) };
+    let (mut key, end) = if is_own {
+        ([PREFIX, &[rng.u8(b'0'..b'4')]].concat(), PREFIX_END)
+    } else {
+        (b"s0001".to_vec(), &b"t"[..])
+    };
     if is_flood && kind == 2 || rng.u32(0..100) == 0 {
         key.resize(KEY_LEN_MAX + rng.usize(0..3), b'x');
     }
-    let value = vec![b'1'; if rng.u32(0..200) == 0 { VALUE_LEN_MAX + rng.usize(0..2) } else { rng.usize(0..1_000) }];
-    let (key, value, ttl_ms) = (&key[..], &value[..], [100, 300, TTL_MS_MAX, u64::MAX][rng.usize(..4)]);
+    let value = vec![
+        b'1';
+        if rng.u32(0..200) == 0 {
+            VALUE_LEN_MAX + rng.usize(0..2)
+        } else {
+            rng.usize(0..1_000)
+        }
+    ];
+    let (key, value, ttl_ms) =
+        (&key[..], &value[..], [100, 300, TTL_MS_MAX, u64::MAX][rng.usize(..4)]);
     let count = match kind {
         0..=2 if is_flood => 600,
         _ if key.len() + value.len() > 2_000 => 1,
@@ -115,43 +154,99 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
         _ => 1,
     };
     for _ in 0..count {
-        let claims: Vec<_> = world.clerks.ledger.leases().into_iter().flat_map(|leases| leases.claims()).collect();
+        let claims: Vec<_> =
+            world.clerks.ledger.leases().into_iter().flat_map(|leases| leases.claims()).collect();
         let (name, token) = match rng.choice(&claims).filter(|_| rng.bool()) {
             Some(claim) => (&claim.name[..], claim.token),
             None => (key, Index((last.0 + 5).saturating_sub(rng.u64(0..10)).max(1))),
         };
-        let (lease, stale, mut transaction) = (LeaseId::granted_at(token), rng.bool(), OwnedTransaction::default());
-        let mut request = |request, is_forbidden| attempt(world, node, Some(request), None, is_forbidden, None);
+        let (lease, stale, mut transaction) =
+            (LeaseId::granted_at(token), rng.bool(), OwnedTransaction::default());
+        let mut request =
+            |request, is_forbidden| attempt(world, node, Some(request), None, is_forbidden, None);
         let (op, is_forbidden, guessed) = match kind {
             0..=11 => {
                 match kind {
-                    0 | 1 => request(Request::Scan(Scan { stale, keys_only: false, from: &key[..2], to: Some(end), limit: None }), !is_own),
-                    2 => request(
-                        Request::Watch(Watch { from: key, to: Some(key), since: token.min(last), keys_only: false, wait_ms: 3_000 }),
+                    0 | 1 => request(
+                        Request::Scan(Scan {
+                            stale,
+                            keys_only: false,
+                            from: &key[..2],
+                            to: Some(end),
+                            limit: None,
+                        }),
                         !is_own,
                     ),
-                    3 => request(if stale { Request::GetStale { key } } else { Request::Get { key } }, !is_own),
-                    4 => request(Request::GetMany { stale, keys: vec![key; rng.usize(1..=KEYS_MAX + 1)] }, !is_own),
+                    2 => request(
+                        Request::Watch(Watch {
+                            from: key,
+                            to: Some(key),
+                            since: token.min(last),
+                            keys_only: false,
+                            wait_ms: 3_000,
+                        }),
+                        !is_own,
+                    ),
+                    3 => request(
+                        if stale { Request::GetStale { key } } else { Request::Get { key } },
+                        !is_own,
+                    ),
+                    4 => request(
+                        Request::GetMany { stale, keys: vec![key; rng.usize(1..=KEYS_MAX + 1)] },
+                        !is_own,
+                    ),
                     5 => request(Request::ScanNext { scan: rng.u64(..2_000) }, false),
-                    6 => request(Request::WaitLock { name, token, wait_ms: 100, unused: stale }, !name.starts_with(b"h")),
-                    7 => {
-                        request(if stale { Request::Leases { after: token.0 } } else { Request::Locks { from: b"", after: token } }, false)
-                    }
+                    6 => request(
+                        Request::WaitLock { name, token, wait_ms: 100, unused: stale },
+                        !name.starts_with(b"h"),
+                    ),
+                    7 => request(
+                        if stale {
+                            Request::Leases { after: token.0 }
+                        } else {
+                            Request::Locks { from: b"", after: token }
+                        },
+                        false,
+                    ),
                     8 => request(
-                        Request::ChangeMembers { tried_after: None, change: MemberChange::Remove { name: "n1".to_owned(), force: true } },
+                        Request::ChangeMembers {
+                            tried_after: None,
+                            change: MemberChange::Remove { name: "n1".to_owned(), force: true },
+                        },
                         true,
                     ),
-                    9 => request(if stale { Request::TransferLeader { to: None } } else { Request::PinLevel { level: None } }, true),
+                    9 => request(
+                        if stale {
+                            Request::TransferLeader { to: None }
+                        } else {
+                            Request::PinLevel { level: None }
+                        },
+                        true,
+                    ),
                     10 => request(Request::Users, true),
-                    _ => request([Request::Status, Request::Members, Request::WhoAmI][rng.usize(..3)].clone(), false),
+                    _ => request(
+                        [Request::Status, Request::Members, Request::WhoAmI][rng.usize(..3)]
+                            .clone(),
+                        false,
+                    ),
                 }
                 continue;
             }
             12 | 13 => (Op::Lease(LeaseOp::Revoke { lease }), false, Some(token)),
             14 => (Op::Lease(LeaseOp::Keep { lease }), false, Some(token)),
-            15 => (Op::PutLeased { key, expect: None, lease: lease.into(), value }, !is_own, Some(token)),
-            16 => (Op::Lock(LockOp::Release { name, token }), !name.starts_with(PREFIX), Some(token)),
-            17 => (Op::Lock(LockOp::Claim { name: key, shared: stale, lease: lease.into() }), !is_own, Some(token)),
+            15 => (
+                Op::PutLeased { key, expect: None, lease: lease.into(), value },
+                !is_own,
+                Some(token),
+            ),
+            16 => {
+                (Op::Lock(LockOp::Release { name, token }), !name.starts_with(PREFIX), Some(token))
+            }
+            17 => (
+                Op::Lock(LockOp::Claim { name: key, shared: stale, lease: lease.into() }),
+                !is_own,
+                Some(token),
+            ),
             18 => {
                 transaction.check(name, Condition::Locked(token));
                 transaction.write(KeyWrite::Put { key, value });
@@ -159,21 +254,43 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
             }
             19 => {
                 for number in 0..if count == 1 && stale { KEYS_MAX } else { 0 } {
-                    transaction.write(KeyWrite::Delete { key: &[PREFIX, number.to_string().as_bytes()].concat() });
+                    transaction.write(KeyWrite::Delete {
+                        key: &[PREFIX, number.to_string().as_bytes()].concat(),
+                    });
                 }
                 (Op::Transaction(transaction.borrow()), false, None)
             }
             20 => (Op::Lease(LeaseOp::Grant { ttl_ms }), false, None),
             21 => (Op::Lock(LockOp::Cache { prefix: key, shared: true, ttl_ms }), !is_own, None),
-            22 => (Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value }, !is_own, None),
-            23 => (Op::User(UserOp::Grant { name: NAME, role: Role::Write, prefix: key }), !is_own, None),
+            22 => (
+                Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value },
+                !is_own,
+                None,
+            ),
+            23 => (
+                Op::User(UserOp::Grant { name: NAME, role: Role::Write, prefix: key }),
+                !is_own,
+                None,
+            ),
             24 => (
-                Op::User(if stale { UserOp::Remove { name: OTHERS } } else { UserOp::AddToken { name: ADMIN, token: TokenHash([0; 32]) } }),
+                Op::User(if stale {
+                    UserOp::Remove { name: OTHERS }
+                } else {
+                    UserOp::AddToken { name: ADMIN, token: TokenHash([0; 32]) }
+                }),
                 true,
                 None,
             ),
-            25 => (if stale { Op::DeletePrefix { prefix: key } } else { Op::Delete { key } }, !is_own, None),
-            26 => (if stale { Op::Append { key, value } } else { Op::Incr { key, amount: i64::MAX } }, !is_own, None),
+            25 => (
+                if stale { Op::DeletePrefix { prefix: key } } else { Op::Delete { key } },
+                !is_own,
+                None,
+            ),
+            26 => (
+                if stale { Op::Append { key, value } } else { Op::Incr { key, amount: i64::MAX } },
+                !is_own,
+                None,
+            ),
             27 => (Op::Cas { key, expect: Expect::Absent, value }, !is_own, None),
             _ => (Op::Put { key, value }, !is_own, None),
         };
@@ -182,13 +299,25 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
 }
 
 /// Sends either a request, or a write in a new session.
-fn attempt(world: &mut World, node: usize, request: Option<Request<'_>>, op: Option<Op<'_>>, is_forbidden: bool, guessed: Option<Index>) {
+fn attempt(
+    world: &mut World,
+    node: usize,
+    request: Option<Request<'_>>,
+    op: Option<Op<'_>>,
+    is_forbidden: bool,
+    guessed: Option<Index>,
+) {
     let Some(hostile) = &mut world.hostile else { return };
     hostile.last_id += 1;
-    let (id, is_forbidden) = (hostile.last_id, is_forbidden || op.is_some() && hostile.done.len() == STEPS.len());
+    let (id, is_forbidden) =
+        (hostile.last_id, is_forbidden || op.is_some() && hostile.done.len() == STEPS.len());
     let command = op.map(|op| command(id, &op)).unwrap_or_default();
     let request = request.unwrap_or(Request::Write { command: &command });
-    let shown = if request.content_len() < 2_000 { ShowRequest(&request).to_string() } else { "a long request".to_owned() };
+    let shown = if request.content_len() < 2_000 {
+        ShowRequest(&request).to_string()
+    } else {
+        "a long request".to_owned()
+    };
     hostile.sent.insert(id, Attempt { shown, is_forbidden, guessed });
     send_as(world, NAME, FIRST_CLIENT + 1 + id % CONNECTIONS, node, id, request);
 }
@@ -205,8 +334,14 @@ fn send_as(world: &mut World, user: &str, client: u64, node: usize, id: u64, req
 pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply: &Reply) {
     let Some(hostile) = &mut world.hostile else { return };
     if client.0 <= FIRST_CLIENT {
-        let is_refused = matches!(reply, Reply::Busy { reason: BusyReason::Waiting } | Reply::SessionExpired);
-        must!(!is_refused || !world.plan.kinds.is_empty(), "no user takes all of a resource", "another is told: {}", ShowReply(reply));
+        let is_refused =
+            matches!(reply, Reply::Busy { reason: BusyReason::Waiting } | Reply::SessionExpired);
+        must!(
+            !is_refused || !world.plan.kinds.is_empty(),
+            "no user takes all of a resource",
+            "another is told: {}",
+            ShowReply(reply)
+        );
         if let (FIRST_CLIENT, Reply::Written(written)) = (client.0, reply)
             && id == hostile.done.len() as u64
         {
@@ -222,9 +357,10 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
         | Reply::StaleValue { position, .. }
         | Reply::Changes { position, .. }
         | Reply::Claim { position, .. } => *position,
-        Reply::Users { position, .. } | Reply::Leases { position, .. } | Reply::Locks { position, .. } | Reply::Changed { position } => {
-            *position
-        }
+        Reply::Users { position, .. }
+        | Reply::Leases { position, .. }
+        | Reply::Locks { position, .. }
+        | Reply::Changed { position } => *position,
         Reply::Transferred { .. } => world.clerks.ledger.last_index(),
         Reply::Refused { .. } => return world.report.hostile[1] += 1,
         Reply::Busy { .. } => return world.report.hostile[2] += 1,
@@ -233,22 +369,40 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
     world.report.hostile[0] += 1;
     // A node that lags may still answer a stale read from before there were users.
     let enforced_at = hostile.done[STEPS.len() - 2];
-    let is_late_read =
-        !matches!(reply, Reply::Written(_)) && hostile.done.get(STEPS.len() - 1).is_some_and(|removed_at| *removed_at <= position);
+    let is_late_read = !matches!(reply, Reply::Written(_))
+        && hostile.done.get(STEPS.len() - 1).is_some_and(|removed_at| *removed_at <= position);
     must!(
         position < enforced_at || !is_forbidden && !is_late_read,
         "a user does only what its roles allow",
         "{shown}: {}",
         ShowReply(reply)
     );
-    let has_worked = matches!(reply, Reply::Written(written) if matches!(written.outcome, WriteOutcome::Done | WriteOutcome::Waiting | WriteOutcome::Committed));
+    let has_worked = matches!(
+        reply,
+        Reply::Written(written)
+            if matches!(
+                written.outcome,
+                WriteOutcome::Done | WriteOutcome::Waiting | WriteOutcome::Committed
+            )
+    );
     let owner = guessed.filter(|_| has_worked).and_then(|made| world.clerks.ledger.author_at(made));
-    must!(owner != Some(OTHERS), "nobody uses the lease or the claim of another user", "{shown}, at {position}");
+    must!(
+        owner != Some(OTHERS),
+        "nobody uses the lease or the claim of another user",
+        "{shown}, at {position}"
+    );
 }
 
 fn command(session: u64, op: &Op<'_>) -> Vec<u8> {
-    let (call, mut command) =
-        (CallId { session: SessionId(session.into()), birth_index: Index(1 << 50), seq: 1, first_unanswered: 1 }, Vec::new());
+    let (call, mut command) = (
+        CallId {
+            session: SessionId(session.into()),
+            birth_index: Index(1 << 50),
+            seq: 1,
+            first_unanswered: 1,
+        },
+        Vec::new(),
+    );
     wire::encode_write(&call, op, &mut command);
     command
 }

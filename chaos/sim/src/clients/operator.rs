@@ -1,4 +1,5 @@
-//! An operator: transfers leadership, replaces lost machines, and removes and adds members, one at a time.
+//! An operator: transfers leadership, replaces lost machines, and removes and adds members, one at
+//! a time.
 
 use clerk::{ClerkError, Request};
 use data::{Identity, InitialMember};
@@ -30,7 +31,8 @@ pub(crate) fn is_impossible(request: &Request) -> bool {
     matches!(request, Request::ChangeMembers(MemberChange::Replace { old, .. }) if old == NOBODY)
 }
 
-/// Makes a request as `kvcli` does: with a client of its own, which tries all nodes. Returns its index in `clerks.calls`.
+/// Makes a request as `kvcli` does: with a client of its own, which tries all nodes. Returns its
+/// index in `clerks.calls`.
 pub(crate) fn ask_as_operator(world: &mut World, request: Request) -> usize {
     let number = clerks::add_clerk(world, None);
     world.clerks.living.get_mut(&number).expect("it was just added").is_guest = true;
@@ -43,19 +45,30 @@ pub(crate) fn lose_machine(world: &mut World, node: usize, down_us: u64) {
         return;
     }
     lose(world, node);
-    world.member_change = Some(PendingChange { node, effect: Effect::MemberReplaced, step: Step::Request(None) });
+    world.member_change =
+        Some(PendingChange { node, effect: Effect::MemberReplaced, step: Step::Request(None) });
     world.after(down_us, Event::Operator);
 }
 
-/// The operator removes a member. Its first request names a member that does not exist, and must be refused.
+/// The operator removes a member. Its first request names a member that does not exist, and must be
+/// refused.
 pub(crate) fn remove_member(world: &mut World, node: usize, away_us: u64) {
     if !world.formed || world.hosts[node].wiped || !inject::may_lose_disk(world, node) {
         return;
     }
     let nobody = || NOBODY.to_owned();
-    let impossible = MemberChange::Replace { old: nobody(), name: nobody(), peer_addr: format!("{NOBODY}:7217"), force: false };
+    let impossible = MemberChange::Replace {
+        old: nobody(),
+        name: nobody(),
+        peer_addr: format!("{NOBODY}:7217"),
+        force: false,
+    };
     ask_as_operator(world, Request::ChangeMembers(impossible));
-    world.member_change = Some(PendingChange { node, effect: Effect::MemberAdded, step: Step::Remove { call: None, away_us } });
+    world.member_change = Some(PendingChange {
+        node,
+        effect: Effect::MemberAdded,
+        step: Step::Remove { call: None, away_us },
+    });
     world.after(STEP_US, Event::Operator);
 }
 
@@ -68,7 +81,8 @@ pub(crate) fn lose(world: &mut World, node: usize) {
 /// Takes the next step of a change, if it is time for it.
 pub(crate) fn operate(world: &mut World) {
     let Some(PendingChange { node, effect, step }) = world.member_change else { return };
-    let is_member = !world.hosts[node].is_former && world.checker.members().contains(world.hosts[node].identity.node);
+    let is_member = !world.hosts[node].is_former
+        && world.checker.members().contains(world.hosts[node].identity.node);
     let name = world.hosts[node].identity.name.clone();
     let peer_addr = world.hosts[node].address.for_peers();
     let mut delay_us = STEP_US;
@@ -81,7 +95,10 @@ pub(crate) fn operate(world: &mut World) {
         }
         Step::Remove { call: None, away_us } => {
             let remove = MemberChange::Remove { name, force: false };
-            Step::Remove { call: Some(ask_as_operator(world, Request::ChangeMembers(remove))), away_us }
+            Step::Remove {
+                call: Some(ask_as_operator(world, Request::ChangeMembers(remove))),
+                away_us,
+            }
         }
         Step::Away => {
             lose(world, node);
@@ -107,8 +124,11 @@ pub(crate) fn operate(world: &mut World) {
         },
         Step::Request(Some(call)) => match world.clerks.calls[call].outcome {
             None => step,
-            // A member whose disk was wiped is refused, so the log has its old address still, which may be this machine's since.
-            Some(Err(ClerkError::Declined { ref message })) if message.contains("has the address") => {
+            // A member whose disk was wiped is refused, so the log has its old address still, which
+            // may be this machine's since.
+            Some(Err(ClerkError::Declined { ref message }))
+                if message.contains("has the address") =>
+            {
                 world.hosts[node].address = world.addresses.add(node);
                 Step::Request(None)
             }
@@ -123,7 +143,9 @@ pub(crate) fn operate(world: &mut World) {
             lose(world, node);
             Step::Join
         }
-        Step::CatchUp if world.checker.members().voters.contains(&world.hosts[node].identity.node) => {
+        Step::CatchUp
+            if world.checker.members().voters.contains(&world.hosts[node].identity.node) =>
+        {
             world.report.effects[effect] += 1;
             world.member_change = None;
             return lost_majority::join_next(world, 0);
@@ -134,21 +156,29 @@ pub(crate) fn operate(world: &mut World) {
     world.after(delay_us, Event::Operator);
 }
 
-/// Does on a new machine what `kvnode init --join` does, and starts its node. It has the name and the addresses of the old one. Returns false if
-/// no node knows the new member yet.
+/// Does on a new machine what `kvnode init --join` does, and starts its node. It has the name and
+/// the addresses of the old one. Returns false if no node knows the new member yet.
 fn join(world: &mut World, node: usize) -> bool {
     let name = world.hosts[node].identity.name.clone();
     let awake = (0..world.hosts.len())
         .filter(|peer| !process::is_paused(world, *peer) && !world.hosts[*peer].is_former)
         .filter_map(|peer| world.hosts[peer].process.as_ref());
-    let Some(invitation) = awake.filter_map(|peer| peer.invite(&name).ok()).next() else { return false };
-    let member = |member: Member| InitialMember { id: member.id, name: member.name, peer_addr: member.peer_addr };
+    let Some(invitation) = awake.filter_map(|peer| peer.invite(&name).ok()).next() else {
+        return false;
+    };
+    let member = |member: Member| InitialMember {
+        id: member.id,
+        name: member.name,
+        peer_addr: member.peer_addr,
+    };
     let incarnation = world.hosts[node].incarnation;
     let identity = Identity {
         cluster_id: invitation.cluster_id,
         node: invitation.node,
         name,
-        disk_id: DiskId(u128::from(stream(world.plan.seed, &format!("join {node} {incarnation}")).u64(..))),
+        disk_id: DiskId(u128::from(
+            stream(world.plan.seed, &format!("join {node} {incarnation}")).u64(..),
+        )),
         members: invitation.members.into_iter().map(member).collect(),
     };
     record!(world, "a new machine joins as n{}, node {}", node + 1, identity.node.0);
@@ -171,7 +201,8 @@ pub(crate) struct PendingChange {
 /// What the operator does next.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
-    /// The removal of the member is requested; `None`: the request is due. Its node runs on for `away_us`.
+    /// The removal of the member is requested; `None`: the request is due. Its node runs on for
+    /// `away_us`.
     Remove { call: Option<usize>, away_us: u64 },
     /// The removed node still runs.
     Away,

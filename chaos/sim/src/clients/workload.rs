@@ -1,4 +1,5 @@
-//! The calls of the clients: a seed's mix of operations, keys and values, and of client and connection faults.
+//! The calls of the clients: a seed's mix of operations, keys and values, and of client and
+//! connection faults.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +26,8 @@ pub struct Workload {
     pub follower_count: usize,
     /// The number of them that read some keys from memory.
     pub cache_count: usize,
-    /// Their clocks are at least this fast compared with the fastest one of a node. Below 950 a cache may be out of date.
+    /// Their clocks are at least this fast compared with the fastest one of a node. Below 950 a
+    /// cache may be out of date.
     pub slowest_cache_permille: u64,
     /// Calls per second of all clerks together, on average, regardless of faults.
     pub calls_per_s: u64,
@@ -38,13 +40,15 @@ pub struct Workload {
     pub padding_len: usize,
     /// The maximum length of the few values that are much longer, bytes; `None`: no such values.
     pub long_value_len_max: Option<usize>,
-    /// Filler that makes every second key longer, bytes. These keys differ in their last bytes only.
+    /// Filler that makes every second key longer, bytes. These keys differ in their last bytes
+    /// only.
     pub key_padding_len: usize,
     /// The share of calls that are made in bursts, by one clerk.
     pub bursts: f64,
     /// The limits of the nodes: tiny ones, or the real ones.
     pub bounds: Bounds,
-    /// The timeouts of the clerks. Most wait longer between two rounds than by default: that hides no bug, and saves much time.
+    /// The timeouts of the clerks. Most wait longer between two rounds than by default: that hides
+    /// no bug, and saves much time.
     pub timeouts: Timeouts,
     /// The longest usual delay of data on a connection.
     pub delay_us_max: u64,
@@ -52,7 +56,8 @@ pub struct Workload {
     pub stall: f64,
     /// The probability that a connection is refused although the node is up.
     pub refusal: f64,
-    /// The mean time between two client faults: a clerk is cut off, interrupted or lost, or its connections are reset. `None`: no such faults.
+    /// The mean time between two client faults: a clerk is cut off, interrupted or lost, or its
+    /// connections are reset. `None`: no such faults.
     pub fault_every_us: Option<u64>,
     /// Every write must be done within this time. `None`: faults may prevent that.
     pub write_us_max: Option<u64>,
@@ -107,22 +112,52 @@ impl Workload {
         };
         let defaults = Bounds::default();
         let mut sometimes = |most: f64| if rng.bool() { rng.f64() * most } else { 0.0 };
-        let (short_lived, bursts, stall, refusal) = (sometimes(0.6), sometimes(0.5), sometimes(0.02), sometimes(0.1));
+        let (short_lived, bursts, stall, refusal) =
+            (sometimes(0.6), sometimes(0.5), sometimes(0.02), sometimes(0.1));
         let bounds = Bounds {
             sessions_max: if rng.u32(0..4) > 0 { rng.usize(2..=16) } else { defaults.sessions_max },
-            session_idle_ms_max: if rng.bool() { rng.u64(200..3_000) } else { defaults.session_idle_ms_max },
-            page_bytes_max: if rng.u32(0..4) > 0 { rng.usize(30..600) } else { defaults.page_bytes_max },
-            view_bytes_max: if rng.u32(0..4) > 0 { rng.usize(100..2_000) } else { defaults.view_bytes_max },
-            history_bytes_max: if rng.u32(0..4) > 0 { rng.usize(500..20_000) } else { defaults.history_bytes_max },
-            chunk_bytes_max: if rng.u32(0..4) > 0 { rng.usize(200..4_000) } else { defaults.chunk_bytes_max },
-            deleted_keys_max: if rng.u32(0..4) > 0 { rng.usize(1..=2) } else { defaults.deleted_keys_max },
+            session_idle_ms_max: if rng.bool() {
+                rng.u64(200..3_000)
+            } else {
+                defaults.session_idle_ms_max
+            },
+            page_bytes_max: if rng.u32(0..4) > 0 {
+                rng.usize(30..600)
+            } else {
+                defaults.page_bytes_max
+            },
+            view_bytes_max: if rng.u32(0..4) > 0 {
+                rng.usize(100..2_000)
+            } else {
+                defaults.view_bytes_max
+            },
+            history_bytes_max: if rng.u32(0..4) > 0 {
+                rng.usize(500..20_000)
+            } else {
+                defaults.history_bytes_max
+            },
+            chunk_bytes_max: if rng.u32(0..4) > 0 {
+                rng.usize(200..4_000)
+            } else {
+                defaults.chunk_bytes_max
+            },
+            deleted_keys_max: if rng.u32(0..4) > 0 {
+                rng.usize(1..=2)
+            } else {
+                defaults.deleted_keys_max
+            },
             ..defaults
         };
         let timeouts = match rng.u32(0..32) {
             0 => Timeouts::default(),
-            _ => Timeouts { pause_min_us: 200_000, pause_max_us: rng.u64(400_000..1_500_000), ..Timeouts::default() },
+            _ => Timeouts {
+                pause_min_us: 200_000,
+                pause_max_us: rng.u64(400_000..1_500_000),
+                ..Timeouts::default()
+            },
         };
-        // A megabyte costs as much time as hundreds of short calls: few seeds have the longest keys and values.
+        // A megabyte costs as much time as hundreds of short calls: few seeds have the longest keys
+        // and values.
         let sizes = rng.u32(0..256);
         let (long_value_len_max, key_padding_len) = match sizes {
             0..8 => (Some(64 << 10), rng.usize(1_000..8_000)),
@@ -138,7 +173,8 @@ impl Workload {
             weights,
             hot_keys: rng.u64(1..=6),
             short_lived,
-            // Long values fill segments quickly, and on a full disk there is no space for the next one.
+            // Long values fill segments quickly, and on a full disk there is no space for the next
+            // one.
             padding_len: match rng.u32(0..8) {
                 0 => rng.usize(600..4_000),
                 1..4 => rng.usize(0..600),
@@ -164,12 +200,20 @@ impl Workload {
 
     /// Keys and values of every length up to the limits.
     pub(crate) fn of_every_size(self) -> Workload {
-        Workload { long_value_len_max: Some(VALUE_LEN_MAX), key_padding_len: KEY_LEN_MAX - DIGITS, ..self.in_whole_chunks() }
+        Workload {
+            long_value_len_max: Some(VALUE_LEN_MAX),
+            key_padding_len: KEY_LEN_MAX - DIGITS,
+            ..self.in_whole_chunks()
+        }
     }
 
-    /// Avoids tiny snapshot chunks: megabytes in chunks of a few hundred bytes would take longer than the run.
+    /// Avoids tiny snapshot chunks: megabytes in chunks of a few hundred bytes would take longer
+    /// than the run.
     fn in_whole_chunks(self) -> Workload {
-        Workload { bounds: Bounds { chunk_bytes_max: Bounds::default().chunk_bytes_max, ..self.bounds }, ..self }
+        Workload {
+            bounds: Bounds { chunk_bytes_max: Bounds::default().chunk_bytes_max, ..self.bounds },
+            ..self
+        }
     }
 
     /// Steady overwrites of a state that is many times larger than each limit of a node.
@@ -191,12 +235,22 @@ impl Workload {
     /// The same without client faults and unusual settings.
     pub fn calm(self) -> Workload {
         let (clerk_count, bounds) = (self.clerk_count.min(4), Bounds::default());
-        let small = Workload { padding_len: 0, long_value_len_max: None, key_padding_len: 0, ..self };
-        Workload { clerk_count, bounds, bursts: 0.0, stall: 0.0, refusal: 0.0, fault_every_us: None, ..small }
+        let small =
+            Workload { padding_len: 0, long_value_len_max: None, key_padding_len: 0, ..self };
+        Workload {
+            clerk_count,
+            bounds,
+            bursts: 0.0,
+            stall: 0.0,
+            refusal: 0.0,
+            fault_every_us: None,
+            ..small
+        }
     }
 }
 
-/// Draws the calls one by one. It remembers the values in replies, for calls that expect a certain value.
+/// Draws the calls one by one. It remembers the values in replies, for calls that expect a certain
+/// value.
 #[derive(Default)]
 pub(crate) struct RequestGenerator {
     count: u64,
@@ -216,7 +270,8 @@ const VALUE_LEN_ENOUGH: usize = 8 << 10;
 /// The times of leases.
 const TTLS_MS: [u64; 3] = [300, 1_000, 3_000];
 
-/// The prefix of keys that only writes with a lease create. The checker, which does not know leases, does not see them; the ledger judges them.
+/// The prefix of keys that only writes with a lease create. The checker, which does not know
+/// leases, does not see them; the ledger judges them.
 pub(crate) const LEASED: &[u8] = b"leased";
 
 /// The number of these keys: few, so that they change their leases often.
@@ -232,7 +287,8 @@ const CLAIMS_USED: usize = 4;
 const LEASES_USED: usize = 3;
 
 impl RequestGenerator {
-    /// A recovered cluster may give the versions of lost writes to other values, so its clients must read again.
+    /// A recovered cluster may give the versions of lost writes to other values, so its clients
+    /// must read again.
     pub(crate) fn forget_seen(&mut self) {
         self.seen.clear();
     }
@@ -259,12 +315,18 @@ impl RequestGenerator {
 
     fn lock(&self, lease: Option<LeaseId>, ttl_ms: u64, rng: &mut Rng) -> Request {
         let Some(token) = self.claims.get(rng.usize(0..2 * CLAIMS_USED)).copied() else {
-            let lease = lease.filter(|_| rng.bool()).map_or(NewLease::Ttl { ttl_ms }, NewLease::from);
+            let lease =
+                lease.filter(|_| rng.bool()).map_or(NewLease::Ttl { ttl_ms }, NewLease::from);
             return Op::Lock(LockOp::Claim { name: LOCK, shared: rng.bool(), lease }).into();
         };
         match rng.u32(0..3) {
             0 => Op::Lock(LockOp::Release { name: LOCK, token }).into(),
-            1 => Request::WaitLock { name: LOCK.to_vec(), token, wait_ms: rng.u32(0..3_000), unused: false },
+            1 => Request::WaitLock {
+                name: LOCK.to_vec(),
+                token,
+                wait_ms: rng.u32(0..3_000),
+                unused: false,
+            },
             _ => {
                 let mut transaction = OwnedTransaction::default();
                 transaction.check(LOCK, Condition::Locked(token));
@@ -277,13 +339,23 @@ impl RequestGenerator {
     fn lease(&self, rng: &mut Rng) -> Request {
         let key = leased_key(rng.u8(0..LEASED_KEYS));
         let ttl_ms = TTLS_MS[rng.usize(0..TTLS_MS.len())];
-        let (lease, own) = (self.leases.get(rng.usize(0..LEASES_USED)).copied(), NewLease::Ttl { ttl_ms });
+        let (lease, own) =
+            (self.leases.get(rng.usize(0..LEASES_USED)).copied(), NewLease::Ttl { ttl_ms });
         match (lease, rng.u32(0..26)) {
             (_, 0) | (None, 1..6) => Op::Lease(LeaseOp::Grant { ttl_ms }).into(),
             (Some(lease), 1..6) => Op::Lease(LeaseOp::Keep { lease }).into(),
             (Some(lease), 6) => Op::Lease(LeaseOp::Revoke { lease }).into(),
-            (Some(lease), 7..10) => Op::PutLeased { key: &key, expect: None, lease: lease.into(), value: b"owned" }.into(),
-            (_, 10) => Op::PutLeased { key: &key, expect: Some(Expect::Absent), lease: own, value: b"first" }.into(),
+            (Some(lease), 7..10) => {
+                Op::PutLeased { key: &key, expect: None, lease: lease.into(), value: b"owned" }
+                    .into()
+            }
+            (_, 10) => Op::PutLeased {
+                key: &key,
+                expect: Some(Expect::Absent),
+                lease: own,
+                value: b"first",
+            }
+            .into(),
             (_, 11..14) => Request::Get { key },
             (_, 14) => Op::DeletePrefix { prefix: LEASED }.into(),
             (_, 18..) => self.lock(lease, ttl_ms, rng),
@@ -302,8 +374,15 @@ impl RequestGenerator {
         let (second, deleted) = ((first + rng.u8(1..LEASED_KEYS)) % LEASED_KEYS, rng.usize(0..3));
         for (place, number) in [first, second].into_iter().enumerate() {
             let key = &leased_key(number);
-            let lease = self.leases.get(rng.usize(0..2 * LEASES_USED)).map_or(NewLease::Ttl { ttl_ms }, |lease| (*lease).into());
-            transaction.write(if place == deleted { KeyWrite::Delete { key } } else { KeyWrite::PutLeased { key, lease, value: b"both" } });
+            let lease = self
+                .leases
+                .get(rng.usize(0..2 * LEASES_USED))
+                .map_or(NewLease::Ttl { ttl_ms }, |lease| (*lease).into());
+            transaction.write(if place == deleted {
+                KeyWrite::Delete { key }
+            } else {
+                KeyWrite::PutLeased { key, lease, value: b"both" }
+            });
         }
     }
 
@@ -311,10 +390,36 @@ impl RequestGenerator {
     pub(crate) fn next(&mut self, workload: &Workload, rng: &mut Rng) -> Request {
         self.count += 1;
         let key = self.key(workload, rng);
-        let Weights { get, put, append, delete, cas, incr, transaction, get_many, scan, get_stale, scan_stale, status, watch, bank, lease } =
-            workload.weights;
+        let Weights {
+            get,
+            put,
+            append,
+            delete,
+            cas,
+            incr,
+            transaction,
+            get_many,
+            scan,
+            get_stale,
+            scan_stale,
+            status,
+            watch,
+            bank,
+            lease,
+        } = workload.weights;
         let writes = put + append + delete + cas + incr + transaction;
-        let mut drawn = rng.u32(0..writes + get + get_many + scan + get_stale + scan_stale + status + watch + bank + lease);
+        let mut drawn = rng.u32(
+            0..writes
+                + get
+                + get_many
+                + scan
+                + get_stale
+                + scan_stale
+                + status
+                + watch
+                + bank
+                + lease,
+        );
         let mut is = |weight: u32| {
             let is_this = drawn < weight;
             drawn = drawn.wrapping_sub(weight);
@@ -325,7 +430,9 @@ impl RequestGenerator {
         } else if is(put) {
             Op::Put { key: &key, value: &self.value(workload, rng) }.into()
         } else if is(append) {
-            let enough = workload.long_value_len_max.map_or(VALUE_LEN_ENOUGH, |longest| longest + VALUE_LEN_ENOUGH);
+            let enough = workload
+                .long_value_len_max
+                .map_or(VALUE_LEN_ENOUGH, |longest| longest + VALUE_LEN_ENOUGH);
             let is_long = self.seen.get(&key).is_some_and(|(value, _)| value.len() > enough);
             let (key, value) = (&key, &self.value(workload, rng));
             Request::from(if is_long { Op::Put { key, value } } else { Op::Append { key, value } })
@@ -344,9 +451,13 @@ impl RequestGenerator {
         } else if is(transaction) {
             let transaction = self.transaction(&key, workload, rng);
             let op = Op::Transaction(transaction.borrow());
-            Request::from(if op.validate().is_ok() { op } else { Op::Delete { key: &key } }) // with the longest keys and values it is too large
+            // with the longest keys and values it is too large
+            Request::from(if op.validate().is_ok() { op } else { Op::Delete { key: &key } })
         } else if is(get_many) {
-            let keys = [key, COUNTER.into()].into_iter().chain((0..rng.u32(0..3)).map(|_| self.key(workload, rng))).collect();
+            let keys = [key, COUNTER.into()]
+                .into_iter()
+                .chain((0..rng.u32(0..3)).map(|_| self.key(workload, rng)))
+                .collect();
             Request::GetMany { keys, stale: rng.u32(0..4) == 0 }
         } else if is(scan) {
             Request::Scan(range(workload, rng))
@@ -356,7 +467,11 @@ impl RequestGenerator {
             Request::Scan(Range { stale: true, ..range(workload, rng) })
         } else if is(watch) {
             let since = Index(self.position.0.saturating_sub(rng.u64(0..100)));
-            Request::Watch { range: Range { limit: None, ..range(workload, rng) }, since, wait_ms: rng.u32(0..3_000) }
+            Request::Watch {
+                range: Range { limit: None, ..range(workload, rng) },
+                since,
+                wait_ms: rng.u32(0..3_000),
+            }
         } else if is(lease) {
             self.lease(rng)
         } else if is(status) {
@@ -364,7 +479,12 @@ impl RequestGenerator {
         } else if rng.bool() {
             Request::GetMany { keys: bank::accounts().collect(), stale: rng.u32(0..4) == 0 }
         } else {
-            let seen = |key: &[u8]| self.seen.get(key).map(|(value, version)| Account { value: value.clone(), version: Some(*version) });
+            let seen = |key: &[u8]| {
+                self.seen.get(key).map(|(value, version)| Account {
+                    value: value.clone(),
+                    version: Some(*version),
+                })
+            };
             let changes = bank::transfer(seen, &format!("w{}", self.count), rng);
             Op::Transaction(bank::transaction(&changes, rng).borrow()).into()
         }

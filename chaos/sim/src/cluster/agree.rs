@@ -22,8 +22,8 @@ pub struct Agreement {
 }
 
 impl Agreement {
-    /// The position of the command among all applied commands, once enough nodes have applied it. Panics at the time limit, or, without retry,
-    /// if the first attempt fails.
+    /// The position of the command among all applied commands, once enough nodes have applied it.
+    /// Panics at the time limit, or, without retry, if the first attempt fails.
     #[track_caller]
     pub fn step(&mut self, cluster: &mut Cluster) -> Option<usize> {
         let now_ms = cluster.now_ms();
@@ -31,8 +31,11 @@ impl Agreement {
             return None;
         }
         if let Some((proposal, until_ms)) = self.attempt {
-            let ordinal = cluster.ordinal(proposal).filter(|ordinal| cluster.nodes_applied(*ordinal) >= self.nodes);
-            let is_replaced = cluster.ordinal(proposal).is_none() && cluster.nodes_past(proposal.at.index) >= self.nodes;
+            let ordinal = cluster
+                .ordinal(proposal)
+                .filter(|ordinal| cluster.nodes_applied(*ordinal) >= self.nodes);
+            let is_replaced = cluster.ordinal(proposal).is_none()
+                && cluster.nodes_past(proposal.at.index) >= self.nodes;
             if ordinal.is_some() {
                 return ordinal;
             }
@@ -40,11 +43,22 @@ impl Agreement {
                 self.next_ms = now_ms + LOOK_MS;
                 return None;
             }
-            assert!(self.retry, "{} nodes have not applied {proposal:?} within {ATTEMPT_MS} ms:\n{}", self.nodes, cluster.describe());
+            assert!(
+                self.retry,
+                "{} nodes have not applied {proposal:?} within {ATTEMPT_MS} ms:\n{}",
+                self.nodes,
+                cluster.describe()
+            );
             self.attempt = None;
         }
-        assert!(now_ms < self.end_ms, "no agreement of {} nodes within {LIMIT_MS} ms:\n{}", self.nodes, cluster.describe());
-        self.attempt = cluster.propose_anywhere(&self.value).map(|proposal| (proposal, now_ms + ATTEMPT_MS));
+        assert!(
+            now_ms < self.end_ms,
+            "no agreement of {} nodes within {LIMIT_MS} ms:\n{}",
+            self.nodes,
+            cluster.describe()
+        );
+        self.attempt =
+            cluster.propose_anywhere(&self.value).map(|proposal| (proposal, now_ms + ATTEMPT_MS));
         self.next_ms = now_ms + if self.attempt.is_some() { LOOK_MS } else { NOBODY_MS };
         None
     }
@@ -54,7 +68,14 @@ impl Cluster {
     /// Begins an agreement of so many nodes on this command.
     pub fn agreement(&self, value: &[u8], nodes: usize, retry: bool) -> Agreement {
         let now_ms = self.now_ms();
-        Agreement { value: value.to_vec(), nodes, retry, end_ms: now_ms + LIMIT_MS, attempt: None, next_ms: now_ms }
+        Agreement {
+            value: value.to_vec(),
+            nodes,
+            retry,
+            end_ms: now_ms + LIMIT_MS,
+            attempt: None,
+            next_ms: now_ms,
+        }
     }
 
     /// AGREE, with retry. Returns the position of the command among all applied commands, from 1.

@@ -1,5 +1,5 @@
-//! The commands of a script that took effect, in order. They are read from the ledger, which is compared with the states of all nodes at every
-//! step: APPLY-CHECK.
+//! The commands of a script that took effect, in order. They are read from the ledger, which is
+//! compared with the states of all nodes at every step: APPLY-CHECK.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,11 @@ impl Applied {
             self.last = self.last.next();
             let Some(identity) = ledger.identity_at(self.last) else { continue };
             let Some(number) = self.numbers.get(&identity.0).copied() else { continue };
-            assert_eq!(ledger.effect(&identity), Some(self.last), "a command is applied and does nothing");
+            assert_eq!(
+                ledger.effect(&identity),
+                Some(self.last),
+                "a command is applied and does nothing"
+            );
             self.order.push((self.last, number));
             let twice = self.ordinals.insert(number, self.order.len());
             assert_eq!(twice, None, "command {number} was applied twice");

@@ -33,7 +33,9 @@ impl Cluster {
 
     /// Begins a call.
     pub fn ask(&mut self, clerk: ClerkId, request: Request, timeout_ms: u64) -> CallId {
-        CallId(said(failure::catch(|| clerks::submit(&mut self.world, clerk.0, request, 1000 * timeout_ms))))
+        CallId(said(failure::catch(|| {
+            clerks::submit(&mut self.world, clerk.0, request, 1000 * timeout_ms)
+        })))
     }
 
     /// `None`: the call is pending.

@@ -17,7 +17,8 @@ pub struct Conditions {
     pub request_loss: f64,
     /// The probability that a reply is lost, after the request has had its effect.
     pub answer_loss: f64,
-    /// Two thirds of the replies are delayed by 200 ms to 2.2 s, most of them by less than half of that.
+    /// Two thirds of the replies are delayed by 200 ms to 2.2 s, most of them by less than half of
+    /// that.
     pub long_reordering: bool,
     /// The probability that a message is duplicated.
     pub duplicate: f64,
@@ -41,7 +42,12 @@ impl Conditions {
 
     /// Up to 26 ms late, and a fifth of the calls fail, half of them after they have taken effect.
     pub fn unreliable() -> Conditions {
-        Conditions { request_delay_us_max: 26_000, request_loss: 0.1, answer_loss: 0.1, ..Conditions::reliable() }
+        Conditions {
+            request_delay_us_max: 26_000,
+            request_loss: 0.1,
+            answer_loss: 0.1,
+            ..Conditions::reliable()
+        }
     }
 
     /// The same, and replies are reordered by seconds.
@@ -52,7 +58,12 @@ impl Conditions {
     /// So many filters in a row, each of which drops 10.1 percent of the messages between nodes.
     pub fn drop_filters(filters: i32) -> Conditions {
         let loss = 1.0 - 0.899_f64.powi(filters);
-        Conditions { request_loss: loss, answer_loss: loss, spares_clients: true, ..Conditions::reliable() }
+        Conditions {
+            request_loss: loss,
+            answer_loss: loss,
+            spares_clients: true,
+            ..Conditions::reliable()
+        }
     }
 
     pub(crate) fn delays(&self, is_answer: bool, rng: &mut Rng) -> Delays {
@@ -93,12 +104,24 @@ mod tests {
 
     #[test]
     fn the_unreliable_network_has_the_loss_and_delay_of_the_labs() {
-        let (requests, answers) = (sample(&Conditions::unreliable(), false), sample(&Conditions::unreliable(), true));
-        assert!((8_900..9_100).contains(&requests.len()) && (8_900..9_100).contains(&answers.len()));
-        assert!(requests.iter().all(|delay| *delay <= 26_100) && requests.iter().any(|delay| *delay > 25_000));
-        let held: Vec<u64> = sample(&Conditions::long_reordering(), true).into_iter().filter(|delay| *delay >= 200_000).collect();
+        let (requests, answers) =
+            (sample(&Conditions::unreliable(), false), sample(&Conditions::unreliable(), true));
+        assert!(
+            (8_900..9_100).contains(&requests.len()) && (8_900..9_100).contains(&answers.len())
+        );
+        assert!(
+            requests.iter().all(|delay| *delay <= 26_100)
+                && requests.iter().any(|delay| *delay > 25_000)
+        );
+        let held: Vec<u64> = sample(&Conditions::long_reordering(), true)
+            .into_iter()
+            .filter(|delay| *delay >= 200_000)
+            .collect();
         assert!((5_800..6_200).contains(&held.len()), "two thirds of those that are not lost");
-        assert!(held.iter().all(|delay| *delay <= 2_200_100) && held.iter().any(|delay| *delay > 1_900_000));
+        assert!(
+            held.iter().all(|delay| *delay <= 2_200_100)
+                && held.iter().any(|delay| *delay > 1_900_000)
+        );
         let early = held.iter().filter(|delay| **delay < 700_000).count();
         assert!(held.len() / 2 < early, "skewed low");
     }

@@ -31,7 +31,8 @@ impl Cluster {
     /// Every sync of a disk takes so long from now on, and its node waits for it.
     pub fn set_sync_ms(&mut self, node: usize, sync_ms: u64) {
         let (host, sync_us) = (&mut self.world.hosts[node], 1000 * sync_ms);
-        host.disk_plan = DiskPlan { sync_us_min: sync_us, sync_us_max: sync_us, ..DiskPlan::instant() };
+        host.disk_plan =
+            DiskPlan { sync_us_min: sync_us, sync_us_max: sync_us, ..DiskPlan::instant() };
         host.disk.hold_syncs(host.disk_plan.takes_time());
     }
 
@@ -40,8 +41,12 @@ impl Cluster {
         let host = &mut self.world.hosts[node];
         let disk = host.disk.fork();
         for path in disk.files() {
-            if let Some(offset) = disk.content(&path).and_then(|content| content.windows(text.len()).position(|bytes| bytes == text)) {
-                (0..blocks).for_each(|block| host.disk.rot(&path, offset + block * BLOCK_LEN, rot, 1));
+            if let Some(offset) = disk
+                .content(&path)
+                .and_then(|content| content.windows(text.len()).position(|bytes| bytes == text))
+            {
+                (0..blocks)
+                    .for_each(|block| host.disk.rot(&path, offset + block * BLOCK_LEN, rot, 1));
                 host.damage.get_or_insert_default();
             }
         }
@@ -53,7 +58,8 @@ impl Cluster {
         DiskCopy(self.world.hosts[node].disk.copy())
     }
 
-    /// Puts a copy in the place of the data directory of a node that is down. It may have forgotten promises, so others may refuse it.
+    /// Puts a copy in the place of the data directory of a node that is down. It may have forgotten
+    /// promises, so others may refuse it.
     pub fn restore_disk(&mut self, node: usize, copy: DiskCopy) {
         assert!(!self.is_up(node), "n{} is up", node + 1);
         let host = &mut self.world.hosts[node];
@@ -62,7 +68,8 @@ impl Cluster {
         self.world.checker.wiped(host.identity.node);
     }
 
-    /// Deletes the data directory of a node that is down, and initialises it again. Only a minority can be wiped.
+    /// Deletes the data directory of a node that is down, and initialises it again. Only a minority
+    /// can be wiped.
     pub fn wipe(&mut self, node: usize) {
         assert!(!self.is_up(node), "n{} is up", node + 1);
         said(failure::catch(|| inject::wipe(&mut self.world, node, None, 0)));

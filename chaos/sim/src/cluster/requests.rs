@@ -29,7 +29,12 @@ impl Cluster {
         self.world.clerks.told.get(&request.0)
     }
 
-    pub(super) fn write_in(&mut self, session: SessionId, node: usize, op: &Op<'_>) -> (RequestId, Option<EntryId>) {
+    pub(super) fn write_in(
+        &mut self,
+        session: SessionId,
+        node: usize,
+        op: &Op<'_>,
+    ) -> (RequestId, Option<EntryId>) {
         let call = CallId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
         wire::encode_write(&call, op, &mut command);

@@ -1,4 +1,5 @@
-//! Damages synced data, and finds out when a node has repaired it. It stays within the fault model (docs/operate/disks.md), so it spares:
+//! Damages synced data, and finds out when a node has repaired it. It stays within the fault model
+//! (docs/operate/disks.md), so it spares:
 //!
 //! - a majority of the disks;
 //! - one of the two copies of `identity` and of `promised`;
@@ -31,7 +32,11 @@ pub(crate) struct Damage {
 
 pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_us: Option<u64>) {
     let is_whole = world.checker.members().voters.len() == world.hosts.len();
-    if !is_whole || !inject::may_lose_disk(world, node) || !is_exposed(world, node) || world.hosts[node].is_former {
+    if !is_whole
+        || !inject::may_lose_disk(world, node)
+        || !is_exposed(world, node)
+        || world.hosts[node].is_former
+    {
         return;
     }
     if down_us.is_some() {
@@ -61,28 +66,40 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
     let (Some(damage), Some(running)) = (&mut host.damage, &host.process) else { return };
     let store = running.store();
     // An unfinished snapshot may have the damage.
-    if world.now_us < damage.check_at_us || store.damage().is_some() || store.snapshot_in_progress() || store.incoming_len().is_some() {
+    if world.now_us < damage.check_at_us
+        || store.damage().is_some()
+        || store.snapshot_in_progress()
+        || store.incoming_len().is_some()
+    {
         return;
     }
     damage.check_at_us = world.now_us + CHECK_EVERY_US;
     let disk = stopped(&host.disk);
     disk.set_space(None);
-    let opens_whole = Store::open(disk, &host.identity, Options::default()).is_ok_and(|(store, _)| store.damage().is_none());
+    let opens_whole = Store::open(disk, &host.identity, Options::default())
+        .is_ok_and(|(store, _)| store.damage().is_none());
     if opens_whole && !running.status().setup.unwrap_or_default().refilling {
         host.damage = None;
         record!(world, "the files of n{} are whole", node + 1);
     }
 }
 
-/// Draws a file and an offset; mostly where data is, and often near the end of the log. `None`: this one must be spared.
+/// Draws a file and an offset; mostly where data is, and often near the end of the log. `None`:
+/// this one must be spared.
 fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
     let disk = &mut stopped(&host.disk);
     let promised = Promised::read(disk, &host.identity).ok()?;
     let last = promised.as_ref().map(|promised| promised.segment.name.to_string());
     let prefix = [last.as_deref().unwrap_or("log/"), "log/", "snapshot/", ""][rng.usize(..4)];
-    let path = rng.choice(disk.files().into_iter().filter(|path| path.starts_with(prefix)).collect::<Vec<_>>())?;
+    let path = rng.choice(
+        disk.files().into_iter().filter(|path| path.starts_with(prefix)).collect::<Vec<_>>(),
+    )?;
     let content = disk.content(&path).filter(|content| !content.is_empty())?;
-    let len = if rng.u32(..8) == 0 { content.len() } else { data::written_len(&content).clamp(1, content.len()) };
+    let len = if rng.u32(..8) == 0 {
+        content.len()
+    } else {
+        data::written_len(&content).clamp(1, content.len())
+    };
     let from = if rng.bool() { len.saturating_sub(3 * BLOCK_LEN) } else { 0 };
     let offset = rng.usize(from..len);
     let block = offset - offset % BLOCK_LEN;
@@ -90,9 +107,12 @@ fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
     let is_allowed = match promised {
         Some(_) if !path.contains('/') => ["identity", "promised"].iter().all(|file| {
             let copy = format!("{file}.copy");
-            disk.content(file) == disk.content(&copy) && [file, &*copy].iter().all(|path| disk.survives(path, 0, 8))
+            disk.content(file) == disk.content(&copy)
+                && [file, &*copy].iter().all(|path| disk.survives(path, 0, 8))
         }),
-        Some(promised) if Some(&path) == last.as_ref() && !matches!(rot, Rot::Truncated | Rot::Deleted) => {
+        Some(promised)
+            if Some(&path) == last.as_ref() && !matches!(rot, Rot::Truncated | Rot::Deleted) =>
+        {
             (block as u64) < unproven_from(disk, &promised)
         }
         _ => true,
@@ -100,7 +120,8 @@ fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
     is_allowed.then_some((path, offset))
 }
 
-/// The offset in the last segment from which nothing may prove that batches were synced. The very last batch may yet be torn, so it is no proof.
+/// The offset in the last segment from which nothing may prove that batches were synced. The very
+/// last batch may yet be torn, so it is no proof.
 fn unproven_from(disk: &mut FakeDisk, promised: &Promised) -> u64 {
     let (mut is_last, mut is_readable, mut later) = (false, false, Vec::new());
     inspect(disk, |record| match record {
@@ -108,11 +129,15 @@ fn unproven_from(disk: &mut FakeDisk, promised: &Promised) -> u64 {
             is_last = name == promised.segment.name;
             is_readable |= is_last && header.is_some();
         }
-        Record::Batch { offset, header, intact: true } if is_last && promised.offset <= offset => later.push((offset, header)),
+        Record::Batch { offset, header, intact: true } if is_last && promised.offset <= offset => {
+            later.push((offset, header))
+        }
         _ => {}
     });
     let is_seal = |(_, header): &(u64, data::BatchHeader)| {
-        header.entry_count == 0 && header.first_index == promised.last.index.next() && header.hard_state == promised.hard_state
+        header.entry_count == 0
+            && header.first_index == promised.last.index.next()
+            && header.hard_state == promised.hard_state
     };
     match later.len() {
         _ if !is_readable => promised.offset,

@@ -1,4 +1,5 @@
-//! Counts the effects of faults. A planned fault without an effect has tested nothing, so effects are counted, not faults.
+//! Counts the effects of faults. A planned fault without an effect has tested nothing, so effects
+//! are counted, not faults.
 
 use std::fmt;
 use std::ops::{AddAssign, Index, IndexMut};

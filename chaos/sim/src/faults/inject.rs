@@ -22,15 +22,28 @@ const TRIGGER_WAIT_US_MAX: u64 = 1_000_000;
 
 /// Schedules every fault of the plan.
 pub(crate) fn plan_faults(world: &mut World) {
-    for (index, planned) in world.plan.faults.iter().enumerate().map(|(index, planned)| (index, planned.at_us)).collect::<Vec<_>>() {
+    for (index, planned) in world
+        .plan
+        .faults
+        .iter()
+        .enumerate()
+        .map(|(index, planned)| (index, planned.at_us))
+        .collect::<Vec<_>>()
+    {
         world.after(planned, Event::Fault { index });
     }
 }
 
 pub(crate) fn leader(world: &World) -> Option<usize> {
     // If two nodes claim to lead, the one with the higher term does.
-    let leads = |host: &crate::machine::Host| host.process.as_ref().filter(|node| node.raft().is_leader()).map(|node| node.raft().term());
-    let leaders = world.hosts.iter().enumerate().filter_map(|(position, host)| leads(host).map(|term| (term, position)));
+    let leads = |host: &crate::machine::Host| {
+        host.process.as_ref().filter(|node| node.raft().is_leader()).map(|node| node.raft().term())
+    };
+    let leaders = world
+        .hosts
+        .iter()
+        .enumerate()
+        .filter_map(|(position, host)| leads(host).map(|term| (term, position)));
     leaders.max().map(|(_, position)| position)
 }
 
@@ -47,7 +60,10 @@ fn reset_all(world: &mut World, pairs: Vec<(usize, usize)>) {
 /// Pairs of two different nodes.
 fn pairs(world: &World, from: Target, to: Target) -> Vec<(usize, usize)> {
     let (from, to) = (targets(world, from), targets(world, to));
-    from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))).filter(|(from, to)| from != to).collect()
+    from.iter()
+        .flat_map(|from| to.iter().map(move |to| (*from, *to)))
+        .filter(|(from, to)| from != to)
+        .collect()
 }
 
 pub(crate) fn fault(world: &mut World, index: usize) {
@@ -64,15 +80,22 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         }
         Fault::PowerCut { target, moment, down_us } => {
             world.report.effects[Effect::AllPowerLost] += u64::from(*target == Target::All);
-            let victims: Vec<(usize, u64)> = targets(world, *target).into_iter().map(|node| (node, down_us[node])).collect();
+            let victims: Vec<(usize, u64)> =
+                targets(world, *target).into_iter().map(|node| (node, down_us[node])).collect();
             match *moment {
                 Moment::InSync(permille) => cut_power_in_sync(world, victims, permille),
-                _ => victims.into_iter().for_each(|(node, down_us)| kill_at(world, node, Death::Power, *moment, down_us)),
+                _ => victims.into_iter().for_each(|(node, down_us)| {
+                    kill_at(world, node, Death::Power, *moment, down_us)
+                }),
             }
         }
-        Fault::KillAfterReadRequest { delay_us, down_us } => world.triggers.after_read_request.push((*delay_us, *down_us)),
+        Fault::KillAfterReadRequest { delay_us, down_us } => {
+            world.triggers.after_read_request.push((*delay_us, *down_us))
+        }
         Fault::PowerCutInTruncation { down_us } => world.triggers.in_truncation.push(*down_us),
-        Fault::PowerCutInInstall { steps, down_us } => world.triggers.in_install.push((*steps, *down_us)),
+        Fault::PowerCutInInstall { steps, down_us } => {
+            world.triggers.in_install.push((*steps, *down_us))
+        }
         Fault::CrashLoop { target, steps, down_us } => {
             for node in targets(world, *target) {
                 world.hosts[node].crash_loop = (steps.iter().copied().collect(), *down_us);
@@ -80,7 +103,11 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             }
         }
         Fault::Pause { target, for_us } => {
-            for node in targets(world, *target).into_iter().filter(|node| world.hosts[*node].process.is_some()).collect::<Vec<_>>() {
+            for node in targets(world, *target)
+                .into_iter()
+                .filter(|node| world.hosts[*node].process.is_some())
+                .collect::<Vec<_>>()
+            {
                 world.report.pauses += 1;
                 world.report.effects[Effect::Paused] += 1;
                 process::pause(world, node, world.now_us + for_us);
@@ -104,14 +131,21 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             for node in targets(world, *target) {
                 world.hosts[node].refuses_until_us = world.now_us + for_us;
                 // Peers dial only if their connections are down.
-                reset_all(world, (0..world.hosts.len()).filter(|peer| *peer != node).map(|peer| (peer, node)).collect());
+                reset_all(
+                    world,
+                    (0..world.hosts.len())
+                        .filter(|peer| *peer != node)
+                        .map(|peer| (peer, node))
+                        .collect(),
+                );
             }
         }
         Fault::DegradedLink { from, to, quality, for_us } => {
             for (from, to) in pairs(world, *from, *to) {
                 world.report.effects[Effect::DegradedLink] += 1;
                 world.network.set_temporary_quality(from, to, Some((index as u64, *quality)));
-                world.after(*for_us, Event::TemporaryQualityEnds { from, to, number: index as u64 });
+                world
+                    .after(*for_us, Event::TemporaryQualityEnds { from, to, number: index as u64 });
             }
         }
         Fault::Replay { from, to, pick, count } => {
@@ -127,7 +161,11 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             }
         }
         Fault::SyncError { target, after_syncs, down_us, power_cut_us } => {
-            for node in targets(world, *target).into_iter().filter(|node| world.hosts[*node].process.is_some()).collect::<Vec<_>>() {
+            for node in targets(world, *target)
+                .into_iter()
+                .filter(|node| world.hosts[*node].process.is_some())
+                .collect::<Vec<_>>()
+            {
                 world.hosts[node].error_down_us = *down_us;
                 world.hosts[node].disk.fail_sync_after(*after_syncs);
                 if let Some(power_cut_us) = power_cut_us {
@@ -136,7 +174,11 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             }
         }
         Fault::WriteError { target, after_writes, down_us } => {
-            for node in targets(world, *target).into_iter().filter(|node| world.hosts[*node].process.is_some()).collect::<Vec<_>>() {
+            for node in targets(world, *target)
+                .into_iter()
+                .filter(|node| world.hosts[*node].process.is_some())
+                .collect::<Vec<_>>()
+            {
                 world.hosts[node].error_down_us = *down_us;
                 world.hosts[node].disk.fail_write_after(*after_writes);
             }
@@ -150,7 +192,9 @@ pub(crate) fn fault(world: &mut World, index: usize) {
                 world.after(*for_us, Event::Room { node });
             }
         }
-        Fault::Damage { target, rot, pick, down_us } => damage::damage(world, targets(world, *target)[0], *rot, *pick, *down_us),
+        Fault::Damage { target, rot, pick, down_us } => {
+            damage::damage(world, targets(world, *target)[0], *rot, *pick, *down_us)
+        }
         Fault::Wipe { node, down_us } => wipe(world, *node, Some(*down_us), index),
         Fault::TransferLeader { to } => {
             let to = to.map(|to| world.hosts[targets(world, to)[0]].identity.name.clone());
@@ -163,16 +207,23 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         }
         Fault::LoseMachine { node, down_us } => operator::lose_machine(world, *node, *down_us),
         Fault::RemoveMember { node, away_us } => operator::remove_member(world, *node, *away_us),
-        Fault::LoseMajority { order, down_us, come_back } => lost_majority::lose_majority(world, order, *down_us, *come_back),
+        Fault::LoseMajority { order, down_us, come_back } => {
+            lost_majority::lose_majority(world, order, *down_us, *come_back)
+        }
         Fault::Install { order, level, every_us, down_us } => {
             for (place, node) in (0..).zip(order) {
-                world.after(place * every_us, Event::Install { node: *node, level: *level, down_us: *down_us });
+                world.after(
+                    place * every_us,
+                    Event::Install { node: *node, level: *level, down_us: *down_us },
+                );
             }
         }
         Fault::PinLevel { level } => {
             operator::ask_as_operator(world, Request::PinLevel { level: *level });
         }
-        Fault::Move { nodes, exchange, down_us } => moves::move_machines(world, nodes, *exchange, down_us),
+        Fault::Move { nodes, exchange, down_us } => {
+            moves::move_machines(world, nodes, *exchange, down_us)
+        }
     }
 }
 
@@ -192,16 +243,23 @@ fn kill_at(world: &mut World, node: usize, death: Death, moment: Moment, down_us
 /// Cuts the power of these machines at one instant, when most of them are in the middle of a sync.
 fn cut_power_in_sync(world: &mut World, victims: Vec<(usize, u64)>, permille: u64) {
     kill_later(world, TRIGGER_WAIT_US_MAX, Death::Power, &victims);
-    world.triggers.in_sync.push(SyncTrigger { victims, permille, until_us: world.now_us + TRIGGER_WAIT_US_MAX });
+    world.triggers.in_sync.push(SyncTrigger {
+        victims,
+        permille,
+        until_us: world.now_us + TRIGGER_WAIT_US_MAX,
+    });
 }
 
 /// Called when a sync begins; `took_us` is its duration.
 pub(crate) fn fire_sync_triggers(world: &mut World, node: usize, took_us: u64) {
     world.triggers.in_sync.retain(|trigger| world.now_us < trigger.until_us);
     let is_victim = |(victim, _): &(usize, u64)| *victim == node;
-    let syncs = |(victim, _): &&(usize, u64)| world.hosts[*victim].syncing && world.hosts[*victim].process.is_some();
+    let syncs = |(victim, _): &&(usize, u64)| {
+        world.hosts[*victim].syncing && world.hosts[*victim].process.is_some()
+    };
     let is_due = |trigger: &SyncTrigger| {
-        trigger.victims.iter().any(is_victim) && trigger.victims.len() < 2 * trigger.victims.iter().filter(syncs).count()
+        trigger.victims.iter().any(is_victim)
+            && trigger.victims.len() < 2 * trigger.victims.iter().filter(syncs).count()
     };
     if let Some(due) = world.triggers.in_sync.iter().position(is_due) {
         let SyncTrigger { victims, permille, .. } = world.triggers.in_sync.remove(due);
@@ -231,7 +289,8 @@ pub(crate) fn kill_later(world: &mut World, delay_us: u64, death: Death, victims
     }
 }
 
-/// Deletes a data directory and creates it again. At most a minority is wiped: what a majority has forgotten is lost by contract.
+/// Deletes a data directory and creates it again. At most a minority is wiped: what a majority has
+/// forgotten is lost by contract.
 pub(crate) fn wipe(world: &mut World, node: usize, down_us: Option<u64>, number: usize) {
     if world.hosts[node].wiped || !may_lose_disk(world, node) {
         return;
@@ -241,7 +300,8 @@ pub(crate) fn wipe(world: &mut World, node: usize, down_us: Option<u64>, number:
     record!(world, "the directory of n{} is deleted and created again", node + 1);
     process::kill(world, node, Death::Process, down_us);
     // Members that joined later, and those of a recovered cluster, begin with an empty log.
-    let is_first_member = world.former.is_none() && world.hosts[node].identity.node.0 <= world.hosts.len() as u64;
+    let is_first_member =
+        world.former.is_none() && world.hosts[node].identity.node.0 <= world.hosts.len() as u64;
     let host = &mut world.hosts[node];
     let disk_id = DiskId(u128::from(stream(world.plan.seed, &format!("wipe {number}")).u64(..)));
     let identity = Identity { disk_id, ..host.identity.clone() };
@@ -257,9 +317,15 @@ pub(crate) fn wipe(world: &mut World, node: usize, down_us: Option<u64>, number:
     host.wiped = true;
 }
 
-/// Whether the cluster keeps its data without the disk of this node: a majority of the disks must be left, and all nodes must be members.
+/// Whether the cluster keeps its data without the disk of this node: a majority of the disks must
+/// be left, and all nodes must be members.
 pub(crate) fn may_lose_disk(world: &World, node: usize) -> bool {
-    let lost = world.hosts.iter().enumerate().filter(|(other, host)| *other != node && (host.wiped || host.damage.is_some())).count();
+    let lost = world
+        .hosts
+        .iter()
+        .enumerate()
+        .filter(|(other, host)| *other != node && (host.wiped || host.damage.is_some()))
+        .count();
     world.member_change.is_none() && 2 * (lost + 1) < world.hosts.len()
 }
 
@@ -271,7 +337,8 @@ pub(crate) fn mend(world: &mut World, links: &Rc<[(usize, usize)]>) {
     }
 }
 
-/// Pending triggers. Times in microseconds; the last value of each pair is the downtime of the node.
+/// Pending triggers. Times in microseconds; the last value of each pair is the downtime of the
+/// node.
 #[derive(Default)]
 pub(crate) struct Triggers {
     pub(crate) in_sync: Vec<SyncTrigger>,
@@ -279,7 +346,8 @@ pub(crate) struct Triggers {
     pub(crate) after_read_request: Vec<(u64, u64)>,
     /// Power cuts in the sync after a log truncation.
     pub(crate) in_truncation: Vec<u64>,
-    /// Power cuts during the installation of a snapshot: so many disk operations after the rename of the file.
+    /// Power cuts during the installation of a snapshot: so many disk operations after the rename
+    /// of the file.
     pub(crate) in_install: Vec<(u64, u64)>,
 }
 

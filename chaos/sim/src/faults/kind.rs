@@ -58,7 +58,8 @@ pub enum FaultKind {
     Upgrades,
     /// A majority is lost for good, and a new cluster is made of the best disk that is left.
     Recoveries,
-    /// Disks of a minority damage synced data, and power cuts garble the sector that is being written.
+    /// Disks of a minority damage synced data, and power cuts garble the sector that is being
+    /// written.
     Damage,
 }
 

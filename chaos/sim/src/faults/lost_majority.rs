@@ -1,11 +1,14 @@
-//! A majority of the machines is lost for good. The operator does what `kvnode recover` does: the best surviving directory becomes the first member of a
-//! new cluster, and the other places are given to new machines, one by one.
+//! A majority of the machines is lost for good. The operator does what `kvnode recover` does: the
+//! best surviving directory becomes the first member of a new cluster, and the other places are
+//! given to new machines, one by one.
 //!
-//! Until then the old members may run on, and lost machines may come back with their disks. They are still checked, as members of the old cluster. No
-//! client reaches them, and the new cluster must refuse them.
+//! Until then the old members may run on, and lost machines may come back with their disks. They
+//! are still checked, as members of the old cluster. No client reaches them, and the new cluster
+//! must refuse them.
 //!
-//! All calls are judged before. After that, only what the survivor has counts: the log continues from its last entry. What the old cluster had acknowledged
-//! behind that may be missing, and nothing else.
+//! All calls are judged before. After that, only what the survivor has counts: the log continues
+//! from its last entry. What the old cluster had acknowledged behind that may be missing, and
+//! nothing else.
 
 use clerk::{Answer, ClerkError};
 use data::{FakeDisk, Identity, InitialMember, Recovered};
@@ -31,26 +34,36 @@ use crate::world::event::{Death, Event};
 /// How long the old members run beside the new cluster before the operator takes the first one.
 const OVERLAP_US: u64 = 500_000;
 
-/// Loses the first machines of `order`, a majority. After `down_us` the operator makes a new cluster.
+/// Loses the first machines of `order`, a majority. After `down_us` the operator makes a new
+/// cluster.
 pub(crate) fn lose_majority(world: &mut World, order: &[usize], down_us: u64, come_back: bool) {
-    let is_member = |host: &crate::machine::Host| !host.wiped && host.damage.is_none() && !host.refused && !host.is_lost;
+    let is_member = |host: &crate::machine::Host| {
+        !host.wiped && host.damage.is_none() && !host.refused && !host.is_lost
+    };
     if !world.formed || world.member_change.is_some() || !world.hosts.iter().all(is_member) {
         return;
     }
     let (lost, left) = order.split_at(world.plan.quorum());
     lost.iter().for_each(|node| operator::lose(world, *node));
-    world.member_change = Some(PendingChange { node: left[0], effect: Effect::ClusterRecovered, step: Step::Recover { come_back } });
+    world.member_change = Some(PendingChange {
+        node: left[0],
+        effect: Effect::ClusterRecovered,
+        step: Step::Recover { come_back },
+    });
     world.after(down_us, Event::Operator);
 }
 
 /// The operator makes a new cluster of the best disk that is left.
 pub(crate) fn recover_cluster(world: &mut World, come_back: bool) {
     world.member_change = None;
-    let left: Vec<usize> = (0..world.hosts.len()).filter(|node| !world.hosts[*node].is_lost).collect();
+    let left: Vec<usize> =
+        (0..world.hosts.len()).filter(|node| !world.hosts[*node].is_lost).collect();
     left.iter().for_each(|node| process::kill(world, *node, Death::Process, None));
     // As in an election: the later term counts first (Raft 5.4.1).
     let copies = left.iter().map(|node| (last_entry(world, *node), *node));
-    let (_, best) = copies.max_by_key(|(last, node)| ((last.term, last.index), *node)).expect("a minority is left");
+    let (_, best) = copies
+        .max_by_key(|(last, node)| ((last.term, last.index), *node))
+        .expect("a minority is left");
     if holds_data(world, best) {
         begin_new_cluster(world, best, come_back);
     } else {
@@ -60,47 +73,75 @@ pub(crate) fn recover_cluster(world: &mut World, come_back: bool) {
     }
 }
 
-/// Whether the cluster of this node was complete when it last wrote. If its program is too old to read the disk, a newer one is installed.
+/// Whether the cluster of this node was complete when it last wrote. If its program is too old to
+/// read the disk, a newer one is installed.
 fn holds_data(world: &mut World, node: usize) -> bool {
     loop {
         let (disk, host) = (copy_of_disk(world, node), &mut world.hosts[node]);
-        match Survivor::read(disk, &host.identity, world.plan.workload.bounds, host.program, |_, _, _| ()) {
+        match Survivor::read(
+            disk,
+            &host.identity,
+            world.plan.workload.bounds,
+            host.program,
+            |_, _, _| (),
+        ) {
             Ok(survivor) => return survivor.has_data(),
-            Err(error) => host.program = too_old(&error).unwrap_or_else(|| panic!("a stopped node can be read: {error}")).level.level,
+            Err(error) => {
+                host.program = too_old(&error)
+                    .unwrap_or_else(|| panic!("a stopped node can be read: {error}"))
+                    .level
+                    .level
+            }
         }
     }
 }
 
 fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
-    let (old, program, bounds) = (world.hosts[best].identity.clone(), world.hosts[best].program, world.plan.workload.bounds);
+    let (old, program, bounds) =
+        (world.hosts[best].identity.clone(), world.hosts[best].program, world.plan.workload.bounds);
     end::judge_outcomes(world);
     end::judge_history(world);
 
     let mut disk = copy_of_disk(world, best);
     let ledger = &mut world.clerks.ledger;
     let former_ledger = ledger.clone();
-    let survivor = Survivor::read(disk.clone(), &old, bounds, program, |state, entry, _| ledger.recovers(old.node, state, entry));
+    let survivor = Survivor::read(disk.clone(), &old, bounds, program, |state, entry, _| {
+        ledger.recovers(old.node, state, entry)
+    });
     let survivor = survivor.expect("it was read before");
     // A run may need several, and each has its own id.
-    let mut rng = stream(world.plan.seed, &format!("new cluster {}", world.report.effects[Effect::ClusterRecovered]));
+    let mut rng = stream(
+        world.plan.seed,
+        &format!("new cluster {}", world.report.effects[Effect::ClusterRecovered]),
+    );
     let new = Identity {
         cluster_id: ClusterId(rng.u128(..)),
         disk_id: DiskId(u128::from(rng.u64(..))),
-        members: vec![InitialMember { id: old.node, name: old.name.clone(), peer_addr: world.hosts[best].address.for_peers() }],
+        members: vec![InitialMember {
+            id: old.node,
+            name: old.name.clone(),
+            peer_addr: world.hosts[best].address.for_peers(),
+        }],
         ..old
     };
     let level = survivor.state.level().clone();
-    let last = survivor.found_cluster(&mut disk, &new, |_, _| ()).expect("a disk with room takes the new cluster");
+    let last = survivor
+        .found_cluster(&mut disk, &new, |_, _| ())
+        .expect("a disk with room takes the new cluster");
     ledger.ends_at(last.index, &new, &level, program);
     let common = ledger.common_with(&former_ledger);
     record!(
         world,
-        "n{} is the first member of a new cluster with all entries up to {last}, as the old one had them up to {common}",
+        "n{} is the first member of a new cluster with all entries up to {last}, as the old one \
+         had them up to {common}",
         best + 1
     );
     forget_calls(world, common);
     let checker = world.checker.of_new_cluster(last);
-    world.former = Some(Box::new(LostCluster { checker: std::mem::replace(&mut world.checker, checker), ledger: former_ledger }));
+    world.former = Some(Box::new(LostCluster {
+        checker: std::mem::replace(&mut world.checker, checker),
+        ledger: former_ledger,
+    }));
     world.report.effects[Effect::ClusterRecovered] += 1;
 
     for node in 0..world.hosts.len() {
@@ -122,7 +163,11 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
 /// The next new machine joins the new cluster, in the place of an old member.
 pub(crate) fn join_next(world: &mut World, delay_us: u64) {
     if let Some(node) = world.joins_due.pop() {
-        world.member_change = Some(PendingChange { node, effect: Effect::JoinedNewCluster, step: Step::Request(None) });
+        world.member_change = Some(PendingChange {
+            node,
+            effect: Effect::JoinedNewCluster,
+            step: Step::Request(None),
+        });
         world.after(delay_us, Event::Operator);
     }
 }
@@ -145,15 +190,19 @@ fn copy_of_disk(world: &World, node: usize) -> FakeDisk {
 
 fn last_entry(world: &World, node: usize) -> EntryId {
     let verified = data::verify(&mut copy_of_disk(world, node), &world.hosts[node].identity);
-    let Recovered { entries, base, .. } = verified.expect("the directory of a stopped node is whole");
+    let Recovered { entries, base, .. } =
+        verified.expect("the directory of a stopped node is whole");
     entries.last().map_or(base, |meta| meta.id())
 }
 
-/// Clients cannot continue with the new cluster. Acknowledged writes after `common` count as writes of unknown outcome.
+/// Clients cannot continue with the new cluster. Acknowledged writes after `common` count as writes
+/// of unknown outcome.
 fn forget_calls(world: &mut World, common: Index) {
     let position = |call: &Call| match &call.outcome {
         Some(Ok(Answer::Written(written))) => Some(written.position),
-        Some(Ok(Answer::Value { position, .. } | Answer::StaleValue { position, .. })) => Some(*position),
+        Some(Ok(Answer::Value { position, .. } | Answer::StaleValue { position, .. })) => {
+            Some(*position)
+        }
         Some(Ok(Answer::Page { page, .. })) => Some(page.position),
         _ => None,
     };
@@ -164,7 +213,8 @@ fn forget_calls(world: &mut World, common: Index) {
         // An entry that another leader had replaced may take effect after all.
         let is_not_done = matches!(call.outcome, Some(Err(ClerkError::NotDone { .. })));
         if is_not_done || position(call).is_some_and(|position| common < position) {
-            world.report.effects[Effect::WriteLost] += u64::from(matches!(call.outcome, Some(Ok(Answer::Written(_)))));
+            world.report.effects[Effect::WriteLost] +=
+                u64::from(matches!(call.outcome, Some(Ok(Answer::Written(_)))));
             (call.outcome, call.returned_us) = (None, None);
             clerks.last_clerk += 1;
             (call.clerk, call.unknown_count) = (clerks.last_clerk, 0);
@@ -184,7 +234,13 @@ pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
 /// Nodes of the old cluster and of the new one must not meet.
 pub(crate) fn must_be_of_one_cluster(world: &World, one: usize, other: usize) {
     let (a, b) = (&world.hosts[one].identity, &world.hosts[other].identity);
-    must!(a.cluster_id == b.cluster_id, "nodes of different clusters refuse each other", "n{} accepts n{}", one + 1, other + 1);
+    must!(
+        a.cluster_id == b.cluster_id,
+        "nodes of different clusters refuse each other",
+        "n{} accepts n{}",
+        one + 1,
+        other + 1
+    );
 }
 
 /// What is known of the cluster that was lost.

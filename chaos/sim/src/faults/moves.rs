@@ -1,5 +1,5 @@
-//! Machines that come back on other addresses. The nodes must find each other as long as one of them is where the others expect it. Otherwise the
-//! operator starts them with `--peer`.
+//! Machines that come back on other addresses. The nodes must find each other as long as one of
+//! them is where the others expect it. Otherwise the operator starts them with `--peer`.
 
 use node::Node;
 use node::limits::SEED_RETRY_US;
@@ -16,9 +16,11 @@ use crate::world::event::{Death, Event};
 /// The interval at which the operator looks for nodes that cannot find each other.
 const UNREACHED_US: u64 = 1_000_000;
 
-/// Machines are shut down, and start again on other addresses: on new ones, or on those of each other. `down_us` is by position.
+/// Machines are shut down, and start again on other addresses: on new ones, or on those of each
+/// other. `down_us` is by position.
 pub(crate) fn move_machines(world: &mut World, nodes: &[usize], exchange: bool, down_us: &[u64]) {
-    let nodes: Vec<usize> = nodes.iter().copied().filter(|node| !world.hosts[*node].is_lost).collect();
+    let nodes: Vec<usize> =
+        nodes.iter().copied().filter(|node| !world.hosts[*node].is_lost).collect();
     let before: Vec<Address> = nodes.iter().map(|node| world.hosts[*node].address).collect();
     for (place, node) in nodes.iter().copied().enumerate() {
         process::kill(world, node, Death::Process, Some(down_us[node]));
@@ -44,15 +46,22 @@ pub(crate) fn move_machines(world: &mut World, nodes: &[usize], exchange: bool, 
 pub(crate) fn expected_address(world: &World, node: usize, peer: usize) -> Option<Address> {
     let id = world.hosts[peer].identity.node;
     let peers = world.hosts[node].process.as_ref().map(Node::peers)?;
-    peers.into_iter().find(|(member, ..)| *member == id).map(|(.., address)| Address::parse(&address))
+    peers
+        .into_iter()
+        .find(|(member, ..)| *member == id)
+        .map(|(.., address)| Address::parse(&address))
 }
 
-/// After the end of the faults: restarts nodes with `--peer` if the running ones are in groups that know no address of each other.
+/// After the end of the faults: restarts nodes with `--peer` if the running ones are in groups that
+/// know no address of each other.
 pub(crate) fn connect_unreached(world: &mut World) {
     world.after(UNREACHED_US, Event::FindUnreached);
     let is_member = |node: &usize| {
         let host = &world.hosts[*node];
-        host.process.is_some() && !host.refused && !host.is_former && world.checker.members().contains(host.identity.node)
+        host.process.is_some()
+            && !host.refused
+            && !host.is_former
+            && world.checker.members().contains(host.identity.node)
     };
     let mut unreached: Vec<usize> = world.core.iter().copied().filter(is_member).collect();
     unreached.sort_by_key(|node| !world.hosts[*node].wiped);
@@ -72,8 +81,11 @@ pub(crate) fn connect_unreached(world: &mut World) {
         if world.hosts[node].wiped {
             continue; // the others may refuse it, so they do not find each other through it
         }
-        let knows = |node, peer: usize| expected_address(world, node, peer) == Some(world.hosts[peer].address);
-        let (known, others) = unreached.into_iter().partition(|other| knows(node, *other) || knows(*other, node));
+        let knows = |node, peer: usize| {
+            expected_address(world, node, peer) == Some(world.hosts[peer].address)
+        };
+        let (known, others) =
+            unreached.into_iter().partition(|other| knows(node, *other) || knows(*other, node));
         unreached = others;
         found.extend::<Vec<usize>>(known);
     }
@@ -82,11 +94,19 @@ pub(crate) fn connect_unreached(world: &mut World) {
 /// A node greets the address of `--peer`, again and again until it is answered.
 pub(crate) fn greet_seed(world: &mut World, node: usize, incarnation: u64) {
     let host = &world.hosts[node];
-    let Some(seed) = host.seed.filter(|_| host.incarnation == incarnation && host.process.is_some()) else { return };
+    let Some(seed) =
+        host.seed.filter(|_| host.incarnation == incarnation && host.process.is_some())
+    else {
+        return;
+    };
     let machine = world.addresses.machine(seed);
     let host = &world.hosts[machine];
-    let is_there = host.process.is_some() && host.address == seed && host.refuses_until_us <= world.now_us;
-    if is_there && world.network.is_open_both_ways(node, machine) && !process::is_paused(world, node) && !process::is_paused(world, machine)
+    let is_there =
+        host.process.is_some() && host.address == seed && host.refuses_until_us <= world.now_us;
+    if is_there
+        && world.network.is_open_both_ways(node, machine)
+        && !process::is_paused(world, node)
+        && !process::is_paused(world, machine)
     {
         if machine == node {
             return; // the answer says so

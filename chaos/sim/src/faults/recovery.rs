@@ -1,4 +1,5 @@
-//! The end of the faults: first for a majority, which must serve while the others are down, cut off or worse; then for all nodes.
+//! The end of the faults: first for a majority, which must serve while the others are down, cut off
+//! or worse; then for all nodes.
 
 use clerk::Op;
 
@@ -18,8 +19,8 @@ use crate::report::words::ended;
 use crate::world::World;
 use crate::world::event::{Death, Event};
 
-/// Virtual time within which a majority without faults must elect a leader, agree on one log, and answer every call: the pending ones
-/// and a new one of each client.
+/// Virtual time within which a majority without faults must elect a leader, agree on one log, and
+/// answer every call: the pending ones and a new one of each client.
 pub(crate) fn bound_us(ticks: &Ticks) -> u64 {
     40 * ticks.election_us() + 20_000_000
 }
@@ -33,12 +34,22 @@ const FORMED_US: u64 = 2_000_000;
 /// For runs whose majority was always healthy: every write must have been done in time.
 pub(crate) fn check_progress(world: &World) {
     let Some(write_us_max) = world.plan.workload.write_us_max else { return };
-    for call in world.clerks.calls.iter().filter(|call| call.request.is_write() && call.called_us >= FORMED_US) {
+    for call in world
+        .clerks
+        .calls
+        .iter()
+        .filter(|call| call.request.is_write() && call.called_us >= FORMED_US)
+    {
         let due_us = call.called_us + write_us_max;
         let is_done = matches!(call.outcome, Some(Ok(_))) && call.returned_us <= Some(due_us);
         if !is_done && due_us <= world.now_us {
-            let detail = format!("{call}: {}\n{}", ended(call.outcome.as_ref()), end::describe(world));
-            broken(FailureKind::Liveness, "with a healthy majority every write is done in time", detail);
+            let detail =
+                format!("{call}: {}\n{}", ended(call.outcome.as_ref()), end::describe(world));
+            broken(
+                FailureKind::Liveness,
+                "with a healthy majority every write is done in time",
+                detail,
+            );
         }
     }
 }
@@ -46,15 +57,23 @@ pub(crate) fn check_progress(world: &World) {
 /// Ends the faults for a majority.
 pub(crate) fn calm_core(world: &mut World) {
     world.calm = true;
-    // A cluster cannot form without all members; and a plan without faults needs no phase with a majority only.
+    // A cluster cannot form without all members; and a plan without faults needs no phase with a
+    // majority only.
     let sound = world.plan.core_order.iter().copied().filter(|node| !world.hosts[*node].wiped);
     world.core = match world.formed && !world.plan.kinds.is_empty() {
         // The new member may be needed for a majority.
         true if world.member_change.is_some() => sound.collect(),
-        true => sound.filter(|node| world.hosts[*node].damage.is_none()).take(world.plan.quorum()).collect(),
+        true => sound
+            .filter(|node| world.hosts[*node].damage.is_none())
+            .take(world.plan.quorum())
+            .collect(),
         false => (0..world.hosts.len()).collect(),
     };
-    record!(world, "the faults are over for {}", world.core.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", "));
+    record!(
+        world,
+        "the faults are over for {}",
+        world.core.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", ")
+    );
     world.network.heal();
     world.triggers = Triggers::default();
     for node in 0..world.hosts.len() {
@@ -89,7 +108,8 @@ pub(crate) fn calm_all(world: &mut World) {
 fn calm_node(world: &mut World, node: usize) {
     world.network.is_calm[node] = true;
     let host = &mut world.hosts[node];
-    // A sync in progress may already have met the fault that ends its process: the process then still ends when the sync returns.
+    // A sync in progress may already have met the fault that ends its process: the process then
+    // still ends when the sync returns.
     host.disk.disarm();
     (host.is_full, host.late, host.refuses_until_us, host.slow_syncs) = (false, (0, 0), 0, (0, 0));
     host.crash_loop.0.clear();
@@ -114,11 +134,19 @@ fn apply_rest(world: &mut World, node: usize) {
     }
     match rest {
         MinorityState::Down => process::kill(world, node, Death::Process, None),
-        MinorityState::Paused if world.hosts[node].process.is_some() => process::pause(world, node, u64::MAX / 2),
+        MinorityState::Paused if world.hosts[node].process.is_some() => {
+            process::pause(world, node, u64::MAX / 2)
+        }
         MinorityState::Paused => {} // a disk that fails lets it start later: see `rests_paused`
-        MinorityState::CutOff => world.network.cut(&Cut::Isolate(Target::Node(node)).links(node_count, None)),
-        MinorityState::InboundCut => world.network.cut(&Cut::Inbound(Target::Node(node)).links(node_count, None)),
-        MinorityState::OutboundCut => world.network.cut(&Cut::Outbound(Target::Node(node)).links(node_count, None)),
+        MinorityState::CutOff => {
+            world.network.cut(&Cut::Isolate(Target::Node(node)).links(node_count, None))
+        }
+        MinorityState::InboundCut => {
+            world.network.cut(&Cut::Inbound(Target::Node(node)).links(node_count, None))
+        }
+        MinorityState::OutboundCut => {
+            world.network.cut(&Cut::Outbound(Target::Node(node)).links(node_count, None))
+        }
         MinorityState::Restless => {
             let quality = LinkQuality { loss_permille: 500, ..LinkQuality::GOOD };
             for peer in (0..node_count).filter(|peer| *peer != node) {
@@ -130,8 +158,9 @@ fn apply_rest(world: &mut World, node: usize) {
     }
 }
 
-/// Whether a node is paused from its start on. It is outside the majority, and a fault of its disk may have delayed its start until now.
-/// Without the pause it could lead for ever, and no client would reach it.
+/// Whether a node is paused from its start on. It is outside the majority, and a fault of its disk
+/// may have delayed its start until now. Without the pause it could lead for ever, and no client
+/// would reach it.
 pub(crate) fn rests_paused(world: &World, node: usize) -> bool {
     world.calm && !world.core.contains(&node) && world.plan.rest[node] == MinorityState::Paused
 }
@@ -148,8 +177,8 @@ pub(crate) fn kill_again(world: &mut World, node: usize) {
     }
 }
 
-/// Starts one new clerk for each of the workload. Each writes once, with a long timeout: a write of a bulk load may wait for the load's
-/// earlier calls.
+/// Starts one new clerk for each of the workload. Each writes once, with a long timeout: a write of
+/// a bulk load may wait for the load's earlier calls.
 fn call_after_faults(world: &mut World) {
     for _ in 0..world.plan.workload.clerk_count {
         let clerk = clerks::add_clerk(world, None);
@@ -157,8 +186,8 @@ fn call_after_faults(world: &mut World) {
     }
 }
 
-/// A new client writes when all other calls have been answered. If that fails, another one tries: a leader may not know yet that the
-/// followers' disks have free space again.
+/// A new client writes when all other calls have been answered. If that fails, another one tries: a
+/// leader may not know yet that the followers' disks have free space again.
 pub(crate) fn begin_last_write(world: &mut World) {
     let clerk = clerks::add_clerk(world, None);
     world.last_write = Some(write_late(world, clerk));
@@ -167,37 +196,52 @@ pub(crate) fn begin_last_write(world: &mut World) {
 fn write_late(world: &mut World, clerk: u64) -> usize {
     let value = format!("late {};", world.clerks.calls.len()).into_bytes();
     let may_be_full = world.plan.max_data_bytes.iter().all(Option::is_some);
-    let op = if may_be_full { Op::Delete { key: b"h0" } } else { Op::Put { key: b"h0", value: &value } };
+    let op =
+        if may_be_full { Op::Delete { key: b"h0" } } else { Op::Put { key: b"h0", value: &value } };
     clerks::submit(world, clerk, op.into(), bound_us(&world.plan.ticks))
 }
 
-/// Whether that write has succeeded. Older clients may be told that their sessions have expired, which is allowed; a new one may not.
+/// Whether that write has succeeded. Older clients may be told that their sessions have expired,
+/// which is allowed; a new one may not.
 pub(crate) fn last_write_is_done(world: &World) -> bool {
     world.last_write.is_some_and(|call| matches!(world.clerks.calls[call].outcome, Some(Ok(_))))
 }
 
 /// Whether the majority agrees on a leader and a log, and all calls have been answered.
 pub(crate) fn core_agrees(world: &World) -> bool {
-    let running = || world.core.iter().filter(|node| !world.hosts[**node].refused).map(|node| world.hosts[*node].process.as_ref());
+    let running = || {
+        world
+            .core
+            .iter()
+            .filter(|node| !world.hosts[**node].refused)
+            .map(|node| world.hosts[*node].process.as_ref())
+    };
     let leads = |node: &Process| node.raft().is_leader().then(|| node.raft().id());
     let Some(leader) = running().flatten().find_map(leads) else { return false };
     let applied = running().flatten().map(|node| node.raft().applied_index()).max();
-    let agrees = |node: &Process| node.leader() == Some(leader) && Some(node.raft().applied_index()) == applied;
+    let agrees = |node: &Process| {
+        node.leader() == Some(leader) && Some(node.raft().applied_index()) == applied
+    };
     world.clerks.are_idle() && running().all(|process| process.is_some_and(agrees))
 }
 
-/// The message of a liveness failure: why the faults do not explain that the majority does not serve.
+/// The message of a liveness failure: why the faults do not explain that the majority does not
+/// serve.
 pub(crate) fn liveness_report(world: &World) -> String {
     let name = |node: &usize| format!("n{}", node + 1);
     let core: Vec<String> = world.core.iter().map(name).collect();
     let rest = (0..world.hosts.len()).filter(|node| !world.core.contains(node));
-    let rest: Vec<String> = rest.map(|node| format!("{} is {}", name(&node), world.plan.rest[node])).collect();
+    let rest: Vec<String> =
+        rest.map(|node| format!("{} is {}", name(&node), world.plan.rest[node])).collect();
     let rest = if rest.is_empty() { "nobody is left out".to_owned() } else { rest.join(", ") };
-    let last_write = world.last_write.map_or("none yet".into(), |call| ended(world.clerks.calls[call].outcome.as_ref()));
+    let last_write = world
+        .last_write
+        .map_or("none yet".into(), |call| ended(world.clerks.calls[call].outcome.as_ref()));
     let faults = world.report.effects[Effect::PowerLost] + world.report.effects[Effect::Killed];
     format!(
-        "{} of {} nodes ({}) are up and connected, their disks are sound and none has been wiped, and clients reach them; {rest}; \
-         {faults} crashes before that are over, so nothing excuses this (last write: {last_write}):\n{}",
+        "{} of {} nodes ({}) are up and connected, their disks are sound and none has been wiped, \
+         and clients reach them; {rest}; {faults} crashes before that are over, so nothing \
+         excuses this (last write: {last_write}):\n{}",
         core.len(),
         world.hosts.len(),
         core.join(", "),

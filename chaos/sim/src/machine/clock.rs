@@ -22,7 +22,8 @@ impl Clock {
 
     /// Resets the clock at the start of a process.
     pub(crate) fn start(&mut self, now_us: u64, tick_us: u64) {
-        (self.started_us, self.ticks) = (now_us, Ticks::new(Duration::from_micros(tick_us), self.origin));
+        (self.started_us, self.ticks) =
+            (now_us, Ticks::new(Duration::from_micros(tick_us), self.origin));
     }
 
     /// The time on this clock.
@@ -43,7 +44,8 @@ impl Clock {
     /// True time until the next tick is due.
     pub(crate) fn until_tick_us(&self, now_us: u64) -> u64 {
         let wait = self.ticks.wait(self.instant(now_us));
-        let due_us = self.micros(now_us) + u64::try_from(wait.as_micros()).expect("ticks are short");
+        let due_us =
+            self.micros(now_us) + u64::try_from(wait.as_micros()).expect("ticks are short");
         self.true_us(due_us).saturating_sub(now_us)
     }
 
@@ -63,8 +65,13 @@ mod tests {
         clock.start(5_000, 10_000);
         assert_eq!(clock.until_tick_us(5_000), 8_334);
         let at = |true_us: u64| 5_000 + true_us;
-        let ticks: Vec<u32> = [8_333, 8_334, 16_000, 100_000, 3_100_000].map(|true_us| clock.take_ticks(at(true_us))).into();
+        let ticks: Vec<u32> = [8_333, 8_334, 16_000, 100_000, 3_100_000]
+            .map(|true_us| clock.take_ticks(at(true_us)))
+            .into();
         assert_eq!(ticks, [0, 1, 0, 11, 360]);
-        assert_eq!((clock.micros(at(100_000)), clock.until_tick_us(at(3_101_000))), (120_000, 7_334));
+        assert_eq!(
+            (clock.micros(at(100_000)), clock.until_tick_us(at(3_101_000))),
+            (120_000, 7_334)
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! The disk of a machine, and the part of the log that would survive a power cut at this instant in the worst case. This is computed from
-//! the bytes of every written batch, and from the fake disk's list of synced bytes. The state of the node and of its store is not used.
+//! The disk of a machine, and the part of the log that would survive a power cut at this instant in
+//! the worst case. This is computed from the bytes of every written batch, and from the fake disk's
+//! list of synced bytes. The state of the node and of its store is not used.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -91,7 +92,9 @@ impl Log {
     }
 
     fn last(&self) -> EntryId {
-        self.entries.back().map_or(self.base, |(term, _)| EntryId { index: self.last_index(), term: *term })
+        self.entries
+            .back()
+            .map_or(self.base, |(term, _)| EntryId { index: self.last_index(), term: *term })
     }
 
     fn term_at(&self, index: Index) -> Option<Term> {
@@ -104,8 +107,10 @@ impl Log {
 
     /// Removes and returns all entries from `first` on.
     fn cut(&mut self, first: Index) -> Log {
-        let kept = usize::try_from(first.0 - self.base.index.0 - 1).expect("the entries are in memory");
-        let base = EntryId { index: first.prev(), term: self.term_at(first.prev()).unwrap_or_default() };
+        let kept =
+            usize::try_from(first.0 - self.base.index.0 - 1).expect("the entries are in memory");
+        let base =
+            EntryId { index: first.prev(), term: self.term_at(first.prev()).unwrap_or_default() };
         Log { base, entries: self.entries.split_off(kept.min(self.entries.len())) }
     }
 }
@@ -122,7 +127,8 @@ impl WatchedDisk {
         WatchedDisk { disk: self.disk.fork(), watch: Rc::new(RefCell::new(watch)) }
     }
 
-    /// A disk that was just written by `kvnode recover`: all entries up to `last` are in a snapshot.
+    /// A disk that was just written by `kvnode recover`: all entries up to `last` are in a
+    /// snapshot.
     pub(crate) fn of_new_cluster(disk: FakeDisk, last: EntryId, term: Term) -> WatchedDisk {
         let path = data::snapshot_path(last);
         let len = disk.content(&path).map_or(0, |content| content.len() as u64);
@@ -146,7 +152,8 @@ impl WatchedDisk {
         let watch = &mut *self.watch.borrow_mut();
         watch.settle(&self.disk);
         let in_log = entry.index <= watch.durable_to && watch.log.base.index < entry.index;
-        entry.index <= watch.snapshot_index() || in_log && watch.log.term_at(entry.index) == Some(entry.term)
+        entry.index <= watch.snapshot_index()
+            || in_log && watch.log.term_at(entry.index) == Some(entry.term)
     }
 
     /// The last index up to which all entries would survive a power cut now.
@@ -154,7 +161,11 @@ impl WatchedDisk {
         let watch = &mut *self.watch.borrow_mut();
         watch.settle(&self.disk);
         let snapshot_index = watch.snapshot_index();
-        if watch.log.base.index <= snapshot_index { watch.durable_to.max(snapshot_index) } else { snapshot_index }
+        if watch.log.base.index <= snapshot_index {
+            watch.durable_to.max(snapshot_index)
+        } else {
+            snapshot_index
+        }
     }
 
     /// Term and vote after a power cut now.
@@ -169,7 +180,8 @@ impl WatchedDisk {
         out.append(&mut self.watch.borrow_mut().written);
     }
 
-    /// Whether, since the last call, an entry may have been lost that would have survived a power cut before.
+    /// Whether, since the last call, an entry may have been lost that would have survived a power
+    /// cut before.
     pub(crate) fn take_holds_less(&self) -> bool {
         std::mem::take(&mut self.watch.borrow_mut().holds_less)
     }
@@ -185,28 +197,46 @@ impl WatchedDisk {
         how(&self.disk);
     }
 
-    /// Before `recovered`, on a damaged disk: snapshots may be gone, and the log may have begun anew. The checks of votes and leaders show whether that was safe.
+    /// Before `recovered`, on a damaged disk: snapshots may be gone, and the log may have begun
+    /// anew. The checks of votes and leaders show whether that was safe.
     pub(crate) fn recovered_from_damage(&self, recovered: &Recovered) {
         let watch = &mut *self.watch.borrow_mut();
         watch.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
         // The node may now need a snapshot or a segment whose removal a power cut has undone.
         if let Some(data::SnapshotInfo { meta, len }) = recovered.snapshot {
-            watch.snapshots.push(Snapshot { index: meta.last.index, path: data::snapshot_path(meta.last), len, is_durable: false });
+            watch.snapshots.push(Snapshot {
+                index: meta.last.index,
+                path: data::snapshot_path(meta.last),
+                len,
+                is_durable: false,
+            });
         }
         let known = watch.log.base;
         if let Some(end) = recovered.entries.iter().position(|meta| meta.id() == known) {
-            let oldest = self.disk.files().iter().map(|path| segment_number(path)).find(|number| *number > 0).unwrap_or(0);
-            recovered.entries[..=end].iter().rev().for_each(|meta| watch.log.entries.push_front((meta.term, oldest)));
+            let oldest = self
+                .disk
+                .files()
+                .iter()
+                .map(|path| segment_number(path))
+                .find(|number| *number > 0)
+                .unwrap_or(0);
+            recovered.entries[..=end]
+                .iter()
+                .rev()
+                .for_each(|meta| watch.log.entries.push_front((meta.term, oldest)));
             watch.log.base = recovered.base;
         }
-        if recovered.entries.is_empty() && recovered.base == recovered.snapshot.unwrap_or_default().meta.last {
+        if recovered.entries.is_empty()
+            && recovered.base == recovered.snapshot.unwrap_or_default().meta.last
+        {
             watch.pending.clear();
             watch.log = Log { base: recovered.base, entries: VecDeque::new() };
             (watch.durable_to, watch.hard_state) = (recovered.base.index, recovered.hard_state);
         }
     }
 
-    /// A new process has read this from the disk. It must be what was durable, with or without the batches whose syncs had not returned.
+    /// A new process has read this from the disk. It must be what was durable, with or without the
+    /// batches whose syncs had not returned.
     pub(crate) fn recovered(&self, node: NodeId, recovered: &Recovered) {
         let watch = &mut *self.watch.borrow_mut();
         watch.recovered(node, recovered);
@@ -224,7 +254,12 @@ impl Deref for WatchedDisk {
 
 impl Watch {
     fn snapshot_index(&self) -> Index {
-        self.snapshots.iter().filter(|snapshot| snapshot.is_durable).map(|snapshot| snapshot.index).max().unwrap_or_default()
+        self.snapshots
+            .iter()
+            .filter(|snapshot| snapshot.is_durable)
+            .map(|snapshot| snapshot.index)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Takes account of the batches and snapshots that have become durable.
@@ -235,11 +270,14 @@ impl Watch {
         for snapshot in self.snapshots.iter_mut().filter(|snapshot| !snapshot.is_durable) {
             snapshot.is_durable = disk.survives(&snapshot.path, 0, snapshot.len);
         }
-        while let Some(batch) = self.pending.pop_front_if(|batch| disk.survives(&batch.path, batch.offset, batch.offset + batch.len)) {
+        while let Some(batch) = self.pending.pop_front_if(|batch| {
+            disk.survives(&batch.path, batch.offset, batch.offset + batch.len)
+        }) {
             self.hard_state = batch.hard_state;
             // Entries that a later batch replaces do not count.
             let replaced_from = self.pending.iter().map(|later| later.first_index).min();
-            self.durable_to = replaced_from.map_or(batch.last_index, |from| batch.last_index.min(from.prev()));
+            self.durable_to =
+                replaced_from.map_or(batch.last_index, |from| batch.last_index.min(from.prev()));
         }
     }
 
@@ -253,7 +291,8 @@ impl Watch {
 
     fn batch(&mut self, path: &Rc<str>, offset: u64, bytes: &[u8]) {
         let Some(header) = Header::decode(bytes) else { return };
-        let (len, is_base, hard_state, first_index) = (header.batch_len, header.is_base, header.hard_state, header.first_index);
+        let (len, is_base, hard_state, first_index) =
+            (header.batch_len, header.is_base, header.hard_state, header.first_index);
         if self.crashed && !is_base {
             return; // recovery writes the last good batch again
         }
@@ -271,7 +310,16 @@ impl Watch {
         self.holds_less |= is_base || first_index <= self.durable_to;
         self.durable_to = self.durable_to.min(first_index.prev());
         self.log.entries.extend(entries.iter().map(|(term, _)| (*term, segment)));
-        self.pending.push_back(Batch { path: path.clone(), offset, len, is_base, first_index, last_index, hard_state, replaced });
+        self.pending.push_back(Batch {
+            path: path.clone(),
+            offset,
+            len,
+            is_base,
+            first_index,
+            last_index,
+            hard_state,
+            replaced,
+        });
         if !entries.is_empty() {
             self.written.push(Written { first_index, prev_term, entries });
         }
@@ -281,7 +329,12 @@ impl Watch {
     fn segment_removed(&mut self, path: &str) {
         let segment = segment_number(path);
         let up_to = self.log.entries.partition_point(|(_, stands_in)| *stands_in <= segment);
-        if self.log.entries.get(up_to.wrapping_sub(1)).is_none_or(|(_, stands_in)| *stands_in < segment) {
+        if self
+            .log
+            .entries
+            .get(up_to.wrapping_sub(1))
+            .is_none_or(|(_, stands_in)| *stands_in < segment)
+        {
             return;
         }
         self.holds_less = true;
@@ -291,11 +344,15 @@ impl Watch {
     }
 
     fn recovered(&mut self, node: NodeId, recovered: &Recovered) {
-        assert!(self.crashed || !self.has_started, "{node} starts, but its previous process has not ended");
+        assert!(
+            self.crashed || !self.has_started,
+            "{node} starts, but its previous process has not ended"
+        );
         self.has_started = true;
         let last = recovered.entries.last().map_or(recovered.base, |meta| meta.id());
         let found = |watch: &Watch| {
-            let hard_state = watch.pending.back().map_or(watch.hard_state, |batch| batch.hard_state);
+            let hard_state =
+                watch.pending.back().map_or(watch.hard_state, |batch| batch.hard_state);
             (watch.log.last(), hard_state) == (last, recovered.hard_state)
         };
         let newest = (self.log.last(), self.pending.len());
@@ -324,9 +381,15 @@ impl Watch {
         for meta in &recovered.entries {
             let known = self.log.term_at(meta.index);
             let is_same = known == Some(meta.term) || meta.index <= self.log.base.index;
-            must!(is_same, "durable data is found after a restart", "{node} has found {}, there was {known:?}", meta.id());
+            must!(
+                is_same,
+                "durable data is found after a restart",
+                "{node} has found {}, there was {known:?}",
+                meta.id()
+            );
         }
-        let snapshot_index = recovered.snapshot.map_or(Index(0), |snapshot| snapshot.meta.last.index);
+        let snapshot_index =
+            recovered.snapshot.map_or(Index(0), |snapshot| snapshot.meta.last.index);
         let durable = self.snapshot_index();
         must!(
             durable <= snapshot_index,
@@ -377,14 +440,19 @@ impl Header {
     fn decode(bytes: &[u8]) -> Option<Header> {
         let is_batch = HEADER_LEN <= bytes.len()
             && u32_at(bytes, 0) != 0
-            && [0, END_MARK_LEN].iter().any(|mark_len| bytes.len() == HEADER_LEN + u32_at(bytes, 8) + (u32_at(bytes, 56) >> 16) + mark_len);
+            && [0, END_MARK_LEN].iter().any(|mark_len| {
+                bytes.len() == HEADER_LEN + u32_at(bytes, 8) + (u32_at(bytes, 56) >> 16) + mark_len
+            });
         is_batch.then(|| Header {
             batch_len: (HEADER_LEN + u32_at(bytes, 8)) as u64,
             is_base: bytes[56] == 1,
             entry_count: u32_at(bytes, 12),
             first_index: Index(u64_at(bytes, 16)),
             last_entry_term: Term(u64_at(bytes, 24)),
-            hard_state: HardState { term: Term(u64_at(bytes, 32)), voted_for: Some(u64_at(bytes, 40)).filter(|id| *id != 0).map(NodeId) },
+            hard_state: HardState {
+                term: Term(u64_at(bytes, 32)),
+                voted_for: Some(u64_at(bytes, 40)).filter(|id| *id != 0).map(NodeId),
+            },
         })
     }
 
@@ -405,7 +473,9 @@ fn digest(bytes: &[u8]) -> u64 {
         mixed ^ (mixed >> 29)
     };
     let (words, rest) = bytes.as_chunks::<8>();
-    let digest = words.iter().fold(bytes.len() as u64, |digest, word| add(digest, u64::from_le_bytes(*word)));
+    let digest = words
+        .iter()
+        .fold(bytes.len() as u64, |digest, word| add(digest, u64::from_le_bytes(*word)));
     rest.iter().fold(digest, |digest, byte| add(digest, u64::from(*byte)))
 }
 
@@ -436,11 +506,19 @@ impl Disk for WatchedDisk {
     }
 
     fn create(&mut self, path: &str) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(WatchedFile { file: self.disk.create(path)?, path: path.into(), watch: self.watch.clone() }))
+        Ok(Box::new(WatchedFile {
+            file: self.disk.create(path)?,
+            path: path.into(),
+            watch: self.watch.clone(),
+        }))
     }
 
     fn open(&mut self, path: &str) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(WatchedFile { file: self.disk.open(path)?, path: path.into(), watch: self.watch.clone() }))
+        Ok(Box::new(WatchedFile {
+            file: self.disk.open(path)?,
+            path: path.into(),
+            watch: self.watch.clone(),
+        }))
     }
 
     fn sync_finished(&mut self) -> io::Result<bool> {
@@ -494,7 +572,8 @@ impl File for WatchedFile {
         let mut bytes = parts.concat();
         let (len, end) = (bytes.len(), offset + bytes.len() as u64);
         bytes.extend_from_slice(
-            &[0; BLOCK_LEN][..usize::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end).expect("less than a block")],
+            &[0; BLOCK_LEN][..usize::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end)
+                .expect("less than a block")],
         );
         let outcome = self.file.write_at(offset, &bytes);
         // A write may fail in the padding, when its batch is complete.
@@ -556,22 +635,38 @@ mod tests {
     use super::*;
 
     fn save(store: &mut Store, first: u64, term: u64) {
-        let header = EntryHeader { term: Term(term), time_ms: 0, payload_len: 1, kind: EntryKind::Command };
-        let meta = |index| EntryMeta { index: Index(index), term: Term(term), payload_len: 1, kind: EntryKind::Command };
+        let header =
+            EntryHeader { term: Term(term), time_ms: 0, payload_len: 1, kind: EntryKind::Command };
+        let meta = |index| EntryMeta {
+            index: Index(index),
+            term: Term(term),
+            payload_len: 1,
+            kind: EntryKind::Command,
+        };
         let entries: Vec<EntryMeta> = (first..first + 2).map(meta).collect();
         entries.iter().for_each(|entry| store.stage(entry.index, &[&header.encode(), b"x"]));
         let hard_state = HardState { term: Term(term), voted_for: None };
-        store.save(&Save { id: SaveId(0), hard_state, commit_index: Index(1), entries }).expect("it is healthy");
+        store
+            .save(&Save { id: SaveId(0), hard_state, commit_index: Index(1), entries })
+            .expect("it is healthy");
     }
 
     #[test]
     fn a_disk_holds_less_after_durable_entries_were_replaced() {
         let members = Vec::new();
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
-        let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(1), members };
+        let identity = Identity {
+            cluster_id,
+            node: NodeId(1),
+            name: "n1".into(),
+            disk_id: DiskId(1),
+            members,
+        };
         let mut disk = WatchedDisk::new();
-        data::init(&mut disk, &identity, &node::first_entry(&[])).expect("init succeeds on an empty disk");
-        let (mut store, recovered) = Store::open(disk.clone(), &identity, Options::default()).expect("undamaged data");
+        data::init(&mut disk, &identity, &node::first_entry(&[]))
+            .expect("init succeeds on an empty disk");
+        let (mut store, recovered) =
+            Store::open(disk.clone(), &identity, Options::default()).expect("undamaged data");
         disk.recovered(identity.node, &recovered);
         assert!(disk.take_holds_less(), "a crash may have taken anything");
         save(&mut store, 2, 1);

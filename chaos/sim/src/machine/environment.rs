@@ -25,7 +25,8 @@ pub(crate) enum TurnKind<'a> {
     Input(Source, &'a mut dyn FnMut(&mut Process)),
     /// A tick or a deadline is due, or a pause has ended.
     Timer,
-    /// A sync that it has waited for has returned. It continues where it was, so no tick is counted.
+    /// A sync that it has waited for has returned. It continues where it was, so no tick is
+    /// counted.
     AfterSync,
 }
 
@@ -92,7 +93,11 @@ impl Environment for Simulated<'_, '_> {
     }
 
     fn take_ticks(&mut self) -> u32 {
-        if matches!(self.kind, TurnKind::AfterSync) { 0 } else { self.clock.take_ticks(self.now_us) }
+        if matches!(self.kind, TurnKind::AfterSync) {
+            0
+        } else {
+            self.clock.take_ticks(self.now_us)
+        }
     }
 
     fn read_peers(&mut self) {
@@ -120,8 +125,10 @@ impl Environment for Simulated<'_, '_> {
         let driven = self.process.drive(&mut self.outgoing);
         self.check(); // also if the process ends now: its messages have left already
         self.report.effects[Effect::HalfApplied] += u64::from(self.process.state().is_partial());
-        // Only a slow sync or a full disk can make a leader step down here: messages and ticks were handled before.
-        self.report.resignations += u64::from(led == Some(self.process.raft().term()) && !self.process.raft().is_leader());
+        // Only a slow sync or a full disk can make a leader step down here: messages and ticks were
+        // handled before.
+        self.report.resignations +=
+            u64::from(led == Some(self.process.raft().term()) && !self.process.raft().is_leader());
         driven
     }
 

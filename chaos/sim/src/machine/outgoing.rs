@@ -1,4 +1,5 @@
-//! The messages of one turn of a node. If the node waits for a sync, messages that are sent after it leave that much later.
+//! The messages of one turn of a node. If the node waits for a sync, messages that are sent after
+//! it leave that much later.
 
 use std::rc::Rc;
 
@@ -64,7 +65,12 @@ pub(crate) struct Done {
 }
 
 impl<'a> Outgoing<'a> {
-    pub(crate) fn new(node: NodeId, disk: &'a WatchedDisk, ledger: &'a mut Ledger, bytes: &'a mut Vec<u8>) -> Outgoing<'a> {
+    pub(crate) fn new(
+        node: NodeId,
+        disk: &'a WatchedDisk,
+        ledger: &'a mut Ledger,
+        bytes: &'a mut Vec<u8>,
+    ) -> Outgoing<'a> {
         Outgoing { node, disk, ledger, bytes, done: Done::default() }
     }
 
@@ -90,7 +96,13 @@ impl Outbox for Outgoing<'_> {
         let purpose = Purpose::of_message(message);
         let vote = Vote::of(self.node, to, message);
         let sent = self.now();
-        sent.frames.push(SentFrame { to, purpose, is_answer: is_answer(message), arrives_once: false, frame });
+        sent.frames.push(SentFrame {
+            to,
+            purpose,
+            is_answer: is_answer(message),
+            arrives_once: false,
+            frame,
+        });
         sent.votes.extend(vote);
         sent.asks |= matches!(message, Message::ReadIndex { .. });
         if let Some(leads) = leads(message).filter(|leads| sent.leads.last() != Some(leads)) {
@@ -103,11 +115,23 @@ impl Outbox for Outgoing<'_> {
         wire::peer::encode_peer(frame, self.bytes);
         let bytes = self.bytes.as_slice().into();
         let purpose = frame.purpose();
-        self.now().frames.push(SentFrame { to, purpose, is_answer: purpose == Purpose::Snapshot, arrives_once: false, frame: bytes });
+        self.now().frames.push(SentFrame {
+            to,
+            purpose,
+            is_answer: purpose == Purpose::Snapshot,
+            arrives_once: false,
+            frame: bytes,
+        });
     }
 
     fn forward(&mut self, to: NodeId, frame: &[u8]) {
-        self.now().frames.push(SentFrame { to, purpose: Purpose::Entries, is_answer: false, arrives_once: true, frame: frame.into() });
+        self.now().frames.push(SentFrame {
+            to,
+            purpose: Purpose::Entries,
+            is_answer: false,
+            arrives_once: true,
+            frame: frame.into(),
+        });
     }
 
     fn flush(&mut self) {

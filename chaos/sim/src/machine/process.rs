@@ -28,7 +28,8 @@ pub(crate) fn start(world: &mut World, node: usize) {
     if world.hosts[node].is_lost {
         return;
     }
-    // Clients that were connected before a power cut learn only now that their connections are gone.
+    // Clients that were connected before a power cut learn only now that their connections are
+    // gone.
     connections::reset_connections_of(world, node);
     let (now_us, ticks) = (world.now_us, world.plan.ticks.clone());
     let host = &mut world.hosts[node];
@@ -96,7 +97,8 @@ pub(crate) fn start(world: &mut World, node: usize) {
     }
 }
 
-/// A start has failed. That is allowed if the disk was told to fail, or is full; the start is repeated.
+/// A start has failed. That is allowed if the disk was told to fail, or is full; the start is
+/// repeated.
 fn recovery_failed(world: &mut World, node: usize, error: &NodeError) {
     if let Some(error) = too_old(error) {
         programs::is_too_old(world, node, error);
@@ -108,7 +110,11 @@ fn recovery_failed(world: &mut World, node: usize, error: &NodeError) {
     let (effect, death, down_us) = match (cause(error), host.planned_death) {
         (Cause::Stopped, Some((death, down_us))) => (Effect::RecoveryInterrupted, death, down_us),
         (Cause::Full, _) if host.is_full => (Effect::RecoveryDiskFull, Death::Process, 300_000),
-        _ => broken(FailureKind::Safety, "a node restarts with its disk", format!("n{}: {error}", node + 1)),
+        _ => broken(
+            FailureKind::Safety,
+            "a node restarts with its disk",
+            format!("n{}: {error}", node + 1),
+        ),
     };
     world.report.effects[effect] += 1;
     crash_disk(world, node, death);
@@ -127,7 +133,10 @@ fn crash_disk(world: &mut World, node: usize, death: Death) {
             let lost_before = host.disk.lost_sectors();
             let seed = host.disk_rng.u64(..);
             host.disk.crash(|disk| match garbles {
-                true => world.report.effects[Effect::GarbledSector] += u64::from(disk.crash_garbling(seed)),
+                true => {
+                    world.report.effects[Effect::GarbledSector] +=
+                        u64::from(disk.crash_garbling(seed))
+                }
                 false => disk.crash(seed),
             });
             world.report.effects[Effect::LostSector] += host.disk.lost_sectors() - lost_before;
@@ -141,15 +150,25 @@ pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option
     if !was_up && (death == Death::Process || world.hosts[node].has_no_power) {
         return;
     }
-    // A power cut matters even if the process has ended before: its last writes may still be unsynced in the page cache.
+    // A power cut matters even if the process has ended before: its last writes may still be
+    // unsynced in the page cache.
     crash_disk(world, node, death);
-    world.report.effects[if death == Death::Power { Effect::PowerLost } else { Effect::Killed }] += 1;
+    world.report.effects[if death == Death::Power { Effect::PowerLost } else { Effect::Killed }] +=
+        1;
     let host = &mut world.hosts[node];
     host.has_no_power = death == Death::Power;
     host.inbox.clear();
     host.after_sync = None;
     let incarnation = host.incarnation;
-    world.trace.is(world.now_us, node, format!("n{} is down{}", node + 1, if death == Death::Power { ", and its machine" } else { "" }));
+    world.trace.is(
+        world.now_us,
+        node,
+        format!(
+            "n{} is down{}",
+            node + 1,
+            if death == Death::Power { ", and its machine" } else { "" }
+        ),
+    );
     if death == Death::Process {
         connections::reset_connections_of(world, node);
     }
@@ -162,11 +181,16 @@ pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option
     links::close_connections(world, node, death);
 }
 
-/// A process has got SIGTERM. As in the server, it hands over between its turns, finishes its work, and seals its log.
+/// A process has got SIGTERM. As in the server, it hands over between its turns, finishes its work,
+/// and seals its log.
 pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u64) {
     let is_paused = is_paused(world, node);
     let host = &mut world.hosts[node];
-    let Some(running) = host.process.as_mut().filter(|_| host.incarnation == incarnation && !world.calm) else { return };
+    let Some(running) =
+        host.process.as_mut().filter(|_| host.incarnation == incarnation && !world.calm)
+    else {
+        return;
+    };
     if is_paused || host.syncing || running.hand_over() || running.has_work() {
         turn(world, node, TurnKind::Timer);
         return world.after(TURN_US, Event::Stop { node, incarnation, down_us });
@@ -194,7 +218,8 @@ pub(crate) fn is_paused(world: &World, node: usize) -> bool {
     world.hosts[node].paused_until_us > world.now_us
 }
 
-/// Returns the event, or `None` if the node is paused: then the event is kept until the end of the pause.
+/// Returns the event, or `None` if the node is paused: then the event is kept until the end of the
+/// pause.
 pub(crate) fn unless_paused(world: &mut World, node: usize, event: Event) -> Option<Event> {
     if !is_paused(world, node) {
         return Some(event);
@@ -203,17 +228,21 @@ pub(crate) fn unless_paused(world: &mut World, node: usize, event: Event) -> Opt
     None
 }
 
-/// Ends a pause. As in the real loop, peers are read before ticks are counted, so no election starts while a heartbeat of the leader
-/// is unread. Clients are read afterwards.
+/// Ends a pause. As in the real loop, peers are read before ticks are counted, so no election
+/// starts while a heartbeat of the leader is unread. Clients are read afterwards.
 pub(crate) fn wake(world: &mut World, node: usize, incarnation: u64) {
-    if world.hosts[node].incarnation != incarnation || world.hosts[node].process.is_none() || is_paused(world, node) {
+    if world.hosts[node].incarnation != incarnation
+        || world.hosts[node].process.is_none()
+        || is_paused(world, node)
+    {
         return; // the pause was extended: another event will end it
     }
     sync_returned(world, node);
     if is_paused(world, node) || world.hosts[node].process.is_none() {
         return; // the next save has begun, or the process has ended
     }
-    let (of_clients, of_peers): (Vec<_>, Vec<_>) = world.hosts[node].inbox.drain(..).partition(|event| matches!(event, Event::Wire(_)));
+    let (of_clients, of_peers): (Vec<_>, Vec<_>) =
+        world.hosts[node].inbox.drain(..).partition(|event| matches!(event, Event::Wire(_)));
     take_in_one_turn(world, node, of_peers);
     if !of_clients.is_empty() {
         take_in_one_turn(world, node, of_clients);
@@ -251,7 +280,8 @@ fn next_tick(world: &mut World, node: usize, incarnation: u64) {
         return;
     }
     let (late_until_us, late_us) = host.late;
-    let late_us = if world.now_us < late_until_us { late_us } else { world.plan.clocks[node].late_us };
+    let late_us =
+        if world.now_us < late_until_us { late_us } else { world.plan.clocks[node].late_us };
     let late_us = if late_us > 0 { host.rng.u64(0..=late_us) } else { 0 };
     world.report.effects[Effect::LateTick] += u64::from(late_us > 0);
     let delay_us = host.clock.until_tick_us(world.now_us) + late_us;
@@ -260,10 +290,18 @@ fn next_tick(world: &mut World, node: usize, incarnation: u64) {
 
 // Turns.
 
-/// Passes an input to a running node, and drives the node now or with a later input: a turn of the real loop reads all that has arrived.
-pub(crate) fn pass_input(world: &mut World, node: usize, source: Source, input: impl FnOnce(&mut Process)) {
+/// Passes an input to a running node, and drives the node now or with a later input: a turn of the
+/// real loop reads all that has arrived.
+pub(crate) fn pass_input(
+    world: &mut World,
+    node: usize,
+    source: Source,
+    input: impl FnOnce(&mut Process),
+) {
     let host = &mut world.hosts[node];
-    let is_due = world.waking != Some(node) && host.paused_until_us <= world.now_us && host.rng.u32(0..3) > 0;
+    let is_due = world.waking != Some(node)
+        && host.paused_until_us <= world.now_us
+        && host.rng.u32(0..3) > 0;
     let Some(running) = &mut host.process else { return };
     if is_due && (source == Source::Peer || running.gather_us().is_none()) {
         return with_node(world, node, source, input);
@@ -278,9 +316,20 @@ pub(crate) fn pass_input(world: &mut World, node: usize, source: Source, input: 
 }
 
 /// Runs a turn of a node with this input.
-pub(crate) fn with_node(world: &mut World, node: usize, source: Source, input: impl FnOnce(&mut Process)) {
+pub(crate) fn with_node(
+    world: &mut World,
+    node: usize,
+    source: Source,
+    input: impl FnOnce(&mut Process),
+) {
     let mut input = Some(input);
-    turn(world, node, TurnKind::Input(source, &mut |process| input.take().into_iter().for_each(|input| input(process))));
+    turn(
+        world,
+        node,
+        TurnKind::Input(source, &mut |process| {
+            input.take().into_iter().for_each(|input| input(process))
+        }),
+    );
 }
 
 /// The node has asked for a turn at this time.
@@ -296,10 +345,13 @@ pub(crate) fn turn_due(world: &mut World, node: usize, incarnation: u64) {
 fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let now_us = world.now_us;
     let host = &mut world.hosts[node];
-    let Host { identity, is_former, process, disk, clock, waits_for_room, planned_death, .. } = host;
+    let Host { identity, is_former, process, disk, clock, waits_for_room, planned_death, .. } =
+        host;
     let Some(running) = process else { return };
-    if let Some((steps, down_us)) =
-        world.triggers.in_install.pop_if(|_| planned_death.is_none() && running.store().incoming_len().is_some())
+    if let Some((steps, down_us)) = world
+        .triggers
+        .in_install
+        .pop_if(|_| planned_death.is_none() && running.store().incoming_len().is_some())
     {
         *planned_death = Some((Death::Power, down_us));
         disk.stop_behind_rename(steps);
@@ -340,7 +392,8 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let driven = environment.run();
     let Simulated { outgoing, truncations, .. } = environment;
     let sent = outgoing.finish();
-    let turn_at_us = running.next_turn_us().map(|due_us| clock.true_us(due_us).max(now_us + TURN_US));
+    let turn_at_us =
+        running.next_turn_us().map(|due_us| clock.true_us(due_us).max(now_us + TURN_US));
     let holds_less = disk.take_holds_less();
     world.report.truncations += truncations;
     world.report.leader_changes = world.checker.leader_changes;
@@ -361,7 +414,9 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         host.newest_snapshot = newest;
         world.report.snapshots += 1;
     }
-    if let Some(at_us) = turn_at_us.filter(|at_us| host.turn_at_us.is_none_or(|planned_us| *at_us < planned_us)) {
+    if let Some(at_us) =
+        turn_at_us.filter(|at_us| host.turn_at_us.is_none_or(|planned_us| *at_us < planned_us))
+    {
         host.turn_at_us = Some(at_us);
         let incarnation = host.incarnation;
         world.after(at_us - now_us, Event::TurnDue { node, incarnation });
@@ -429,7 +484,8 @@ fn sync_begins(world: &mut World, node: usize) {
     if background_sync {
         return;
     }
-    // The process handles no event until the sync has returned and the messages that waited for it are sent.
+    // The process handles no event until the sync has returned and the messages that waited for it
+    // are sent.
     record!(world, "n{} waits {took_us} us until it has synced", node + 1);
     let host = &mut world.hosts[node];
     host.paused_until_us = host.paused_until_us.max(world.now_us + took_us + 1);
@@ -437,7 +493,13 @@ fn sync_begins(world: &mut World, node: usize) {
     world.after(for_us, Event::Wake { node, incarnation });
 }
 
-pub(crate) fn sync_done(world: &mut World, node: usize, incarnation: u64, number: u64, took_us: u64) {
+pub(crate) fn sync_done(
+    world: &mut World,
+    node: usize,
+    incarnation: u64,
+    number: u64,
+    took_us: u64,
+) {
     let host = &mut world.hosts[node];
     if host.incarnation != incarnation || !host.syncing || host.sync_number != number {
         return;
@@ -460,7 +522,8 @@ pub(crate) fn sync_done(world: &mut World, node: usize, incarnation: u64, number
     // Otherwise the process is paused as well, and continues at the end of the pause.
 }
 
-/// A process that has waited for its disk continues at the same point, before it reads new events or counts the ticks that have passed.
+/// A process that has waited for its disk continues at the same point, before it reads new events
+/// or counts the ticks that have passed.
 fn sync_returned(world: &mut World, node: usize) {
     let host = &mut world.hosts[node];
     let Some(behind) = host.after_sync.take_if(|_| !host.syncing) else { return };
@@ -472,8 +535,9 @@ fn sync_returned(world: &mut World, node: usize) {
     host.paused_until_us = host.paused_until_us.max(paused_until_us);
 }
 
-/// A disk that was told to stop or to fail ends its process in the middle of its work; messages that were sent before are still delivered.
-/// A node also stops if its program is too old. It must not stop for any other reason, and least of all because its disk is full.
+/// A disk that was told to stop or to fail ends its process in the middle of its work; messages
+/// that were sent before are still delivered. A node also stops if its program is too old. It must
+/// not stop for any other reason, and least of all because its disk is full.
 fn die_of(world: &mut World, node: usize, error: &NodeError) {
     if let Some(error) = too_old(error) {
         programs::is_too_old(world, node, error);
@@ -491,7 +555,11 @@ fn die_of(world: &mut World, node: usize, error: &NodeError) {
             (Death::Process, host.error_down_us)
         }
         _ if host.damage.is_some() && error.needs_restart() => (Death::Process, 100 * TURN_US),
-        _ => broken(FailureKind::Safety, "a node stops only when its disk fails", format!("n{}: {error}", node + 1)),
+        _ => broken(
+            FailureKind::Safety,
+            "a node stops only when its disk fails",
+            format!("n{}: {error}", node + 1),
+        ),
     };
     kill(world, node, death, Some(down_us));
 }
@@ -499,7 +567,9 @@ fn die_of(world: &mut World, node: usize, error: &NodeError) {
 /// The error that names the version that must be installed.
 pub(crate) fn too_old(error: &NodeError) -> Option<&TooOld> {
     match error {
-        NodeError::TooOld(error) | NodeError::Image { error: ImageError::TooOld(error), .. } => Some(error),
+        NodeError::TooOld(error) | NodeError::Image { error: ImageError::TooOld(error), .. } => {
+            Some(error)
+        }
         _ => None,
     }
 }
@@ -516,7 +586,8 @@ enum Cause {
 
 fn cause(error: &NodeError) -> Cause {
     let source = match error {
-        NodeError::Store(StoreError::Io { source, .. }) | NodeError::Snapshot(OpenError::Io { source, .. }) => source,
+        NodeError::Store(StoreError::Io { source, .. })
+        | NodeError::Snapshot(OpenError::Io { source, .. }) => source,
         _ => return Cause::Other,
     };
     match data::FakeError::of(source) {

@@ -1,4 +1,5 @@
-//! Versions of the program. They differ only in the highest level that they support. An operator installs newer and older ones, node by node.
+//! Versions of the program. They differ only in the highest level that they support. An operator
+//! installs newer and older ones, node by node.
 
 use node::TooOld;
 
@@ -25,11 +26,17 @@ pub(crate) fn install(world: &mut World, node: usize, level: u16, down_us: u64) 
     process::kill(world, node, Death::Process, Some(down_us));
 }
 
-/// A node has stopped because of its program. The operator installs the version that the message names.
+/// A node has stopped because of its program. The operator installs the version that the message
+/// names.
 pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
     let (program, pinned) = (world.hosts[node].program, world.clerks.ledger.levels.pinned);
     let may_be = pinned.is_none_or(|pinned| program < pinned);
-    must!(may_be, "a program that supports the pinned level runs", "n{}, pinned at {pinned:?}: {error}", node + 1);
+    must!(
+        may_be,
+        "a program that supports the pinned level runs",
+        "n{}, pinned at {pinned:?}: {error}",
+        node + 1
+    );
     world.report.effects[Effect::ProgramTooOld] += 1;
     world.hosts[node].program = error.level.level;
 }
@@ -37,7 +44,12 @@ pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
 /// A node was refused because of its program.
 pub(crate) fn refused_as_too_old(world: &mut World, node: usize, message: &str) {
     let (program, level) = (world.hosts[node].program, world.clerks.ledger.levels.level);
-    must!(program < level, "a program that supports the level is accepted", "n{}, the cluster is at level {level}: {message}", node + 1);
+    must!(
+        program < level,
+        "a program that supports the level is accepted",
+        "n{}, the cluster is at level {level}: {message}",
+        node + 1
+    );
     world.report.effects[Effect::ProgramTooOld] += 1;
     world.after(0, Event::Install { node, level, down_us: INSTALL_US });
 }

@@ -49,7 +49,15 @@ impl fmt::Display for NodeView {
             RoleName::Candidate => 'C',
             RoleName::PreCandidate => 'P',
         };
-        write!(f, "{role} {} {}/{} +{}", self.term, self.commit_index, self.applied_index, self.log_len)?;
-        if self.snapshot_index > Index(0) { write!(f, " s{}", self.snapshot_index.0) } else { Ok(()) }
+        write!(
+            f,
+            "{role} {} {}/{} +{}",
+            self.term, self.commit_index, self.applied_index, self.log_len
+        )?;
+        if self.snapshot_index > Index(0) {
+            write!(f, " s{}", self.snapshot_index.0)
+        } else {
+            Ok(())
+        }
     }
 }

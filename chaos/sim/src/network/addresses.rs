@@ -1,4 +1,5 @@
-//! The addresses of machines. A machine can get another one, also one that another machine had before.
+//! The addresses of machines. A machine can get another one, also one that another machine had
+//! before.
 
 /// The number of a host name: `host3:7217`. At the beginning n3 has address 3.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

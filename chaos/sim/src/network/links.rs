@@ -1,5 +1,6 @@
-//! The connections between nodes: three to each peer. The server's own `Link` decides on simulated time when to dial, to keep and to close
-//! each. Only its input is simulated: which peers answer, and when.
+//! The connections between nodes: three to each peer. The server's own `Link` decides on simulated
+//! time when to dial, to keep and to close each. Only its input is simulated: which peers answer,
+//! and when.
 
 use node::PeerLinks;
 use node::link::{Disconnect, LinkAction, PeerEvent};
@@ -34,7 +35,8 @@ pub(crate) fn start_links(world: &mut World, node: usize) {
     serve_links(world, node);
 }
 
-/// Carries out the actions of a node's links. The server polls them in every turn; here that happens at every tick and after every change.
+/// Carries out the actions of a node's links. The server polls them in every turn; here that
+/// happens at every tick and after every change.
 pub(crate) fn serve_links(world: &mut World, node: usize) {
     if world.waking == Some(node) || process::is_paused(world, node) {
         return; // this is called again when the waiting events have been read
@@ -42,7 +44,12 @@ pub(crate) fn serve_links(world: &mut World, node: usize) {
     let now = world.hosts[node].clock.instant(world.now_us);
     for peer in peers_of(world, node) {
         for purpose in Purpose::ALL {
-            if world.network.connection(node, peer, purpose).pong_at_us.is_some_and(|at_us| at_us <= world.now_us) {
+            if world
+                .network
+                .connection(node, peer, purpose)
+                .pong_at_us
+                .is_some_and(|at_us| at_us <= world.now_us)
+            {
                 receive_pong(world, node, peer, purpose);
             }
             while world.hosts[node].process.is_some()
@@ -58,19 +65,26 @@ pub(crate) fn serve_links(world: &mut World, node: usize) {
     }
 }
 
-/// Whether the peer cannot answer. Without connections in order, a cut does not end a connection, so it does not count.
+/// Whether the peer cannot answer. Without connections in order, a cut does not end a connection,
+/// so it does not count.
 fn is_silent(world: &World, node: usize, peer: usize) -> bool {
     let is_cut = world.network.is_in_order() && !world.network.is_open_both_ways(node, peer);
     is_cut || world.hosts[peer].has_no_power || process::is_paused(world, peer)
 }
 
-/// Called when the reply to a ping is due. A machine on which that process no longer runs resets the connection.
+/// Called when the reply to a ping is due. A machine on which that process no longer runs resets
+/// the connection.
 fn receive_pong(world: &mut World, node: usize, peer: usize, purpose: Purpose) {
-    let Some(to_incarnation) = world.network.connection(node, peer, purpose).up.filter(|_| !is_silent(world, node, peer)) else { return };
+    let Some(to_incarnation) =
+        world.network.connection(node, peer, purpose).up.filter(|_| !is_silent(world, node, peer))
+    else {
+        return;
+    };
     world.network.connection(node, peer, purpose).pong_at_us = None;
     let host = &world.hosts[peer];
     if host.incarnation == to_incarnation && host.process.is_some() {
-        world.network.peer_links(node, peer)[purpose].ponged(world.hosts[node].clock.instant(world.now_us));
+        world.network.peer_links(node, peer)[purpose]
+            .ponged(world.hosts[node].clock.instant(world.now_us));
     } else {
         link_ended(world, node, peer, purpose, Disconnect::ByPeer);
     }
@@ -83,7 +97,8 @@ fn dial_peer(world: &mut World, from: usize, to: usize, purpose: Purpose) {
     let machine = world.addresses.machine(address);
     if world.network.is_open_both_ways(from, machine) && !world.hosts[machine].has_no_power {
         let number = world.network.connection(from, to, purpose).number;
-        let dial = Dial { from, incarnation: world.hosts[from].incarnation, to, address, purpose, number };
+        let dial =
+            Dial { from, incarnation: world.hosts[from].incarnation, to, address, purpose, number };
         after_round_trip(world, from, machine, Event::Dialled(dial));
     }
 }
@@ -94,18 +109,30 @@ fn after_round_trip(world: &mut World, from: usize, to: usize, event: Event) {
 }
 
 /// Whether a connection attempt is still current, and `machine` can answer.
-fn is_under_way(world: &mut World, machine: usize, Dial { from, incarnation, to, purpose, number, .. }: Dial) -> bool {
+fn is_under_way(
+    world: &mut World,
+    machine: usize,
+    Dial { from, incarnation, to, purpose, number, .. }: Dial,
+) -> bool {
     let host = &world.hosts[from];
-    let is_current =
-        host.incarnation == incarnation && host.process.is_some() && world.network.connection(from, to, purpose).number == number;
-    is_current && world.network.is_open_both_ways(from, machine) && !world.hosts[machine].has_no_power
+    let is_current = host.incarnation == incarnation
+        && host.process.is_some()
+        && world.network.connection(from, to, purpose).number == number;
+    is_current
+        && world.network.is_open_both_ways(from, machine)
+        && !world.hosts[machine].has_no_power
 }
 
-/// The reply to a connection attempt arrives. The kernel accepts connections also for a paused process.
+/// The reply to a connection attempt arrives. The kernel accepts connections also for a paused
+/// process.
 pub(crate) fn dialled(world: &mut World, dial: Dial) {
     let Dial { from, to, address, purpose, .. } = dial;
     let machine = world.addresses.machine(address);
-    let Some(_) = process::unless_paused(world, from, Event::Dialled(dial)).filter(|_| is_under_way(world, machine, dial)) else { return };
+    let Some(_) = process::unless_paused(world, from, Event::Dialled(dial))
+        .filter(|_| is_under_way(world, machine, dial))
+    else {
+        return;
+    };
     let host = &world.hosts[machine];
     if host.process.is_none() || host.address != address {
         world.report.effects[Effect::NotListening] += 1;
@@ -123,7 +150,10 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     let Dial { from, to, address, purpose, .. } = dial;
     let machine = world.addresses.machine(address);
     for node in [from, machine] {
-        let Some(_) = process::unless_paused(world, node, Event::Greets { dial, to_incarnation }) else { return };
+        let Some(_) = process::unless_paused(world, node, Event::Greets { dial, to_incarnation })
+        else {
+            return;
+        };
     }
     if !is_under_way(world, machine, dial) {
         return;
@@ -135,15 +165,21 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     let to_id = world.hosts[to].identity.node;
     let knows_peer = |node: &Process| node.peers().iter().any(|(id, ..)| *id == to_id);
     if !world.hosts[from].process.as_ref().is_some_and(knows_peer) {
-        return link_ended(world, from, to, purpose, Disconnect::Refused); // another member has this address
+        // another member has this address
+        return link_ended(world, from, to, purpose, Disconnect::Refused);
     }
-    if world.hosts[machine].process.is_none() || world.hosts[machine].incarnation != to_incarnation {
+    if world.hosts[machine].process.is_none() || world.hosts[machine].incarnation != to_incarnation
+    {
         return link_ended(world, from, to, purpose, Disconnect::ByPeer);
     }
     let is_accepted = exchange_hellos(world, from, machine, Some(to_id));
     if machine != to {
         let (from, machine) = (from + 1, machine + 1);
-        must!(!is_accepted, "a node accepts only greetings that are meant for it", "n{machine} accepts that of n{from} for {to_id}");
+        must!(
+            !is_accepted,
+            "a node accepts only greetings that are meant for it",
+            "n{machine} accepts that of n{from} for {to_id}"
+        );
         world.report.effects[Effect::WrongMachine] += 1;
     }
     if !is_accepted {
@@ -152,7 +188,8 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     record!(world, "n{} is connected to n{}: {purpose:?}", from + 1, to + 1);
     let now = world.hosts[from].clock.instant(world.now_us);
     world.network.connection(from, to, purpose).open(to_incarnation);
-    let event = world.network.peer_links(from, to)[purpose].greeted(Incarnation(to_incarnation), now);
+    let event =
+        world.network.peer_links(from, to)[purpose].greeted(Incarnation(to_incarnation), now);
     report_peer_event(world, from, to, event);
     process::pass_input(world, from, Source::Peer, |node| node.link_opened(to_id, purpose));
     let now = world.hosts[to].clock.instant(world.now_us);
@@ -160,12 +197,27 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
     serve_links(world, to);
 }
 
-/// The accepting node checks first; if it accepts, the dialling node checks too. `wanted`: the member that the dialling node wants to reach.
-pub(crate) fn exchange_hellos(world: &mut World, from: usize, to: usize, wanted: Option<NodeId>) -> bool {
-    let hello = |world: &World, node: usize, wanted| world.hosts[node].process.as_ref().map(|node| node.hello(wanted));
-    let (Some(hello_from), Some(hello_to)) = (hello(world, from, wanted), hello(world, to, None)) else { return false };
+/// The accepting node checks first; if it accepts, the dialling node checks too. `wanted`: the
+/// member that the dialling node wants to reach.
+pub(crate) fn exchange_hellos(
+    world: &mut World,
+    from: usize,
+    to: usize,
+    wanted: Option<NodeId>,
+) -> bool {
+    let hello = |world: &World, node: usize, wanted| {
+        world.hosts[node].process.as_ref().map(|node| node.hello(wanted))
+    };
+    let (Some(hello_from), Some(hello_to)) = (hello(world, from, wanted), hello(world, to, None))
+    else {
+        return false;
+    };
     let theirs = world.hosts[from].identity.cluster_id;
-    if world.hosts[to].process.as_ref().is_some_and(|node| node.check_cluster("node", theirs).is_err()) {
+    if world.hosts[to]
+        .process
+        .as_ref()
+        .is_some_and(|node| node.check_cluster("node", theirs).is_err())
+    {
         world.report.effects[Effect::OldMemberRefused] += 1;
         return false;
     }
@@ -182,9 +234,12 @@ fn accepts_hello(world: &mut World, node: usize, peer: usize, hello: &PeerHello)
     // The peer wanted to reach the member that had this address before.
     if refused.reason == RefusedReason::WrongVersion {
         programs::refused_as_too_old(world, peer, &refused.message);
-    } else if refused.reason != RefusedReason::WrongNode || hello.to.is_none_or(|to| to == world.hosts[node].identity.node) {
+    } else if refused.reason != RefusedReason::WrongNode
+        || hello.to.is_none_or(|to| to == world.hosts[node].identity.node)
+    {
         check_refused(world, node, peer, &refused.message);
-        world.hosts[peer].refused |= world.hosts[node].process.as_ref().is_some_and(|node| node.status().formed);
+        world.hosts[peer].refused |=
+            world.hosts[node].process.as_ref().is_some_and(|node| node.status().formed);
     }
     false
 }
@@ -192,9 +247,19 @@ fn accepts_hello(world: &mut World, node: usize, peer: usize, hello: &PeerHello)
 /// Only a node with a wiped disk may be refused, and one that is no member.
 pub(crate) fn check_refused(world: &World, node: usize, peer: usize, message: &str) {
     let host = &world.hosts[peer];
-    let checker = world.former.as_ref().filter(|_| host.is_former).map_or(&world.checker, |former| &former.checker);
+    let checker = world
+        .former
+        .as_ref()
+        .filter(|_| host.is_former)
+        .map_or(&world.checker, |former| &former.checker);
     let may_be = host.wiped || !checker.members().contains(host.identity.node);
-    must!(may_be, "members with their disks are accepted", "n{} refuses n{}: {message}", node + 1, peer + 1);
+    must!(
+        may_be,
+        "members with their disks are accepted",
+        "n{} refuses n{}: {message}",
+        node + 1,
+        peer + 1
+    );
 }
 
 // Ends.
@@ -207,14 +272,26 @@ fn link_ended(world: &mut World, node: usize, peer: usize, purpose: Purpose, end
 }
 
 /// Closes a connection whose `Link` already knows about the end.
-fn closed(world: &mut World, node: usize, peer: usize, purpose: Purpose, end: Disconnect, event: Option<PeerEvent>) {
+fn closed(
+    world: &mut World,
+    node: usize,
+    peer: usize,
+    purpose: Purpose,
+    end: Disconnect,
+    event: Option<PeerEvent>,
+) {
     let was_up = world.network.connection(node, peer, purpose).close();
     world.report.effects[Effect::SilentPeer] += u64::from(was_up && end == Disconnect::Silent);
     world.report.breaks += u64::from(was_up && purpose == Purpose::Entries);
     let member = world.hosts[peer].identity.node;
     process::pass_input(world, node, Source::Peer, |node| node.link_closed(member, purpose));
     if was_up {
-        record!(world, "n{} is no longer connected to n{}: {purpose:?}, {end:?}", node + 1, peer + 1);
+        record!(
+            world,
+            "n{} is no longer connected to n{}: {purpose:?}, {end:?}",
+            node + 1,
+            peer + 1
+        );
     }
     report_peer_event(world, node, peer, event);
 }
@@ -227,7 +304,8 @@ fn report_peer_event(world: &mut World, node: usize, peer: usize, event: Option<
     }
 }
 
-/// A process has ended. Its messages in transit are still delivered. If its machine still runs, the kernel closes its connections.
+/// A process has ended. Its messages in transit are still delivered. If its machine still runs, the
+/// kernel closes its connections.
 pub(crate) fn close_connections(world: &mut World, node: usize, death: Death) {
     for peer in peers_of(world, node) {
         for purpose in Purpose::ALL {
@@ -242,7 +320,9 @@ pub(crate) fn close_connections(world: &mut World, node: usize, death: Death) {
 }
 
 fn tell_end(world: &mut World, node: usize, gone: usize, delay_us: u64) {
-    let up = Purpose::ALL.into_iter().find_map(|purpose| world.network.connection(node, gone, purpose).up);
+    let up = Purpose::ALL
+        .into_iter()
+        .find_map(|purpose| world.network.connection(node, gone, purpose).up);
     if let Some(to_incarnation) = up {
         let incarnation = world.hosts[node].incarnation;
         world.after(delay_us, Event::Ended { node, incarnation, gone, to_incarnation });
@@ -250,11 +330,23 @@ fn tell_end(world: &mut World, node: usize, gone: usize, delay_us: u64) {
 }
 
 /// A node learns that its connections to this incarnation of a peer have ended.
-pub(crate) fn ended(world: &mut World, node: usize, incarnation: u64, gone: usize, to_incarnation: u64) {
+pub(crate) fn ended(
+    world: &mut World,
+    node: usize,
+    incarnation: u64,
+    gone: usize,
+    to_incarnation: u64,
+) {
     if world.hosts[node].incarnation != incarnation || world.hosts[node].process.is_none() {
         return;
     }
-    let Some(_) = process::unless_paused(world, node, Event::Ended { node, incarnation, gone, to_incarnation }) else { return };
+    let Some(_) = process::unless_paused(
+        world,
+        node,
+        Event::Ended { node, incarnation, gone, to_incarnation },
+    ) else {
+        return;
+    };
     for purpose in Purpose::ALL {
         if world.network.connection(node, gone, purpose).up == Some(to_incarnation) {
             link_ended(world, node, gone, purpose, Disconnect::ByPeer);
@@ -263,17 +355,23 @@ pub(crate) fn ended(world: &mut World, node: usize, incarnation: u64, gone: usiz
     serve_links(world, node);
 }
 
-/// Resets the connections from a node to a peer; messages in transit are lost. Returns whether there were any.
+/// Resets the connections from a node to a peer; messages in transit are lost. Returns whether
+/// there were any.
 pub(crate) fn reset(world: &mut World, node: usize, peer: usize) -> bool {
-    let is_connected = Purpose::ALL.into_iter().any(|purpose| world.network.connection(node, peer, purpose).up.is_some());
+    let is_connected = Purpose::ALL
+        .into_iter()
+        .any(|purpose| world.network.connection(node, peer, purpose).up.is_some());
     if is_connected {
-        Purpose::ALL.into_iter().for_each(|purpose| world.network.connection(node, peer, purpose).stop_reading());
+        Purpose::ALL
+            .into_iter()
+            .for_each(|purpose| world.network.connection(node, peer, purpose).stop_reading());
         tell_end(world, node, peer, 0);
     }
     is_connected
 }
 
-/// A node closes all connections with a peer, in both directions: it would refuse the peer's next hello.
+/// A node closes all connections with a peer, in both directions: it would refuse the peer's next
+/// hello.
 pub(crate) fn close_peer(world: &mut World, node: usize, peer: usize) {
     for (from, to) in [(node, peer), (peer, node)] {
         for purpose in Purpose::ALL {

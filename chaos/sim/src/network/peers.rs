@@ -16,7 +16,8 @@ use crate::report::words::{ShowFrame, on_its_way};
 use crate::world::World;
 use crate::world::event::Event;
 
-/// The machine of this member of the cluster of `node`; `None`: it was lost, and another member has its place.
+/// The machine of this member of the cluster of `node`; `None`: it was lost, and another member has
+/// its place.
 pub(crate) fn place_of(world: &World, node: usize, member: NodeId) -> Option<usize> {
     let is_former = world.hosts[node].is_former;
     world.hosts.iter().position(|host| host.identity.node == member && host.is_former == is_former)
@@ -38,7 +39,8 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
         let Some(to) = place_of(world, node, sent.to) else { continue };
         world.traffic.requests += u64::from(!sent.is_answer);
         world.traffic.bytes += sent.frame.len() as u64;
-        let posted = world.network.post(world.now_us, node, to, sent.purpose, sent.frame.len() as u64);
+        let posted =
+            world.network.post(world.now_us, node, to, sent.purpose, sent.frame.len() as u64);
         let (delays, is_lost) = match (posted, &world.conditions) {
             (Posted::NotConnected, _) => continue,
             (Posted::QueueFull, _) => {
@@ -48,7 +50,9 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
                 }
                 continue;
             }
-            (Posted::InTransit(..), Some(conditions)) => (conditions.delays(sent.is_answer, &mut world.rng), false),
+            (Posted::InTransit(..), Some(conditions)) => {
+                (conditions.delays(sent.is_answer, &mut world.rng), false)
+            }
             (Posted::InTransit(delays, is_lost), None) => (delays, is_lost),
         };
         if sent.arrives_once && delays[1].is_some() {
@@ -65,8 +69,16 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
             connection.never_arrives(sent.frame.len() as u64);
         }
         let (Some(to_incarnation), number) = (connection.up, connection.number) else { continue };
-        let packet =
-            Packet { from: node, from_incarnation, to, to_incarnation, purpose: sent.purpose, number, is_old: false, frame: sent.frame };
+        let packet = Packet {
+            from: node,
+            from_incarnation,
+            to,
+            to_incarnation,
+            purpose: sent.purpose,
+            number,
+            is_old: false,
+            frame: sent.frame,
+        };
         if !sent.arrives_once {
             world.network.keep(&packet);
         }
@@ -84,10 +96,14 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
     }
 }
 
-/// A frame that is long for the bandwidth of its link arrives in parts, and both sides notice the progress.
+/// A frame that is long for the bandwidth of its link arrives in parts, and both sides notice the
+/// progress.
 fn tell_progress(world: &mut World, packet: &Packet, delay_us: u64) {
-    let Some(bytes_per_ms) = world.network.quality(packet.from, packet.to).bytes_per_ms else { return };
-    let (carried_us, every_us) = (packet.frame.len() as u64 * 1_000 / bytes_per_ms.max(1), world.plan.ticks.heartbeat_us());
+    let Some(bytes_per_ms) = world.network.quality(packet.from, packet.to).bytes_per_ms else {
+        return;
+    };
+    let (carried_us, every_us) =
+        (packet.frame.len() as u64 * 1_000 / bytes_per_ms.max(1), world.plan.ticks.heartbeat_us());
     for part in 1..=carried_us.min(delay_us) / every_us {
         world.after(delay_us - part * every_us, Event::Progress { packet: packet.clone() });
     }
@@ -96,9 +112,11 @@ fn tell_progress(world: &mut World, packet: &Packet, delay_us: u64) {
 /// Part of a frame has arrived.
 pub(crate) fn progress(world: &mut World, packet: &Packet) {
     let Packet { from, from_incarnation, to, to_incarnation, purpose, number, .. } = *packet;
-    let is_alive =
-        |world: &World, node: usize, incarnation| world.hosts[node].incarnation == incarnation && world.hosts[node].process.is_some();
-    let is_read = world.network.connection(from, to, purpose).accepted == Some(number) && world.network.is_open_both_ways(from, to);
+    let is_alive = |world: &World, node: usize, incarnation| {
+        world.hosts[node].incarnation == incarnation && world.hosts[node].process.is_some()
+    };
+    let is_read = world.network.connection(from, to, purpose).accepted == Some(number)
+        && world.network.is_open_both_ways(from, to);
     if !is_read
         || !is_alive(world, from, from_incarnation)
         || !is_alive(world, to, to_incarnation)
@@ -122,10 +140,15 @@ pub(crate) fn deliver(world: &mut World, packet: Packet) {
     }
     let incarnation = world.hosts[to].incarnation;
     let arrived = match world.network.arrived(&packet, incarnation) {
-        // The sender's disk was wiped or lost since: its promises do not count any more, and its hello would be refused.
-        Arrived::Read if packet.from_incarnation < world.hosts[from].first_incarnation_on_disk => Arrived::TooLate,
+        // The sender's disk was wiped or lost since: its promises do not count any more, and its
+        // hello would be refused.
+        Arrived::Read if packet.from_incarnation < world.hosts[from].first_incarnation_on_disk => {
+            Arrived::TooLate
+        }
         // It was sent to the member that had the place of this one before.
-        Arrived::Read if packet.to_incarnation < world.hosts[to].first_incarnation_on_disk => Arrived::TooLate,
+        Arrived::Read if packet.to_incarnation < world.hosts[to].first_incarnation_on_disk => {
+            Arrived::TooLate
+        }
         arrived => arrived,
     };
     match arrived {
@@ -148,7 +171,9 @@ fn read_frame(world: &mut World, from: usize, to: usize, frame: &[u8]) {
         record!(world, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
         let from = world.hosts[from].identity.node;
         let now_us = world.hosts[to].clock.micros(world.now_us);
-        process::pass_input(world, to, Source::Peer, |node| node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken"));
+        process::pass_input(world, to, Source::Peer, |node| {
+            node.peer_frame(from, frame, now_us).expect("what honest nodes send is taken")
+        });
     }
     world.received = received;
 }

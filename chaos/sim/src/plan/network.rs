@@ -39,12 +39,20 @@ pub struct NetworkPlan {
 
 impl LinkQuality {
     /// Two machines in one local network.
-    pub const GOOD: LinkQuality = LinkQuality { base_us: 50, jitter_us: 950, loss_permille: 0, twice_permille: 0, bytes_per_ms: None };
+    pub const GOOD: LinkQuality = LinkQuality {
+        base_us: 50,
+        jitter_us: 950,
+        loss_permille: 0,
+        twice_permille: 0,
+        bytes_per_ms: None,
+    };
 
     fn draw(rng: &mut Rng, kinds: &BTreeSet<FaultKind>) -> LinkQuality {
         let has = |kind: FaultKind| kinds.contains(&kind);
         let (base_us, jitter_us) = match rng.u32(0..12) {
-            _ if !has(FaultKind::Delays) => (LinkQuality::GOOD.base_us, LinkQuality::GOOD.jitter_us),
+            _ if !has(FaultKind::Delays) => {
+                (LinkQuality::GOOD.base_us, LinkQuality::GOOD.jitter_us)
+            }
             0 => (rng.u64(50_000..200_000), rng.u64(1_000..20_000)),
             1 | 2 => (rng.u64(1_000..20_000), rng.u64(1_000..60_000)),
             _ => (rng.u64(50..5_000), rng.u64(500..20_000)),
@@ -52,8 +60,16 @@ impl LinkQuality {
         LinkQuality {
             base_us,
             jitter_us,
-            loss_permille: if has(FaultKind::Loss) && rng.u32(0..4) > 0 { rng.u32(0..150) } else { 0 },
-            twice_permille: if has(FaultKind::Reordering) && rng.bool() { rng.u32(0..100) } else { 0 },
+            loss_permille: if has(FaultKind::Loss) && rng.u32(0..4) > 0 {
+                rng.u32(0..150)
+            } else {
+                0
+            },
+            twice_permille: if has(FaultKind::Reordering) && rng.bool() {
+                rng.u32(0..100)
+            } else {
+                0
+            },
             bytes_per_ms: (has(FaultKind::Queues) && rng.bool()).then(|| rng.u64(20..500)),
         }
     }
@@ -71,18 +87,28 @@ impl NetworkPlan {
         }
     }
 
-    pub(crate) fn draw(rng: &mut Rng, node_count: usize, kinds: &BTreeSet<FaultKind>) -> NetworkPlan {
+    pub(crate) fn draw(
+        rng: &mut Rng,
+        node_count: usize,
+        kinds: &BTreeSet<FaultKind>,
+    ) -> NetworkPlan {
         let in_order = !kinds.contains(&FaultKind::Reordering);
         let has_queues = kinds.contains(&FaultKind::Queues);
         // Most links of a seed are the same, or all are different.
         let usual = LinkQuality::draw(rng, kinds);
         let differ = rng.bool();
-        let link = |rng: &mut Rng| if differ || rng.u32(0..8) == 0 { LinkQuality::draw(rng, kinds) } else { usual };
+        let link = |rng: &mut Rng| {
+            if differ || rng.u32(0..8) == 0 { LinkQuality::draw(rng, kinds) } else { usual }
+        };
         NetworkPlan {
             in_order,
             past_incarnations: !in_order && rng.bool(),
             shared_line: has_queues && rng.bool(),
-            queue_bytes_max: if has_queues { rng.u64(2_000..100_000) } else { LINK_OUTPUT_BYTES_MAX as u64 },
+            queue_bytes_max: if has_queues {
+                rng.u64(2_000..100_000)
+            } else {
+                LINK_OUTPUT_BYTES_MAX as u64
+            },
             links: (0..node_count * node_count).map(|_| link(rng)).collect(),
         }
     }

@@ -27,17 +27,21 @@ pub enum Profile {
     Sizes,
     /// Mostly transfers between accounts, and reads of all accounts, with faults of all kinds.
     Bank,
-    /// Mostly keys with leases that are kept and let go, and clients that follow them, with faults of all kinds.
+    /// Mostly keys with leases that are kept and let go, and clients that follow them, with faults
+    /// of all kinds.
     Registry,
-    /// Clients that read the same few keys from memory while others write them, with faults of all kinds.
+    /// Clients that read the same few keys from memory while others write them, with faults of all
+    /// kinds.
     Caches,
     /// All kinds of faults, at a high rate.
     Storm,
     /// Damaged files and power cuts, with faults of all kinds.
     Damage,
-    /// Steady overwrites of a large state. At most one node lacks space or is stopped, and every write must be done in time.
+    /// Steady overwrites of a large state. At most one node lacks space or is stopped, and every
+    /// write must be done in time.
     Large,
-    /// A user with one prefix sends whatever may harm the others, before and after its removal. Without other faults, none of them may be refused.
+    /// A user with one prefix sends whatever may harm the others, before and after its removal.
+    /// Without other faults, none of them may be refused.
     Hostile,
 }
 
@@ -92,14 +96,34 @@ impl Profile {
         let usual = match kind {
             Kills | Cuts | Delays | Clocks => 75,
             Pauses | Loss | SlowSyncs | PowerCuts | FullDisks | Resets | Damage => 50,
-            Reordering | DegradedLinks | Replays | SyncErrors | CrashLoops | LateTicks | RefusedDials | LateStarts | Transfers => 35,
+            Reordering | DegradedLinks | Replays | SyncErrors | CrashLoops | LateTicks
+            | RefusedDials | LateStarts | Transfers => 35,
             WriteErrors | Queues | Replacements | Removals | Moves | Upgrades => 25,
             Wipes | Recoveries => 20,
         };
-        let is_networks = matches!(kind, Cuts | Resets | RefusedDials | DegradedLinks | Replays | Loss | Reordering | Delays | Queues);
+        let is_networks = matches!(
+            kind,
+            Cuts | Resets
+                | RefusedDials
+                | DegradedLinks
+                | Replays
+                | Loss
+                | Reordering
+                | Delays
+                | Queues
+        );
         let is_disks = matches!(
             kind,
-            PowerCuts | CrashLoops | SlowSyncs | SyncErrors | WriteErrors | FullDisks | Damage | Wipes | Replacements | Recoveries
+            PowerCuts
+                | CrashLoops
+                | SlowSyncs
+                | SyncErrors
+                | WriteErrors
+                | FullDisks
+                | Damage
+                | Wipes
+                | Replacements
+                | Recoveries
         );
         let rarely = usual / 4;
         match self {
@@ -115,7 +139,17 @@ impl Profile {
             Profile::Storm => 100,
             Profile::Network if is_networks => 80,
             Profile::Network => {
-                if matches!(kind, Clocks | Pauses | LateTicks | LateStarts | Transfers | Removals | Moves | Upgrades) {
+                if matches!(
+                    kind,
+                    Clocks
+                        | Pauses
+                        | LateTicks
+                        | LateStarts
+                        | Transfers
+                        | Removals
+                        | Moves
+                        | Upgrades
+                ) {
                     usual
                 } else {
                     0
@@ -131,8 +165,8 @@ impl Profile {
             }
             Profile::Crash => match kind {
                 Kills | PowerCuts | CrashLoops => 100,
-                SyncErrors | WriteErrors | LateStarts | Cuts | Wipes | Transfers | Replacements | Removals | Moves | Upgrades
-                | Recoveries => usual,
+                SyncErrors | WriteErrors | LateStarts | Cuts | Wipes | Transfers | Replacements
+                | Removals | Moves | Upgrades | Recoveries => usual,
                 _ => rarely,
             },
             Profile::Snapshots => match kind {
@@ -173,6 +207,9 @@ impl FromStr for Profile {
     type Err = UnknownProfile;
 
     fn from_str(text: &str) -> Result<Profile, UnknownProfile> {
-        Profile::ALL.into_iter().find(|profile| profile.name() == text).ok_or_else(|| UnknownProfile(text.to_owned()))
+        Profile::ALL
+            .into_iter()
+            .find(|profile| profile.name() == text)
+            .ok_or_else(|| UnknownProfile(text.to_owned()))
     }
 }

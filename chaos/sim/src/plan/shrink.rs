@@ -1,5 +1,5 @@
-//! Finds a smaller plan that fails in the same way. The parts that are left out are described by a value that fits on a command line, so the
-//! smaller run can be repeated without a file.
+//! Finds a smaller plan that fails in the same way. The parts that are left out are described by a
+//! value that fits on a command line, so the smaller run can be repeated without a file.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -36,7 +36,8 @@ impl Omissions {
         if self.calm_clerks {
             smaller.workload = smaller.workload.calm();
         }
-        smaller.workload.clerk_count = self.clerks.unwrap_or(usize::MAX).min(plan.workload.clerk_count);
+        smaller.workload.clerk_count =
+            self.clerks.unwrap_or(usize::MAX).min(plan.workload.clerk_count);
         smaller.faulty_us = self.end_us(plan);
         smaller
     }
@@ -45,7 +46,9 @@ impl Omissions {
     pub fn happening(&self, plan: &Plan) -> impl Iterator<Item = usize> {
         let happens = |(number, planned): &(usize, &Planned)| {
             let is_kept = self.faults.as_ref().is_none_or(|kept| kept.contains(number));
-            is_kept && planned.at_us < self.end_us(plan) && !self.without.contains(&planned.fault.kind())
+            is_kept
+                && planned.at_us < self.end_us(plan)
+                && !self.without.contains(&planned.fault.kind())
         };
         plan.faults.iter().enumerate().filter(happens).map(|(number, _)| number)
     }
@@ -58,7 +61,9 @@ impl Omissions {
 /// As command-line options, each with a space before it; empty if nothing is left out.
 impl fmt::Display for Omissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |f: &mut fmt::Formatter<'_>, flag: &str, items: Vec<String>| write!(f, " --{flag} {}", items.join(","));
+        let list = |f: &mut fmt::Formatter<'_>, flag: &str, items: Vec<String>| {
+            write!(f, " --{flag} {}", items.join(","))
+        };
         if !self.without.is_empty() {
             list(f, "without", self.without.iter().map(ToString::to_string).collect())?;
         }
@@ -87,10 +92,17 @@ pub struct Shrunk {
     pub tried: u64,
 }
 
-/// Reduces a plan that fails with `omissions` left out, as long as it still violates the same rule: first the duration, then faults by halves and
-/// one by one, kinds of faults, and clerks. Before each try `go_on` gets the number of tries so far, and decides whether to go on.
-pub fn shrink(plan: &Plan, omissions: Omissions, failure: &Failure, go_on: &mut dyn FnMut(u64) -> bool) -> Shrunk {
-    let mut search = Search { plan, best: Shrunk { omissions, failure: failure.clone(), tried: 0 }, go_on };
+/// Reduces a plan that fails with `omissions` left out, as long as it still violates the same rule:
+/// first the duration, then faults by halves and one by one, kinds of faults, and clerks. Before
+/// each try `go_on` gets the number of tries so far, and decides whether to go on.
+pub fn shrink(
+    plan: &Plan,
+    omissions: Omissions,
+    failure: &Failure,
+    go_on: &mut dyn FnMut(u64) -> bool,
+) -> Shrunk {
+    let mut search =
+        Search { plan, best: Shrunk { omissions, failure: failure.clone(), tried: 0 }, go_on };
     loop {
         let before = search.best.omissions.clone();
         search.shorten();
@@ -150,7 +162,8 @@ impl Search<'_> {
     fn drop_faults(&mut self) {
         let now: Vec<usize> = self.best.omissions.happening(self.plan).collect();
         minimal(now, |faults| {
-            let omissions = self.with(|omissions| omissions.faults = Some(faults.iter().copied().collect()));
+            let omissions =
+                self.with(|omissions| omissions.faults = Some(faults.iter().copied().collect()));
             self.fails(omissions)
         });
     }
@@ -183,7 +196,8 @@ impl Search<'_> {
     }
 }
 
-/// A subset of the items that still fails, and from which no item can be left out: delta debugging, by complements.
+/// A subset of the items that still fails, and from which no item can be left out: delta debugging,
+/// by complements.
 fn minimal<T: Copy>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut chunk = items.len();
     while chunk > 0 {
@@ -197,7 +211,8 @@ fn minimal<T: Copy>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> V
                 from = to;
             }
         }
-        // Repeated one by one until nothing changes: removing one item may make another unnecessary.
+        // Repeated one by one until nothing changes: removing one item may make another
+        // unnecessary.
         chunk = if chunk == 1 && dropped { 1 } else { chunk / 2 };
     }
     items
@@ -209,7 +224,14 @@ mod tests {
 
     #[test]
     fn only_the_needed_items_remain() {
-        for needed in [vec![], vec![0], vec![99], vec![3, 50], vec![1, 2, 3, 97], (0..100).step_by(9).collect()] {
+        for needed in [
+            vec![],
+            vec![0],
+            vec![99],
+            vec![3, 50],
+            vec![1, 2, 3, 97],
+            (0..100).step_by(9).collect(),
+        ] {
             let mut tried = 0;
             let found = minimal((0..100).collect(), |items| {
                 tried += 1;

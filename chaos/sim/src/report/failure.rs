@@ -1,5 +1,6 @@
-//! A failed run, as a value. A check that finds a violated rule unwinds the stack, and so do the assertions inside nodes, which do not depend on
-//! the simulator. `catch` turns both into one value.
+//! A failed run, as a value. A check that finds a violated rule unwinds the stack, and so do the
+//! assertions inside nodes, which do not depend on the simulator. `catch` turns both into one
+//! value.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -16,8 +17,8 @@ use crate::report::trace::Seconds;
 pub struct Failure {
     pub seed: u64,
     pub kind: FailureKind,
-    /// The violated rule. The text is the same for every violation of the rule, so that a smaller run can be compared. An assertion of a node is
-    /// identified by its place in the source.
+    /// The violated rule. The text is the same for every violation of the rule, so that a smaller
+    /// run can be compared. An assertion of a node is identified by its place in the source.
     pub rule: String,
     /// The observed values.
     pub detail: String,
@@ -46,7 +47,14 @@ impl fmt::Display for Failure {
             FailureKind::Undecided => "undecided",
         };
         self.last_events.iter().try_for_each(|event| writeln!(f, "{event}"))?;
-        write!(f, "seed {} at {} s, {kind}: {}: {}", self.seed, Seconds(self.at_us), self.rule, self.detail)
+        write!(
+            f,
+            "seed {} at {} s, {kind}: {}: {}",
+            self.seed,
+            Seconds(self.at_us),
+            self.rule,
+            self.detail
+        )
     }
 }
 
@@ -70,7 +78,9 @@ pub(crate) fn broken(kind: FailureKind, rule: &str, detail: String) -> ! {
 macro_rules! must {
     ($holds:expr, $rule:expr, $($detail:tt)+) => {
         if !$holds {
-            $crate::report::failure::broken($crate::report::failure::FailureKind::Safety, $rule, format!($($detail)+));
+            $crate::report::failure::broken(
+                $crate::report::failure::FailureKind::Safety, $rule, format!($($detail)+)
+            );
         }
     };
 }
@@ -82,7 +92,8 @@ thread_local! {
     static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs `work` and catches panics, without a message on the terminal. Other threads keep the program's panic hook.
+/// Runs `work` and catches panics, without a message on the terminal. Other threads keep the
+/// program's panic hook.
 pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Broken> {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
@@ -91,7 +102,9 @@ pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Broken> {
             if !CATCHING.get() {
                 return others(info);
             }
-            let place = info.location().map_or_else(|| "nowhere".into(), |at| format!("{}:{}", at.file(), at.line()));
+            let place = info
+                .location()
+                .map_or_else(|| "nowhere".into(), |at| format!("{}:{}", at.file(), at.line()));
             PLACE.set(place);
         }));
     });
@@ -107,9 +120,16 @@ fn why(panic: Box<dyn Any + Send>) -> Broken {
         Ok(broken) => return *broken,
         Err(panic) => panic,
     };
-    let said = panic.downcast_ref::<String>().cloned().or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).into()));
+    let said = panic
+        .downcast_ref::<String>()
+        .cloned()
+        .or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).into()));
     let rule = format!("assertion at {}", PLACE.take());
-    Broken { kind: FailureKind::Safety, rule, detail: said.unwrap_or_else(|| "it says nothing".into()) }
+    Broken {
+        kind: FailureKind::Safety,
+        rule,
+        detail: said.unwrap_or_else(|| "it says nothing".into()),
+    }
 }
 
 #[cfg(test)]
@@ -120,18 +140,33 @@ mod tests {
     fn a_caught_failure_names_its_rule() {
         assert_eq!(catch(|| 7).expect("nothing is wrong"), 7);
         let terms = (3, 3);
-        let caught = catch(|| must!(terms.0 < terms.1, "terms rise", "{} after {}", terms.1, terms.0)).expect_err("they do not");
-        assert_eq!((caught.kind, caught.rule.as_str(), caught.detail.as_str()), (FailureKind::Safety, "terms rise", "3 after 3"));
-        let late = catch(|| broken(FailureKind::Liveness, "converges", "it did not".into())).expect_err("it says so");
+        let caught =
+            catch(|| must!(terms.0 < terms.1, "terms rise", "{} after {}", terms.1, terms.0))
+                .expect_err("they do not");
+        assert_eq!(
+            (caught.kind, caught.rule.as_str(), caught.detail.as_str()),
+            (FailureKind::Safety, "terms rise", "3 after 3")
+        );
+        let late = catch(|| broken(FailureKind::Liveness, "converges", "it did not".into()))
+            .expect_err("it says so");
         assert_eq!((late.kind, late.rule.as_str()), (FailureKind::Liveness, "converges"));
     }
 
     #[test]
     fn an_assertion_is_identified_by_its_location_and_not_by_its_values() {
-        let assertion = |value: u64| catch(move || assert_eq!(value, 0, "value {value}")).expect_err("it fails");
+        let assertion = |value: u64| {
+            catch(move || assert_eq!(value, 0, "value {value}")).expect_err("it fails")
+        };
         let (one, two) = (assertion(1), assertion(2));
         assert_eq!(one.rule, two.rule);
-        assert!(one.rule.starts_with("assertion at chaos/sim/src/report/failure.rs:"), "{}", one.rule);
-        assert!(one.detail.contains("value 1") && two.detail.contains("value 2"), "{one:?} {two:?}");
+        assert!(
+            one.rule.starts_with("assertion at chaos/sim/src/report/failure.rs:"),
+            "{}",
+            one.rule
+        );
+        assert!(
+            one.detail.contains("value 1") && two.detail.contains("value 2"),
+            "{one:?} {two:?}"
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Counts the rare paths that runs have taken. Nodes and stores mark them in their code (`raft::Reached`); some are detected from outside. A
-//! mark that is not in this list is an error. If a thousand runs miss one of them, the runs are too weak to prove anything.
+//! Counts the rare paths that runs have taken. Nodes and stores mark them in their code
+//! (`raft::Reached`); some are detected from outside. A mark that is not in this list is an error.
+//! If a thousand runs miss one of them, the runs are too weak to prove anything.
 
 use std::collections::BTreeMap;
 

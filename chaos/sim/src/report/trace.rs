@@ -1,7 +1,9 @@
-//! The events of a run as text, in the notation of the logs: `n1 -> n2 append t3 after i6/t2: i7/t3, commit i6`, `n2 follower i7/t3 of n1`.
+//! The events of a run as text, in the notation of the logs: `n1 -> n2 append t3 after i6/t2:
+//! i7/t3, commit i6`, `n2 follower i7/t3 of n1`.
 //!
-//! Text is recorded only on request: a run that has failed is repeated with recording on, and gives the same events. Every run computes a
-//! digest of its events; if two runs of one seed differ in it, that is a failure of its own.
+//! Text is recorded only on request: a run that has failed is repeated with recording on, and gives
+//! the same events. Every run computes a digest of its events; if two runs of one seed differ in
+//! it, that is a failure of its own.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -27,7 +29,8 @@ pub(crate) struct Trace {
     pub(crate) digest: u64,
 }
 
-/// Records an event: `record!(self, "n{} is killed", node + 1)`. Its arguments are formatted only if recording is on.
+/// Records an event: `record!(self, "n{} is killed", node + 1)`. Its arguments are formatted only
+/// if recording is on.
 macro_rules! record {
     ($world:expr, $($what:tt)+) => {
         if $world.trace.is_on() {
@@ -40,7 +43,12 @@ pub(crate) use record;
 
 impl Trace {
     pub(crate) fn new(node_count: usize) -> Trace {
-        Trace { keep: Keep::Nothing, lines: VecDeque::new(), nodes: vec![String::new(); node_count], digest: 0 }
+        Trace {
+            keep: Keep::Nothing,
+            lines: VecDeque::new(),
+            nodes: vec![String::new(); node_count],
+            digest: 0,
+        }
     }
 
     pub(crate) fn keep(&mut self, keep: Keep) {
@@ -66,9 +74,20 @@ impl Trace {
             return;
         }
         let raft = now.raft();
-        let leader = raft.leader().filter(|leader| *leader != raft.id()).map_or_else(String::new, |leader| format!(" of {leader}"));
+        let leader = raft
+            .leader()
+            .filter(|leader| *leader != raft.id())
+            .map_or_else(String::new, |leader| format!(" of {leader}"));
         let applied = now.state().last_applied().index;
-        self.is(now_us, node, format!("{raft}{leader}, {}, commit {}, applied {applied}", raft.term(), raft.commit_index()));
+        self.is(
+            now_us,
+            node,
+            format!(
+                "{raft}{leader}, {}, commit {}, applied {applied}",
+                raft.term(),
+                raft.commit_index()
+            ),
+        );
     }
 
     /// Records a new state of a node.
@@ -89,7 +108,8 @@ impl Trace {
         self.digest = digest ^ (digest >> 29);
     }
 
-    /// Adds a frame, or a part of one, to the digest: its length and its first bytes, which hold the checksum of the frame.
+    /// Adds a frame, or a part of one, to the digest: its length and its first bytes, which hold
+    /// the checksum of the frame.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.fact(bytes.len() as u64);
         let mut head = [[0; 8]; 2];

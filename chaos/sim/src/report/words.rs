@@ -1,4 +1,5 @@
-//! Commands, replies and frames as text, in the notation of the command line: for traces and error messages.
+//! Commands, replies and frames as text, in the notation of the command line: for traces and error
+//! messages.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -45,11 +46,19 @@ impl fmt::Display for ShowFrame<'_> {
                 write!(f, "fetch snapshot {last} from byte {offset}{why}")
             }
             PeerFrame::SnapshotChunk { last, file_len, offset, bytes } => {
-                write!(f, "snapshot {last} bytes {offset} to {} of {file_len}", offset + bytes.len() as u64)
+                write!(
+                    f,
+                    "snapshot {last} bytes {offset} to {} of {file_len}",
+                    offset + bytes.len() as u64
+                )
             }
-            PeerFrame::StateDigest { index, digest } => write!(f, "digest of {index} is {digest:016x}"),
+            PeerFrame::StateDigest { index, digest } => {
+                write!(f, "digest of {index} is {digest:016x}")
+            }
             PeerFrame::Forward { request, .. } => write!(f, "forwards {}", ShowRequest(request)),
-            PeerFrame::ForwardReply { reply, .. } => write!(f, "for a client: {}", ShowReply(reply)),
+            PeerFrame::ForwardReply { reply, .. } => {
+                write!(f, "for a client: {}", ShowReply(reply))
+            }
             PeerFrame::Moved { node, peer_addr, .. } => write!(f, "{node} is at {peer_addr}"),
         }
     }
@@ -62,7 +71,9 @@ impl fmt::Display for ShowRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Request::Write { command } => match Command::decode(command) {
-                Ok(Command::Write { call, op }) => write!(f, "{}, {}", ShowOp(&op), Named((call.session, call.seq))),
+                Ok(Command::Write { call, op }) => {
+                    write!(f, "{}, {}", ShowOp(&op), Named((call.session, call.seq)))
+                }
                 Ok(
                     Command::Announce(_)
                     | Command::SetLevel(_)
@@ -82,15 +93,30 @@ impl fmt::Display for ShowRequest<'_> {
             }
             Request::Scan(scan) => {
                 let to = scan.to.map_or(Cow::Borrowed("the end"), shown);
-                write!(f, "scan {} to {to}{}", shown(scan.from), if scan.stale { " --stale" } else { "" })
+                write!(
+                    f,
+                    "scan {} to {to}{}",
+                    shown(scan.from),
+                    if scan.stale { " --stale" } else { "" }
+                )
             }
             Request::ScanNext { scan } => write!(f, "next page of scan {scan}"),
             Request::Watch(watch) => {
-                write!(f, "watch {} to {} after {}", shown(watch.from), watch.to.map_or(Cow::Borrowed("the end"), shown), watch.since)
+                write!(
+                    f,
+                    "watch {} to {} after {}",
+                    shown(watch.from),
+                    watch.to.map_or(Cow::Borrowed("the end"), shown),
+                    watch.since
+                )
             }
             Request::Leases { after } => write!(f, "leases after {after}"),
-            Request::WaitLock { name, token, .. } => write!(f, "wait for lock {}, claimed at {token}", shown(name)),
-            Request::Locks { from, after } => write!(f, "lock --list {} after {after}", shown(from)),
+            Request::WaitLock { name, token, .. } => {
+                write!(f, "wait for lock {}, claimed at {token}", shown(name))
+            }
+            Request::Locks { from, after } => {
+                write!(f, "lock --list {} after {after}", shown(from))
+            }
             Request::Backup { part } => write!(f, "backup, part {part}"),
             Request::Users => f.write_str("user list"),
             Request::Status => f.write_str("status"),
@@ -110,15 +136,27 @@ impl fmt::Display for ShowReply<'_> {
         match self.0 {
             Reply::Written(written) => ShowWritten(written).fmt(f),
             Reply::Value { value: None, position } => write!(f, "no such key at {position}"),
-            Reply::Value { value: Some(value), position } => write!(f, "{} at {position}, version {}", shown(&value.value), value.version),
+            Reply::Value { value: Some(value), position } => {
+                write!(f, "{} at {position}, version {}", shown(&value.value), value.version)
+            }
             Reply::StaleValue { value, position, age_ms } => {
-                let value = value.as_ref().map_or(Cow::Borrowed("no such key"), |value| shown(&value.value));
+                let value = value
+                    .as_ref()
+                    .map_or(Cow::Borrowed("no such key"), |value| shown(&value.value));
                 write!(f, "{value} at {position}, {age_ms:?} ms old")
             }
             Reply::Page(page) => {
-                write!(f, "{} keys at {}{}", page.items.len(), page.position, if page.last { ", the last" } else { "" })
+                write!(
+                    f,
+                    "{} keys at {}{}",
+                    page.items.len(),
+                    page.position,
+                    if page.last { ", the last" } else { "" }
+                )
             }
-            Reply::Changes { position, changes } => write!(f, "{} changes up to {position}", changes.len()),
+            Reply::Changes { position, changes } => {
+                write!(f, "{} changes up to {position}", changes.len())
+            }
             Reply::NotLeader { leader: Some(leader), .. } => write!(f, "not leader, {leader} is"),
             Reply::NotLeader { leader: None, .. } => f.write_str("not leader, no leader known"),
             Reply::Busy { reason } => write!(f, "busy: {reason:?}"),
@@ -149,15 +187,21 @@ impl fmt::Display for ShowOp<'_> {
                 }
             }
             Op::Incr { key, amount } => write!(f, "incr {} {amount}", shown(key)),
-            Op::PutLeased { key, lease, value, .. } => write!(f, "put {} {} with {lease:?}", shown(key), shown(value)),
+            Op::PutLeased { key, lease, value, .. } => {
+                write!(f, "put {} {} with {lease:?}", shown(key), shown(value))
+            }
             Op::Lease(op) => write!(f, "lease {op:?}"),
             Op::Lock(op) => write!(f, "lock {op:?}"),
             Op::User(op) => write!(f, "user {op:?}"),
             Op::DeletePrefix { prefix } => write!(f, "delete --prefix {}", shown(prefix)),
             Op::Transaction(transaction) => {
                 f.write_str("txn")?;
-                transaction.checks().try_for_each(|check| write!(f, "; check {} {:?}", shown(check.key), check.condition))?;
-                transaction.writes().try_for_each(|write| write!(f, "; {}", ShowOp(&Op::from(write))))
+                transaction.checks().try_for_each(|check| {
+                    write!(f, "; check {} {:?}", shown(check.key), check.condition)
+                })?;
+                transaction
+                    .writes()
+                    .try_for_each(|write| write!(f, "; {}", ShowOp(&Op::from(write))))
             }
         }
     }
@@ -216,26 +260,35 @@ pub(crate) fn tried(endpoints: &[Tried]) -> String {
 
 /// The value of a key.
 pub(crate) fn held(value: Option<&Value>) -> String {
-    value.map_or("no such key".into(), |value| format!("{}, version {} of {}", shown(&value.value), value.version, value.modified))
+    value.map_or("no such key".into(), |value| {
+        format!("{}, version {} of {}", shown(&value.value), value.version, value.modified)
+    })
 }
 
-/// The actual value and the expected one. Of long values only the difference is shown, with a little text before it.
+/// The actual value and the expected one. Of long values only the difference is shown, with a
+/// little text before it.
 pub(crate) fn instead(found: Option<&Value>, known: Option<&Value>) -> String {
     if let (Some(found), Some(known)) = (found, known)
         && let (a, b) = (shorten(&found.value), shorten(&known.value))
         && a != b
         && a.len().max(b.len()) > SHOWN_MAX
     {
-        let same = a.iter().zip(&b).take_while(|(a, b)| a == b).count().saturating_sub(SHOWN_MAX / 4);
-        let from = |bytes: &[u8]| shown(&bytes[same..bytes.len().min(same + SHOWN_MAX)]).into_owned();
+        let same =
+            a.iter().zip(&b).take_while(|(a, b)| a == b).count().saturating_sub(SHOWN_MAX / 4);
+        let from =
+            |bytes: &[u8]| shown(&bytes[same..bytes.len().min(same + SHOWN_MAX)]).into_owned();
         let lens = format!("{} bytes instead of {}", found.value.len(), known.value.len());
-        return format!("{lens}: after {same} equal characters {} instead of {}", from(&a), from(&b));
+        return format!(
+            "{lens}: after {same} equal characters {} instead of {}",
+            from(&a),
+            from(&b)
+        );
     }
     format!("{} instead of {}", held(found), held(known))
 }
 
-/// Bytes as text: in quotes if there are blanks or special characters. Filler is left out, and so is the middle of text that is still too
-/// long.
+/// Bytes as text: in quotes if there are blanks or special characters. Filler is left out, and so
+/// is the middle of text that is still too long.
 pub(crate) fn shown(bytes: &[u8]) -> Cow<'static, str> {
     let short = shorten(bytes);
     let text = short.escape_ascii().to_string();
@@ -243,7 +296,8 @@ pub(crate) fn shown(bytes: &[u8]) -> Cow<'static, str> {
         let (first, last) = (&text[..SHOWN_MAX / 2], &text[text.len() - SHOWN_MAX / 2..]);
         return format!("\"{first}\" ... \"{last}\" ({} bytes)", bytes.len()).into();
     }
-    let is_word = !text.is_empty() && short.iter().all(u8::is_ascii_graphic) && text.len() == short.len();
+    let is_word =
+        !text.is_empty() && short.iter().all(u8::is_ascii_graphic) && text.len() == short.len();
     if is_word { text.into() } else { format!("\"{text}\"").into() }
 }
 
@@ -261,18 +315,34 @@ mod tests {
         assert_eq!(shown(b"two words"), "\"two words\"");
         assert_eq!(shown(b"\xff"), "\"\\xff\"");
         assert_eq!(shown(&word("12", 1 << 20)), "12:1048576;");
-        assert_eq!(shown(&[b'x'; 100]), format!("\"{0}\" ... \"{0}\" (100 bytes)", "x".repeat(SHOWN_MAX / 2)));
+        assert_eq!(
+            shown(&[b'x'; 100]),
+            format!("\"{0}\" ... \"{0}\" (100 bytes)", "x".repeat(SHOWN_MAX / 2))
+        );
     }
 
     #[test]
     fn only_the_difference_of_two_long_values_is_shown() {
-        let value = |value: &[u8]| Value { value: value.to_vec(), version: 3, modified: Index(7), lease: None };
+        let value = |value: &[u8]| Value {
+            value: value.to_vec(),
+            version: 3,
+            modified: Index(7),
+            lease: None,
+        };
         let (whole, cut) = (value(&word("12", 5000)), value(&word("12", 5000)[..4096]));
         assert_eq!(instead(None, Some(&whole)), "no such key instead of 12:5000;, version 3 of i7");
         let said = instead(Some(&cut), Some(&whole));
         assert!(said.contains("wrong from byte 4096 on: the end"), "{said}");
-        let appended = |count| value(&(0..count).flat_map(|name| word(&format!("w{name}"), 0)).collect::<Vec<u8>>());
+        let appended = |count| {
+            value(&(0..count).flat_map(|name| word(&format!("w{name}"), 0)).collect::<Vec<u8>>())
+        };
         let said = instead(Some(&appended(40)), Some(&appended(50)));
-        assert!(said.starts_with("150 bytes instead of 190: after 134 equal characters w36;w37;w38;w39; instead of w36;w37;"), "{said}");
+        assert!(
+            said.starts_with(
+                "150 bytes instead of 190: after 134 equal characters w36;w37;w38;w39; instead of \
+                 w36;w37;"
+            ),
+            "{said}"
+        );
     }
 }

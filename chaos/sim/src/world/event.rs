@@ -163,7 +163,8 @@ pub(crate) enum Wire {
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Death {
-    /// By a signal, or by its own exit: written data is kept, and the kernel closes its connections.
+    /// By a signal, or by its own exit: written data is kept, and the kernel closes its
+    /// connections.
     Process,
     /// With its machine: data that was not synced may be lost, and the connections are not closed.
     Power,

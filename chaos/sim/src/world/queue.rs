@@ -19,7 +19,10 @@ const PLACE_BITS: u32 = 24;
 impl Due {
     fn new(at_us: u64, number: u64, place: usize) -> Due {
         let place = place as u64;
-        assert!(number >> NUMBER_BITS == 0 && place >> PLACE_BITS == 0, "more events than can be numbered");
+        assert!(
+            number >> NUMBER_BITS == 0 && place >> PLACE_BITS == 0,
+            "more events than can be numbered"
+        );
         Due(u128::from(at_us) << 64 | u128::from(number << PLACE_BITS | place))
     }
 
@@ -57,7 +60,8 @@ impl<T> Queue<T> {
         self.due.insert(behind, due);
     }
 
-    /// Moves those `chosen` events that are due after `at_us` to that time. They stay in the order of insertion.
+    /// Moves those `chosen` events that are due after `at_us` to that time. They stay in the order
+    /// of insertion.
     pub(crate) fn hasten(&mut self, at_us: u64, chosen: impl Fn(&T) -> bool) {
         for due in &mut self.due {
             if at_us < due.at_us() && self.events[due.place()].as_ref().is_some_and(&chosen) {
@@ -94,7 +98,11 @@ mod tests {
         queue.push(4, 'x');
         let rest: Vec<char> = std::iter::from_fn(|| queue.pop()).map(|(_, event)| event).collect();
         assert_eq!(rest, ['b', 'x', 'c', 'd']);
-        assert_eq!((queue.next_us(), queue.events.len()), (None, 4), "the first one's place was used again");
+        assert_eq!(
+            (queue.next_us(), queue.events.len()),
+            (None, 4),
+            "the first one's place was used again"
+        );
     }
 
     #[test]

@@ -26,7 +26,8 @@ fn counts(cluster: &Cluster, node: usize) -> u64 {
     cluster.peek(node, b"counter").map_or(0, |value| value.version)
 }
 
-/// COUNTER: waits until so many nodes have this value. Checks after 10 ms, twice that, ... 1.28 s, thirty times in all.
+/// COUNTER: waits until so many nodes have this value. Checks after 10 ms, twice that, ... 1.28 s,
+/// thirty times in all.
 #[track_caller]
 fn wait_counter(cluster: &mut Cluster, count: u64, nodes: usize) {
     let mut pause_ms = 10;
@@ -75,9 +76,16 @@ fn m_r2_fifty_increments_at_once_count_to_fifty() {
                 cluster.ask(clerk, increment(number), 10_000)
             })
             .collect();
-        assert!(cluster.run_until(10_001, |cluster| calls.iter().all(|call| cluster.outcome(*call).is_some())));
-        let mut told: Vec<u64> =
-            calls.iter().map(|call| written(cluster.outcome(*call).expect("it is over").as_ref().expect("it is done")).version).collect();
+        assert!(cluster.run_until(10_001, |cluster| {
+            calls.iter().all(|call| cluster.outcome(*call).is_some())
+        }));
+        let mut told: Vec<u64> = calls
+            .iter()
+            .map(|call| {
+                written(cluster.outcome(*call).expect("it is over").as_ref().expect("it is done"))
+                    .version
+            })
+            .collect();
         told.sort_unstable();
         assert!(told.into_iter().eq(1..=50), "everyone is told a count of their own");
         wait_counter(&mut cluster, 50, 3);
@@ -94,7 +102,8 @@ fn m_r3_no_increment_is_lost_with_the_leader() {
         cluster.disconnect(leader);
         let began_ms = cluster.now_ms();
         assert_eq!(inc(&mut cluster, 1), 2);
-        // Stricter than the lab: the limit is an election, and the timeout of a clerk that the old leader does not answer.
+        // Stricter than the lab: the limit is an election, and the timeout of a clerk that the old
+        // leader does not answer.
         let took_ms = cluster.now_ms() - began_ms;
         assert!(took_ms <= 2_500, "an increment took {took_ms} ms while the leader was replaced");
         wait_counter(&mut cluster, 2, 2);
@@ -112,18 +121,29 @@ fn m_r4_increments_sent_to_an_isolated_leader_never_happen_and_are_answered() {
         let leader = cluster.one_leader();
         cluster.partition(&[leader]);
         let others = [(leader + 1) % 3, (leader + 2) % 3];
-        let decrements: Vec<_> = (0..100).map(|_| cluster.propose_no_wait(leader, b"dec").expect("it still leads")).collect();
+        let decrements: Vec<_> = (0..100)
+            .map(|_| cluster.propose_no_wait(leader, b"dec").expect("it still leads"))
+            .collect();
         cluster.run_for_ms(10);
-        assert!(decrements.iter().all(|dec| cluster.reply(dec.request).is_none()), "a minority has answered");
+        assert!(
+            decrements.iter().all(|dec| cluster.reply(dec.request).is_none()),
+            "a minority has answered"
+        );
         let clerk = cluster.clerk();
         cluster.reach_only(clerk, &others);
         assert_eq!(written(&cluster.done(clerk, increment(1))).version, 2);
-        // Different from the labs, whose leader answers none of them while it is cut off: this one steps down without a majority (check-quorum),
-        // and answers all pending calls that their outcome is unknown.
-        let all = |cluster: &mut Cluster| decrements.iter().all(|dec| cluster.reply(dec.request).is_some());
+        // Different from the labs, whose leader answers none of them while it is cut off: this one
+        // steps down without a majority (check-quorum), and answers all pending calls that their
+        // outcome is unknown.
+        let all = |cluster: &mut Cluster| {
+            decrements.iter().all(|dec| cluster.reply(dec.request).is_some())
+        };
         cluster.run_until(1_000, all);
         cluster.partition(&[]);
-        assert!(cluster.run_until(1_000, all), "somebody is not answered within a second after the end of the partition");
+        assert!(
+            cluster.run_until(1_000, all),
+            "somebody is not answered within a second after the end of the partition"
+        );
         for dec in &decrements {
             assert_eq!(cluster.reply(dec.request), Some(&Reply::LeadershipLost));
             assert_eq!(cluster.ordinal(*dec), None, "a decrement has happened");
@@ -146,10 +166,12 @@ fn m_r5_after_a_power_cut_of_all_nodes_every_increment_is_replayed_once() {
     });
 }
 
-/// A hundred clients make a call at the same time, and 20 ms later all nodes lose power. Each client must get a result within eleven seconds,
-/// while no node is up, and the state after the restart must match these results.
+/// A hundred clients make a call at the same time, and 20 ms later all nodes lose power. Each
+/// client must get a result within eleven seconds, while no node is up, and the state after the
+/// restart must match these results.
 fn burst_and_power_cut(cluster: &mut Cluster) {
-    let burst = |number: usize| Op::Append { key: b"burst", value: token(number, 0).as_bytes() }.into();
+    let burst =
+        |number: usize| Op::Append { key: b"burst", value: token(number, 0).as_bytes() }.into();
     let began_ms = cluster.now_ms();
     let calls: Vec<CallId> = (0..100)
         .map(|number| {
@@ -160,15 +182,26 @@ fn burst_and_power_cut(cluster: &mut Cluster) {
     cluster.run_for_ms(20);
     (0..3).for_each(|node| cluster.crash(node));
     let left_ms = 11_000 - (cluster.now_ms() - began_ms);
-    assert!(cluster.run_until(left_ms, |cluster| calls.iter().all(|call| cluster.outcome(*call).is_some())), "somebody still waits");
+    assert!(
+        cluster.run_until(left_ms, |cluster| calls
+            .iter()
+            .all(|call| cluster.outcome(*call).is_some())),
+        "somebody still waits"
+    );
     (0..3).for_each(|node| cluster.start(node));
     let value = get(cluster, "burst").map_or(Vec::new(), |value| value.value);
     for (number, call) in calls.iter().enumerate() {
         let count = String::from_utf8_lossy(&value).matches(&token(number, 0)).count();
         match cluster.outcome(*call).expect("it is over") {
-            Ok(Answer::Written(_)) => assert_eq!(count, 1, "client {number} was told that it is done"),
-            Err(ClerkError::NotDone { .. }) => assert_eq!(count, 0, "client {number} was told that it is not done"),
-            Err(ClerkError::Unknown { .. }) => assert!(count <= 1, "client {number} has done it twice"),
+            Ok(Answer::Written(_)) => {
+                assert_eq!(count, 1, "client {number} was told that it is done")
+            }
+            Err(ClerkError::NotDone { .. }) => {
+                assert_eq!(count, 0, "client {number} was told that it is not done")
+            }
+            Err(ClerkError::Unknown { .. }) => {
+                assert!(count <= 1, "client {number} has done it twice")
+            }
             other => panic!("{other:?}"),
         }
     }

@@ -23,7 +23,8 @@ pub(crate) struct Clients<B> {
     /// The durations of all finished calls.
     waits_ms: Vec<u64>,
     pub(crate) done: usize,
-    /// The number of partitions and power cuts so far, the beginning of the first and the end of the last.
+    /// The number of partitions and power cuts so far, the beginning of the first and the end of
+    /// the last.
     faults: usize,
     trouble_ms: Option<(u64, u64)>,
 }
@@ -35,12 +36,28 @@ pub(crate) struct Member<B> {
 }
 
 impl<B: Behaviour> Clients<B> {
-    pub(crate) fn new(cluster: &mut Cluster, timeout_ms: u64, behaviours: impl IntoIterator<Item = B>) -> Clients<B> {
-        let members = behaviours.into_iter().map(|behaviour| Member { clerk: cluster.clerk(), call: None, behaviour });
-        Clients { members: members.collect(), timeout_ms, waits_ms: Vec::new(), done: 0, faults: 0, trouble_ms: None }
+    pub(crate) fn new(
+        cluster: &mut Cluster,
+        timeout_ms: u64,
+        behaviours: impl IntoIterator<Item = B>,
+    ) -> Clients<B> {
+        let members = behaviours.into_iter().map(|behaviour| Member {
+            clerk: cluster.clerk(),
+            call: None,
+            behaviour,
+        });
+        Clients {
+            members: members.collect(),
+            timeout_ms,
+            waits_ms: Vec::new(),
+            done: 0,
+            faults: 0,
+            trouble_ms: None,
+        }
     }
 
-    /// Handles finished calls. Then every idle client makes its next call, unless the clients must stop.
+    /// Handles finished calls. Then every idle client makes its next call, unless the clients must
+    /// stop.
     #[track_caller]
     fn step(&mut self, cluster: &mut Cluster, stop: bool) {
         for (number, member) in self.members.iter_mut().enumerate() {
@@ -56,7 +73,11 @@ impl<B: Behaviour> Clients<B> {
                     }
                     // The node that held the view of the scan has failed: the scan is repeated.
                     Err(ClerkError::ScanLost { .. }) => member.call = None,
-                    Err(error) => panic!("client {number} at {} ms: {error}\n{}", cluster.now_ms(), cluster.describe()),
+                    Err(error) => panic!(
+                        "client {number} at {} ms: {error}\n{}",
+                        cluster.now_ms(),
+                        cluster.describe()
+                    ),
                 }
             }
             if !stop && member.call.is_none() && !member.behaviour.is_done() {
@@ -118,8 +139,8 @@ impl<B: Behaviour> Clients<B> {
         self.trouble_until_now(cluster);
     }
 
-    /// Cuts the power of all nodes for a time, while all clients have pending calls, which must be sent again. The labs let the clients finish
-    /// first.
+    /// Cuts the power of all nodes for a time, while all clients have pending calls, which must be
+    /// sent again. The labs let the clients finish first.
     #[track_caller]
     pub(crate) fn outlive_a_power_cut(&mut self, cluster: &mut Cluster, dark_ms: u64) {
         self.finish(cluster);
@@ -141,8 +162,9 @@ impl<B: Behaviour> Clients<B> {
         self.trouble_ms = Some((self.trouble_ms.map_or(now_ms, |(began_ms, _)| began_ms), now_ms));
     }
 
-    /// Stricter than the labs, which limit only the mean. If no message is lost, only calls that are pending during a fault are delayed, and at most
-    /// until the last fault has ended and a leader is elected. If messages are lost, a few retries are added.
+    /// Stricter than the labs, which limit only the mean. If no message is lost, only calls that
+    /// are pending during a fault are delayed, and at most until the last fault has ended and a
+    /// leader is elected. If messages are lost, a few retries are added.
     #[track_caller]
     pub(crate) fn check_waits(&mut self, is_lossy: bool) {
         let trouble_ms = self.trouble_ms.map_or(0, |(began_ms, ended_ms)| ended_ms - began_ms);
@@ -153,9 +175,13 @@ impl<B: Behaviour> Clients<B> {
         if is_lossy {
             assert!(
                 percentile_99_ms <= trouble_ms + 4_000,
-                "of 100 calls one took {percentile_99_ms} ms; faults were there for {trouble_ms} ms"
+                "of 100 calls one took {percentile_99_ms} ms; faults were there for {trouble_ms} \
+                 ms"
             );
-            assert!(longest_ms <= trouble_ms + 6_000, "a call took {longest_ms} ms; faults were there for {trouble_ms} ms");
+            assert!(
+                longest_ms <= trouble_ms + 6_000,
+                "a call took {longest_ms} ms; faults were there for {trouble_ms} ms"
+            );
         } else {
             let slow = waits_ms.iter().rev().take_while(|ms| **ms > 100).count();
             assert!(
@@ -163,7 +189,10 @@ impl<B: Behaviour> Clients<B> {
                 "{slow} calls took more than 100 ms, with {} faults in their way",
                 self.faults
             );
-            assert!(longest_ms <= trouble_ms + 3_000, "a call took {longest_ms} ms; faults were there for {trouble_ms} ms");
+            assert!(
+                longest_ms <= trouble_ms + 3_000,
+                "a call took {longest_ms} ms; faults were there for {trouble_ms} ms"
+            );
         }
     }
 
@@ -172,7 +201,8 @@ impl<B: Behaviour> Clients<B> {
     }
 }
 
-/// The one-way delay of the labs' reliable network. With it a client makes some 150 to 200 calls a second; in the labs' reference run, 265.
+/// The one-way delay of the labs' reliable network. With it a client makes some 150 to 200 calls a
+/// second; in the labs' reference run, 265.
 const WAY_US: std::ops::Range<u64> = 900..1_000;
 
 pub(crate) fn conditions(unreliable: bool) -> Conditions {
@@ -190,16 +220,28 @@ const ANNOUNCEMENT_LEN_MAX: u64 = 150;
 /// The maximum length of these clients' calls in the log, bytes.
 const CALL_LEN_MAX: u64 = 100;
 
-/// Checks the log size at every step, not only at the end; without snapshots there must be none. The labs allow eight times the configured size.
-/// Here the limit is twice the size, plus the pending calls of all clients.
+/// Checks the log size at every step, not only at the end; without snapshots there must be none.
+/// The labs allow eight times the configured size. Here the limit is twice the size, plus the
+/// pending calls of all clients.
 #[track_caller]
 pub(crate) fn check_sizes(cluster: &Cluster, max_log_bytes: Option<u64>, clients: usize) {
     for node in 0..cluster.size() {
-        assert_eq!(cluster.status(node).snapshot_bytes > 0, max_log_bytes.is_some(), "n{} has a snapshot, or none", node + 1);
+        assert_eq!(
+            cluster.status(node).snapshot_bytes > 0,
+            max_log_bytes.is_some(),
+            "n{} has a snapshot, or none",
+            node + 1
+        );
     }
     if let Some(max) = max_log_bytes {
         let bytes = cluster.log_bytes_max();
-        assert!(bytes <= 2 * max + clients as u64 * CALL_LEN_MAX + cluster.size() as u64 * ANNOUNCEMENT_LEN_MAX, "a log of {bytes} bytes");
+        assert!(
+            bytes
+                <= 2 * max
+                    + clients as u64 * CALL_LEN_MAX
+                    + cluster.size() as u64 * ANNOUNCEMENT_LEN_MAX,
+            "a log of {bytes} bytes"
+        );
     }
 }
 
@@ -207,7 +249,12 @@ pub(crate) fn check_sizes(cluster: &Cluster, max_log_bytes: Option<u64>, clients
 #[track_caller]
 pub(crate) fn check_quiet(cluster: &Cluster, term: u64) {
     for node in 0..cluster.size() {
-        assert_eq!(cluster.term(node).map(|term| term.0), Some(term), "the term has changed in a quiet run:\n{}", cluster.describe());
+        assert_eq!(
+            cluster.term(node).map(|term| term.0),
+            Some(term),
+            "the term has changed in a quiet run:\n{}",
+            cluster.describe()
+        );
     }
 }
 
@@ -224,10 +271,15 @@ pub(crate) fn check_appends(client: usize, value: &[u8], count: usize) {
     for number in 0..count {
         let token = token(client, number);
         assert_eq!(value.matches(&token).count(), 1, "{token:?} in {value}");
-        let at = rest.find(&token).unwrap_or_else(|| panic!("{token:?} stands before an earlier one: {value}"));
+        let at = rest
+            .find(&token)
+            .unwrap_or_else(|| panic!("{token:?} stands before an earlier one: {value}"));
         rest = &rest[at + token.len()..];
     }
-    assert!(!value.contains(&token(client, count)), "{count} were acknowledged, and there is one more: {value}");
+    assert!(
+        !value.contains(&token(client, count)),
+        "{count} were acknowledged, and there is one more: {value}"
+    );
 }
 
 pub(crate) fn key(client: usize) -> Vec<u8> {
@@ -242,7 +294,11 @@ pub(crate) fn get(cluster: &mut Cluster, key: impl Into<Vec<u8>>) -> Option<cler
 }
 
 #[track_caller]
-pub(crate) fn get_by(cluster: &mut Cluster, clerk: ClerkId, key: impl Into<Vec<u8>>) -> Option<clerk::Value> {
+pub(crate) fn get_by(
+    cluster: &mut Cluster,
+    clerk: ClerkId,
+    key: impl Into<Vec<u8>>,
+) -> Option<clerk::Value> {
     match cluster.done(clerk, Request::Get { key: key.into() }) {
         Answer::Value { value, .. } => value,
         other => panic!("{other:?} answers no get"),
@@ -250,7 +306,12 @@ pub(crate) fn get_by(cluster: &mut Cluster, clerk: ClerkId, key: impl Into<Vec<u
 }
 
 #[track_caller]
-pub(crate) fn put_by(cluster: &mut Cluster, clerk: ClerkId, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> clerk::Written {
+pub(crate) fn put_by(
+    cluster: &mut Cluster,
+    clerk: ClerkId,
+    key: impl Into<Vec<u8>>,
+    value: impl Into<Vec<u8>>,
+) -> clerk::Written {
     written(&cluster.done(clerk, Op::Put { key: &key.into(), value: &value.into() }.into()))
 }
 

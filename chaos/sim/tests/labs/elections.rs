@@ -15,10 +15,18 @@ fn r_a1_a_quiet_cluster_has_one_leader_and_one_term() {
         let leader = cluster.one_leader();
         cluster.run_for_ms(50);
         let term = cluster.term(0).expect("it is up");
-        assert!(term.0 >= 1 && (0..3).all(|node| cluster.term(node) == Some(term)), "the terms differ:\n{}", cluster.describe());
+        assert!(
+            term.0 >= 1 && (0..3).all(|node| cluster.term(node) == Some(term)),
+            "the terms differ:\n{}",
+            cluster.describe()
+        );
         cluster.run_for_ms(2_000);
         // The lab only warns.
-        assert!((0..3).all(|node| cluster.term(node) == Some(term)), "the term has changed in a quiet time:\n{}", cluster.describe());
+        assert!(
+            (0..3).all(|node| cluster.term(node) == Some(term)),
+            "the term has changed in a quiet time:\n{}",
+            cluster.describe()
+        );
         assert_eq!(cluster.one_leader(), leader);
     });
 }
@@ -38,7 +46,8 @@ fn r_a2_leaders_are_replaced_and_step_down_and_need_a_majority() {
         cluster.disconnect((second + 1) % 3);
         cluster.run_for_ms(2_000);
         cluster.no_leader();
-        // Stricter than the lab: there is no leader among the nodes that are cut off either. A leader without a majority steps down.
+        // Stricter than the lab: there is no leader among the nodes that are cut off either. A
+        // leader without a majority steps down.
         assert!((0..3).all(|node| !cluster.leads(node)), "{}", cluster.describe());
         cluster.connect((second + 1) % 3);
         let third = cluster.one_leader();
@@ -77,7 +86,9 @@ fn a_leader_cut_off_in_one_direction_is_replaced() {
                 cluster.cut_one_way(from, to);
             }
             // It receives no messages, and claims to lead until check-quorum makes it step down.
-            let replaced = cluster.run_until(2_000, |cluster| !cluster.leads(first) && (0..3).any(|node| cluster.leads(node)));
+            let replaced = cluster.run_until(2_000, |cluster| {
+                !cluster.leads(first) && (0..3).any(|node| cluster.leads(node))
+            });
             assert!(replaced, "no other leader within two seconds:\n{}", cluster.describe());
             cluster.agree_at_once(b"x", 2);
         });

@@ -4,7 +4,8 @@ use clerk::{Answer, Op, Request};
 use sim::Cluster;
 
 use crate::crowd::{
-    Behaviour, Clients, check_appends, check_quiet, check_sizes, conditions, get, get_by, key, limits, put_by, token, written,
+    Behaviour, Clients, check_appends, check_quiet, check_sizes, conditions, get, get_by, key,
+    limits, put_by, token, written,
 };
 use crate::under_seeds;
 
@@ -22,29 +23,44 @@ struct Generic {
 }
 
 impl Generic {
-    const QUIET: Generic =
-        Generic { clients: 1, servers: 5, unreliable: false, restarts: false, partitions: false, max_log: None, random_keys: false };
+    const QUIET: Generic = Generic {
+        clients: 1,
+        servers: 5,
+        unreliable: false,
+        restarts: false,
+        partitions: false,
+        max_log: None,
+        random_keys: false,
+    };
 
     fn run(&self, seeds: u64) {
         under_seeds(seeds, |seed| self.run_under(seed));
     }
 
     fn run_under(&self, seed: u64) {
-        let mut cluster = Cluster::new(seed, self.servers, conditions(self.unreliable), limits(self.max_log));
+        let mut cluster =
+            Cluster::new(seed, self.servers, conditions(self.unreliable), limits(self.max_log));
         let term = cluster.term(0).expect("it is up").0;
         for round in 0..effort::share(3) {
             if self.random_keys {
-                let behaviours = (0..self.clients).map(|client| RandomKeys { client, keys: self.clients, round, count: 0 });
+                let behaviours = (0..self.clients).map(|client| RandomKeys {
+                    client,
+                    keys: self.clients,
+                    round,
+                    count: 0,
+                });
                 self.round(&mut cluster, behaviours);
             } else {
-                let behaviours = (0..self.clients).map(|client| FixedKey { client, expected: None, count: 0 });
+                let behaviours =
+                    (0..self.clients).map(|client| FixedKey { client, expected: None, count: 0 });
                 let crowd = self.round(&mut cluster, behaviours);
                 if !self.unreliable && !self.restarts && !self.partitions {
                     check_quiet(&cluster, term);
                 }
                 for member in crowd.members {
                     let FixedKey { client, count, .. } = member.behaviour;
-                    let value = get(&mut cluster, key(client)).unwrap_or_else(|| panic!("client {client} has put its key"));
+                    let value = get(&mut cluster, key(client))
+                        .unwrap_or_else(|| panic!("client {client} has put its key"));
                     check_appends(client, &value.value, count);
                 }
             }
@@ -53,7 +69,11 @@ impl Generic {
         cluster.judge();
     }
 
-    fn round<B: Behaviour>(&self, cluster: &mut Cluster, behaviours: impl IntoIterator<Item = B>) -> Clients<B> {
+    fn round<B: Behaviour>(
+        &self,
+        cluster: &mut Cluster,
+        behaviours: impl IntoIterator<Item = B>,
+    ) -> Clients<B> {
         // Pending calls are finished within the time limit of the whole case.
         let mut crowd = Clients::new(cluster, 60_000, behaviours);
         if self.partitions {
@@ -149,7 +169,10 @@ fn a_thousand_appends(max_log: Option<u64>) {
         let (began_ms, mut last, mut longest_ms) = (cluster.now_ms(), None, 0);
         for count in 0..1000 {
             let call_ms = cluster.now_ms();
-            let written = written(&cluster.done(clerk, Op::Append { key: b"speed", value: token(0, count).as_bytes() }.into()));
+            let written = written(&cluster.done(
+                clerk,
+                Op::Append { key: b"speed", value: token(0, count).as_bytes() }.into(),
+            ));
             // Otherwise a clerk that answers before the append is in the log would pass.
             assert!(last < Some(written.position), "each append has its own place in the log");
             last = Some(written.position);
@@ -202,7 +225,8 @@ fn k_a5_five_clients_append_to_one_key_with_loss() {
         let mut cluster = Cluster::new(seed, 3, conditions(true), limits(None));
         let clerk = cluster.clerk();
         put_by(&mut cluster, clerk, "one", "");
-        let mut crowd = Clients::new(&mut cluster, 60_000, (0..5).map(|client| TenAppends(client, 0)));
+        let mut crowd =
+            Clients::new(&mut cluster, 60_000, (0..5).map(|client| TenAppends(client, 0)));
         crowd.run_to_the_end(&mut cluster);
         let value = get(&mut cluster, "one").expect("the key exists").value;
         for client in 0..5 {
@@ -234,7 +258,10 @@ fn one_partition(seed: u64) {
     let put = cluster.ask(inside[0], Op::Put { key: b"1", value: b"15" }.into(), 60_000);
     let read = cluster.ask(inside[1], Request::Get { key: b"1".into() }, 60_000);
     cluster.run_for_ms(1_000);
-    assert!(cluster.outcome(put).is_none() && cluster.outcome(read).is_none(), "a minority has answered");
+    assert!(
+        cluster.outcome(put).is_none() && cluster.outcome(read).is_none(),
+        "a minority has answered"
+    );
     assert_eq!(value(&mut cluster), Some(b"14".into()));
     put_by(&mut cluster, outside, "1", "16");
     assert_eq!(value(&mut cluster), Some(b"16".into()));
@@ -245,9 +272,18 @@ fn one_partition(seed: u64) {
     }
     cluster.run_for_ms(1_000);
     // The lab checks only the put.
-    let over = cluster.run_until(3_000, |cluster| cluster.outcome(put).is_some() && cluster.outcome(read).is_some());
-    assert!(over, "no answer within three seconds after the end of the partition:\n{}", cluster.describe());
-    assert!(cluster.outcome(put).is_some_and(Result::is_ok) && cluster.outcome(read).is_some_and(Result::is_ok));
+    let over = cluster.run_until(3_000, |cluster| {
+        cluster.outcome(put).is_some() && cluster.outcome(read).is_some()
+    });
+    assert!(
+        over,
+        "no answer within three seconds after the end of the partition:\n{}",
+        cluster.describe()
+    );
+    assert!(
+        cluster.outcome(put).is_some_and(Result::is_ok)
+            && cluster.outcome(read).is_some_and(Result::is_ok)
+    );
     assert_eq!(get(&mut cluster, "1").map(|value| value.value), Some(b"15".into()));
     cluster.judge();
 }
@@ -289,12 +325,22 @@ fn k_a12_restarts_and_partitions_and_five_clients() {
 
 #[test]
 fn k_a13_restarts_and_partitions_and_five_clients_with_loss() {
-    Generic { clients: 5, restarts: true, partitions: true, unreliable: true, ..Generic::QUIET }.run(3);
+    Generic { clients: 5, restarts: true, partitions: true, unreliable: true, ..Generic::QUIET }
+        .run(3);
 }
 
 #[test]
 fn k_a14_all_faults_and_fifteen_clients_with_the_same_keys() {
-    Generic { clients: 15, servers: 7, unreliable: true, restarts: true, partitions: true, max_log: None, random_keys: true }.run(2);
+    Generic {
+        clients: 15,
+        servers: 7,
+        unreliable: true,
+        restarts: true,
+        partitions: true,
+        max_log: None,
+        random_keys: true,
+    }
+    .run(2);
 }
 
 #[test]
@@ -303,7 +349,11 @@ fn k_b1_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(LABS_MAX));
         let clerk = cluster.clerk();
         let check = |cluster: &mut Cluster, key: &str, value: &str| {
-            assert_eq!(get_by(cluster, clerk, key).map(|value| value.value).as_deref(), Some(value.as_bytes()), "{key}");
+            assert_eq!(
+                get_by(cluster, clerk, key).map(|value| value.value).as_deref(),
+                Some(value.as_bytes()),
+                "{key}"
+            );
         };
         put_by(&mut cluster, clerk, "a", "A");
         check(&mut cluster, "a", "A");
@@ -314,7 +364,8 @@ fn k_b1_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
         }
         cluster.run_for_ms(1_000);
         put_by(&mut cluster, clerk, "b", "B");
-        assert!((0..2).all(|node| cluster.status(node).log_bytes <= 8_000 && cluster.status(node).snapshot_bytes > 0));
+        assert!((0..2).all(|node| cluster.status(node).log_bytes <= 8_000
+            && cluster.status(node).snapshot_bytes > 0));
 
         let installs = cluster.report().installs;
         cluster.partition(&[1]);
@@ -345,14 +396,21 @@ fn k_b2_one_key_makes_small_snapshots() {
         for _ in 0..200 {
             for value in ["0", "1"] {
                 put_by(&mut cluster, clerk, "x", value);
-                assert_eq!(get_by(&mut cluster, clerk, "x").map(|value| value.value).as_deref(), Some(value.as_bytes()));
+                assert_eq!(
+                    get_by(&mut cluster, clerk, "x").map(|value| value.value).as_deref(),
+                    Some(value.as_bytes())
+                );
             }
         }
         let took_ms = cluster.now_ms() - began_ms;
         assert!(took_ms < 20_000, "{took_ms} ms");
         check_sizes(&cluster, LABS_MAX, 1);
         for node in 0..3 {
-            assert!(cluster.status(node).snapshot_bytes <= 500, "a snapshot of {} bytes", cluster.status(node).snapshot_bytes);
+            assert!(
+                cluster.status(node).snapshot_bytes <= 500,
+                "a snapshot of {} bytes",
+                cluster.status(node).snapshot_bytes
+            );
         }
         cluster.judge();
     });
@@ -380,15 +438,33 @@ fn k_b6_snapshots_and_five_clients_with_loss() {
 
 #[test]
 fn k_b7_snapshots_and_restarts_and_five_clients_with_loss() {
-    Generic { clients: 5, unreliable: true, restarts: true, max_log: LABS_MAX, ..Generic::QUIET }.run(3);
+    Generic { clients: 5, unreliable: true, restarts: true, max_log: LABS_MAX, ..Generic::QUIET }
+        .run(3);
 }
 
 #[test]
 fn k_b8_snapshots_and_restarts_and_partitions_and_five_clients_with_loss() {
-    Generic { clients: 5, unreliable: true, restarts: true, partitions: true, max_log: LABS_MAX, ..Generic::QUIET }.run(3);
+    Generic {
+        clients: 5,
+        unreliable: true,
+        restarts: true,
+        partitions: true,
+        max_log: LABS_MAX,
+        ..Generic::QUIET
+    }
+    .run(3);
 }
 
 #[test]
 fn k_b9_all_faults_and_snapshots_and_fifteen_clients_with_the_same_keys() {
-    Generic { clients: 15, servers: 7, unreliable: true, restarts: true, partitions: true, max_log: LABS_MAX, random_keys: true }.run(2);
+    Generic {
+        clients: 15,
+        servers: 7,
+        unreliable: true,
+        restarts: true,
+        partitions: true,
+        max_log: LABS_MAX,
+        random_keys: true,
+    }
+    .run(2);
 }

@@ -1,5 +1,6 @@
-//! R-C: committed entries survive power cuts, and lost and late messages. In the labs a crashed server keeps everything that it gave to its
-//! persister; here a crash may lose any part of the data that was not synced.
+//! R-C: committed entries survive power cuts, and lost and late messages. In the labs a crashed
+//! server keeps everything that it gave to its persister; here a crash may lose any part of the
+//! data that was not synced.
 
 use std::cell::Cell;
 
@@ -153,7 +154,10 @@ fn r_c4_entries_of_older_terms_are_not_committed_by_counting_while_leaders_crash
         lost_sectors.set(lost_sectors.get() + cluster.report().effects[Effect::LostSector]);
     });
     // Most power cuts happen when no sync is in progress; with even seeds all do.
-    assert!(lost_sectors.get() > 0 || cases.get() < 3, "no power cut has taken anything back: this exercised nothing");
+    assert!(
+        lost_sectors.get() > 0 || cases.get() < 3,
+        "no power cut has taken anything back: this exercised nothing"
+    );
 }
 
 #[test]
@@ -209,7 +213,9 @@ fn figure_8_without_crashes(seed: u64, early: Conditions, late: Conditions) {
 
 #[test]
 fn r_c6_stale_replies_and_stale_appends_do_no_harm() {
-    under_seeds(5, |seed| figure_8_without_crashes(seed, Conditions::unreliable(), Conditions::long_reordering()));
+    under_seeds(5, |seed| {
+        figure_8_without_crashes(seed, Conditions::unreliable(), Conditions::long_reordering())
+    });
 }
 
 /// Not in the lab, whose network never duplicates a message and is never slow.
@@ -220,7 +226,8 @@ fn repeated_messages_on_slow_links_do_no_harm() {
     under_seeds(3, |seed| figure_8_without_crashes(seed, duplicating.clone(), slow.clone()));
 }
 
-/// A client of the churn test: proposes a command to all nodes, and checks a few times whether it was applied.
+/// A client of the churn test: proposes a command to all nodes, and checks a few times whether it
+/// was applied.
 #[derive(Default)]
 struct Churner {
     next_ms: u64,
@@ -298,7 +305,10 @@ fn churn(seed: u64, conditions: Conditions) {
     }
     cluster.heal();
     let sought: usize = clients.iter().map(|client| client.applied.len()).sum();
-    assert!(sought > 50 && faults > 0, "{sought} commands were applied among {faults} faults: this exercised nothing");
+    assert!(
+        sought > 50 && faults > 0,
+        "{sought} commands were applied among {faults} faults: this exercised nothing"
+    );
     cluster.run_for_ms(1_000);
     let last = cluster.agree(&values.next(), 5);
     assert_eq!(cluster.nodes_applied(last), 5);

@@ -1,13 +1,16 @@
-//! M-K: clients that compete for keys with conditional puts. The labs' clerk reports "maybe" if a repeated put is refused, because its first
-//! attempt may have succeeded. Ours repeats the put under the same number and gets the original result. So in every run, not only without
-//! faults, the version of a key is the number of successful puts.
+//! M-K: clients that compete for keys with conditional puts. The labs' clerk reports "maybe" if a
+//! repeated put is refused, because its first attempt may have succeeded. Ours repeats the put
+//! under the same number and gets the original result. So in every run, not only without faults,
+//! the version of a key is the number of successful puts.
 
 use std::collections::BTreeMap;
 
 use clerk::{Answer, Expect, Op, Request, WriteOutcome};
 use sim::{ClerkId, Cluster};
 
-use crate::crowd::{Behaviour, Clients, check_quiet, check_sizes, conditions, get, get_by, limits, written};
+use crate::crowd::{
+    Behaviour, Clients, check_quiet, check_sizes, conditions, get, get_by, limits, written,
+};
 use crate::under_seeds;
 
 const LABS_MAX: Option<u64> = Some(1000);
@@ -19,8 +22,13 @@ fn expectation(version: u64) -> Expect<'static> {
 /// A conditional put that must succeed; returns the new version.
 #[track_caller]
 fn put(cluster: &mut Cluster, clerk: ClerkId, key: &str, value: &str, version: u64) -> u64 {
-    let written =
-        written(&cluster.done(clerk, Op::Cas { key: key.as_bytes(), expect: expectation(version), value: value.as_bytes() }.into()));
+    let written = written(
+        &cluster.done(
+            clerk,
+            Op::Cas { key: key.as_bytes(), expect: expectation(version), value: value.as_bytes() }
+                .into(),
+        ),
+    );
     assert_eq!((written.outcome, written.version), (WriteOutcome::Swapped, version + 1), "{key}");
     written.version
 }
@@ -38,15 +46,23 @@ struct ContendedPuts {
 }
 
 impl ContendedPuts {
-    const QUIET: ContendedPuts =
-        ContendedPuts { clients: 1, servers: 5, unreliable: false, restarts: false, partitions: false, max_log: None, keys: 1 };
+    const QUIET: ContendedPuts = ContendedPuts {
+        clients: 1,
+        servers: 5,
+        unreliable: false,
+        restarts: false,
+        partitions: false,
+        max_log: None,
+        keys: 1,
+    };
 
     fn run(&self, seeds: u64) {
         under_seeds(seeds, |seed| self.run_under(seed));
     }
 
     fn run_under(&self, seed: u64) {
-        let mut cluster = Cluster::new(seed, self.servers, conditions(self.unreliable), limits(self.max_log));
+        let mut cluster =
+            Cluster::new(seed, self.servers, conditions(self.unreliable), limits(self.max_log));
         let mut puts: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
         let (mut refused, term) = (0, cluster.term(0).expect("it is up").0);
         for round in 0..effort::share(3) {
@@ -65,14 +81,21 @@ impl ContendedPuts {
         }
         for (key, count) in &puts {
             let value = get(&mut cluster, key.clone()).expect("it was put");
-            assert_eq!(value.version, *count, "the version of a key is the number of puts that were done");
+            assert_eq!(
+                value.version, *count,
+                "the version of a key is the number of puts that were done"
+            );
         }
         let must_meet = self.clients > 1 && self.keys == 1;
         assert!(!must_meet || refused > 0, "nobody met anybody: this exercised nothing");
         check_sizes(&cluster, self.max_log, self.clients);
     }
 
-    fn round(&self, cluster: &mut Cluster, fighters: impl Iterator<Item = Contender>) -> Clients<Contender> {
+    fn round(
+        &self,
+        cluster: &mut Cluster,
+        fighters: impl Iterator<Item = Contender>,
+    ) -> Clients<Contender> {
         let mut crowd = Clients::new(cluster, 60_000, fighters);
         if self.partitions {
             crowd.run_for_ms(cluster, 1_000);
@@ -113,7 +136,18 @@ struct Contender {
 impl Contender {
     fn new(round: usize, client: usize, keys: u64) -> Contender {
         let (seen, puts) = (BTreeMap::new(), BTreeMap::new());
-        Contender { round, client, keys, count: 0, seen, key: Vec::new(), has_put: false, mine: None, puts, refused: 0 }
+        Contender {
+            round,
+            client,
+            keys,
+            count: 0,
+            seen,
+            key: Vec::new(),
+            has_put: false,
+            mine: None,
+            puts,
+            refused: 0,
+        }
     }
 
     fn value(&self) -> Vec<u8> {
@@ -145,7 +179,10 @@ impl Behaviour for Contender {
                         self.mine = Some((written.version, self.value()));
                     }
                     WriteOutcome::NotSwapped => {
-                        assert_ne!(written.version, version, "a put is refused though it found what it is for");
+                        assert_ne!(
+                            written.version, version,
+                            "a put is refused though it found what it is for"
+                        );
                         self.refused += 1;
                     }
                     other => panic!("{other:?} answers no conditional put"),
@@ -155,7 +192,11 @@ impl Behaviour for Contender {
                 self.has_put = false;
                 let version = value.as_ref().map_or(0, |value| value.version);
                 if let Some((_, mine)) = self.mine.take_if(|(made, _)| *made == version) {
-                    assert_eq!(value.as_ref().map(|value| &value.value), Some(&mine), "the version that it made holds its value");
+                    assert_eq!(
+                        value.as_ref().map(|value| &value.value),
+                        Some(&mine),
+                        "the version that it made holds its value"
+                    );
                 }
                 self.seen.insert(self.key.clone(), version);
             }
@@ -214,7 +255,9 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
         let (inside, outside) = ([cluster.clerk(), cluster.clerk()], cluster.clerk());
         cluster.reach_only(outside, &majority);
         put(&mut cluster, outside, "1", "14", 1);
-        let value = |cluster: &mut Cluster| get_by(cluster, outside, "1").map(|value| (value.value, value.version));
+        let value = |cluster: &mut Cluster| {
+            get_by(cluster, outside, "1").map(|value| (value.value, value.version))
+        };
         assert_eq!(value(&mut cluster), Some((b"14".into(), 2)));
 
         for clerk in inside {
@@ -225,7 +268,10 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
         let late = cluster.ask(inside[0], request, 60_000);
         let read = cluster.ask(inside[1], Request::Get { key: b"1".into() }, 60_000);
         cluster.run_for_ms(1_000);
-        assert!(cluster.outcome(late).is_none() && cluster.outcome(read).is_none(), "a minority has answered");
+        assert!(
+            cluster.outcome(late).is_none() && cluster.outcome(read).is_none(),
+            "a minority has answered"
+        );
         put(&mut cluster, outside, "1", "16", 2);
         assert_eq!(value(&mut cluster), Some((b"16".into(), 3)));
 
@@ -233,12 +279,22 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
         for clerk in inside {
             cluster.reach_only(clerk, &[0, 1, 2, 3, 4]);
         }
-        let over = cluster.run_until(3_000, |cluster| cluster.outcome(late).is_some() && cluster.outcome(read).is_some());
-        assert!(over, "no answer within three seconds after the end of the partition:\n{}", cluster.describe());
-        let written = written(cluster.outcome(late).expect("it is over").as_ref().expect("it is done"));
+        let over = cluster.run_until(3_000, |cluster| {
+            cluster.outcome(late).is_some() && cluster.outcome(read).is_some()
+        });
+        assert!(
+            over,
+            "no answer within three seconds after the end of the partition:\n{}",
+            cluster.describe()
+        );
+        let written =
+            written(cluster.outcome(late).expect("it is over").as_ref().expect("it is done"));
         assert_eq!((written.outcome, written.version), (WriteOutcome::Swapped, 4));
         assert!(cluster.outcome(read).is_some_and(Result::is_ok));
-        assert_eq!(get(&mut cluster, "1").map(|value| (value.value, value.version)), Some((b"15".into(), 4)));
+        assert_eq!(
+            get(&mut cluster, "1").map(|value| (value.value, value.version)),
+            Some((b"15".into(), 4))
+        );
         cluster.judge();
     });
 }
@@ -275,12 +331,28 @@ fn m_k11_restarts_and_partitions_and_five_clients() {
 
 #[test]
 fn m_k12_restarts_and_partitions_and_five_clients_with_loss() {
-    ContendedPuts { clients: 5, unreliable: true, restarts: true, partitions: true, ..ContendedPuts::QUIET }.run(5);
+    ContendedPuts {
+        clients: 5,
+        unreliable: true,
+        restarts: true,
+        partitions: true,
+        ..ContendedPuts::QUIET
+    }
+    .run(5);
 }
 
 #[test]
 fn m_k13_all_faults_and_fifteen_clients_with_a_hundred_keys() {
-    ContendedPuts { clients: 15, servers: 7, unreliable: true, restarts: true, partitions: true, max_log: None, keys: 100 }.run(3);
+    ContendedPuts {
+        clients: 15,
+        servers: 7,
+        unreliable: true,
+        restarts: true,
+        partitions: true,
+        max_log: None,
+        keys: 100,
+    }
+    .run(3);
 }
 
 #[test]
@@ -296,7 +368,8 @@ fn m_k14_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
         }
         cluster.run_for_ms(1_000);
         put(&mut cluster, clerk, "b", "B", 0);
-        assert!((0..2).all(|node| cluster.status(node).log_bytes <= 8_000 && cluster.status(node).snapshot_bytes > 0));
+        assert!((0..2).all(|node| cluster.status(node).log_bytes <= 8_000
+            && cluster.status(node).snapshot_bytes > 0));
 
         let installs = cluster.report().installs;
         cluster.partition(&[1]);
@@ -309,7 +382,14 @@ fn m_k14_a_disconnected_node_gets_a_snapshot_and_the_majority_then_needs_it() {
         cluster.heal();
         cluster.reach_only(clerk, &[0, 1, 2]);
         put(&mut cluster, clerk, "e", "E", 0);
-        for (key, value, version) in [("a", "AA", 2), ("b", "B", 1), ("c", "C", 1), ("e", "E", 1), ("1", "1", 1), ("49", "49", 1)] {
+        for (key, value, version) in [
+            ("a", "AA", 2),
+            ("b", "B", 1),
+            ("c", "C", 1),
+            ("e", "E", 1),
+            ("1", "1", 1),
+            ("49", "49", 1),
+        ] {
             let held = get_by(&mut cluster, clerk, key).expect("the key exists");
             assert_eq!((held.value, held.version), (value.into(), version), "{key}");
         }
@@ -332,7 +412,11 @@ fn m_k15_one_key_makes_small_snapshots() {
         }
         check_sizes(&cluster, LABS_MAX, 1);
         for node in 0..3 {
-            assert!(cluster.status(node).snapshot_bytes <= 500, "a snapshot of {} bytes", cluster.status(node).snapshot_bytes);
+            assert!(
+                cluster.status(node).snapshot_bytes <= 500,
+                "a snapshot of {} bytes",
+                cluster.status(node).snapshot_bytes
+            );
         }
         cluster.judge();
     });
@@ -355,20 +439,45 @@ fn m_k18_snapshots_and_restarts_and_twenty_clients() {
 
 #[test]
 fn m_k19_snapshots_and_five_clients_with_loss() {
-    ContendedPuts { clients: 5, unreliable: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }.run(3);
+    ContendedPuts { clients: 5, unreliable: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }
+        .run(3);
 }
 
 #[test]
 fn m_k20_snapshots_and_restarts_and_five_clients_with_loss() {
-    ContendedPuts { clients: 5, unreliable: true, restarts: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }.run(3);
+    ContendedPuts {
+        clients: 5,
+        unreliable: true,
+        restarts: true,
+        max_log: LABS_MAX,
+        ..ContendedPuts::QUIET
+    }
+    .run(3);
 }
 
 #[test]
 fn m_k21_snapshots_and_restarts_and_partitions_and_five_clients_with_loss() {
-    ContendedPuts { clients: 5, unreliable: true, restarts: true, partitions: true, max_log: LABS_MAX, ..ContendedPuts::QUIET }.run(3);
+    ContendedPuts {
+        clients: 5,
+        unreliable: true,
+        restarts: true,
+        partitions: true,
+        max_log: LABS_MAX,
+        ..ContendedPuts::QUIET
+    }
+    .run(3);
 }
 
 #[test]
 fn m_k22_all_faults_and_snapshots_and_fifteen_clients_with_a_hundred_keys() {
-    ContendedPuts { clients: 15, servers: 7, unreliable: true, restarts: true, partitions: true, max_log: LABS_MAX, keys: 100 }.run(3);
+    ContendedPuts {
+        clients: 15,
+        servers: 7,
+        unreliable: true,
+        restarts: true,
+        partitions: true,
+        max_log: LABS_MAX,
+        keys: 100,
+    }
+    .run(3);
 }

@@ -1,5 +1,5 @@
-//! R-B: commands reach every log once. The labs' "index" is the number of commands here, because the log also contains no-ops and
-//! announcements.
+//! R-B: commands reach every log once. The labs' "index" is the number of commands here, because
+//! the log also contains no-ops and announcements.
 
 use sim::{Cluster, Conditions, Limits, Proposal};
 
@@ -15,7 +15,12 @@ fn others(leader: usize, nodes: usize) -> Vec<usize> {
 
 /// Checks that no node has applied this command, nor another one at its position.
 fn assert_applied_nowhere(cluster: &Cluster, proposal: Option<Proposal>, commands: usize) {
-    assert_eq!(cluster.nodes_applied(commands + 1), 0, "command {} is applied without a majority", commands + 1);
+    assert_eq!(
+        cluster.nodes_applied(commands + 1),
+        0,
+        "command {} is applied without a majority",
+        commands + 1
+    );
     assert_eq!(proposal.and_then(|proposal| cluster.ordinal(proposal)), None);
 }
 
@@ -24,7 +29,11 @@ fn r_b1_commands_are_applied_in_order_and_none_before_it_is_proposed() {
     under_seeds(20, |seed| {
         let mut cluster = cluster(seed, 3);
         for k in 1..=3 {
-            assert_eq!(cluster.nodes_applied(k), 0, "somebody has applied command {k} before it was given");
+            assert_eq!(
+                cluster.nodes_applied(k),
+                0,
+                "somebody has applied command {k} before it was given"
+            );
             assert_eq!(cluster.agree_at_once((100 * k).to_string().as_bytes(), 3), k);
         }
     });
@@ -107,7 +116,8 @@ fn r_b5_a_follower_that_returns_catches_up() {
         assert_eq!(cluster.agree(b"106", 3), 6);
         cluster.run_for_ms(1_000);
         assert_eq!(cluster.agree_at_once(b"107", 3), 7);
-        // Different from the labs: while it was alone it could not become a candidate, so no term has changed.
+        // Different from the labs: while it was alone it could not become a candidate, so no term
+        // has changed.
         assert_eq!((cluster.term(leader), cluster.term(follower)), (term, term));
     });
 }
@@ -148,10 +158,15 @@ fn r_b7_concurrent_commands_are_all_applied() {
                 return false;
             }
             // All at one instant, as from five threads.
-            let proposals: Vec<_> = (0..5).filter_map(|k| cluster.propose_no_wait(leader, &[100 + k])).collect();
+            let proposals: Vec<_> =
+                (0..5).filter_map(|k| cluster.propose_no_wait(leader, &[100 + k])).collect();
             assert_eq!(proposals.len(), 5);
             let all = |cluster: &mut Cluster| {
-                proposals.iter().all(|proposal| cluster.ordinal(*proposal).is_some_and(|ordinal| cluster.nodes_applied(ordinal) == 3))
+                proposals.iter().all(|proposal| {
+                    cluster
+                        .ordinal(*proposal)
+                        .is_some_and(|ordinal| cluster.nodes_applied(ordinal) == 3)
+                })
             };
             let applied = cluster.run_until(2_000, all);
             let same_term = (0..3).all(|node| cluster.term(node) == term);
@@ -169,7 +184,8 @@ fn r_b8_uncommitted_entries_of_a_disconnected_leader_are_discarded() {
         cluster.agree_at_once(b"101", 3);
         let first = cluster.one_leader();
         cluster.disconnect(first);
-        let orphans: Vec<_> = (0..3).map(|k| cluster.propose_no_wait(first, &[k]).expect("it still leads")).collect();
+        let orphans: Vec<_> =
+            (0..3).map(|k| cluster.propose_no_wait(first, &[k]).expect("it still leads")).collect();
         cluster.agree(b"103", 2);
         let second = cluster.one_leader();
         cluster.disconnect(second);
@@ -196,7 +212,9 @@ fn r_b9_long_conflicting_logs_are_repaired_quickly() {
         for node in [a, b, c] {
             cluster.disconnect(node);
         }
-        let mut orphans: Vec<_> = (0..50).map(|_| cluster.propose_no_wait(first, &next()).expect("it still leads")).collect();
+        let mut orphans: Vec<_> = (0..50)
+            .map(|_| cluster.propose_no_wait(first, &next()).expect("it still leads"))
+            .collect();
         cluster.run_for_ms(500);
         cluster.heal();
         cluster.disconnect(first);
@@ -207,9 +225,12 @@ fn r_b9_long_conflicting_logs_are_repaired_quickly() {
         let second = cluster.one_leader();
         let other = [a, b, c].into_iter().find(|node| *node != second).expect("one of three");
         cluster.disconnect(other);
-        orphans.extend((0..50).map(|_| cluster.propose_no_wait(second, &next()).expect("it still leads")));
+        orphans.extend(
+            (0..50).map(|_| cluster.propose_no_wait(second, &next()).expect("it still leads")),
+        );
         cluster.run_for_ms(500);
-        // Reconnect all nodes except the two that were cut off together, and the one that was cut off last.
+        // Reconnect all nodes except the two that were cut off together, and the one that was cut
+        // off last.
         cluster.heal();
         for node in [a, b, c].into_iter().filter(|node| *node != other) {
             cluster.disconnect(node);
@@ -218,7 +239,11 @@ fn r_b9_long_conflicting_logs_are_repaired_quickly() {
             cluster.agree(&next(), 3);
         }
         cluster.heal();
-        assert_eq!(cluster.agree(&next(), 5), 102, "a hundred of two hundred vanish, and what a majority had stays");
+        assert_eq!(
+            cluster.agree(&next(), 5),
+            102,
+            "a hundred of two hundred vanish, and what a majority had stays"
+        );
         assert!(orphans.iter().all(|orphan| cluster.ordinal(*orphan).is_none()));
         // With one step back per heartbeat, each repair alone would take 100 x 50 ms.
         assert!(cluster.now_ms() < 120_000, "{} ms", cluster.now_ms());
@@ -240,14 +265,23 @@ fn r_b10_traffic_stays_within_the_budget_of_the_lab() {
             let term = cluster.term(leader);
             let before = requests(&cluster);
             let first = cluster.propose_no_wait(leader, b"1").expect("it leads");
-            let rest: Vec<_> = (0..11).map(|k| cluster.propose_no_wait(leader, &[k]).expect("it leads")).collect();
-            let consecutive = rest.iter().enumerate().all(|(k, proposal)| proposal.at.index.0 == first.at.index.0 + 1 + k as u64);
+            let rest: Vec<_> =
+                (0..11).map(|k| cluster.propose_no_wait(leader, &[k]).expect("it leads")).collect();
+            let consecutive = rest
+                .iter()
+                .enumerate()
+                .all(|(k, proposal)| proposal.at.index.0 == first.at.index.0 + 1 + k as u64);
             let ten = rest[9];
-            let applied = cluster.run_until(2_000, |cluster| cluster.ordinal(ten).is_some_and(|ten| cluster.nodes_applied(ten) == 3));
+            let applied = cluster.run_until(2_000, |cluster| {
+                cluster.ordinal(ten).is_some_and(|ten| cluster.nodes_applied(ten) == 3)
+            });
             if !(0..3).all(|node| cluster.term(node) == term) {
                 continue;
             }
-            assert!(consecutive && applied, "in one term nothing comes between, and nothing is lost");
+            assert!(
+                consecutive && applied,
+                "in one term nothing comes between, and nothing is lost"
+            );
             let used = requests(&cluster) - before;
             assert!(used <= (10 + 1 + 3) * 3, "{used} requests for ten commands");
             succeeded = true;

@@ -1,4 +1,5 @@
-//! T-B, T-C: puts and scans. A client's scans must show exactly its puts, with the network and node faults of the labs.
+//! T-B, T-C: puts and scans. A client's scans must show exactly its puts, with the network and node
+//! faults of the labs.
 
 use clerk::{Answer, Op, Range, Request, WriteOutcome};
 use sim::{ClerkId, Cluster, Conditions, Limits};
@@ -10,7 +11,8 @@ use crate::under_seeds;
 const ENTRY_LEN: u64 = 100;
 
 fn limits(entries: Option<u64>) -> Limits {
-    // Half of the bytes are kept below a snapshot as a tail, so a log has at most some 1.7 times as many entries.
+    // Half of the bytes are kept below a snapshot as a tail, so a log has at most some 1.7 times as
+    // many entries.
     Limits { max_log_entries: entries, max_log_bytes: entries.map(|entries| entries * ENTRY_LEN) }
 }
 
@@ -24,14 +26,21 @@ struct PutAndScan {
 }
 
 impl PutAndScan {
-    const QUIET: PutAndScan = PutAndScan { clients: 1, drops: false, partitions: false, restarts: false, snapshot_every: None };
+    const QUIET: PutAndScan = PutAndScan {
+        clients: 1,
+        drops: false,
+        partitions: false,
+        restarts: false,
+        snapshot_every: None,
+    };
 
     fn run(&self, seeds: u64) {
         under_seeds(seeds, |seed| self.run_under(seed));
     }
 
     fn run_under(&self, seed: u64) {
-        let mut cluster = Cluster::new(seed, 5, slow(conditions(false)), limits(self.snapshot_every));
+        let mut cluster =
+            Cluster::new(seed, 5, slow(conditions(false)), limits(self.snapshot_every));
         cluster.run_for_ms(1_000);
         let term = cluster.term(0).expect("it is up").0;
         for round in 0..effort::share(3) {
@@ -43,12 +52,18 @@ impl PutAndScan {
             let puts: usize = crowd.members.iter().map(|member| member.behaviour.count).sum();
             for member in &crowd.members {
                 let Scanner { client, count, .. } = member.behaviour;
-                assert_eq!(scan(&mut cluster, reader, client), tokens(client, count), "round {round}, client {client}");
+                assert_eq!(
+                    scan(&mut cluster, reader, client),
+                    tokens(client, count),
+                    "round {round}, client {client}"
+                );
             }
             for member in crowd.members {
                 let Scanner { client, count, .. } = member.behaviour;
                 for number in 0..count {
-                    let written = written(&cluster.done(reader, Op::Delete { key: &key(client, number) }.into()));
+                    let written = written(
+                        &cluster.done(reader, Op::Delete { key: &key(client, number) }.into()),
+                    );
                     assert_eq!(written.outcome, WriteOutcome::Deleted);
                 }
             }
@@ -58,7 +73,11 @@ impl PutAndScan {
                     let length = cluster.log_entries(node);
                     assert!(length <= 2 * entries, "n{} has a log of {length} entries", node + 1);
                     // Each key was put and deleted.
-                    assert!(cluster.status(node).snapshot_bytes > 0 || puts as u64 <= entries, "n{} has no snapshot", node + 1);
+                    assert!(
+                        cluster.status(node).snapshot_bytes > 0 || puts as u64 <= entries,
+                        "n{} has no snapshot",
+                        node + 1
+                    );
                 }
             }
         }
@@ -66,7 +85,8 @@ impl PutAndScan {
     }
 
     fn round(&self, cluster: &mut Cluster, round: u64) -> Clients<Scanner> {
-        let scanners = (0..self.clients).map(|client| Scanner { client, round, count: 0, is_put: false });
+        let scanners =
+            (0..self.clients).map(|client| Scanner { client, round, count: 0, is_put: false });
         let mut crowd = Clients::new(cluster, REQUEST_MS, scanners);
         crowd.run_for_ms(cluster, 300);
         let (end_ms, mut filters) = (cluster.now_ms() + 5_000 - 300, 0);
@@ -99,8 +119,8 @@ impl PutAndScan {
     }
 }
 
-/// The labs retry a request for five seconds. A round of faults takes as long, possibly without any leader; `check_waits` has a limit that
-/// depends on the faults.
+/// The labs retry a request for five seconds. A round of faults takes as long, possibly without any
+/// leader; `check_waits` has a limit that depends on the faults.
 const REQUEST_MS: u64 = 12_000;
 
 /// Network conditions that allow each client some fifty calls a second.
@@ -146,7 +166,11 @@ impl Behaviour for Scanner {
         if !self.is_put {
             return all_of(self.client);
         }
-        Op::Put { key: &key(self.client, self.count), value: token(self.client, self.count).as_bytes() }.into()
+        Op::Put {
+            key: &key(self.client, self.count),
+            value: token(self.client, self.count).as_bytes(),
+        }
+        .into()
     }
 
     fn answered(&mut self, answer: &Answer) {
@@ -176,7 +200,9 @@ fn t_b3_an_increasing_share_of_messages_is_dropped() {
 }
 
 fn holds(cluster: &Cluster, node: usize, key: &str) -> Option<String> {
-    cluster.peek(node, key.as_bytes()).map(|value| String::from_utf8_lossy(&value.value).into_owned())
+    cluster
+        .peek(node, key.as_bytes())
+        .map(|value| String::from_utf8_lossy(&value.value).into_owned())
 }
 
 #[test]
@@ -189,24 +215,35 @@ fn t_b4_the_majority_continues_and_the_minority_catches_up_after_healing() {
         cluster.partition(&[node(0), node(1), node(2)]);
         put_by(&mut cluster, clerk, "k1", "v1");
         assert_eq!(get_by(&mut cluster, clerk, "k1").map(|value| value.value), Some(b"v1".into()));
-        assert!([3, 4].iter().all(|step| holds(&cluster, node(*step), "k1").is_none()), "a put crossed a cut");
+        assert!(
+            [3, 4].iter().all(|step| holds(&cluster, node(*step), "k1").is_none()),
+            "a put crossed a cut"
+        );
         cluster.partition(&[]);
         cluster.run_for_ms(1_000);
 
         let leader = cluster.one_leader();
         let other = (leader + 1) % 5;
-        let majority: Vec<usize> = (0..5).filter(|node| *node != leader && *node != other).collect();
+        let majority: Vec<usize> =
+            (0..5).filter(|node| *node != leader && *node != other).collect();
         cluster.partition(&majority);
         cluster.reach_only(clerk, &majority);
         assert_eq!(get_by(&mut cluster, clerk, "k1").map(|value| value.value), Some(b"v1".into()));
         put_by(&mut cluster, clerk, "k1", "changed");
-        let sees = |cluster: &Cluster, node: usize, key: &str, value: &str| holds(cluster, node, key).as_deref() == Some(value);
-        assert!([leader, other].iter().all(|node| sees(&cluster, *node, "k1", "v1")), "a put crossed a cut");
+        let sees = |cluster: &Cluster, node: usize, key: &str, value: &str| {
+            holds(cluster, node, key).as_deref() == Some(value)
+        };
+        assert!(
+            [leader, other].iter().all(|node| sees(&cluster, *node, "k1", "v1")),
+            "a put crossed a cut"
+        );
         cluster.partition(&[]);
         cluster.reach_only(clerk, &[0, 1, 2, 3, 4]);
         put_by(&mut cluster, clerk, "k2", "v2");
         // The time limit of the labs is six seconds.
-        let learned = cluster.run_until(6_000, |cluster| sees(cluster, leader, "k2", "v2") && sees(cluster, leader, "k1", "changed"));
+        let learned = cluster.run_until(6_000, |cluster| {
+            sees(cluster, leader, "k2", "v2") && sees(cluster, leader, "k1", "changed")
+        });
         assert!(learned, "{}", cluster.describe());
         cluster.judge();
     });
@@ -244,7 +281,8 @@ fn t_b10_restarts_and_partitions_and_five_clients() {
 
 #[test]
 fn t_b11_restarts_and_partitions_and_drops_and_five_clients() {
-    PutAndScan { clients: 5, restarts: true, partitions: true, drops: true, snapshot_every: None }.run(2);
+    PutAndScan { clients: 5, restarts: true, partitions: true, drops: true, snapshot_every: None }
+        .run(2);
 }
 
 #[test]
@@ -257,19 +295,30 @@ fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
         put_by(&mut cluster, clerk, "k2", "v2");
         // The labs begin with a truncated state at index 5, this test with an empty one.
         cluster.run_for_ms(200);
-        assert!((0..3).all(|node| cluster.status(node).snapshot_bytes == 0), "there is a snapshot already");
+        assert!(
+            (0..3).all(|node| cluster.status(node).snapshot_bytes == 0),
+            "there is a snapshot already"
+        );
         let victim = 1;
         cluster.disconnect(victim);
         for number in 100..115 {
             put_by(&mut cluster, clerk, format!("k{number}"), "v");
         }
-        assert_eq!(written(&cluster.done(clerk, Op::Delete { key: b"k2" }.into())).outcome, WriteOutcome::Deleted);
+        assert_eq!(
+            written(&cluster.done(clerk, Op::Delete { key: b"k2" }.into())).outcome,
+            WriteOutcome::Deleted
+        );
         cluster.run_for_ms(500);
-        assert_eq!((holds(&cluster, victim, "k100"), holds(&cluster, victim, "k2").as_deref()), (None, Some("v2")));
+        assert_eq!(
+            (holds(&cluster, victim, "k100"), holds(&cluster, victim, "k2").as_deref()),
+            (None, Some("v2"))
+        );
         let installs = cluster.report().installs;
         cluster.connect(victim);
         let caught_up = |cluster: &mut Cluster| {
-            holds(cluster, victim, "k114").is_some() && holds(cluster, victim, "k1").is_some() && holds(cluster, victim, "k2").is_none()
+            holds(cluster, victim, "k114").is_some()
+                && holds(cluster, victim, "k1").is_some()
+                && holds(cluster, victim, "k2").is_none()
         };
         assert!(cluster.run_until(6_000, caught_up), "{}", cluster.describe());
         assert!(cluster.report().installs > installs, "it was sent a snapshot");
@@ -291,7 +340,8 @@ fn t_c2_snapshots_and_restarts_and_one_client() {
 
 #[test]
 fn t_c3_snapshots_and_restarts_and_twenty_clients() {
-    PutAndScan { clients: 20, restarts: true, snapshot_every: Some(100), ..PutAndScan::QUIET }.run(1);
+    PutAndScan { clients: 20, restarts: true, snapshot_every: Some(100), ..PutAndScan::QUIET }
+        .run(1);
 }
 
 #[test]
@@ -301,10 +351,24 @@ fn t_c4_snapshots_and_drops_and_five_clients() {
 
 #[test]
 fn t_c5_snapshots_and_restarts_and_drops_and_five_clients() {
-    PutAndScan { clients: 5, restarts: true, drops: true, snapshot_every: Some(100), ..PutAndScan::QUIET }.run(2);
+    PutAndScan {
+        clients: 5,
+        restarts: true,
+        drops: true,
+        snapshot_every: Some(100),
+        ..PutAndScan::QUIET
+    }
+    .run(2);
 }
 
 #[test]
 fn t_c6_all_faults_and_snapshots_and_five_clients() {
-    PutAndScan { clients: 5, restarts: true, partitions: true, drops: true, snapshot_every: Some(100) }.run(2);
+    PutAndScan {
+        clients: 5,
+        restarts: true,
+        partitions: true,
+        drops: true,
+        snapshot_every: Some(100),
+    }
+    .run(2);
 }

@@ -4,8 +4,8 @@ use sim::{Cluster, Conditions, Limits};
 
 use crate::under_seeds;
 
-/// The labs' service takes a snapshot at every tenth command. Ours depends on the length of the log: eight of these commands, and some twelve
-/// with the tail that is kept for slow followers.
+/// The labs' service takes a snapshot at every tenth command. Ours depends on the length of the
+/// log: eight of these commands, and some twelve with the tail that is kept for slow followers.
 const COMMANDS_PER_SNAPSHOT: u64 = 10;
 const SNAPSHOT_AT_LOG_BYTES: u64 = 600;
 const LOG_BYTES_MAX: u64 = 2000;
@@ -135,7 +135,10 @@ fn r_d7_the_first_write_after_a_restart_keeps_the_stored_snapshot() {
         for _ in 0..COMMANDS_PER_SNAPSHOT + 1 {
             cluster.agree(b"before", 3);
         }
-        assert!((0..3).all(|node| cluster.status(node).snapshot_bytes > 0), "there is no snapshot that could be lost");
+        assert!(
+            (0..3).all(|node| cluster.status(node).snapshot_bytes > 0),
+            "there is no snapshot that could be lost"
+        );
         for expected in [13, 14] {
             power_cut_of_all(&mut cluster);
             assert_eq!(cluster.agree(b"after", 3), expected);

@@ -46,19 +46,30 @@ fn a_write_waits_until_no_client_reads_the_old_value_from_memory() {
     let waits = tokens.map(|token| wait(&mut cluster, leader, token, false));
     cluster.run_for_ms(100);
     assert_eq!(waits.map(|wait| state(&cluster, wait)), [None; 2], "nobody writes");
-    let (put, other) = (cluster.write(leader, &PUT), cluster.write(leader, &Op::Put { key: b"other", value: b"v" }));
+    let (put, other) = (
+        cluster.write(leader, &PUT),
+        cluster.write(leader, &Op::Put { key: b"other", value: b"v" }),
+    );
     cluster.run_for_ms(100);
     assert_eq!(waits.map(|wait| state(&cluster, wait)), [Some(ClaimState::Unwanted); 2]);
     assert!(written(&cluster, put).is_none() && written(&cluster, other).is_some());
     let first = wait(&mut cluster, leader, tokens[0], true);
     cluster.run_for_ms(100);
-    assert_eq!((written(&cluster, put), state(&cluster, first)), (None, None), "the other one may still read");
+    assert_eq!(
+        (written(&cluster, put), state(&cluster, first)),
+        (None, None),
+        "the other one may still read"
+    );
     let again = cluster.write(leader, &CACHE);
     let second = wait(&mut cluster, leader, tokens[1], true);
     cluster.run_for_ms(100);
     assert_eq!([first, second].map(|wait| state(&cluster, wait)), [Some(ClaimState::Ended); 2]);
     assert!(written(&cluster, put).is_some());
-    assert_eq!(cluster.reply(again), Some(&Reply::Busy { reason: BusyReason::Unwanted }), "writers go first");
+    assert_eq!(
+        cluster.reply(again),
+        Some(&Reply::Busy { reason: BusyReason::Unwanted }),
+        "writers go first"
+    );
 }
 
 #[test]
@@ -75,7 +86,11 @@ fn a_client_that_does_not_answer_delays_a_write_until_its_claim_ends() {
     let put = cluster.write(leader, &PUT);
     let kept = cluster.write(leader, &keep);
     cluster.run_for_ms(100);
-    assert_eq!((written(&cluster, put), cluster.reply(kept)), (None, unwanted), "the claim is not renewed while somebody waits");
+    assert_eq!(
+        (written(&cluster, put), cluster.reply(kept)),
+        (None, unwanted),
+        "the claim is not renewed while somebody waits"
+    );
     cluster.run_for_ms(9_000);
     assert_eq!(cluster.reply(put), unwanted, "its client would go to another node");
     let put = cluster.write(leader, &PUT);
@@ -94,15 +109,20 @@ fn the_lease_of_a_cache_is_not_revoked_while_its_client_reads() {
     cluster.run_for_ms(1_000);
     let token = claim(&mut cluster, leader);
     // A lock with the same lease does not hide the cache.
-    let lock = LockOp::Claim { name: b"!", shared: false, lease: LeaseId::granted_at(token).into() };
+    let lock =
+        LockOp::Claim { name: b"!", shared: false, lease: LeaseId::granted_at(token).into() };
     let lock = cluster.write(leader, &Op::Lock(lock));
-    let revoke = cluster.write(leader, &Op::Lease(LeaseOp::Revoke { lease: LeaseId::granted_at(token) }));
+    let revoke =
+        cluster.write(leader, &Op::Lease(LeaseOp::Revoke { lease: LeaseId::granted_at(token) }));
     cluster.run_for_ms(100);
     assert!(written(&cluster, lock).is_some() && written(&cluster, revoke).is_none());
     wait(&mut cluster, leader, token, true);
     cluster.run_for_ms(100);
     assert!(written(&cluster, revoke).is_some());
-    assert!(cluster.status(leader).last_log_index < Index(token.0 + 10), "nothing is logged again and again");
+    assert!(
+        cluster.status(leader).last_log_index < Index(token.0 + 10),
+        "nothing is logged again and again"
+    );
 }
 
 /// Both are in the log before the claim is applied, so the leader could not know.
@@ -127,17 +147,28 @@ fn a_new_leader_asks_again_whether_a_cache_is_still_read() {
     cluster.run_for_ms(1_000);
     let tokens = [(); 2].map(|()| claim(&mut cluster, leader));
     let put = cluster.write(leader, &PUT);
-    let waits = [wait(&mut cluster, leader, tokens[0], true), wait(&mut cluster, leader, tokens[1], false)];
+    let waits =
+        [wait(&mut cluster, leader, tokens[0], true), wait(&mut cluster, leader, tokens[1], false)];
     cluster.lose(move |from, to, _| from == leader || to == leader);
     cluster.run_for_ms(2_000);
-    assert!(matches!(cluster.reply(put), Some(Reply::NotLeader { .. })), "it never came into the log: {:?}", cluster.reply(put));
+    assert!(
+        matches!(cluster.reply(put), Some(Reply::NotLeader { .. })),
+        "it never came into the log: {:?}",
+        cluster.reply(put)
+    );
     assert!(matches!(cluster.reply(waits[0]), Some(Reply::NotLeader { .. })));
     assert_eq!(state(&cluster, waits[1]), Some(ClaimState::Unwanted));
-    let next = (0..3).find(|node| *node != leader && cluster.leads(*node)).expect("a majority is connected");
+    let next = (0..3)
+        .find(|node| *node != leader && cluster.leads(*node))
+        .expect("a majority is connected");
     let put = cluster.write(next, &PUT);
     wait(&mut cluster, next, tokens[1], true);
     cluster.run_for_ms(100);
-    assert_eq!(written(&cluster, put), None, "the new leader has not heard that the first cache is unused");
+    assert_eq!(
+        written(&cluster, put),
+        None,
+        "the new leader has not heard that the first cache is unused"
+    );
     wait(&mut cluster, next, tokens[0], true);
     cluster.run_for_ms(100);
     assert!(written(&cluster, put).is_some());
@@ -150,7 +181,8 @@ fn an_exclusive_cache_waits_for_all_others_and_they_for_it() {
     let leader = cluster.one_leader();
     cluster.run_for_ms(1_000);
     let shared = claim(&mut cluster, leader);
-    let exclusive = cluster.write(leader, &Op::Lock(LockOp::Cache { prefix: b"app", shared: false, ttl_ms: 10_000 }));
+    let exclusive = cluster
+        .write(leader, &Op::Lock(LockOp::Cache { prefix: b"app", shared: false, ttl_ms: 10_000 }));
     cluster.run_for_ms(100);
     assert_eq!(written(&cluster, exclusive), None);
     wait(&mut cluster, leader, shared, true);

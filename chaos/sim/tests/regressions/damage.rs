@@ -9,7 +9,8 @@ use crate::cluster;
 
 const VALUE: &[u8] = b"acknowledged";
 
-/// The leader and `holder` have acknowledged `VALUE`. The third node is down, and lacks it. Returns them in this order.
+/// The leader and `holder` have acknowledged `VALUE`. The third node is down, and lacks it. Returns
+/// them in this order.
 fn held_by_two() -> (Cluster, [usize; 3]) {
     let mut cluster = cluster();
     let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
@@ -31,11 +32,16 @@ fn without_source(rot: Rot) -> (Cluster, [usize; 3]) {
 }
 
 fn found(cluster: &Cluster, node: usize) -> String {
-    findings(&cluster.status(node), Context { entries_behind: 0, absent: &[], now_s: 0 }).iter().map(ToString::to_string).collect()
+    findings(&cluster.status(node), Context { entries_behind: 0, absent: &[], now_s: 0 })
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 fn wait_repaired(cluster: &mut Cluster, node: usize, repairs: u64) {
-    let is_done = |cluster: &mut Cluster| cluster.status(node).setup.is_some_and(|setup| setup.repairs == repairs);
+    let is_done = |cluster: &mut Cluster| {
+        cluster.status(node).setup.is_some_and(|setup| setup.repairs == repairs)
+    };
     assert!(cluster.run_until(30_000, is_done), "{}", cluster.describe());
     assert_eq!(cluster.peek(node, b"k").expect("it was acknowledged").value, VALUE);
 }
@@ -47,7 +53,11 @@ fn a_node_without_an_intact_source_waits_and_says_what_is_missing() {
         cluster.start(behind);
         cluster.run_for_ms(3_000);
         assert_eq!(cluster.leader(), None, "{rot:?}");
-        assert!(found(&cluster, holder).contains("waits for a leader that has them. Positions 1 to "), "{}", found(&cluster, holder));
+        assert!(
+            found(&cluster, holder).contains("waits for a leader that has them. Positions 1 to "),
+            "{}",
+            found(&cluster, holder)
+        );
         cluster.start(leader);
         wait_repaired(&mut cluster, holder, 1);
         cluster.agree(b"x", 3);
@@ -89,10 +99,16 @@ fn a_leader_that_cannot_read_an_entry_for_a_follower_heals_and_leads_on() {
     let (mut cluster, [leader, _, behind]) = held_by_two();
     let (term, clerk) = (cluster.term(leader), cluster.clerk());
     // More than it keeps in memory.
-    (0..24).for_each(|_| _ = cluster.done(clerk, Op::Put { key: b"large", value: &vec![1; 1 << 20] }.into()));
+    (0..24).for_each(|_| {
+        _ = cluster.done(clerk, Op::Put { key: b"large", value: &vec![1; 1 << 20] }.into())
+    });
     cluster.damage(leader, VALUE, Rot::UnreadableBlock, 1);
     cluster.start(behind);
-    assert!(cluster.run_until(3_000, |cluster| cluster.peek(behind, b"k").is_some()), "{}", cluster.describe());
+    assert!(
+        cluster.run_until(3_000, |cluster| cluster.peek(behind, b"k").is_some()),
+        "{}",
+        cluster.describe()
+    );
     wait_repaired(&mut cluster, leader, 1);
     assert_eq!((cluster.leader(), cluster.term(leader)), (Some(leader), term));
 }
@@ -102,7 +118,9 @@ fn running_nodes_heal_from_memory_even_if_all_copies_of_a_write_are_damaged() {
     let (mut cluster, [leader, holder, _]) = held_by_two();
     for repairs in 1..=3 {
         assert!(!found(&cluster, leader).contains("keeps damaging"));
-        [leader, holder].into_iter().for_each(|node| cluster.damage(node, VALUE, Rot::FlippedBit, 1));
+        [leader, holder]
+            .into_iter()
+            .for_each(|node| cluster.damage(node, VALUE, Rot::FlippedBit, 1));
         [leader, holder].into_iter().for_each(|node| wait_repaired(&mut cluster, node, repairs));
     }
     assert!(found(&cluster, leader).contains("its disk keeps damaging files: 3 repairs"));

@@ -7,7 +7,8 @@ use crate::{GET, cluster};
 
 const DISK_FULL: Reply = Reply::Busy { reason: BusyReason::NoSpace };
 
-/// Writes a value that no prepared part of the log can hold, so a full disk is noticed only when it is saved.
+/// Writes a value that no prepared part of the log can hold, so a full disk is noticed only when it
+/// is saved.
 fn write_large(cluster: &mut Cluster, leader: usize) -> RequestId {
     cluster.write(leader, &Op::Put { key: b"large", value: &[1; 200_000] })
 }
@@ -33,7 +34,8 @@ fn reads_answered(cluster: &mut Cluster, seconds: usize) -> usize {
 
 #[test]
 fn a_single_node_leads_on_however_slow_its_disk_is() {
-    let mut cluster = Cluster::new(crate::SEED, 1, sim::Conditions::reliable(), sim::Limits::default());
+    let mut cluster =
+        Cluster::new(crate::SEED, 1, sim::Conditions::reliable(), sim::Limits::default());
     let term = cluster.term(0);
     cluster.set_sync_ms(0, 3_000);
     let write = write_small(&mut cluster, 0);
@@ -49,7 +51,11 @@ fn a_leader_steps_down_after_a_sync_that_took_longer_than_an_election_timeout() 
         cluster.set_sync_ms(leader, sync_ms);
         let write = write_small(&mut cluster, leader);
         let reply = reply_within(&mut cluster, sync_ms + 10, write);
-        assert_eq!((reply == Some(Reply::LeadershipLost), cluster.leads(leader)), (steps_down, !steps_down), "{reply:?}");
+        assert_eq!(
+            (reply == Some(Reply::LeadershipLost), cluster.leads(leader)),
+            (steps_down, !steps_down),
+            "{reply:?}"
+        );
         // At once, before the next tick shows that it has heard nobody for so long.
         assert_eq!(cluster.report().resignations, u64::from(steps_down));
     }
@@ -86,7 +92,9 @@ fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
     let mut cluster = cluster();
     (0..3).for_each(|node| cluster.fill_disk(node));
     let is_refused = |cluster: &mut Cluster| {
-        let write = cluster.leader().map(|leader| cluster.write(leader, &Op::Put { key: b"k", value: &[1; 1_000] }));
+        let write = cluster
+            .leader()
+            .map(|leader| cluster.write(leader, &Op::Put { key: b"k", value: &[1; 1_000] }));
         cluster.run_for_ms(9);
         write.is_some_and(|write| cluster.reply(write) == Some(&DISK_FULL))
     };
@@ -94,7 +102,10 @@ fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
     let before = cluster.report().leader_changes;
     let answered = reads_answered(&mut cluster, 180);
     let changes = cluster.report().leader_changes - before;
-    assert!(answered >= 160 && changes <= 9, "in three minutes {answered} of 180 reads were answered, with {changes} changes of leader");
+    assert!(
+        answered >= 160 && changes <= 9,
+        "in three minutes {answered} of 180 reads were answered, with {changes} changes of leader"
+    );
     (0..3).for_each(|node| cluster.free_disk(node));
     cluster.agree(b"x", 3);
 }
@@ -158,7 +169,8 @@ fn deletes_make_room_when_the_data_has_filled_all_disks() {
     let mut cluster = with_disks(12);
     let clerk = cluster.clerk();
     for _ in 0..6 {
-        let count = (0..=255).take_while(|key| cluster.call(clerk, put_long(*key), 10_000).is_ok()).count();
+        let count =
+            (0..=255).take_while(|key| cluster.call(clerk, put_long(*key), 10_000).is_ok()).count();
         assert!((20..60).contains(&count), "{count} values");
         let leader = cluster.one_leader();
         assert!((0..3).all(|node| cluster.status(node).disk_full));

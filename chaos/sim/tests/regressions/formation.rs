@@ -1,4 +1,5 @@
-//! The first election of a cluster, and disks that are wiped before or after it and have lost their promises.
+//! The first election of a cluster, and disks that are wiped before or after it and have lost their
+//! promises.
 
 use sim::{Cluster, DiskCopy};
 use wire::{Op, Reply};
@@ -7,7 +8,9 @@ use crate::{GET, cluster, is_append, lose_nothing, stopped};
 
 /// Whether no other node has a connection with this one.
 fn is_refused(cluster: &mut Cluster, node: usize) -> bool {
-    (0..3).filter(|other| *other != node).all(|other| !cluster.has_connection(other, node) && !cluster.has_connection(node, other))
+    (0..3)
+        .filter(|other| *other != node)
+        .all(|other| !cluster.has_connection(other, node) && !cluster.has_connection(node, other))
 }
 
 /// Wipes a node that is down, and starts it.
@@ -18,7 +21,9 @@ fn start_wiped(cluster: &mut Cluster, node: usize) {
 
 #[test]
 fn a_cluster_forms_soon_in_whatever_order_its_nodes_start() {
-    for (order, pause_ms) in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]].into_iter().zip([0, 10, 70, 600, 2_000, 30])
+    for (order, pause_ms) in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]
+        .into_iter()
+        .zip([0, 10, 70, 600, 2_000, 30])
     {
         let mut cluster = stopped();
         for node in order {
@@ -26,7 +31,11 @@ fn a_cluster_forms_soon_in_whatever_order_its_nodes_start() {
             cluster.start(node);
         }
         let is_formed = |cluster: &mut Cluster| (0..3).all(|node| cluster.status(node).formed);
-        assert!(cluster.run_until(1_200, is_formed), "{order:?}: not within two of the longest election timeouts\n{}", cluster.describe());
+        assert!(
+            cluster.run_until(1_200, is_formed),
+            "{order:?}: not within two of the longest election timeouts\n{}",
+            cluster.describe()
+        );
     }
 }
 
@@ -43,14 +52,18 @@ fn an_incomplete_cluster_elects_no_leader_and_names_the_missing_node() {
     }
 }
 
-/// The greeting from the new disk was taken for a late one from the old disk, which was then announced.
+/// The greeting from the new disk was taken for a late one from the old disk, which was then
+/// announced.
 #[test]
 fn a_disk_wiped_before_the_cluster_is_formed_counts_its_starts_anew() {
     let mut cluster = stopped();
     cluster.start(1);
     cluster.crash(1);
     (0..3).for_each(|node| cluster.start(node));
-    assert!(cluster.run_until(1_000, |cluster| cluster.has_connection(0, 1) && cluster.has_connection(2, 1)));
+    assert!(
+        cluster.run_until(1_000, |cluster| cluster.has_connection(0, 1)
+            && cluster.has_connection(2, 1))
+    );
     assert_eq!(cluster.leader(), None);
     cluster.crash(1);
     start_wiped(&mut cluster, 1);
@@ -89,7 +102,11 @@ fn without_a_leader_that_alone_knew_all_disks_a_wiped_node_cannot_help_to_elect_
     (0..3).for_each(|node| cluster.start(node));
     assert!(cluster.run_until(10_000, |cluster| cluster.leader().is_some()));
     let leader = cluster.leader().expect("it was just there");
-    assert_eq!(cluster.status(leader).last_log_index.0, 5, "its first batch has a no-op and the announcements of all three disks");
+    assert_eq!(
+        cluster.status(leader).last_log_index.0,
+        5,
+        "its first batch has a no-op and the announcements of all three disks"
+    );
     let (wiped, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.run_for_ms(100); // the leader syncs the batch, and its appends are lost
     cluster.crash(leader);
@@ -97,7 +114,12 @@ fn without_a_leader_that_alone_knew_all_disks_a_wiped_node_cannot_help_to_elect_
     lose_nothing(&mut cluster);
     start_wiped(&mut cluster, wiped);
     cluster.run_for_ms(5_000);
-    assert_eq!((cluster.leader(), cluster.status(other).last_log_index.0), (None, 1), "n{} has forgotten its vote", wiped + 1);
+    assert_eq!(
+        (cluster.leader(), cluster.status(other).last_log_index.0),
+        (None, 1),
+        "n{} has forgotten its vote",
+        wiped + 1
+    );
     cluster.start(leader);
     assert_eq!(cluster.status(leader).last_log_index.0, 5, "the batch has survived the crash");
     cluster.agree(b"x", 2);
@@ -105,7 +127,12 @@ fn without_a_leader_that_alone_knew_all_disks_a_wiped_node_cannot_help_to_elect_
     assert!(is_refused(&mut cluster, wiped));
     cluster.crash(leader);
     cluster.run_for_ms(5_000);
-    assert_eq!(cluster.leader(), None, "with the vote of n{} another node would lead without the write", wiped + 1);
+    assert_eq!(
+        cluster.leader(),
+        None,
+        "with the vote of n{} another node would lead without the write",
+        wiped + 1
+    );
 }
 
 #[test]

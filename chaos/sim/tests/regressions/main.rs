@@ -1,4 +1,5 @@
-//! Situations that once caused failures, in a simulated cluster. All its checks are made at every step.
+//! Situations that once caused failures, in a simulated cluster. All its checks are made at every
+//! step.
 
 mod caches; // keys that clients read from memory
 mod damage; // files that have lost bytes

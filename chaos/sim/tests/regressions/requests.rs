@@ -9,8 +9,10 @@ use crate::{GET, cluster, is_append, lose_nothing};
 fn of_two_concurrent_swaps_of_the_same_version_one_succeeds() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
-    // Both are in the log before either is applied: a swap compares with the value at the time when it is applied.
-    let swaps = [b"one", b"two"].map(|value| cluster.write(leader, &Op::Cas { key: b"k", expect: Expect::Absent, value }));
+    // Both are in the log before either is applied: a swap compares with the value at the time when
+    // it is applied.
+    let swaps = [b"one", b"two"]
+        .map(|value| cluster.write(leader, &Op::Cas { key: b"k", expect: Expect::Absent, value }));
     cluster.run_for_ms(100);
     let outcomes = swaps.map(|swap| match cluster.reply(swap) {
         Some(Reply::Written(written)) => written.outcome,
@@ -34,7 +36,13 @@ fn a_pending_write_that_is_repeated_is_appended_once() {
     lose_nothing(&mut cluster);
     cluster.run_for_ms(200);
     let replies = writes.map(|write| cluster.reply(write));
-    assert!(matches!(replies, [Some(Reply::Written(_)), two, three] if two == replies[0] && three == replies[0]), "{replies:?}");
+    assert!(
+        matches!(
+            replies,
+            [Some(Reply::Written(_)), two, three] if two == replies[0] && three == replies[0]
+        ),
+        "{replies:?}"
+    );
 }
 
 #[test]
@@ -45,8 +53,16 @@ fn a_confirmed_read_on_a_follower_ends_when_the_follower_loses_its_leader() {
     cluster.agree(b"x", 2);
     let read = cluster.request(follower, GET);
     cluster.run_for_ms(100);
-    assert_eq!(cluster.reply(read), None, "it lacks the entries up to the index that the leader has confirmed");
+    assert_eq!(
+        cluster.reply(read),
+        None,
+        "it lacks the entries up to the index that the leader has confirmed"
+    );
     cluster.lose(move |_, to, _| to == follower);
     cluster.run_for_ms(1_000);
-    assert!(matches!(cluster.reply(read), Some(Reply::NotLeader { .. })), "{:?}", cluster.reply(read));
+    assert!(
+        matches!(cluster.reply(read), Some(Reply::NotLeader { .. })),
+        "{:?}",
+        cluster.reply(read)
+    );
 }

@@ -1,4 +1,5 @@
-//! Snapshots between nodes: a transfer is interrupted or becomes obsolete, and a log grows faster than it is compacted.
+//! Snapshots between nodes: a transfer is interrupted or becomes obsolete, and a log grows faster
+//! than it is compacted.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -45,9 +46,15 @@ impl Transfers {
     }
 }
 
-/// Three nodes with short logs. One was down while the others wrote so many values, and needs a snapshot; it is returned.
+/// Three nodes with short logs. One was down while the others wrote so many values, and needs a
+/// snapshot; it is returned.
 fn with_one_behind(values: u8) -> (Cluster, usize) {
-    let mut cluster = Cluster::new(SEED, 3, Conditions::reliable(), Limits { max_log_bytes: Some(64 << 10), max_log_entries: None });
+    let mut cluster = Cluster::new(
+        SEED,
+        3,
+        Conditions::reliable(),
+        Limits { max_log_bytes: Some(64 << 10), max_log_entries: None },
+    );
     let (behind, clerk) = ((cluster.one_leader() + 1) % 3, cluster.clerk());
     cluster.crash(behind);
     for n in 0..values {
@@ -70,24 +77,35 @@ fn an_interrupted_transfer_continues_where_it_was() {
     transfers.lost_from.set(Some(3 * CHUNK_LEN));
     cluster.start(behind);
     cluster.run_for_ms(3_000);
-    assert_eq!((cluster.report().installs, transfers.offsets().last()), (0, Some(&(3 * CHUNK_LEN))));
+    assert_eq!(
+        (cluster.report().installs, transfers.offsets().last()),
+        (0, Some(&(3 * CHUNK_LEN)))
+    );
     transfers.lost_from.set(None);
     cluster.agree(b"x", 3);
     let offsets = transfers.offsets();
-    assert!(offsets.is_sorted() && cluster.report().installs == 1, "it has started again: {offsets:?}");
+    assert!(
+        offsets.is_sorted() && cluster.report().installs == 1,
+        "it has started again: {offsets:?}"
+    );
 }
 
 #[test]
 fn a_transfer_is_completed_although_newer_snapshots_are_offered_all_the_time() {
-    assert!((0..8).any(|step| is_completed_beside_a_newer_snapshot(200 + 40 * step)), "nothing newer was offered");
+    assert!(
+        (0..8).any(|step| is_completed_beside_a_newer_snapshot(200 + 40 * step)),
+        "nothing newer was offered"
+    );
 }
 
-/// The follower starts `delay_ms` after a large write. Returns whether the leader has had a newer snapshot during the transfer.
+/// The follower starts `delay_ms` after a large write. Returns whether the leader has had a newer
+/// snapshot during the transfer.
 fn is_completed_beside_a_newer_snapshot(delay_ms: u64) -> bool {
     let (mut cluster, behind) = with_one_behind(40);
     let transfers = Transfers::watch(&mut cluster);
     let leader = cluster.one_leader();
-    // A snapshot takes 32 ticks and its transfer 16. So the leader's next one must be under way, to be complete during the transfer.
+    // A snapshot takes 32 ticks and its transfer 16. So the leader's next one must be under way, to
+    // be complete during the transfer.
     cluster.run_for_ms(1_000);
     cluster.write(leader, &Op::Put { key: b"busy", value: &[1; 70_000] });
     cluster.run_for_ms(delay_ms);
@@ -110,14 +128,23 @@ fn a_leader_refuses_writes_while_four_times_the_limit_of_its_log_is_uncommitted(
     let (mut cluster, _) = with_one_behind(8);
     let leader = cluster.one_leader();
     cluster.lose(|_, _, frame| is_append(frame));
-    let write = |cluster: &mut Cluster| cluster.write(leader, &Op::Put { key: b"k", value: &[1; 20_000] });
+    let write =
+        |cluster: &mut Cluster| cluster.write(leader, &Op::Put { key: b"k", value: &[1; 20_000] });
     let writes = [(); 15].map(|()| write(&mut cluster));
     // Four times 64 KiB are 13 of these, and one goes beyond.
-    assert_eq!((cluster.reply(writes[13]), cluster.reply(writes[14])), (None, Some(&Reply::Busy { reason: BusyReason::Log })));
+    assert_eq!(
+        (cluster.reply(writes[13]), cluster.reply(writes[14])),
+        (None, Some(&Reply::Busy { reason: BusyReason::Log }))
+    );
     lose_nothing(&mut cluster);
-    assert!(cluster.run_until(10_000, |cluster| cluster.status(leader).log_bytes <= 64 << 10), "it is not compacted");
+    assert!(
+        cluster.run_until(10_000, |cluster| cluster.status(leader).log_bytes <= 64 << 10),
+        "it is not compacted"
+    );
     let write = write(&mut cluster);
-    assert!(cluster.run_until(1_000, |cluster| matches!(cluster.reply(write), Some(Reply::Written(_)))));
+    assert!(
+        cluster.run_until(1_000, |cluster| matches!(cluster.reply(write), Some(Reply::Written(_))))
+    );
 }
 
 #[test]
@@ -129,7 +156,10 @@ fn no_more_than_two_chunks_are_sent_per_tick() {
     let start_ms = cluster.now_ms();
     assert!(cluster.run_until(1_000, is_installed));
     let (chunks, ticks) = (transfers.chunks.get(), (cluster.now_ms() - start_ms) / 10 + 1);
-    assert!(chunks > 30 && (ticks..=2 * ticks).contains(&chunks), "{chunks} chunks in {ticks} ticks");
+    assert!(
+        chunks > 30 && (ticks..=2 * ticks).contains(&chunks),
+        "{chunks} chunks in {ticks} ticks"
+    );
 }
 
 #[test]
@@ -153,11 +183,15 @@ fn a_node_that_receives_a_snapshot_answers_reads_only_afterwards() {
     assert_eq!(stale_age_ms(&mut cluster), None, "it was not up to date since its start");
     transfers.lost_from.set(None);
     cluster.agree(b"x", 3);
-    assert!(matches!(cluster.reply(read), Some(Reply::Value { value: Some(value), .. }) if value.value == [7; VALUE_LEN]));
+    assert!(matches!(
+        cluster.reply(read),
+        Some(Reply::Value { value: Some(value), .. }) if value.value == [7; VALUE_LEN]
+    ));
     assert!(stale_age_ms(&mut cluster).is_some_and(|ms| ms <= 50));
 }
 
-/// The transfer begins from the start each time. The leader must not take another snapshot because of that.
+/// The transfer begins from the start each time. The leader must not take another snapshot because
+/// of that.
 #[test]
 fn a_follower_with_a_full_disk_does_not_make_its_leader_take_snapshots() {
     let (mut cluster, behind) = with_one_behind(8);
@@ -170,7 +204,10 @@ fn a_follower_with_a_full_disk_does_not_make_its_leader_take_snapshots() {
         cluster.write(leader, &Op::Put { key: b"little", value: b"v" });
         cluster.run_for_ms(1_000);
     }
-    assert!(transfers.offsets().iter().filter(|offset| **offset == 0).count() > 10, "it has hardly tried");
+    assert!(
+        transfers.offsets().iter().filter(|offset| **offset == 0).count() > 10,
+        "it has hardly tried"
+    );
     assert_eq!(cluster.status(leader).snapshot_index, before);
     cluster.free_disk(behind);
     cluster.agree(b"x", 3);

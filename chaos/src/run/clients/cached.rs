@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use checker::{Answer, Call, Op, Outcome};
-use clerk::{CacheOptions, Cached, Clerk, ClerkError, Listing, Page, Range, Reading, WriteOutcome, Written};
+use clerk::{
+    CacheOptions, Cached, Clerk, ClerkError, Listing, Page, Range, Reading, WriteOutcome, Written,
+};
 
 use super::Client;
 use crate::run::memory::MEMORY;
@@ -17,7 +19,9 @@ impl Client {
             let mut clerk = self.clerk()?;
             // Shorter than most faults, so that clients that are cut off lose their claims.
             let ttl = Duration::from_millis(self.rng.u64(200..1_000));
-            let cached = clerk.cached(CACHED, CacheOptions { ttl, ..CacheOptions::default() }).map_err(|error| error.to_string())?;
+            let cached = clerk
+                .cached(CACHED, CacheOptions { ttl, ..CacheOptions::default() })
+                .map_err(|error| error.to_string())?;
             while self.wait_until_due() && self.call_cached(&mut clerk, &cached)?.is_some() {}
         }
         Ok(())
@@ -27,7 +31,8 @@ impl Client {
     fn call_cached(&mut self, clerk: &mut Clerk, cached: &Cached) -> Result<Option<()>, String> {
         let NextCall { mut call, .. } = self.script.next();
         let (misses, begun) = (cached.misses(), now_ns(self.options.start));
-        // A transaction through a cache does not tell its position. So each also writes a key that no other client writes.
+        // A transaction through a cache does not tell its position. So each also writes a key that
+        // no other client writes.
         let own_key = format!("{CACHED}{}", self.name()).into_bytes();
         if let Call::Transaction { writes, .. } = &mut call {
             writes.push(Call::Put { key: own_key.clone(), value: format!("t{begun}").into() });
@@ -40,12 +45,18 @@ impl Client {
         }
         match (&op.call, &op.outcome) {
             (_, Outcome::Unknown) => self.incarnation += 1,
-            (Call::Transaction { .. }, Outcome::Ok(_)) => op.position = self.last_write_of(clerk, &own_key)?,
-            (call, Outcome::Ok(_)) if call.is_read() && cached.misses() == misses => op.node = Some(MEMORY.into()),
+            (Call::Transaction { .. }, Outcome::Ok(_)) => {
+                op.position = self.last_write_of(clerk, &own_key)?
+            }
+            (call, Outcome::Ok(_)) if call.is_read() && cached.misses() == misses => {
+                op.node = Some(MEMORY.into())
+            }
             _ => {}
         }
-        // After a write of unknown outcome most clients keep their cache: it must not return the previous value.
-        let needs_other = ended.is_refused || op.outcome == Outcome::Unknown && self.rng.u32(..4) == 0;
+        // After a write of unknown outcome most clients keep their cache: it must not return the
+        // previous value.
+        let needs_other =
+            ended.is_refused || op.outcome == Outcome::Unknown && self.rng.u32(..4) == 0;
         self.send(op)?;
         Ok((!needs_other).then_some(()))
     }
@@ -67,13 +78,25 @@ impl Client {
 
 /// Makes a call through a cache. The reads of a transaction become its checks.
 fn perform(cached: &Cached, call: &mut Call) -> Ended {
-    let written = |position| clerk::Answer::Written(Written { outcome: WriteOutcome::Committed, version: 0, position });
+    let written = |position| {
+        clerk::Answer::Written(Written { outcome: WriteOutcome::Committed, version: 0, position })
+    };
     let answer = match call {
-        Call::Get { key } => cached.get(key).map(|Reading { value, position }| clerk::Answer::Value { value, position }),
+        Call::Get { key } => cached
+            .get(key)
+            .map(|Reading { value, position }| clerk::Answer::Value { value, position }),
         Call::Scan { from: Some(from), to, .. } => {
             let range = Range { from: from.clone(), to: to.clone(), ..Range::default() };
-            let page = |Listing { items, position }| Page { scan: 0, position, age_ms: None, last: true, items };
-            cached.scan(range).map(|listing| clerk::Answer::Page { page: page(listing), next: None })
+            let page = |Listing { items, position }| Page {
+                scan: 0,
+                position,
+                age_ms: None,
+                last: true,
+                items,
+            };
+            cached
+                .scan(range)
+                .map(|listing| clerk::Answer::Page { page: page(listing), next: None })
         }
         Call::Put { key, value } => cached.put(key, value).map(written),
         Call::Delete { key } => cached.delete(key).map(written),
@@ -83,7 +106,9 @@ fn perform(cached: &Cached, call: &mut Call) -> Ended {
                     *found = keys.get(&**key)?;
                 }
                 for write in &*writes {
-                    let Call::Put { key, value } = write else { unreachable!("no write of this workload: {write:?}") };
+                    let Call::Put { key, value } = write else {
+                        unreachable!("no write of this workload: {write:?}")
+                    };
                     keys.put(&**key, &**value);
                 }
                 Ok(())

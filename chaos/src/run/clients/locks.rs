@@ -1,4 +1,5 @@
-//! The workload `locks`: clients take a few locks in turns, and write a key under each. Some die with a lock. Others pause until they have lost it, and then write.
+//! The workload `locks`: clients take a few locks in turns, and write a key under each. Some die
+//! with a lock. Others pause until they have lost it, and then write.
 
 use std::time::{Duration, Instant};
 
@@ -45,9 +46,11 @@ impl Client {
         self.clerk()?.driver().map_err(|error| error.to_string())
     }
 
-    /// Waits for a lock, works under it, and releases it. `None`: the client has died, or could not claim the lock.
+    /// Waits for a lock, works under it, and releases it. `None`: the client has died, or could not
+    /// claim the lock.
     fn take_lock(&mut self, clerk: &mut Driver) -> Result<Option<()>, String> {
-        let (name, shared) = (format!("{PREFIX}{}", self.rng.usize(..LOCKS)), self.rng.u32(..3) == 0);
+        let (name, shared) =
+            (format!("{PREFIX}{}", self.rng.usize(..LOCKS)), self.rng.u32(..3) == 0);
         let ttl_ms = self.rng.u64(500..1_500);
         let call_ns = now_ns(self.options.start);
         let mut lock = KeepAlive::lock(&name, shared, Duration::from_millis(ttl_ms));
@@ -83,7 +86,11 @@ impl Client {
 
     /// Returns whether the client holds the lock now. Some do not wait for long.
     fn wait_for_lock(&mut self, clerk: &mut Driver, claim: &mut Claim) -> Result<bool, String> {
-        let wait_max = if self.rng.u32(..8) == 0 { Duration::from_millis(self.rng.u64(..1_000)) } else { Duration::MAX };
+        let wait_max = if self.rng.u32(..8) == 0 {
+            Duration::from_millis(self.rng.u64(..1_000))
+        } else {
+            Duration::MAX
+        };
         let (began, mut over) = (Instant::now(), None);
         while !claim.lock.is_held() {
             if claim.lock.has_ended() {
@@ -94,7 +101,9 @@ impl Client {
                     self.tell_step(None, None, claim, LockStep::GiveUp)?;
                     return Ok(false);
                 }
-            } else if wait_max < began.elapsed() || claim.lock.remaining().is_zero() && self.rng.bool() {
+            } else if wait_max < began.elapsed()
+                || claim.lock.remaining().is_zero() && self.rng.bool()
+            {
                 return Ok(false);
             }
             self.follow(clerk, claim, WAIT)?;
@@ -103,9 +112,16 @@ impl Client {
     }
 
     /// Makes a call that waits for a lock or renews it, and records what has changed.
-    fn follow(&mut self, clerk: &mut Driver, claim: &mut Claim, wait: Duration) -> Result<(), String> {
+    fn follow(
+        &mut self,
+        clerk: &mut Driver,
+        claim: &mut Claim,
+        wait: Duration,
+    ) -> Result<(), String> {
         let (before, call_ns) = (claim.lock.clone(), now_ns(self.options.start));
-        if let Err(error @ (ClerkError::Refused { .. } | ClerkError::Local { .. })) = clerk.keep_alive(&mut claim.lock, wait) {
+        if let Err(error @ (ClerkError::Refused { .. } | ClerkError::Local { .. })) =
+            clerk.keep_alive(&mut claim.lock, wait)
+        {
             return self.go_on_after(clerk, &error);
         }
         if claim.lock.token() != before.token() {
@@ -131,7 +147,8 @@ impl Client {
         let call = clerk.submit(Op::Transaction(transaction.borrow()).into(), self.options.timeout);
         match clerk.wait(call) {
             Ok(Answer::Written(written)) => {
-                let step = LockStep::Write { is_refused: written.outcome != WriteOutcome::Committed };
+                let step =
+                    LockStep::Write { is_refused: written.outcome != WriteOutcome::Committed };
                 self.tell_step(Some(call_ns), Some(written.position.0), claim, step)
             }
             Ok(other) => unreachable!("nobody asked for {other:?}"),
@@ -145,7 +162,12 @@ impl Client {
             Err(ClerkError::LockLost) => Ok(false),
             released => released.map(|()| true),
         };
-        self.tell_step(Some(call_ns), None, claim, LockStep::Release { existed: released.as_ref().ok().copied() })?;
+        self.tell_step(
+            Some(call_ns),
+            None,
+            claim,
+            LockStep::Release { existed: released.as_ref().ok().copied() },
+        )?;
         released.map_or_else(|error| self.go_on_after(clerk, &error), |_| Ok(()))
     }
 
@@ -160,18 +182,33 @@ impl Client {
 
     fn tell_claim(&self, call_ns: u64, claim: &mut Claim) -> Result<(), String> {
         claim.is_held = claim.lock.is_held();
-        let step = LockStep::Claim { shared: claim.shared, held: claim.is_held, until_ns: self.until_ns(call_ns, &claim.lock) };
+        let step = LockStep::Claim {
+            shared: claim.shared,
+            held: claim.is_held,
+            until_ns: self.until_ns(call_ns, &claim.lock),
+        };
         self.tell_step(Some(call_ns), Some(claim.lock.token().0), claim, step)
     }
 
-    /// No other client may get the lock before its TTL has passed since this call began, or while `KeepAlive::remaining` is above zero.
+    /// No other client may get the lock before its TTL has passed since this call began, or while
+    /// `KeepAlive::remaining` is above zero.
     fn until_ns(&self, call_ns: u64, lock: &KeepAlive) -> u64 {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let now_ns = now_ns(self.options.start);
         (call_ns + ns(lock.ttl())).max(now_ns + ns(lock.remaining()))
     }
 
-    fn tell_step(&self, call_ns: Option<u64>, position: Option<u64>, claim: &Claim, step: LockStep) -> Result<(), String> {
-        self.tell(call_ns, position, EventKind::Lock { lock: claim.name.clone(), token: claim.lock.token().0, step })
+    fn tell_step(
+        &self,
+        call_ns: Option<u64>,
+        position: Option<u64>,
+        claim: &Claim,
+        step: LockStep,
+    ) -> Result<(), String> {
+        self.tell(
+            call_ns,
+            position,
+            EventKind::Lock { lock: claim.name.clone(), token: claim.lock.token().0, step },
+        )
     }
 }

@@ -1,5 +1,5 @@
-//! The workload `registry`: services own some keys as long as they live, and others watch them. Every key ends with its service's lease, or with a lease
-//! of its own.
+//! The workload `registry`: services own some keys as long as they live, and others watch them.
+//! Every key ends with its service's lease, or with a lease of its own.
 
 use std::time::{Duration, Instant};
 
@@ -29,11 +29,18 @@ impl Client {
         Ok(())
     }
 
-    /// A service registers, renews its lease for some seconds, and ends. `None`: a write had no definite answer, so a new clerk is needed.
+    /// A service registers, renews its lease for some seconds, and ends. `None`: a write had no
+    /// definite answer, so a new clerk is needed.
     fn live(&mut self, clerk: &Clerk) -> Result<Option<()>, String> {
         let ttl_ms = self.rng.u64(2_000..=4_000);
-        let granted = self.write(clerk, Op::Lease(LeaseOp::Grant { ttl_ms }).into(), EventKind::Grant { ttl_ms })?;
-        let Some(lease) = granted.map(|written| LeaseId::granted_at(written.position)) else { return Ok(None) };
+        let granted = self.write(
+            clerk,
+            Op::Lease(LeaseOp::Grant { ttl_ms }).into(),
+            EventKind::Grant { ttl_ms },
+        )?;
+        let Some(lease) = granted.map(|written| LeaseId::granted_at(written.position)) else {
+            return Ok(None);
+        };
         for key in 0..KEYS {
             if self.put(clerk, key, lease)?.is_none() {
                 return Ok(None);
@@ -62,28 +69,55 @@ impl Client {
         }
         if self.rng.bool() {
             let revoke = Op::Lease(LeaseOp::Revoke { lease }).into();
-            return Ok(self.write(clerk, revoke, EventKind::Revoke { lease: lease.0.get() })?.map(drop));
+            return Ok(self
+                .write(clerk, revoke, EventKind::Revoke { lease: lease.0.get() })?
+                .map(drop));
         }
-        // It dies. The next service may register the same keys before this lease ends; then they must stay.
+        // It dies. The next service may register the same keys before this lease ends; then they
+        // must stay.
         let pause_ms = self.rng.u64(..2 * ttl_ms);
         self.pause(pause_ms);
         Ok(Some(()))
     }
 
-    fn put(&mut self, clerk: &Clerk, key: usize, lease: LeaseId) -> Result<Option<Written>, String> {
+    fn put(
+        &mut self,
+        clerk: &Clerk,
+        key: usize,
+        lease: LeaseId,
+    ) -> Result<Option<Written>, String> {
         let has_own = key == KEYS - 1;
         // No value is written twice.
-        let (key, value) = (format!("{PREFIX}{}/{key}", self.number), format!("c{}t{}", self.number, now_ns(self.options.start)));
+        let (key, value) = (
+            format!("{PREFIX}{}/{key}", self.number),
+            format!("c{}t{}", self.number, now_ns(self.options.start)),
+        );
         let ttl_ms = self.rng.u64(300..2_000);
         let (lease, what) = match has_own {
-            true => (NewLease::Ttl { ttl_ms }, EventKind::PutWithTtl { key: key.clone(), value: value.clone(), ttl_ms }),
-            false => (lease.into(), EventKind::Put { key: key.clone(), value: value.clone(), lease: lease.0.get() }),
+            true => (
+                NewLease::Ttl { ttl_ms },
+                EventKind::PutWithTtl { key: key.clone(), value: value.clone(), ttl_ms },
+            ),
+            false => (
+                lease.into(),
+                EventKind::Put { key: key.clone(), value: value.clone(), lease: lease.0.get() },
+            ),
         };
-        self.write(clerk, Op::PutLeased { key: key.as_bytes(), expect: None, lease, value: value.as_bytes() }.into(), what)
+        self.write(
+            clerk,
+            Op::PutLeased { key: key.as_bytes(), expect: None, lease, value: value.as_bytes() }
+                .into(),
+            what,
+        )
     }
 
     /// `None`: no definite answer.
-    fn write(&mut self, clerk: &Clerk, request: Request, what: EventKind) -> Result<Option<Written>, String> {
+    fn write(
+        &mut self,
+        clerk: &Clerk,
+        request: Request,
+        what: EventKind,
+    ) -> Result<Option<Written>, String> {
         let call_ns = now_ns(self.options.start);
         let call = clerk.submit(request, self.options.timeout);
         let written = match call.wait() {
@@ -91,9 +125,14 @@ impl Client {
             Ok(other) => unreachable!("nobody asked for {other:?}"),
             Err(error) => self.tolerate(&error).map(|()| None)?,
         };
-        let is_refused = written.as_ref().is_some_and(|written| written.outcome == WriteOutcome::LeaseNotFound);
+        let is_refused =
+            written.as_ref().is_some_and(|written| written.outcome == WriteOutcome::LeaseNotFound);
         let what = match what {
-            EventKind::Keep { lease, .. } | EventKind::Put { lease, .. } | EventKind::Revoke { lease } if is_refused => {
+            EventKind::Keep { lease, .. }
+            | EventKind::Put { lease, .. }
+            | EventKind::Revoke { lease }
+                if is_refused =>
+            {
                 EventKind::Refused { lease }
             }
             what => what,
@@ -105,7 +144,8 @@ impl Client {
     /// Reads all keys, or one of any service.
     fn read(&mut self, clerk: &Clerk) -> Result<(), String> {
         let (service, is_stale) = (self.rng.usize(..self.options.clients), self.rng.u32(..4) == 0);
-        let key = (self.rng.u32(..4) > 0).then(|| format!("{PREFIX}{service}/{}", self.rng.usize(..KEYS)));
+        let key = (self.rng.u32(..4) > 0)
+            .then(|| format!("{PREFIX}{service}/{}", self.rng.usize(..KEYS)));
         let request = match &key {
             None => Request::Scan(Range { stale: is_stale, ..Range::prefix(PREFIX) }),
             Some(key) => Request::GetMany { keys: vec![key.clone().into()], stale: is_stale },

@@ -24,7 +24,12 @@ fn changed(change: &Change) -> KeyState {
 }
 
 pub(super) fn found(item: &Item) -> KeyState {
-    KeyState { key: text(&item.key), position: item.modified.0, version: item.version, value: Some(text(&item.value)) }
+    KeyState {
+        key: text(&item.key),
+        position: item.modified.0,
+        version: item.version,
+        value: Some(text(&item.value)),
+    }
 }
 
 impl Client {
@@ -33,7 +38,8 @@ impl Client {
         let (mut view, mut position, mut updates) = (View::new(), None, 0);
         while !self.is_over() {
             let clerk = self.clerk()?;
-            let options = WatchOptions { range: Range::prefix(prefix), since: position, with_state: true };
+            let options =
+                WatchOptions { range: Range::prefix(prefix), since: position, with_state: true };
             let mut watch = clerk.watch(options);
             while !self.is_over() {
                 match watch.next_within(Duration::from_millis(100)) {
@@ -42,7 +48,9 @@ impl Client {
                         if first {
                             view.clear();
                         }
-                        view.extend(items.iter().map(found).map(|state| (state.key.clone(), state)));
+                        view.extend(
+                            items.iter().map(found).map(|state| (state.key.clone(), state)),
+                        );
                         position = last.then_some(now);
                     }
                     Ok(Some(Update::Changes { position: now, changes })) => {
@@ -70,7 +78,8 @@ impl Client {
         self.tell_view(position.map(|at| at.0), &view)
     }
 
-    /// Records the keys as a watcher knows them: that must be their state at the position of its last update.
+    /// Records the keys as a watcher knows them: that must be their state at the position of its
+    /// last update.
     fn tell_view(&self, position: Option<u64>, view: &View) -> Result<(), String> {
         let what = EventKind::Read { key: None, found: view.values().cloned().collect() };
         if position.is_some() { self.tell(None, position, what) } else { Ok(()) }

@@ -7,7 +7,9 @@ use super::*;
 /// The token is `old` until another is sent.
 fn with_token(endpoints: &[&str]) -> (Script, Sender<&'static str>) {
     let (mut script, (file, written)) = (Script::new(endpoints), channel::<&str>());
-    script.core.set_token_source(move || written.try_recv().ok().map(|token| AccessToken(token.into())));
+    script
+        .core
+        .set_token_source(move || written.try_recv().ok().map(|token| AccessToken(token.into())));
     file.send("old").unwrap();
     (script, file)
 }
@@ -54,6 +56,9 @@ fn a_denial_after_an_attempt_of_unknown_outcome_leaves_it_unknown() {
         script.welcome("n2:1", Some(2));
         deny(&mut script);
         let error = script.outcome(call).unwrap_err();
-        assert!(matches!(error, ClerkError::Unknown { .. }) && error.to_string().contains("no role"), "{error}");
+        assert!(
+            matches!(error, ClerkError::Unknown { .. }) && error.to_string().contains("no role"),
+            "{error}"
+        );
     }
 }

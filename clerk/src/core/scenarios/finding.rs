@@ -28,7 +28,10 @@ fn a_read_is_sent_to_any_connected_node() {
     let call = script.submit(get("k"));
     script.welcome("n1:1", Some(3));
     let seen = script.take();
-    assert_eq!((seen.address.as_str(), seen.what.clone()), ("n1:1", RequestKind::Get(b"k".to_vec())));
+    assert_eq!(
+        (seen.address.as_str(), seen.what.clone()),
+        ("n1:1", RequestKind::Get(b"k".to_vec()))
+    );
     script.reply(&seen, &Reply::Value { value: None, position: Index(9) });
     assert_eq!(script.outcome(call).unwrap(), Answer::Value { value: None, position: Index(9) });
 }
@@ -64,7 +67,11 @@ fn a_refusing_endpoint_is_skipped_at_once_and_a_silent_one_after_a_timeout() {
     script.pass(300 * MS);
     assert_eq!(script.core.tried(call).last().unwrap().reason, Reason::NoGreeting);
     script.pass(10 * MS);
-    assert_eq!(script.dialled(), ["n1:1"], "the next sweep begins with the one that at least refused");
+    assert_eq!(
+        script.dialled(),
+        ["n1:1"],
+        "the next sweep begins with the one that at least refused"
+    );
 }
 
 #[test]
@@ -105,7 +112,9 @@ fn after_500_ms_without_a_reply_a_write_is_retried_with_the_same_number() {
     let retry = script.take();
     assert_eq!((retry.address.as_str(), call_of(&retry)), ("n3:1", call_of(&seen)));
     script.reply(&retry, &written(13));
-    assert!(matches!(script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(13)));
+    assert!(matches!(
+        script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(13)
+    ));
     script.reply(&seen, &written(13)); // the old leader continues
     assert!(script.finished.is_empty());
 }
@@ -134,7 +143,8 @@ fn a_dead_connection_is_eventually_replaced() {
     let call = script.submit(put("k"));
     let old = script.welcome("n1:1", Some(1));
     let seen = script.take();
-    // n2 and n3 refuse. The machine of n1 was restarted: it does not know the old connection and will never answer on it.
+    // n2 and n3 refuse. The machine of n1 was restarted: it does not know the old connection and
+    // will never answer on it.
     while script.dialled() != ["n1:1"] {
         for address in ["n2:1", "n3:1"] {
             if script.dialled() == [address] {
@@ -208,11 +218,16 @@ fn a_status_request_is_sent_once_to_one_node() {
     let silent = script.submit(Request::Status { address: "n1:1".into() });
     let refusing = script.submit(Request::Status { address: "n2:1".into() });
     script.refuse("n2:1");
-    assert!(matches!(script.outcome(refusing), Err(ClerkError::NotDone { endpoints }) if endpoints.len() == 1));
+    assert!(matches!(
+        script.outcome(refusing), Err(ClerkError::NotDone { endpoints }) if endpoints.len() == 1
+    ));
     script.welcome("n1:1", Some(1));
     script.take();
     script.pass(500 * MS);
-    assert!(matches!(script.outcome(silent), Err(ClerkError::NotDone { endpoints }) if endpoints[0].reason == Reason::NoReply));
+    assert!(matches!(
+        script.outcome(silent),
+        Err(ClerkError::NotDone { endpoints }) if endpoints[0].reason == Reason::NoReply
+    ));
 }
 
 #[test]
@@ -249,30 +264,40 @@ enum Delayed {
     Question(Seen),
 }
 
-/// Lets time pass until the call has finished. Each request is answered a round trip later. n1 leads. Returns the time it took.
+/// Lets time pass until the call has finished. Each request is answered a round trip later. n1
+/// leads. Returns the time it took.
 fn answer_after(script: &mut Script, round_trip_us: u64, call: CallNumber) -> u64 {
     let begun_us = script.now_us;
     let mut travelling: Vec<(u64, Delayed)> = Vec::new();
     while !script.finished.contains_key(&call) {
         let at_us = script.now_us + round_trip_us;
         for (connection, address) in &script.dialling {
-            if !travelling.iter().any(|(_, sent)| matches!(sent, Delayed::Dial(known, _) if known == connection)) {
+            if !travelling
+                .iter()
+                .any(|(_, sent)| matches!(sent, Delayed::Dial(known, _) if known == connection))
+            {
                 travelling.push((at_us, Delayed::Dial(*connection, address.clone())));
             }
         }
         travelling.extend(script.asked.drain(..).map(|seen| (at_us, Delayed::Question(seen))));
         script.pass(MS);
-        let (arrived, rest): (Vec<_>, Vec<_>) = travelling.into_iter().partition(|(at_us, _)| *at_us <= script.now_us);
+        let (arrived, rest): (Vec<_>, Vec<_>) =
+            travelling.into_iter().partition(|(at_us, _)| *at_us <= script.now_us);
         travelling = rest;
         for (_, sent) in arrived {
             match sent {
-                Delayed::Dial(connection, address) if script.dialling.contains(&(connection, address.clone())) => {
+                Delayed::Dial(connection, address)
+                    if script.dialling.contains(&(connection, address.clone())) =>
+                {
                     script.accept(&address);
                     travelling.push((script.now_us + round_trip_us, Delayed::Hello(connection)));
                 }
-                Delayed::Hello(connection) if script.open.contains_key(&connection) => script.greet(connection, Some(1), 10),
+                Delayed::Hello(connection) if script.open.contains_key(&connection) => {
+                    script.greet(connection, Some(1), 10)
+                }
                 Delayed::Question(seen) if script.open.contains_key(&seen.connection) => {
-                    let reply = if seen.address == "n1:1" { written(12) } else { not_leader(Some(1)) };
+                    let reply =
+                        if seen.address == "n1:1" { written(12) } else { not_leader(Some(1)) };
                     script.reply(&seen, &reply);
                 }
                 _ => {} // its connection was closed meanwhile
@@ -320,7 +345,9 @@ fn a_request_that_takes_10_s_to_send_is_answered() {
         script.pass(MS);
         copies.retain(|_, (_, seen)| script.open.contains_key(&seen.connection));
         // It has one connection to each; any of them will do.
-        if let Some((_, seen)) = copies.values().find(|(sent_us, _)| sent_us + 10_000 * MS <= script.now_us) {
+        if let Some((_, seen)) =
+            copies.values().find(|(sent_us, _)| sent_us + 10_000 * MS <= script.now_us)
+        {
             let seen = seen.clone();
             script.reply(&seen, &written(12));
         }
@@ -334,7 +361,13 @@ fn the_delay_caused_by_a_dead_endpoint_does_not_grow() {
     let call = script.submit_for(put("k"), 60_000 * MS);
     let (mut asked_us, mut longest_us, mut dials) = (0, 0, BTreeSet::new());
     while script.now_us < 30_000 * MS {
-        dials.extend(script.dialling.iter().filter(|(_, address)| address == "n1:1").map(|(connection, _)| *connection));
+        dials.extend(
+            script
+                .dialling
+                .iter()
+                .filter(|(_, address)| address == "n1:1")
+                .map(|(connection, _)| *connection),
+        );
         for address in ["n2:1", "n3:1"] {
             if script.dialled().contains(&address) {
                 script.welcome(address, None);
@@ -348,7 +381,10 @@ fn the_delay_caused_by_a_dead_endpoint_does_not_grow() {
         script.pass(MS);
     }
     assert!(dials.len() >= 10, "it may be back: {} dials", dials.len());
-    assert!((300 * MS..=360 * MS).contains(&longest_us), "{longest_us} us without a question to those that live");
+    assert!(
+        (300 * MS..=360 * MS).contains(&longest_us),
+        "{longest_us} us without a question to those that live"
+    );
     script.core.give_up(script.now_us, call);
 }
 

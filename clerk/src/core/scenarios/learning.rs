@@ -17,9 +17,12 @@ fn refresh(script: &mut Script, leader: u64, members: [u64; 3]) {
     script.core.refresh_while_idle();
     script.pass(2_000 * MS);
     let mut bytes = Vec::new();
-    let reply = Reply::Members { leader: Some(raft::NodeId(leader)), members: members.map(member).into() };
+    let reply =
+        Reply::Members { leader: Some(raft::NodeId(leader)), members: members.map(member).into() };
     wire::encode_reply(MEMBERS_REQUEST.0, &reply, &mut bytes);
-    std::mem::take(&mut script.refreshing).into_iter().for_each(|connection| script.bytes(connection, &bytes));
+    std::mem::take(&mut script.refreshing)
+        .into_iter()
+        .for_each(|connection| script.bytes(connection, &bytes));
 }
 
 /// Answers the only request, and returns the node that got it.
@@ -93,7 +96,8 @@ fn an_idle_client_follows_any_number_of_new_members_and_forgets_the_old_ones() {
         refresh(&mut script, 1, [1, newest - 1, newest]);
     }
     let servers = &script.core.servers;
-    let known: BTreeSet<&str> = servers.candidates().map(|id| servers.get(id).address.as_str()).collect();
+    let known: BTreeSet<&str> =
+        servers.candidates().map(|id| servers.get(id).address.as_str()).collect();
     assert_eq!(known, ["n1:1", "n2:1", "n3:1", "n299:1", "n300:1"].into());
     script.end(n1);
     until_dialled(&mut script, "n300:1");
@@ -105,5 +109,7 @@ fn a_port_for_http_is_named_as_such() {
     let call = script.submit(get("k"));
     let connection = script.accept("n1:1");
     script.bytes(connection, b"HTTP/1.1 400 Bad Request\r\n\r\n");
-    assert!(matches!(script.outcome(call), Err(ClerkError::Refused { message, .. }) if message == HTTP_PORT));
+    assert!(matches!(
+        script.outcome(call), Err(ClerkError::Refused { message, .. }) if message == HTTP_PORT
+    ));
 }

@@ -32,7 +32,9 @@ fn a_late_reply_of_a_silent_leader_counts() {
     script.pass(500 * MS);
     script.accept("n2:1");
     script.reply(&seen, &written(12));
-    assert!(matches!(script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(12)));
+    assert!(matches!(
+        script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(12)
+    ));
 }
 
 #[test]
@@ -73,9 +75,12 @@ fn a_write_that_was_not_done_is_not_retried_just_before_the_timeout() {
 
 #[test]
 fn a_write_that_every_node_refused_is_not_done() {
-    for no in
-        [not_leader(None), Reply::Busy { reason: BusyReason::Uncommitted }, Reply::Forming { missing: vec!["n3".into()] }, Reply::Replaced]
-    {
+    for no in [
+        not_leader(None),
+        Reply::Busy { reason: BusyReason::Uncommitted },
+        Reply::Forming { missing: vec!["n3".into()] },
+        Reply::Replaced,
+    ] {
         let mut script = Script::new(&["n1:1"]);
         let call = script.submit_for(put("k"), 400 * MS);
         script.welcome("n1:1", Some(1));
@@ -102,7 +107,9 @@ fn a_write_that_is_not_allowed_is_denied_unless_an_earlier_attempt_may_have_happ
     let call = script.submit_for(put("k"), 50 * MS);
     let seen = script.take();
     script.reply(&seen, &refused);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Denied { message }) if message == "no permission"));
+    assert!(matches!(
+        script.outcome(call), Err(ClerkError::Denied { message }) if message == "no permission"
+    ));
 
     let call = script.submit_for(put("k"), 600 * MS);
     script.take();
@@ -135,7 +142,10 @@ fn a_write_is_unknown_if_an_earlier_attempt_was_not_answered() {
     let (mut answered, mut silent) = (script, call);
     answered.reply(&first, &not_leader(None));
     answered.pass(100 * MS);
-    assert!(matches!(answered.outcome(silent), Err(ClerkError::NotDone { .. })), "the silent one said no in time");
+    assert!(
+        matches!(answered.outcome(silent), Err(ClerkError::NotDone { .. })),
+        "the silent one said no in time"
+    );
 
     let (mut script, _) = with_leader();
     silent = script.submit_for(put("k"), 600 * MS);
@@ -161,12 +171,17 @@ fn a_read_is_never_unknown() {
 
 #[test]
 fn a_full_cluster_is_reported_at_once() {
-    for (reason, words) in [(BusyReason::Full, "--max-data-bytes"), (BusyReason::NoSpace, "disk full")] {
+    for (reason, words) in
+        [(BusyReason::Full, "--max-data-bytes"), (BusyReason::NoSpace, "disk full")]
+    {
         let (mut script, _) = with_leader();
         let call = script.submit(put("k"));
         let seen = script.take();
         script.reply(&seen, &Reply::Busy { reason });
-        assert!(matches!(script.outcome(call), Err(ClerkError::NotDone { endpoints }) if endpoints[0].to_string().contains(words)));
+        assert!(matches!(
+            script.outcome(call),
+            Err(ClerkError::NotDone { endpoints }) if endpoints[0].to_string().contains(words)
+        ));
     }
 }
 
@@ -176,7 +191,10 @@ fn a_rejection_is_final_unless_an_earlier_attempt_may_have_taken_effect() {
     let call = script.submit(put("k"));
     let seen = script.take();
     script.reply(&seen, &Reply::Rejected { reason: RejectedReason::Version });
-    assert!(matches!(script.outcome(call), Err(ClerkError::Rejected { reason: RejectedReason::Version })));
+    assert!(matches!(
+        script.outcome(call),
+        Err(ClerkError::Rejected { reason: RejectedReason::Version })
+    ));
 
     let (mut script, n1) = with_leader();
     let call = script.submit(put("k"));
@@ -195,7 +213,10 @@ fn an_append_that_would_grow_too_long_is_rejected() {
     let seen = script.take();
     let too_long = Written { outcome: WriteOutcome::ValueTooLong, version: 1, position: Index(12) };
     script.reply(&seen, &Reply::Written(too_long));
-    assert!(matches!(script.outcome(call), Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong })));
+    assert!(matches!(
+        script.outcome(call),
+        Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong })
+    ));
 }
 
 #[test]
@@ -211,7 +232,12 @@ fn invalid_requests_are_never_sent() {
     ];
     for (request, expected) in cases {
         let call = script.submit(request);
-        assert!(matches!(script.outcome(call), Err(ClerkError::Rejected { reason }) if reason == expected), "{expected:?}");
+        assert!(
+            matches!(
+                script.outcome(call), Err(ClerkError::Rejected { reason }) if reason == expected
+            ),
+            "{expected:?}"
+        );
     }
     assert!(script.dialling.is_empty());
     script.submit(long(wire::limits::KEY_LEN_MAX));
@@ -225,7 +251,9 @@ fn a_refusal_by_another_cluster_ends_the_call_at_once() {
     let call = script.submit(put("k"));
     refuse_with(&mut script, "n1:1", RefusedReason::WrongCluster);
     match script.outcome(call) {
-        Err(ClerkError::Refused { message, resume: None, .. }) => assert_eq!(message, "this is cluster 9"),
+        Err(ClerkError::Refused { message, resume: None, .. }) => {
+            assert_eq!(message, "this is cluster 9")
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -235,7 +263,10 @@ fn a_wrong_version_is_final_and_a_node_with_too_many_clients_is_retried() {
     let mut script = Script::new(&["n1:1"]);
     let call = script.submit(put("k"));
     refuse_with(&mut script, "n1:1", RefusedReason::WrongVersion);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Rejected { reason: RejectedReason::Version })));
+    assert!(matches!(
+        script.outcome(call),
+        Err(ClerkError::Rejected { reason: RejectedReason::Version })
+    ));
 
     let mut script = Script::new(&["n1:1"]);
     script.submit(put("k"));

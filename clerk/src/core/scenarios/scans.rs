@@ -17,7 +17,10 @@ fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
 fn begun(script: &mut Script) -> Cursor {
     let call = script.submit(scan(false));
     let seen = script.take();
-    assert_eq!(seen.what, RequestKind::Scan { from: b"a".to_vec(), to: Some(b"b".to_vec()), stale: false });
+    assert_eq!(
+        seen.what,
+        RequestKind::Scan { from: b"a".to_vec(), to: Some(b"b".to_vec()), stale: false }
+    );
     script.reply(&seen, &page("a1", false));
     cursor(script.outcome(call))
 }
@@ -72,7 +75,9 @@ fn the_loss_of_a_later_page_ends_the_scan() {
             _ => {}
         }
         match script.outcome(call) {
-            Err(ClerkError::ScanLost { endpoints }) => assert_eq!(endpoints.len(), usize::from(how < 2), "{endpoints:?}"),
+            Err(ClerkError::ScanLost { endpoints }) => {
+                assert_eq!(endpoints.len(), usize::from(how < 2), "{endpoints:?}")
+            }
             other => panic!("{other:?}"),
         }
         assert!(script.dialled().is_empty(), "nobody else is asked");
@@ -91,7 +96,10 @@ fn the_next_page_may_take_the_whole_timeout() {
     assert!(script.outcome(call).is_ok());
     let late = script.submit(Request::ScanNext { cursor });
     script.pass(5_000 * MS);
-    assert!(matches!(script.outcome(late), Err(ClerkError::ScanLost { endpoints }) if endpoints[0].reason == Reason::NoReply));
+    assert!(matches!(
+        script.outcome(late),
+        Err(ClerkError::ScanLost { endpoints }) if endpoints[0].reason == Reason::NoReply
+    ));
 }
 
 #[test]
@@ -116,7 +124,10 @@ fn a_stale_read_is_sent_to_any_connected_node_and_needs_no_leader() {
     let (mut script, _) = with_leader();
     let call = script.submit(Request::GetStale { key: b"k".to_vec() });
     let seen = script.take();
-    assert_eq!((seen.address.as_str(), &seen.what), ("n1:1", &RequestKind::GetStale(b"k".to_vec())));
+    assert_eq!(
+        (seen.address.as_str(), &seen.what),
+        ("n1:1", &RequestKind::GetStale(b"k".to_vec()))
+    );
     script.reply(&seen, &Reply::StaleValue { value: None, position: Index(9), age_ms: Some(3) });
     let answer = script.outcome(call).unwrap();
     assert_eq!(answer, Answer::StaleValue { value: None, position: Index(9), age_ms: Some(3) });

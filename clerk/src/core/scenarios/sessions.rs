@@ -9,9 +9,14 @@ fn the_first_write_starts_a_session_at_the_position_of_the_first_node() {
     script.welcome("n1:1", Some(1));
     let seen = script.take();
     let id = call_of(&seen);
-    assert_eq!((id.session, id.birth_index, id.seq, id.first_unanswered), (SESSION, Index(10), 1, 1));
+    assert_eq!(
+        (id.session, id.birth_index, id.seq, id.first_unanswered),
+        (SESSION, Index(10), 1, 1)
+    );
     script.reply(&seen, &written(11));
-    assert!(matches!(script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(11)));
+    assert!(matches!(
+        script.outcome(call), Ok(Answer::Written(written)) if written.position == Index(11)
+    ));
     assert!(script.asked.is_empty(), "one put is one request");
 }
 
@@ -69,10 +74,12 @@ fn a_queued_write_that_times_out_leaves_its_place_to_the_next() {
     for i in 0..63 {
         script.submit(put(&i.to_string()));
     }
-    let woken: Vec<CallNumber> = (0..64).map(|i| script.submit_for(put(&format!("woken {i}")), 100 * MS)).collect();
+    let woken: Vec<CallNumber> =
+        (0..64).map(|i| script.submit_for(put(&format!("woken {i}")), 100 * MS)).collect();
     script.submit(put("last"));
     script.asked.clear();
-    // The leader is gone, and no other answers yet. The first write times out, and its number wakes as many as the window has room for.
+    // The leader is gone, and no other answers yet. The first write times out, and its number wakes
+    // as many as the window has room for.
     script.end(n1);
     script.pass(50 * MS);
     assert!(matches!(script.outcome(first), Err(ClerkError::Unknown { .. })));
@@ -81,7 +88,8 @@ fn a_queued_write_that_times_out_leaves_its_place_to_the_next() {
         assert!(matches!(script.outcome(call), Err(ClerkError::NotDone { .. })));
     }
     script.welcome("n2:1", Some(2));
-    let is_last = |seen: &Seen| matches!(&seen.what, RequestKind::Write { key, .. } if key == b"last");
+    let is_last =
+        |seen: &Seen| matches!(&seen.what, RequestKind::Write { key, .. } if key == b"last");
     assert!(script.asked.iter().any(is_last), "it sleeps behind those that have given up");
 }
 
@@ -115,8 +123,17 @@ fn an_unknown_write_ends_its_session_and_its_reply_is_kept() {
     assert_eq!((call_of(&third).session, call_of(&third).seq), (SessionId(SESSION.0 + 1), 1));
     script.reply(&seen[1], &not_leader(None));
     script.welcome("n2:1", Some(2));
-    let retry = script.asked.iter().find(|seen| call_of(seen).session == SESSION).cloned().expect("b again");
-    assert_eq!((call_of(&retry).seq, call_of(&retry).first_unanswered), (3, 2), "a's reply is kept");
+    let retry = script
+        .asked
+        .iter()
+        .find(|seen| call_of(seen).session == SESSION)
+        .cloned()
+        .expect("b again");
+    assert_eq!(
+        (call_of(&retry).seq, call_of(&retry).first_unanswered),
+        (3, 2),
+        "a's reply is kept"
+    );
     script.reply(&retry, &written(20));
     script.outcome(long).unwrap();
 }
@@ -128,7 +145,9 @@ fn a_token_settles_the_write_from_another_process() {
     let seen = script.take();
     script.end(n1);
     script.pass(100 * MS);
-    let Err(ClerkError::Unknown { resume: Some(token), .. }) = script.outcome(call) else { panic!("unknown") };
+    let Err(ClerkError::Unknown { resume: Some(token), .. }) = script.outcome(call) else {
+        panic!("unknown")
+    };
 
     let mut other = Script::new(&["n2:1"]);
     let call = other.resume(put("k"), *token);
@@ -136,7 +155,10 @@ fn a_token_settles_the_write_from_another_process() {
     assert_eq!(other.hellos, [Some(CLUSTER)], "only its own cluster may answer");
     let again = other.take();
     let (first, second) = (call_of(&seen), call_of(&again));
-    assert_eq!((first.session, first.birth_index, first.seq), (second.session, second.birth_index, second.seq));
+    assert_eq!(
+        (first.session, first.birth_index, first.seq),
+        (second.session, second.birth_index, second.seq)
+    );
     assert_eq!(second.first_unanswered, 1);
     other.reply(&again, &written(12));
     other.outcome(call).unwrap();
@@ -148,16 +170,24 @@ fn a_resumed_write_is_never_reported_as_not_done() {
         let mut script = Script::new(&["n1:1"]);
         let call = script.resume(put("k"), token);
         script.pass(5_000 * MS);
-        assert!(matches!(script.outcome(call), Err(ClerkError::Unknown { resume: Some(again), .. }) if *again == token));
+        assert!(matches!(
+            script.outcome(call),
+            Err(ClerkError::Unknown { resume: Some(again), .. }) if *again == token
+        ));
 
-        for (reply, resume) in [(Reply::SessionExpired, None), (Reply::Rejected { reason: RejectedReason::Sequence }, None)] {
+        for (reply, resume) in [
+            (Reply::SessionExpired, None),
+            (Reply::Rejected { reason: RejectedReason::Sequence }, None),
+        ] {
             let mut script = Script::new(&["n1:1"]);
             let call = script.resume(put("k"), token);
             script.welcome("n1:1", Some(1));
             let seen = script.take();
             script.reply(&seen, &reply);
             match script.outcome(call) {
-                Err(ClerkError::Unknown { resume: found, .. }) => assert_eq!(found, resume, "{reply:?}"),
+                Err(ClerkError::Unknown { resume: found, .. }) => {
+                    assert_eq!(found, resume, "{reply:?}")
+                }
                 other => panic!("{reply:?}: {other:?}"),
             }
         }
@@ -166,7 +196,15 @@ fn a_resumed_write_is_never_reported_as_not_done() {
 
 fn token_of(cluster_id: ClusterId, purpose: Purpose) -> ResumeToken {
     let op_digest = ResumeToken::digest_of(&put("k")).expect("a write");
-    ResumeToken { purpose, cluster_id, origin: None, session: SESSION, birth_index: Index(3), seq: 7, op_digest }
+    ResumeToken {
+        purpose,
+        cluster_id,
+        origin: None,
+        session: SESSION,
+        birth_index: Index(3),
+        seq: 7,
+        op_digest,
+    }
 }
 
 #[test]
@@ -178,13 +216,17 @@ fn the_token_of_a_load_covers_all_its_writes_and_resumes_after_them() {
     script.pass(100 * MS);
     assert!(matches!(script.outcome(short), Err(ClerkError::Unknown { .. })));
     let third = script.submit_for(put("c"), 50 * MS);
-    let seqs: Vec<(SessionId, u64)> = script.asked.iter().map(|seen| (call_of(seen).session, call_of(seen).seq)).collect();
+    let seqs: Vec<(SessionId, u64)> =
+        script.asked.iter().map(|seen| (call_of(seen).session, call_of(seen).seq)).collect();
     assert_eq!(seqs, [(SESSION, 2), (SESSION, 3), (SESSION, 4)], "one session");
     script.end(n1);
     script.pass(100 * MS);
     script.outcome(long).unwrap_err();
     script.outcome(third).unwrap_err();
-    let token = script.core.leave_session(ResumeToken::digest_of(&put("a")).expect("a write")).expect("three writes are unknown");
+    let token = script
+        .core
+        .leave_session(ResumeToken::digest_of(&put("a")).expect("a write"))
+        .expect("three writes are unknown");
     assert_eq!(token.purpose, Purpose::Load);
 
     for _ in 0..2 {
@@ -193,10 +235,17 @@ fn the_token_of_a_load_covers_all_its_writes_and_resumes_after_them() {
         other.welcome("n2:1", Some(2));
         let first = other.take();
         let id = call_of(&first);
-        assert_eq!((id.session, id.birth_index, id.seq, id.first_unanswered), (SESSION, Index(10), 5, 5), "all before are answered");
+        assert_eq!(
+            (id.session, id.birth_index, id.seq, id.first_unanswered),
+            (SESSION, Index(10), 5, 5),
+            "all before are answered"
+        );
         // Its outcome is unknown, so it is tried again under the same number.
         other.pass(5_000 * MS);
-        assert!(matches!(other.outcome(call), Err(ClerkError::Unknown { resume: Some(again), .. }) if *again == token));
+        assert!(matches!(
+            other.outcome(call),
+            Err(ClerkError::Unknown { resume: Some(again), .. }) if *again == token
+        ));
     }
 }
 
@@ -219,9 +268,15 @@ fn a_token_refused_by_another_cluster_stays_valid() {
     let mut script = Script::new(&["n1:1"]);
     let call = script.resume(put("k"), token);
     refuse_with(&mut script, "n1:1", RefusedReason::WrongCluster);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Refused { resume: Some(kept), .. }) if *kept == token));
+    assert!(matches!(
+        script.outcome(call),
+        Err(ClerkError::Refused { resume: Some(kept), .. }) if *kept == token
+    ));
 
     let (mut script, _) = with_leader();
     let call = script.resume(put("k"), token);
-    assert!(matches!(script.outcome(call), Err(ClerkError::Refused { resume: Some(kept), .. }) if *kept == token));
+    assert!(matches!(
+        script.outcome(call),
+        Err(ClerkError::Refused { resume: Some(kept), .. }) if *kept == token
+    ));
 }

@@ -30,7 +30,10 @@ fn a_node_may_wait_for_a_change_and_a_silent_one_is_replaced() {
     let seen = script.take();
     assert_eq!(seen.what, waiting(0), "it shows at once that it is alive");
     script.reply(&seen, &nothing_up_to(12));
-    assert_eq!(script.outcome(call).unwrap(), Answer::Changes { position: Index(12), changes: Vec::new() });
+    assert_eq!(
+        script.outcome(call).unwrap(),
+        Answer::Changes { position: Index(12), changes: Vec::new() }
+    );
     // The next watch stays there, although n1 comes first.
     script.pass(10_000 * MS);
     script.submit(watch());
@@ -51,7 +54,10 @@ fn changes_are_gone_only_if_no_node_has_them() {
             }
             let seen = script.take();
             asked.push(seen.address.clone());
-            script.reply(&seen, &if last_has_them && asked.len() == 3 { nothing_up_to(12) } else { gone(oldest) });
+            script.reply(
+                &seen,
+                &if last_has_them && asked.len() == 3 { nothing_up_to(12) } else { gone(oldest) },
+            );
         }
         asked.sort();
         assert_eq!(asked, ["n1:1", "n2:1", "n3:1"]);
@@ -105,7 +111,10 @@ fn a_node_that_does_not_answer_may_still_have_the_changes() {
             script.reply(&seen, &nothing_up_to(12));
             assert!(script.outcome(call).is_ok());
         } else {
-            assert!(matches!(script.outcome(call), Err(ClerkError::PositionGone { oldest: Index(20) })));
+            assert!(matches!(
+                script.outcome(call),
+                Err(ClerkError::PositionGone { oldest: Index(20) })
+            ));
         }
     }
 }

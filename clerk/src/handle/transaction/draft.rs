@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use wire::{Condition, KeyWrite, NewLease, OwnedTransaction, RejectedReason, Value, WriteOutcome, Written};
+use wire::{
+    Condition, KeyWrite, NewLease, OwnedTransaction, RejectedReason, Value, WriteOutcome, Written,
+};
 
 use crate::error::{ClerkError, effective};
 use crate::handle::guard::Fence;
@@ -24,7 +26,10 @@ pub(super) struct Draft {
 impl Draft {
     /// The value of a key that this run has written or read.
     pub(super) fn known(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
-        self.written.get(key).cloned().or_else(|| Some(self.read.get(key)?.as_ref().map(|read| read.value.clone())))
+        self.written
+            .get(key)
+            .cloned()
+            .or_else(|| Some(self.read.get(key)?.as_ref().map(|read| read.value.clone())))
     }
 
     /// Returns the value that this run sees. Of concurrent reads, the first counts.
@@ -43,7 +48,8 @@ impl Draft {
         (self.leases.is_empty() && self.required.is_empty()).then_some(self.written)
     }
 
-    /// For a run that has only read: whether its keys are all unchanged at one position. `None`: it must be committed.
+    /// For a run that has only read: whether its keys are all unchanged at one position. `None`: it
+    /// must be committed.
     pub(super) async fn verify<F: Future<Output = Result<Versions, ClerkError>>>(
         &self,
         versions: impl FnOnce(Vec<Vec<u8>>) -> F,
@@ -55,21 +61,28 @@ impl Draft {
             return Ok(Some(true));
         }
         let versions = match versions(self.read.keys().cloned().collect()).await {
-            // The values do not fit into one reply. Checks need none of them, but an entry in the log.
+            // The values do not fit into one reply. Checks need none of them, but an entry in the
+            // log.
             Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => return Ok(None),
             versions => versions?,
         };
-        Ok(Some(self.read.iter().all(|(key, read)| versions.get(key).copied() == read.as_ref().map(|read| read.version))))
+        Ok(Some(self.read.iter().all(|(key, read)| {
+            versions.get(key).copied() == read.as_ref().map(|read| read.version)
+        })))
     }
 
-    /// A transaction that checks the locks, then that the keys read are unchanged, and makes the writes.
+    /// A transaction that checks the locks, then that the keys read are unchanged, and makes the
+    /// writes.
     pub(super) fn checked(&self) -> OwnedTransaction {
         let mut transaction = OwnedTransaction::default();
         for fence in &self.required {
             transaction.check(&fence.name, Condition::Locked(fence.token));
         }
         for (key, read) in &self.read {
-            transaction.check(key, read.as_ref().map_or(Condition::Absent, |read| Condition::Version(read.version)));
+            transaction.check(
+                key,
+                read.as_ref().map_or(Condition::Absent, |read| Condition::Version(read.version)),
+            );
         }
         for (key, value) in &self.written {
             transaction.write(match (value, self.leases.get(key)) {
@@ -84,7 +97,9 @@ impl Draft {
     /// Judges the answer to `checked`. False: a key has changed, so another run may succeed.
     pub(super) fn is_committed(&self, written: Written) -> Result<bool, ClerkError> {
         match written.outcome {
-            WriteOutcome::CheckFailed(check) if usize::from(check) < self.required.len() => Err(ClerkError::LockLost),
+            WriteOutcome::CheckFailed(check) if usize::from(check) < self.required.len() => {
+                Err(ClerkError::LockLost)
+            }
             WriteOutcome::CheckFailed(_) => Ok(false),
             _ => effective(written).map(|_| true),
         }

@@ -1,5 +1,5 @@
-//! Spreads calls over connections. A node reads no more from a connection with 64 unanswered requests, so watches could block writes on it, and
-//! writes could delay renewals.
+//! Spreads calls over connections. A node reads no more from a connection with 64 unanswered
+//! requests, so watches could block writes on it, and writes could delay renewals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,16 +42,25 @@ pub(super) type Outcome = Result<Answer, ClerkError>;
 
 impl<T> Lanes<T> {
     pub(super) fn new(endpoints: Vec<String>, options: Options) -> Result<Lanes<T>, ClerkError> {
-        let mut transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone()).map_err(local("making a poll"))?;
+        let mut transport = Transport::new([new_core(&endpoints, &options)?], options.tls.clone())
+            .map_err(local("making a poll"))?;
         transport.excluded.clone_from(&options.excluded);
         Ok(Lanes { transport, endpoints, options, kinds: Vec::new(), calls: BTreeMap::new() })
     }
 
-    pub(super) fn submit(&mut self, kind: Kind, request: Request, resumed: Option<ResumeToken>, timeout: Duration, caller: T) {
+    pub(super) fn submit(
+        &mut self,
+        kind: Kind,
+        request: Request,
+        resumed: Option<ResumeToken>,
+        timeout: Duration,
+        caller: T,
+    ) {
         let lane = match &request {
-            Request::ScanNext { cursor } => {
-                usize::try_from(cursor.connection.0 >> CONNECTION_BITS).ok().filter(|lane| *lane < self.kinds.len()).unwrap_or(0)
-            }
+            Request::ScanNext { cursor } => usize::try_from(cursor.connection.0 >> CONNECTION_BITS)
+                .ok()
+                .filter(|lane| *lane < self.kinds.len())
+                .unwrap_or(0),
             Request::Watch { .. } | Request::WaitLock { .. } => self.choose(Kind::Waiting),
             _ => self.choose(kind),
         };
@@ -67,7 +76,9 @@ impl<T> Lanes<T> {
         let lanes = || (0..self.kinds.len()).filter(|lane| self.kinds[*lane] == kind);
         let load = |lane: &usize| self.transport.core(*lane).calls_in_flight();
         // Waiting calls leave room for requests for the members.
-        if let Some(lane) = lanes().find(|lane| load(lane) + usize::from(kind == Kind::Waiting) < CALLS_MAX) {
+        if let Some(lane) =
+            lanes().find(|lane| load(lane) + usize::from(kind == Kind::Waiting) < CALLS_MAX)
+        {
             return lane;
         }
         let (least_loaded, next) = (lanes().min_by_key(load).unwrap_or(0), self.kinds.len());
@@ -75,7 +86,9 @@ impl<T> Lanes<T> {
             return least_loaded;
         }
         if next > 0 {
-            let Ok(mut core) = new_core(&self.endpoints, &self.options) else { return least_loaded };
+            let Ok(mut core) = new_core(&self.endpoints, &self.options) else {
+                return least_loaded;
+            };
             core.inherit(self.transport.core(0), ConnectionId((next as u64) << CONNECTION_BITS));
             self.transport.add(core);
         }
@@ -96,7 +109,8 @@ impl<T> Lanes<T> {
         self.calls.values()
     }
 
-    /// A client for another thread. It knows the present members, since the endpoints may have left the cluster.
+    /// A client for another thread. It knows the present members, since the endpoints may have left
+    /// the cluster.
     pub(super) fn driver(&self) -> Result<crate::Driver, ClerkError> {
         let mut driver = crate::Driver::new(&self.endpoints, self.options.clone())?;
         driver.transport.started = self.transport.started;

@@ -8,30 +8,67 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_enum, default_value_t = BenchOp::Put)]
     pub op: BenchOp,
     /// The number of clients, each with its own connection and session.
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 64,
+        value_parser = clap::value_parser!(u32).range(1..=10_000)
+    )]
     pub clients: u32,
     /// Calls that each client keeps in flight.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::try_from(SESSION_WINDOW).unwrap_or(1)))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser =
+            clap::value_parser!(u32).range(1..=i64::try_from(SESSION_WINDOW).unwrap_or(1))
+    )]
     pub in_flight: u32,
     /// Size of a value, or of what an append adds: 256, 64KiB.
     #[arg(long, value_name = "SIZE", default_value = "256", value_parser = parse_size)]
     pub value_size: usize,
     /// The number of keys, `bench/0000000000` and so on. They are chosen uniformly at random.
-    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=9_999_999_999))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 10_000,
+        value_parser = clap::value_parser!(u64).range(1..=9_999_999_999)
+    )]
     pub keys: u64,
     /// The duration of the measurement, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=86_400))]
+    #[arg(
+        long,
+        value_name = "S",
+        default_value_t = 8,
+        value_parser = clap::value_parser!(u32).range(1..=86_400)
+    )]
     pub seconds: u32,
     /// The warm-up time before the measurement, in seconds.
-    #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u32).range(0..=86_400))]
+    #[arg(
+        long,
+        value_name = "S",
+        default_value_t = 2,
+        value_parser = clap::value_parser!(u32).range(0..=86_400)
+    )]
     pub warmup: u32,
     /// Additional clients that watch all keys, on a separate thread.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 0,
+        value_parser = clap::value_parser!(u32).range(0..=10_000)
+    )]
     pub watchers: u32,
     /// Additional clients that read keys through a cache, each on its own thread.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 0,
+        value_parser = clap::value_parser!(u32).range(0..=1_000)
+    )]
     pub caches: u32,
-    /// For runs in which leaders are killed: retry failed calls and settle unknown ones. Only calls that cannot be settled are errors.
+    /// For runs in which leaders are killed: retry failed calls and settle unknown ones. Only calls
+    /// that cannot be settled are errors.
     #[arg(long)]
     pub failover: bool,
     /// The same as `-o json`.
@@ -68,7 +105,8 @@ impl BenchOp {
 }
 
 fn parse_size(text: &str) -> Result<usize, String> {
-    let size: bytesize::ByteSize = text.parse().map_err(|_| format!("{text:?} is not a size (expected 256, 64KiB)"))?;
+    let size: bytesize::ByteSize =
+        text.parse().map_err(|_| format!("{text:?} is not a size (expected 256, 64KiB)"))?;
     match usize::try_from(size.as_u64()) {
         Ok(len) if len <= VALUE_LEN_MAX => Ok(len),
         _ => Err(format!("a value has at most {VALUE_LEN_MAX} bytes")),

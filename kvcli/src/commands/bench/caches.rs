@@ -1,4 +1,5 @@
-//! Clients that read keys of a bench through a cache while others use them. Each has threads of its own.
+//! Clients that read keys of a bench through a cache while others use them. Each has threads of its
+//! own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,8 @@ use hdrhistogram::Histogram;
 
 use super::load::{KEYS, name};
 
-/// Reads in a row, whose time is measured together: looking at the clock takes about as long as one of them.
+/// Reads in a row, whose time is measured together: looking at the clock takes about as long as one
+/// of them.
 const ROW: u64 = 1_000;
 /// The pause after a row.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -47,10 +49,12 @@ impl Caches {
         keys: u64,
     ) -> Result<Caches, ClerkError> {
         let is_over = Arc::new(AtomicBool::new(false));
-        let keys: Vec<Vec<u8>> = (0..keys.min(KEYS_READ_MAX)).map(|key| namespace.key(name(key).as_bytes())).collect();
+        let keys: Vec<Vec<u8>> =
+            (0..keys.min(KEYS_READ_MAX)).map(|key| namespace.key(name(key).as_bytes())).collect();
         let start = |_| {
             let options = Options { timeout: TIMEOUT, ..options.clone() };
-            let cached = Clerk::new(endpoints, options)?.cached(namespace.key(KEYS.as_bytes()), CacheOptions::default())?;
+            let cached = Clerk::new(endpoints, options)?
+                .cached(namespace.key(KEYS.as_bytes()), CacheOptions::default())?;
             let (keys, is_over) = (keys.clone(), Arc::clone(&is_over));
             Ok(thread::spawn(move || read(&cached, &keys, &is_over)))
         };
@@ -80,7 +84,11 @@ impl Drop for Caches {
 
 impl Reads {
     fn new() -> Reads {
-        Reads { all: 0, from_memory: 0, ns: Histogram::new_with_bounds(1, NS_MAX, 3).expect("bounds that make sense") }
+        Reads {
+            all: 0,
+            from_memory: 0,
+            ns: Histogram::new_with_bounds(1, NS_MAX, 3).expect("bounds that make sense"),
+        }
     }
 
     /// The share of the reads that came from memory.
@@ -100,7 +108,8 @@ fn read(cached: &Cached, keys: &[Vec<u8>], is_over: &AtomicBool) -> Reads {
     while !is_over.load(Ordering::Relaxed) {
         let (misses, began, mut count) = (cached.misses(), Instant::now(), 0);
         while count < ROW && cached.misses() == misses {
-            let _ = std::hint::black_box(cached.get(next.next().expect("it has no end"))); // errors of the cluster are counted by the other clients
+            // errors of the cluster are counted by the other clients
+            let _ = std::hint::black_box(cached.get(next.next().expect("it has no end")));
             count += 1;
         }
         let ns = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX) / count;
@@ -111,7 +120,8 @@ fn read(cached: &Cached, keys: &[Vec<u8>], is_over: &AtomicBool) -> Reads {
         }
         reads.from_memory += count;
         reads.ns.saturating_record(ns.max(1));
-        // sleeps because readers that never pause would take the processor from those that are measured
+        // sleeps because readers that never pause would take the processor from those that are
+        // measured
         thread::sleep(PAUSE);
     }
     reads

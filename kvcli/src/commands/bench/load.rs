@@ -1,4 +1,5 @@
-//! The calls of a bench. First it writes every key that will be read, then each client keeps its calls in flight.
+//! The calls of a bench. First it writes every key that will be read, then each client keeps its
+//! calls in flight.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use super::{BenchArgs, BenchOp};
 
 /// The prefix of all keys.
 pub(super) const KEYS: &str = "bench/";
-/// Calls in flight of all clients while keys are prepared: enough for full batches, without a high load.
+/// Calls in flight of all clients while keys are prepared: enough for full batches, without a high
+/// load.
 const PREPARING_IN_FLIGHT_MAX: usize = 1024;
 const PREPARING_IN_FLIGHT_PER_CLIENT: usize = 32;
 /// Extra random bytes: values start at different offsets.
@@ -49,7 +51,8 @@ struct BenchClient {
     pending: Vec<(CallNumber, Call)>,
     /// The next key to prepare.
     next_key: u64,
-    /// Failed calls that are not replaced yet. The next ones wait for a tick, to spare a cluster in trouble.
+    /// Failed calls that are not replaced yet. The next ones wait for a tick, to spare a cluster in
+    /// trouble.
     replacements_due: usize,
     /// Calls to settle or repeat in the next tick.
     again: Vec<(Call, Option<Box<ResumeToken>>)>,
@@ -87,12 +90,15 @@ enum Kind {
 impl Load {
     pub(super) fn new(args: &BenchArgs, namespace: &Namespace, timeout: Duration) -> Load {
         let clients = u64::from(args.clients);
-        let mut random = fastrand::Rng::with_seed(0x6265_6e63_6800); // a fixed seed, so that results are comparable
+        // a fixed seed, so that results are comparable
+        let mut random = fastrand::Rng::with_seed(0x6265_6e63_6800);
         let mut random_bytes = vec![0; args.value_size + RANDOM_BYTES_EXTRA];
         random.fill(&mut random_bytes);
-        // A bench of puts needs no keys in advance. One per client is enough to have all clients connected at the start.
+        // A bench of puts needs no keys in advance. One per client is enough to have all clients
+        // connected at the start.
         let keys = if args.op == BenchOp::Put { args.keys.min(clients) } else { args.keys };
-        let preparing_in_flight = (PREPARING_IN_FLIGHT_MAX / args.clients as usize).clamp(1, PREPARING_IN_FLIGHT_PER_CLIENT);
+        let preparing_in_flight = (PREPARING_IN_FLIGHT_MAX / args.clients as usize)
+            .clamp(1, PREPARING_IN_FLIGHT_PER_CLIENT);
         Load {
             op: args.op,
             namespace: namespace.clone(),
@@ -104,7 +110,11 @@ impl Load {
             warmup_us: u64::from(args.warmup) * 1_000_000,
             measured_us: u64::from(args.seconds) * 1_000_000,
             clients: (0..clients)
-                .map(|at| BenchClient { next_key: at, replacements_due: preparing_in_flight, ..BenchClient::default() })
+                .map(|at| BenchClient {
+                    next_key: at,
+                    replacements_due: preparing_in_flight,
+                    ..BenchClient::default()
+                })
                 .collect(),
             random_bytes,
             random,
@@ -151,7 +161,8 @@ impl Load {
     pub(super) fn tick(&mut self, transport: &mut Transport, now_us: u64) {
         for at in 0..self.clients.len() {
             let BenchClient { again, replacements_due, .. } = &mut self.clients[at];
-            let (again, replacements_due) = (std::mem::take(again), std::mem::take(replacements_due));
+            let (again, replacements_due) =
+                (std::mem::take(again), std::mem::take(replacements_due));
             for (call, token) in again {
                 self.submit(at, transport.core_mut(at), call, token, now_us);
             }
@@ -163,28 +174,43 @@ impl Load {
     }
 
     /// A call has finished.
-    pub(super) fn finished(&mut self, at: usize, core: &mut Core, (number, outcome): Finished, now_us: u64) {
+    pub(super) fn finished(
+        &mut self,
+        at: usize,
+        core: &mut Core,
+        (number, outcome): Finished,
+        now_us: u64,
+    ) {
         let pending = &mut self.clients[at].pending;
         let Some(found) = pending.iter().position(|(known, _)| *known == number) else { return };
         let (_, call) = pending.swap_remove(found);
         self.pending_count -= 1;
         let is_write = call.kind != Kind::Get;
-        // Only during the measurement: before it the cluster may be down, and afterwards it may stay down.
+        // Only during the measurement: before it the cluster may be down, and afterwards it may
+        // stay down.
         let may_try_again = self.failover && matches!(self.phase, Phase::Running { .. });
         match outcome {
-            Ok(Answer::Value { value: None, .. } | Answer::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. })) => {
-                self.meter.missed(&format!("no value at {}", name(call.key)))
-            }
+            Ok(
+                Answer::Value { value: None, .. }
+                | Answer::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. }),
+            ) => self.meter.missed(&format!("no value at {}", name(call.key))),
             Ok(_) => {
                 if let Phase::Running { from_us, until_us } = self.phase
                     && (from_us..until_us).contains(&now_us)
                 {
-                    // Phases change with ticks, so a call may be the first to notice that the measurement has begun.
+                    // Phases change with ticks, so a call may be the first to notice that the
+                    // measurement has begun.
                     self.meter.begin(from_us);
-                    self.meter.done(now_us, now_us - call.began_us, is_write || self.op == BenchOp::Get);
+                    self.meter.done(
+                        now_us,
+                        now_us - call.began_us,
+                        is_write || self.op == BenchOp::Get,
+                    );
                 }
             }
-            Err(ClerkError::Unknown { resume: Some(token), .. }) if may_try_again => return self.again(at, call, Some(token)),
+            Err(ClerkError::Unknown { resume: Some(token), .. }) if may_try_again => {
+                return self.again(at, call, Some(token));
+            }
             Err(ClerkError::NotDone { .. }) if may_try_again => return self.again(at, call, None),
             Err(failure) if matches!(self.phase, Phase::Preparing { .. }) => {
                 self.failure.get_or_insert(failure);
@@ -223,18 +249,28 @@ impl Load {
                     BenchOp::Get => Kind::Get,
                     BenchOp::Append => Kind::Append,
                     BenchOp::Txn => Kind::Txn,
-                    BenchOp::Mixed => *[Kind::Put, Kind::Get].get(self.random.usize(..2)).unwrap_or(&Kind::Put),
+                    BenchOp::Mixed => {
+                        *[Kind::Put, Kind::Get].get(self.random.usize(..2)).unwrap_or(&Kind::Put)
+                    }
                 };
                 (kind, self.random.u64(..self.keys))
             }
             Phase::Running { .. } | Phase::Draining => return,
         };
-        let call = Call { kind, key, value_at: self.random.usize(..RANDOM_BYTES_EXTRA), began_us: now_us };
+        let call =
+            Call { kind, key, value_at: self.random.usize(..RANDOM_BYTES_EXTRA), began_us: now_us };
         self.pending_count += 1;
         self.submit(at, core, call, None, now_us);
     }
 
-    fn submit(&mut self, at: usize, core: &mut Core, call: Call, token: Option<Box<ResumeToken>>, now_us: u64) {
+    fn submit(
+        &mut self,
+        at: usize,
+        core: &mut Core,
+        call: Call,
+        token: Option<Box<ResumeToken>>,
+        now_us: u64,
+    ) {
         let request = self.ask(&call);
         let number = match token {
             Some(token) => core.resume(now_us, request, *token, self.timeout_us),
@@ -252,7 +288,8 @@ impl Load {
             Kind::Append => Op::Append { key: &key, value: value() }.into(),
             Kind::Get => Request::Get { key },
             Kind::Txn => {
-                let (next, value) = (self.namespace.key(name((call.key + 1) % self.keys).as_bytes()), value());
+                let (next, value) =
+                    (self.namespace.key(name((call.key + 1) % self.keys).as_bytes()), value());
                 let mut transaction = OwnedTransaction::default();
                 for key in [&key, &next].into_iter().take(if key == next { 1 } else { 2 }) {
                     transaction.check(key, Condition::Present);

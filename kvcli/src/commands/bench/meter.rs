@@ -21,9 +21,11 @@ pub(crate) struct Report {
     /// The 99.9th percentile.
     pub p999_us: u64,
     pub max_us: u64,
-    /// The longest time without a successful write, rounded up. If there are only reads: without a successful read.
+    /// The longest time without a successful write, rounded up. If there are only reads: without a
+    /// successful read.
     pub longest_gap_ms: u64,
-    /// Failed calls, and reads that found nothing, including those before and after the measurement.
+    /// Failed calls, and reads that found nothing, including those before and after the
+    /// measurement.
     pub errors: u64,
     /// Changes that all watchers together have seen, if there were any.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,8 +59,17 @@ struct Start {
 
 impl Meter {
     pub(super) fn new() -> Meter {
-        let latencies_us = Histogram::new_with_bounds(1, LATENCY_MAX_US, 3).expect("bounds that make sense");
-        Meter { latencies_us, began: None, longest_gap_us: 0, last_us: 0, cpu: Duration::ZERO, errors: 0, first_error: None }
+        let latencies_us =
+            Histogram::new_with_bounds(1, LATENCY_MAX_US, 3).expect("bounds that make sense");
+        Meter {
+            latencies_us,
+            began: None,
+            longest_gap_us: 0,
+            last_us: 0,
+            cpu: Duration::ZERO,
+            errors: 0,
+            first_error: None,
+        }
     }
 
     /// The measurement has begun. Only the first call counts.
@@ -86,7 +97,8 @@ impl Meter {
     /// The measurement is over.
     pub(super) fn end(&mut self, until_us: u64) {
         self.gap_until(until_us);
-        self.cpu = cpu_used().saturating_sub(self.began.as_ref().map_or(Duration::ZERO, |began| began.cpu));
+        self.cpu = cpu_used()
+            .saturating_sub(self.began.as_ref().map_or(Duration::ZERO, |began| began.cpu));
     }
 
     pub(super) fn report(self, measured_us: u64) -> Report {
@@ -104,7 +116,10 @@ impl Meter {
             memory_percent: None,
             memory_ns: None,
             first_error: self.first_error,
-            cpu_percent: u64::try_from(self.cpu.as_micros()).unwrap_or(u64::MAX).saturating_mul(100) / measured_us,
+            cpu_percent: u64::try_from(self.cpu.as_micros())
+                .unwrap_or(u64::MAX)
+                .saturating_mul(100)
+                / measured_us,
         }
     }
 
@@ -117,8 +132,10 @@ impl Meter {
 /// Processor time of this process.
 fn cpu_used() -> Duration {
     let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) else { return Duration::ZERO };
-    let micros =
-        |time: nix::sys::time::TimeVal| u64::try_from(time.tv_sec()).unwrap_or(0) * 1_000_000 + u64::try_from(time.tv_usec()).unwrap_or(0);
+    let micros = |time: nix::sys::time::TimeVal| {
+        u64::try_from(time.tv_sec()).unwrap_or(0) * 1_000_000
+            + u64::try_from(time.tv_usec()).unwrap_or(0)
+    };
     Duration::from_micros(micros(usage.user_time()) + micros(usage.system_time()))
 }
 
@@ -161,8 +178,8 @@ mod tests {
         meter.missed("second");
         meter.end(1_000_000);
         let report = meter.report(1_000_000);
-        let json = "{\"ops_per_s\":1000,\"p50_us\":500,\"p90_us\":900,\"p99_us\":990,\"p999_us\":999,\"max_us\":1000,\
-            \"longest_gap_ms\":1,\"errors\":2}";
+        let json = "{\"ops_per_s\":1000,\"p50_us\":500,\"p90_us\":900,\"p99_us\":990,\"p999_us\":\
+                    999,\"max_us\":1000,\"longest_gap_ms\":1,\"errors\":2}";
         assert_eq!(serde_json::to_string(&report).unwrap(), json);
         assert_eq!(report.first_error.as_deref(), Some("first"));
     }

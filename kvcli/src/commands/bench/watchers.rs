@@ -29,9 +29,14 @@ impl Watchers {
         namespace: &Namespace,
         prefix: &str,
     ) -> Result<Watchers, ClerkError> {
-        let watched = WatchOptions { range: namespace.range(Range::prefix(prefix)), ..WatchOptions::default() };
-        let cores: Vec<Core> = (0..count).map(|_| new_core(endpoints, options)).collect::<Result<_, _>>()?;
-        let mut transport = Transport::new(cores, options.tls.clone()).map_err(local("preparing the watchers"))?;
+        let watched = WatchOptions {
+            range: namespace.range(Range::prefix(prefix)),
+            ..WatchOptions::default()
+        };
+        let cores: Vec<Core> =
+            (0..count).map(|_| new_core(endpoints, options)).collect::<Result<_, _>>()?;
+        let mut transport =
+            Transport::new(cores, options.tls.clone()).map_err(local("preparing the watchers"))?;
         let is_over = Arc::new(AtomicBool::new(false));
         let ends = Arc::clone(&is_over);
         let thread = thread::spawn(move || {

@@ -12,16 +12,24 @@ use text::words::quote;
 pub(crate) struct LoadArgs {
     /// Left out, or `-`: standard input.
     pub(crate) file: Option<PathBuf>,
-    /// Start at this line, as printed by an earlier load. If that load printed `finish safely with`, pass its token, too.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Start at this line, as printed by an earlier load. If that load printed
+    /// `finish safely with`, pass its token, too.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u64).range(1..)
+    )]
     pub(crate) from_line: u64,
     /// FILE is CSV with a header. The columns of these names have the keys and the values.
     #[arg(long, value_name = "KEY,VALUE", value_parser = parse_columns, group = "format")]
     pub(crate) csv: Option<(String, String)>,
-    /// FILE is the output of `etcdctl get --prefix '' -w json`. It is also recognised without this option.
+    /// FILE is the output of `etcdctl get --prefix '' -w json`. It is also recognised without this
+    /// option.
     #[arg(long, group = "format")]
     pub(crate) etcd: bool,
-    /// FILE is the output of `redis-cli --csv` for a list of keys and values: a key, its value, the next key, and so on.
+    /// FILE is the output of `redis-cli --csv` for a list of keys and values: a key, its value, the
+    /// next key, and so on.
     #[arg(long, group = "format")]
     pub(crate) redis: bool,
     /// FILE is the output of `consul kv export`. It is also recognised without this option.
@@ -30,7 +38,8 @@ pub(crate) struct LoadArgs {
     /// Load only the keys that begin with P.
     #[arg(long, value_name = "P")]
     pub(crate) prefix: Option<OsString>,
-    /// Keys with a lease of etcd or a session of Consul expire after this time. Otherwise they never do: exports have no TTLs.
+    /// Keys with a lease of etcd or a session of Consul expire after this time. Otherwise they
+    /// never do: exports have no TTLs.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     pub(crate) lease_ttl: Option<Duration>,
 }
@@ -71,7 +80,8 @@ impl LoadArgs {
         }
         if let Some(path) = self.file.as_ref().filter(|_| !self.reads_stdin()) {
             let bytes = path.as_os_str().as_bytes();
-            let here = if bytes.starts_with(b"-") { "./" } else { "" }; // so that it is not taken for an option
+            // so that it is not taken for an option
+            let here = if bytes.starts_with(b"-") { "./" } else { "" };
             words += &format!("{} ", quote(&[here.as_bytes(), bytes].concat()));
         }
         words
@@ -79,7 +89,9 @@ impl LoadArgs {
 }
 
 fn parse_columns(text: &str) -> Result<(String, String), String> {
-    let columns = text.split_once(',').filter(|(key, value)| !key.is_empty() && !value.is_empty() && !value.contains(','));
+    let columns = text
+        .split_once(',')
+        .filter(|(key, value)| !key.is_empty() && !value.is_empty() && !value.contains(','));
     let (key, value) = columns.ok_or("write the names of two columns: --csv id,email")?;
     Ok((key.to_owned(), value.to_owned()))
 }

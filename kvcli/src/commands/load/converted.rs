@@ -1,4 +1,5 @@
-//! Other formats, converted to the lines that `load` reads. So errors, progress and resuming are the same for all.
+//! Other formats, converted to the lines that `load` reads. So errors, progress and resuming are
+//! the same for all.
 
 use std::collections::BTreeMap;
 use std::io::{
@@ -14,7 +15,8 @@ use crate::input::lines::{
     Pair, {self},
 };
 
-/// Reads as one line per record. An error of the kind `InvalidData` means that the input does not have the format.
+/// Reads as one line per record. An error of the kind `InvalidData` means that the input does not
+/// have the format.
 pub(super) struct Converted {
     pairs: Box<dyn Iterator<Item = io::Result<Pair>>>,
     line: Vec<u8>,
@@ -29,7 +31,13 @@ impl Converted {
 
     /// CSV with a header, in which these columns have the keys and the values.
     pub(super) fn csv(input: impl Read + 'static, key: &str, value: &str) -> io::Result<Converted> {
-        let mut reader = csv::Reader::from_reader(Checked { input, has_ended: false, offset: 0, field: Field::Start, stray_quote: None });
+        let mut reader = csv::Reader::from_reader(Checked {
+            input,
+            has_ended: false,
+            offset: 0,
+            field: Field::Start,
+            stray_quote: None,
+        });
         let names = reader.byte_headers().map_err(csv_error)?.clone();
         let place = |name: &str| {
             let shown = || names.iter().map(String::from_utf8_lossy).collect::<Vec<_>>().join(", ");
@@ -39,39 +47,70 @@ impl Converted {
                 .ok_or_else(|| invalid(format!("no column {name}; there are: {}", shown())))
         };
         let (key, value, mut record) = (place(key)?, place(value)?, csv::ByteRecord::new());
-        Ok(Converted::new((1_u64..).map_while(move |number| match reader.read_byte_record(&mut record) {
-            Ok(false) => None,
-            // The parser lets the end of the input end a record, even within quotes.
-            Ok(true) if reader.get_ref().has_ended => Some(Err(invalid(format!("record {number}: {UNTERMINATED}")))),
-            Ok(true) if reader.get_ref().stray_quote.is_some_and(|offset| offset < reader.position().byte()) => Some(Err(invalid(
-                format!("record {number}: text follows a closing quote. Close each quoted field, and double the quotes in it"),
-            ))),
-            Ok(true) => Some(Ok(Pair { key: record[key].to_vec(), value: record[value].to_vec(), remaining_ms: None })),
-            Err(error) => Some(Err(csv_error(error))),
+        Ok(Converted::new((1_u64..).map_while(move |number| {
+            match reader.read_byte_record(&mut record) {
+                Ok(false) => None,
+                // The parser lets the end of the input end a record, even within quotes.
+                Ok(true) if reader.get_ref().has_ended => {
+                    Some(Err(invalid(format!("record {number}: {UNTERMINATED}"))))
+                }
+                Ok(true)
+                    if reader
+                        .get_ref()
+                        .stray_quote
+                        .is_some_and(|offset| offset < reader.position().byte()) =>
+                {
+                    Some(Err(invalid(format!(
+                        "record {number}: text follows a closing quote. Close each quoted field, \
+                         and double the quotes in it"
+                    ))))
+                }
+                Ok(true) => Some(Ok(Pair {
+                    key: record[key].to_vec(),
+                    value: record[value].to_vec(),
+                    remaining_ms: None,
+                })),
+                Err(error) => Some(Err(csv_error(error))),
+            }
         })))
     }
 
     /// What `redis-cli --csv` prints: a key, its value, the next key, and so on.
     pub(super) fn redis(input: impl Read + 'static) -> Converted {
         let mut strings = Strings::new(io::BufReader::new(input));
-        let value = |value: Option<io::Result<_>>| value.unwrap_or_else(|| Err(invalid("the last key has no value".into())));
+        let value = |value: Option<io::Result<_>>| {
+            value.unwrap_or_else(|| Err(invalid("the last key has no value".into())))
+        };
         Converted::new(iter::from_fn(move || {
             let key = strings.next()?;
-            Some(key.and_then(|key| Ok(Pair { key, value: value(strings.next())?, remaining_ms: None })))
+            Some(key.and_then(|key| {
+                Ok(Pair { key, value: value(strings.next())?, remaining_ms: None })
+            }))
         }))
     }
 
     /// The keys with this prefix in a backup that was made at this cluster time.
-    pub(super) fn backup(mut reader: backup::Reader<impl Read + 'static>, prefix: Vec<u8>, time_ms: u64) -> Converted {
+    pub(super) fn backup(
+        mut reader: backup::Reader<impl Read + 'static>,
+        prefix: Vec<u8>,
+        time_ms: u64,
+    ) -> Converted {
         let mut remaining = BTreeMap::new();
         let pieces = iter::from_fn(move || {
             let mut pairs = Vec::new();
             let read = reader.read_some(|record| {
                 match record {
-                    Record::Lease(lease) => _ = remaining.insert(lease.id, lease.end_ms.saturating_sub(time_ms)),
+                    Record::Lease(lease) => {
+                        _ = remaining.insert(lease.id, lease.end_ms.saturating_sub(time_ms))
+                    }
                     Record::Key(lease, image) if image.key.starts_with(&prefix) => {
-                        let remaining_ms = lease.map(|lease| remaining.get(&lease).copied().unwrap_or(0));
-                        pairs.push(Ok(Pair { key: image.key.to_vec(), value: image.value.to_vec(), remaining_ms }));
+                        let remaining_ms =
+                            lease.map(|lease| remaining.get(&lease).copied().unwrap_or(0));
+                        pairs.push(Ok(Pair {
+                            key: image.key.to_vec(),
+                            value: image.value.to_vec(),
+                            remaining_ms,
+                        }));
                     }
                     _ => {}
                 }
@@ -130,7 +169,9 @@ impl Read for Converted {
         if self.read == self.line.len() {
             self.line.clear();
             self.read = 0;
-            let Some(Pair { key, value, remaining_ms }) = self.pairs.next().transpose()? else { return Ok(0) };
+            let Some(Pair { key, value, remaining_ms }) = self.pairs.next().transpose()? else {
+                return Ok(0);
+            };
             lines::write(&mut self.line, &key, &value, remaining_ms)?;
         }
         let count = (&self.line[self.read..]).read(out)?;
@@ -153,7 +194,9 @@ mod tests {
 
     fn text(converted: io::Result<Converted>) -> Result<String, String> {
         let mut text = String::new();
-        converted.and_then(|mut lines| lines.read_to_string(&mut text)).map_err(|error| format!("{:?}: {error}", error.kind()))?;
+        converted
+            .and_then(|mut lines| lines.read_to_string(&mut text))
+            .map_err(|error| format!("{:?}: {error}", error.kind()))?;
         Ok(text)
     }
 
@@ -163,10 +206,20 @@ mod tests {
 
     #[test]
     fn columns_are_found_by_name_and_quoted_fields_keep_their_bytes() {
-        assert_eq!(csv("mail,age,id\r\na@b,7,1\r\n\"x,\"\"y\"\"\",,2\r\n"), Ok("1\ta@b\n2\tx,\"y\"\n".into()));
-        assert_eq!(csv("id,mail\n1,\"two\nlines\"\n"), Ok("{\"key\":\"1\",\"value\":\"two\\nlines\"}\n".into()));
+        assert_eq!(
+            csv("mail,age,id\r\na@b,7,1\r\n\"x,\"\"y\"\"\",,2\r\n"),
+            Ok("1\ta@b\n2\tx,\"y\"\n".into())
+        );
+        assert_eq!(
+            csv("id,mail\n1,\"two\nlines\"\n"),
+            Ok("{\"key\":\"1\",\"value\":\"two\\nlines\"}\n".into())
+        );
         assert_eq!(csv("id,mail\n"), Ok(String::new()));
-        assert_eq!(csv("\u{feff}id,mail\n1,2\n"), Ok("1\t2\n".into()), "a byte order mark is skipped");
+        assert_eq!(
+            csv("\u{feff}id,mail\n1,2\n"),
+            Ok("1\t2\n".into()),
+            "a byte order mark is skipped"
+        );
         for (input, why) in [
             ("id,name\n1,x\n", "no column mail; there are: id, name"),
             ("id,mail\n1,2\n3\n", "line: 3"),
@@ -181,7 +234,10 @@ mod tests {
     #[test]
     fn strings_of_redis_keep_their_bytes() {
         let redis = |input: &'static str| text(Ok(Converted::redis(input.as_bytes())));
-        assert_eq!(redis("\"a\",\"\",\"b\",\"say \\\"\\xc3\\xa9\\\"\"\n"), Ok("a\t\nb\tsay \"é\"\n".into()));
+        assert_eq!(
+            redis("\"a\",\"\",\"b\",\"say \\\"\\xc3\\xa9\\\"\"\n"),
+            Ok("a\t\nb\tsay \"é\"\n".into())
+        );
         assert_eq!(redis("\"a\",\"\\\\ \\r\\a\\b\"\n"), Ok("a\t\\ \r\u{7}\u{8}\n".into()));
         assert_eq!(redis(""), Ok(String::new()));
         for (input, why) in [

@@ -1,4 +1,5 @@
-//! The JSON documents that etcd and Consul export. Each is read and checked as a whole, before the first write.
+//! The JSON documents that etcd and Consul export. Each is read and checked as a whole, before the
+//! first write.
 
 use std::io::{
     BufReader, Read, {self},
@@ -33,7 +34,11 @@ struct Entry {
 }
 
 /// The pairs of `etcdctl get -w json`.
-pub(super) fn etcd(input: impl Read, args: &LoadArgs, warnings: &mut Vec<String>) -> io::Result<Vec<Pair>> {
+pub(super) fn etcd(
+    input: impl Read,
+    args: &LoadArgs,
+    warnings: &mut Vec<String>,
+) -> io::Result<Vec<Pair>> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Answer {
@@ -48,13 +53,16 @@ pub(super) fn etcd(input: impl Read, args: &LoadArgs, warnings: &mut Vec<String>
     }
     let Answer { header, kvs, more, count } = parse(input, "etcdctl get -w json")?;
     if header.is_none() && kvs.is_empty() {
-        return Err(invalid("not what `etcdctl get -w json` prints: it has no header and no keys".into()));
+        return Err(invalid(
+            "not what `etcdctl get -w json` prints: it has no header and no keys".into(),
+        ));
     }
-    let (found, count) = (kvs.len() as u64, count.as_u64().or_else(|| count.as_str()?.parse().ok()).unwrap_or(0));
+    let (found, count) =
+        (kvs.len() as u64, count.as_u64().or_else(|| count.as_str()?.parse().ok()).unwrap_or(0));
     if more || found < count {
         return Err(invalid(format!(
-            "the export is partial: it has {found} keys, and says that there are more. Export without --limit and --count-only, or accept this \
-             part: jq 'del(.more, .count)'"
+            "the export is partial: it has {found} keys, and says that there are more. Export \
+             without --limit and --count-only, or accept this part: jq 'del(.more, .count)'"
         )));
     }
     let lacks_values = found > 0 && kvs.iter().all(|entry| entry.value.is_none());
@@ -66,12 +74,19 @@ pub(super) fn etcd(input: impl Read, args: &LoadArgs, warnings: &mut Vec<String>
 }
 
 /// The pairs of `consul kv export`.
-pub(super) fn consul(input: impl Read, args: &LoadArgs, warnings: &mut Vec<String>) -> io::Result<Vec<Pair>> {
+pub(super) fn consul(
+    input: impl Read,
+    args: &LoadArgs,
+    warnings: &mut Vec<String>,
+) -> io::Result<Vec<Pair>> {
     let entries: Vec<Entry> = parse(input, "consul kv export")?;
     // In other lists of keys and values, a value could pass for base 64 by accident.
     if !args.consul && entries.iter().any(|entry| entry.flags.is_none()) {
-        let fix = "If its values are base 64, add --consul. If they are text, convert it: jq -c '.[] | {key, value}'";
-        return Err(invalid(format!("this JSON array lacks the flags that `consul kv export` prints. {fix}")));
+        let fix = "If its values are base 64, add --consul. If they are text, convert it: jq -c \
+                   '.[] | {key, value}'";
+        return Err(invalid(format!(
+            "this JSON array lacks the flags that `consul kv export` prints. {fix}"
+        )));
     }
     pairs(entries, |key| Some(key.into_bytes()), args, warnings)
 }
@@ -91,7 +106,8 @@ fn pairs(
     warnings: &mut Vec<String>,
 ) -> io::Result<Vec<Pair>> {
     const LOSSES: [&str; 3] = [
-        "a lease or session, and will never expire here, unless you load them with --lease-ttl TIME",
+        "a lease or session, and will never expire here, unless you load them with --lease-ttl \
+         TIME",
         "flags, which are dropped",
         "a namespace or partition, which is dropped: load each with its own --namespace",
     ];
@@ -102,18 +118,25 @@ fn pairs(
         if !key.starts_with(args.prefix()) {
             continue;
         }
-        let value = json::from_base64(&value.unwrap_or_default()).ok_or_else(|| wrong("the value is not base 64"))?;
+        let value = json::from_base64(&value.unwrap_or_default())
+            .ok_or_else(|| wrong("the value is not base 64"))?;
         let is_leased = !(lease.is_null() || lease == 0 || lease == "0" || lease == "");
         let ttl = args.lease_ttl.filter(|_| is_leased);
-        let is_scoped = [namespace, partition].iter().flatten().any(|name| !["", "default"].contains(&name.as_str()));
+        let is_scoped = [namespace, partition]
+            .iter()
+            .flatten()
+            .any(|name| !["", "default"].contains(&name.as_str()));
         let is_lost = [is_leased && ttl.is_none(), flags > Some(0), is_scoped];
-        for ((_, count, first), _) in losses.iter_mut().zip(is_lost).filter(|(_, is_lost)| *is_lost) {
+        for ((_, count, first), _) in losses.iter_mut().zip(is_lost).filter(|(_, is_lost)| *is_lost)
+        {
             *count += 1;
             first.get_or_insert_with(|| escape(&key));
         }
         let remaining_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         pairs.push(Pair { remaining_ms, ..Pair::new(key, value).map_err(|why| wrong(&why))? });
     }
-    warnings.extend(losses.into_iter().filter_map(|(what, count, first)| Some(format!("{count} keys, such as {}, have {what}", first?))));
+    warnings.extend(losses.into_iter().filter_map(|(what, count, first)| {
+        Some(format!("{count} keys, such as {}, have {what}", first?))
+    }));
     Ok(pairs)
 }

@@ -1,4 +1,5 @@
-//! Recognises the format of an input by its beginning, before the first write. Formats with an end marker are verified to their end.
+//! Recognises the format of an input by its beginning, before the first write. Formats with an end
+//! marker are verified to their end.
 
 use std::fs::File;
 use std::io::{
@@ -21,8 +22,16 @@ const FOREIGN: [(usize, &[u8], &str); 9] = [
     (0, b"\xfd7zXZ", "it is compressed: xz -dc FILE | kvcli load"),
     (0, b"PK\x03\x04", "it is a zip archive: unpack it"),
     (257, b"ustar", "it is a tar archive: unpack it"),
-    (16, b"\xed\xda\x0c\xed", "it is a snapshot of etcd. Export the keys instead: etcdctl get --prefix '' -w json"),
-    (0, b"REDIS0", "it is a snapshot of Redis. Export the keys with redis-cli --csv, and add --redis"),
+    (
+        16,
+        b"\xed\xda\x0c\xed",
+        "it is a snapshot of etcd. Export the keys instead: etcdctl get --prefix '' -w json",
+    ),
+    (
+        0,
+        b"REDIS0",
+        "it is a snapshot of Redis. Export the keys with redis-cli --csv, and add --redis",
+    ),
     (0, b"<", "it is HTML or XML, perhaps an error page"),
     (0, b"\"", "it begins with a quoted string: add --redis or --csv KEY,VALUE"),
 ];
@@ -36,12 +45,15 @@ enum Format {
     Text,
 }
 
-/// Returns the input as lines, and warnings about what they omit. An error of the kind `InvalidData` means that the input is refused.
+/// Returns the input as lines, and warnings about what they omit. An error of the kind
+/// `InvalidData` means that the input is refused.
 pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>, Vec<String>)> {
     let refuse = |why: String| invalid(format!("{} cannot be loaded: {why}", shown(args.path())));
     let start = file.stream_position().ok();
-    let (mut rest, mut sample, mut warnings) = (BufReader::new(file.try_clone()?).take(SAMPLE_LEN), Vec::new(), Vec::new());
-    // A person may type the lines one by one, so only a suspicious line is a reason to wait for more.
+    let (mut rest, mut sample, mut warnings) =
+        (BufReader::new(file.try_clone()?).take(SAMPLE_LEN), Vec::new(), Vec::new());
+    // A person may type the lines one by one, so only a suspicious line is a reason to wait for
+    // more.
     rest.read_until(b'\n', &mut sample)?;
     if is_binary(&sample) || matches!(unmarked(&sample).trim_ascii(), b"" | b"{" | b"[") {
         rest.read_to_end(&mut sample)?;
@@ -49,10 +61,17 @@ pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>
     let format = match (recognise(&sample, args).map_err(refuse)?, args) {
         (Format::Text | Format::Etcd, LoadArgs { etcd: true, .. }) => Format::Etcd,
         (Format::Text | Format::Consul, LoadArgs { consul: true, .. }) => Format::Consul,
-        (found @ Format::Text, _) | (found, LoadArgs { csv: None, redis: false, etcd: false, consul: false, .. }) => found,
-        (Format::Backup, _) => return Err(refuse("it is a backup: leave out the option for the format".into())),
-        (Format::Etcd, _) => return Err(refuse("it looks like an export of etcd: use --etcd".into())),
-        (Format::Consul, _) => return Err(refuse("it looks like an export of Consul: use --consul".into())),
+        (found @ Format::Text, _)
+        | (found, LoadArgs { csv: None, redis: false, etcd: false, consul: false, .. }) => found,
+        (Format::Backup, _) => {
+            return Err(refuse("it is a backup: leave out the option for the format".into()));
+        }
+        (Format::Etcd, _) => {
+            return Err(refuse("it looks like an export of etcd: use --etcd".into()));
+        }
+        (Format::Consul, _) => {
+            return Err(refuse("it looks like an export of Consul: use --consul".into()));
+        }
     };
     if matches!(format, Format::Etcd | Format::Consul) {
         byte_order_mark::skip(&mut sample).map_err(refuse)?;
@@ -67,19 +86,28 @@ pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>
         (Format::Text, Some((key, value))) => Converted::csv(input, key, value)?,
         (Format::Text, None) if args.redis => Converted::redis(input),
         (Format::Text, None) => return Ok((Box::new(input), warnings)),
-        (Format::Etcd, _) => Converted::new(exports::etcd(input, args, &mut warnings)?.into_iter().map(Ok)),
-        (Format::Consul, _) => Converted::new(exports::consul(input, args, &mut warnings)?.into_iter().map(Ok)),
+        (Format::Etcd, _) => {
+            Converted::new(exports::etcd(input, args, &mut warnings)?.into_iter().map(Ok))
+        }
+        (Format::Consul, _) => {
+            Converted::new(exports::consul(input, args, &mut warnings)?.into_iter().map(Ok))
+        }
         (Format::Backup, _) => {
             // It is read twice, which a pipe does not allow.
             if start.is_none() {
-                let copy = tempfile::tempfile().and_then(|mut copy| io::copy(&mut input, &mut copy).map(|_| copy));
-                file = copy
-                    .map_err(|error| io::Error::other(format!("cannot copy the backup to TMPDIR: {error}. Set TMPDIR, or name a file")))?;
+                let copy = tempfile::tempfile()
+                    .and_then(|mut copy| io::copy(&mut input, &mut copy).map(|_| copy));
+                file = copy.map_err(|error| {
+                    io::Error::other(format!(
+                        "cannot copy the backup to TMPDIR: {error}. Set TMPDIR, or name a file"
+                    ))
+                })?;
             }
-            verified_backup(file, SeekFrom::Start(start.unwrap_or(0)), args, &mut warnings).map_err(|error| match error {
-                backup::Error::Io(error) => error,
-                error => refuse(error.to_string()),
-            })?
+            verified_backup(file, SeekFrom::Start(start.unwrap_or(0)), args, &mut warnings)
+                .map_err(|error| match error {
+                    backup::Error::Io(error) => error,
+                    error => refuse(error.to_string()),
+                })?
         }
     };
     Ok((Box::new(converted), warnings))
@@ -90,29 +118,42 @@ fn recognise(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
         return Ok(Format::Backup);
     }
     let text = unmarked(sample);
-    // Lines may have any bytes, so other data can pass for one line by accident, but hardly for all.
+    // Lines may have any bytes, so other data can pass for one line by accident, but hardly for
+    // all.
     let is_cut = sample.len() as u64 == SAMPLE_LEN;
     let is_pair = |line: &[u8]| match line.strip_suffix(b"\n") {
         Some(line) => lines::parse(line).is_ok(),
         None => is_cut && (line.len() < text.len() || line.contains(&b'\t')),
     };
-    if text.split_inclusive(|byte| *byte == b'\n').all(is_pair) || byte_order_mark::is_at_beginning(text) {
+    if text.split_inclusive(|byte| *byte == b'\n').all(is_pair)
+        || byte_order_mark::is_at_beginning(text)
+    {
         return Ok(Format::Text);
     }
-    let json: Vec<u8> = text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).take(16).collect();
-    let begins_with = |fields: &[&str]| fields.iter().any(|field| json.starts_with(format!("{{\"{field}\"").as_bytes()));
+    let json: Vec<u8> =
+        text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).take(16).collect();
+    let begins_with = |fields: &[&str]| {
+        fields.iter().any(|field| json.starts_with(format!("{{\"{field}\"").as_bytes()))
+    };
     if begins_with(&["header", "kvs", "count", "more"]) {
         Ok(Format::Etcd)
     } else if json.starts_with(b"[{") || json == b"[]" {
         Ok(Format::Consul)
     } else if begins_with(&["error", "errors", "errorCode", "code", "message", "level"]) {
         Err(format!("it is an error message: {}", escape(text[..text.len().min(300)].trim_ascii())))
-    } else if !is_binary(text) && (args.csv.is_some() || args.redis || args.from_line > 1 || text.contains(&b'\t')) {
+    } else if !is_binary(text)
+        && (args.csv.is_some() || args.redis || args.from_line > 1 || text.contains(&b'\t'))
+    {
         Ok(Format::Text)
-    } else if let Some((.., why)) = FOREIGN.iter().find(|(at, magic, _)| text.get(*at..).is_some_and(|there| there.starts_with(magic))) {
+    } else if let Some((.., why)) = FOREIGN
+        .iter()
+        .find(|(at, magic, _)| text.get(*at..).is_some_and(|there| there.starts_with(magic)))
+    {
         Err((*why).to_owned())
     } else if is_binary(text) && args.csv.is_none() {
-        Err("it is binary from offset 0 on, and neither a backup nor complete lines of keys and values".to_owned())
+        Err("it is binary from offset 0 on, and neither a backup nor complete lines of keys and \
+             values"
+            .to_owned())
     } else {
         Ok(Format::Text) // its reader names the line and the reason
     }
@@ -125,20 +166,35 @@ fn unmarked(text: &[u8]) -> &[u8] {
 /// Whether the first key would be anything but text.
 fn is_binary(sample: &[u8]) -> bool {
     let key = sample.split(|byte| matches!(byte, b'\t' | b'\r' | b'\n')).next().unwrap_or_default();
-    key.iter().any(u8::is_ascii_control) || std::str::from_utf8(key).is_err_and(|error| error.error_len().is_some())
+    key.iter().any(u8::is_ascii_control)
+        || std::str::from_utf8(key).is_err_and(|error| error.error_len().is_some())
 }
 
-fn verified_backup(mut file: File, start: SeekFrom, args: &LoadArgs, warnings: &mut Vec<String>) -> Result<Converted, backup::Error> {
+fn verified_backup(
+    mut file: File,
+    start: SeekFrom,
+    args: &LoadArgs,
+    warnings: &mut Vec<String>,
+) -> Result<Converted, backup::Error> {
     file.seek(start)?;
     let summary = backup::read(&file, |_| true, |_| {})?;
     if summary.cluster_time_ms.is_none() {
-        warnings.push("this backup of an older version has no leases: keys that had one will never expire".to_owned());
+        warnings.push(
+            "this backup of an older version has no leases: keys that had one will never expire"
+                .to_owned(),
+        );
     }
     if summary.users + summary.leases > 0 {
         let backup::Summary { users, leases, .. } = summary;
-        warnings
-            .push(format!("only keys are loaded; `kvnode restore` also brings back the {users} users and {leases} leases of this backup"));
+        warnings.push(format!(
+            "only keys are loaded; `kvnode restore` also brings back the {users} users and \
+             {leases} leases of this backup"
+        ));
     }
     file.seek(start)?;
-    Ok(Converted::backup(backup::Reader::new(file)?, args.prefix().to_vec(), summary.cluster_time_ms.unwrap_or(0)))
+    Ok(Converted::backup(
+        backup::Reader::new(file)?,
+        args.prefix().to_vec(),
+        summary.cluster_time_ms.unwrap_or(0),
+    ))
 }

@@ -1,4 +1,5 @@
-//! The output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are not printable have escapes as in C.
+//! The output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are not
+//! printable have escapes as in C.
 
 use std::io::{
     BufRead, Bytes, ErrorKind, {self},
@@ -6,7 +7,8 @@ use std::io::{
 
 use crate::input::line_reader::UNTERMINATED;
 
-/// The strings of a list, one after the other. An error of the kind `InvalidData` means that the input is not such a list.
+/// The strings of a list, one after the other. An error of the kind `InvalidData` means that the
+/// input is not such a list.
 pub(super) struct Strings<R> {
     input: Bytes<R>,
     /// Counts them, to name the one with an error.
@@ -19,7 +21,10 @@ impl<R: BufRead> Strings<R> {
     }
 
     fn invalid<T>(&self, why: &str) -> io::Result<T> {
-        Err(io::Error::new(ErrorKind::InvalidData, format!("not what `redis-cli --csv` prints: string {} {why}", self.count)))
+        Err(io::Error::new(
+            ErrorKind::InvalidData,
+            format!("not what `redis-cli --csv` prints: string {} {why}", self.count),
+        ))
     }
 
     /// The next byte, which must exist.
@@ -61,9 +66,11 @@ impl<R: BufRead> Iterator for Strings<R> {
 
     fn next(&mut self) -> Option<io::Result<Vec<u8>>> {
         let mut is_terminated = self.count == 0;
-        let mut bytes = self.input.by_ref().inspect(|byte| is_terminated = matches!(byte, Ok(b'\n')));
+        let mut bytes =
+            self.input.by_ref().inspect(|byte| is_terminated = matches!(byte, Ok(b'\n')));
         let Some(first) = bytes.find(|byte| !matches!(byte, Ok(b',' | b'\r' | b'\n'))) else {
-            return (!is_terminated).then(|| self.invalid(&format!("is the last, and {UNTERMINATED}")));
+            return (!is_terminated)
+                .then(|| self.invalid(&format!("is the last, and {UNTERMINATED}")));
         };
         self.count += 1;
         Some(match first {

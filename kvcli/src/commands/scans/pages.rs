@@ -1,4 +1,5 @@
-//! The pages of a scan, with waits that a signal can end. The next page is requested before the last one is used.
+//! The pages of a scan, with waits that a signal can end. The next page is requested before the
+//! last one is used.
 
 use std::time::Duration;
 
@@ -16,7 +17,11 @@ pub(crate) struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     /// Continues after a first page and its cursor, which [`Request::Scan`] has returned.
-    pub(crate) fn new(clerk: &'a mut Driver, first: Page, next: Option<Cursor>) -> Result<Scan<'a>, ClerkError> {
+    pub(crate) fn new(
+        clerk: &'a mut Driver,
+        first: Page,
+        next: Option<Cursor>,
+    ) -> Result<Scan<'a>, ClerkError> {
         let Page { items, position, age_ms, .. } = first;
         let mut scan = Scan { clerk, position, age_ms, items, next: None };
         scan.prefetch(next)?;
@@ -28,14 +33,18 @@ impl<'a> Scan<'a> {
         self.position
     }
 
-    /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan began. `None`: not since it started.
+    /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan
+    /// began. `None`: not since it started.
     pub(crate) fn age_ms(&self) -> Option<u64> {
         self.age_ms
     }
 
-    /// The next page; empty at the end. Calls `stop` after every event, also of descriptors that the clerk [watches](Driver::watch_descriptor). `None`:
-    /// `stop` has ended the scan.
-    pub(crate) fn next_items_unless(&mut self, mut stop: impl FnMut() -> bool) -> Result<Option<Vec<Item>>, ClerkError> {
+    /// The next page; empty at the end. Calls `stop` after every event, also of descriptors that
+    /// the clerk [watches](Driver::watch_descriptor). `None`: `stop` has ended the scan.
+    pub(crate) fn next_items_unless(
+        &mut self,
+        mut stop: impl FnMut() -> bool,
+    ) -> Result<Option<Vec<Item>>, ClerkError> {
         while self.items.is_empty()
             && let Some(call) = self.next.take()
         {

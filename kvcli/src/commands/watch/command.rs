@@ -23,17 +23,32 @@ use crate::supervisor::{Order, Supervised};
 /// The time that the command has to finish after a signal.
 const END_MAX: Duration = Duration::from_secs(5);
 
-/// Runs the command for an event, and waits for its end. Returns whether it has succeeded; if not, that is reported, and the watch goes on.
-pub(super) fn run(command: &OsStr, event: &Event<'_>, settings: &Settings, signals: &Signals) -> Result<bool, Failure> {
+/// Runs the command for an event, and waits for its end. Returns whether it has succeeded; if not,
+/// that is reported, and the watch goes on.
+pub(super) fn run(
+    command: &OsStr,
+    event: &Event<'_>,
+    settings: &Settings,
+    signals: &Signals,
+) -> Result<bool, Failure> {
     let words = ["sh".as_ref(), "-c".as_ref(), command];
-    let report = signals.wait_for(Supervised::start(&words, &[Order::Grace(END_MAX)], |shell| describe(event, shell))?)?;
+    let report =
+        signals.wait_for(Supervised::start(&words, &[Order::Grace(END_MAX)], |shell| {
+            describe(event, shell)
+        })?)?;
     if let Some(error) = report.error {
         return Err(Failure::Local(anyhow::anyhow!("cannot run sh: {error}")));
     }
     if report.code != 0 {
-        let key = event.key.as_ref().map(|key| format!(" {}", escape(key.name))).unwrap_or_default();
+        let key =
+            event.key.as_ref().map(|key| format!(" {}", escape(key.name))).unwrap_or_default();
         let (event, position, code) = (event.name, event.position.0, report.code);
-        output::warn(settings.mode, &format!("the command for {event}{key} at position {position} failed: exit code {code}"));
+        output::warn(
+            settings.mode,
+            &format!(
+                "the command for {event}{key} at position {position} failed: exit code {code}"
+            ),
+        );
     }
     Ok(report.code == 0)
 }
@@ -46,7 +61,8 @@ fn describe(event: &Event<'_>, shell: &mut Command) -> io::Result<()> {
     shell.env("KV_EVENT", event.name).env("KV_POSITION", event.position.0.to_string());
     if let Some(key) = &event.key {
         match key.name.contains(&0) {
-            true => shell.env("KV_KEY_B64", BASE64.encode(key.name)), // a variable ends at a zero byte
+            // a variable ends at a zero byte
+            true => shell.env("KV_KEY_B64", BASE64.encode(key.name)),
             false => shell.env("KV_KEY", OsStr::from_bytes(key.name)),
         };
         shell.env("KV_VERSION", key.version.to_string());

@@ -43,6 +43,10 @@ impl<'a> Event<'a> {
             ChangeKind::Expire => ("expire", false),
         };
         let value = (has_value && !keys_only).then_some(change.value.as_slice());
-        Event { name, position: change.position, key: Some(Key { name: &change.key, version: change.version, value }) }
+        Event {
+            name,
+            position: change.position,
+            key: Some(Key { name: &change.key, version: change.version, value }),
+        }
     }
 }

@@ -42,7 +42,21 @@ mod tests {
             assert_eq!(unfit(path.as_bytes()), None, "{path}");
         }
         let deep = "a/".repeat(2000) + "a";
-        for path in ["", "/a", "a/", "a//b", ".", "..", "../a", "a/../../b", "a/.", "a\0b", ".kvcli-watch.new/a", &too_long, &deep] {
+        for path in [
+            "",
+            "/a",
+            "a/",
+            "a//b",
+            ".",
+            "..",
+            "../a",
+            "a/../../b",
+            "a/.",
+            "a\0b",
+            ".kvcli-watch.new/a",
+            &too_long,
+            &deep,
+        ] {
             assert!(unfit(path.as_bytes()).is_some(), "{path}");
         }
         assert!(unfit(b"a/\xff").is_none(), "any other bytes");

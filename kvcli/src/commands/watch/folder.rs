@@ -1,4 +1,5 @@
-//! The directory of `--into`. No symbolic link in it is followed, so nothing outside it is read or written.
+//! The directory of `--into`. No symbolic link in it is followed, so nothing outside it is read or
+//! written.
 
 use std::collections::BTreeSet;
 use std::fs::{File, Permissions};
@@ -16,9 +17,18 @@ use nix::unistd::{UnlinkatFlags, fsync, unlinkat};
 /// A new file is complete and on disk before it is renamed from this to its name.
 pub(super) const TEMPORARY: &[u8] = b".kvcli-watch.new";
 
-/// A folder has the name of the file, or a file that of a folder, or the file system does not accept the name.
-const NAME_REFUSED: [Errno; 8] =
-    [Errno::EISDIR, Errno::ENOTEMPTY, Errno::EEXIST, Errno::ENOTDIR, Errno::ELOOP, Errno::ENAMETOOLONG, Errno::EINVAL, Errno::EILSEQ];
+/// A folder has the name of the file, or a file that of a folder, or the file system does not
+/// accept the name.
+const NAME_REFUSED: [Errno; 8] = [
+    Errno::EISDIR,
+    Errno::ENOTEMPTY,
+    Errno::EEXIST,
+    Errno::ENOTDIR,
+    Errno::ELOOP,
+    Errno::ENAMETOOLONG,
+    Errno::EINVAL,
+    Errno::EILSEQ,
+];
 
 /// All paths are relative to the directory, and have no part that is empty, `.` or `..`.
 pub(super) struct Folder {
@@ -28,7 +38,8 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Creates it if necessary, and locks it. An error of the kind `WouldBlock` means that another process has locked it.
+    /// Creates it if necessary, and locks it. An error of the kind `WouldBlock` means that another
+    /// process has locked it.
     pub(super) fn open(path: &Path) -> io::Result<Folder> {
         std::fs::create_dir_all(path)?;
         let root = File::open(path)?;
@@ -40,7 +51,9 @@ impl Folder {
     pub(super) fn read(&self, path: &[u8]) -> io::Result<Option<Vec<u8>>> {
         // Opening a pipe would wait for its writer.
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let opened = self.parent(path, false).and_then(|(parent, name)| openat(&parent, name, flags, Mode::empty()));
+        let opened = self
+            .parent(path, false)
+            .and_then(|(parent, name)| openat(&parent, name, flags, Mode::empty()));
         let mut file = match opened {
             Ok(file) => File::from(file),
             Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP | Errno::ENXIO) => return Ok(None),
@@ -56,46 +69,69 @@ impl Folder {
 
     /// Whether anything has this name.
     pub(super) fn holds(&self, path: &[u8]) -> io::Result<bool> {
-        match self.parent(path, false).and_then(|(parent, name)| fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW)) {
+        match self
+            .parent(path, false)
+            .and_then(|(parent, name)| fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW))
+        {
             Ok(_) => Ok(true),
             Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Creates or replaces a file, and the folders above it. A reader sees the old content or the new one. Returns false if the name cannot be
-    /// used.
+    /// Creates or replaces a file, and the folders above it. A reader sees the old content or the
+    /// new one. Returns false if the name cannot be used.
     pub(super) fn write(&mut self, path: &[u8], content: &[u8]) -> io::Result<bool> {
         let (parent, name) = match self.parent(path, true) {
             Err(error) if NAME_REFUSED.contains(&error) => return Ok(false),
             parent => parent?,
         };
         self.remove_temporary()?;
-        let is_file = |stat: &FileStat| SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFREG;
+        let is_file = |stat: &FileStat| {
+            SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFREG
+        };
         let old = fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok().filter(is_file);
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
-        let mut file =
-            File::from(openat(&self.root, TEMPORARY, flags, Mode::from_bits_truncate(if old.is_some() { 0o600 } else { 0o666 }))?);
-        let written =
-            file.write_all(content).and_then(|()| old.map_or(Ok(()), |old| copy_access(&old, &file))).and_then(|()| file.sync_all());
+        let mut file = File::from(openat(
+            &self.root,
+            TEMPORARY,
+            flags,
+            Mode::from_bits_truncate(if old.is_some() { 0o600 } else { 0o666 }),
+        )?);
+        let written = file
+            .write_all(content)
+            .and_then(|()| old.map_or(Ok(()), |old| copy_access(&old, &file)))
+            .and_then(|()| file.sync_all());
         let renamed = written.and_then(|()| Ok(renameat(&self.root, TEMPORARY, &parent, name)?));
         if let Err(error) = renamed {
             self.remove_temporary()?;
-            let is_refused = error.raw_os_error().is_some_and(|number| NAME_REFUSED.contains(&Errno::from_raw(number)));
+            let is_refused = error
+                .raw_os_error()
+                .is_some_and(|number| NAME_REFUSED.contains(&Errno::from_raw(number)));
             return if is_refused { Ok(false) } else { Err(error) };
         }
         self.changed.insert(parent_of(path).to_vec());
         Ok(true)
     }
 
-    /// Removes a file, and the folders above it that are empty then. Returns those folders. A directory of that name stays.
+    /// Removes a file, and the folders above it that are empty then. Returns those folders. A
+    /// directory of that name stays.
     pub(super) fn remove(&mut self, path: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         let (mut path, mut removed) = (path, Vec::new());
         let mut unlink = UnlinkatFlags::NoRemoveDir;
         while !path.is_empty() {
-            match self.parent(path, false).and_then(|(parent, name)| unlinkat(&parent, name, unlink)) {
+            match self
+                .parent(path, false)
+                .and_then(|(parent, name)| unlinkat(&parent, name, unlink))
+            {
                 Ok(()) | Err(Errno::ENOENT) => removed.push(path.to_vec()),
-                Err(Errno::ENOTEMPTY | Errno::EEXIST | Errno::EISDIR | Errno::ENOTDIR | Errno::ELOOP) => break,
+                Err(
+                    Errno::ENOTEMPTY
+                    | Errno::EEXIST
+                    | Errno::EISDIR
+                    | Errno::ENOTDIR
+                    | Errno::ELOOP,
+                ) => break,
                 Err(error) => return Err(error.into()),
             }
             (path, unlink) = (parent_of(path), UnlinkatFlags::RemoveDir);
@@ -131,7 +167,8 @@ impl Folder {
         Ok((self.folder(parent, is_made)?, name))
     }
 
-    /// Opens one part after the other, because the system would follow symbolic links within a path.
+    /// Opens one part after the other, because the system would follow symbolic links within a
+    /// path.
     fn folder(&self, path: &[u8], is_made: bool) -> Result<File, Errno> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let mut folder = File::from(openat(&self.root, ".", flags, Mode::empty())?);
@@ -150,7 +187,8 @@ impl Folder {
 
 /// Gives a new file the mode of the old one, and its owner and group if this process may.
 fn copy_access(old: &FileStat, file: &File) -> io::Result<()> {
-    let kept = if fchown(file, None, Some(old.st_gid)).is_ok() { 0o777 } else { 0o707 }; // another group gets no rights
+    // another group gets no rights
+    let kept = if fchown(file, None, Some(old.st_gid)).is_ok() { 0o777 } else { 0o707 };
     file.set_permissions(Permissions::from_mode(old.st_mode & kept))?;
     let _ = fchown(file, Some(old.st_uid), None); // only root may
     Ok(())
@@ -175,13 +213,20 @@ mod tests {
         folder.write(b"a/b/c", b"1").unwrap();
         folder.write(b"a/d", b"2").unwrap();
         folder.write(b"a/d", b"3").unwrap();
-        assert_eq!((folder.read(b"a/b/c").unwrap(), folder.read(b"a/d").unwrap()), (Some(b"1".to_vec()), Some(b"3".to_vec())));
+        assert_eq!(
+            (folder.read(b"a/b/c").unwrap(), folder.read(b"a/d").unwrap()),
+            (Some(b"1".to_vec()), Some(b"3".to_vec()))
+        );
         assert_eq!((folder.read(b"a/b").unwrap(), folder.read(b"x/y").unwrap()), (None, None));
         assert!(
             !folder.write(b"a/b", b"").unwrap() && !folder.write(b"a/d/x", b"").unwrap(),
             "a folder and a file cannot have the same name"
         );
-        assert!(folder.holds(b"a/b").unwrap() && !folder.holds(b"a/x").unwrap() && !folder.holds(b"a/d/x").unwrap());
+        assert!(
+            folder.holds(b"a/b").unwrap()
+                && !folder.holds(b"a/x").unwrap()
+                && !folder.holds(b"a/d/x").unwrap()
+        );
         assert_eq!(folder.remove(b"a/b/c").unwrap(), [b"a/b".to_vec()]);
         assert_eq!(folder.remove(b"a/d").unwrap(), [b"a".to_vec()]);
         assert_eq!(folder.remove(b"a/d").unwrap(), [b"a".to_vec()], "it has gone already");
@@ -211,7 +256,10 @@ mod tests {
         for name in ["link", ".kvcli-watch.new"] {
             symlink(outside.path().join("file"), dir.path().join(name)).unwrap();
         }
-        assert!(!folder.write(b"folder/file", b"inside").unwrap() && !folder.write(b"folder/new/file", b"inside").unwrap());
+        assert!(
+            !folder.write(b"folder/file", b"inside").unwrap()
+                && !folder.write(b"folder/new/file", b"inside").unwrap()
+        );
         assert_eq!(folder.read(b"folder/file").unwrap(), None);
         folder.remove(b"folder/file").unwrap();
         assert_eq!(folder.read(b"link").unwrap(), None);
@@ -225,6 +273,9 @@ mod tests {
     fn only_one_process_uses_a_directory() {
         let dir = tempfile::tempdir().unwrap();
         let _first = Folder::open(dir.path()).unwrap();
-        assert_eq!(Folder::open(dir.path()).err().map(|error| error.kind()), Some(io::ErrorKind::WouldBlock));
+        assert_eq!(
+            Folder::open(dir.path()).err().map(|error| error.kind()),
+            Some(io::ErrorKind::WouldBlock)
+        );
     }
 }

@@ -24,12 +24,17 @@ const NAMED_MAX: usize = 100;
 pub(super) fn open(dir: &Path, args: &WatchArgs, settings: &Settings) -> Result<Mirror, Failure> {
     let name = escape(dir.as_os_str().as_bytes());
     Mirror::open(dir, stored_prefix(args, settings)).map_err(|error| match error {
-        OpenError::OthersFiles | OpenError::OtherPrefix(_) => Failure::Usage(format!("{name}: {error}")),
-        OpenError::InUse | OpenError::Io(_) => Failure::Local(anyhow::Error::new(error).context(name)),
+        OpenError::OthersFiles | OpenError::OtherPrefix(_) => {
+            Failure::Usage(format!("{name}: {error}"))
+        }
+        OpenError::InUse | OpenError::Io(_) => {
+            Failure::Local(anyhow::Error::new(error).context(name))
+        }
     })
 }
 
-/// Keeps a directory equal to the keys. The command runs when all changes that came together are there.
+/// Keeps a directory equal to the keys. The command runs when all changes that came together are
+/// there.
 pub(super) fn keep(
     clerk: &mut Driver,
     mut mirror: Mirror,
@@ -39,7 +44,10 @@ pub(super) fn keep(
 ) -> Result<(), Failure> {
     let dir = args.into.as_deref().unwrap_or(Path::new(""));
     let failed = |error: io::Error| {
-        Failure::Local(anyhow::Error::new(error).context(format!("cannot keep {} up to date", escape(dir.as_os_str().as_bytes()))))
+        Failure::Local(
+            anyhow::Error::new(error)
+                .context(format!("cannot keep {} up to date", escape(dir.as_os_str().as_bytes()))),
+        )
     };
     let prefix = stored_prefix(args, settings);
     let options = WatchOptions { range: Range::prefix(&*prefix), since: None, with_state: true };
@@ -47,7 +55,9 @@ pub(super) fn keep(
     let (mut count, mut has_worked) = (0, true);
     loop {
         match updates.next()? {
-            Update::State { items, first, last, .. } => mirror.take_state(items, first, last).map_err(failed)?,
+            Update::State { items, first, last, .. } => {
+                mirror.take_state(items, first, last).map_err(failed)?
+            }
             Update::Changes { changes, .. } => {
                 count += changes.len() as u64;
                 mirror.take_changes(changes).map_err(failed)?;
@@ -62,7 +72,11 @@ pub(super) fn keep(
             has_worked = command::run(command, &Event::complete(position), settings, signals)?;
         }
         if args.limit.is_some_and(|limit| limit <= count) {
-            return if has_worked { Ok(()) } else { Err(Failure::No("the command has failed".to_owned())) };
+            return if has_worked {
+                Ok(())
+            } else {
+                Err(Failure::No("the command has failed".to_owned()))
+            };
         }
     }
 }
@@ -70,10 +84,16 @@ pub(super) fn keep(
 fn warn_of_skipped(mirror: &mut Mirror, prefix: &[u8], settings: &Settings) {
     let skipped = mirror.newly_skipped();
     for (path, why) in skipped.iter().take(NAMED_MAX) {
-        output::warn(settings.mode, &format!("{} is skipped: {why}", escape(&[prefix, path].concat())));
+        output::warn(
+            settings.mode,
+            &format!("{} is skipped: {why}", escape(&[prefix, path].concat())),
+        );
     }
     if skipped.len() > NAMED_MAX {
-        output::warn(settings.mode, &format!("{} more keys are skipped", skipped.len() - NAMED_MAX));
+        output::warn(
+            settings.mode,
+            &format!("{} more keys are skipped", skipped.len() - NAMED_MAX),
+        );
     }
 }
 

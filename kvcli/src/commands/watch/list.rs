@@ -1,7 +1,9 @@
-//! The list of the files that this program has created in the directory of `--into`. It is stored there as `.kvcli-watch`.
+//! The list of the files that this program has created in the directory of `--into`. It is stored
+//! there as `.kvcli-watch`.
 //!
-//! It consists of texts that end with a zero byte: "kvcli watch --into 1", the prefix of the keys, and the path of each file. A file is listed before it is
-//! created, and stays listed until it is removed. So after a crash, files that are not in the list do not belong to this program.
+//! It consists of texts that end with a zero byte: "kvcli watch --into 1", the prefix of the keys,
+//! and the path of each file. A file is listed before it is created, and stays listed until it is
+//! removed. So after a crash, files that are not in the list do not belong to this program.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -50,7 +52,8 @@ mod tests {
         let mut folder = Folder::open(dir.path()).unwrap();
         assert_eq!(List::read(&folder).unwrap(), None);
         for files in [vec![], vec!["a/b", "c\nd"]] {
-            let list = List { prefix: b"".to_vec(), files: files.into_iter().map(Vec::from).collect() };
+            let list =
+                List { prefix: b"".to_vec(), files: files.into_iter().map(Vec::from).collect() };
             list.write(&mut folder).unwrap();
             assert_eq!(List::read(&folder).unwrap(), Some(list));
         }
@@ -60,7 +63,14 @@ mod tests {
 
     #[test]
     fn other_content_is_no_list() {
-        for content in ["", "\0", "text", "kvcli watch --into 1\0", "kvcli watch --into 2\0p\0", "kvcli watch --into 1\0p\0../a\0"] {
+        for content in [
+            "",
+            "\0",
+            "text",
+            "kvcli watch --into 1\0",
+            "kvcli watch --into 2\0p\0",
+            "kvcli watch --into 1\0p\0../a\0",
+        ] {
             assert_eq!(List::decode(content.as_bytes()), None, "{content:?}");
         }
     }

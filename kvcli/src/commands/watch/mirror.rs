@@ -1,6 +1,7 @@
 //! `--into`: keeps a directory of files equal to the keys with a prefix.
 //!
-//! Every start reads all keys first and corrects the directory, so it does not matter when the last run was killed.
+//! Every start reads all keys first and corrects the directory, so it does not matter when the last
+//! run was killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,7 +35,8 @@ pub(super) struct Mirror {
     unreported: BTreeSet<Vec<u8>>,
     /// The changes do not suffice any more: the directory is only correct after the next state.
     needs_state: bool,
-    /// A file was written or removed. True at the start: the last run may have ended before its command.
+    /// A file was written or removed. True at the start: the last run may have ended before its
+    /// command.
     has_changed: bool,
 }
 
@@ -70,11 +72,26 @@ impl Mirror {
         };
         folder.remove_temporary()?;
         let (checksums, found, skipped, unreported) = Default::default();
-        Ok(Mirror { folder, list, is_list_changed: false, checksums, found, skipped, unreported, needs_state: false, has_changed: true })
+        Ok(Mirror {
+            folder,
+            list,
+            is_list_changed: false,
+            checksums,
+            found,
+            skipped,
+            unreported,
+            needs_state: false,
+            has_changed: true,
+        })
     }
 
     /// Takes a page of all keys. After the last one the directory is equal to them.
-    pub(super) fn take_state(&mut self, items: Vec<Item>, is_first: bool, is_last: bool) -> io::Result<()> {
+    pub(super) fn take_state(
+        &mut self,
+        items: Vec<Item>,
+        is_first: bool,
+        is_last: bool,
+    ) -> io::Result<()> {
         if is_first {
             self.found.clear();
             self.needs_state = false;
@@ -85,7 +102,9 @@ impl Mirror {
         if is_last {
             let found = std::mem::take(&mut self.found);
             self.skipped.retain(|path, _| found.contains(path));
-            self.apply(self.list.files.difference(&found).map(|path| (path.clone(), None)).collect())?;
+            self.apply(
+                self.list.files.difference(&found).map(|path| (path.clone(), None)).collect(),
+            )?;
         }
         Ok(())
     }
@@ -100,11 +119,13 @@ impl Mirror {
                 ChangeKind::Append => {
                     let old = match batch.remove(&path) {
                         Some(old) => old.unwrap_or_default(),
-                        None if self.skipped.contains_key(&path) => continue, // the whole value is not known
+                        // the whole value is not known
+                        None if self.skipped.contains_key(&path) => continue,
                         None if self.list.files.contains(&path) => match self.folder.read(&path)? {
                             Some(old) if self.checksums.get(&path) == Some(&checksum(&old)) => old,
                             _ => {
-                                self.needs_state = true; // another program has changed or removed the file
+                                // another program has changed or removed the file
+                                self.needs_state = true;
                                 continue;
                             }
                         },
@@ -131,7 +152,9 @@ impl Mirror {
     /// The skipped keys, without the prefix, and the reasons. Each is returned once.
     pub(super) fn newly_skipped(&mut self) -> Vec<(Vec<u8>, &'static str)> {
         let unreported = std::mem::take(&mut self.unreported).into_iter();
-        unreported.filter_map(|path| self.skipped.get(&path).copied().map(|why| (path, why))).collect()
+        unreported
+            .filter_map(|path| self.skipped.get(&path).copied().map(|why| (path, why)))
+            .collect()
     }
 
     fn apply(&mut self, batch: Batch) -> io::Result<()> {
@@ -145,7 +168,9 @@ impl Mirror {
             }
         }
         self.write_list()?; // before the files are made
-        for (path, value) in values().filter(|(path, _)| self.list.files.contains(*path)).collect::<Vec<_>>() {
+        for (path, value) in
+            values().filter(|(path, _)| self.list.files.contains(*path)).collect::<Vec<_>>()
+        {
             let is_equal = self.folder.read(path)?.as_ref() == Some(value);
             if is_equal || self.folder.write(path, value)? {
                 self.has_changed |= !is_equal;
@@ -174,10 +199,16 @@ impl Mirror {
         Ok(())
     }
 
-    /// Lists a new key as a file, or skips it. If keys are `a` and `a/b`, then `a` is the one that is skipped, whichever came first.
+    /// Lists a new key as a file, or skips it. If keys are `a` and `a/b`, then `a` is the one that
+    /// is skipped, whichever came first.
     fn add(&mut self, path: &[u8]) -> io::Result<()> {
         let below = [path, b"/"].concat();
-        let is_folder = self.list.files.range(below.clone()..).next().is_some_and(|other| other.starts_with(&below));
+        let is_folder = self
+            .list
+            .files
+            .range(below.clone()..)
+            .next()
+            .is_some_and(|other| other.starts_with(&below));
         if let Some(why) = unfit(path).or(is_folder.then_some(IS_FOLDER)) {
             self.skip(path, why);
         } else if self.folder.holds(path)? {
@@ -202,7 +233,11 @@ impl Mirror {
     }
 
     fn write_list(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.is_list_changed) { self.list.write(&mut self.folder) } else { Ok(()) }
+        if std::mem::take(&mut self.is_list_changed) {
+            self.list.write(&mut self.folder)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -237,7 +272,14 @@ mod tests {
     }
 
     fn change(kind: ChangeKind, key: &str, value: &str) -> Change {
-        Change { position: Index(2), kind, key: key.as_bytes().to_vec(), version: 2, value: value.into(), leased: false }
+        Change {
+            position: Index(2),
+            kind,
+            key: key.as_bytes().to_vec(),
+            version: 2,
+            value: value.into(),
+            leased: false,
+        }
     }
 
     fn put(key: &str, value: &str) -> Change {
@@ -281,7 +323,12 @@ mod tests {
     }
 
     fn skipped(mirror: &mut Mirror) -> String {
-        mirror.newly_skipped().into_iter().map(|(path, _)| String::from_utf8(path).unwrap()).collect::<Vec<_>>().join(" ")
+        mirror
+            .newly_skipped()
+            .into_iter()
+            .map(|(path, _)| String::from_utf8(path).unwrap())
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     #[test]
@@ -290,10 +337,21 @@ mod tests {
         let mut mirror = filled(&dir, &[("a", "1"), ("b/c", "2"), ("b/d", "3")]);
         assert_eq!(files(dir.path()), "a=1 b/c=2 b/d=3");
         let kinds = [ChangeKind::Append, ChangeKind::Append, ChangeKind::Expire, ChangeKind::Put];
-        let changes = kinds.into_iter().zip(["a", "new", "b/c", "a/b"]).map(|(kind, key)| change(kind, key, "+"));
+        let changes = kinds
+            .into_iter()
+            .zip(["a", "new", "b/c", "a/b"])
+            .map(|(kind, key)| change(kind, key, "+"));
         mirror.take_changes(changes.take(3).collect()).unwrap();
         assert_eq!(files(dir.path()), "a=1+ b/d=3 new=+");
-        mirror.take_changes(vec![put("e", "1"), change(ChangeKind::Append, "e", "2"), delete("b/d"), put("a", "3"), delete("a")]).unwrap();
+        mirror
+            .take_changes(vec![
+                put("e", "1"),
+                change(ChangeKind::Append, "e", "2"),
+                delete("b/d"),
+                put("a", "3"),
+                delete("a"),
+            ])
+            .unwrap();
         assert_eq!(files(dir.path()), "e=12 new=+");
         assert!(!mirror.needs_state() && skipped(&mut mirror).is_empty());
     }
@@ -346,7 +404,10 @@ mod tests {
             mirror.take_changes(vec![delete("a/b")]).unwrap();
             assert!(mirror.needs_state(), "the value of `a` is needed");
             mirror.take_state(items(&[("a", "1+")]), true, true).unwrap();
-            assert_eq!((files(dir.path()).as_str(), skipped(&mut mirror).as_str(), mirror.needs_state()), ("a=1+", "", false));
+            assert_eq!(
+                (files(dir.path()).as_str(), skipped(&mut mirror).as_str(), mirror.needs_state()),
+                ("a=1+", "", false)
+            );
         }
     }
 
@@ -367,14 +428,19 @@ mod tests {
         let mut mirror = Mirror::open(&path, b"p/".to_vec()).unwrap();
         std::os::unix::fs::symlink(parent.path(), path.join("link")).unwrap();
         fs::write(path.join("file"), "x").unwrap();
-        let keys = ["", "..", "../a", "/a", "a//b", "a\0", "file", "file/a", "link", "link/a", "ok"].map(|key| (key, "1"));
+        let keys =
+            ["", "..", "../a", "/a", "a//b", "a\0", "file", "file/a", "link", "link/a", "ok"]
+                .map(|key| (key, "1"));
         mirror.take_state(items(&keys), true, true).unwrap();
         assert_eq!(mirror.newly_skipped().len(), keys.len() - 1);
         mirror.take_changes(keys.iter().map(|(key, _)| put(key, "2")).collect()).unwrap();
         assert_eq!(mirror.newly_skipped(), [], "once is enough");
         mirror.take_changes(keys.iter().map(|(key, _)| delete(key)).collect()).unwrap();
         assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 1);
-        assert_eq!((fs::read(path.join("file")).unwrap(), path.join("link").is_symlink()), (b"x".to_vec(), true));
+        assert_eq!(
+            (fs::read(path.join("file")).unwrap(), path.join("link").is_symlink()),
+            (b"x".to_vec(), true)
+        );
         assert_eq!(fs::read_dir(&path).unwrap().count(), 3, "these and the list");
     }
 
@@ -403,7 +469,10 @@ mod tests {
         let mirror = filled(&dir, &[("a", "1")]);
         assert!(matches!(Mirror::open(dir.path(), b"p/".to_vec()), Err(OpenError::InUse)));
         drop(mirror);
-        assert!(matches!(Mirror::open(dir.path(), b"q/".to_vec()), Err(OpenError::OtherPrefix(prefix)) if prefix == b"p/"));
+        assert!(matches!(
+            Mirror::open(dir.path(), b"q/".to_vec()),
+            Err(OpenError::OtherPrefix(prefix)) if prefix == b"p/"
+        ));
         assert_eq!(files(dir.path()), "a=1");
     }
 }

@@ -30,8 +30,14 @@ impl Printer {
         Printer { mode, key_width: 0 }
     }
 
-    /// Waits for the reader of the output, unless a signal ends that. `printed` counts the events whose lines are written.
-    pub(super) fn print(&mut self, events: &[Event<'_>], printed: &mut usize, signals: &Signals) -> Result<(), Failure> {
+    /// Waits for the reader of the output, unless a signal ends that. `printed` counts the events
+    /// whose lines are written.
+    pub(super) fn print(
+        &mut self,
+        events: &[Event<'_>],
+        printed: &mut usize,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
         let mut lines = Vec::new();
         for (count, event) in events.iter().enumerate() {
             let line = self.line(event)?;
@@ -64,10 +70,16 @@ impl Printer {
             (Mode::Table, Some(Key { name, version, value })) => {
                 let (key, value) = (escape(name), value.map(escape).unwrap_or_default());
                 self.key_width = self.key_width.max(key.chars().count()).min(KEY_WIDTH_MAX);
-                let line = format!("{:8}  {key:width$}  {version:>7}  {value}", event.name, width = self.key_width);
+                let line = format!(
+                    "{:8}  {key:width$}  {version:>7}  {value}",
+                    event.name,
+                    width = self.key_width
+                );
                 writeln!(out, "{}", line.trim_end())?;
             }
-            (Mode::Plain | Mode::Raw, Some(Key { name, value: None, .. })) => writeln!(out, "{}\t{}", event.name, escape(name))?,
+            (Mode::Plain | Mode::Raw, Some(Key { name, value: None, .. })) => {
+                writeln!(out, "{}\t{}", event.name, escape(name))?
+            }
             (Mode::Plain | Mode::Raw, Some(Key { name, value: Some(value), .. })) => {
                 writeln!(out, "{}\t{}\t{}", event.name, escape(name), escape(value))?;
             }
@@ -105,13 +117,20 @@ mod tests {
             Event { name: "put", position, key: key(b"k", Some(b"\xff")) },
             Event { name: "delete", position, key: key(b"k", None) },
         ];
-        events.iter().map(|event| String::from_utf8(printer.line(event).unwrap()).unwrap()).collect()
+        events
+            .iter()
+            .map(|event| String::from_utf8(printer.line(event).unwrap()).unwrap())
+            .collect()
     }
 
     #[test]
     fn an_event_is_a_line_in_every_mode() {
-        assert_eq!(lines(Mode::Plain), "state\nexists\ta\\tb\t1\\n\ncomplete\nput\tk\t\\xff\ndelete\tk\n");
-        let table = "state\nexists    a\\tb        3  1\\n\ncomplete\nput       k           3  \\xff\ndelete    k           3\n";
+        assert_eq!(
+            lines(Mode::Plain),
+            "state\nexists\ta\\tb\t1\\n\ncomplete\nput\tk\t\\xff\ndelete\tk\n"
+        );
+        let table = "state\nexists    a\\tb        3  1\\n\ncomplete\nput       k           3  \
+                     \\xff\ndelete    k           3\n";
         assert_eq!(lines(Mode::Table), table);
         let json = [
             r#"{"event":"state","position":7}"#,

@@ -1,4 +1,5 @@
-//! The events that end a watch: signals, and a closed output pipe. Every wait of a watch ends then, so that it can say where to resume.
+//! The events that end a watch: signals, and a closed output pipe. Every wait of a watch ends then,
+//! so that it can say where to resume.
 
 use std::io::{
     ErrorKind, {self},
@@ -26,7 +27,11 @@ impl Signals {
     /// Call it before starting a thread: other threads must not receive these signals.
     pub(super) fn catch(prints: bool) -> Result<Signals, Failure> {
         let interrupts = Interrupts::of(&caught_signals())?;
-        let is_pipe = || fstat(io::stdout()).is_ok_and(|stat| SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO);
+        let is_pipe = || {
+            fstat(io::stdout()).is_ok_and(|stat| {
+                SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO
+            })
+        };
         Ok(Signals { interrupts, has_reader: prints && is_pipe() })
     }
 
@@ -50,13 +55,17 @@ impl Signals {
         }
         let stdout = io::stdout();
         // Without a request for events, only errors are reported.
-        if self.has_reader && poll(&mut [PollFd::new(stdout.as_fd(), PollFlags::empty())], PollTimeout::ZERO) == Ok(1) {
+        if self.has_reader
+            && poll(&mut [PollFd::new(stdout.as_fd(), PollFlags::empty())], PollTimeout::ZERO)
+                == Ok(1)
+        {
             return Err(Failure::Output(ErrorKind::BrokenPipe.into()));
         }
         Ok(())
     }
 
-    /// Waits for the end of a command, and passes signals on to it. Fails like `check`, after the command has ended.
+    /// Waits for the end of a command, and passes signals on to it. Fails like `check`, after the
+    /// command has ended.
     pub(super) fn wait_for(&self, mut command: Supervised) -> Result<Report, Failure> {
         let mut stopped = None;
         loop {
@@ -66,7 +75,9 @@ impl Signals {
             }
             match self.interrupts.within(Duration::MAX)?.then(|| self.interrupts.last()) {
                 None | Some(Signal::SIGCHLD) => {}
-                Some(Signal::SIGINT) if stopped.is_some() => command.order(Order::Grace(Duration::ZERO)),
+                Some(Signal::SIGINT) if stopped.is_some() => {
+                    command.order(Order::Grace(Duration::ZERO))
+                }
                 Some(signal) => {
                     command.pass_on(&self.interrupts, ends_watch(signal));
                     stopped = stopped.or(ends_watch(signal).then_some(signal));
@@ -89,7 +100,9 @@ impl Signals {
     fn poll(&self, descriptors: &mut [PollFd<'_>]) -> Result<(), Failure> {
         match poll(descriptors, PollTimeout::NONE) {
             Ok(_) | Err(Errno::EINTR) => self.check(),
-            Err(error) => Err(Failure::Local(anyhow::Error::new(error).context("cannot wait for signals"))),
+            Err(error) => {
+                Err(Failure::Local(anyhow::Error::new(error).context("cannot wait for signals")))
+            }
         }
     }
 }

@@ -11,7 +11,8 @@ use crate::failure::{Failure, plainly};
 use crate::output;
 use crate::output::escape::escape;
 
-/// A watch that has worked repeats a denied call so often, with this pause: the new token may not be in its file yet.
+/// A watch that has worked repeats a denied call so often, with this pause: the new token may not
+/// be in its file yet.
 const DENIALS_MAX: u32 = 10;
 const DENIED_PAUSE: Duration = Duration::from_millis(300);
 
@@ -34,13 +35,22 @@ impl<'a> Updates<'a> {
         settings: &'a Settings,
         signals: &'a Signals,
     ) -> Updates<'a> {
-        Updates { clerk, follow: WatchState::new(options), prefix_len, settings, signals, is_lost: false, denials_left: 0 }
+        Updates {
+            clerk,
+            follow: WatchState::new(options),
+            prefix_len,
+            settings,
+            signals,
+            is_lost: false,
+            denials_left: 0,
+        }
     }
 
     /// Waits for the next update, even if no node answers.
     pub(super) fn next(&mut self) -> Result<Update, Failure> {
         loop {
-            let call = self.clerk.submit(self.follow.ask(), WatchState::timeout(self.settings.timeout));
+            let call =
+                self.clerk.submit(self.follow.ask(), WatchState::timeout(self.settings.timeout));
             let answer = loop {
                 self.signals.check()?;
                 if let Some(answer) = self.clerk.wait_for(call, Duration::MAX).transpose() {
@@ -54,8 +64,12 @@ impl<'a> Updates<'a> {
                 Ok(Some(mut update)) => {
                     self.is_lost = false;
                     let keys: &mut dyn Iterator<Item = &mut Vec<u8>> = match &mut update {
-                        Update::State { items, .. } => &mut items.iter_mut().map(|item| &mut item.key),
-                        Update::Changes { changes, .. } => &mut changes.iter_mut().map(|change| &mut change.key),
+                        Update::State { items, .. } => {
+                            &mut items.iter_mut().map(|item| &mut item.key)
+                        }
+                        Update::Changes { changes, .. } => {
+                            &mut changes.iter_mut().map(|change| &mut change.key)
+                        }
                     };
                     keys.for_each(|key| drop(key.drain(..self.prefix_len)));
                     return Ok(update);
@@ -63,10 +77,17 @@ impl<'a> Updates<'a> {
                 Ok(None) => self.is_lost = false,
                 Err(error @ ClerkError::NotDone { .. }) => {
                     if !std::mem::replace(&mut self.is_lost, true) {
-                        let reasons: Vec<String> = error.endpoints().iter().map(|tried| escape(tried.to_string().as_bytes())).collect();
+                        let reasons: Vec<String> = error
+                            .endpoints()
+                            .iter()
+                            .map(|tried| escape(tried.to_string().as_bytes()))
+                            .collect();
                         output::warn(
                             self.settings.mode,
-                            &format!("no node answers, the watch resumes when one does: {}", reasons.join("; ")),
+                            &format!(
+                                "no node answers, the watch resumes when one does: {}",
+                                reasons.join("; ")
+                            ),
                         );
                     }
                 }

@@ -14,7 +14,9 @@ struct Acknowledgements {
 
 impl Outbox for Acknowledgements {
     fn send(&mut self, _: NodeId, message: &Message, _: &[u8]) {
-        if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } = message {
+        if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } =
+            message
+        {
             self.sent.push(*match_index);
         }
     }
@@ -29,7 +31,8 @@ impl Outbox for Acknowledgements {
 /// The leader sends `count` entries, and says that all earlier ones are committed.
 fn receive(follower: &mut Member, count: usize) {
     let last = follower.node.raft().log().last();
-    let (message, entries) = append(Term(5), last, last.index.0, &vec![entry(5, 1_000, EntryKind::NoOp, &[]); count]);
+    let (message, entries) =
+        append(Term(5), last, last.index.0, &vec![entry(5, 1_000, EntryKind::NoOp, &[]); count]);
     follower.node.peer_message(NodeId(2), message, &entries).expect("a good append");
 }
 
@@ -62,16 +65,23 @@ fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
     let Member { mut node, .. } = Member::leader();
     let mut outbox = Acknowledgements { sent: Vec::new() };
     node.state = node.state.bounded(Bounds { deleted_keys_max: 1, ..Bounds::default() });
-    for (seq, op) in (1..).zip([Op::Put { key: b"k", value: b"" }, Op::DeletePrefix { prefix: b"k" }]) {
+    for (seq, op) in
+        (1..).zip([Op::Put { key: b"k", value: b"" }, Op::DeletePrefix { prefix: b"k" }])
+    {
         let mut command = Vec::new();
-        wire::encode_write(&CallId { session: SessionId(1), birth_index: Index(1), seq, first_unanswered: 1 }, &op, &mut command);
+        wire::encode_write(
+            &CallId { session: SessionId(1), birth_index: Index(1), seq, first_unanswered: 1 },
+            &op,
+            &mut command,
+        );
         node.replica.append(&command).unwrap();
     }
     node.drive(&mut outbox).unwrap();
     node.replica.tell_commit_at_us = None;
 
     let outcome = AppendOutcome::Accepted { match_index: node.raft().log().last_index() };
-    node.peer_message(NodeId(2), Message::AppendReply { term: node.raft().term(), outcome }, &[]).unwrap();
+    node.peer_message(NodeId(2), Message::AppendReply { term: node.raft().term(), outcome }, &[])
+        .unwrap();
     node.drive(&mut outbox).unwrap();
     assert!(node.state.is_partial());
     assert!(node.replica.tell_commit_at_us.is_some());

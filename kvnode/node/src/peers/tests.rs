@@ -10,10 +10,22 @@ use crate::fixture::{INCARNATION, Member, append, entry, request_write};
 #[test]
 fn an_entry_that_came_after_a_pause_is_not_older_than_that() {
     let mut member = Member::new(); // at 0 us on its clock
-    let (message, entries) = append(Term(5), EntryId { index: Index(1), term: Term(0) }, 1, &[entry(5, 1_000, EntryKind::NoOp, &[])]);
-    member.node.peer_frame(NodeId(2), PeerFrame::Raft { message, entries: &entries }, 30_000_000).expect("a good append");
+    let (message, entries) = append(
+        Term(5),
+        EntryId { index: Index(1), term: Term(0) },
+        1,
+        &[entry(5, 1_000, EntryKind::NoOp, &[])],
+    );
+    member
+        .node
+        .peer_frame(NodeId(2), PeerFrame::Raft { message, entries: &entries }, 30_000_000)
+        .expect("a good append");
     member.node.tick(3_000, 30_002_000);
-    assert_eq!(member.node.replica.clock.now_ms(), 1_002, "leases would end 30 s early if this node led now");
+    assert_eq!(
+        member.node.replica.clock.now_ms(),
+        1_002,
+        "leases would end 30 s early if this node led now"
+    );
 }
 
 #[test]
@@ -21,7 +33,10 @@ fn a_new_leader_takes_no_write_while_a_user_may_have_become_the_first_admin() {
     let Member { mut node, .. } = Member::elected();
     node.state.users.apply("", &wire::UserOp::Add { name: "ann" });
     request_write(&mut node);
-    assert_eq!(node.requests.take_replies()[0].1, Reply::Busy { reason: wire::BusyReason::Uncommitted });
+    assert_eq!(
+        node.requests.take_replies()[0].1,
+        Reply::Busy { reason: wire::BusyReason::Uncommitted }
+    );
 }
 
 #[test]
@@ -39,12 +54,17 @@ fn a_leader_waits_for_more_writes_only_if_the_last_batch_had_more() {
     let mut batch = |count: usize| {
         assert!(leader.node.replica.gather_us() == 0, "there is nothing to save");
         let replica = &mut leader.node.replica;
-        let waits: Vec<bool> = (0..count).map(|_| replica.append(b"never applied").is_ok() && replica.gather_us() > 0).collect();
+        let waits: Vec<bool> = (0..count)
+            .map(|_| replica.append(b"never applied").is_ok() && replica.gather_us() > 0)
+            .collect();
         leader.drive();
         waits
     };
     batch(3);
-    assert_eq!([batch(4), batch(1), batch(1)], [&[true, true, false, false][..], &[true], &[false]]);
+    assert_eq!(
+        [batch(4), batch(1), batch(1)],
+        [&[true, true, false, false][..], &[true], &[false]]
+    );
 }
 
 #[test]
@@ -63,13 +83,18 @@ fn an_idle_leader_tells_the_others_what_is_committed_before_the_next_tick() {
 #[test]
 fn an_append_with_a_falling_term_replaces_the_entries_after_it() {
     let mut member = Member::new();
-    // In a correct log the entry before an entry of term 3 cannot be both of a lower term and of term 3.
+    // In a correct log the entry before an entry of term 3 cannot be both of a lower term and of
+    // term 3.
     for (leader_term, terms) in [(5, [1, 3]), (6, [3, 3])] {
         let entries = terms.map(|term| entry(term, 0, EntryKind::NoOp, &[]));
-        let (message, entries) = append(Term(leader_term), EntryId { index: Index(1), term: Term(0) }, 1, &entries);
+        let (message, entries) =
+            append(Term(leader_term), EntryId { index: Index(1), term: Term(0) }, 1, &entries);
         member.node.peer_message(NodeId(2), message, &entries).expect("entries that can be read");
         member.drive();
-        assert_eq!([2, 3].map(|index| member.node.raft().log().term_at(Index(index))), terms.map(|term| Some(Term(term))));
+        assert_eq!(
+            [2, 3].map(|index| member.node.raft().log().term_at(Index(index))),
+            terms.map(|term| Some(Term(term)))
+        );
     }
 }
 
@@ -83,11 +108,22 @@ fn a_fetch_beyond_the_end_of_a_snapshot_is_answered_with_its_length() {
     let last = member.node.raft().snapshot();
     for offset in [1 << 40, u64::MAX] {
         member.tick(1);
-        member.node.peer_frame(NodeId(2), PeerFrame::SnapshotFetch { last, offset, damaged: false }, 0).expect("a member may ask");
+        member
+            .node
+            .peer_frame(NodeId(2), PeerFrame::SnapshotFetch { last, offset, damaged: false }, 0)
+            .expect("a member may ask");
         let mut received = FrameBuffer::new(FRAME_BODY_LEN_MAX);
         received.push(&member.drive()[0]);
-        let answer = wire::decode_peer(received.next().expect("a good frame").expect("a whole frame"));
-        assert!(matches!(answer, Ok(PeerFrame::SnapshotChunk { file_len, offset, bytes: [], .. }) if offset == file_len), "{answer:?}");
+        let answer =
+            wire::decode_peer(received.next().expect("a good frame").expect("a whole frame"));
+        assert!(
+            matches!(
+                answer,
+                Ok(PeerFrame::SnapshotChunk { file_len, offset, bytes: [], .. })
+                    if offset == file_len
+            ),
+            "{answer:?}"
+        );
     }
 }
 
@@ -101,7 +137,12 @@ fn a_term_that_no_cluster_reaches_is_refused_in_every_frame_and_changes_nothing(
         [
             raft(Message::PreVote { term, last_log_index: zero, last_log_term: own }),
             raft(Message::PreVoteReply { term, vote_granted: false }),
-            raft(Message::RequestVote { term: own, last_log_index: zero, last_log_term: term, transfer: false }),
+            raft(Message::RequestVote {
+                term: own,
+                last_log_index: zero,
+                last_log_term: term,
+                transfer: false,
+            }),
             raft(Message::RequestVoteReply { term, vote_granted: false }),
             raft(append(term, EntryId { index: zero, term: own }, 0, &[]).0),
             raft(Message::Heartbeat { term, leader_commit: zero, read_tag: None }),
@@ -129,7 +170,8 @@ fn an_entry_that_this_version_cannot_read_is_not_appended() {
     let last = member.node.raft().log().last();
     let mut send = |kind, payload: &[u8]| {
         let (message, entries) = append(Term(1), last, last.index.0, &[entry(1, 0, kind, payload)]);
-        let answer = member.node.peer_frame(NodeId(2), PeerFrame::Raft { message, entries: &entries }, 0);
+        let answer =
+            member.node.peer_frame(NodeId(2), PeerFrame::Raft { message, entries: &entries }, 0);
         (answer.map_err(|refused| refused.reason), member.node.raft().log().last_index())
     };
     let newer_version = [9, 1, 0];
@@ -147,22 +189,28 @@ fn number(random: &mut fastrand::Rng, near: &[u64]) -> u64 {
         2 => u64::MAX,
         3 => 1 << random.u32(0..64),
         4 | 5 => random.u64(0..20),
-        way => near[random.usize(0..near.len())].saturating_add(u64::from(way % 4 == 0)).saturating_sub(u64::from(way % 4 == 1)),
+        way => near[random.usize(0..near.len())]
+            .saturating_add(u64::from(way % 4 == 0))
+            .saturating_sub(u64::from(way % 4 == 1)),
     }
 }
 
 /// The body of a random frame, valid or not.
 fn any_frame(random: &mut fastrand::Rng, to: &raft::Raft) -> (Kind, Vec<u8>) {
     let (log, snapshot) = (to.log(), to.snapshot());
-    let (terms, indexes) =
-        ([to.term().0, to.term().0, log.last().term.0], [log.last_index().0, to.commit_index().0, log.base().index.0, snapshot.index.0]);
+    let (terms, indexes) = (
+        [to.term().0, to.term().0, log.last().term.0],
+        [log.last_index().0, to.commit_index().0, log.base().index.0, snapshot.index.0],
+    );
     let index = number(random, &indexes);
     let term_there = match log.term_at(Index(index)) {
         Some(term) if random.u32(0..8) > 0 => term.0,
         _ => number(random, &terms),
     };
     let mut body = Vec::new();
-    let put = |body: &mut Vec<u8>, numbers: &[u64]| numbers.iter().for_each(|number| body.extend(number.to_le_bytes()));
+    let put = |body: &mut Vec<u8>, numbers: &[u64]| {
+        numbers.iter().for_each(|number| body.extend(number.to_le_bytes()))
+    };
     let kind = match random.u32(0..20) {
         0 => Kind::SnapshotFetch,
         1 => Kind::SnapshotChunk,
@@ -174,7 +222,11 @@ fn any_frame(random: &mut fastrand::Rng, to: &raft::Raft) -> (Kind, Vec<u8>) {
         return (kind, body);
     }
     if kind != Kind::Raft {
-        let offered = if random.bool() { snapshot } else { EntryId { index: Index(index), term: Term(term_there) } };
+        let offered = if random.bool() {
+            snapshot
+        } else {
+            EntryId { index: Index(index), term: Term(term_there) }
+        };
         put(&mut body, &[offered.index.0, offered.term.0, number(random, &[0, 1 << 18])]);
         if kind == Kind::SnapshotChunk {
             put(&mut body, &[number(random, &[0, 1 << 18])]);
@@ -265,18 +317,29 @@ fn random_frames_during_slow_syncs_stop_no_node() {
         most_entries = most_entries.max(member.node.raft().log().last_index().0);
     }
     assert!(most_entries > 6, "hardly anything was ever believed: {most_entries}");
-    assert!(taken > 10_000 && refused > 100 && led > 100, "{taken} taken, {refused} refused, it led {led} times");
+    assert!(
+        taken > 10_000 && refused > 100 && led > 100,
+        "{taken} taken, {refused} refused, it led {led} times"
+    );
 }
 
 #[test]
 fn a_node_that_lags_accepts_a_name_for_which_a_member_vouches() {
     let mut node = Member::leader().node;
     node.state.members.set(node.state.members.without(NodeId(3)).list());
-    assert!(node.check_peer_name(NodeId(99), "n3", true).is_err() && node.check_peer_name(NodeId(99), "web", false).is_err());
-    let members = vec![MemberAddress { id: NodeId(99), name: "n3".to_owned(), client_addr: String::new() }];
+    assert!(
+        node.check_peer_name(NodeId(99), "n3", true).is_err()
+            && node.check_peer_name(NodeId(99), "web", false).is_err()
+    );
+    let members =
+        vec![MemberAddress { id: NodeId(99), name: "n3".to_owned(), client_addr: String::new() }];
     for (witness, is_member) in [(77, false), (2, true)] {
-        let hello =
-            PeerHello { node: NodeId(witness), disk_id: raft::DiskId(witness.into()), members: members.clone(), ..node.hello(None) };
+        let hello = PeerHello {
+            node: NodeId(witness),
+            disk_id: raft::DiskId(witness.into()),
+            members: members.clone(),
+            ..node.hello(None)
+        };
         node.greeted(&hello).unwrap();
         assert_eq!(node.check_peer_name(NodeId(99), "n3", false).is_ok(), is_member);
     }

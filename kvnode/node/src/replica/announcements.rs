@@ -1,12 +1,16 @@
-//! The disk ids and addresses that members announce: which are in the log, and which peers are refused.
+//! The disk ids and addresses that members announce: which are in the log, and which peers are
+//! refused.
 //!
-//! A member with another disk id than the one in the log has lost its votes and entries. It could vote twice in one term, or elect a leader that
-//! lacks acknowledged entries. So all members refuse it.
+//! A member with another disk id than the one in the log has lost its votes and entries. It could
+//! vote twice in one term, or elect a leader that lacks acknowledged entries. So all members refuse
+//! it.
 //!
-//! An announcement counts as soon as it is in the log, committed or not, until it is truncated. A node whose log lacks a first member's announcement
-//! cannot tell whether that member was wiped, so it needs every vote to be elected (`raft::Raft::require_every_vote`). Once such a leader has
-//! appended all announcements, they are as safe as other entries: a node that has them does not vote for a log without them, and such a log needs
-//! every vote. A leader elected by a majority has counted only votes of announced disks.
+//! An announcement counts as soon as it is in the log, committed or not, until it is truncated. A
+//! node whose log lacks a first member's announcement cannot tell whether that member was wiped, so
+//! it needs every vote to be elected (`raft::Raft::require_every_vote`). Once such a leader has
+//! appended all announcements, they are as safe as other entries: a node that has them does not
+//! vote for a log without them, and such a log needs every vote. A leader elected by a majority has
+//! counted only votes of announced disks.
 
 use std::collections::BTreeMap;
 
@@ -90,24 +94,31 @@ impl Announcements {
         self.newer_roster().map_or(members, |roster| &roster.members)
     }
 
-    /// The newest address for peers that this node knows of a member; `logged` is the one in the log.
+    /// The newest address for peers that this node knows of a member; `logged` is the one in the
+    /// log.
     pub(crate) fn address(&self, node: NodeId, logged: &str) -> String {
         self.moved.get(&node).map_or(logged, |moved| &moved.peer_addr).to_owned()
     }
 
-    /// A member has greeted. If it has another disk than before, which can happen until the cluster is formed, the address of the old disk is void.
+    /// A member has greeted. If it has another disk than before, which can happen until the cluster
+    /// is formed, the address of the old disk is void.
     pub(crate) fn greeted_from(&mut self, members: &Members, hello: &PeerHello) {
         self.moved.retain(|node, moved| *node != hello.node || moved.disk_id == hello.disk_id);
         self.moved(members, hello.node, Location::of(hello));
     }
 
-    /// A member is at this address. A new member that has received nothing yet knows no members, and believes every peer: it may be the only one that
-    /// two others can reach.
+    /// A member is at this address. A new member that has received nothing yet knows no members,
+    /// and believes every peer: it may be the only one that two others can reach.
     pub(crate) fn moved(&mut self, members: &Members, node: NodeId, location: Location) {
         self.forget_logged(members);
-        let is_newer = |known: &Location| known.disk_id == location.disk_id && known.start_number < location.start_number;
+        let is_newer = |known: &Location| {
+            known.disk_id == location.disk_id && known.start_number < location.start_number
+        };
         let has_room = members.count() > 0 || self.moved.len() < MEMBERS_MAX;
-        if node != self.own.node && has_room && self.is_new_address(members, node, &location) && self.moved.get(&node).is_none_or(is_newer)
+        if node != self.own.node
+            && has_room
+            && self.is_new_address(members, node, &location)
+            && self.moved.get(&node).is_none_or(is_newer)
         {
             self.moved.insert(node, location);
         }
@@ -119,24 +130,38 @@ impl Announcements {
         self.moved = moved;
     }
 
-    /// Whether the log has neither this start of the member nor a later one, and no other disk of it. The address may be the one in the log: entries that
-    /// this node has not applied yet may name another one, at which the member was in between.
+    /// Whether the log has neither this start of the member nor a later one, and no other disk of
+    /// it. The address may be the one in the log: entries that this node has not applied yet may
+    /// name another one, at which the member was in between.
     fn is_new_address(&self, members: &Members, node: NodeId, location: &Location) -> bool {
         let members = self.known(members);
         let may_be_member = members.contains(node) || members.count() == 0;
-        let is_logged = members.announced(node).is_some_and(|announced| location.start_number <= announced.start.number);
-        may_be_member && !is_logged && self.disk_id(members, node).is_none_or(|disk_id| disk_id == location.disk_id)
+        let is_logged = members
+            .announced(node)
+            .is_some_and(|announced| location.start_number <= announced.start.number);
+        may_be_member
+            && !is_logged
+            && self.disk_id(members, node).is_none_or(|disk_id| disk_id == location.disk_id)
     }
 
-    /// A leader logs new addresses. But it may not have been reached by a member that has moved, if it has moved itself. And without a leader, members
-    /// whose logs differ may have old addresses of each other. So all members tell each other, once per election timeout, until there is a leader and
-    /// the log has all addresses.
-    pub(crate) fn tick(&mut self, members: &Members, ticks: u32, election_ticks: u32, has_leader: bool) {
+    /// A leader logs new addresses. But it may not have been reached by a member that has moved, if
+    /// it has moved itself. And without a leader, members whose logs differ may have old addresses
+    /// of each other. So all members tell each other, once per election timeout, until there is a
+    /// leader and the log has all addresses.
+    pub(crate) fn tick(
+        &mut self,
+        members: &Members,
+        ticks: u32,
+        election_ticks: u32,
+        has_leader: bool,
+    ) {
         self.ticks_since_news = self.ticks_since_news.saturating_add(ticks);
         if election_ticks <= self.ticks_since_news {
             self.ticks_since_news = 0;
-            // A new member may have greeted before this node knew of it, and from an address that nobody else knows.
-            let greeted: Vec<(NodeId, Location)> = self.heard.iter().map(|(node, hello)| (*node, Location::of(hello))).collect();
+            // A new member may have greeted before this node knew of it, and from an address that
+            // nobody else knows.
+            let greeted: Vec<(NodeId, Location)> =
+                self.heard.iter().map(|(node, hello)| (*node, Location::of(hello))).collect();
             greeted.into_iter().for_each(|(node, location)| self.moved(members, node, location));
             self.forget_logged(members);
             self.has_new_addresses = !has_leader || !self.moved.is_empty();
@@ -154,14 +179,20 @@ impl Announcements {
         }
         for (node, Location { disk_id, start_number, peer_addr }) in self.locations(members) {
             let frame = PeerFrame::Moved { node, disk_id, start_number, peer_addr };
-            self.heard.keys().filter(|peer| **peer != node).for_each(|peer| outbox.send_auxiliary(*peer, &frame));
+            self.heard
+                .keys()
+                .filter(|peer| **peer != node)
+                .for_each(|peer| outbox.send_auxiliary(*peer, &frame));
         }
     }
 
-    /// The last known locations of the other members. Those in the log are included, because the log of a peer may be shorter.
+    /// The last known locations of the other members. Those in the log are included, because the
+    /// log of a peer may be shorter.
     fn locations(&self, members: &Members) -> BTreeMap<NodeId, Location> {
         let members = self.known(members);
-        let logged = members.iter().filter_map(|(node, ..)| Some((node, Location::logged(members.announced(node)?))));
+        let logged = members
+            .iter()
+            .filter_map(|(node, ..)| Some((node, Location::logged(members.announced(node)?))));
         let moved = self.moved.iter().map(|(node, location)| (*node, location.clone()));
         logged.chain(moved).filter(|(node, _)| *node != self.own.node).collect()
     }
@@ -173,22 +204,35 @@ impl Announcements {
 
     /// The disk id of a member according to the log.
     pub(crate) fn disk_id(&self, members: &Members, node: NodeId) -> Option<DiskId> {
-        let in_log = || self.in_log.values().find(|announced| announced.node == node).map(|announced| announced.disk_id);
+        let in_log = || {
+            self.in_log
+                .values()
+                .find(|announced| announced.node == node)
+                .map(|announced| announced.disk_id)
+        };
         members.announced(node).map(|announced| announced.disk_id).or_else(in_log)
     }
 
     /// The last start on the disk of this peer, according to the log.
     fn last_start(&self, members: &Members, hello: &PeerHello) -> Option<Start> {
-        let in_log = self.in_log.values().rev().find(|announced| (announced.node, announced.disk_id) == (hello.node, hello.disk_id));
-        in_log.map(|announced| announced.start).or_else(|| members.announced(hello.node).map(|announced| announced.start))
+        let in_log =
+            self.in_log.values().rev().find(|announced| {
+                (announced.node, announced.disk_id) == (hello.node, hello.disk_id)
+            });
+        in_log
+            .map(|announced| announced.start)
+            .or_else(|| members.announced(hello.node).map(|announced| announced.start))
     }
 
     /// Whether the log has an announcement of every first member, committed or not.
     pub(crate) fn knows_every_disk(&self, members: &Members) -> bool {
-        members.formed() || (members.count() > 0 && members.iter().all(|(node, ..)| self.disk_id(members, node).is_some()))
+        members.formed()
+            || (members.count() > 0
+                && members.iter().all(|(node, ..)| self.disk_id(members, node).is_some()))
     }
 
-    /// The last entry of the log is now the one at `index`; `announced` is its announcement, if it is one.
+    /// The last entry of the log is now the one at `index`; `announced` is its announcement, if it
+    /// is one.
     pub(crate) fn appended(&mut self, index: Index, announced: Option<AnnouncedDisk>) {
         if self.in_log.last_key_value().is_some_and(|(last, _)| index <= *last) {
             self.in_log.split_off(&index);
@@ -218,23 +262,33 @@ impl Announcements {
 
     /// Refuses a peer whose greeting contradicts the log.
     ///
-    /// The id of a member is the index of the entry that added it. If this node has not applied that far, it cannot know the member, but must accept
-    /// it all the same: perhaps only both together are a majority.
-    pub(crate) fn check(&self, members: &Members, applied: Index, hello: &PeerHello) -> Result<(), Refused> {
-        let (members, applied) = self.newer_roster().map_or((members, applied), |roster| (&roster.members, roster.index));
+    /// The id of a member is the index of the entry that added it. If this node has not applied
+    /// that far, it cannot know the member, but must accept it all the same: perhaps only both
+    /// together are a majority.
+    pub(crate) fn check(
+        &self,
+        members: &Members,
+        applied: Index,
+        hello: &PeerHello,
+    ) -> Result<(), Refused> {
+        let (members, applied) = self
+            .newer_roster()
+            .map_or((members, applied), |roster| (&roster.members, roster.index));
         if !members.contains(hello.node) {
             if applied.0 < hello.node.0 || members.count() == 0 {
                 return Ok(());
             }
             if members.named(&hello.name).is_some_and(|id| members.announced(id).is_none()) {
                 let message = format!(
-                    "{} was given to a new machine. If this is it, delete its old data directory, and run `kvnode init --join`",
+                    "{} was given to a new machine. If this is it, delete its old data directory, \
+                     and run `kvnode init --join`",
                     hello.name
                 );
                 return Err(Refused { reason: RefusedReason::Invited, message });
             }
             let message = format!(
-                "{} was removed from this cluster (it is node {}). Stop it; its data directory cannot be used any more",
+                "{} was removed from this cluster (it is node {}). Stop it; its data directory \
+                 cannot be used any more",
                 hello.name, hello.node.0
             );
             return Err(Refused { reason: RefusedReason::NotAMember, message });
@@ -248,31 +302,41 @@ impl Announcements {
             {
                 return Err(lost_entries(members, hello));
             }
-            if self.last_start(members, hello).is_none_or(|start| remembers_start(&hello.starts, start)) {
+            if self
+                .last_start(members, hello)
+                .is_none_or(|start| remembers_start(&hello.starts, start))
+            {
                 return Ok(());
             }
             let message = format!(
-                "the data directory of {name} is an older copy, or the original of a copy that was started since: its later votes and entries are lost, \
-                 so it may not vote. Start it on the newest directory. {}",
+                "the data directory of {name} is an older copy, or the original of a copy that \
+                 was started since: its later votes and entries are lost, so it may not vote. \
+                 Start it on the newest directory. {}",
                 when_data_is_lost(name, &hello.peer_addr, members)
             );
             return Err(Refused { reason: RefusedReason::OldCopy, message });
         }
         let fix = match members.formed() {
             true => when_data_is_lost(name, &hello.peer_addr, members),
-            false => "The cluster was not formed yet and holds nothing: to start over, empty the data directories of all members and run \
-                      `kvnode init` for each"
+            false => "The cluster was not formed yet and holds nothing: to start over, empty the \
+                      data directories of all members and run `kvnode init` for each"
                 .to_owned(),
         };
         let message = format!(
-            "the data directory of {name} is not the one it joined with (its disk id is {found}): its votes and entries are lost, so it may not \
-             vote. Start it on its old directory, if that is unchanged. {fix}"
+            "the data directory of {name} is not the one it joined with (its disk id is {found}): \
+             its votes and entries are lost, so it may not vote. Start it on its old directory, \
+             if that is unchanged. {fix}"
         );
         Err(Refused { reason: RefusedReason::WrongDisk, message })
     }
 
     /// Checks a greeted peer against the log again. Returns the refusal if it must be disconnected.
-    pub(crate) fn recheck(&mut self, members: &Members, applied: Index, node: NodeId) -> Option<Refused> {
+    pub(crate) fn recheck(
+        &mut self,
+        members: &Members,
+        applied: Index,
+        node: NodeId,
+    ) -> Option<Refused> {
         let refused = self.check(members, applied, self.heard.get(&node)?).err()?;
         self.heard.remove(&node);
         Some(refused)
@@ -290,10 +354,21 @@ impl Announcements {
         // Called in every tick, and almost always all is in the log, so check this quickly first.
         std::iter::once(&self.own)
             .chain(self.heard.values())
-            .filter(|hello| !members.announced(hello.node).is_some_and(|announced| matches_greeting(announced, hello)))
+            .filter(|hello| {
+                !members
+                    .announced(hello.node)
+                    .is_some_and(|announced| matches_greeting(announced, hello))
+            })
             .filter(|hello| members.contains(hello.node))
-            .filter(|hello| self.disk_id(members, hello.node).is_none_or(|disk_id| disk_id == hello.disk_id))
-            .filter(|hello| !self.announcing.get(&hello.node).is_some_and(|announced| matches_greeting(announced, hello)))
+            .filter(|hello| {
+                self.disk_id(members, hello.node).is_none_or(|disk_id| disk_id == hello.disk_id)
+            })
+            .filter(|hello| {
+                !self
+                    .announcing
+                    .get(&hello.node)
+                    .is_some_and(|announced| matches_greeting(announced, hello))
+            })
             .map(|hello| Announce {
                 node: hello.node,
                 disk_id: hello.disk_id,
@@ -308,13 +383,17 @@ impl Announcements {
 
     /// Whether the member's process has started again since its last greeting.
     pub(crate) fn is_new_start(&self, hello: &PeerHello) -> bool {
-        self.heard.get(&hello.node).is_some_and(|last| last_start(last).number < last_start(hello).number)
+        self.heard
+            .get(&hello.node)
+            .is_some_and(|last| last_start(last).number < last_start(hello).number)
     }
 
-    /// Whether this greeting was late: a later start of the member has greeted already. Each disk counts its own starts, and a member may get another one
-    /// before the cluster is formed.
+    /// Whether this greeting was late: a later start of the member has greeted already. Each disk
+    /// counts its own starts, and a member may get another one before the cluster is formed.
     pub(crate) fn is_of_earlier_start(&self, hello: &PeerHello) -> bool {
-        let is_later = |last: &PeerHello| last.disk_id == hello.disk_id && last_start(hello).number < last_start(last).number;
+        let is_later = |last: &PeerHello| {
+            last.disk_id == hello.disk_id && last_start(hello).number < last_start(last).number
+        };
         self.heard.get(&hello.node).is_some_and(is_later)
     }
 }
@@ -323,8 +402,9 @@ impl Announcements {
 pub(crate) fn lost_entries(members: &Members, hello: &PeerHello) -> Refused {
     let name = members.name(hello.node);
     let message = format!(
-        "the data directory of {name} lacks entries that {name} had acknowledged, so it may not vote: it was copied while {name} ran, or its disk has \
-         lost data. If its former directory exists, start it on that one. {}",
+        "the data directory of {name} lacks entries that {name} had acknowledged, so it may not \
+         vote: it was copied while {name} ran, or its disk has lost data. If its former directory \
+         exists, start it on that one. {}",
         when_data_is_lost(name, &hello.peer_addr, members)
     );
     Refused { reason: RefusedReason::OldCopy, message }
@@ -335,14 +415,17 @@ pub(crate) fn last_start(hello: &PeerHello) -> Start {
     hello.starts.last().copied().unwrap_or(Start { number: 0, incarnation: hello.incarnation })
 }
 
-/// Whether a disk with these starts has had the committed one. It does not keep those before its first one here.
+/// Whether a disk with these starts has had the committed one. It does not keep those before its
+/// first one here.
 fn remembers_start(starts: &[Start], committed: Start) -> bool {
-    starts.contains(&committed) || starts.first().is_some_and(|first| committed.number < first.number)
+    starts.contains(&committed)
+        || starts.first().is_some_and(|first| committed.number < first.number)
 }
 
 /// Whether the announcement has the same content as the greeting.
 fn matches_greeting(announced: &Announce, hello: &PeerHello) -> bool {
-    let Announce { node, disk_id, client_addr, peer_addr, level, start, refused_start: _ } = announced;
+    let Announce { node, disk_id, client_addr, peer_addr, level, start, refused_start: _ } =
+        announced;
     (*node, *disk_id, *level, *start) == (hello.node, hello.disk_id, hello.level, last_start(hello))
         && (client_addr, peer_addr) == (&hello.client_addr, &hello.peer_addr)
 }
@@ -350,18 +433,28 @@ fn matches_greeting(announced: &Announce, hello: &PeerHello) -> bool {
 /// The member and the disk, if the entry is an announcement.
 pub(crate) fn announced_in(kind: EntryKind, entry: &[u8]) -> Option<AnnouncedDisk> {
     match Command::decode(payload(entry)) {
-        Ok(Command::Announce(announce)) if kind == EntryKind::Command => Some(AnnouncedDisk::of(&announce)),
+        Ok(Command::Announce(announce)) if kind == EntryKind::Command => {
+            Some(AnnouncedDisk::of(&announce))
+        }
         _ => None,
     }
 }
 
 impl Location {
     fn of(hello: &PeerHello) -> Location {
-        Location { disk_id: hello.disk_id, start_number: last_start(hello).number, peer_addr: hello.peer_addr.clone() }
+        Location {
+            disk_id: hello.disk_id,
+            start_number: last_start(hello).number,
+            peer_addr: hello.peer_addr.clone(),
+        }
     }
 
     fn logged(announced: &Announce) -> Location {
-        Location { disk_id: announced.disk_id, start_number: announced.start.number, peer_addr: announced.peer_addr.clone() }
+        Location {
+            disk_id: announced.disk_id,
+            start_number: announced.start.number,
+            peer_addr: announced.peer_addr.clone(),
+        }
     }
 }
 
@@ -383,7 +476,8 @@ mod tests {
     }
 
     fn hello(id: u64, disk: u128) -> PeerHello {
-        let Announce { node, disk_id, client_addr, peer_addr, level, start, refused_start: _ } = announce(id, disk);
+        let Announce { node, disk_id, client_addr, peer_addr, level, start, refused_start: _ } =
+            announce(id, disk);
         PeerHello {
             node,
             name: format!("n{id}"),
@@ -410,8 +504,12 @@ mod tests {
         announcements.heard.insert(new.node, new.clone());
         announcements.greeted_from(&members, &new);
         assert_eq!(announcements.address(new.node, "logged:1"), "logged:1");
-        let member =
-            |id: u64| wire::Member { id: NodeId(id), name: format!("n{id}"), peer_addr: format!("h{id}:1"), role: wire::MemberRole::Voter };
+        let member = |id: u64| wire::Member {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            peer_addr: format!("h{id}:1"),
+            role: wire::MemberRole::Voter,
+        };
         members.set((1..=4).map(member).collect());
         announcements.tick(&members, 10, 10, true);
         assert_eq!(announcements.address(new.node, "logged:1"), "new:1");
@@ -420,12 +518,20 @@ mod tests {
     #[test]
     fn a_wiped_member_is_refused_as_soon_as_its_disk_is_in_the_log() {
         let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
-        assert_eq!(announcements.check(&members, Index(9), &hello(3, 99)), Ok(()), "not announced: any disk may be its first");
+        assert_eq!(
+            announcements.check(&members, Index(9), &hello(3, 99)),
+            Ok(()),
+            "not announced: any disk may be its first"
+        );
         members.announce(announce(1, 11));
         announcements.appended(Index(5), Some(disk(2, 12)));
         announcements.appended(Index(6), Some(disk(2, 99)));
         assert_eq!(announcements.check(&members, Index(9), &hello(1, 11)), Ok(()));
-        assert_eq!(announcements.check(&members, Index(9), &hello(2, 12)), Ok(()), "the first counts");
+        assert_eq!(
+            announcements.check(&members, Index(9), &hello(2, 12)),
+            Ok(()),
+            "the first counts"
+        );
         for wiped in [hello(1, 99), hello(2, 99)] {
             let refused = announcements.check(&members, Index(9), &wiped).unwrap_err();
             assert_eq!(refused.reason, RefusedReason::WrongDisk);
@@ -434,9 +540,16 @@ mod tests {
         members.announce(announce(2, 12));
         members.announce(announce(3, 13));
         let refused = announcements.check(&members, Index(9), &hello(1, 99)).unwrap_err();
-        assert!(refused.message.contains("kvcli member replace n1 n1=h1:7217"), "{}", refused.message);
+        assert!(
+            refused.message.contains("kvcli member replace n1 n1=h1:7217"),
+            "{}",
+            refused.message
+        );
         assert!(refused.message.len() < wire::limits::MESSAGE_LEN_MAX, "{}", refused.message);
-        assert_eq!(announcements.check(&members, Index(9), &hello(4, 1)).unwrap_err().reason, RefusedReason::NotAMember);
+        assert_eq!(
+            announcements.check(&members, Index(9), &hello(4, 1)).unwrap_err().reason,
+            RefusedReason::NotAMember
+        );
     }
 
     #[test]
@@ -445,8 +558,8 @@ mod tests {
         let starts = [start(3, 30), start(7, 70), start(8, 80)];
         for (committed, is_known) in [
             (start(8, 80), true),
-            (start(7, 70), true),  // it was started since, and that is not committed yet
-            (start(2, 20), true),  // long ago: it has forgotten that one
+            (start(7, 70), true), // it was started since, and that is not committed yet
+            (start(2, 20), true), // long ago: it has forgotten that one
             (start(5, 50), false), // a copy that was made at start 3 was started four times
             (start(9, 90), false), // the newest directory was started once more
             (start(8, 81), false), // a copy was started beside it
@@ -455,9 +568,12 @@ mod tests {
         }
         let (mut members, announcements) = (three(), Announcements::new(hello(1, 11)));
         members.announce(Announce { start: start(9, 90), ..announce(3, 13) });
-        let refused = announcements.check(&members, Index(9), &hello(3, 13)).expect_err("it has seen no start 9");
+        let refused = announcements
+            .check(&members, Index(9), &hello(3, 13))
+            .expect_err("it has seen no start 9");
         assert!(
-            refused.message.contains("an older copy") && refused.message.ends_with("kvcli member replace n3 n3=h3:7217"),
+            refused.message.contains("an older copy")
+                && refused.message.ends_with("kvcli member replace n3 n3=h3:7217"),
             "{}",
             refused.message
         );
@@ -476,20 +592,34 @@ mod tests {
         let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
         let started = |number| Start { number, incarnation: Incarnation(number.into()) };
         members.announce(announce(3, 13));
-        announcements.moved(&members, NodeId(3), at(13, 4, "h3:7217")); // it was elsewhere, and is back
+        // it was elsewhere, and is back
+        announcements.moved(&members, NodeId(3), at(13, 4, "h3:7217"));
         announcements.moved(&members, NodeId(3), at(13, 3, "other:7217"));
-        members.announce(Announce { start: started(2), peer_addr: "other:7217".into(), ..announce(3, 13) });
+        members.announce(Announce {
+            start: started(2),
+            peer_addr: "other:7217".into(),
+            ..announce(3, 13)
+        });
         assert_eq!(address_of_n3(&announcements, &members), "h3:7217");
-        members.announce(Announce { start: started(5), peer_addr: "new:7217".into(), ..announce(3, 13) });
+        members.announce(Announce {
+            start: started(5),
+            peer_addr: "new:7217".into(),
+            ..announce(3, 13)
+        });
         announcements.tick(&members, 9, 9, true);
         assert_eq!(address_of_n3(&announcements, &members), "new:7217");
         let mut new_member = Announcements::new(hello(9, 19));
         new_member.moved(&Members::default(), NodeId(3), at(13, 2, "new:7217"));
-        assert_eq!(new_member.address(NodeId(3), "h3:7217"), "new:7217", "it has received no members yet");
+        assert_eq!(
+            new_member.address(NodeId(3), "h3:7217"),
+            "new:7217",
+            "it has received no members yet"
+        );
     }
 
-    /// Found by seed 1871235441 (five nodes): members had moved and come back. The one that could reach two others had missed the entries with the addresses
-    /// in between, so it saw no news; those two had them, and did not find each other.
+    /// Found by seed 1871235441 (five nodes): members had moved and come back. The one that could
+    /// reach two others had missed the entries with the addresses in between, so it saw no news;
+    /// those two had them, and did not find each other.
     #[test]
     fn members_tell_each_other_an_address_that_only_the_logs_of_others_lack() {
         let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
@@ -501,19 +631,34 @@ mod tests {
         announcements.has_new_addresses = false;
         announcements.moved(&members, NodeId(3), at(13, 4, "h3:7217"));
         announcements.tick(&members, 9, 9, true);
-        assert!(announcements.has_new_addresses(), "the leader may have another address in its log");
+        assert!(
+            announcements.has_new_addresses(),
+            "the leader may have another address in its log"
+        );
         let told = announcements.locations(&members);
-        assert_eq!(told.into_iter().collect::<Vec<_>>(), [(NodeId(2), at(12, 1, "h2:7217")), (NodeId(3), at(13, 4, "h3:7217"))]);
+        assert_eq!(
+            told.into_iter().collect::<Vec<_>>(),
+            [(NodeId(2), at(12, 1, "h2:7217")), (NodeId(3), at(13, 4, "h3:7217"))]
+        );
     }
 
     #[test]
     fn the_address_of_a_wiped_disk_does_not_hide_the_present_one() {
         let (mut members, mut announcements) = (three(), Announcements::new(hello(1, 11)));
         announcements.moved(&members, NodeId(3), at(99, 7, "wiped:7217"));
-        announcements.greeted_from(&members, &PeerHello { peer_addr: "new:7217".into(), ..hello(3, 13) });
-        assert_eq!(address_of_n3(&announcements, &members), "new:7217", "each disk counts its own starts");
+        announcements
+            .greeted_from(&members, &PeerHello { peer_addr: "new:7217".into(), ..hello(3, 13) });
+        assert_eq!(
+            address_of_n3(&announcements, &members),
+            "new:7217",
+            "each disk counts its own starts"
+        );
         announcements.moved(&members, NodeId(3), at(99, 8, "wiped:7217"));
-        assert_eq!(address_of_n3(&announcements, &members), "new:7217", "the member itself has greeted from there");
+        assert_eq!(
+            address_of_n3(&announcements, &members),
+            "new:7217",
+            "the member itself has greeted from there"
+        );
         members.announce(announce(3, 13));
         let mut restarted = Announcements::new(hello(1, 11));
         restarted.moved(&members, NodeId(3), at(99, 9, "wiped:7217"));
@@ -530,8 +675,14 @@ mod tests {
         members.announce(announce(1, 1));
         announcements.applied(Index(2));
         announcements.appended(Index(4), None);
-        assert!(!announcements.knows_every_disk(&members), "another entry stands where n3 was announced");
-        assert_eq!([1, 2, 3].map(|id| announcements.disk_id(&members, NodeId(id)).map(|disk| disk.0)), [Some(1), Some(2), None]);
+        assert!(
+            !announcements.knows_every_disk(&members),
+            "another entry stands where n3 was announced"
+        );
+        assert_eq!(
+            [1, 2, 3].map(|id| announcements.disk_id(&members, NodeId(id)).map(|disk| disk.0)),
+            [Some(1), Some(2), None]
+        );
         announcements.appended(Index(5), Some(disk(3, 7)));
         assert!(announcements.knows_every_disk(&members));
     }

@@ -1,5 +1,5 @@
-/// Cluster time: the time in the last entry plus what has passed since on this node's monotonic clock. It uses no wall clock, and a new leader
-/// continues from the last entry of its log.
+/// Cluster time: the time in the last entry plus what has passed since on this node's monotonic
+/// clock. It uses no wall clock, and a new leader continues from the last entry of its log.
 pub(crate) struct ClusterClock {
     pub(crate) last_entry_ms: u64,
     /// This node's clock when it had that entry.
@@ -8,8 +8,9 @@ pub(crate) struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// This node's clock was read after it had received the bytes that it handles next. An earlier reading would date a leader's entry, which came after
-    /// a pause of this node, before that pause; then this node would count the pause twice, and leases would end early if it led.
+    /// This node's clock was read after it had received the bytes that it handles next. An earlier
+    /// reading would date a leader's entry, which came after a pause of this node, before that
+    /// pause; then this node would count the pause twice, and leases would end early if it led.
     pub(crate) fn read(&mut self, now_us: u64) {
         self.now_us = self.now_us.max(now_us);
     }
@@ -21,9 +22,10 @@ impl ClusterClock {
     /// The last entry of the log now has this time.
     pub(crate) fn entry(&mut self, time_ms: u64) {
         self.last_entry_at_us = if time_ms == self.now_ms() {
-            // An entry of this node: keep the fraction of a millisecond for the next one. Otherwise more than a thousand entries a second would stop
-            // the clock.
-            self.last_entry_at_us.saturating_add((time_ms - self.last_entry_ms).saturating_mul(1000))
+            // An entry of this node: keep the fraction of a millisecond for the next one. Otherwise
+            // more than a thousand entries a second would stop the clock.
+            self.last_entry_at_us
+                .saturating_add((time_ms - self.last_entry_ms).saturating_mul(1000))
         } else {
             self.now_us
         };

@@ -1,5 +1,6 @@
-//! Detects replicas that have diverged. After every multiple of `DIGEST_EVERY` entries a node sends its peers a digest of its state. A node whose
-//! digest differs from that of a majority of the voters has a bug or bad memory. It must stop before it gives wrong replies or votes.
+//! Detects replicas that have diverged. After every multiple of `DIGEST_EVERY` entries a node sends
+//! its peers a digest of its state. A node whose digest differs from that of a majority of the
+//! voters has a bug or bad memory. It must stop before it gives wrong replies or votes.
 
 use std::collections::BTreeMap;
 
@@ -69,14 +70,24 @@ impl Digests {
     }
 
     /// Returns an index at which `quorum` voters agree on a digest other than this node's.
-    pub(crate) fn verdict(&mut self, quorum: usize, is_voter: impl Fn(NodeId) -> bool) -> Option<Diverged> {
+    pub(crate) fn verdict(
+        &mut self,
+        quorum: usize,
+        is_voter: impl Fn(NodeId) -> bool,
+    ) -> Option<Diverged> {
         if !std::mem::take(&mut self.is_changed) {
             return None;
         }
         self.at.iter().find_map(|(index, at)| {
             let own = at.own?;
-            let others = || at.peers.iter().filter(|(peer, digest)| is_voter(**peer) && **digest != own).map(|(_, digest)| *digest);
-            let theirs = others().find(|theirs| others().filter(|digest| digest == theirs).count() >= quorum)?;
+            let others = || {
+                at.peers
+                    .iter()
+                    .filter(|(peer, digest)| is_voter(**peer) && **digest != own)
+                    .map(|(_, digest)| *digest)
+            };
+            let theirs = others()
+                .find(|theirs| others().filter(|digest| digest == theirs).count() >= quorum)?;
             Some(Diverged { index: *index, own, theirs })
         })
     }

@@ -1,46 +1,59 @@
 //! Reactions to a full disk.
 //!
-//! A node measures its disk, and calls it full while there is still room for deletes and for a snapshot: see `space`. If the measurement was too late or
-//! wrong, it notices that it cannot write a snapshot, or create the next segment. From then on a leader refuses writes, and a follower tells its
-//! leader. A leader hands over if a majority of the others has room. If too many disks are full, it stays leader and answers reads. It accepts deletes
-//! as long as its log has room.
+//! A node measures its disk, and calls it full while there is still room for deletes and for a
+//! snapshot: see `space`. If the measurement was too late or wrong, it notices that it cannot write
+//! a snapshot, or create the next segment. From then on a leader refuses writes, and a follower
+//! tells its leader. A leader hands over if a majority of the others has room. If too many disks
+//! are full, it stays leader and answers reads. It accepts deletes as long as its log has room.
 //!
-//! It is worse when a save waits for room: the node can neither vote nor acknowledge, and applies only what was saved before. If the others commit
-//! more than that, they have room, and the leader steps down at once. Otherwise their saves may be waiting too. Then no vote could be saved anywhere,
-//! and the cluster would have no leader at all.
+//! It is worse when a save waits for room: the node can neither vote nor acknowledge, and applies
+//! only what was saved before. If the others commit more than that, they have room, and the leader
+//! steps down at once. Otherwise their saves may be waiting too. Then no vote could be saved
+//! anywhere, and the cluster would have no leader at all.
 
 use data::StoreError;
 use raft::NodeId;
 
 use crate::config::MaxLogBytes;
 use crate::event::Event;
-use crate::limits::{FILES_MEASURED_EVERY_US, HAND_OVER_EVERY_ELECTIONS, RESERVED_SEGMENTS, SMALL_STATE_SLICES, SNAPSHOT_PACE_SHORT};
+use crate::limits::{
+    FILES_MEASURED_EVERY_US, HAND_OVER_EVERY_ELECTIONS, RESERVED_SEGMENTS, SMALL_STATE_SLICES,
+    SNAPSHOT_PACE_SHORT,
+};
 use crate::replica::Replica;
 use crate::state::State;
 
 impl Replica {
-    /// Measures the disk: once per tick, and in every turn while it is nearly full. If space is short, gives up the files that are only kept for speed.
+    /// Measures the disk: once per tick, and in every turn while it is nearly full. If space is
+    /// short, gives up the files that are only kept for speed.
     pub(super) fn measure_space(&mut self, state: &State) -> Result<(), StoreError> {
         // A failed attempt says nothing about the next snapshot that becomes due.
         self.own_snapshot.disk_full = self.lacks_room_for_snapshot(state);
         if self.space.is_none() && !self.ticked || self.config.max_log_bytes == MaxLogBytes::Never {
             return Ok(());
         }
-        let (free, snapshot) = (self.store.disk_free_bytes().unwrap_or(u64::MAX), self.next_snapshot_len(state));
+        let (free, snapshot) =
+            (self.store.disk_free_bytes().unwrap_or(u64::MAX), self.next_snapshot_len(state));
         // Tiny segments are extended for the writes of one turn.
-        let segment = self.store.segment_len().max((SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64);
+        let segment = self
+            .store
+            .segment_len()
+            .max((SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64);
         if !(Space { free, usable: free, segment }).is_full(snapshot) {
             self.space = None;
             return Ok(());
         }
         let usable = match self.space {
-            Some(space) if self.clock.now_us < self.files_measured_us + FILES_MEASURED_EVERY_US => space.usable,
+            Some(space) if self.clock.now_us < self.files_measured_us + FILES_MEASURED_EVERY_US => {
+                space.usable
+            }
             _ => {
                 self.files_measured_us = self.clock.now_us;
                 free + self.store.files_len()
             }
         };
-        let written = if self.store.snapshot_in_progress() { self.own_snapshot.done_bytes } else { 0 };
+        let written =
+            if self.store.snapshot_in_progress() { self.own_snapshot.done_bytes } else { 0 };
         self.space = Some(Space { free: free + written, usable, segment });
         if self.is_space_short(state) { self.compact(state) } else { Ok(()) }
     }
@@ -59,14 +72,16 @@ impl Replica {
         self.disk_full || self.store.no_space()
     }
 
-    /// Whether this leader accepts writes that add no data. They need room only in the logs. If followers with full disks save nothing any more, it
-    /// adds no further entries whose outcome would stay unknown.
+    /// Whether this leader accepts writes that add no data. They need room only in the logs. If
+    /// followers with full disks save nothing any more, it adds no further entries whose outcome
+    /// would stay unknown.
     pub(crate) fn has_room_for_deletes(&self) -> bool {
         !self.store.no_space() && (self.raft.majority_has_room() || self.raft.majority_keeps_up())
     }
 
     fn finds_disk_full(&self, state: &State) -> bool {
-        let is_data_too_large = self.space.is_some_and(|space| space.is_full(self.next_snapshot_len(state)));
+        let is_data_too_large =
+            self.space.is_some_and(|space| space.is_full(self.next_snapshot_len(state)));
         is_data_too_large || self.store.no_space() || self.lacks_room_for_snapshot(state)
     }
 
@@ -82,7 +97,8 @@ impl Replica {
         if std::mem::replace(&mut self.disk_full, disk_full) != disk_full {
             self.events.push(if disk_full { Event::DiskFull } else { Event::DiskHasRoom });
             // The same entries may fill the other disks. The next heartbeats show that.
-            self.hand_over_at_us = self.hand_over_at_us.max(self.clock.now_us + self.config.election_us() / 2);
+            self.hand_over_at_us =
+                self.hand_over_at_us.max(self.clock.now_us + self.config.election_us() / 2);
         }
         if !disk_full || !self.raft.is_leader() {
             return false;
@@ -100,14 +116,18 @@ impl Replica {
         steps_down
     }
 
-    /// The data would take more memory than this leader may use. Returns whether a majority may use that much, and then hands over to one of them.
+    /// The data would take more memory than this leader may use. Returns whether a majority may use
+    /// that much, and then hands over to one of them.
     pub(crate) fn hand_over_for_memory(&mut self, data_bytes: u64) -> bool {
-        let limit = |peer: NodeId| self.announcements.heard.get(&peer).map_or(0, |hello| hello.max_data_bytes);
+        let limit = |peer: NodeId| {
+            self.announcements.heard.get(&peer).map_or(0, |hello| hello.max_data_bytes)
+        };
         let is_fit = |peer: NodeId| data_bytes <= limit(peer) && self.raft.has_caught_up(peer);
         if !self.raft.membership().is_quorum(is_fit) {
             return false;
         }
-        let fit: Vec<NodeId> = self.raft.membership().voters.iter().copied().filter(|peer| is_fit(*peer)).collect();
+        let fit: Vec<NodeId> =
+            self.raft.membership().voters.iter().copied().filter(|peer| is_fit(*peer)).collect();
         if fit.into_iter().any(|peer| self.try_hand_over(Some(peer))) {
             self.coverage.mark("a leader at its limit of memory hands over");
         }
@@ -116,9 +136,11 @@ impl Replica {
 
     /// Returns whether a transfer of leadership has begun.
     fn try_hand_over(&mut self, to: Option<NodeId>) -> bool {
-        let has_begun = self.hand_over_at_us <= self.clock.now_us && self.raft.transfer_leadership(to).is_ok();
+        let has_begun =
+            self.hand_over_at_us <= self.clock.now_us && self.raft.transfer_leadership(to).is_ok();
         if has_begun {
-            self.hand_over_at_us = self.clock.now_us + HAND_OVER_EVERY_ELECTIONS * self.config.election_us();
+            self.hand_over_at_us =
+                self.clock.now_us + HAND_OVER_EVERY_ELECTIONS * self.config.election_us();
         }
         has_begun
     }
@@ -151,6 +173,7 @@ impl Space {
 
     /// Whether space is short, and the node's files would be smaller after a snapshot.
     pub(crate) fn wants_snapshot(&self, snapshot: u64) -> bool {
-        self.is_short(snapshot) && self.usable > self.free + snapshot + RESERVED_SEGMENTS * self.segment
+        self.is_short(snapshot)
+            && self.usable > self.free + snapshot + RESERVED_SEGMENTS * self.segment
     }
 }

@@ -36,7 +36,12 @@ pub(crate) struct IncomingSnapshot {
 }
 
 impl IncomingSnapshot {
-    pub(crate) fn new(last: EntryId, from: NodeId, cluster_id: ClusterId, level_max: u16) -> IncomingSnapshot {
+    pub(crate) fn new(
+        last: EntryId,
+        from: NodeId,
+        cluster_id: ClusterId,
+        level_max: u16,
+    ) -> IncomingSnapshot {
         IncomingSnapshot {
             last,
             from,
@@ -50,11 +55,13 @@ impl IncomingSnapshot {
         }
     }
 
-    /// Whether to send a request now. Messages are lost only with their connection, so the timeout grows with each unanswered request: over a slow
-    /// link a repeated request would bring the same bytes twice and delay the missing ones.
+    /// Whether to send a request now. Messages are lost only with their connection, so the timeout
+    /// grows with each unanswered request: over a slow link a repeated request would bring the same
+    /// bytes twice and delay the missing ones.
     pub(crate) fn is_fetch_due(&self, now_us: u64, election_us: u64) -> bool {
         let timeout_us = election_us << self.unanswered.min(4);
-        self.complete.is_none() && self.asked_us.is_none_or(|asked_us| timeout_us <= now_us.saturating_sub(asked_us))
+        self.complete.is_none()
+            && self.asked_us.is_none_or(|asked_us| timeout_us <= now_us.saturating_sub(asked_us))
     }
 
     /// Checks and loads a chunk. The last one completes the state.
@@ -64,7 +71,11 @@ impl IncomingSnapshot {
         if self.received < self.file_len {
             return Ok(());
         }
-        let meta = self.decoder.meta().filter(|meta| meta.last == self.last && self.decoder.is_complete()).ok_or(SnapshotError::Other)?;
+        let meta = self
+            .decoder
+            .meta()
+            .filter(|meta| meta.last == self.last && self.decoder.is_complete())
+            .ok_or(SnapshotError::Other)?;
         self.complete = Some(std::mem::take(&mut self.loading).finish(meta)?);
         Ok(())
     }
@@ -83,35 +94,55 @@ pub(crate) enum SnapshotError {
 
 impl SnapshotReceiver {
     pub(crate) fn new(election_us: u64) -> SnapshotReceiver {
-        SnapshotReceiver { election_us, incoming: None, chunk: None, damaged: None, pause_until_us: 0 }
+        SnapshotReceiver {
+            election_us,
+            incoming: None,
+            chunk: None,
+            damaged: None,
+            pause_until_us: 0,
+        }
     }
 
     /// Part of a chunk has arrived.
     pub(crate) fn progress(&mut self, from: NodeId, now_us: u64) {
-        if let Some(IncomingSnapshot { asked_us: Some(asked_us), .. }) = self.incoming.as_mut().filter(|incoming| incoming.from == from) {
+        if let Some(IncomingSnapshot { asked_us: Some(asked_us), .. }) =
+            self.incoming.as_mut().filter(|incoming| incoming.from == from)
+        {
             *asked_us = now_us;
         }
     }
 
     /// A chunk has arrived. Only the requested one counts; repeated and late ones are dropped.
     pub(crate) fn chunk(&mut self, last: EntryId, file_len: u64, offset: u64, bytes: &[u8]) {
-        let Some(incoming) = self.incoming.as_mut().filter(|incoming| incoming.last == last && incoming.complete.is_none()) else { return };
+        let Some(incoming) = self
+            .incoming
+            .as_mut()
+            .filter(|incoming| incoming.last == last && incoming.complete.is_none())
+        else {
+            return;
+        };
         if incoming.received == offset && !bytes.is_empty() {
             incoming.file_len = file_len;
             self.chunk = Some(bytes.to_vec());
         } else if file_len <= incoming.received {
-            // The sender's file ends before what we have, so it is another file. `check` will report it.
+            // The sender's file ends before what we have, so it is another file. `check` will
+            // report it.
             incoming.file_len = file_len;
             self.chunk = Some(Vec::new());
         }
     }
 
-    /// Whether `receive_snapshot` has something to do. `wanted` is the snapshot that raft is offered.
+    /// Whether `receive_snapshot` has something to do. `wanted` is the snapshot that raft is
+    /// offered.
     pub(crate) fn has_work(&self, wanted: Option<(NodeId, EntryId)>, now_us: u64) -> bool {
         match wanted {
             _ if now_us < self.pause_until_us => false,
             Some(_) => {
-                self.chunk.is_some() || self.incoming.as_ref().is_none_or(|incoming| incoming.is_fetch_due(now_us, self.election_us))
+                self.chunk.is_some()
+                    || self
+                        .incoming
+                        .as_ref()
+                        .is_none_or(|incoming| incoming.is_fetch_due(now_us, self.election_us))
             }
             None => self.chunk.is_some(),
         }
@@ -130,7 +161,11 @@ mod tests {
 
     /// A transfer that has requested the bytes from `received` on.
     fn receiving(received: u64) -> SnapshotReceiver {
-        let incoming = IncomingSnapshot { received, asked_us: Some(0), ..IncomingSnapshot::new(LAST, SENDER, ClusterId(7), 1) };
+        let incoming = IncomingSnapshot {
+            received,
+            asked_us: Some(0),
+            ..IncomingSnapshot::new(LAST, SENDER, ClusterId(7), 1)
+        };
         SnapshotReceiver { incoming: Some(incoming), ..SnapshotReceiver::new(ELECTION_US) }
     }
 
@@ -149,7 +184,8 @@ mod tests {
         assert!(fetch_is_due_after(&receiver, 200_000 + 4 * ELECTION_US));
     }
 
-    /// The sender has another file of this name, for example from another version, so the transfer can never be completed.
+    /// The sender has another file of this name, for example from another version, so the transfer
+    /// can never be completed.
     #[test]
     fn a_file_that_ends_before_the_received_bytes_is_refused() {
         let mut receiver = receiving(3000);

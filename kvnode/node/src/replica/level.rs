@@ -1,5 +1,6 @@
-//! The level of the cluster: what all members may use. The leader raises it when every member supports the next one, unless an operator has pinned it to keep
-//! the way back open. See `wire::LEVEL_MAX`.
+//! The level of the cluster: what all members may use. The leader raises it when every member
+//! supports the next one, unless an operator has pinned it to keep the way back open. See
+//! `wire::LEVEL_MAX`.
 
 use raft::{EntryId, ProposeError};
 use wire::command::{ClusterLevel, Command};
@@ -11,19 +12,25 @@ impl Replica {
     /// Whether this leader is about to raise the level.
     pub(crate) fn may_raise_level(&self, state: &State) -> bool {
         let next = state.level.level + 1;
-        let is_allowed = next <= self.config.level_max && state.level.pinned.is_none_or(|pinned| next <= pinned);
+        let is_allowed =
+            next <= self.config.level_max && state.level.pinned.is_none_or(|pinned| next <= pinned);
         is_allowed && state.members.support(next)
     }
 
     /// Raises the level by one if that is possible.
     pub(crate) fn raise_level(&mut self, state: &State) {
         // The last attempt may still take effect.
-        let is_pending = self.level_raised.term == self.raft.term() && state.last_applied().index < self.level_raised.index;
+        let is_pending = self.level_raised.term == self.raft.term()
+            && state.last_applied().index < self.level_raised.index;
         if is_pending || !self.raft.own_term_committed() || !self.may_raise_level(state) {
             return;
         }
         let next = state.level.level + 1;
-        let raised = ClusterLevel { level: next, version: self.config.version.clone(), pinned: state.level.pinned };
+        let raised = ClusterLevel {
+            level: next,
+            version: self.config.version.clone(),
+            pinned: state.level.pinned,
+        };
         if let Ok(entry) = self.append_level(&raised) {
             self.level_raised = entry;
         }

@@ -1,8 +1,10 @@
 //! Receives a snapshot when this node's log ends before the leader's begins.
 //!
-//! Raft names the offered snapshot. This node requests it chunk by chunk. Each chunk is written, flushed, checked and loaded into a new state, while
-//! the old state answers stale reads. After the last one the file gets its name, one synced batch makes the log start after the snapshot, and only
-//! then raft is told and the new state replaces the old one. An interrupted transfer continues from any leader that offers the same snapshot.
+//! Raft names the offered snapshot. This node requests it chunk by chunk. Each chunk is written,
+//! flushed, checked and loaded into a new state, while the old state answers stale reads. After the
+//! last one the file gets its name, one synced batch makes the log start after the snapshot, and
+//! only then raft is told and the new state replaces the old one. An interrupted transfer continues
+//! from any leader that offers the same snapshot.
 
 use data::StoreError;
 use raft::HardState;
@@ -17,14 +19,21 @@ use crate::replica::incoming_snapshot::{IncomingSnapshot, SnapshotError};
 use crate::state::State;
 
 impl Replica {
-    /// Starts a transfer, processes the next chunk, requests more. Returns true if a complete snapshot has replaced `state`.
-    pub(crate) fn receive_snapshot(&mut self, state: &mut State, outbox: &mut impl Outbox) -> Result<bool, NodeError> {
+    /// Starts a transfer, processes the next chunk, requests more. Returns true if a complete
+    /// snapshot has replaced `state`.
+    pub(crate) fn receive_snapshot(
+        &mut self,
+        state: &mut State,
+        outbox: &mut impl Outbox,
+    ) -> Result<bool, NodeError> {
         let now_us = self.clock.now_us;
         let wanted = self.raft.wanted_snapshot();
-        // Newer snapshots may be offered faster than one is received. Continue with the current one as long as chunks come.
+        // Newer snapshots may be offered faster than one is received. Continue with the current one
+        // as long as chunks come.
         if let Some(incoming) = &self.receiver.incoming
             && let is_other = wanted.is_some_and(|(_, last)| last != incoming.last)
-            && (!self.raft.needs_snapshot(incoming.last) || is_other && incoming.unanswered >= UNANSWERED_FETCHES_MAX)
+            && (!self.raft.needs_snapshot(incoming.last)
+                || is_other && incoming.unanswered >= UNANSWERED_FETCHES_MAX)
         {
             if is_other {
                 self.coverage.mark("a snapshot transfer is replaced by that of a newer snapshot");
@@ -42,8 +51,10 @@ impl Replica {
                 None if now_us < self.receiver.pause_until_us => {}
                 None => {
                     self.store.begin_incoming(last)?;
-                    let (cluster_id, level_max) = (self.config.identity.cluster_id, self.config.level_max);
-                    self.receiver.incoming = Some(IncomingSnapshot::new(last, from, cluster_id, level_max));
+                    let (cluster_id, level_max) =
+                        (self.config.identity.cluster_id, self.config.level_max);
+                    self.receiver.incoming =
+                        Some(IncomingSnapshot::new(last, from, cluster_id, level_max));
                 }
             }
         }
@@ -57,8 +68,10 @@ impl Replica {
         {
             incoming.unanswered += u32::from(incoming.asked_us.is_some());
             incoming.asked_us = Some(now_us);
-            let (last, offset, damaged) = (incoming.last, incoming.received, self.receiver.damaged == Some(incoming.last));
-            outbox.send_auxiliary(incoming.from, &PeerFrame::SnapshotFetch { last, offset, damaged });
+            let (last, offset, damaged) =
+                (incoming.last, incoming.received, self.receiver.damaged == Some(incoming.last));
+            outbox
+                .send_auxiliary(incoming.from, &PeerFrame::SnapshotFetch { last, offset, damaged });
         }
         Ok(is_installed)
     }
@@ -81,7 +94,11 @@ impl Replica {
             Err(SnapshotError::Content(ImageError::TooOld(error))) => Err(error.into()),
             Err(unusable) => {
                 let (from, last) = (incoming.from, incoming.last);
-                self.events.push(Event::SnapshotRefused { from, last, reason: unusable.to_string() });
+                self.events.push(Event::SnapshotRefused {
+                    from,
+                    last,
+                    reason: unusable.to_string(),
+                });
                 self.receiver.damaged = Some(last);
                 self.receiver.pause_until_us = self.clock.now_us + TRANSFER_PAUSE_US;
                 Ok(self.abort_transfer()?)
@@ -102,11 +119,16 @@ impl Replica {
             return self.transfer_had_no_room().map(|()| false);
         }
         self.snapshot_had_room();
-        let Some(IncomingSnapshot { last, from, received, complete: Some(installed), .. }) = self.receiver.incoming.take() else {
+        let Some(IncomingSnapshot { last, from, received, complete: Some(installed), .. }) =
+            self.receiver.incoming.take()
+        else {
             return Ok(false);
         };
         self.abort_snapshot(state)?;
-        self.store.install(last, HardState { term: self.raft.term(), voted_for: self.raft.voted_for() })?;
+        self.store.install(
+            last,
+            HardState { term: self.raft.term(), voted_for: self.raft.voted_for() },
+        )?;
         self.raft.install(last, installed.members.membership());
         self.clock.entry(installed.position.time_ms);
         self.repairs.is_roster_due = true;
@@ -144,30 +166,54 @@ mod tests {
 
     const LAST: EntryId = EntryId { index: Index(9), term: Term(1) };
 
-    /// A follower that has just received a snapshot of a later level. `change` edits the file on its way.
+    /// A follower that has just received a snapshot of a later level. `change` edits the file on
+    /// its way.
     fn with_later_snapshot(change: impl FnOnce(&mut [u8])) -> Member {
         let (mut member, mut state) = (Member::new(), State::default());
-        state.level = wire::ClusterLevel { level: wire::LEVEL_MAX + 1, version: "9.8.7".to_owned(), pinned: None };
+        state.level = wire::ClusterLevel {
+            level: wire::LEVEL_MAX + 1,
+            version: "9.8.7".to_owned(),
+            pinned: None,
+        };
         let (mut content, mut file) = (Vec::new(), Vec::new());
         ImageEncoder::begin(&mut state).slice(&mut state, 1 << 20, &mut content);
-        let mut encoder =
-            SnapshotEncoder::new(member.node.replica.config.identity.cluster_id, SnapshotMeta { last: LAST, ..state.position });
+        let mut encoder = SnapshotEncoder::new(
+            member.node.replica.config.identity.cluster_id,
+            SnapshotMeta { last: LAST, ..state.position },
+        );
         encoder.push(&content, &mut file);
         encoder.finish(&mut file);
         change(&mut file);
 
-        member.node.peer_message(NodeId(2), Message::InstallSnapshot { term: LAST.term, last_included: LAST }, &[]).expect("no entries");
+        member
+            .node
+            .peer_message(
+                NodeId(2),
+                Message::InstallSnapshot { term: LAST.term, last_included: LAST },
+                &[],
+            )
+            .expect("no entries");
         member.drive();
-        let chunk = PeerFrame::SnapshotChunk { last: LAST, file_len: file.len() as u64, offset: 0, bytes: &file };
+        let chunk = PeerFrame::SnapshotChunk {
+            last: LAST,
+            file_len: file.len() as u64,
+            offset: 0,
+            bytes: &file,
+        };
         member.node.peer_auxiliary(NodeId(2), chunk);
         member
     }
 
-    /// Found by seed 3790003453 (three nodes, profile `snapshots`): the node fetched the snapshot forever.
+    /// Found by seed 3790003453 (three nodes, profile `snapshots`): the node fetched the snapshot
+    /// forever.
     #[test]
     fn a_snapshot_of_a_later_level_stops_the_node_and_names_the_version() {
         let error = with_later_snapshot(|_| {}).try_drive().expect_err("this program is too old");
-        assert!(matches!(error, NodeError::TooOld(_)) && error.to_string().contains("install version 9.8.7"), "{error}");
+        assert!(
+            matches!(error, NodeError::TooOld(_))
+                && error.to_string().contains("install version 9.8.7"),
+            "{error}"
+        );
     }
 
     #[test]

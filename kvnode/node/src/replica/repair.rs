@@ -1,7 +1,9 @@
 //! When a node protects its directory, records its promises, and scrubs its files. `data` says how.
 //!
-//! A running node repairs damage with a snapshot of its state: see `take_snapshot`. If a start finds that entries are lost, the node *refills*: raft has a
-//! floor, and the state is an old one until the leader has sent everything again. Meanwhile the node knows its peers from its roster, and serves no clients.
+//! A running node repairs damage with a snapshot of its state: see `take_snapshot`. If a start
+//! finds that entries are lost, the node *refills*: raft has a floor, and the state is an old one
+//! until the leader has sent everything again. Meanwhile the node knows its peers from its roster,
+//! and serves no clients.
 
 use std::collections::VecDeque;
 
@@ -37,8 +39,10 @@ impl Replica {
     pub(crate) fn begin_refill(&mut self, floor: EntryId, roster: Roster) {
         self.raft.set_floor(Some(floor));
         self.announcements.roster = Some(roster);
-        // A leader refuses a node that has less than it has acknowledged, unless the node knows that. Only within one term do indexes tell.
-        self.announcements.own.last_entry = if floor.term == self.raft.term() { floor } else { EntryId::end_of(self.raft.term()) };
+        // A leader refuses a node that has less than it has acknowledged, unless the node knows
+        // that. Only within one term do indexes tell.
+        self.announcements.own.last_entry =
+            if floor.term == self.raft.term() { floor } else { EntryId::end_of(self.raft.term()) };
         self.events.extend(self.missing().map(Event::Refilling));
     }
 
@@ -47,17 +51,31 @@ impl Replica {
     }
 
     pub(crate) fn missing(&self) -> Option<Missing> {
-        self.raft.floor().map(|floor| Missing { first: self.raft.log().stable_index().next(), floor })
+        self.raft
+            .floor()
+            .map(|floor| Missing { first: self.raft.log().stable_index().next(), floor })
     }
 
-    /// Ends a refill that is complete, and keeps the roster on disk up to date. Call it when all entries are applied that can be.
+    /// Ends a refill that is complete, and keeps the roster on disk up to date. Call it when all
+    /// entries are applied that can be.
     pub(crate) fn update_roster(&mut self, state: &State) -> Result<(), StoreError> {
-        if self.announcements.roster.take_if(|roster| self.raft.floor().is_none() && roster.index <= state.last_applied().index).is_some() {
+        if self
+            .announcements
+            .roster
+            .take_if(|roster| {
+                self.raft.floor().is_none() && roster.index <= state.last_applied().index
+            })
+            .is_some()
+        {
             self.coverage.mark("a damaged log is refilled");
             self.events.push(Event::Refilled);
             self.repairs.is_roster_due = true;
         }
-        let is_newer = self.announcements.roster.as_ref().is_none_or(|roster| roster.index < state.last_applied().index);
+        let is_newer = self
+            .announcements
+            .roster
+            .as_ref()
+            .is_none_or(|roster| roster.index < state.last_applied().index);
         if is_newer && std::mem::take(&mut self.repairs.is_roster_due) {
             self.store.set_roster(Roster::encode(state, self.id()))?;
         }
@@ -75,15 +93,24 @@ impl Replica {
             return Ok(());
         }
         let interval_us = if self.store.needs_seal() { RECORD_BUSY_US } else { RECORD_IDLE_US };
-        if self.store.has_unrecorded_reach() && self.repairs.recorded_us + interval_us <= now_us && !self.store.lacks_descriptors() {
+        if self.store.has_unrecorded_reach()
+            && self.repairs.recorded_us + interval_us <= now_us
+            && !self.store.lacks_descriptors()
+        {
             self.repairs.recorded_us = now_us;
             self.store.record_reach()?;
         }
-        if self.store.promised().is_some() && self.repairs.scrub_at_us <= now_us && !self.store.lacks_descriptors() {
+        if self.store.promised().is_some()
+            && self.repairs.scrub_at_us <= now_us
+            && !self.store.lacks_descriptors()
+        {
             self.scrub()?;
         }
         // A leader has all committed entries.
-        if self.is_refilling() && self.raft.leader().is_some() && (self.is_disk_full() || self.store.is_space_short()) {
+        if self.is_refilling()
+            && self.raft.leader().is_some()
+            && (self.is_disk_full() || self.store.is_space_short())
+        {
             self.store.release_set_aside();
         }
         if self.raft.log().base().index < self.store.repair_index(self.raft.snapshot().index) {
@@ -134,11 +161,17 @@ mod tests {
 
     fn write(leader: &mut Member, op: &Op<'_>) -> Result<(), NodeError> {
         let (mut command, seq) = (Vec::new(), leader.node.raft().log().last_index().0);
-        let call = CallId { session: SessionId(seq.into()), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let call = CallId {
+            session: SessionId(seq.into()),
+            birth_index: Index(1),
+            seq: 1,
+            first_unanswered: 1,
+        };
         wire::encode_write(&call, op, &mut command);
         leader.node.replica.append(&command).unwrap();
         leader.try_drive()?;
-        let (term, match_index) = (leader.node.raft().term(), leader.node.raft().log().last_index());
+        let (term, match_index) =
+            (leader.node.raft().term(), leader.node.raft().log().last_index());
         let reply = Message::AppendReply { term, outcome: AppendOutcome::Accepted { match_index } };
         leader.node.peer_message(raft::NodeId(2), reply, &[]).unwrap();
         leader.tick(1);
@@ -156,15 +189,22 @@ mod tests {
     fn what_has_rotted_in_memory_enters_no_snapshot() {
         for mut leader in [rotten(&[3; 200], 0), rotten(&[1; 200], 4)] {
             let before = leader.node.store().snapshot();
-            assert!(matches!((0..9).try_for_each(|_| put(&mut leader, b"other")), Err(NodeError::Memory)));
+            assert!(matches!(
+                (0..9).try_for_each(|_| put(&mut leader, b"other")),
+                Err(NodeError::Memory)
+            ));
             assert_eq!(leader.node.store().snapshot(), before);
         }
     }
 
     #[test]
     fn what_has_rotted_in_memory_reaches_no_client() {
-        let scan = |from| Request::Scan(Scan { stale: true, keys_only: false, from, to: None, limit: None });
-        for (request, value, version_change) in [(Request::GetStale { key: b"k" }, 3, 0), (scan(b"a"), 3, 0), (scan(b""), 1, 4)] {
+        let scan = |from| {
+            Request::Scan(Scan { stale: true, keys_only: false, from, to: None, limit: None })
+        };
+        for (request, value, version_change) in
+            [(Request::GetStale { key: b"k" }, 3, 0), (scan(b"a"), 3, 0), (scan(b""), 1, 4)]
+        {
             let mut leader = rotten(&[value; 200], version_change);
             leader.node.request(ClientId(1), 1, request, leader.now_us);
             assert!(matches!(leader.try_drive(), Err(NodeError::Memory)));
@@ -198,7 +238,10 @@ mod tests {
         let roster = Roster::decode(&Roster::encode(&node.state, node.replica.id())).unwrap();
         node.replica.begin_refill(EntryId::end_of(raft::Term(1)), roster);
         node.state.users.set_admin(TokenHash([1; 32])); // it may have been revoked since
-        let refused = node.identify(ClientId(1), Credentials { certificate: None, token: Some(TokenHash([1; 32])), from: String::new() });
+        let refused = node.identify(
+            ClientId(1),
+            Credentials { certificate: None, token: Some(TokenHash([1; 32])), from: String::new() },
+        );
         assert_eq!(refused.map_err(|refused| refused.reason), Err(RefusedReason::Loading));
         node.request(ClientId(2), 1, Request::GetStale { key: b"k" }, 0);
         assert!(node.next_answer(|_| usize::MAX).is_none(), "its state may be an old one");

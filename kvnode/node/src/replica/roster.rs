@@ -1,4 +1,5 @@
-//! The members and the level of the cluster, as a node keeps them beside its log. If it loses the log, it still knows its peers and their disks.
+//! The members and the level of the cluster, as a node keeps them beside its log. If it loses the
+//! log, it still knows its peers and their disks.
 
 use raft::{Index, NodeId};
 use wire::ClusterLevel;
@@ -38,6 +39,10 @@ impl Roster {
     pub(crate) fn decode(roster: &data::Roster) -> Option<Roster> {
         let (index, head) = roster.bytes.split_first_chunk()?;
         let (Record::Head(head), _) = decode_record(head).ok()?? else { return None };
-        Some(Roster { index: Index(u64::from_le_bytes(*index)), members: Members::of_head(&head), level: head.level })
+        Some(Roster {
+            index: Index(u64::from_le_bytes(*index)),
+            members: Members::of_head(&head),
+            level: head.level,
+        })
     }
 }

@@ -1,11 +1,14 @@
-//! Sends snapshots to peers that need older entries than the log has. The peer requests each chunk, which is the flow control and lets it resume
-//! after any break. This side only limits what is sent per tick.
+//! Sends snapshots to peers that need older entries than the log has. The peer requests each chunk,
+//! which is the flow control and lets it resume after any break. This side only limits what is sent
+//! per tick.
 
 use std::collections::BTreeMap;
 
 use raft::{EntryId, NodeId};
 
-use crate::limits::{CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US, TRANSFER_SILENT_ELECTIONS, TRANSFER_SILENT_US_MIN};
+use crate::limits::{
+    CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US, TRANSFER_SILENT_ELECTIONS, TRANSFER_SILENT_US_MIN,
+};
 
 /// Transfers to peers.
 pub(crate) struct SnapshotSender {
@@ -42,7 +45,14 @@ impl SnapshotSender {
     }
 
     /// A peer requests the bytes of a snapshot from `offset` on.
-    pub(crate) fn asked(&mut self, peer: NodeId, last: EntryId, offset: u64, damaged: bool, now_us: u64) {
+    pub(crate) fn asked(
+        &mut self,
+        peer: NodeId,
+        last: EntryId,
+        offset: u64,
+        damaged: bool,
+        now_us: u64,
+    ) {
         self.asked.insert(peer, (last, offset));
         if damaged && self.trusted_until_us <= now_us {
             self.suspect = Some(last);
@@ -50,7 +60,8 @@ impl SnapshotSender {
         self.transfers.insert(peer, Transfer { last, asked_us: now_us });
     }
 
-    /// Whether the file of this snapshot may be damaged, so that a new one must be taken from the state.
+    /// Whether the file of this snapshot may be damaged, so that a new one must be taken from the
+    /// state.
     pub(crate) fn suspects(&self, last: EntryId) -> bool {
         self.suspect == Some(last)
     }
@@ -64,7 +75,8 @@ impl SnapshotSender {
 
     pub(crate) fn tick(&mut self, now_us: u64) {
         self.chunks_left = CHUNKS_PER_TICK_MAX;
-        self.transfers.retain(|_, transfer| now_us.saturating_sub(transfer.asked_us) < self.silent_us_max);
+        self.transfers
+            .retain(|_, transfer| now_us.saturating_sub(transfer.asked_us) < self.silent_us_max);
     }
 
     pub(crate) fn has_work(&self) -> bool {

@@ -1,7 +1,8 @@
 //! Takes snapshots of this node's own state in slices, and compacts the log afterwards.
 //!
-//! Each tick writes one slice. If the log grows faster than that, each save is followed by slices in proportion to its length. So a snapshot always
-//! finishes, and heavy writers are slowed down instead of refused.
+//! Each tick writes one slice. If the log grows faster than that, each save is followed by slices
+//! in proportion to its length. So a snapshot always finishes, and heavy writers are slowed down
+//! instead of refused.
 
 use data::StoreError;
 use raft::Index;
@@ -9,15 +10,20 @@ use raft::Index;
 use crate::config::MaxLogBytes;
 use crate::error::NodeError;
 use crate::event::Event;
-use crate::limits::{LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE, SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US};
+use crate::limits::{
+    LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE,
+    SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US,
+};
 use crate::replica::Replica;
 use crate::state::State;
 use crate::state::image::{ImageEncoder, SliceStatus};
 
 impl Replica {
-    /// Whether the log is too long to accept writes: most of it is not committed, so no snapshot can shorten it yet.
+    /// Whether the log is too long to accept writes: most of it is not committed, so no snapshot
+    /// can shorten it yet.
     pub(crate) fn log_is_full(&self) -> bool {
-        self.raft.uncommitted_bytes() as u64 > self.config.log_limit(self.store.snapshot()).saturating_mul(4)
+        self.raft.uncommitted_bytes() as u64
+            > self.config.log_limit(self.store.snapshot()).saturating_mul(4)
     }
 
     /// A save has finished: the snapshot must keep up with it.
@@ -26,10 +32,13 @@ impl Replica {
         self.own_snapshot.due_bytes += pace * self.store.last_batch_len();
     }
 
-    /// Before a stop: the state in memory may be the only good copy. Returns whether a snapshot must repair damage first, and lets it run at full speed.
+    /// Before a stop: the state in memory may be the only good copy. Returns whether a snapshot
+    /// must repair damage first, and lets it run at full speed.
     pub(crate) fn hurry_repair(&mut self, state: &State) -> bool {
-        let can_repair = self.store.damage().is_some() && !self.is_refilling() && !self.own_snapshot.disk_full;
-        let must_wait = can_repair && (self.own_snapshot.taking.is_some() || self.is_snapshot_due(state));
+        let can_repair =
+            self.store.damage().is_some() && !self.is_refilling() && !self.own_snapshot.disk_full;
+        let must_wait =
+            can_repair && (self.own_snapshot.taking.is_some() || self.is_snapshot_due(state));
         self.own_snapshot.slice_due |= must_wait;
         must_wait
     }
@@ -42,38 +51,57 @@ impl Replica {
             || entries_max.is_some_and(|max| self.store.log_entries() >= max)
     }
 
-    /// The limit also holds for the files of the log, in which each batch takes a block. They may take the default size even if the limit is less.
+    /// The limit also holds for the files of the log, in which each batch takes a block. They may
+    /// take the default size even if the limit is less.
     fn base_for_space(&self, limit: u64) -> Index {
         self.store.base_for_space(limit.max(self.config.bounds.log_bytes_default))
     }
 
     /// The default limit of entries. `None`: the operator has set a limit of entries or bytes.
     fn default_entries_max(&self, state: &State) -> Option<u64> {
-        let is_default = self.config.max_log_entries.is_none() && self.config.max_log_bytes == MaxLogBytes::Default;
-        is_default.then(|| self.config.bounds.log_entries_default.max(state.keyspace.key_count() / LOG_ENTRIES_PER_KEYS))
+        let is_default = self.config.max_log_entries.is_none()
+            && self.config.max_log_bytes == MaxLogBytes::Default;
+        is_default.then(|| {
+            self.config
+                .bounds
+                .log_entries_default
+                .max(state.keyspace.key_count() / LOG_ENTRIES_PER_KEYS)
+        })
     }
 
     fn is_snapshot_due(&self, state: &State) -> bool {
         let newest = self.store.snapshot().map_or_else(Default::default, |newest| newest.meta.last);
         let applied = state.last_applied().index;
-        // Wait until enough entries are applied: a snapshot before that would free little of the log.
+        // Wait until enough entries are applied: a snapshot before that would free little of the
+        // log.
         let gained = applied.0.saturating_sub(newest.index.0);
         let is_worth_it = gained > 0 && 2 * gained >= self.store.log_entries();
-        let needs_space = self.space.is_some_and(|space| space.wants_snapshot(self.next_snapshot_len(state)));
-        let repairs = self.sender.suspects(newest) || self.store.is_snapshot_damaged() || newest.index < self.store.repair_index(applied);
-        is_worth_it && (needs_space || self.is_log_above_limit(state)) || newest.index <= applied && repairs
+        let needs_space =
+            self.space.is_some_and(|space| space.wants_snapshot(self.next_snapshot_len(state)));
+        let repairs = self.sender.suspects(newest)
+            || self.store.is_snapshot_damaged()
+            || newest.index < self.store.repair_index(applied);
+        is_worth_it && (needs_space || self.is_log_above_limit(state))
+            || newest.index <= applied && repairs
     }
 
     /// Whether `take_slice` has something to do.
     pub(crate) fn has_slice_to_take(&self, state: &State) -> bool {
         match self.own_snapshot.taking {
-            Some(_) => self.own_snapshot.slice_due || self.own_snapshot.done_bytes < self.own_snapshot.due_bytes,
-            None if self.is_space_short(state) && self.store.has_unneeded_files() => false, // they go first
-            None => self.own_snapshot.pause_until_us <= self.clock.now_us && self.is_snapshot_due(state),
+            Some(_) => {
+                self.own_snapshot.slice_due
+                    || self.own_snapshot.done_bytes < self.own_snapshot.due_bytes
+            }
+            // they go first
+            None if self.is_space_short(state) && self.store.has_unneeded_files() => false,
+            None => {
+                self.own_snapshot.pause_until_us <= self.clock.now_us && self.is_snapshot_due(state)
+            }
         }
     }
 
-    /// Writes the next slice of the snapshot, or starts one that is due. Returns whether it is complete.
+    /// Writes the next slice of the snapshot, or starts one that is due. Returns whether it is
+    /// complete.
     pub(crate) fn take_slice(&mut self, state: &mut State) -> Result<bool, NodeError> {
         self.use_newest_snapshot();
         if !self.has_slice_to_take(state) {
@@ -95,10 +123,16 @@ impl Replica {
                 ImageEncoder::begin(state)
             }
         };
-        let is_small = state.keyspace.data_bytes() < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
-        let sliced = if self.own_snapshot.is_written { SliceStatus::End } else { self.write_slice(state, &mut taking, is_small)? };
+        let is_small = state.keyspace.data_bytes()
+            < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
+        let sliced = if self.own_snapshot.is_written {
+            SliceStatus::End
+        } else {
+            self.write_slice(state, &mut taking, is_small)?
+        };
         state.check_memory()?;
-        // Finish instead of the next slice: by then the disk has most of the data, and the sync is short.
+        // Finish instead of the next slice: by then the disk has most of the data, and the sync is
+        // short.
         let is_due = sliced == SliceStatus::End && (is_small || self.own_snapshot.is_written);
         self.own_snapshot.is_written = sliced == SliceStatus::End;
         if is_due && self.store.finish_snapshot()?.is_some() {
@@ -117,20 +151,31 @@ impl Replica {
         Ok(false)
     }
 
-    /// Tells raft about the newest snapshot: this node's own, or one from a peer that the log has passed since.
+    /// Tells raft about the newest snapshot: this node's own, or one from a peer that the log has
+    /// passed since.
     fn use_newest_snapshot(&mut self) {
         let newest = self.store.snapshot().map(|newest| newest.meta.last);
-        let is_usable = |last: &raft::EntryId| self.raft.snapshot().index < last.index && last.index <= self.raft.applied_index();
+        let is_usable = |last: &raft::EntryId| {
+            self.raft.snapshot().index < last.index && last.index <= self.raft.applied_index()
+        };
         if let Some(last) = newest.filter(is_usable) {
             self.raft.snapshot_taken(last);
         }
     }
 
-    fn write_slice(&mut self, state: &mut State, taking: &mut ImageEncoder, is_small: bool) -> Result<SliceStatus, StoreError> {
+    fn write_slice(
+        &mut self,
+        state: &mut State,
+        taking: &mut ImageEncoder,
+        is_small: bool,
+    ) -> Result<SliceStatus, StoreError> {
         let (own, ordinary) = (&mut self.own_snapshot, self.config.bounds.slice_bytes);
         // Short entries can replace long values. Then the view grows faster than the log.
-        let behind = taking.kept_bytes(state).saturating_sub(usize::try_from(own.done_bytes).unwrap_or(usize::MAX));
-        let bytes_max = if is_small { usize::MAX } else { behind }.clamp(ordinary, LONG_SLICE_SLICES * ordinary);
+        let behind = taking
+            .kept_bytes(state)
+            .saturating_sub(usize::try_from(own.done_bytes).unwrap_or(usize::MAX));
+        let bytes_max = if is_small { usize::MAX } else { behind }
+            .clamp(ordinary, LONG_SLICE_SLICES * ordinary);
         own.content.clear();
         let sliced = taking.slice(state, bytes_max, &mut own.content);
         own.done_bytes += own.content.len().max(ordinary) as u64;
@@ -140,7 +185,8 @@ impl Replica {
 
     /// Whether the last snapshot, taken or received, had no room, and one is still needed.
     pub(super) fn lacks_room_for_snapshot(&self, state: &State) -> bool {
-        self.own_snapshot.disk_full && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
+        self.own_snapshot.disk_full
+            && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
     }
 
     /// Logs it once, until a snapshot has succeeded again.
@@ -165,17 +211,24 @@ impl Replica {
         Ok(())
     }
 
-    /// Deletes the log up to the snapshot, except for a tail for followers that are a little behind: half the limit of bytes, and by default no more than
-    /// for a state of medium size. The entries after an older snapshot that is being sent stay, too, if they are within the limit of bytes. If
-    /// disk space is short, nothing stays.
+    /// Deletes the log up to the snapshot, except for a tail for followers that are a little
+    /// behind: half the limit of bytes, and by default no more than for a state of medium size. The
+    /// entries after an older snapshot that is being sent stay, too, if they are within the limit
+    /// of bytes. If disk space is short, nothing stays.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
-        let limit = if self.is_space_short(state) { 0 } else { self.config.log_limit(self.store.snapshot()) };
+        let limit = if self.is_space_short(state) {
+            0
+        } else {
+            self.config.log_limit(self.store.snapshot())
+        };
         let mut to = self.store.tail_start(limit / 2).max(self.base_for_space(limit));
         if self.default_entries_max(state).is_some() {
             let bounds = &self.config.bounds;
             to = to.max(self.store.tail_start(2 * bounds.log_bytes_default));
             // Each entry needs 24 bytes of memory, and time at a start.
-            to = to.max(Index(self.raft.snapshot().index.0.saturating_sub(bounds.log_entries_default / 2)));
+            to = to.max(Index(
+                self.raft.snapshot().index.0.saturating_sub(bounds.log_entries_default / 2),
+            ));
         }
         if let Some(pinned) = self.sender.pinned()
             && pinned.index < to
@@ -183,7 +236,9 @@ impl Replica {
         {
             to = pinned.index;
         }
-        let to = to.min(self.raft.snapshot().index).max(self.store.repair_index(self.raft.snapshot().index));
+        let to = to
+            .min(self.raft.snapshot().index)
+            .max(self.store.repair_index(self.raft.snapshot().index));
         if self.raft.log().base().index < to {
             self.store.compact(to)?;
             self.raft.compact(to);

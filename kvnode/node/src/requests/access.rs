@@ -1,13 +1,15 @@
-//! Access control. A write is checked when it is proposed, a read when it is answered, with the roles at that time. Applying an entry checks no role:
-//! its writer may have lost one since. `authorize` and `authorize_write` have all rules, and no default: a new request does not compile without its own.
+//! Access control. A write is checked when it is proposed, a read when it is answered, with the
+//! roles at that time. Applying an entry checks no role: its writer may have lost one since.
+//! `authorize` and `authorize_write` have all rules, and no default: a new request does not compile
+//! without its own.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use raft::Index;
 use wire::{
-    BusyReason, Command, Condition, Credentials, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op, Refused, RefusedReason, Reply, Request,
-    Role, Scan, TokenHash, User, UserOp, Watch,
+    BusyReason, Command, Condition, Credentials, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op,
+    Refused, RefusedReason, Reply, Request, Role, Scan, TokenHash, User, UserOp, Watch,
 };
 
 use super::request_id::{Caller, ClientId, RequestId};
@@ -21,7 +23,8 @@ const KEY_SHOWN_MAX: usize = 100;
 /// The lowest level of the cluster that supports users.
 const ADMIN_LEVEL: u16 = 2;
 
-/// The account of clients with a name that is not, or no longer, that of a user. Health probes have no name, and so another account.
+/// The account of clients with a name that is not, or no longer, that of a user. Health probes have
+/// no name, and so another account.
 const FORMER_USERS: &str = " ";
 
 /// Stands in for a client that is not a user: it has no roles.
@@ -33,7 +36,8 @@ enum Missing {
     Role(Role, Vec<u8>),
     /// This role for any keys.
     AnyRole(Role),
-    /// It does not own the lease, or may not write something that belongs to it. It may not know what.
+    /// It does not own the lease, or may not write something that belongs to it. It may not know
+    /// what.
     Lease(LeaseId),
     /// It does not own the claim with this token.
     Claim(Index),
@@ -54,22 +58,38 @@ impl Missing {
     fn explain(self, name: &str) -> String {
         let (role, keys, prefix) = match self {
             Missing::Role(role, key) if key.is_empty() => (role, "all keys".to_owned(), "--all"),
-            Missing::Role(role, key) => (role, key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii().to_string(), "PREFIX"),
+            Missing::Role(role, key) => {
+                (role, key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii().to_string(), "PREFIX")
+            }
             Missing::AnyRole(role) => (role, "keys".to_owned(), "PREFIX"),
             Missing::Lease(lease) => {
                 return format!(
-                    "lease {lease} is not one of {name}, or has keys or locks that it may not write. Use another: kvcli lease grant TTL"
+                    "lease {lease} is not one of {name}, or has keys or locks that it may not \
+                     write. Use another: kvcli lease grant TTL"
                 );
             }
             Missing::Claim(token) => {
-                return format!("the claim with token {} is not one of {name}. See who holds it: kvcli lock --list", token.0);
+                return format!(
+                    "the claim with token {} is not one of {name}. See who holds it: kvcli lock \
+                     --list",
+                    token.0
+                );
             }
-            Missing::Session => return "another user has begun this write: resume it as that user".to_owned(),
+            Missing::Session => {
+                return "another user has begun this write: resume it as that user".to_owned();
+            }
         };
         let verb = if role == Role::Admin { "administer" } else { role.name() };
         match name {
-            "" => format!("only users may {verb} {keys}, and this client is not a user: it needs the token of a user, or its certificate"),
-            _ => format!("{name} may not {verb} {keys}. An admin can allow it: kvcli user grant {name} {} {prefix}", role.name()),
+            "" => format!(
+                "only users may {verb} {keys}, and this client is not a user: it needs the token \
+                 of a user, or its certificate"
+            ),
+            _ => format!(
+                "{name} may not {verb} {keys}. An admin can allow it: kvcli user grant {name} {} \
+                 {prefix}",
+                role.name()
+            ),
         }
     }
 }
@@ -79,55 +99,83 @@ impl Node {
 
     fn authorize(&self, user: &User, request: &Request<'_>) -> Check {
         match *request {
-            // They say nothing of keys or of other users. Monitoring needs them, and so does a client that wants to know why it is denied.
+            // They say nothing of keys or of other users. Monitoring needs them, and so does a
+            // client that wants to know why it is denied.
             Request::Status | Request::Members | Request::WhoAmI => Ok(()),
             Request::Get { key } | Request::GetStale { key } => need(user, Role::Read, key),
-            // Without keys it only proves that a majority answers. `kvcli wait` and `status` of all versions ask like this.
-            Request::GetMany { ref keys, .. } => keys.iter().try_for_each(|key| need(user, Role::Read, key)),
+            // Without keys it only proves that a majority answers. `kvcli wait` and `status` of all
+            // versions ask like this.
+            Request::GetMany { ref keys, .. } => {
+                keys.iter().try_for_each(|key| need(user, Role::Read, key))
+            }
             Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
                 match user.may_in_range(Role::Read, from, to) {
                     true => Ok(()),
                     false => Err(Missing::Role(Role::Read, from.to_vec())),
                 }
             }
-            // A scan belongs to its connection, and ends with its role. The lists have only what the user may see.
-            Request::ScanNext { .. } | Request::Leases { .. } | Request::Locks { .. } => need_any(user, Role::Read),
+            // A scan belongs to its connection, and ends with its role. The lists have only what
+            // the user may see.
+            Request::ScanNext { .. } | Request::Leases { .. } | Request::Locks { .. } => {
+                need_any(user, Role::Read)
+            }
             Request::WaitLock { name, unused: false, .. } => need(user, Role::Read, name),
-            Request::WaitLock { name, token, unused: true, .. } => self.need_claim(user, name, token),
+            Request::WaitLock { name, token, unused: true, .. } => {
+                self.need_claim(user, name, token)
+            }
             Request::Users
             | Request::Backup { .. }
             | Request::ChangeMembers { .. }
             | Request::TransferLeader { .. }
             | Request::PinLevel { .. } => need(user, Role::Admin, b""),
             Request::Write { command } => {
-                let Ok(Command::Write { call, op }) = Command::decode(command) else { return need(user, Role::Admin, b"") };
+                let Ok(Command::Write { call, op }) = Command::decode(command) else {
+                    return need(user, Role::Admin, b"");
+                };
                 self.authorize_write(user, &op)?;
-                if self.state.sessions.check(&user.name, &call) == Admission::Foreign { Err(Missing::Session) } else { Ok(()) }
+                if self.state.sessions.check(&user.name, &call) == Admission::Foreign {
+                    Err(Missing::Session)
+                } else {
+                    Ok(())
+                }
             }
         }
     }
 
     fn authorize_write(&self, user: &User, op: &Op<'_>) -> Check {
         match *op {
-            Op::Put { key, .. } | Op::Append { key, .. } | Op::Delete { key } | Op::Cas { key, .. } | Op::Incr { key, .. } => {
-                need(user, Role::Write, key)
-            }
+            Op::Put { key, .. }
+            | Op::Append { key, .. }
+            | Op::Delete { key }
+            | Op::Cas { key, .. }
+            | Op::Incr { key, .. } => need(user, Role::Write, key),
             #[cfg(feature = "next-level")]
             Op::Touch { key } => need(user, Role::Write, key),
-            Op::DeletePrefix { prefix } | Op::Lock(LockOp::Cache { prefix, .. }) => need(user, Role::Write, prefix),
+            Op::DeletePrefix { prefix } | Op::Lock(LockOp::Cache { prefix, .. }) => {
+                need(user, Role::Write, prefix)
+            }
             Op::PutLeased { key, lease, .. } | Op::Lock(LockOp::Claim { name: key, lease, .. }) => {
                 need(user, Role::Write, key)?;
-                if let NewLease::Existing { lease } = lease { self.need_lease(user, lease) } else { Ok(()) }
+                if let NewLease::Existing { lease } = lease {
+                    self.need_lease(user, lease)
+                } else {
+                    Ok(())
+                }
             }
             Op::Lock(LockOp::Release { name, token }) => self.need_claim(user, name, token),
             Op::Lease(LeaseOp::Grant { .. }) => need_any(user, Role::Write),
-            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => self.need_lease(user, lease),
+            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => {
+                self.need_lease(user, lease)
+            }
             Op::User(change) => need(user, Role::Admin, change.prefix()),
             Op::Transaction(transaction) => {
                 for check in transaction.checks() {
                     match check.condition {
                         // The check of a cache lets the write pass its claim.
-                        Condition::Locked(token) if self.is_ahead(token) || self.state.keyspace.locks.caches.prefix(token).is_some() => {
+                        Condition::Locked(token)
+                            if self.is_ahead(token)
+                                || self.state.keyspace.locks.caches.prefix(token).is_some() =>
+                        {
                             self.need_claim(user, check.key, token)?;
                         }
                         _ => need(user, Role::Read, check.key)?,
@@ -143,17 +191,22 @@ impl Node {
                     }
                 }
                 // Even without keys it takes a place in the log.
-                need_any(user, if transaction.checks().len() > 0 { Role::Read } else { Role::Write })
+                need_any(
+                    user,
+                    if transaction.checks().len() > 0 { Role::Read } else { Role::Write },
+                )
             }
         }
     }
 
-    /// Whether the entry with this index is not applied yet. What it creates has no owner so far, and no client can have been told its id.
+    /// Whether the entry with this index is not applied yet. What it creates has no owner so far,
+    /// and no client can have been told its id.
     fn is_ahead(&self, index: Index) -> bool {
         self.state.last_applied().index < index
     }
 
-    /// Whether the user may use what the entry at `made` has created. `owner` is `None` if that does not exist, and empty if it is older than the users.
+    /// Whether the user may use what the entry at `made` has created. `owner` is `None` if that
+    /// does not exist, and empty if it is older than the users.
     fn owns(&self, user: &User, made: Index, owner: Option<&str>) -> bool {
         !self.is_ahead(made) && owner.is_none_or(|owner| owner.is_empty() || owner == user.name)
     }
@@ -162,14 +215,27 @@ impl Node {
     fn need_lease(&self, user: &User, lease: LeaseId) -> Check {
         need_any(user, Role::Write)?;
         let keyspace = &self.state.keyspace;
-        let is_own = self.owns(user, Index(lease.0.get()), keyspace.leases.holder(lease).map(|holder| &*holder.user));
-        if is_admin(user) || is_own && keyspace.outside_of(lease, user).is_none() { Ok(()) } else { Err(Missing::Lease(lease)) }
+        let is_own = self.owns(
+            user,
+            Index(lease.0.get()),
+            keyspace.leases.holder(lease).map(|holder| &*holder.user),
+        );
+        if is_admin(user) || is_own && keyspace.outside_of(lease, user).is_none() {
+            Ok(())
+        } else {
+            Err(Missing::Lease(lease))
+        }
     }
 
     fn need_claim(&self, user: &User, name: &[u8], token: Index) -> Check {
         need(user, Role::Write, name)?;
-        let owner = self.state.keyspace.locks.holder(&(name.into(), token)).map(|holder| &*holder.user);
-        if is_admin(user) || self.owns(user, token, owner) { Ok(()) } else { Err(Missing::Claim(token)) }
+        let owner =
+            self.state.keyspace.locks.holder(&(name.into(), token)).map(|holder| &*holder.user);
+        if is_admin(user) || self.owns(user, token, owner) {
+            Ok(())
+        } else {
+            Err(Missing::Claim(token))
+        }
     }
 
     // Who a client is.
@@ -177,17 +243,25 @@ impl Node {
     /// A client has connected, or sends the next request over HTTP. `Err`: no user has its token.
     pub fn identify(&mut self, client: ClientId, credentials: Credentials) -> Result<(), Refused> {
         if credentials.token.is_some() && self.replica.is_refilling() {
-            let missing = self.replica.missing().map_or(String::new(), |missing| format!(". {missing}"));
-            let message = format!("this node does not know the users yet: it has lost entries, and needs a leader that has them{missing}");
+            let missing =
+                self.replica.missing().map_or(String::new(), |missing| format!(". {missing}"));
+            let message = format!(
+                "this node does not know the users yet: it has lost entries, and needs a leader \
+                 that has them{missing}"
+            );
             return Err(Refused { reason: RefusedReason::Loading, message });
         }
         let name = self.name_in(&credentials);
         if name.is_none() && credentials.token.is_some() && self.takes_tokens() {
             if !self.state.users.are_enforced() || self.is_behind() {
-                let message = "this node does not know this token, and may not have heard of it yet".to_owned();
+                let message = "this node does not know this token, and may not have heard of it \
+                               yet"
+                .to_owned();
                 return Err(Refused { reason: RefusedReason::Loading, message });
             }
-            let message = "no user has this token. An admin can make a new one: kvcli user token NAME".to_owned();
+            let message = "no user has this token. An admin can make a new one: kvcli user token \
+                           NAME"
+                .to_owned();
             return Err(Refused { reason: RefusedReason::NoUser, message });
         }
         self.requests.callers.insert(client, Rc::new(Caller { credentials, name, via: None }));
@@ -196,7 +270,9 @@ impl Node {
 
     /// Whether this token may be too new for this node. After a linearizable read it would know.
     pub fn may_lack_token(&self, token: &wire::AccessToken) -> bool {
-        self.is_restricted() && !self.replica.raft.own_term_committed() && self.state.users.with_token(&token.hash()).is_none()
+        self.is_restricted()
+            && !self.replica.raft.own_term_committed()
+            && self.state.users.with_token(&token.hash()).is_none()
     }
 
     /// The name that these credentials prove. There may be no such user.
@@ -222,7 +298,8 @@ impl Node {
             return Rc::clone(&self.requests.shares.common);
         }
         let user = self.state.users.with_credentials(&caller.credentials).unwrap_or(&NOBODY);
-        let name = if user.name.is_empty() && caller.name.is_some() { FORMER_USERS } else { &user.name };
+        let name =
+            if user.name.is_empty() && caller.name.is_some() { FORMER_USERS } else { &user.name };
         self.requests.shares.account(name, is_admin(user))
     }
 
@@ -257,9 +334,11 @@ impl Node {
         let missing = self.authorize(user, request).err()?;
         Some(match self.state.users.are_enforced() {
             true => Reply::Refused { message: missing.explain(&user.name), denied: true },
-            false => {
-                Reply::Unavailable { message: "the first admin is added as soon as all members are up and support level 2".to_owned() }
-            }
+            false => Reply::Unavailable {
+                message: "the first admin is added as soon as all members are up and support \
+                          level 2"
+                    .to_owned(),
+            },
         })
     }
 
@@ -268,10 +347,12 @@ impl Node {
         if self.is_before_own_entry() {
             return Some(self.not_leader());
         }
-        self.if_removed().or_else(|| if self.is_restricted() { self.deny(caller, request) } else { None })
+        self.if_removed()
+            .or_else(|| if self.is_restricted() { self.deny(caller, request) } else { None })
     }
 
-    /// The reply if this change is not allowed. Only a leader that has applied an entry of its own term knows all changes of roles.
+    /// The reply if this change is not allowed. Only a leader that has applied an entry of its own
+    /// term knows all changes of roles.
     pub(super) fn deny_change(&mut self, id: &RequestId, request: &Request<'_>) -> Option<Reply> {
         if !self.is_restricted() && !self.may_get_admin() {
             return None;
@@ -298,11 +379,21 @@ impl Node {
             UserOp::Grant { role: Role::Admin, prefix: b"", .. }
                 if !self.is_restricted() && user.tokens.is_empty() && self.user(caller) != user =>
             {
-                format!("no client can authenticate as {name} yet. First run: kvcli user token {name}")
-            }
-            UserOp::RevokeTokens { .. } if user.tokens.iter().rev().skip(1).any(|token| Some(*token) == caller.credentials.token) => {
                 format!(
-                    "this would end the token that you are using. Use the newest one of {name}, or make one: kvcli user token {name} FILE"
+                    "no client can authenticate as {name} yet. First run: kvcli user token {name}"
+                )
+            }
+            UserOp::RevokeTokens { .. }
+                if user
+                    .tokens
+                    .iter()
+                    .rev()
+                    .skip(1)
+                    .any(|token| Some(*token) == caller.credentials.token) =>
+            {
+                format!(
+                    "this would end the token that you are using. Use the newest one of {name}, \
+                     or make one: kvcli user token {name} FILE"
                 )
             }
             _ => return None,
@@ -312,28 +403,43 @@ impl Node {
 
     /// After a change of the users: ends the scans and watches that are no longer allowed.
     pub(crate) fn end_denied_reads(&mut self) {
-        if std::mem::replace(&mut self.requests.checked_users, self.state.users.digest()) == self.requests.checked_users {
+        if std::mem::replace(&mut self.requests.checked_users, self.state.users.digest())
+            == self.requests.checked_users
+        {
             return;
         }
-        let scans = self.requests.scans.iter().filter(|(_, caller, range)| !self.allows(caller, &range.request()));
+        let scans = self
+            .requests
+            .scans
+            .iter()
+            .filter(|(_, caller, range)| !self.allows(caller, &range.request()));
         for scan in scans.map(|(scan, ..)| scan).collect::<Vec<_>>() {
             self.requests.scans.close(&mut self.state.keyspace, scan);
         }
-        let watches = self.requests.watches.unchanged_where(|request, wanted| !self.allows(&request.caller, &wanted.request()));
+        let watches = self
+            .requests
+            .watches
+            .unchanged_where(|request, wanted| !self.allows(&request.caller, &wanted.request()));
         self.requests.watches.wake(watches);
-        self.requests.shares.retain(|name| ["", FORMER_USERS].contains(&name) || self.state.users.get(name).is_some());
+        self.requests.shares.retain(|name| {
+            ["", FORMER_USERS].contains(&name) || self.state.users.get(name).is_some()
+        });
     }
 
-    /// Whether this is a new member that has not applied the entry that added it. Its state may be older than the first admin.
+    /// Whether this is a new member that has not applied the entry that added it. Its state may be
+    /// older than the first admin.
     fn is_before_own_entry(&self) -> bool {
         let me = self.replica.id();
         self.state.last_applied().index.0 < me.0 && !self.state.members.contains(me)
     }
 
-    /// Whether this is a new leader with an entry ahead that may make one of the users the first admin.
+    /// Whether this is a new leader with an entry ahead that may make one of the users the first
+    /// admin.
     fn may_get_admin(&self) -> bool {
         let raft = &self.replica.raft;
-        !self.state.users.is_empty() && raft.is_leader() && self.state.last_applied().term != raft.term()
+        !self.state.users.is_empty()
+            && raft.is_leader()
+            && self.state.last_applied().term != raft.term()
     }
 
     // The first admin.
@@ -348,7 +454,8 @@ impl Node {
         self.awaited_admin().is_some() && !self.replica.is_refilling()
     }
 
-    /// Logs the admin that `kvnode init --admin-token-file` has named, as soon as the level allows it.
+    /// Logs the admin that `kvnode init --admin-token-file` has named, as soon as the level allows
+    /// it.
     pub(crate) fn add_first_admin(&mut self) {
         let Some(token) = self.awaited_admin() else { return };
         let raft = &self.replica.raft;

@@ -1,7 +1,9 @@
-//! Audit records: one for each change that a client has requested, once its outcome is known. Changes that nodes make by themselves are in their log.
+//! Audit records: one for each change that a client has requested, once its outcome is known.
+//! Changes that nodes make by themselves are in their log.
 //!
-//! Room for the record is taken before the change enters the log, so none is dropped. Denied and repeated requests change nothing and cost a client little,
-//! so only some of them get a record, and the others are counted.
+//! Room for the record is taken before the change enters the log, so none is dropped. Denied and
+//! repeated requests change nothing and cost a client little, so only some of them get a record,
+//! and the others are counted.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +53,8 @@ pub struct AuditRecord {
 pub struct Audit {
     /// Whether there is an audit log.
     pub(crate) is_kept: bool,
-    /// Entries that this node has appended. It learns their outcome even after it has lost its leadership.
+    /// Entries that this node has appended. It learns their outcome even after it has lost its
+    /// leadership.
     appended: BTreeMap<(Index, Term), AuditRecord>,
     records: Vec<AuditRecord>,
     /// The denied and repeated requests of this second, by account and outcome.
@@ -72,18 +75,41 @@ impl Node {
         self.requests.audit.is_kept = true;
     }
 
-    fn record(&self, request: &RequestId, operations: Vec<Operation>, position: Option<Index>, outcome: &'static str) -> AuditRecord {
-        let len = |operation: &Operation| operation.key.as_ref().map_or(0, Vec::len) + operation.what.as_ref().map_or(0, String::len);
-        let room =
-            request.account().hold(Resource::Audit, operations.iter().map(|operation| LINE_BYTES + ESCAPED_BYTES * len(operation)).sum());
+    fn record(
+        &self,
+        request: &RequestId,
+        operations: Vec<Operation>,
+        position: Option<Index>,
+        outcome: &'static str,
+    ) -> AuditRecord {
+        let len = |operation: &Operation| {
+            operation.key.as_ref().map_or(0, Vec::len)
+                + operation.what.as_ref().map_or(0, String::len)
+        };
+        let room = request.account().hold(
+            Resource::Audit,
+            operations.iter().map(|operation| LINE_BYTES + ESCAPED_BYTES * len(operation)).sum(),
+        );
         self.requests.shares.charge(request.account(), room.amount());
         let caller = &request.caller;
         let user = self.name_in(&caller.credentials).or_else(|| caller.name.clone());
-        AuditRecord { user, from: caller.credentials.from.clone(), operations, position, outcome, room }
+        AuditRecord {
+            user,
+            from: caller.credentials.from.clone(),
+            operations,
+            position,
+            outcome,
+            room,
+        }
     }
 
     /// The change is in the log.
-    pub(super) fn audit_appended(&mut self, request: &RequestId, entry: EntryId, operations: impl FnOnce() -> Vec<Operation>) {
+    pub(super) fn audit_appended(
+        &mut self,
+        request: &RequestId,
+        entry: EntryId,
+        operations: impl FnOnce() -> Vec<Operation>,
+    ) {
         if self.requests.audit.is_kept {
             let record = self.record(request, operations(), Some(entry.index), "unknown");
             self.requests.audit.appended.insert((entry.index, entry.term), record);
@@ -98,11 +124,16 @@ impl Node {
         }
     }
 
-    /// Records a denied change, if the client has a name. Of a transaction it has only the first key.
+    /// Records a denied change, if the client has a name. Of a transaction it has only the first
+    /// key.
     pub(super) fn audit_denied(&mut self, id: &RequestId, request: &Request<'_>) {
         let mut operation = match request {
             _ if !self.requests.audit.is_kept => return,
-            Request::Write { command } if let Ok(Command::Write { op, .. }) = Command::decode(command) => operations(&op).swap_remove(0),
+            Request::Write { command }
+                if let Ok(Command::Write { op, .. }) = Command::decode(command) =>
+            {
+                operations(&op).swap_remove(0)
+            }
             Request::ChangeMembers { change, .. } => members::operation(change),
             Request::PinLevel { level } => members::pin(*level),
             Request::TransferLeader { to } => members::transfer(to.as_deref()),
@@ -134,22 +165,40 @@ impl Audit {
         if std::mem::replace(&mut self.second, now_us / 1_000_000) == self.second {
             return;
         }
-        let has_room = |notes: &Notes| notes.omitted.as_ref().is_none_or(|(_, last)| last.room.account.has_room(Resource::Audit));
-        for (count, last) in self.notes.extract_if(.., |_, notes| has_room(notes)).filter_map(|(_, notes)| notes.omitted) {
-            let operations = vec![Operation { name: "more", key: None, what: Some(count.to_string()) }];
+        let has_room = |notes: &Notes| {
+            notes
+                .omitted
+                .as_ref()
+                .is_none_or(|(_, last)| last.room.account.has_room(Resource::Audit))
+        };
+        for (count, last) in self
+            .notes
+            .extract_if(.., |_, notes| has_room(notes))
+            .filter_map(|(_, notes)| notes.omitted)
+        {
+            let operations =
+                vec![Operation { name: "more", key: None, what: Some(count.to_string()) }];
             self.records.push(AuditRecord { operations, position: None, ..last });
         }
     }
 
-    /// An entry was applied. If it has replaced one that this node had appended, that one has not happened.
+    /// An entry was applied. If it has replaced one that this node had appended, that one has not
+    /// happened.
     pub(crate) fn applied(&mut self, applied: &Applied) {
-        while let Some(first) = self.appended.first_entry().filter(|first| first.key().0 <= applied.entry.index) {
+        while let Some(first) =
+            self.appended.first_entry().filter(|first| first.key().0 <= applied.entry.index)
+        {
             let ((_, term), record) = first.remove_entry();
             let outcome = match applied.change {
                 _ if term != applied.entry.term => continue,
                 Change::Write(_, WriteResult::CommandOutput(written)) => written.outcome.name(),
                 Change::Write(_, WriteResult::Repeated(written)) => {
-                    self.note(AuditRecord { operations: repeated(), position: Some(written.position), outcome: REPEATED, ..record });
+                    self.note(AuditRecord {
+                        operations: repeated(),
+                        position: Some(written.position),
+                        outcome: REPEATED,
+                        ..record
+                    });
                     continue;
                 }
                 Change::Write(_, WriteResult::Cached) => continue, // it goes into the log once more
@@ -161,9 +210,14 @@ impl Audit {
         }
     }
 
-    /// This node will not apply the entries up to `last`, because of a snapshot or a stop. So their outcome is unknown.
+    /// This node will not apply the entries up to `last`, because of a snapshot or a stop. So their
+    /// outcome is unknown.
     pub fn skip_to(&mut self, last: Index) {
-        self.records.extend(self.appended.extract_if(..=(last, Term(u64::MAX)), |_, _| true).map(|(_, record)| record));
+        self.records.extend(
+            self.appended
+                .extract_if(..=(last, Term(u64::MAX)), |_, _| true)
+                .map(|(_, record)| record),
+        );
     }
 
     pub(crate) fn has_records(&self) -> bool {
@@ -177,7 +231,8 @@ impl Audit {
 
 const REPEATED: &str = "repeated";
 
-/// The operation of a repeated call is not recorded: it has not run, and may differ from the one that has.
+/// The operation of a repeated call is not recorded: it has not run, and may differ from the one
+/// that has.
 fn repeated() -> Vec<Operation> {
     vec![Operation { name: "retry", ..Operation::default() }]
 }
@@ -185,7 +240,9 @@ fn repeated() -> Vec<Operation> {
 /// One for each key of a transaction; never none.
 pub(super) fn operations(op: &Op<'_>) -> Vec<Operation> {
     match op {
-        Op::Transaction(transaction) if op.key_count() > 0 => transaction.writes().map(|write| operation(&write.into())).collect(),
+        Op::Transaction(transaction) if op.key_count() > 0 => {
+            transaction.writes().map(|write| operation(&write.into())).collect()
+        }
         op => vec![operation(op)],
     }
 }
@@ -206,15 +263,21 @@ fn operation(op: &Op<'_>) -> Operation {
         Op::Lease(LeaseOp::Keep { lease }) => of("lease keep", lease.to_string()),
         Op::Lease(LeaseOp::Revoke { lease }) => of("lease revoke", lease.to_string()),
         Op::User(change) => {
-            let role = |role: wire::Role, prefix: &[u8]| format!("{} {} {}", change.name(), role.name(), prefix.escape_ascii());
+            let role = |role: wire::Role, prefix: &[u8]| {
+                format!("{} {} {}", change.name(), role.name(), prefix.escape_ascii())
+            };
             match change {
                 UserOp::Add { name } => of("user add", (*name).to_owned()),
                 UserOp::Remove { name } => of("user remove", (*name).to_owned()),
                 UserOp::AddToken { name, .. } => of("user token", (*name).to_owned()),
                 UserOp::SetToken { name, .. } => of("user token --replace", (*name).to_owned()),
                 UserOp::RevokeTokens { name } => of("user revoke-tokens", (*name).to_owned()),
-                UserOp::Grant { role: granted, prefix, .. } => of("user grant", role(*granted, prefix)),
-                UserOp::Revoke { role: granted, prefix, .. } => of("user revoke", role(*granted, prefix)),
+                UserOp::Grant { role: granted, prefix, .. } => {
+                    of("user grant", role(*granted, prefix))
+                }
+                UserOp::Revoke { role: granted, prefix, .. } => {
+                    of("user revoke", role(*granted, prefix))
+                }
             }
         }
         Op::Transaction(_) => Operation { name: "txn", ..Operation::default() },
@@ -240,7 +303,13 @@ mod tests {
             outcome: "unknown",
             room: RequestId::of(1).hold,
         };
-        Audit { appended: indexes.iter().map(|index| ((Index(*index), Term(2)), record(*index))).collect(), ..Audit::default() }
+        Audit {
+            appended: indexes
+                .iter()
+                .map(|index| ((Index(*index), Term(2)), record(*index)))
+                .collect(),
+            ..Audit::default()
+        }
     }
 
     fn taken(audit: &mut Audit) -> Vec<(&'static str, &'static str)> {
@@ -250,17 +319,25 @@ mod tests {
     #[test]
     fn a_change_is_recorded_when_its_own_entry_has_run() {
         let mut audit = audit(&[6, 7, 8, 9]);
-        let call = CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let call =
+            CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let written = Written { outcome: WriteOutcome::Done, version: 1, position: Index(6) };
         let mut apply = |index, term, result| {
-            audit.applied(&Applied { entry: EntryId { index: Index(index), term: Term(term) }, change: Change::Write(call, result) });
+            audit.applied(&Applied {
+                entry: EntryId { index: Index(index), term: Term(term) },
+                change: Change::Write(call, result),
+            });
             taken(&mut audit)
         };
         assert_eq!(apply(5, 1, WriteResult::CommandOutput(written)), []);
         assert_eq!(apply(6, 2, WriteResult::CommandOutput(written)), [("put", "done")]);
         assert_eq!(apply(7, 2, WriteResult::Repeated(written)), [("retry", "repeated")]);
         assert_eq!(apply(8, 2, WriteResult::Cached), [], "it is written again");
-        assert_eq!(apply(9, 3, WriteResult::CommandOutput(written)), [], "another leader has replaced it");
+        assert_eq!(
+            apply(9, 3, WriteResult::CommandOutput(written)),
+            [],
+            "another leader has replaced it"
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Backups that are being read. Each is the content of a snapshot, encoded part by part as its client requests.
+//! Backups that are being read. Each is the content of a snapshot, encoded part by part as its
+//! client requests.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,13 @@ struct Backup {
 
 impl Backups {
     /// Part 0 begins a backup of the state as it is now. The others must be requested in order.
-    pub(crate) fn part(&mut self, state: &mut State, client: ClientId, number: u64, clock: &ClusterClock) -> Reply {
+    pub(crate) fn part(
+        &mut self,
+        state: &mut State,
+        client: ClientId,
+        number: u64,
+        clock: &ClusterClock,
+    ) -> Reply {
         if number == 0 {
             self.close(state, client);
             if self.0.len() >= BACKUPS_MAX {
@@ -31,13 +38,31 @@ impl Backups {
             }
             // In an idle cluster the time of the last entry is long past, and would prolong leases.
             let (position, time_ms) = (state.last_applied().index, clock.now_ms());
-            let empty_part = BackupPart { position, time_ms, total_len: state.image_len_max(), last: false, records: Vec::new() };
-            self.0.insert(client, Backup { image: ImageEncoder::begin(state), empty_part, next_part: 0, last_used_us: 0 });
+            let empty_part = BackupPart {
+                position,
+                time_ms,
+                total_len: state.image_len_max(),
+                last: false,
+                records: Vec::new(),
+            };
+            self.0.insert(
+                client,
+                Backup {
+                    image: ImageEncoder::begin(state),
+                    empty_part,
+                    next_part: 0,
+                    last_used_us: 0,
+                },
+            );
         }
-        let Some(backup) = self.0.get_mut(&client).filter(|backup| backup.next_part == number) else { return Reply::ScanLost };
+        let Some(backup) = self.0.get_mut(&client).filter(|backup| backup.next_part == number)
+        else {
+            return Reply::ScanLost;
+        };
         (backup.next_part, backup.last_used_us) = (number + 1, clock.now_us);
         let mut part = backup.empty_part.clone();
-        part.last = backup.image.slice(state, PAGE_BYTES_MAX, &mut part.records) == SliceStatus::End;
+        part.last =
+            backup.image.slice(state, PAGE_BYTES_MAX, &mut part.records) == SliceStatus::End;
         if part.last {
             self.close(state, client);
         }
@@ -55,7 +80,8 @@ impl Backups {
     pub(crate) fn close_idle(&mut self, state: &mut State, bounds: &Bounds, now_us: u64) {
         let is_idle = |_: &ClientId, backup: &mut Backup| {
             let keeps_much = backup.image.kept_bytes(state) > bounds.view_bytes_max;
-            now_us.saturating_sub(backup.last_used_us) > if keeps_much { bounds.scan_stall_us } else { SCAN_IDLE_US_MAX }
+            now_us.saturating_sub(backup.last_used_us)
+                > if keeps_much { bounds.scan_stall_us } else { SCAN_IDLE_US_MAX }
         };
         for (_, backup) in self.0.extract_if(.., is_idle).collect::<Vec<_>>() {
             backup.image.close(state);
@@ -74,15 +100,27 @@ mod tests {
     fn backups_are_limited_read_in_order_and_closed_when_idle() {
         let (mut state, mut backups) = (State::default(), Backups::default());
         for key in [b"a", b"b", b"c"] {
-            state.keyspace.restore(&KeyImage { version: 1, modified: Index(0), key, value: &vec![0; PAGE_BYTES_MAX] }, None);
+            state.keyspace.restore(
+                &KeyImage { version: 1, modified: Index(0), key, value: &vec![0; PAGE_BYTES_MAX] },
+                None,
+            );
         }
         let clock = ClusterClock { last_entry_ms: 5, last_entry_at_us: 0, now_us: 2000 };
         let mut part = |client, number| backups.part(&mut state, ClientId(client), number, &clock);
         for client in 0..BACKUPS_MAX as u64 {
-            assert!(matches!(part(client, 0), Reply::Backup(BackupPart { time_ms: 7, last: false, .. })));
+            assert!(matches!(
+                part(client, 0),
+                Reply::Backup(BackupPart { time_ms: 7, last: false, .. })
+            ));
         }
-        assert!(matches!([part(9, 0), part(9, 1), part(0, 2)], [Reply::Busy { .. }, Reply::ScanLost, Reply::ScanLost]));
-        assert!(matches!([part(0, 1), part(0, 1), part(0, 0)], [Reply::Backup(_), Reply::ScanLost, Reply::Backup(_)]));
+        assert!(matches!(
+            [part(9, 0), part(9, 1), part(0, 2)],
+            [Reply::Busy { .. }, Reply::ScanLost, Reply::ScanLost]
+        ));
+        assert!(matches!(
+            [part(0, 1), part(0, 1), part(0, 0)],
+            [Reply::Backup(_), Reply::ScanLost, Reply::Backup(_)]
+        ));
         for (idle_us, open) in [(SCAN_IDLE_US_MAX, BACKUPS_MAX), (SCAN_IDLE_US_MAX + 1, 0)] {
             backups.close_idle(&mut state, &Bounds::default(), clock.now_us + idle_us);
             assert_eq!(state.keyspace.views().count(), open);

@@ -1,7 +1,9 @@
-//! Writes of keys that clients have claimed for their caches. Each such client is told that its claim is unwanted, and stops reading from memory; then the leader ends
-//! the claim, and the write follows. Otherwise the claim ends with its lease.
+//! Writes of keys that clients have claimed for their caches. Each such client is told that its
+//! claim is unwanted, and stops reading from memory; then the leader ends the claim, and the write
+//! follows. Otherwise the claim ends with its lease.
 //!
-//! This module is only an optimisation: `State::apply` ignores a write until the claims have ended, whatever a leader believes.
+//! This module is only an optimisation: `State::apply` ignores a write until the claims have ended,
+//! whatever a leader believes.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +71,14 @@ impl CachedWrites {
     }
 
     /// The write waits for the end of this claim. `since`: it has waited for others before.
-    pub(crate) fn wait(&mut self, token: Index, since: Option<Since>, now_us: u64, request: RequestId, command: &[u8]) {
+    pub(crate) fn wait(
+        &mut self,
+        token: Index,
+        since: Option<Since>,
+        now_us: u64,
+        request: RequestId,
+        command: &[u8],
+    ) {
         self.count += 1;
         let since = since.unwrap_or_else(|| {
             self.last_number += 1;
@@ -87,20 +96,29 @@ impl CachedWrites {
 
     /// They have waited before, so they go first.
     pub(crate) fn take_refused(&mut self, now_us: u64) -> Vec<(Since, Write)> {
-        std::mem::take(&mut self.refused).into_iter().map(|write| (Since { number: 0, at_us: now_us }, write)).collect()
+        std::mem::take(&mut self.refused)
+            .into_iter()
+            .map(|write| (Since { number: 0, at_us: now_us }, write))
+            .collect()
     }
 
-    /// Writes that have waited for so long that their clients would treat this node as dead. The claims stay unwanted.
+    /// Writes that have waited for so long that their clients would treat this node as dead. The
+    /// claims stay unwanted.
     pub(crate) fn take_late(&mut self, now_us: u64) -> Vec<RequestId> {
         if self.count == 0 {
             return Vec::new();
         }
         let is_late = |(since, _): &(Since, Write)| since.at_us + CACHED_WAIT_US_MAX <= now_us;
-        let late = self.claims.values_mut().flat_map(|claim| claim.writes.extract_if(.., |write| is_late(write))).collect();
+        let late = self
+            .claims
+            .values_mut()
+            .flat_map(|claim| claim.writes.extract_if(.., |write| is_late(write)))
+            .collect();
         self.taken(late).into_iter().map(|(_, (request, _))| request).collect()
     }
 
-    /// The client of the claim has stopped reading from memory. Returns the writes that have waited for it.
+    /// The client of the claim has stopped reading from memory. Returns the writes that have waited
+    /// for it.
     pub(crate) fn unused(&mut self, token: Index) -> Vec<(Since, Write)> {
         let claim = self.claims.entry(token).or_default();
         if claim.state == ClaimUse::Used {
@@ -130,12 +148,17 @@ impl CachedWrites {
     pub(crate) fn client_gone(&mut self, client: ClientId) {
         if self.count > 0 {
             let is_of = |(_, (request, _)): &(Since, Write)| request.client == client;
-            let gone = self.claims.values_mut().flat_map(|claim| claim.writes.extract_if(.., |write| is_of(write))).collect();
+            let gone = self
+                .claims
+                .values_mut()
+                .flat_map(|claim| claim.writes.extract_if(.., |write| is_of(write)))
+                .collect();
             self.taken(gone);
         }
     }
 
-    /// This node no longer leads, and what it knows of the claims may be wrong. Returns the requests of all writes; none of them can take effect.
+    /// This node no longer leads, and what it knows of the claims may be wrong. Returns the
+    /// requests of all writes; none of them can take effect.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = RequestId> {
         let CachedWrites { claims, refused, .. } = std::mem::take(self);
         let waiting = claims.into_values().flat_map(|claim| claim.writes).map(|(_, write)| write);

@@ -1,5 +1,6 @@
-//! A follower passes requests that need the leader to it, and the replies back. The leader treats them like those of its own clients, so sessions, roles,
-//! shares and the audit log hold. A request is forwarded once: a node that no longer leads answers *not the leader*.
+//! A follower passes requests that need the leader to it, and the replies back. The leader treats
+//! them like those of its own clients, so sessions, roles, shares and the audit log hold. A request
+//! is forwarded once: a node that no longer leads answers *not the leader*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -55,35 +56,63 @@ impl Forwarding {
 impl Node {
     /// The node to which this request is to be forwarded.
     pub(super) fn forwards_to(&self, id: &RequestId, request: &Request<'_>) -> Option<NodeId> {
-        let leader = self.leader().filter(|leader| id.caller.via.is_none() && self.requests.forwarding.links.contains(leader))?;
+        let leader = self.leader().filter(|leader| {
+            id.caller.via.is_none() && self.requests.forwarding.links.contains(leader)
+        })?;
         let needs_leader = match *request {
-            Request::Write { .. } | Request::ChangeMembers { .. } | Request::PinLevel { .. } | Request::TransferLeader { .. } => true,
-            // Only the leader knows whether a cache is unwanted. A claim that is not applied here yet may be that of a cache.
+            Request::Write { .. }
+            | Request::ChangeMembers { .. }
+            | Request::PinLevel { .. }
+            | Request::TransferLeader { .. } => true,
+            // Only the leader knows whether a cache is unwanted. A claim that is not applied here
+            // yet may be that of a cache.
             Request::WaitLock { token, .. } => {
-                self.state.last_applied().index < token || self.state.keyspace.locks.caches.prefix(token).is_some()
+                self.state.last_applied().index < token
+                    || self.state.keyspace.locks.caches.prefix(token).is_some()
             }
             _ => false,
         };
-        (needs_leader && OWNERS_LEVEL <= self.replica.announcements.heard.get(&leader)?.level).then_some(leader)
+        (needs_leader && OWNERS_LEVEL <= self.replica.announcements.heard.get(&leader)?.level)
+            .then_some(leader)
     }
 
-    pub(super) fn forward(&mut self, leader: NodeId, from: RequestId, request: Request<'_>) -> Option<Reply> {
+    pub(super) fn forward(
+        &mut self,
+        leader: NodeId,
+        from: RequestId,
+        request: Request<'_>,
+    ) -> Option<Reply> {
         let Some(room) = from.account().try_hold(Resource::Forwarded, request.content_len()) else {
             return Some(Reply::Busy { reason: BusyReason::Waiting });
         };
-        let wait_us = if let Request::WaitLock { wait_ms, .. } = request { WATCH_WAIT_US_MAX.min(u64::from(wait_ms) * 1000) } else { 0 };
-        let until_us = self.replica.clock.now_us + wait_us + FORWARDED_ELECTIONS_MAX * self.replica.config.election_us();
+        let wait_us = if let Request::WaitLock { wait_ms, .. } = request {
+            WATCH_WAIT_US_MAX.min(u64::from(wait_ms) * 1000)
+        } else {
+            0
+        };
+        let until_us = self.replica.clock.now_us
+            + wait_us
+            + FORWARDED_ELECTIONS_MAX * self.replica.config.election_us();
         let forwarding = &mut self.requests.forwarding;
         forwarding.last_id += 1;
         let (id, mut frame) = (forwarding.last_id, Vec::with_capacity(room.amount()));
-        wire::encode_peer(&PeerFrame::Forward { id, credentials: from.caller.credentials.clone(), request }, &mut frame);
+        wire::encode_peer(
+            &PeerFrame::Forward { id, credentials: from.caller.credentials.clone(), request },
+            &mut frame,
+        );
         forwarding.unsent.push((id, frame));
         forwarding.pending.insert(id, Forwarded { request: from, leader, until_us, _room: room });
         None
     }
 
     /// Handles a request that a follower has forwarded.
-    pub(crate) fn forwarded(&mut self, follower: NodeId, id: u64, credentials: Credentials, request: Request<'_>) {
+    pub(crate) fn forwarded(
+        &mut self,
+        follower: NodeId,
+        id: u64,
+        credentials: Credentials,
+        request: Request<'_>,
+    ) {
         self.replica.coverage.mark("a request is forwarded");
         let caller = Caller { name: self.name_in(&credentials), credentials, via: Some(follower) };
         self.handle(FORWARDED, id, Rc::new(caller), request);
@@ -91,14 +120,25 @@ impl Node {
 
     /// The leader has answered.
     pub(crate) fn forward_reply(&mut self, id: u64, reply: Reply) {
-        self.requests.replies.extend(self.requests.forwarding.pending.remove(&id).map(|forwarded| (forwarded.request, reply)));
+        self.requests.replies.extend(
+            self.requests
+                .forwarding
+                .pending
+                .remove(&id)
+                .map(|forwarded| (forwarded.request, reply)),
+        );
     }
 
-    /// Answers the requests that have waited for too long, and those that were sent to `lost`. They may have arrived, so their outcome is unknown.
+    /// Answers the requests that have waited for too long, and those that were sent to `lost`. They
+    /// may have arrived, so their outcome is unknown.
     pub(crate) fn abandon_forwarded(&mut self, lost: Option<NodeId>) {
         let now_us = self.replica.clock.now_us;
-        let is_abandoned = |_: &u64, forwarded: &mut Forwarded| Some(forwarded.leader) == lost || forwarded.until_us <= now_us;
-        for (_, Forwarded { request, .. }) in self.requests.forwarding.pending.extract_if(.., is_abandoned) {
+        let is_abandoned = |_: &u64, forwarded: &mut Forwarded| {
+            Some(forwarded.leader) == lost || forwarded.until_us <= now_us
+        };
+        for (_, Forwarded { request, .. }) in
+            self.requests.forwarding.pending.extract_if(.., is_abandoned)
+        {
             self.replica.coverage.mark("a forwarded request gets no reply");
             let reply = match request.kind {
                 RequestKind::Watch => Reply::NotLeader { leader: None, client_addr: String::new() },
@@ -121,7 +161,12 @@ mod tests {
 
     fn follower() -> Node {
         let mut node = Member::new().node;
-        node.peer_message(LEADER, Message::Heartbeat { term: Term(1), leader_commit: Index(0), read_tag: None }, &[]).unwrap();
+        node.peer_message(
+            LEADER,
+            Message::Heartbeat { term: Term(1), leader_commit: Index(0), read_tag: None },
+            &[],
+        )
+        .unwrap();
         node.link_opened(LEADER, Purpose::Entries);
         node
     }
@@ -132,7 +177,10 @@ mod tests {
         request_write(&mut node);
         node.link_closed(LEADER, Purpose::Entries);
         request_write(&mut node);
-        assert!(matches!(node.requests.take_replies()[..], [(_, Reply::LeadershipLost), (_, Reply::NotLeader { .. })]));
+        assert!(matches!(
+            node.requests.take_replies()[..],
+            [(_, Reply::LeadershipLost), (_, Reply::NotLeader { .. })]
+        ));
     }
 
     #[test]

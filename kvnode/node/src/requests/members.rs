@@ -15,13 +15,19 @@ pub(super) fn operation(change: &MemberChange) -> Operation {
         MemberChange::Add { name, peer_addr, .. } => ("member add", format!("{name}={peer_addr}")),
         MemberChange::Promote { name, .. } => ("member promote", name.clone()),
         MemberChange::Remove { name, .. } => ("member remove", name.clone()),
-        MemberChange::Replace { old, name, peer_addr, .. } => ("member replace", format!("{old} {name}={peer_addr}")),
+        MemberChange::Replace { old, name, peer_addr, .. } => {
+            ("member replace", format!("{old} {name}={peer_addr}"))
+        }
     };
     Operation { name, key: None, what: Some(what) }
 }
 
 pub(super) fn pin(level: Option<u16>) -> Operation {
-    Operation { name: "pin-level", key: None, what: Some(level.map_or("none".to_owned(), |level| level.to_string())) }
+    Operation {
+        name: "pin-level",
+        key: None,
+        what: Some(level.map_or("none".to_owned(), |level| level.to_string())),
+    }
 }
 
 pub(super) fn transfer(to: Option<&str>) -> Operation {
@@ -29,7 +35,12 @@ pub(super) fn transfer(to: Option<&str>) -> Operation {
 }
 
 impl Node {
-    pub(super) fn change_members(&mut self, request: RequestId, tried_after: Option<Index>, change: MemberChange) -> Option<Reply> {
+    pub(super) fn change_members(
+        &mut self,
+        request: RequestId,
+        tried_after: Option<Index>,
+        change: MemberChange,
+    ) -> Option<Reply> {
         if self.is_forming() {
             return Some(self.cannot_serve());
         }
@@ -37,7 +48,12 @@ impl Node {
             return Some(self.not_leader());
         }
         let since_ticks = self.replica.raft.led_ticks();
-        self.requests.operators.checking.push(CheckedChange { request, tried_after, change, since_ticks });
+        self.requests.operators.checking.push(CheckedChange {
+            request,
+            tried_after,
+            change,
+            since_ticks,
+        });
         None
     }
 
@@ -45,8 +61,9 @@ impl Node {
     pub(crate) fn make_checked_changes(&mut self) {
         let waited = 3 * u64::from(self.replica.config.heartbeat_ticks);
         let now = self.replica.raft.led_ticks();
-        let (due, waiting) =
-            std::mem::take(&mut self.requests.operators.checking).into_iter().partition(|checked| checked.since_ticks + waited <= now);
+        let (due, waiting) = std::mem::take(&mut self.requests.operators.checking)
+            .into_iter()
+            .partition(|checked| checked.since_ticks + waited <= now);
         self.requests.operators.checking = waiting;
         for checked in due {
             let answer = self.make_change(&checked);
@@ -66,9 +83,9 @@ impl Node {
         if tried_after.is_some_and(|index| members.already_reflect(change, index)) {
             return Some(Reply::Changed { position: applied });
         }
-        let planned = members
-            .after(change, raft.log().last_index().next())
-            .and_then(|planned| self.check_reachable(change, &planned, *since_ticks).map(|()| planned));
+        let planned = members.after(change, raft.log().last_index().next()).and_then(|planned| {
+            self.check_reachable(change, &planned, *since_ticks).map(|()| planned)
+        });
         let planned = match planned {
             Ok(planned) => planned,
             Err(message) => return Some(Reply::Refused { message, denied: false }),
@@ -80,45 +97,69 @@ impl Node {
                 None
             }
             Err(MembershipError::Unsettled) => Some(Reply::Busy { reason: BusyReason::Changing }),
-            Err(MembershipError::Proposal(ProposeError::Busy)) => Some(Reply::Busy { reason: BusyReason::Uncommitted }),
-            Err(MembershipError::Proposal(ProposeError::NotLeader { .. })) => Some(self.not_leader()),
+            Err(MembershipError::Proposal(ProposeError::Busy)) => {
+                Some(Reply::Busy { reason: BusyReason::Uncommitted })
+            }
+            Err(MembershipError::Proposal(ProposeError::NotLeader { .. })) => {
+                Some(self.not_leader())
+            }
         }
     }
 
-    /// Refuses a change after which too few voters would answer, and one that concerns the wrong machine.
-    fn check_reachable(&self, change: &MemberChange, planned: &[wire::Member], since_ticks: u64) -> Result<(), String> {
+    /// Refuses a change after which too few voters would answer, and one that concerns the wrong
+    /// machine.
+    fn check_reachable(
+        &self,
+        change: &MemberChange,
+        planned: &[wire::Member],
+        since_ticks: u64,
+    ) -> Result<(), String> {
         let (raft, members) = (&self.replica.raft, &self.state.members);
         let answers = |member| raft.has_heard_since(member, since_ticks);
         match change {
             MemberChange::Add { .. } if !raft.membership().is_quorum(answers) => {
-                return Err("fewer than a majority of the voters answer, so nothing can be changed: start them first".to_owned());
+                return Err("fewer than a majority of the voters answer, so nothing can be \
+                            changed: start them first"
+                    .to_owned());
             }
             MemberChange::Add { .. } => return Ok(()),
-            MemberChange::Promote { name, .. } if members.announced(members.find(name)?).is_none() => {
+            MemberChange::Promote { name, .. }
+                if members.announced(members.find(name)?).is_none() =>
+            {
                 return Err(format!("{name} has never been up: it cannot vote yet"));
             }
             MemberChange::Promote { force: true, .. }
             | MemberChange::Remove { force: true, .. }
             | MemberChange::Replace { force: true, .. } => return Ok(()),
             MemberChange::Promote { name, .. } if !raft.has_caught_up(members.find(name)?) => {
-                return Err(format!("{name} has not caught up yet: wait until `kvcli member list` calls it ready, or add --force"));
+                return Err(format!(
+                    "{name} has not caught up yet: wait until `kvcli member list` calls it ready, \
+                     or add --force"
+                ));
             }
             MemberChange::Replace { old, .. } if answers(members.find(old)?) => {
                 return Err(format!(
-                    "{old} answers, with the disk that it joined with. To move it, add the new machine first, and then remove {old}; or add --force"
+                    "{old} answers, with the disk that it joined with. To move it, add the new \
+                     machine first, and then remove {old}; or add --force"
                 ));
             }
             _ => {}
         }
         let voters = crate::state::members::membership_of(planned);
-        let is_ready = |member| answers(member) && (member == self.replica.id() || raft.has_caught_up(member));
+        let is_ready =
+            |member| answers(member) && (member == self.replica.id() || raft.has_caught_up(member));
         if voters.is_quorum(is_ready) {
             return Ok(());
         }
-        let silent = voters.voters.iter().filter(|voter| !is_ready(**voter)).map(|voter| members.name(*voter));
+        let silent = voters
+            .voters
+            .iter()
+            .filter(|voter| !is_ready(**voter))
+            .map(|voter| members.name(*voter));
         let silent = silent.collect::<Vec<_>>().join(", ");
         Err(format!(
-            "of the {} voters that would be left, too many do not answer or are behind ({silent}), and nothing could be written. Start them, or add --force",
+            "of the {} voters that would be left, too many do not answer or are behind \
+             ({silent}), and nothing could be written. Start them, or add --force",
             voters.voters.len()
         ))
     }
@@ -135,7 +176,8 @@ impl Node {
         let Some((_, name, ..)) = joining.find(|(id, ..)| is_ready(id)) else { return };
         let promote = MemberChange::Promote { name: name.to_owned(), force: true };
         if let Ok(planned) = members.after(&promote, Index(0)) {
-            let _ = self.replica.append_membership(&planned); // if the log is busy, the next tick tries again
+            // if the log is busy, the next tick tries again
+            let _ = self.replica.append_membership(&planned);
         }
     }
 
@@ -145,12 +187,14 @@ impl Node {
         }
         let level = &self.state.level;
         if pinned.is_some_and(|pinned| pinned < level.level) {
-            let message = format!("the cluster is at level {} already, and a level never falls", level.level);
+            let message =
+                format!("the cluster is at level {} already, and a level never falls", level.level);
             return Some(Reply::Refused { message, denied: false });
         }
         let highest = self.state.members.highest_level().max(LEVEL_MAX);
         if let Some(unknown) = pinned.filter(|pinned| highest < *pinned) {
-            let message = format!("there is no level {unknown} yet: the members support {highest} at most");
+            let message =
+                format!("there is no level {unknown} yet: the members support {highest} at most");
             return Some(Reply::Refused { message, denied: false });
         }
         match self.replica.append_level(&ClusterLevel { pinned, ..level.clone() }) {
@@ -164,7 +208,11 @@ impl Node {
         }
     }
 
-    pub(super) fn transfer_leader(&mut self, request: RequestId, to: Option<&str>) -> Option<Reply> {
+    pub(super) fn transfer_leader(
+        &mut self,
+        request: RequestId,
+        to: Option<&str>,
+    ) -> Option<Reply> {
         if !self.replica.raft.is_leader() {
             return Some(self.not_leader());
         }
@@ -180,14 +228,21 @@ impl Node {
                 None
             }
             Err(TransferError::NotLeader) => Some(self.not_leader()),
-            Err(TransferError::NotAVoter) => {
-                Some(Reply::Refused { message: "a learner cannot lead: promote it first".to_owned(), denied: false })
-            }
+            Err(TransferError::NotAVoter) => Some(Reply::Refused {
+                message: "a learner cannot lead: promote it first".to_owned(),
+                denied: false,
+            }),
             Err(TransferError::Behind) => {
                 let who = to.map_or("no other voter", |to| self.state.members.name(to));
-                let message =
-                    if to.is_some() { "does not answer, or is too far behind, or has a full disk" } else { "answers and has caught up" };
-                Some(Reply::Refused { message: format!("{who} {message}: the leader stays"), denied: false })
+                let message = if to.is_some() {
+                    "does not answer, or is too far behind, or has a full disk"
+                } else {
+                    "answers and has caught up"
+                };
+                Some(Reply::Refused {
+                    message: format!("{who} {message}: the leader stays"),
+                    denied: false,
+                })
             }
         }
     }
@@ -202,7 +257,9 @@ impl Node {
             None => return,
             Some(leader) if leader != self.replica.id() => Reply::Transferred { leader },
             Some(_) => Reply::Refused {
-                message: "the chosen node did not take over within an election timeout: the leader stays".to_owned(),
+                message: "the chosen node did not take over within an election timeout: the \
+                          leader stays"
+                    .to_owned(),
                 denied: false,
             },
         };

@@ -1,4 +1,5 @@
-//! Pending requests for the cluster itself: changes of members and levels, and transfers of leadership.
+//! Pending requests for the cluster itself: changes of members and levels, and transfers of
+//! leadership.
 
 use std::collections::BTreeMap;
 
@@ -22,23 +23,32 @@ pub(super) struct CheckedChange {
     pub(super) request: RequestId,
     pub(super) tried_after: Option<Index>,
     pub(super) change: MemberChange,
-    /// The leader's clock when the request came. Only members that were heard later count as reachable.
+    /// The leader's clock when the request came. Only members that were heard later count as
+    /// reachable.
     pub(super) since_ticks: u64,
 }
 
 impl WaitingOperators {
-    /// An entry was applied. `is_change`: it holds a membership or a level. Otherwise another leader has replaced the awaited entry.
+    /// An entry was applied. `is_change`: it holds a membership or a level. Otherwise another
+    /// leader has replaced the awaited entry.
     pub(crate) fn applied(&mut self, index: Index, is_change: bool) -> Option<AddressedReply> {
         let request = self.changes.remove(&index)?;
-        Some((request, if is_change { Reply::Changed { position: index } } else { Reply::Replaced }))
+        Some((
+            request,
+            if is_change { Reply::Changed { position: index } } else { Reply::Replaced },
+        ))
     }
 
     /// This node no longer leads.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = AddressedReply> {
         // Nothing was appended for these.
         let not_leader = || Reply::NotLeader { leader: None, client_addr: String::new() };
-        let checking = std::mem::take(&mut self.checking).into_iter().map(move |checked| (checked.request, not_leader()));
-        let changes = std::mem::take(&mut self.changes).into_values().map(|request| (request, Reply::LeadershipLost));
+        let checking = std::mem::take(&mut self.checking)
+            .into_iter()
+            .map(move |checked| (checked.request, not_leader()));
+        let changes = std::mem::take(&mut self.changes)
+            .into_values()
+            .map(|request| (request, Reply::LeadershipLost));
         changes.chain(checking)
     }
 }

@@ -29,7 +29,8 @@ pub struct Requests {
     pub(crate) watches: Watches,
     pub(crate) staleness: Staleness,
     pub(crate) operators: WaitingOperators,
-    /// Writes that have arrived while this leader hands over. They wait for the outcome, so that their clients go straight to the next leader.
+    /// Writes that have arrived while this leader hands over. They wait for the outcome, so that
+    /// their clients go straight to the next leader.
     pub(crate) parked: Vec<(RequestId, Vec<u8>)>,
     /// Requests of users who have had their share of a turn, by account.
     pub(super) deferred: BTreeMap<u64, Deferred>,
@@ -87,7 +88,8 @@ impl Requests {
         std::mem::take(&mut self.replies)
     }
 
-    /// Adds the replies of clients that waited for this entry. A write of keys that were claimed for a cache just before it goes into the log once more, later.
+    /// Adds the replies of clients that waited for this entry. A write of keys that were claimed
+    /// for a cache just before it goes into the log once more, later.
     pub(crate) fn applied(&mut self, applied: &Applied, entry: &[u8]) {
         self.audit.applied(applied);
         let written = match applied.change {
@@ -98,12 +100,21 @@ impl Requests {
             Reply::Busy { .. } => self.cached.refused(request, as_requested(entry)),
             reply => self.replies.push((request, reply)),
         });
-        self.replies.extend(self.operators.applied(applied.entry.index, matches!(applied.change, Change::Members | Change::Level)));
+        self.replies.extend(self.operators.applied(
+            applied.entry.index,
+            matches!(applied.change, Change::Members | Change::Level),
+        ));
     }
 
-    /// Entries up to `applied` are applied, or a snapshot has replaced the state: makes reads of the watches that are due. `claims` have got their lock or
-    /// ended.
-    pub(crate) fn serve_watches(&mut self, history: &History, claims: &[ClaimId], applied: Index, now_us: u64) {
+    /// Entries up to `applied` are applied, or a snapshot has replaced the state: makes reads of
+    /// the watches that are due. `claims` have got their lock or ended.
+    pub(crate) fn serve_watches(
+        &mut self,
+        history: &History,
+        claims: &[ClaimId],
+        applied: Index,
+        now_us: u64,
+    ) {
         self.watches.applied(history, applied);
         claims.iter().for_each(|claim| self.watches.claim_changed(claim));
         while let Some(read) = self.watches.pop_due(now_us) {
@@ -111,21 +122,30 @@ impl Requests {
         }
     }
 
-    /// This node no longer leads. Clients with pending writes are told at once, not only when the next entry comes.
+    /// This node no longer leads. Clients with pending writes are told at once, not only when the
+    /// next entry comes.
     pub(crate) fn leadership_lost(&mut self, not_leader: &Reply) {
         self.watches.leadership_lost();
-        self.replies.extend(self.cached.leadership_lost().map(|request| (request, not_leader.clone())));
+        self.replies
+            .extend(self.cached.leadership_lost().map(|request| (request, not_leader.clone())));
         self.replies.extend(self.writes.leadership_lost());
         self.replies.extend(self.operators.leadership_lost());
     }
 
     /// The confirmed indexes may never be applied here.
     pub(crate) fn leader_changed(&mut self, not_leader: &Reply) {
-        self.replies.extend(self.reads.fail_confirmed().into_iter().map(|request| (request, not_leader.clone())));
+        self.replies.extend(
+            self.reads.fail_confirmed().into_iter().map(|request| (request, not_leader.clone())),
+        );
     }
 
     /// Raft has determined the indexes of some reads, and cannot confirm others.
-    pub(crate) fn confirmed(&mut self, reads: Vec<(ReadId, Index)>, failed: Vec<ReadId>, not_leader: &Reply) {
+    pub(crate) fn confirmed(
+        &mut self,
+        reads: Vec<(ReadId, Index)>,
+        failed: Vec<ReadId>,
+        not_leader: &Reply,
+    ) {
         for (batch, index) in reads {
             self.reads.confirmed(batch, index);
         }
@@ -133,7 +153,8 @@ impl Requests {
     }
 
     pub(super) fn fail_reads(&mut self, batch: ReadId, reply: &Reply) {
-        self.replies.extend(self.reads.failed(batch).into_iter().map(|request| (request, reply.clone())));
+        self.replies
+            .extend(self.reads.failed(batch).into_iter().map(|request| (request, reply.clone())));
     }
 
     /// A snapshot has replaced the state, so scans of the old one cannot continue.
@@ -144,10 +165,13 @@ impl Requests {
     }
 
     pub(super) fn deferred_of(&mut self, account: &Rc<Account>) -> &mut Deferred {
-        self.deferred.entry(account.id).or_insert_with(|| Deferred { account: Rc::clone(account), ..Deferred::default() })
+        self.deferred
+            .entry(account.id)
+            .or_insert_with(|| Deferred { account: Rc::clone(account), ..Deferred::default() })
     }
 
-    /// The entry at `index` has changed the size of the data. That counts for its user while memory is short.
+    /// The entry at `index` has changed the size of the data. That counts for its user while memory
+    /// is short.
     pub(crate) fn count_growth(&self, index: Index, [before, after]: [u64; 2], max: u64) {
         if let Some(account) = self.writes.account_at(index) {
             let shared = after.saturating_sub(unshared_bytes(max));
@@ -158,14 +182,17 @@ impl Requests {
 
 fn reply_to(result: WriteResult) -> Reply {
     match result {
-        WriteResult::CommandOutput(written) | WriteResult::Repeated(written) => Reply::Written(written),
+        WriteResult::CommandOutput(written) | WriteResult::Repeated(written) => {
+            Reply::Written(written)
+        }
         WriteResult::Cached => Reply::Busy { reason: BusyReason::Unwanted },
         WriteResult::SessionExpired => Reply::SessionExpired,
         WriteResult::OutOfWindow => Reply::Rejected { reason: RejectedReason::Sequence },
     }
 }
 
-/// Keys have no owner, so most of the memory for data is first come, first served. Only the rest is divided like any other resource.
+/// Keys have no owner, so most of the memory for data is first come, first served. Only the rest is
+/// divided like any other resource.
 fn unshared_bytes(max: u64) -> u64 {
     max - max / 8
 }
@@ -174,12 +201,19 @@ fn unshared_bytes(max: u64) -> u64 {
 pub(super) fn may_grow(account: &Account, data_bytes: u64, max: u64) -> bool {
     let shared = data_bytes.saturating_sub(unshared_bytes(max));
     let own = (account.growth_bytes.get() + account.held(Resource::Requests) as u64).min(shared);
-    if account.is_limited() { is_within_share(own, shared, max - unshared_bytes(max)) } else { data_bytes <= max }
+    if account.is_limited() {
+        is_within_share(own, shared, max - unshared_bytes(max))
+    } else {
+        data_bytes <= max
+    }
 }
 
 /// The write in an entry, as its client has sent it.
 fn as_requested(entry: &[u8]) -> Vec<u8> {
-    let (_, call, op) = Command::decode(payload(entry)).ok().and_then(Command::into_write).expect("it was applied as a write");
+    let (_, call, op) = Command::decode(payload(entry))
+        .ok()
+        .and_then(Command::into_write)
+        .expect("it was applied as a write");
     let mut command = Vec::new();
     wire::encode_write(&call, &op, &mut command);
     command
@@ -189,12 +223,24 @@ fn as_requested(entry: &[u8]) -> Vec<u8> {
 pub(crate) fn reply_work(reply: &Reply) -> usize {
     STEP_WORK
         + match reply {
-            Reply::Value { value: Some(value), .. } | Reply::StaleValue { value: Some(value), .. } => value.value.len(),
-            Reply::Page(page) => page.items.iter().map(|item| 4 * STEP_WORK + item.key.len() + item.value.len()).sum(),
-            Reply::Changes { changes, .. } => changes.iter().map(|change| 4 * STEP_WORK + change.key.len() + change.value.len()).sum(),
-            Reply::Locks { claims, .. } => claims.iter().map(|claim| REQUEST_WORK + claim.name.len()).sum(),
+            Reply::Value { value: Some(value), .. }
+            | Reply::StaleValue { value: Some(value), .. } => value.value.len(),
+            Reply::Page(page) => page
+                .items
+                .iter()
+                .map(|item| 4 * STEP_WORK + item.key.len() + item.value.len())
+                .sum(),
+            Reply::Changes { changes, .. } => changes
+                .iter()
+                .map(|change| 4 * STEP_WORK + change.key.len() + change.value.len())
+                .sum(),
+            Reply::Locks { claims, .. } => {
+                claims.iter().map(|claim| REQUEST_WORK + claim.name.len()).sum()
+            }
             Reply::Leases { leases, .. } => leases.len() * REQUEST_WORK,
-            Reply::Caller { user: Some(user), .. } => user.grants.iter().map(|grant| 4 * STEP_WORK + grant.prefix.len()).sum(),
+            Reply::Caller { user: Some(user), .. } => {
+                user.grants.iter().map(|grant| 4 * STEP_WORK + grant.prefix.len()).sum()
+            }
             Reply::Status(_) => 16 * REQUEST_WORK,
             _ => 0,
         }

@@ -1,6 +1,7 @@
-//! Ranges of keys, and a fast way to find those that contain a key: a search tree by the start of the range, in which every node also knows the
-//! furthest end below it. Priorities that look random keep it balanced (a treap): they are derived from the ids, which clients must not be able to predict.
-//! Ranges may overlap in any way; each needs one node.
+//! Ranges of keys, and a fast way to find those that contain a key: a search tree by the start of
+//! the range, in which every node also knows the furthest end below it. Priorities that look random
+//! keep it balanced (a treap): they are derived from the ids, which clients must not be able to
+//! predict. Ranges may overlap in any way; each needs one node.
 
 use std::sync::Arc;
 
@@ -43,7 +44,8 @@ impl Ranges {
     /// No other range has this id.
     pub(crate) fn insert(&mut self, from: &[u8], to: Option<&[u8]>, id: u64) {
         let to = to.map_or(End::Never, |to| End::Key(to.into()));
-        let node = Node { from: from.into(), furthest: to.clone(), to, id, left: None, right: None };
+        let node =
+            Node { from: from.into(), furthest: to.clone(), to, id, left: None, right: None };
         let (before, after) = split(self.root.take(), &node.place());
         self.root = merge(merge(before, Some(Box::new(node))), after);
     }
@@ -129,7 +131,9 @@ mod tests {
     proptest! {
         #[test]
         fn exactly_the_ranges_with_the_key_are_found(
-            steps in vec((key(), option::of(key()), option::of(any::<prop::sample::Index>())), 0..60),
+            steps in vec(
+                (key(), option::of(key()), option::of(any::<prop::sample::Index>())), 0..60
+            ),
             keys in vec(key(), 1..20),
         ) {
             let (mut ranges, mut all) = (Ranges::default(), Vec::new());
@@ -145,8 +149,10 @@ mod tests {
                 let mut found = Vec::new();
                 ranges.find(&key, &mut |id| found.push(id));
                 found.sort_unstable();
-                let has_key = |(from, to, _): &&(Vec<u8>, Option<Vec<u8>>, u64)| *from <= key && to.as_ref().is_none_or(|to| key < *to);
-                let mut expected: Vec<u64> = all.iter().filter(has_key).map(|(.., id)| *id).collect();
+                let has_key = |(from, to, _): &&(Vec<u8>, Option<Vec<u8>>, u64)| *from <= key
+                    && to.as_ref().is_none_or(|to| key < *to);
+                let mut expected: Vec<u64> =
+                    all.iter().filter(has_key).map(|(.., id)| *id).collect();
                 expected.sort_unstable();
                 prop_assert_eq!(found, expected);
             }
@@ -157,7 +163,11 @@ mod tests {
     fn few_of_many_ranges_are_looked_at() {
         let mut ranges = Ranges::default();
         for id in 0..10_000 {
-            ranges.insert(format!("user/{id:05}/").as_bytes(), Some(format!("user/{id:05}0").as_bytes()), id);
+            ranges.insert(
+                format!("user/{id:05}/").as_bytes(),
+                Some(format!("user/{id:05}0").as_bytes()),
+                id,
+            );
         }
         let mut found = Vec::new();
         ranges.find(b"user/07000/name", &mut |id| found.push(id));

@@ -1,4 +1,5 @@
-//! Pending reads: each waits until raft has determined its index, until that index is applied, and until the client has room for the reply.
+//! Pending reads: each waits until raft has determined its index, until that index is applied, and
+//! until the client has room for the reply.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -53,11 +54,15 @@ impl ReadQuery {
             ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => {
                 Request::GetMany { stale: false, keys: keys.iter().map(|key| &**key).collect() }
             }
-            ReadQuery::Scan(range) | ReadQuery::StaleScan(range) | ReadQuery::Changes(range, _) => range.request(),
+            ReadQuery::Scan(range) | ReadQuery::StaleScan(range) | ReadQuery::Changes(range, _) => {
+                range.request()
+            }
             ReadQuery::Page(scan) => Request::ScanNext { scan: *scan },
             ReadQuery::Backup(part) => Request::Backup { part: *part },
             ReadQuery::Leases(after) => Request::Leases { after: *after },
-            ReadQuery::Claim((name, token)) => Request::WaitLock { name, token: *token, wait_ms: 0, unused: false },
+            ReadQuery::Claim((name, token)) => {
+                Request::WaitLock { name, token: *token, wait_ms: 0, unused: false }
+            }
             ReadQuery::Claims((from, after)) => Request::Locks { from, after: *after },
             ReadQuery::Users => Request::Users,
             ReadQuery::Caller => Request::WhoAmI,
@@ -86,12 +91,20 @@ impl Range {
 
     /// A request that needs the same roles.
     pub(crate) fn request(&self) -> Request<'_> {
-        Request::Scan(Scan { stale: false, keys_only: self.keys_only, from: &self.from, to: self.to.as_deref(), limit: self.limit })
+        Request::Scan(Scan {
+            stale: false,
+            keys_only: self.keys_only,
+            from: &self.from,
+            to: self.to.as_deref(),
+            limit: self.limit,
+        })
     }
 }
 
-/// The reads that arrive together are one read for raft. Such a batch is stored by its id until raft determines its index, then by index until that is
-/// applied. Then its reads are ready, but a reply is made only when there is room for it: a read needs a few bytes, its reply perhaps a megabyte.
+/// The reads that arrive together are one read for raft. Such a batch is stored by its id until
+/// raft determines its index, then by index until that is applied. Then its reads are ready, but a
+/// reply is made only when there is room for it: a read needs a few bytes, its reply perhaps a
+/// megabyte.
 #[derive(Default)]
 pub(crate) struct WaitingReads {
     /// Raft does not know of these yet.
@@ -102,7 +115,8 @@ pub(crate) struct WaitingReads {
     ready: VecDeque<WaitingRead>,
     /// Ready reads of clients without room for the reply.
     parked: BTreeMap<ClientId, Vec<WaitingRead>>,
-    /// Disconnected clients whose reads are still stored above. They are removed together, since many may disconnect at once.
+    /// Disconnected clients whose reads are still stored above. They are removed together, since
+    /// many may disconnect at once.
     gone: BTreeSet<ClientId>,
 }
 
@@ -117,7 +131,8 @@ impl WaitingReads {
         self.ready.push_back(read);
     }
 
-    /// Makes the new reads a batch, if there are any. No read joins it later: its index might miss a write that was answered before that read came.
+    /// Makes the new reads a batch, if there are any. No read joins it later: its index might miss
+    /// a write that was answered before that read came.
     pub(crate) fn close_batch(&mut self) -> Option<ReadId> {
         if self.new.is_empty() {
             return None;
@@ -140,12 +155,18 @@ impl WaitingReads {
 
     /// Removes the reads that wait for an index, which this node may never apply.
     pub(crate) fn fail_confirmed(&mut self) -> Vec<RequestId> {
-        std::mem::take(&mut self.confirmed).into_values().flatten().map(|read| read.request).collect()
+        std::mem::take(&mut self.confirmed)
+            .into_values()
+            .flatten()
+            .map(|read| read.request)
+            .collect()
     }
 
     /// Everything up to `applied` is applied.
     pub(crate) fn applied(&mut self, applied: Index) {
-        while let Some(batch) = self.confirmed.first_entry().filter(|batch| batch.key().0 <= applied) {
+        while let Some(batch) =
+            self.confirmed.first_entry().filter(|batch| batch.key().0 <= applied)
+        {
             self.ready.extend(batch.remove());
         }
     }
@@ -187,7 +208,9 @@ impl WaitingReads {
         }
         let gone = std::mem::take(&mut self.gone);
         let stays = |read: &WaitingRead| !gone.contains(&read.request.client);
-        for batch in self.unconfirmed.values_mut().chain(self.confirmed.values_mut()).chain([&mut self.new]) {
+        for batch in
+            self.unconfirmed.values_mut().chain(self.confirmed.values_mut()).chain([&mut self.new])
+        {
             batch.retain(stays);
             batch.shrink_to(2 * batch.len());
         }
@@ -270,7 +293,8 @@ mod tests {
     #[test]
     fn reads_of_a_disconnected_client_are_removed_from_every_queue() {
         let mut waiting = WaitingReads::default();
-        let [unconfirmed, confirmed] = [&b"unconfirmed"[..], b"confirmed"].map(|key| batch(&mut waiting, &[1, 2], key));
+        let [unconfirmed, confirmed] =
+            [&b"unconfirmed"[..], b"confirmed"].map(|key| batch(&mut waiting, &[1, 2], key));
         waiting.confirmed(confirmed, Index(9));
         for client in [1, 2] {
             waiting.wait(read(client, b"new"));
@@ -285,7 +309,8 @@ mod tests {
             waiting.confirmed(batch, Index(9));
         }
         waiting.applied(Index(9));
-        let left: Vec<_> = std::iter::from_fn(|| waiting.pop_ready()).map(|read| read.request.client).collect();
+        let left: Vec<_> =
+            std::iter::from_fn(|| waiting.pop_ready()).map(|read| read.request.client).collect();
         assert_eq!(left, [ClientId(2); 4]);
     }
 }

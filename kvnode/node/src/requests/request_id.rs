@@ -42,7 +42,14 @@ impl RequestId {
     #[cfg(test)]
     pub(crate) fn of(client: u64) -> RequestId {
         let hold = Rc::<Account>::default().hold(super::shares::Resource::Requests, 0);
-        RequestId { client: ClientId(client), request_id: 9, kind: RequestKind::Other, received_us: 0, caller: Rc::default(), hold }
+        RequestId {
+            client: ClientId(client),
+            request_id: 9,
+            kind: RequestKind::Other,
+            received_us: 0,
+            caller: Rc::default(),
+            hold,
+        }
     }
 }
 
@@ -71,8 +78,12 @@ impl RequestKind {
     pub(crate) fn of(request: &Request<'_>) -> RequestKind {
         match request {
             Request::Write { .. } => RequestKind::Write,
-            Request::Get { .. } | Request::GetStale { .. } | Request::GetMany { .. } => RequestKind::Get,
-            Request::Scan(_) | Request::ScanNext { .. } | Request::Backup { .. } => RequestKind::Scan,
+            Request::Get { .. } | Request::GetStale { .. } | Request::GetMany { .. } => {
+                RequestKind::Get
+            }
+            Request::Scan(_) | Request::ScanNext { .. } | Request::Backup { .. } => {
+                RequestKind::Scan
+            }
             Request::Watch(_) | Request::WaitLock { .. } => RequestKind::Watch,
             Request::Status
             | Request::Members

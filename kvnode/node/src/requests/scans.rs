@@ -1,5 +1,5 @@
-//! Open scans. Each has a frozen view of the keys, and is read page by page as its client requests. An idle scan costs only its view, and is closed
-//! after a while.
+//! Open scans. Each has a frozen view of the keys, and is read page by page as its client requests.
+//! An idle scan costs only its view, and is closed after a while.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -64,13 +64,28 @@ impl Scans {
         if request.account().is_limited() {
             keyspace.set_view_owner(id, request.account().id);
         }
-        let (client, caller, place) = (request.client, Rc::clone(&request.caller), request.account().hold(Resource::Scans, 1));
+        let (client, caller, place) = (
+            request.client,
+            Rc::clone(&request.caller),
+            request.account().hold(Resource::Scans, 1),
+        );
         if !range.keys_only {
-            keyspace.check_view(id, range.from.is_empty() && range.to.is_none() && range.limit.is_none());
+            keyspace.check_view(
+                id,
+                range.from.is_empty() && range.to.is_none() && range.limit.is_none(),
+            );
         }
         self.open.insert(
             id,
-            Scan { client, caller, _place: place, range: range.clone(), left: range.limit, age_ms, last_used_us: clock.now_us },
+            Scan {
+                client,
+                caller,
+                _place: place,
+                range: range.clone(),
+                left: range.limit,
+                age_ms,
+                last_used_us: clock.now_us,
+            },
         );
         self.next(keyspace, client, id.0, clock)
     }
@@ -81,9 +96,17 @@ impl Scans {
     }
 
     /// The next page. A scan can only be read by the client that opened it.
-    pub(crate) fn next(&mut self, keyspace: &mut Keyspace, client: ClientId, scan: u64, clock: &ClusterClock) -> Reply {
+    pub(crate) fn next(
+        &mut self,
+        keyspace: &mut Keyspace,
+        client: ClientId,
+        scan: u64,
+        clock: &ClusterClock,
+    ) -> Reply {
         let id = ViewId(scan);
-        let Some(open) = self.open.get_mut(&id).filter(|open| open.client == client) else { return Reply::ScanLost };
+        let Some(open) = self.open.get_mut(&id).filter(|open| open.client == client) else {
+            return Reply::ScanLost;
+        };
         open.last_used_us = clock.now_us;
         let mut items = Vec::new();
         let mut bytes = 0;
@@ -93,7 +116,13 @@ impl Scans {
             let value = if keys_only { Vec::new() } else { slot.value.to_vec() };
             bytes += ITEM_OVERHEAD + key.len() + value.len();
             let lease = slot.lease.map(|lease| leases.of_key(lease, clock.now_ms()));
-            items.push(Item { key: key.to_vec(), value, version: slot.version, modified: slot.modified, lease });
+            items.push(Item {
+                key: key.to_vec(),
+                value,
+                version: slot.version,
+                modified: slot.modified,
+                lease,
+            });
             if let Some(left) = left {
                 *left -= 1;
             }
@@ -122,18 +151,24 @@ impl Scans {
         self.close_all(keyspace, |scan| scan.client == client);
     }
 
-    /// Closes scans whose client has requested nothing for too long. One that keeps many old values loses its view sooner.
+    /// Closes scans whose client has requested nothing for too long. One that keeps many old values
+    /// loses its view sooner.
     pub(crate) fn close_idle(&mut self, keyspace: &mut Keyspace, bounds: &Bounds, now_us: u64) {
         for (id, scan) in &self.open {
-            if now_us.saturating_sub(scan.last_used_us) > bounds.scan_stall_us && keyspace.views().kept_bytes(*id) > bounds.view_bytes_max {
+            if now_us.saturating_sub(scan.last_used_us) > bounds.scan_stall_us
+                && keyspace.views().kept_bytes(*id) > bounds.view_bytes_max
+            {
                 keyspace.close_view(*id);
             }
         }
-        self.close_all(keyspace, |scan| now_us.saturating_sub(scan.last_used_us) > SCAN_IDLE_US_MAX);
+        self.close_all(keyspace, |scan| {
+            now_us.saturating_sub(scan.last_used_us) > SCAN_IDLE_US_MAX
+        });
     }
 
     fn close_all(&mut self, keyspace: &mut Keyspace, is_over: impl Fn(&Scan) -> bool) {
-        let over: Vec<ViewId> = self.open.iter().filter(|(_, scan)| is_over(scan)).map(|(id, _)| *id).collect();
+        let over: Vec<ViewId> =
+            self.open.iter().filter(|(_, scan)| is_over(scan)).map(|(id, _)| *id).collect();
         for id in over {
             self.close(keyspace, id);
         }
@@ -159,7 +194,11 @@ mod tests {
     fn keyspace(keys: usize, value: &[u8]) -> Keyspace {
         let mut keyspace = Keyspace::default();
         for n in 0..keys {
-            keyspace.apply(Index(n as u64 + 1), 0, &Op::Put { key: format!("k{n:05}").as_bytes(), value });
+            keyspace.apply(
+                Index(n as u64 + 1),
+                0,
+                &Op::Put { key: format!("k{n:05}").as_bytes(), value },
+            );
         }
         keyspace
     }
@@ -177,7 +216,14 @@ mod tests {
     fn pages_are_bounded_and_complete() {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
-        let mut got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK));
+        let mut got = page(scans.open(
+            &mut keyspace,
+            Index(1000),
+            &RequestId::of(ME.0),
+            &all(None),
+            None,
+            &CLOCK,
+        ));
         let (scan, mut keys, mut pages) = (got.scan, got.items.len(), 1);
         while !got.last {
             assert!(got.items.len() <= PAGE_BYTES_MAX / 1000 + 1);
@@ -197,7 +243,14 @@ mod tests {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
         for limit in [0, 1, 300, 999, 1000, 1001] {
-            let mut got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(Some(limit)), None, &CLOCK));
+            let mut got = page(scans.open(
+                &mut keyspace,
+                Index(1000),
+                &RequestId::of(ME.0),
+                &all(Some(limit)),
+                None,
+                &CLOCK,
+            ));
             let mut keys = got.items.len();
             while !got.last {
                 got = page(scans.next(&mut keyspace, ME, got.scan, &CLOCK));
@@ -212,7 +265,14 @@ mod tests {
     fn a_scan_belongs_to_its_client_and_ends_on_disconnect_or_after_a_timeout() {
         let mut keyspace = keyspace(1000, &[7; 1000]);
         let mut scans = Scans::new(PAGE_BYTES_MAX);
-        let got = page(scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK));
+        let got = page(scans.open(
+            &mut keyspace,
+            Index(1000),
+            &RequestId::of(ME.0),
+            &all(None),
+            None,
+            &CLOCK,
+        ));
         assert_eq!(scans.next(&mut keyspace, ClientId(2), got.scan, &CLOCK), Reply::ScanLost);
         scans.client_gone(&mut keyspace, ME);
         assert_eq!(scans.next(&mut keyspace, ME, got.scan, &CLOCK), Reply::ScanLost);
@@ -227,9 +287,18 @@ mod tests {
     fn a_scan_that_keeps_many_old_values_is_lost_only_if_it_stalls() {
         let (mut keyspace, mut scans) = (keyspace(10, &[7; 1000]), Scans::new(1));
         let bounds = Bounds { view_bytes_max: 1000, ..Bounds::default() };
-        let scan = page(scans.open(&mut keyspace, Index(10), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
+        let scan = page(scans.open(
+            &mut keyspace,
+            Index(10),
+            &RequestId::of(ME.0),
+            &all(None),
+            None,
+            &CLOCK,
+        ))
+        .scan;
         keyspace.delete_some(Index(11), b"k", 10);
-        for (idle_us, is_lost) in [(bounds.scan_stall_us, false), (bounds.scan_stall_us + 1, true)] {
+        for (idle_us, is_lost) in [(bounds.scan_stall_us, false), (bounds.scan_stall_us + 1, true)]
+        {
             scans.close_idle(&mut keyspace, &bounds, idle_us);
             assert_eq!(scans.next(&mut keyspace, ME, scan, &CLOCK) == Reply::ScanLost, is_lost);
         }
@@ -238,9 +307,14 @@ mod tests {
     #[test]
     fn a_scan_of_a_replaced_state_is_lost_and_not_confused_with_a_later_scan() {
         let (mut old, mut scans) = (keyspace(1000, &[7; 1000]), Scans::new(PAGE_BYTES_MAX));
-        let lost = page(scans.open(&mut old, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
-        let (mut new, mut scans) = (keyspace(1000, &[8; 1000]).replacing(&old), Scans::new(PAGE_BYTES_MAX));
-        let later = page(scans.open(&mut new, Index(1001), &RequestId::of(ME.0), &all(None), None, &CLOCK)).scan;
+        let lost =
+            page(scans.open(&mut old, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK))
+                .scan;
+        let (mut new, mut scans) =
+            (keyspace(1000, &[8; 1000]).replacing(&old), Scans::new(PAGE_BYTES_MAX));
+        let later =
+            page(scans.open(&mut new, Index(1001), &RequestId::of(ME.0), &all(None), None, &CLOCK))
+                .scan;
         assert_eq!(scans.next(&mut new, ME, lost, &CLOCK), Reply::ScanLost);
         assert_eq!(page(scans.next(&mut new, ME, later, &CLOCK)).position, Index(1001));
     }
@@ -253,7 +327,14 @@ mod tests {
         while open < 2 * CLIENT_SCANS_MAX {
             let client = ClientId((open / CLIENT_SCANS_MAX) as u64);
             assert!(scans.may_open(client), "{open} are open");
-            scans.open(&mut keyspace, Index(1000), &RequestId::of(client.0), &all(None), None, &CLOCK);
+            scans.open(
+                &mut keyspace,
+                Index(1000),
+                &RequestId::of(client.0),
+                &all(None),
+                None,
+                &CLOCK,
+            );
             open += 1;
             assert_eq!(scans.may_open(client), open % CLIENT_SCANS_MAX != 0, "{open} are open");
         }

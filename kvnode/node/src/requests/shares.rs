@@ -1,11 +1,14 @@
 //! Each user's share of what a node has: memory, places in tables, and time.
 //!
-//! **Memory and places.** A user gets more of a resource only while it holds less than is still free (dynamic thresholds, Choudhury and Hahne 1998). So one
-//! user gets half at most, the next one half of the rest, and a user who holds nothing always gets something. The last eighth is for admins. Without users
-//! all clients are one admin.
+//! **Memory and places.** A user gets more of a resource only while it holds less than is still
+//! free (dynamic thresholds, Choudhury and Hahne 1998). So one user gets half at most, the next one
+//! half of the rest, and a user who holds nothing always gets something. The last eighth is for
+//! admins. Without users all clients are one admin.
 //!
-//! **Time.** Work is counted in units of about one copied byte. In a turn of the event loop, a user's requests are handled only up to a limit. A user who has
-//! lately caused more than twice the work of another active one is *heavy*. It has a lower limit, and after a busy turn it rests for twice as long.
+//! **Time.** Work is counted in units of about one copied byte. In a turn of the event loop, a
+//! user's requests are handled only up to a limit. A user who has lately caused more than twice the
+//! work of another active one is *heavy*. It has a lower limit, and after a busy turn it rests for
+//! twice as long.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,8 +16,8 @@ use std::fmt;
 use std::rc::Rc;
 
 use crate::limits::{
-    AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX, SCANS_MAX, WAITING_BYTES_MAX, WAITING_MAX,
-    WATCHES_BYTES_MAX, WATCHES_MAX,
+    AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX,
+    SCANS_MAX, WAITING_BYTES_MAX, WAITING_MAX, WATCHES_BYTES_MAX, WATCHES_MAX,
 };
 
 /// The work for a request, or for a key that is written, besides its bytes.
@@ -28,7 +31,8 @@ const TURN_WORK_MAX: usize = 1 << 20;
 const HEAVY_TURN_WORK_MAX: usize = 32 << 10;
 /// A user is active for this long after a request or a reply.
 const ACTIVE_US: u64 = 2_000;
-/// Recent work counts half after this time. It is also the longest rest, and the longest time that a pending request makes its user active.
+/// Recent work counts half after this time. It is also the longest rest, and the longest time that
+/// a pending request makes its user active.
 const RECENT_US: u64 = 50_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,7 +58,8 @@ pub enum Resource {
 type Amounts = [Cell<usize>; Resource::Output as usize + 1];
 
 impl Resource {
-    /// The amount that there is, and the least that one holder is counted with. So one limit covers both their memory and their number.
+    /// The amount that there is, and the least that one holder is counted with. So one limit covers
+    /// both their memory and their number.
     fn limits(self) -> (usize, usize) {
         let of = |bytes_max, count_max| (bytes_max, bytes_max / count_max);
         match self {
@@ -64,7 +69,8 @@ impl Resource {
             Resource::Forwarded => of(FORWARDED_BYTES_MAX, FORWARDED_MAX),
             Resource::Scans => (SCANS_MAX, 1),
             Resource::Audit => (AUDIT_BYTES_MAX, 0),
-            Resource::Connections | Resource::Input | Resource::Output => (usize::MAX, 0), // the server knows how much there is
+            // the server knows how much there is
+            Resource::Connections | Resource::Input | Resource::Output => (usize::MAX, 0),
         }
     }
 }
@@ -116,7 +122,11 @@ impl Account {
     /// The same if there is `max` for all users together.
     pub fn has_room_of(&self, resource: Resource, max: usize) -> bool {
         let total = self.totals[resource as usize].get();
-        if self.is_limited() { is_within_share(self.held(resource) as u64, total as u64, max as u64) } else { total < max }
+        if self.is_limited() {
+            is_within_share(self.held(resource) as u64, total as u64, max as u64)
+        } else {
+            total < max
+        }
     }
 
     /// Takes an amount, whether there is room or not.
@@ -130,10 +140,12 @@ impl Account {
         self.has_room(resource).then(|| self.hold(resource, amount))
     }
 
-    /// Whether more of its requests are handled in this turn. Once false, it stays so until the turn ends.
+    /// Whether more of its requests are handled in this turn. Once false, it stays so until the
+    /// turn ends.
     pub fn may_work(&self) -> bool {
         let pace = self.pace.borrow();
-        pace.rests_until_us.is_none() && pace.turn_work < if pace.is_heavy { HEAVY_TURN_WORK_MAX } else { TURN_WORK_MAX }
+        pace.rests_until_us.is_none()
+            && pace.turn_work < if pace.is_heavy { HEAVY_TURN_WORK_MAX } else { TURN_WORK_MAX }
     }
 }
 
@@ -189,7 +201,11 @@ impl Shares {
     pub(crate) fn account(&mut self, name: &str, is_admin: bool) -> Rc<Account> {
         let account = self.by_name.get(name).cloned().unwrap_or_else(|| {
             self.last_id += 1;
-            let new = Rc::new(Account { id: self.last_id, totals: Rc::clone(&self.common.totals), ..Account::default() });
+            let new = Rc::new(Account {
+                id: self.last_id,
+                totals: Rc::clone(&self.common.totals),
+                ..Account::default()
+            });
             self.by_name.insert(name.to_owned(), Rc::clone(&new));
             new
         });
@@ -219,18 +235,26 @@ impl Shares {
         active.retain(|account| {
             let pace = &mut *account.pace.borrow_mut();
             if pace.turn_work > 0 || pace.rests_until_us.is_some() {
-                let halvings = (now_us / RECENT_US).saturating_sub(pace.worked_us / RECENT_US).min(31);
-                (pace.recent_work, pace.worked_us) = ((pace.recent_work >> halvings) + pace.turn_work, now_us);
+                let halvings =
+                    (now_us / RECENT_US).saturating_sub(pace.worked_us / RECENT_US).min(31);
+                (pace.recent_work, pace.worked_us) =
+                    ((pace.recent_work >> halvings) + pace.turn_work, now_us);
             }
-            pace.is_active = now_us <= pace.worked_us + if account.held(Resource::Requests) > 0 { RECENT_US } else { ACTIVE_US };
+            pace.is_active = now_us
+                <= pace.worked_us
+                    + if account.held(Resource::Requests) > 0 { RECENT_US } else { ACTIVE_US };
             pace.is_active
         });
-        let lightest = active.iter().map(|account| account.pace.borrow().recent_work).min().unwrap_or(0);
+        let lightest =
+            active.iter().map(|account| account.pace.borrow().recent_work).min().unwrap_or(0);
         for account in active {
             let pace = &mut *account.pace.borrow_mut();
             pace.is_heavy = pace.recent_work > 2 * lightest;
             if std::mem::take(&mut pace.turn_work) >= HEAVY_TURN_WORK_MAX / 2 {
-                pace.rests_until_us = Some((pace.rests_until_us.unwrap_or(0).max(now_us) + 2 * took_us).min(now_us + RECENT_US));
+                pace.rests_until_us = Some(
+                    (pace.rests_until_us.unwrap_or(0).max(now_us) + 2 * took_us)
+                        .min(now_us + RECENT_US),
+                );
             }
             pace.rests_until_us.take_if(|until_us| !pace.is_heavy || *until_us <= now_us);
         }
@@ -271,7 +295,10 @@ mod tests {
         shares.charge(&heavy, TURN_WORK_MAX);
         shares.charge(&light, REQUEST_WORK);
         shares.end_turn(500, 1_000);
-        assert_eq!((heavy.may_work(), light.may_work(), shares.next_us()), (false, true, Some(2_000)));
+        assert_eq!(
+            (heavy.may_work(), light.may_work(), shares.next_us()),
+            (false, true, Some(2_000))
+        );
         shares.end_turn(10, 2_000);
         assert!(heavy.may_work());
 

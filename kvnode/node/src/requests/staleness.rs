@@ -1,7 +1,8 @@
 //! The age of the applied state, which a stale read returns to its client.
 //!
-//! It is the time since the state last contained everything that the leader had committed. A heartbeat alone does not make the state younger: a node
-//! that waits for a snapshot or for disk space gets heartbeats all the time. The unknown delay of the leader's messages is not counted.
+//! It is the time since the state last contained everything that the leader had committed. A
+//! heartbeat alone does not make the state younger: a node that waits for a snapshot or for disk
+//! space gets heartbeats all the time. The unknown delay of the leader's messages is not counted.
 
 use raft::Index;
 
@@ -16,7 +17,8 @@ struct CommitMark {
 pub(crate) struct Staleness {
     /// When the state last contained everything committed.
     complete_us: Option<u64>,
-    /// The oldest mark that is not applied yet, and the newest. Under load new ones come faster than the oldest is reached.
+    /// The oldest mark that is not applied yet, and the newest. Under load new ones come faster
+    /// than the oldest is reached.
     awaited: Option<(CommitMark, CommitMark)>,
 }
 
@@ -71,6 +73,10 @@ mod tests {
             age.heard(Index(now_ms), now_ms * 1_000);
             age.applied(Index(now_ms.saturating_sub(20)));
         }
-        assert!(age.ms(1_000_000).is_some_and(|ms| (20..=41).contains(&ms)), "{:?}", age.ms(1_000_000));
+        assert!(
+            age.ms(1_000_000).is_some_and(|ms| (20..=41).contains(&ms)),
+            "{:?}",
+            age.ms(1_000_000)
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Waiting watches: requests for changes that have not happened yet, of keys or of a claim of a lock. A change finds the watches that it concerns. Then,
-//! or when its time is over, a watch becomes a ready read, and its reply is made from the state.
+//! Waiting watches: requests for changes that have not happened yet, of keys or of a claim of a
+//! lock. A change finds the watches that it concerns. Then, or when its time is over, a watch
+//! becomes a ready read, and its reply is made from the state.
 //!
 //! The node keeps nothing for a client between two requests.
 
@@ -44,7 +45,8 @@ impl ReplyCount {
     fn pace_us(&mut self, now_us: u64) -> u64 {
         let passed_us = now_us.saturating_sub(self.since_us);
         if passed_us >= WATCH_COUNTED_US {
-            let before = if passed_us < 2 * WATCH_COUNTED_US { (self.before + self.count) / 2 } else { 0 };
+            let before =
+                if passed_us < 2 * WATCH_COUNTED_US { (self.before + self.count) / 2 } else { 0 };
             *self = ReplyCount { since_us: now_us, count: 0, before };
         }
         WATCH_PACE_US.max(self.before * WATCH_PACE_PER_REPLY_US)
@@ -53,7 +55,8 @@ impl ReplyCount {
 
 struct Watch {
     request: RequestId,
-    /// `Changes`, after a position up to which there is no change that its client does not know, or `Claim`.
+    /// `Changes`, after a position up to which there is no change that its client does not know, or
+    /// `Claim`.
     wanted: ReadQuery,
     is_changed: bool,
     /// It is answered at this time or later.
@@ -62,7 +65,8 @@ struct Watch {
 }
 
 impl Watches {
-    /// `seed` is unknown to clients. The ids are counted from there, and keep the tree of ranges balanced.
+    /// `seed` is unknown to clients. The ids are counted from there, and keep the tree of ranges
+    /// balanced.
     pub(crate) fn new(seed: u64) -> Watches {
         Watches { last_id: seed >> 1, ..Watches::default() }
     }
@@ -71,10 +75,21 @@ impl Watches {
         self.waiting.len()
     }
 
-    /// Adds a watch. `is_changed`: there are changes after its position already, or the claim does not wait. Otherwise there are none up to `applied`.
-    pub(crate) fn wait(&mut self, request: RequestId, wanted: ReadQuery, is_changed: bool, wait_us: u64, now_us: u64) {
-        let pace_us =
-            if let ReadQuery::Changes(..) = wanted { self.replies.entry(request.account().id).or_default().pace_us(now_us) } else { 0 };
+    /// Adds a watch. `is_changed`: there are changes after its position already, or the claim does
+    /// not wait. Otherwise there are none up to `applied`.
+    pub(crate) fn wait(
+        &mut self,
+        request: RequestId,
+        wanted: ReadQuery,
+        is_changed: bool,
+        wait_us: u64,
+        now_us: u64,
+    ) {
+        let pace_us = if let ReadQuery::Changes(..) = wanted {
+            self.replies.entry(request.account().id).or_default().pace_us(now_us)
+        } else {
+            0
+        };
         self.wait_at_least(pace_us, request, wanted, is_changed, wait_us, now_us);
     }
 
@@ -103,7 +118,8 @@ impl Watches {
         self.waiting.insert(id, Watch { request, wanted, is_changed, paced_us, due_us });
     }
 
-    /// Entries up to `applied` are applied, or a snapshot has replaced the state: finds the watches whose keys have changed.
+    /// Entries up to `applied` are applied, or a snapshot has replaced the state: finds the watches
+    /// whose keys have changed.
     pub(crate) fn applied(&mut self, history: &History, applied: Index) {
         let seen = std::mem::replace(&mut self.seen, applied);
         if self.waiting.is_empty() || seen == applied {
@@ -112,19 +128,32 @@ impl Watches {
         // The history does not go back to `seen` for these keys, so the replies will say that.
         let lost = history.lost(seen).map(|summary| (summary, seen));
         let mut changed = Vec::new();
-        for (change, unchanged) in lost.chain(history.kept(seen, |_| true).map(|change| (change, change.position.prev()))) {
+        for (change, unchanged) in
+            lost.chain(history.kept(seen, |_| true).map(|change| (change, change.position.prev())))
+        {
             if change.kind.is_some() {
                 self.unchanged.find(change.key, &mut |id| changed.push(id));
             } else {
-                changed.extend(self.unchanged_where(|_, wanted| matches!(wanted, ReadQuery::Changes(range, _) if range.concerns(&change))));
+                changed.extend(self.unchanged_where(|_, wanted| {
+                    matches!(
+                        wanted, ReadQuery::Changes(range, _) if range.concerns(&change)
+                    )
+                }));
             }
             changed.drain(..).for_each(|id| self.changed(id, unchanged));
         }
     }
 
     /// The watches that still wait for a change, and meet a condition.
-    pub(crate) fn unchanged_where(&self, condition: impl Fn(&RequestId, &ReadQuery) -> bool) -> Vec<u64> {
-        self.waiting.iter().filter(|(_, watch)| !watch.is_changed && condition(&watch.request, &watch.wanted)).map(|(id, _)| *id).collect()
+    pub(crate) fn unchanged_where(
+        &self,
+        condition: impl Fn(&RequestId, &ReadQuery) -> bool,
+    ) -> Vec<u64> {
+        self.waiting
+            .iter()
+            .filter(|(_, watch)| !watch.is_changed && condition(&watch.request, &watch.wanted))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Answers these watches without waiting for a change.
@@ -134,12 +163,15 @@ impl Watches {
 
     /// The claim holds its lock now, or has ended.
     pub(crate) fn claim_changed(&mut self, claim: &ClaimId) {
-        while let Some(&(_, id)) = self.claims.range((claim.clone(), 0)..=(claim.clone(), u64::MAX)).next() {
+        while let Some(&(_, id)) =
+            self.claims.range((claim.clone(), 0)..=(claim.clone(), u64::MAX)).next()
+        {
             self.changed(id, Index(0));
         }
     }
 
-    /// This node no longer leads. Clients that watch the claim of their cache ask the next leader; the others may ask again.
+    /// This node no longer leads. Clients that watch the claim of their cache ask the next leader;
+    /// the others may ask again.
     pub(crate) fn leadership_lost(&mut self) {
         for (_, id) in std::mem::take(&mut self.claims) {
             self.changed(id, Index(0));
@@ -192,7 +224,12 @@ impl Watches {
     }
 }
 
-fn remove_unchanged(unchanged: &mut Ranges, claims: &mut BTreeSet<(ClaimId, u64)>, wanted: &ReadQuery, id: u64) {
+fn remove_unchanged(
+    unchanged: &mut Ranges,
+    claims: &mut BTreeSet<(ClaimId, u64)>,
+    wanted: &ReadQuery,
+    id: u64,
+) {
     match wanted {
         ReadQuery::Claim(claim) => drop(claims.remove(&(claim.clone(), id))),
         wanted => unchanged.remove(&range(wanted).from, id),
@@ -200,7 +237,9 @@ fn remove_unchanged(unchanged: &mut Ranges, claims: &mut BTreeSet<(ClaimId, u64)
 }
 
 fn range(wanted: &ReadQuery) -> &Range {
-    let ReadQuery::Changes(range, _) = wanted else { unreachable!("only keys and claims are watched") };
+    let ReadQuery::Changes(range, _) = wanted else {
+        unreachable!("only keys and claims are watched")
+    };
     range
 }
 
@@ -215,7 +254,8 @@ mod tests {
 
     #[test]
     fn the_end_of_a_claim_is_reported_after_its_pace() {
-        let (mut watches, claim): (_, ClaimId) = (Watches::default(), (b"app/"[..].into(), Index(7)));
+        let (mut watches, claim): (_, ClaimId) =
+            (Watches::default(), (b"app/"[..].into(), Index(7)));
         watches.wait_at_least(100, request(1), ReadQuery::Claim(claim.clone()), false, WAIT_US, 0);
         assert!(!watches.is_due(100));
         watches.claim_changed(&claim);
@@ -228,7 +268,10 @@ mod tests {
 
     /// Changes of the keys from `from` to `to`.
     fn keys(from: &[u8], to: &[u8], since: u64) -> ReadQuery {
-        ReadQuery::Changes(Range { from: from.into(), to: Some(to.into()), keys_only: false, limit: None }, Index(since))
+        ReadQuery::Changes(
+            Range { from: from.into(), to: Some(to.into()), keys_only: false, limit: None },
+            Index(since),
+        )
     }
 
     /// The clients of all watches that are due, with the position from which each reply begins.
@@ -249,7 +292,9 @@ mod tests {
     fn a_change_is_due_at_once_for_the_clients_that_watch_its_key() {
         let (mut watches, mut history) = (Watches::default(), History::default());
         watches.applied(&history, Index(4));
-        for (client, (from, to)) in (1..).zip([(b"a", b"c"), (b"b", b"c"), (b"c", b"d"), (b"c", b"a")]) {
+        for (client, (from, to)) in
+            (1..).zip([(b"a", b"c"), (b"b", b"c"), (b"c", b"d"), (b"c", b"a")])
+        {
             watches.wait(request(client), keys(from, to, 3), false, WAIT_US, 0);
         }
         for (position, key) in [(6, b"a"), (7, b"b"), (8, b"b")] {
@@ -296,7 +341,9 @@ mod tests {
         watches.wait(request(4), ReadQuery::Claim(claim(7)), true, WAIT_US, 0);
         let mut answered = |changed: Option<u64>, now_us| {
             changed.into_iter().for_each(|token| watches.claim_changed(&claim(token)));
-            std::iter::from_fn(|| watches.pop_due(now_us)).map(|read| read.request.client.0).collect::<Vec<_>>()
+            std::iter::from_fn(|| watches.pop_due(now_us))
+                .map(|read| read.request.client.0)
+                .collect::<Vec<_>>()
         };
         assert_eq!(answered(None, 0), [4]);
         assert_eq!(answered(Some(5), 1), [1, 3]);

@@ -10,13 +10,15 @@ use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{AddressedReply, RequestId};
 use crate::requests::shares::Account;
 
-/// Repeated calls are recognised from this length of command on. For shorter ones that would cost more than a second entry.
+/// Repeated calls are recognised from this length of command on. For shorter ones that would cost
+/// more than a second entry.
 const LONG_COMMAND_LEN: usize = 64 << 10;
 
 #[derive(Default)]
 pub(crate) struct WaitingWrites {
     queue: VecDeque<WaitingWrite>,
-    /// Calls with long commands, by account. Over a slow link these take longer than the client's timeout, so clients repeat them.
+    /// Calls with long commands, by account. Over a slow link these take longer than the client's
+    /// timeout, so clients repeat them.
     long: BTreeMap<(u64, SessionId, u64), Index>,
     /// Requests that repeat one of these.
     joined: BTreeMap<Index, Vec<RequestId>>,
@@ -38,8 +40,18 @@ impl WaitingWrites {
     }
 
     /// `request` waits for the entry at `index`, which this leader has just appended for `call`.
-    pub(crate) fn wait(&mut self, index: Index, request: RequestId, call: CallId, command_len: usize, key_count: usize) {
-        assert!(self.queue.back().is_none_or(|last| last.index < index), "{index} is not the leader's last entry");
+    pub(crate) fn wait(
+        &mut self,
+        index: Index,
+        request: RequestId,
+        call: CallId,
+        command_len: usize,
+        key_count: usize,
+    ) {
+        assert!(
+            self.queue.back().is_none_or(|last| last.index < index),
+            "{index} is not the leader's last entry"
+        );
         let transaction_keys = if key_count > 1 { key_count } else { 0 };
         let account = request.account().id;
         self.queue.push_back(WaitingWrite { index, request, call, transaction_keys });
@@ -51,7 +63,10 @@ impl WaitingWrites {
 
     /// The account of the write at `index`, which is the next to be answered.
     pub(crate) fn account_at(&self, index: Index) -> Option<&Account> {
-        self.queue.front().filter(|first| first.index == index).map(|first| &**first.request.account())
+        self.queue
+            .front()
+            .filter(|first| first.index == index)
+            .map(|first| &**first.request.account())
     }
 
     /// The number of keys that pending transactions write.
@@ -61,15 +76,24 @@ impl WaitingWrites {
 
     /// If `request` repeats a long command that is in the log already, it waits for the same entry.
     pub(crate) fn join(&mut self, request: &RequestId, call: &CallId) -> bool {
-        let Some(index) = self.long.get(&(request.account().id, call.session, call.seq)) else { return false };
+        let Some(index) = self.long.get(&(request.account().id, call.session, call.seq)) else {
+            return false;
+        };
         self.joined.entry(*index).or_default().push(request.clone());
         true
     }
 
-    /// The entry at `index` was applied: calls `answer` for each request that waited for it. If a new leader has replaced the entry, their own
-    /// writes will never take effect.
-    pub(crate) fn applied(&mut self, index: Index, written: Option<(CallId, Reply)>, mut answer: impl FnMut(RequestId, Reply)) {
-        let Some(WaitingWrite { request, call, transaction_keys, .. }) = self.queue.pop_front_if(|first| first.index == index) else {
+    /// The entry at `index` was applied: calls `answer` for each request that waited for it. If a
+    /// new leader has replaced the entry, their own writes will never take effect.
+    pub(crate) fn applied(
+        &mut self,
+        index: Index,
+        written: Option<(CallId, Reply)>,
+        mut answer: impl FnMut(RequestId, Reply),
+    ) {
+        let Some(WaitingWrite { request, call, transaction_keys, .. }) =
+            self.queue.pop_front_if(|first| first.index == index)
+        else {
             return;
         };
         if self.queue.is_empty() {
@@ -77,7 +101,11 @@ impl WaitingWrites {
         }
         self.transaction_keys -= transaction_keys;
         let reply = match written {
-            Some((written, reply)) if (written.session, written.seq) == (call.session, call.seq) => reply,
+            Some((written, reply))
+                if (written.session, written.seq) == (call.session, call.seq) =>
+            {
+                reply
+            }
             _ => Reply::Replaced,
         };
         if !self.long.is_empty() {
@@ -112,7 +140,11 @@ mod tests {
         Reply::Written(Written { outcome: WriteOutcome::Done, version: 1, position: Index(5) })
     }
 
-    fn applied(waiting: &mut WaitingWrites, index: Index, written: Option<(CallId, Reply)>) -> Vec<Reply> {
+    fn applied(
+        waiting: &mut WaitingWrites,
+        index: Index,
+        written: Option<(CallId, Reply)>,
+    ) -> Vec<Reply> {
         let mut replies = Vec::new();
         waiting.applied(index, written, |_, reply| replies.push(reply));
         replies
@@ -127,7 +159,11 @@ mod tests {
         waiting.wait(Index(6), RequestId::of(1), call(2), 100, 1);
         assert_eq!(applied(&mut waiting, Index(6), Some((call(3), done()))), [Reply::Replaced]);
         waiting.wait(Index(7), RequestId::of(1), call(2), 100, 1);
-        assert_eq!(applied(&mut waiting, Index(7), None), [Reply::Replaced], "a no-op or an announcement took its place");
+        assert_eq!(
+            applied(&mut waiting, Index(7), None),
+            [Reply::Replaced],
+            "a no-op or an announcement took its place"
+        );
         waiting.wait(Index(8), RequestId::of(1), call(3), 100, 9);
         assert_eq!(waiting.transaction_keys(), 9);
         applied(&mut waiting, Index(8), Some((call(3), done())));

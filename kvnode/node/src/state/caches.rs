@@ -1,4 +1,5 @@
-//! An index of the claims of caches. It finds those that a write must not ignore, with work that grows with the write and with the claims that are found.
+//! An index of the claims of caches. It finds those that a write must not ignore, with work that
+//! grows with the write and with the claims that are found.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +34,11 @@ impl Caches {
 
     pub(crate) fn remove(&mut self, token: Index, user: &str) {
         let Some(prefix) = self.prefixes.remove(&token) else { return };
-        if self.by_prefix.get_mut(&prefix).is_some_and(|claims| claims.tokens.remove(&token) && claims.tokens.is_empty()) {
+        if self
+            .by_prefix
+            .get_mut(&prefix)
+            .is_some_and(|claims| claims.tokens.remove(&token) && claims.tokens.is_empty())
+        {
             self.by_prefix.remove(&prefix);
         }
         if let Some((user, count @ 2..)) = self.counts.remove_entry(user) {
@@ -53,8 +58,9 @@ impl Caches {
         self.prefixes.get(&token).map(|prefix| &**prefix)
     }
 
-    /// The tokens of the claims that a write must not ignore, each once: those of the keys that it writes, except the ones that it checks. A cache, in turn,
-    /// conflicts with others if one of them is exclusive; and revoking the lease of a cache conflicts with its claim.
+    /// The tokens of the claims that a write must not ignore, each once: those of the keys that it
+    /// writes, except the ones that it checks. A cache, in turn, conflicts with others if one of
+    /// them is exclusive; and revoking the lease of a cache conflicts with its claim.
     pub(crate) fn against(&self, op: &Op<'_>) -> Vec<Index> {
         if self.prefixes.is_empty() {
             return Vec::new();
@@ -62,30 +68,46 @@ impl Caches {
         let (mut found, mut checked) = (BTreeMap::new(), BTreeSet::new());
         match op {
             Op::DeletePrefix { prefix } => found.extend(self.overlapping(prefix)),
-            Op::Lock(LockOp::Cache { prefix, shared, .. }) => {
-                found.extend(self.overlapping(prefix).filter(|(_, claims)| !(*shared && claims.shared)))
-            }
+            Op::Lock(LockOp::Cache { prefix, shared, .. }) => found
+                .extend(self.overlapping(prefix).filter(|(_, claims)| !(*shared && claims.shared))),
             Op::Lease(LeaseOp::Revoke { lease }) => {
-                return Vec::from_iter(Some(Index(lease.0.get())).filter(|token| self.prefixes.contains_key(token)));
+                return Vec::from_iter(
+                    Some(Index(lease.0.get())).filter(|token| self.prefixes.contains_key(token)),
+                );
             }
             Op::Transaction(transaction) => {
                 // Keys with a common prefix share the search from there on.
                 let searched = RefCell::new(BTreeSet::new());
                 for key in transaction.writes().map(|write| write.key()) {
-                    found.extend(prefixes_of(key, |start| searched.borrow_mut().insert(&key[..start.len()]).then(|| self.floor(start))?));
+                    found.extend(prefixes_of(key, |start| {
+                        searched
+                            .borrow_mut()
+                            .insert(&key[..start.len()])
+                            .then(|| self.floor(start))?
+                    }));
                 }
                 checked.extend(transaction.checks().filter_map(|check| match check.condition {
-                    Condition::Locked(token) if self.prefix(token) == Some(check.key) => Some(token),
+                    Condition::Locked(token) if self.prefix(token) == Some(check.key) => {
+                        Some(token)
+                    }
                     _ => None,
                 }));
             }
             op => found.extend(op.key().into_iter().flat_map(|key| self.of_key(key))),
         }
-        found.values().flat_map(|claims| &claims.tokens).filter(|token| !checked.contains(*token)).copied().collect()
+        found
+            .values()
+            .flat_map(|claims| &claims.tokens)
+            .filter(|token| !checked.contains(*token))
+            .copied()
+            .collect()
     }
 
     fn floor(&self, key: &[u8]) -> Option<(&[u8], &Claims)> {
-        self.by_prefix.range::<[u8], _>((Unbounded, Included(key))).next_back().map(|(prefix, claims)| (&**prefix, claims))
+        self.by_prefix
+            .range::<[u8], _>((Unbounded, Included(key)))
+            .next_back()
+            .map(|(prefix, claims)| (&**prefix, claims))
     }
 
     fn of_key<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
@@ -94,7 +116,10 @@ impl Caches {
 
     /// The claims of any key with this prefix.
     fn overlapping<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Claims)> {
-        let later = self.by_prefix.range::<[u8], _>((Excluded(prefix), Unbounded)).map(|(prefix, claims)| (&**prefix, claims));
+        let later = self
+            .by_prefix
+            .range::<[u8], _>((Excluded(prefix), Unbounded))
+            .map(|(prefix, claims)| (&**prefix, claims));
         self.of_key(prefix).chain(later.take_while(move |(longer, _)| longer.starts_with(prefix)))
     }
 }

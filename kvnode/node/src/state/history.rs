@@ -1,8 +1,8 @@
-//! The latest changes of keys, for clients that watch them. Each node keeps its own: they are in no snapshot and in no digest. The oldest are dropped
-//! when they exceed a limit.
+//! The latest changes of keys, for clients that watch them. Each node keeps its own: they are in no
+//! snapshot and in no digest. The oldest are dropped when they exceed a limit.
 //!
-//! The keys are divided into parts by the prefixes that users may write, and the largest part gives way. So a user who changes many keys pushes out only the
-//! changes under its own prefix.
+//! The keys are divided into parts by the prefixes that users may write, and the largest part gives
+//! way. So a user who changes many keys pushes out only the changes under its own prefix.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
@@ -12,12 +12,17 @@ use raft::Index;
 use wire::limits::CHANGES_LEN_MAX;
 use wire::{ChangeKind, Grant, Role, prefix_end, prefixes_of};
 
-use crate::limits::{CHUNK_CHANGES_MAX, CHUNK_DATA_BYTES, FORMER_HISTORY_PARTS_MAX, HISTORY_BYTES_MAX, HISTORY_STEPS_MAX};
+use crate::limits::{
+    CHUNK_CHANGES_MAX, CHUNK_DATA_BYTES, FORMER_HISTORY_PARTS_MAX, HISTORY_BYTES_MAX,
+    HISTORY_STEPS_MAX,
+};
 
 pub(crate) struct History {
-    /// By prefix. A key belongs to the longest one that is granted. The empty prefix is always there.
+    /// By prefix. A key belongs to the longest one that is granted. The empty prefix is always
+    /// there.
     parts: BTreeMap<Box<[u8]>, Part>,
-    /// The other prefixes that are granted now, and since which position. A part outlives its grant.
+    /// The other prefixes that are granted now, and since which position. A part outlives its
+    /// grant.
     granted: BTreeMap<Box<[u8]>, Index>,
     /// All memory that was ever added. It measures the age of chunks.
     added_bytes: usize,
@@ -85,17 +90,27 @@ impl History {
     /// Begins after this position.
     pub(crate) fn new(oldest: Index, bytes_max: usize) -> History {
         let all = Part { complete_after: oldest, ..Part::default() };
-        History { parts: BTreeMap::from([(Box::default(), all)]), granted: BTreeMap::new(), added_bytes: 0, bytes: 0, bytes_max }
+        History {
+            parts: BTreeMap::from([(Box::default(), all)]),
+            granted: BTreeMap::new(),
+            added_bytes: 0,
+            bytes: 0,
+            bytes_max,
+        }
     }
 
     /// These are the roles of all users after this position.
     pub(crate) fn divide<'a>(&mut self, position: Index, grants: impl Iterator<Item = &'a Grant>) {
         self.granted = grants
             .filter(|grant| Role::Write <= grant.role && !grant.prefix.is_empty())
-            .map(|grant| (grant.prefix[..].into(), *self.granted.get(&grant.prefix[..]).unwrap_or(&position)))
+            .map(|grant| {
+                (grant.prefix[..].into(), *self.granted.get(&grant.prefix[..]).unwrap_or(&position))
+            })
             .collect();
-        let former = self.parts.iter().skip(1).filter(|(prefix, _)| !self.granted.contains_key(*prefix));
-        let newest_first = former.map(|(prefix, part)| (part.last.0, prefix.clone())).sorted().rev();
+        let former =
+            self.parts.iter().skip(1).filter(|(prefix, _)| !self.granted.contains_key(*prefix));
+        let newest_first =
+            former.map(|(prefix, part)| (part.last.0, prefix.clone())).sorted().rev();
         for (last, prefix) in newest_first.skip(FORMER_HISTORY_PARTS_MAX) {
             self.bytes -= self.parts.remove(&prefix).map_or(0, |part| part.bytes);
             let wider = self.parts.entry(part_of(&self.granted, &prefix).into()).or_default();
@@ -104,7 +119,15 @@ impl History {
         }
     }
 
-    pub(crate) fn push(&mut self, position: Index, kind: ChangeKind, key: &[u8], version: u64, value: &[u8], leased: bool) {
+    pub(crate) fn push(
+        &mut self,
+        position: Index,
+        kind: ChangeKind,
+        key: &[u8],
+        version: u64,
+        value: &[u8],
+        leased: bool,
+    ) {
         let prefix = part_of(&self.granted, key);
         let part = match self.parts.get_mut(prefix) {
             Some(part) => part,
@@ -112,16 +135,23 @@ impl History {
         };
         let before = part.bytes;
         // With a low limit, as in simulations, chunks are smaller.
-        part.push(ChangeRef { position, kind: Some(kind), key, version, value, leased }, CHUNK_DATA_BYTES.min(self.bytes_max / 8));
+        part.push(
+            ChangeRef { position, kind: Some(kind), key, version, value, leased },
+            CHUNK_DATA_BYTES.min(self.bytes_max / 8),
+        );
         self.bytes = self.bytes + part.bytes - before;
         self.added_bytes += part.bytes.saturating_sub(before);
         part.chunks.back_mut().into_iter().for_each(|newest| newest.written_at = self.added_bytes);
         let newest_bytes = part.chunks.back().map_or(0, Chunk::bytes);
         while self.bytes.saturating_sub(newest_bytes) > self.bytes_max {
-            // The newer half is spared, however many parts there are: watches may not have seen it yet.
+            // The newer half is spared, however many parts there are: watches may not have seen it
+            // yet.
             let is_old = |chunk: &Chunk| self.added_bytes - chunk.written_at >= self.bytes_max / 2;
-            let largest =
-                self.parts.values_mut().max_by_key(|part| (part.chunks.front().is_some_and(is_old), part.bytes)).expect("there are parts");
+            let largest = self
+                .parts
+                .values_mut()
+                .max_by_key(|part| (part.chunks.front().is_some_and(is_old), part.bytes))
+                .expect("there are parts");
             self.bytes -= largest.drop_oldest();
         }
     }
@@ -129,19 +159,31 @@ impl History {
     /// Parts with a shorter prefix than this have had no change of these keys after `since`.
     pub(crate) fn prefix_len_min(&self, from: &[u8], to: Option<&[u8]>, since: Index) -> usize {
         let covers = |prefix| prefix_end(prefix).is_none_or(|end| to.is_some_and(|to| *to <= *end));
-        granted_for(&self.granted, from).find(|(prefix, granted)| *granted <= since && covers(prefix)).map_or(0, |(prefix, _)| prefix.len())
+        granted_for(&self.granted, from)
+            .find(|(prefix, granted)| *granted <= since && covers(prefix))
+            .map_or(0, |(prefix, _)| prefix.len())
     }
 
-    /// For each part that lacks changes after `since`: a summary, at the last position that it lacks.
+    /// For each part that lacks changes after `since`: a summary, at the last position that it
+    /// lacks.
     pub(crate) fn lost(&self, since: Index) -> impl Iterator<Item = ChangeRef<'_>> {
         let parts = self.parts.iter().filter(move |(_, part)| since < part.complete_after);
         parts.map(|(prefix, part)| ChangeRef::summary(part.complete_after, prefix))
     }
 
-    /// The kept changes after `since`, in the order of the log, in the parts whose summary `is_watched`.
-    pub(crate) fn kept(&self, since: Index, is_watched: impl Fn(&ChangeRef<'_>) -> bool) -> impl Iterator<Item = ChangeRef<'_>> {
-        let parts = self.parts.iter().filter(move |(prefix, part)| since < part.last.0 && is_watched(&ChangeRef::summary(since, prefix)));
-        parts.map(move |(_, part)| part.after(since)).kmerge_by(|one, other| one.position < other.position)
+    /// The kept changes after `since`, in the order of the log, in the parts whose summary
+    /// `is_watched`.
+    pub(crate) fn kept(
+        &self,
+        since: Index,
+        is_watched: impl Fn(&ChangeRef<'_>) -> bool,
+    ) -> impl Iterator<Item = ChangeRef<'_>> {
+        let parts = self.parts.iter().filter(move |(prefix, part)| {
+            since < part.last.0 && is_watched(&ChangeRef::summary(since, prefix))
+        });
+        parts
+            .map(move |(_, part)| part.after(since))
+            .kmerge_by(|one, other| one.position < other.position)
     }
 
     /// The same, unless some of them are missing.
@@ -163,8 +205,9 @@ impl History {
         if changes.next().is_none() { len } else { usize::MAX }
     }
 
-    /// The changes after `since` for which `is_watched` returns true, and the position up to which there are no others. At most up to
-    /// `applied`; it ends earlier, between two positions, after some `bytes_max` bytes, or if it has passed too many changes of other keys.
+    /// The changes after `since` for which `is_watched` returns true, and the position up to which
+    /// there are no others. At most up to `applied`; it ends earlier, between two positions, after
+    /// some `bytes_max` bytes, or if it has passed too many changes of other keys.
     pub(crate) fn read(
         &self,
         since: Index,
@@ -196,14 +239,26 @@ impl History {
     }
 }
 
-/// The changes of `position` do not fit into this reply. If they are its first ones, they fit into none.
-fn before(position: Index, mut found: Vec<wire::Change>) -> Result<(Index, Vec<wire::Change>), Gone> {
+/// The changes of `position` do not fit into this reply. If they are its first ones, they fit into
+/// none.
+fn before(
+    position: Index,
+    mut found: Vec<wire::Change>,
+) -> Result<(Index, Vec<wire::Change>), Gone> {
     found.retain(|change| change.position < position);
     found.last().map(|last| last.position).map(|last| (last, found)).ok_or(Gone(position))
 }
 
-fn granted_for<'a>(granted: &'a BTreeMap<Box<[u8]>, Index>, key: &[u8]) -> impl Iterator<Item = (&'a [u8], Index)> {
-    prefixes_of(key, |key| granted.range::<[u8], _>((Unbounded, Included(key))).next_back().map(|(prefix, since)| (&**prefix, *since)))
+fn granted_for<'a>(
+    granted: &'a BTreeMap<Box<[u8]>, Index>,
+    key: &[u8],
+) -> impl Iterator<Item = (&'a [u8], Index)> {
+    prefixes_of(key, |key| {
+        granted
+            .range::<[u8], _>((Unbounded, Included(key)))
+            .next_back()
+            .map(|(prefix, since)| (&**prefix, *since))
+    })
 }
 
 fn part_of<'a>(granted: &'a BTreeMap<Box<[u8]>, Index>, key: &[u8]) -> &'a [u8] {
@@ -213,23 +268,34 @@ fn part_of<'a>(granted: &'a BTreeMap<Box<[u8]>, Index>, key: &[u8]) -> &'a [u8] 
 impl Part {
     fn push(&mut self, change: ChangeRef<'_>, chunk_bytes_max: usize) {
         let before = if self.last.0 == change.position { self.last.1 } else { 0 };
-        self.last = (change.position, before + if change.kind == Some(ChangeKind::Delete) { change.len() } else { 0 });
+        self.last = (
+            change.position,
+            before + if change.kind == Some(ChangeKind::Delete) { change.len() } else { 0 },
+        );
         if self.last.1 <= CHANGES_LEN_MAX {
             return self.add(change, chunk_bytes_max);
         }
-        // The deletion of a prefix may have a million keys. So that these do not push out all others, only their common prefix is kept.
+        // The deletion of a prefix may have a million keys. So that these do not push out all
+        // others, only their common prefix is kept.
         let mut common = change.key;
         while let Some(other) = self.pop_delete(change.position) {
-            common = &common[..common.iter().zip(&other).take_while(|(one, other)| one == other).count()];
+            common = &common
+                [..common.iter().zip(&other).take_while(|(one, other)| one == other).count()];
         }
         self.add(ChangeRef::summary(change.position, common), chunk_bytes_max);
     }
 
-    /// Removes the last change if it is a delete or a summary of this position, and returns its key. Keys that expire there may be anywhere, so they stay.
+    /// Removes the last change if it is a delete or a summary of this position, and returns its
+    /// key. Keys that expire there may be anywhere, so they stay.
     fn pop_delete(&mut self, position: Index) -> Option<Vec<u8>> {
-        self.bytes -= self.chunks.pop_back_if(|chunk| chunk.changes.is_empty()).map_or(0, |chunk| chunk.bytes());
+        self.bytes -= self
+            .chunks
+            .pop_back_if(|chunk| chunk.changes.is_empty())
+            .map_or(0, |chunk| chunk.bytes());
         let newest = self.chunks.back_mut()?;
-        let change = newest.changes.pop_if(|change| change.position == position && change.kind != Some(ChangeKind::Expire))?;
+        let change = newest.changes.pop_if(|change| {
+            change.position == position && change.kind != Some(ChangeKind::Expire)
+        })?;
         Some(newest.data.drain(change.key_start as usize..).collect())
     }
 
@@ -238,7 +304,8 @@ impl Part {
         if !self.chunks.back().is_some_and(|newest| newest.has_room(len)) {
             let data_bytes = chunk_bytes_max.min(self.bytes); // a part with few changes stays small
             let changes = Vec::with_capacity(CHUNK_CHANGES_MAX.min(1 + data_bytes / 64));
-            let chunk = Chunk { written_at: 0, changes, data: Vec::with_capacity(len.max(data_bytes)) };
+            let chunk =
+                Chunk { written_at: 0, changes, data: Vec::with_capacity(len.max(data_bytes)) };
             self.bytes += chunk.bytes();
             self.chunks.push_back(chunk);
         }
@@ -264,15 +331,24 @@ const CHANGE_OVERHEAD: usize = 26;
 
 impl Chunk {
     fn has_room(&self, len: usize) -> bool {
-        self.changes.len() < self.changes.capacity() && self.data.len() + len <= self.data.capacity()
+        self.changes.len() < self.changes.capacity()
+            && self.data.len() + len <= self.data.capacity()
     }
 
     fn push(&mut self, ChangeRef { position, kind, key, version, value, leased }: ChangeRef<'_>) {
-        let [key_start, value_start, value_end] =
-            [0, key.len(), key.len() + value.len()].map(|len| u32::try_from(self.data.len() + len).expect("a chunk is short"));
+        let [key_start, value_start, value_end] = [0, key.len(), key.len() + value.len()]
+            .map(|len| u32::try_from(self.data.len() + len).expect("a chunk is short"));
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
-        self.changes.push(Change { position, version, key_start, value_start, value_end, kind, leased });
+        self.changes.push(Change {
+            position,
+            version,
+            key_start,
+            value_start,
+            value_end,
+            kind,
+            leased,
+        });
     }
 
     fn last(&self) -> Option<Index> {
@@ -286,9 +362,17 @@ impl Chunk {
     fn after(&self, since: Index) -> impl Iterator<Item = ChangeRef<'_>> {
         let first = self.changes.partition_point(|change| change.position <= since);
         self.changes[first..].iter().map(|change| {
-            let Change { position, version, key_start, value_start, value_end, kind, leased } = *change;
+            let Change { position, version, key_start, value_start, value_end, kind, leased } =
+                *change;
             let part = |start: u32, end: u32| &self.data[start as usize..end as usize];
-            ChangeRef { position, kind, version, leased, key: part(key_start, value_start), value: part(value_start, value_end) }
+            ChangeRef {
+                position,
+                kind,
+                version,
+                leased,
+                key: part(key_start, value_start),
+                value: part(value_start, value_end),
+            }
         })
     }
 }
@@ -324,7 +408,9 @@ mod tests {
     /// One change of 100 bytes per position.
     fn history(positions: u64, bytes_max: usize) -> History {
         let mut history = History::new(Index(0), bytes_max);
-        (1..=positions).for_each(|position| history.push(Index(position), ChangeKind::Put, b"k", position, &[7; 99], false));
+        (1..=positions).for_each(|position| {
+            history.push(Index(position), ChangeKind::Put, b"k", position, &[7; 99], false)
+        });
         history
     }
 
@@ -348,8 +434,12 @@ mod tests {
         ]) {
             keyspace.apply(Index(index), 0, &op);
         }
-        let changes: Vec<_> =
-            keyspace.history.after(Index(0), |_| true).unwrap().map(|c| (c.position.0, c.kind.unwrap(), c.version, c.value)).collect();
+        let changes: Vec<_> = keyspace
+            .history
+            .after(Index(0), |_| true)
+            .unwrap()
+            .map(|c| (c.position.0, c.kind.unwrap(), c.version, c.value))
+            .collect();
         assert_eq!(
             changes,
             [
@@ -366,11 +456,14 @@ mod tests {
     #[test]
     fn the_oldest_changes_are_dropped_and_said_to_be_gone() {
         let history = history(20_000, 1 << 20);
-        let Err(Gone(oldest)) = history.after(Index(0), |_| true).map(drop) else { panic!("two megabytes are kept") };
+        let Err(Gone(oldest)) = history.after(Index(0), |_| true).map(drop) else {
+            panic!("two megabytes are kept")
+        };
         assert!((5_000..15_000).contains(&oldest.0), "{oldest}");
         assert_eq!(history.after(Index(oldest.0 - 1), |_| true).map(drop), Err(Gone(oldest)));
         for since in [oldest.0, oldest.0 + 1, oldest.0 + 1000, 19_999, 20_000, 20_001] {
-            let found = history.after(Index(since), |_| true).unwrap().map(|change| change.position.0);
+            let found =
+                history.after(Index(since), |_| true).unwrap().map(|change| change.position.0);
             assert!(found.eq(since + 1..=20_000), "after {since}");
         }
     }
@@ -379,7 +472,8 @@ mod tests {
     fn a_dropped_part_of_a_transaction_takes_the_rest_with_it() {
         let mut history = History::new(Index(0), 0);
         for position in [1, 2] {
-            (0..1500).for_each(|_| history.push(Index(position), ChangeKind::Put, b"k", 1, b"", false));
+            (0..1500)
+                .for_each(|_| history.push(Index(position), ChangeKind::Put, b"k", 1, b"", false));
         }
         assert_eq!(history.after(Index(1), |_| true).map(drop), Err(Gone(Index(2))));
         assert_eq!(history.after(Index(2), |_| true).unwrap().count(), 0);
@@ -388,10 +482,15 @@ mod tests {
     #[test]
     fn the_latest_changes_are_kept_however_many_parts_there_are() {
         let mut history = History::new(Index(0), 1 << 20);
-        let grants: Vec<_> = (0..=200).map(|byte| Grant { role: Role::Write, prefix: vec![byte] }).collect();
+        let grants: Vec<_> =
+            (0..=200).map(|byte| Grant { role: Role::Write, prefix: vec![byte] }).collect();
         history.divide(Index(0), grants.iter());
-        (1..=200).for_each(|byte| history.push(Index(1), ChangeKind::Put, &[byte], 1, &[0; 6_000], false));
-        (0..20).for_each(|byte| history.push(Index(2), ChangeKind::Put, &[0, byte], 1, &[0; 6_000], false));
+        (1..=200).for_each(|byte| {
+            history.push(Index(1), ChangeKind::Put, &[byte], 1, &[0; 6_000], false)
+        });
+        (0..20).for_each(|byte| {
+            history.push(Index(2), ChangeKind::Put, &[0, byte], 1, &[0; 6_000], false)
+        });
         assert_eq!(history.after(Index(1), |_| true).map(Iterator::count), Ok(20));
     }
 
@@ -402,7 +501,8 @@ mod tests {
             history.push(Index(position), ChangeKind::Put, b"k", 1, b"value", false);
         }
         let read = |since, bytes_max| {
-            let (position, changes) = history.read(Index(since), Index(12), bytes_max, false, |_| true).unwrap();
+            let (position, changes) =
+                history.read(Index(since), Index(12), bytes_max, false, |_| true).unwrap();
             (position.0, positions(&changes))
         };
         assert_eq!(read(4, 1), (5, vec![5, 5, 5]));
@@ -410,7 +510,8 @@ mod tests {
         assert_eq!(read(7, 1), (12, vec![9]));
         assert_eq!(read(4, 100), (7, vec![5, 5, 5, 7, 7]));
         assert_eq!(read(9, 100), (12, vec![]));
-        let (position, changes) = history.read(Index(4), Index(12), 1, true, |change| change.key == b"other").unwrap();
+        let (position, changes) =
+            history.read(Index(4), Index(12), 1, true, |change| change.key == b"other").unwrap();
         assert_eq!((position, changes), (Index(12), vec![]));
     }
 
@@ -419,12 +520,25 @@ mod tests {
         let mut history = History::new(Index(0), 4 * CHANGES_LEN_MAX);
         history.push(Index(1), ChangeKind::Put, b"k", 1, b"", false);
         for n in 0..1_000_000 {
-            history.push(Index(2), ChangeKind::Delete, format!("web/{n:07}").as_bytes(), 1, b"", false);
+            history.push(
+                Index(2),
+                ChangeKind::Delete,
+                format!("web/{n:07}").as_bytes(),
+                1,
+                b"",
+                false,
+            );
         }
         history.push(Index(3), ChangeKind::Put, b"k", 1, b"", false);
         let read = |since, from: &str, to: &str| {
-            let range = Range { from: from.as_bytes().into(), to: Some(to.as_bytes().into()), keys_only: false, limit: None };
-            let read = history.read(Index(since), Index(3), NO_LIMIT, false, |change| range.concerns(change));
+            let range = Range {
+                from: from.as_bytes().into(),
+                to: Some(to.as_bytes().into()),
+                keys_only: false,
+                limit: None,
+            };
+            let read = history
+                .read(Index(since), Index(3), NO_LIMIT, false, |change| range.concerns(change));
             read.map(|(position, changes)| (position.0, positions(&changes)))
         };
         assert_eq!(read(0, "a", "z"), Ok((1, vec![1])));
@@ -432,13 +546,17 @@ mod tests {
             assert_eq!(read(1, from, to), Err(Gone(Index(2))), "{from}");
         }
         assert_eq!(read(2, "a", "z"), Ok((3, vec![3])));
-        assert_eq!([read(0, "a", "web/"), read(0, "wec", "z")], [Ok((3, vec![1, 3])), Ok((3, vec![]))]);
+        assert_eq!(
+            [read(0, "a", "web/"), read(0, "wec", "z")],
+            [Ok((3, vec![1, 3])), Ok((3, vec![]))]
+        );
     }
 
     #[test]
     fn a_reply_looks_at_a_limited_number_of_changes() {
         let history = history(HISTORY_STEPS_MAX as u64 + 9, NO_LIMIT);
-        let read = history.read(Index(0), Index(1 << 20), NO_LIMIT, false, |change| change.kind.is_none());
+        let read =
+            history.read(Index(0), Index(1 << 20), NO_LIMIT, false, |change| change.kind.is_none());
         assert_eq!(read, Ok((Index(HISTORY_STEPS_MAX as u64), vec![])));
     }
 }

@@ -1,9 +1,13 @@
-//! Converts the replicated state to the content of a snapshot, in slices from frozen views, and back. It knows nothing of files or peers.
+//! Converts the replicated state to the content of a snapshot, in slices from frozen views, and
+//! back. It knows nothing of files or peers.
 //!
-//! Nodes that have applied the same entries produce the same content: users by name, sessions and leases by id, locks by name, keys in byte order, and nothing specific to a node.
+//! Nodes that have applied the same entries produce the same content: users by name, sessions and
+//! leases by id, locks by name, keys in byte order, and nothing specific to a node.
 
 use data::SnapshotMeta;
-use wire::image::{HorizonImage, ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len};
+use wire::image::{
+    HorizonImage, ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len,
+};
 use wire::{LeaseId, User};
 
 use super::State;
@@ -63,7 +67,12 @@ impl ImageEncoder {
     }
 
     /// Appends about `bytes_max` bytes of content.
-    pub(crate) fn slice(&mut self, state: &mut State, bytes_max: usize, out: &mut Vec<u8>) -> SliceStatus {
+    pub(crate) fn slice(
+        &mut self,
+        state: &mut State,
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+    ) -> SliceStatus {
         let end = out.len() + bytes_max;
         if let Some(head) = self.head.take() {
             head.encode(out);
@@ -98,7 +107,8 @@ impl ImageEncoder {
             }
         }
         let slice = state.keyspace.read_view(self.keys, out.len() < end, |key, slot, _| {
-            KeyImage { key, value: slot.value, version: slot.version, modified: slot.modified }.encode(slot.lease, out);
+            KeyImage { key, value: slot.value, version: slot.version, modified: slot.modified }
+                .encode(slot.lease, out);
             out.len() < end
         });
         if slice.expect(NEVER_DROPPED).is_last { SliceStatus::End } else { SliceStatus::More }
@@ -124,7 +134,8 @@ impl ImageEncoder {
     }
 }
 
-/// Ends a part if all of it was read: then the next one follows. Otherwise returns how the slice ends.
+/// Ends a part if all of it was read: then the next one follows. Otherwise returns how the slice
+/// ends.
 fn end_part(part: &mut Option<ViewId>, is_read: Option<bool>) -> Option<SliceStatus> {
     part.take_if(|_| is_read.expect(NEVER_DROPPED));
     part.map(|_| SliceStatus::More)
@@ -188,23 +199,29 @@ impl Loading {
                 self.head = Some(head);
                 Ok(())
             }
-            (Record::User(user), Some(_)) if self.sessions.count() == 0 && leases.count() == 0 && !has_keys => {
-                if self.users.restore(user) {
-                    Ok(())
-                } else {
-                    Err(ImageError::Order)
-                }
+            (Record::User(user), Some(_))
+                if self.sessions.count() == 0 && leases.count() == 0 && !has_keys =>
+            {
+                if self.users.restore(user) { Ok(()) } else { Err(ImageError::Order) }
             }
             (Record::Horizon(horizon), Some(_)) if self.sessions.count() == 0 => {
                 self.sessions.restore_horizon(horizon);
                 Ok(())
             }
-            (Record::Session(user, session), Some(_)) if leases.count() == 0 && !has_keys => match self.sessions.restore(&user, session) {
-                true => Ok(()),
-                false => Err(ImageError::Order),
-            },
-            (Record::Lease(lease), Some(_)) if locks.is_empty() && !has_keys && leases.restore(&lease) => Ok(()),
-            (Record::Claim(claim), Some(_)) if !has_keys && leases.contains(claim.lease) && locks.restore(&claim) => {
+            (Record::Session(user, session), Some(_)) if leases.count() == 0 && !has_keys => {
+                match self.sessions.restore(&user, session) {
+                    true => Ok(()),
+                    false => Err(ImageError::Order),
+                }
+            }
+            (Record::Lease(lease), Some(_))
+                if locks.is_empty() && !has_keys && leases.restore(&lease) =>
+            {
+                Ok(())
+            }
+            (Record::Claim(claim), Some(_))
+                if !has_keys && leases.contains(claim.lease) && locks.restore(&claim) =>
+            {
                 leases.joined(claim.lease);
                 Ok(())
             }
@@ -215,7 +232,11 @@ impl Loading {
 
     #[inline(always)]
     fn add_key(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> Result<(), ImageError> {
-        if self.head.is_some() && self.keyspace.restore(image, lease) { Ok(()) } else { Err(ImageError::Order) }
+        if self.head.is_some() && self.keyspace.restore(image, lease) {
+            Ok(())
+        } else {
+            Err(ImageError::Order)
+        }
     }
 
     /// All content was added: returns the state at `position`.
@@ -224,7 +245,9 @@ impl Loading {
         users.update();
         let counts = (sessions.count(), keyspace.key_count());
         let found = ImageError::Count { sessions: counts.0, keys: counts.1 };
-        let Some(head) = head.filter(|head| partial.is_empty() && (head.session_count, head.key_count) == counts) else {
+        let Some(head) = head
+            .filter(|head| partial.is_empty() && (head.session_count, head.key_count) == counts)
+        else {
             return Err(found);
         };
         let members = Members::of_head(&head);
@@ -280,7 +303,12 @@ mod tests {
 
         fn write(&mut self, session: u128, seq: u64, op: &Op<'_>) {
             let index = self.position.last.index.next();
-            let call = CallId { session: SessionId(session), birth_index: Index(9), seq, first_unanswered: seq };
+            let call = CallId {
+                session: SessionId(session),
+                birth_index: Index(9),
+                seq,
+                first_unanswered: seq,
+            };
             let mut command = Vec::new();
             wire::encode_write(&call, op, &mut command);
             let header = EntryHeader {
@@ -318,18 +346,44 @@ mod tests {
         let mut state = State::with_members();
         for n in 0..300_u16 {
             let value = vec![b'v'; usize::from(n)];
-            state.put(u128::from(n % 40), u64::from(n / 40 + 1), &format!("key {:03}", n * 7 % 300), &value);
+            state.put(
+                u128::from(n % 40),
+                u64::from(n / 40 + 1),
+                &format!("key {:03}", n * 7 % 300),
+                &value,
+            );
         }
         for name in ["ann", "bob"] {
-            state.write(u128::from(name.len() as u64) + 40, 1 + u64::from(name == "bob"), &Op::User(wire::UserOp::Add { name }));
+            state.write(
+                u128::from(name.len() as u64) + 40,
+                1 + u64::from(name == "bob"),
+                &Op::User(wire::UserOp::Add { name }),
+            );
         }
-        state.write(49, 1, &Op::User(wire::UserOp::Grant { name: "bob", role: wire::Role::Write, prefix: b"k" }));
+        state.write(
+            49,
+            1,
+            &Op::User(wire::UserOp::Grant { name: "bob", role: wire::Role::Write, prefix: b"k" }),
+        );
         for n in 0..20_u128 {
             let lease = wire::NewLease::Ttl { ttl_ms: 1_000_000 };
-            state.write(50 + n, 1, &Op::PutLeased { key: format!("leased {n}").as_bytes(), expect: None, lease, value: b"v" });
+            state.write(
+                50 + n,
+                1,
+                &Op::PutLeased {
+                    key: format!("leased {n}").as_bytes(),
+                    expect: None,
+                    lease,
+                    value: b"v",
+                },
+            );
             state.write(50 + n, 2, &Op::Lease(wire::LeaseOp::Grant { ttl_ms: 2_000_000 }));
             let name = format!("lock {}", n % 7);
-            state.write(50 + n, 3, &Op::Lock(wire::LockOp::Claim { name: name.as_bytes(), shared: n < 9, lease }));
+            state.write(
+                50 + n,
+                3,
+                &Op::Lock(wire::LockOp::Claim { name: name.as_bytes(), shared: n < 9, lease }),
+            );
         }
         state
     }
@@ -344,15 +398,36 @@ mod tests {
             count += 1;
             state.put(u128::from(1000 + count), 1, &format!("key {:03}", count * 11 % 300), b"new");
             state.put(u128::from(count % 40), 100 + u64::from(count), "another", b"new");
-            state.write(u128::from(2000 + count), 1, &Op::Delete { key: format!("key {:03}", 299 - count % 300).as_bytes() });
-            let leases: Vec<wire::LeaseId> = state.leases().iter().map(|lease| lease.lease).collect();
+            state.write(
+                u128::from(2000 + count),
+                1,
+                &Op::Delete { key: format!("key {:03}", 299 - count % 300).as_bytes() },
+            );
+            let leases: Vec<wire::LeaseId> =
+                state.leases().iter().map(|lease| lease.lease).collect();
             let lease = leases[usize::from(count) % leases.len()];
-            let op = if count.is_multiple_of(2) { wire::LeaseOp::Keep { lease } } else { wire::LeaseOp::Grant { ttl_ms: 1_000 } };
+            let op = if count.is_multiple_of(2) {
+                wire::LeaseOp::Keep { lease }
+            } else {
+                wire::LeaseOp::Grant { ttl_ms: 1_000 }
+            };
             state.write(u128::from(3000 + count), 1, &Op::Lease(op));
             if let Some(claim) = state.claims().get(usize::from(count) % 20) {
-                state.write(u128::from(4000 + count), 1, &Op::Lock(wire::LockOp::Release { name: &claim.name, token: claim.token }));
+                state.write(
+                    u128::from(4000 + count),
+                    1,
+                    &Op::Lock(wire::LockOp::Release { name: &claim.name, token: claim.token }),
+                );
             }
-            state.write(u128::from(5000 + count), 1, &Op::Lock(wire::LockOp::Claim { name: b"lock 3", shared: true, lease: lease.into() }));
+            state.write(
+                u128::from(5000 + count),
+                1,
+                &Op::Lock(wire::LockOp::Claim {
+                    name: b"lock 3",
+                    shared: true,
+                    lease: lease.into(),
+                }),
+            );
         });
         assert!(count > 100, "{count} slices");
         assert!(busy == quiet, "other bytes than without writers");
@@ -367,10 +442,14 @@ mod tests {
         let mut state = state();
         let content = state.take(1 << 20, |_| {});
         for piece_len in [1, 7, 1000, content.len()] {
-            let mut again = State { position: state.position, ..load(&content, piece_len).unwrap() };
+            let mut again =
+                State { position: state.position, ..load(&content, piece_len).unwrap() };
             assert!(again.take(500, |_| {}) == content);
             assert_eq!((again.users.list().len(), again.users.list()), (2, state.users.list()));
-            assert_eq!((again.keyspace.data_bytes(), again.leases()), (state.keyspace.data_bytes(), state.leases()));
+            assert_eq!(
+                (again.keyspace.data_bytes(), again.leases()),
+                (state.keyspace.data_bytes(), state.leases())
+            );
             assert_eq!((again.claims().len(), again.claims()), (20, state.claims()));
         }
     }
@@ -382,8 +461,17 @@ mod tests {
         let image = load(&content, 100).unwrap();
         for session in 0..41 {
             for seq in 1..10 {
-                let call = CallId { session: SessionId(session), birth_index: Index(9), seq, first_unanswered: 1 };
-                assert_eq!(image.sessions.check("", &call), state.sessions.check("", &call), "session {session} call {seq}");
+                let call = CallId {
+                    session: SessionId(session),
+                    birth_index: Index(9),
+                    seq,
+                    first_unanswered: 1,
+                };
+                assert_eq!(
+                    image.sessions.check("", &call),
+                    state.sessions.check("", &call),
+                    "session {session} call {seq}"
+                );
             }
         }
     }
@@ -416,7 +504,10 @@ mod tests {
         let mut state = state();
         let content = state.take(1 << 20, |_| {});
         for cut in [0, 1, 10, 200, content.len() / 2, content.len() - 1] {
-            assert!(matches!(load(&content[..cut], 64), Err(ImageError::Count { .. })), "cut at {cut}");
+            assert!(
+                matches!(load(&content[..cut], 64), Err(ImageError::Count { .. })),
+                "cut at {cut}"
+            );
         }
         let twice = [&content[..], &content[..]].concat();
         assert_eq!(load(&twice, 64).err(), Some(ImageError::Order));
@@ -445,20 +536,32 @@ mod tests {
         head.encode(&mut unordered);
         session(1).encode("", &mut unordered);
         session(2).encode("", &mut unordered);
-        assert_eq!(load(&unordered, 64).err(), Some(ImageError::Order), "two sessions active at one index");
+        assert_eq!(
+            load(&unordered, 64).err(),
+            Some(ImageError::Order),
+            "two sessions active at one index"
+        );
     }
 
     #[test]
     fn a_snapshot_of_a_later_level_names_the_version_that_can_read_it() {
         let mut state = State::with_members();
-        state.level = wire::ClusterLevel { level: wire::LEVEL_MAX + 1, version: "9.8.7".to_owned(), pinned: None };
+        state.level = wire::ClusterLevel {
+            level: wire::LEVEL_MAX + 1,
+            version: "9.8.7".to_owned(),
+            pinned: None,
+        };
         let mut content = state.take(1 << 20, |_| {});
-        content.extend_from_slice(b"\0\0\0y"); // no removed members, and a later field of the head, which is the only record
+        // no removed members, and a later field of the head, which is the only record
+        content.extend_from_slice(b"\0\0\0y");
         let len = u32::from_le_bytes(content[1..5].try_into().unwrap()) + 4;
         content[1..5].copy_from_slice(&len.to_le_bytes());
         content.extend_from_slice(&[4, 0, 0, 0, 0]); // a record of an unknown type
         let error = load(&content, 1 << 20).err().expect("this program is too old");
-        assert!(matches!(error, ImageError::TooOld(_)) && error.to_string().contains("9.8.7"), "{error}");
+        assert!(
+            matches!(error, ImageError::TooOld(_)) && error.to_string().contains("9.8.7"),
+            "{error}"
+        );
     }
 
     /// 72 of the bytes are the container of the file.

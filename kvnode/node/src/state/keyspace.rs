@@ -1,5 +1,5 @@
-//! The map of keys with their leases, and what each operation does to it. Applying never fails: a lost cas is a reply, the same on every
-//! node. It knows nothing of raft, sessions or sockets.
+//! The map of keys with their leases, and what each operation does to it. Applying never fails: a
+//! lost cas is a reply, the same on every node. It knows nothing of raft, sessions or sockets.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -13,7 +13,9 @@ use wire::command::transaction::{Condition, KeyWrite, Transaction};
 use wire::command::{Expect, Op};
 use wire::image::KeyImage;
 use wire::limits::{ENDED_PER_ENTRY_MAX, VALUE_LEN_MAX};
-use wire::{ChangeKind, ClaimState, Holder, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Role, User};
+use wire::{
+    ChangeKind, ClaimState, Holder, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Role, User,
+};
 
 use crate::limits::Bounds;
 use crate::state::hash::mix;
@@ -25,8 +27,9 @@ use crate::state::map::key::Key;
 use crate::state::map::slot::{NewValue, Slot};
 use crate::state::views::{LiveMap, Slice, ViewId, Views};
 
-/// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most keys need a sixth of this. The separator of a
-/// leaf is not counted: keys of many KiB that differ only at their ends take twice their length.
+/// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most
+/// keys need a sixth of this. The separator of a leaf is not counted: keys of many KiB that differ
+/// only at their ends take twice their length.
 pub(crate) const KEY_BYTES: u64 = 192;
 
 #[derive(Default)]
@@ -37,27 +40,34 @@ pub(crate) struct Keyspace {
     data_bytes: u64,
     /// Sum of the digests of all slots.
     slots_digest: u64,
-    /// The views whose values are checked. For one of all keys: the sum of the digests that are still to be read.
+    /// The views whose values are checked. For one of all keys: the sum of the digests that are
+    /// still to be read.
     checked_views: BTreeMap<ViewId, Option<u64>>,
     is_rotten: Cell<bool>,
-    /// The highest version that any deleted key had. New keys start above it. Otherwise a deleted and recreated key would repeat its versions, and a
-    /// `cas` that expects version 1 would overwrite a value that its client has never seen.
+    /// The highest version that any deleted key had. New keys start above it. Otherwise a deleted
+    /// and recreated key would repeat its versions, and a `cas` that expects version 1 would
+    /// overwrite a value that its client has never seen.
     deleted_version_max: u64,
     pub(crate) leases: Leases,
     pub(crate) locks: Locks,
 }
 
 impl Keyspace {
-    /// Executes `op` at log position `index` and cluster time `time_ms`. Keys and values were checked before they entered the log. Only the state can
-    /// decide whether an append makes a value too long: that is a reply.
+    /// Executes `op` at log position `index` and cluster time `time_ms`. Keys and values were
+    /// checked before they entered the log. Only the state can decide whether an append makes a
+    /// value too long: that is a reply.
     pub(crate) fn apply(&mut self, index: Index, time_ms: u64, op: &Op<'_>) -> Written {
         let (outcome, version) = match *op {
             Op::Put { key, value } => (WriteOutcome::Done, self.put(index, key, value, None)),
-            Op::PutLeased { key, expect, lease, value } => self.put_leased(index, time_ms, key, expect, lease, value),
+            Op::PutLeased { key, expect, lease, value } => {
+                self.put_leased(index, time_ms, key, expect, lease, value)
+            }
             Op::Lease(op) => (self.change_lease(index, time_ms, op), 0),
             Op::Lock(op) => (self.change_lock(index, time_ms, op), 0),
             Op::DeletePrefix { .. } | Op::User(_) => {
-                unreachable!("the state does it: users are no keys, and many keys are deleted in slices")
+                unreachable!(
+                    "the state does it: users are no keys, and many keys are deleted in slices"
+                )
             }
             Op::Append { key, value } => self.append(index, key, value),
             Op::Delete { key } => match self.remove(index, key, ChangeKind::Delete) {
@@ -88,7 +98,9 @@ impl Keyspace {
     /// The length of the stored values that `op` must read or may have to copy.
     pub(crate) fn changed_len(&self, op: &Op<'_>) -> usize {
         match op {
-            Op::Transaction(transaction) => transaction.writes().map(|write| self.changed_len(&write.into())).sum(),
+            Op::Transaction(transaction) => {
+                transaction.writes().map(|write| self.changed_len(&write.into())).sum()
+            }
             Op::Append { key, .. } | Op::Incr { key, .. } => self.value_len(key),
             _ => 0,
         }
@@ -97,11 +109,13 @@ impl Keyspace {
     /// Deletes up to `count` keys that begin with `prefix`. Returns how many.
     pub(crate) fn delete_some(&mut self, index: Index, prefix: &[u8], count: usize) -> usize {
         let keys = self.map.iter_from(Bound::Included(prefix)).map(|(key, _)| key);
-        let keys: Vec<Key> = keys.take_while(|key| key.starts_with(prefix)).take(count).map(Key::from).collect();
+        let keys: Vec<Key> =
+            keys.take_while(|key| key.starts_with(prefix)).take(count).map(Key::from).collect();
         keys.iter().filter(|key| self.remove(index, key, ChangeKind::Delete)).count()
     }
 
-    /// Deletes keys whose lease has ended at this time, then its claims of locks and the lease. The next entries delete what is above the limit.
+    /// Deletes keys whose lease has ended at this time, then its claims of locks and the lease. The
+    /// next entries delete what is above the limit.
     pub(crate) fn end_leases(&mut self, index: Index, time_ms: u64) {
         for _ in 0..ENDED_PER_ENTRY_MAX {
             match self.leases.next_ended(time_ms) {
@@ -121,7 +135,9 @@ impl Keyspace {
     }
 
     fn checked(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
-        self.map.get(key).inspect(|slot| self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum))
+        self.map.get(key).inspect(|slot| {
+            self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum)
+        })
     }
 
     /// Whether a read has found that a key or a value differs from what was written.
@@ -129,7 +145,8 @@ impl Keyspace {
         self.is_rotten.get()
     }
 
-    /// Checks what is read from a view that was just opened: each value, and if it `is_whole` also keys and versions.
+    /// Checks what is read from a view that was just opened: each value, and if it `is_whole` also
+    /// keys and versions.
     pub(crate) fn check_view(&mut self, id: ViewId, is_whole: bool) {
         self.checked_views.insert(id, is_whole.then_some(self.slots_digest));
     }
@@ -138,12 +155,25 @@ impl Keyspace {
     #[cfg(test)]
     pub(crate) fn rot(&mut self, key: &[u8], added: &[u8], version_change: u64) {
         self.map.write(key, |old| {
-            old.map(|old| Slot { version: old.version ^ version_change, ..old.with(NewValue { kept_len: 0, added }) }).unwrap()
+            old.map(|old| Slot {
+                version: old.version ^ version_change,
+                ..old.with(NewValue { kept_len: 0, added })
+            })
+            .unwrap()
         });
     }
 
-    fn value(&self, Slot { value, version, modified, lease, .. }: Slot<&[u8]>, now_ms: u64) -> Value {
-        Value { value: value.to_vec(), version, modified, lease: lease.map(|lease| self.leases.of_key(lease, now_ms)) }
+    fn value(
+        &self,
+        Slot { value, version, modified, lease, .. }: Slot<&[u8]>,
+        now_ms: u64,
+    ) -> Value {
+        Value {
+            value: value.to_vec(),
+            version,
+            modified,
+            lease: lease.map(|lease| self.leases.of_key(lease, now_ms)),
+        }
     }
 
     /// 0 if the key does not exist.
@@ -153,7 +183,12 @@ impl Keyspace {
 
     /// Opens a view of a range of keys as they are now, at `position`.
     pub(crate) fn open_view(&mut self, position: Index, from: &[u8], to: Option<&[u8]>) -> ViewId {
-        self.views.open(position, from.into(), to.map(Into::into), usize::try_from(self.data_bytes).expect("they are in memory"))
+        self.views.open(
+            position,
+            from.into(),
+            to.map(Into::into),
+            usize::try_from(self.data_bytes).expect("they are in memory"),
+        )
     }
 
     /// Opens a view of all keys, for a snapshot.
@@ -164,12 +199,19 @@ impl Keyspace {
     }
 
     /// Continues to read a view until `take` has enough; see `Views::read`.
-    pub(crate) fn read_view(&mut self, id: ViewId, any: bool, mut take: impl FnMut(&[u8], Slot<&[u8]>, &Leases) -> bool) -> Option<Slice> {
+    pub(crate) fn read_view(
+        &mut self,
+        id: ViewId,
+        any: bool,
+        mut take: impl FnMut(&[u8], Slot<&[u8]>, &Leases) -> bool,
+    ) -> Option<Slice> {
         let (mut check, is_rotten) = (self.checked_views.remove(&id), self.is_rotten.get_mut());
         let slice = self.views.read(id, &self.map, any, |key, slot| {
             if let Some(left) = &mut check {
                 *is_rotten |= crc32c(slot.value) != slot.checksum;
-                *left = left.map(|left| left.wrapping_sub(slot_digest(key_sums(key), &slot, slot.value.len())));
+                *left = left.map(|left| {
+                    left.wrapping_sub(slot_digest(key_sums(key), &slot, slot.value.len()))
+                });
             }
             take(key, slot, &self.leases)
         })?;
@@ -197,18 +239,20 @@ impl Keyspace {
 
     /// The claims of locks after this one, by name, those of a lock in order.
     pub(crate) fn claims(&self, after: ClaimId, now_ms: u64) -> impl Iterator<Item = LockClaim> {
-        self.locks.list(after).map(move |Listed { name, token, lease, shared, held, cache }| LockClaim {
-            name: name.to_vec(),
-            token,
-            shared,
-            held,
-            cache,
-            lease: self.leases.of_key(lease, now_ms),
+        self.locks.list(after).map(move |Listed { name, token, lease, shared, held, cache }| {
+            LockClaim {
+                name: name.to_vec(),
+                token,
+                shared,
+                held,
+                cache,
+                lease: self.leases.of_key(lease, now_ms),
+            }
         })
     }
 
-    /// A key or lock of the lease that the user may not write. The keys of a prefix are skipped, so this takes a step for each prefix, however
-    /// many keys there are.
+    /// A key or lock of the lease that the user may not write. The keys of a prefix are skipped, so
+    /// this takes a step for each prefix, however many keys there are.
     pub(crate) fn outside_of(&self, lease: LeaseId, user: &User) -> Option<Vec<u8>> {
         let first = |next: &dyn Fn(&[u8]) -> Option<Vec<u8>>| {
             let mut from = Vec::new();
@@ -240,10 +284,13 @@ impl Keyspace {
         self.deleted_version_max
     }
 
-    /// Covers every key with its value, version, position and lease, every lease and lock, and `deleted_version_max`. Equal states have equal digests, in
-    /// whatever order they were built.
+    /// Covers every key with its value, version, position and lease, every lease and lock, and
+    /// `deleted_version_max`. Equal states have equal digests, in whatever order they were built.
     pub(crate) fn digest(&self) -> u64 {
-        self.slots_digest.wrapping_add(mix(self.deleted_version_max)).wrapping_add(self.leases.digest()).wrapping_add(self.locks.digest())
+        self.slots_digest
+            .wrapping_add(mix(self.deleted_version_max))
+            .wrapping_add(self.leases.digest())
+            .wrapping_add(self.locks.digest())
     }
 
     /// With the highest version of a deleted key that a snapshot gives.
@@ -251,46 +298,69 @@ impl Keyspace {
         Keyspace { deleted_version_max, ..self }
     }
 
-    /// Adds a key from a snapshot. Returns false if it is out of order, or if its lease does not exist.
+    /// Adds a key from a snapshot. Returns false if it is out of order, or if its lease does not
+    /// exist.
     #[inline(always)]
     pub(crate) fn restore(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> bool {
         let KeyImage { key, value, version, modified } = *image;
         let slot = Slot { value, checksum: crc32c(value), version, modified, lease };
-        let is_valid = lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.try_push(key, &slot);
+        let is_valid =
+            lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.try_push(key, &slot);
         if is_valid {
             self.leases.moved(key, None, lease);
-            self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums(key), &slot, value.len()));
+            self.slots_digest =
+                self.slots_digest.wrapping_add(slot_digest(key_sums(key), &slot, value.len()));
             self.data_bytes += weight(key, value.len());
         }
         is_valid
     }
 
-    /// Ends all claims, and lets every key count as written at `position`, with that number as its version. An entry raises the highest version by
-    /// one at most, so no version has ever been above its position. No view may be open.
+    /// Ends all claims, and lets every key count as written at `position`, with that number as its
+    /// version. An entry raises the highest version by one at most, so no version has ever been
+    /// above its position. No view may be open.
     pub(crate) fn renumber(&mut self, position: Index) {
         const KEYS_AT_ONCE: usize = 1024;
-        for claim in self.locks.list(ClaimId::default()).map(|claim| (claim.name.into(), claim.token)).collect::<Vec<ClaimId>>() {
+        for claim in self
+            .locks
+            .list(ClaimId::default())
+            .map(|claim| (claim.name.into(), claim.token))
+            .collect::<Vec<ClaimId>>()
+        {
             self.release(&claim);
         }
         (self.deleted_version_max, self.slots_digest) = (position.0, 0);
         let mut keys: Vec<Key> = Vec::new();
         loop {
             let from = keys.last().map_or(Bound::Unbounded, |last| Bound::Excluded(&last[..]));
-            keys = self.map.iter_from(from).take(KEYS_AT_ONCE).map(|(key, _)| Key::from(key)).collect();
+            keys = self
+                .map
+                .iter_from(from)
+                .take(KEYS_AT_ONCE)
+                .map(|(key, _)| Key::from(key))
+                .collect();
             if keys.is_empty() {
                 return;
             }
             for key in &keys {
                 let new = self.map.write(key, |old| {
                     let old = old.expect("the key was just listed");
-                    Slot { version: position.0, modified: position, ..old.with(NewValue { kept_len: old.value.len(), added: &[] }) }
+                    Slot {
+                        version: position.0,
+                        modified: position,
+                        ..old.with(NewValue { kept_len: old.value.len(), added: &[] })
+                    }
                 });
-                self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums(key), &new, new.value.len()));
+                self.slots_digest = self.slots_digest.wrapping_add(slot_digest(
+                    key_sums(key),
+                    &new,
+                    new.value.len(),
+                ));
             }
         }
     }
 
-    /// Prepares this keyspace to replace another: its views get new ids, so that a reader of an old view cannot continue in one of these.
+    /// Prepares this keyspace to replace another: its views get new ids, so that a reader of an old
+    /// view cannot continue in one of these.
     pub(crate) fn replacing(mut self, other: &Keyspace) -> Keyspace {
         self.views.continue_ids_after(&other.views);
         self
@@ -303,7 +373,8 @@ impl Keyspace {
         self
     }
 
-    /// Drops about `count` keys of a replaced state. Freeing all at once would stall the node. Returns false once few are left.
+    /// Drops about `count` keys of a replaced state. Freeing all at once would stall the node.
+    /// Returns false once few are left.
     pub(crate) fn drop_some(&mut self, count: usize) -> bool {
         self.map.drop_some(count)
     }
@@ -315,12 +386,23 @@ impl Keyspace {
 
     fn append(&mut self, index: Index, key: &[u8], value: &[u8]) -> (WriteOutcome, u64) {
         match self.map.get(key) {
-            Some(old) if is_too_long(old.value.len(), value) => (WriteOutcome::ValueTooLong, old.version),
-            old => (WriteOutcome::Done, self.write(index, ChangeKind::Append, key, value, old.and_then(|old| old.lease))),
+            Some(old) if is_too_long(old.value.len(), value) => {
+                (WriteOutcome::ValueTooLong, old.version)
+            }
+            old => (
+                WriteOutcome::Done,
+                self.write(index, ChangeKind::Append, key, value, old.and_then(|old| old.lease)),
+            ),
         }
     }
 
-    fn cas(&mut self, index: Index, key: &[u8], expect: Expect<'_>, value: &[u8]) -> (WriteOutcome, u64) {
+    fn cas(
+        &mut self,
+        index: Index,
+        key: &[u8],
+        expect: Expect<'_>,
+        value: &[u8],
+    ) -> (WriteOutcome, u64) {
         match self.holds(key, expect.into()) {
             true => (WriteOutcome::Swapped, self.put(index, key, value, None)),
             false => (WriteOutcome::NotSwapped, self.version(key)),
@@ -339,7 +421,9 @@ impl Keyspace {
         if expect.is_some_and(|expect| !self.holds(key, expect.into())) {
             return (WriteOutcome::NotSwapped, self.version(key));
         }
-        let Some(lease) = self.leases.open(index, time_ms, lease) else { return (WriteOutcome::LeaseNotFound, self.version(key)) };
+        let Some(lease) = self.leases.open(index, time_ms, lease) else {
+            return (WriteOutcome::LeaseNotFound, self.version(key));
+        };
         let outcome = if expect.is_some() { WriteOutcome::Swapped } else { WriteOutcome::Done };
         (outcome, self.put(index, key, value, Some(lease)))
     }
@@ -363,9 +447,15 @@ impl Keyspace {
     fn change_lock(&mut self, index: Index, time_ms: u64, op: LockOp<'_>) -> WriteOutcome {
         match op {
             LockOp::Claim { name, shared, lease } => {
-                let Some(lease) = self.leases.open(index, time_ms, lease) else { return WriteOutcome::LeaseNotFound };
+                let Some(lease) = self.leases.open(index, time_ms, lease) else {
+                    return WriteOutcome::LeaseNotFound;
+                };
                 self.leases.joined(lease);
-                if self.locks.claim(name, index, lease, shared) { WriteOutcome::Done } else { WriteOutcome::Waiting }
+                if self.locks.claim(name, index, lease, shared) {
+                    WriteOutcome::Done
+                } else {
+                    WriteOutcome::Waiting
+                }
             }
             LockOp::Cache { prefix, shared, ttl_ms } => {
                 self.leases.grant(index, time_ms, ttl_ms, true);
@@ -373,7 +463,9 @@ impl Keyspace {
                 self.locks.claim_cache(prefix, index, shared);
                 WriteOutcome::Done
             }
-            LockOp::Release { name, token } if self.release(&(name.into(), token)) => WriteOutcome::Done,
+            LockOp::Release { name, token } if self.release(&(name.into(), token)) => {
+                WriteOutcome::Done
+            }
             LockOp::Release { .. } => WriteOutcome::ClaimNotFound,
         }
     }
@@ -395,23 +487,38 @@ impl Keyspace {
         match self.sum(key, amount) {
             Ok(sum) => {
                 let lease = self.map.get(key).and_then(|slot| slot.lease);
-                (WriteOutcome::Incremented(sum), self.put(index, key, sum.to_string().as_bytes(), lease))
+                (
+                    WriteOutcome::Incremented(sum),
+                    self.put(index, key, sum.to_string().as_bytes(), lease),
+                )
             }
             Err(WriteError::Overflow) => (WriteOutcome::Overflow, self.version(key)),
             Err(_) => (WriteOutcome::NotANumber, self.version(key)),
         }
     }
 
-    fn transaction(&mut self, index: Index, time_ms: u64, transaction: &Transaction<'_>) -> WriteOutcome {
-        if let Some((check, _)) = (0..).zip(transaction.checks()).find(|(_, check)| !self.holds(check.key, check.condition)) {
+    fn transaction(
+        &mut self,
+        index: Index,
+        time_ms: u64,
+        transaction: &Transaction<'_>,
+    ) -> WriteOutcome {
+        if let Some((check, _)) = (0..)
+            .zip(transaction.checks())
+            .find(|(_, check)| !self.holds(check.key, check.condition))
+        {
             return WriteOutcome::CheckFailed(check);
         }
         // Each key is written once, so the state before tells whether all writes are possible.
         for (write, key_write) in (0..).zip(transaction.writes()) {
             let possible = match key_write {
-                KeyWrite::Append { key, value } if is_too_long(self.value_len(key), value) => Err(WriteError::ValueTooLong),
+                KeyWrite::Append { key, value } if is_too_long(self.value_len(key), value) => {
+                    Err(WriteError::ValueTooLong)
+                }
                 KeyWrite::Incr { key, amount } => self.sum(key, amount).map(drop),
-                KeyWrite::PutLeased { lease: NewLease::Existing { lease }, .. } if !self.leases.is_alive(lease, time_ms) => {
+                KeyWrite::PutLeased { lease: NewLease::Existing { lease }, .. }
+                    if !self.leases.is_alive(lease, time_ms) =>
+                {
                     Err(WriteError::LeaseNotFound)
                 }
                 _ => Ok(()),
@@ -421,12 +528,22 @@ impl Keyspace {
             }
         }
         // A lease may lose its last key before it gets another. It exists until the end.
-        let existing = |write| if let KeyWrite::PutLeased { lease: NewLease::Existing { lease }, .. } = write { Some(lease) } else { None };
+        let existing = |write| {
+            if let KeyWrite::PutLeased { lease: NewLease::Existing { lease }, .. } = write {
+                Some(lease)
+            } else {
+                None
+            }
+        };
         let leases = || transaction.writes().filter_map(existing);
         leases().for_each(|lease| self.leases.joined(lease));
         for write in transaction.writes() {
             let outcome = self.apply(index, time_ms, &Op::from(write)).outcome;
-            assert_ne!(outcome, WriteOutcome::LeaseNotFound, "all writes of a transaction are possible: {write:?}");
+            assert_ne!(
+                outcome,
+                WriteOutcome::LeaseNotFound,
+                "all writes of a transaction are possible: {write:?}"
+            );
         }
         leases().for_each(|lease| self.leases.left(lease));
         WriteOutcome::Committed
@@ -440,9 +557,14 @@ impl Keyspace {
         match condition {
             Condition::Absent => slot.is_none(),
             Condition::Present => slot.is_some(),
-            Condition::Value(value) => self.value_len(key) == value.len() && self.checked(key).is_some_and(|slot| slot.value == value),
+            Condition::Value(value) => {
+                self.value_len(key) == value.len()
+                    && self.checked(key).is_some_and(|slot| slot.value == value)
+            }
             Condition::Version(version) => slot.is_some_and(|slot| slot.version == version),
-            Condition::UnchangedSince(position) => slot.is_some_and(|slot| slot.modified <= position),
+            Condition::UnchangedSince(position) => {
+                slot.is_some_and(|slot| slot.modified <= position)
+            }
             Condition::Locked(_) => unreachable!("it is about a lock"),
         }
     }
@@ -454,25 +576,45 @@ impl Keyspace {
 
     /// The number under `key`, plus `amount`.
     fn sum(&self, key: &[u8], amount: i64) -> Result<i64, WriteError> {
-        let number = self.checked(key).map_or(Some(0), |slot| number_in(slot.value)).ok_or(WriteError::NotANumber)?;
+        let number = self
+            .checked(key)
+            .map_or(Some(0), |slot| number_in(slot.value))
+            .ok_or(WriteError::NotANumber)?;
         number.checked_add(amount).ok_or(WriteError::Overflow)
     }
 
     /// Puts or appends. Returns the new version.
-    fn write(&mut self, index: Index, kind: ChangeKind, key: &[u8], added: &[u8], lease: Option<LeaseId>) -> u64 {
+    fn write(
+        &mut self,
+        index: Index,
+        kind: ChangeKind,
+        key: &[u8],
+        added: &[u8],
+        lease: Option<LeaseId>,
+    ) -> u64 {
         let key_sums = key_sums(key);
         let new = self.map.write(key, |old| {
             if let Some(old) = old {
                 self.views.before_write_with(key, old.modified, || old.with(old.value.to_vec()));
-                self.slots_digest = self.slots_digest.wrapping_sub(slot_digest(key_sums, &old, old.value.len()));
+                self.slots_digest =
+                    self.slots_digest.wrapping_sub(slot_digest(key_sums, &old, old.value.len()));
                 self.data_bytes -= weight(key, old.value.len());
             }
             self.leases.moved(key, old.and_then(|old| old.lease), lease);
-            let (kept_len, checksum) = old.filter(|_| kind == ChangeKind::Append).map_or((0, 0), |old| (old.value.len(), old.checksum));
+            let (kept_len, checksum) = old
+                .filter(|_| kind == ChangeKind::Append)
+                .map_or((0, 0), |old| (old.value.len(), old.checksum));
             let version = old.map_or(self.deleted_version_max, |old| old.version) + 1;
-            Slot { value: NewValue { kept_len, added }, checksum: crc32c_append(checksum, added), version, modified: index, lease }
+            Slot {
+                value: NewValue { kept_len, added },
+                checksum: crc32c_append(checksum, added),
+                version,
+                modified: index,
+                lease,
+            }
         });
-        self.slots_digest = self.slots_digest.wrapping_add(slot_digest(key_sums, &new, new.value.len()));
+        self.slots_digest =
+            self.slots_digest.wrapping_add(slot_digest(key_sums, &new, new.value.len()));
         self.data_bytes += weight(key, new.value.len());
         self.history.push(index, kind, key, new.version, added, lease.is_some());
         new.version
@@ -482,7 +624,8 @@ impl Keyspace {
         self.map.remove(key, |slot| {
             self.views.before_write_with(key, slot.modified, || slot.with(slot.value.to_vec()));
             self.leases.moved(key, slot.lease, None);
-            self.slots_digest = self.slots_digest.wrapping_sub(slot_digest(key_sums(key), &slot, slot.value.len()));
+            self.slots_digest =
+                self.slots_digest.wrapping_sub(slot_digest(key_sums(key), &slot, slot.value.len()));
             self.deleted_version_max = self.deleted_version_max.max(slot.version);
             self.data_bytes -= weight(key, slot.value.len());
             self.history.push(index, kind, key, slot.version, &[], false);
@@ -510,7 +653,9 @@ fn key_sums(key: &[u8]) -> [u64; 2] {
 
 fn slot_digest<V>([key_sum, key_len]: [u64; 2], slot: &Slot<V>, value_len: usize) -> u64 {
     let (sums, lens) = (key_sum | u64::from(slot.checksum), key_len | value_len as u64);
-    let digest = [lens, slot.version, slot.modified.0].into_iter().fold(mix(sums), |digest, part| mix(digest ^ part));
+    let digest = [lens, slot.version, slot.modified.0]
+        .into_iter()
+        .fold(mix(sums), |digest, part| mix(digest ^ part));
     slot.lease.map_or(digest, |lease| mix(digest ^ lease.0.get()))
 }
 
@@ -530,7 +675,11 @@ mod tests {
 
     fn run(ops: &[Op<'_>]) -> (Keyspace, Vec<(WriteOutcome, u64)>) {
         let mut keyspace = Keyspace::default();
-        let answers = (1..).zip(ops).map(|(index, op)| keyspace.apply(Index(index), 0, op)).map(|w| (w.outcome, w.version)).collect();
+        let answers = (1..)
+            .zip(ops)
+            .map(|(index, op)| keyspace.apply(Index(index), 0, op))
+            .map(|w| (w.outcome, w.version))
+            .collect();
         (keyspace, answers)
     }
 
@@ -538,20 +687,32 @@ mod tests {
     fn versions_count_writes_and_a_recreated_key_repeats_none() {
         use WriteOutcome::*;
         let delete = Op::Delete { key: b"k" };
-        let (keyspace, answers) = run(&[put(b"k", b"a"), append(b"k", b"b"), delete, delete, append(b"k", b"c")]);
+        let (keyspace, answers) =
+            run(&[put(b"k", b"a"), append(b"k", b"b"), delete, delete, append(b"k", b"c")]);
         assert_eq!(answers, [(Done, 1), (Done, 2), (Deleted, 0), (NotFound, 0), (Done, 3)]);
-        assert_eq!(keyspace.get(b"k", 0), Some(Value { value: b"c".to_vec(), version: 3, modified: Index(5), lease: None }));
+        assert_eq!(
+            keyspace.get(b"k", 0),
+            Some(Value { value: b"c".to_vec(), version: 3, modified: Index(5), lease: None })
+        );
         assert_eq!((keyspace.key_count(), keyspace.data_bytes()), (1, KEY_BYTES + 2));
     }
 
     #[test]
     fn a_cas_never_mistakes_a_recreated_key_for_the_deleted_one() {
         use WriteOutcome::*;
-        let cas = |version| Op::Cas { key: b"k", expect: Expect::Version(version), value: b"clobbered" };
-        let (_, answers) = run(&[put(b"k", b"mine"), Op::Delete { key: b"k" }, put(b"k", b"yours"), cas(1), cas(2)]);
+        let cas =
+            |version| Op::Cas { key: b"k", expect: Expect::Version(version), value: b"clobbered" };
+        let (_, answers) = run(&[
+            put(b"k", b"mine"),
+            Op::Delete { key: b"k" },
+            put(b"k", b"yours"),
+            cas(1),
+            cas(2),
+        ]);
         assert_eq!(answers, [(Done, 1), (Deleted, 0), (Done, 2), (NotSwapped, 2), (Swapped, 3)]);
         // The deletion of any key raises the first version of all new ones.
-        let (_, answers) = run(&[put(b"a", b""), put(b"a", b""), Op::Delete { key: b"a" }, put(b"b", b"")]);
+        let (_, answers) =
+            run(&[put(b"a", b""), put(b"a", b""), Op::Delete { key: b"a" }, put(b"b", b"")]);
         assert_eq!(answers.last(), Some(&(Done, 3)));
     }
 
@@ -568,7 +729,15 @@ mod tests {
             cas(Expect::Version(1), b"c"),
             cas(Expect::Version(2), b"c"),
         ]);
-        let expected = [(NotSwapped, 0), (NotSwapped, 0), (Swapped, 1), (NotSwapped, 1), (Swapped, 2), (NotSwapped, 2), (Swapped, 3)];
+        let expected = [
+            (NotSwapped, 0),
+            (NotSwapped, 0),
+            (Swapped, 1),
+            (NotSwapped, 1),
+            (Swapped, 2),
+            (NotSwapped, 2),
+            (Swapped, 3),
+        ];
         assert_eq!(answers, expected);
         assert_eq!(keyspace.get(b"k", 0).unwrap().value, b"c");
     }
@@ -577,9 +746,28 @@ mod tests {
     fn an_increment_adds_to_a_number_and_refuses_anything_else() {
         use WriteOutcome::*;
         let incr = |amount| Op::Incr { key: b"k", amount };
-        let (keyspace, answers) = run(&[incr(2), incr(-5), put(b"k", b"9223372036854775807"), incr(1), incr(0), put(b"k", b"1 "), incr(1)]);
+        let (keyspace, answers) = run(&[
+            incr(2),
+            incr(-5),
+            put(b"k", b"9223372036854775807"),
+            incr(1),
+            incr(0),
+            put(b"k", b"1 "),
+            incr(1),
+        ]);
         let max = Incremented(i64::MAX);
-        assert_eq!(answers, [(Incremented(2), 1), (Incremented(-3), 2), (Done, 3), (Overflow, 3), (max, 4), (Done, 5), (NotANumber, 5)]);
+        assert_eq!(
+            answers,
+            [
+                (Incremented(2), 1),
+                (Incremented(-3), 2),
+                (Done, 3),
+                (Overflow, 3),
+                (max, 4),
+                (Done, 5),
+                (NotANumber, 5)
+            ]
+        );
         assert_eq!(keyspace.get(b"k", 0).unwrap().value, b"1 ");
     }
 
@@ -592,23 +780,52 @@ mod tests {
             writes.iter().for_each(|write| transaction.write(*write));
             let before = keyspace.digest();
             let written = keyspace.apply(Index(index), 0, &Op::Transaction(transaction.borrow()));
-            assert_eq!(keyspace.digest() == before, written.outcome != WriteOutcome::Committed, "{written:?}");
+            assert_eq!(
+                keyspace.digest() == before,
+                written.outcome != WriteOutcome::Committed,
+                "{written:?}"
+            );
             written.outcome
         };
         let (a, b, c) = (b"a".as_slice(), b"b".as_slice(), b"c".as_slice());
-        let move_one =
-            [KeyWrite::Incr { key: a, amount: -1 }, KeyWrite::Incr { key: b, amount: 1 }, KeyWrite::Append { key: c, value: b"x" }];
+        let move_one = [
+            KeyWrite::Incr { key: a, amount: -1 },
+            KeyWrite::Incr { key: b, amount: 1 },
+            KeyWrite::Append { key: c, value: b"x" },
+        ];
         assert_eq!(run(1, &[(a, Condition::Absent)], &move_one), WriteOutcome::Committed);
-        assert_eq!(run(2, &[(a, Condition::Present), (c, Condition::Absent)], &move_one), WriteOutcome::CheckFailed(1));
-        assert_eq!(run(3, &[(a, Condition::UnchangedSince(Index(1))), (c, Condition::Value(b"x"))], &move_one), WriteOutcome::Committed);
-        assert_eq!(run(4, &[(a, Condition::UnchangedSince(Index(2)))], &move_one), WriteOutcome::CheckFailed(0));
+        assert_eq!(
+            run(2, &[(a, Condition::Present), (c, Condition::Absent)], &move_one),
+            WriteOutcome::CheckFailed(1)
+        );
+        assert_eq!(
+            run(
+                3,
+                &[(a, Condition::UnchangedSince(Index(1))), (c, Condition::Value(b"x"))],
+                &move_one
+            ),
+            WriteOutcome::Committed
+        );
+        assert_eq!(
+            run(4, &[(a, Condition::UnchangedSince(Index(2)))], &move_one),
+            WriteOutcome::CheckFailed(0)
+        );
         assert_eq!(run(5, &[(a, Condition::Version(1))], &move_one), WriteOutcome::CheckFailed(0));
         let not_a_number = [KeyWrite::Delete { key: a }, KeyWrite::Incr { key: c, amount: 1 }];
-        assert_eq!(run(6, &[], &not_a_number), WriteOutcome::WriteFailed { write: 1, error: WriteError::NotANumber });
+        assert_eq!(
+            run(6, &[], &not_a_number),
+            WriteOutcome::WriteFailed { write: 1, error: WriteError::NotANumber }
+        );
         let too_long = [KeyWrite::Append { key: c, value: &vec![0; VALUE_LEN_MAX] }];
-        assert_eq!(run(7, &[], &too_long), WriteOutcome::WriteFailed { write: 0, error: WriteError::ValueTooLong });
+        assert_eq!(
+            run(7, &[], &too_long),
+            WriteOutcome::WriteFailed { write: 0, error: WriteError::ValueTooLong }
+        );
         let overflow = [KeyWrite::Incr { key: b, amount: i64::MAX }];
-        assert_eq!(run(8, &[], &overflow), WriteOutcome::WriteFailed { write: 0, error: WriteError::Overflow });
+        assert_eq!(
+            run(8, &[], &overflow),
+            WriteOutcome::WriteFailed { write: 0, error: WriteError::Overflow }
+        );
         let values = [a, b, c].map(|key| keyspace.get(key, 0).map(|found| found.value));
         assert_eq!(values, [Some(b"-2".to_vec()), Some(b"2".to_vec()), Some(b"xx".to_vec())]);
     }
@@ -623,7 +840,11 @@ mod tests {
                 keyspace.apply(Index(index), 0, &put(b"replaced", &vec![0; len]));
             }
             let taken = keyspace.map.allocated_len();
-            assert!(taken as u64 <= keyspace.data_bytes() * 5 / 4, "{taken} bytes are taken and {} counted", keyspace.data_bytes());
+            assert!(
+                taken as u64 <= keyspace.data_bytes() * 5 / 4,
+                "{taken} bytes are taken and {} counted",
+                keyspace.data_bytes()
+            );
         }
     }
 
@@ -633,9 +854,13 @@ mod tests {
         let (mut keyspace, _) = run(&[put(b"k", &full[1..])]);
         assert_eq!(keyspace.apply(Index(2), 0, &append(b"k", b"x")).outcome, WriteOutcome::Done);
         let digest = keyspace.digest();
-        let refused = Written { outcome: WriteOutcome::ValueTooLong, version: 2, position: Index(3) };
+        let refused =
+            Written { outcome: WriteOutcome::ValueTooLong, version: 2, position: Index(3) };
         assert_eq!(keyspace.apply(Index(3), 0, &append(b"k", b"x")), refused);
-        assert_eq!((keyspace.digest(), keyspace.get(b"k", 0).unwrap().value.len()), (digest, VALUE_LEN_MAX));
+        assert_eq!(
+            (keyspace.digest(), keyspace.get(b"k", 0).unwrap().value.len()),
+            (digest, VALUE_LEN_MAX)
+        );
     }
 
     #[test]
@@ -647,7 +872,8 @@ mod tests {
         other.apply(Index(2), 0, &put(b"b", b"2"));
         other.apply(Index(1), 0, &put(b"a", b"1"));
         assert_eq!(one.digest(), other.digest());
-        for change in [put(b"a", b"2"), append(b"a", b""), Op::Delete { key: b"a" }, put(b"c", b"")] {
+        for change in [put(b"a", b"2"), append(b"a", b""), Op::Delete { key: b"a" }, put(b"c", b"")]
+        {
             let before = one.digest();
             one.apply(Index(3), 0, &change);
             assert_ne!(one.digest(), before, "{change:?}");
@@ -655,6 +881,10 @@ mod tests {
         one.apply(Index(4), 0, &Op::Delete { key: b"b" });
         one.apply(Index(5), 0, &Op::Delete { key: b"c" });
         assert_eq!((one.slots_digest, one.data_bytes()), (0, 0), "no key is left");
-        assert_ne!(one.digest(), Keyspace::default().digest(), "a new key gets another version here than there");
+        assert_ne!(
+            one.digest(),
+            Keyspace::default().digest(),
+            "a new key gets another version here than there"
+        );
     }
 }

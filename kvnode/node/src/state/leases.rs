@@ -1,5 +1,6 @@
-//! Leases, and which keys belong to them. They are part of the replicated state: a lease ends with the first entry whose cluster time has reached its
-//! end, the same entry on every node. So an election delays the end of a lease, but never advances it, and never restarts its TTL.
+//! Leases, and which keys belong to them. They are part of the replicated state: a lease ends with
+//! the first entry whose cluster time has reached its end, the same entry on every node. So an
+//! election delays the end of a lease, but never advances it, and never restarts its TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -13,7 +14,8 @@ use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 
 /// Memory of a lease, in bytes.
 const LEASE_BYTES: u64 = 256;
-/// Memory of a key that belongs to a lease besides its bytes, in addition to that in the map of keys.
+/// Memory of a key that belongs to a lease besides its bytes, in addition to that in the map of
+/// keys.
 const LEASED_KEY_BYTES: u64 = 64;
 
 #[derive(Default)]
@@ -34,7 +36,8 @@ pub(crate) struct Leases {
 #[derive(Clone)]
 struct Lease {
     ttl_ms: u64,
-    /// The last millisecond of cluster time in which it is alive. It may have been granted late in the first one, so that one does not count.
+    /// The last millisecond of cluster time in which it is alive. It may have been granted late in
+    /// the first one, so that one does not count.
     end_ms: u64,
     /// The log index at which it was granted or last renewed.
     renewed: Index,
@@ -70,7 +73,8 @@ impl LastWrite for Lease {
 }
 
 impl Leases {
-    /// The lease for a key that is written at `index`: grants it, or finds it. `None`: it does not exist, or has ended.
+    /// The lease for a key that is written at `index`: grants it, or finds it. `None`: it does not
+    /// exist, or has ended.
     pub(crate) fn open(&mut self, index: Index, time_ms: u64, new: NewLease) -> Option<LeaseId> {
         match new {
             NewLease::Existing { lease } => self.is_alive(lease, time_ms).then_some(lease),
@@ -87,7 +91,10 @@ impl Leases {
     /// Grants a lease. `is_own`: it is removed with the last of its keys.
     pub(crate) fn grant(&mut self, index: Index, time_ms: u64, ttl_ms: u64, is_own: bool) {
         let end_ms = time_ms.saturating_add(ttl_ms);
-        self.insert(LeaseId::granted_at(index), Lease { ttl_ms, end_ms, renewed: index, is_own, key_count: 0, holder: Rc::default() });
+        self.insert(
+            LeaseId::granted_at(index),
+            Lease { ttl_ms, end_ms, renewed: index, is_own, key_count: 0, holder: Rc::default() },
+        );
     }
 
     /// Names the holder of a lease that the present entry may have granted.
@@ -104,15 +111,18 @@ impl Leases {
 
     /// Renews a lease. Returns false if it does not exist, or has ended.
     pub(crate) fn keep(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
-        self.is_alive(id, time_ms) && self.set_end(index, id, |lease| time_ms.saturating_add(lease.ttl_ms))
+        self.is_alive(id, time_ms)
+            && self.set_end(index, id, |lease| time_ms.saturating_add(lease.ttl_ms))
     }
 
-    /// Ends a lease. This entry and the next ones delete its keys. Returns false if it does not exist, or has ended.
+    /// Ends a lease. This entry and the next ones delete its keys. Returns false if it does not
+    /// exist, or has ended.
     pub(crate) fn revoke(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
         self.is_alive(id, time_ms) && self.set_end(index, id, |_| 0)
     }
 
-    /// Whether the lease exists and has not ended. One that has ended may still have keys, which the next entries delete.
+    /// Whether the lease exists and has not ended. One that has ended may still have keys, which
+    /// the next entries delete.
     pub(crate) fn is_alive(&self, id: LeaseId, time_ms: u64) -> bool {
         self.table.get(&id).is_some_and(|lease| time_ms <= lease.end_ms)
     }
@@ -142,10 +152,15 @@ impl Leases {
 
     /// The first key of the lease from this one on.
     pub(crate) fn next_key(&self, id: LeaseId, from: &[u8]) -> Option<&[u8]> {
-        self.keys.range((id, from.into())..).next().filter(|(of, _)| *of == id).map(|(_, key)| &**key)
+        self.keys
+            .range((id, from.into())..)
+            .next()
+            .filter(|(of, _)| *of == id)
+            .map(|(_, key)| &**key)
     }
 
-    /// The key belongs to another lease now. If that leaves a lease of its own without keys, it is removed.
+    /// The key belongs to another lease now. If that leaves a lease of its own without keys, it is
+    /// removed.
     #[inline(always)]
     pub(crate) fn moved(&mut self, key: &[u8], before: Option<LeaseId>, now: Option<LeaseId>) {
         if before == now {
@@ -169,7 +184,8 @@ impl Leases {
         self.table.get_mut(&id).expect("a key gets a lease that exists").key_count += 1;
     }
 
-    /// The lease has one key or claim less. If it was granted with its keys, it is removed with the last one.
+    /// The lease has one key or claim less. If it was granted with its keys, it is removed with the
+    /// last one.
     pub(crate) fn left(&mut self, id: LeaseId) {
         let lease = self.table.get_mut(&id).expect("a lease exists as long as it has keys");
         lease.key_count -= 1;
@@ -204,22 +220,48 @@ impl Leases {
     /// For a reader of one of its keys.
     pub(crate) fn of_key(&self, id: LeaseId, now_ms: u64) -> KeyLease {
         // A scan may show a key whose lease has gone since.
-        KeyLease { lease: id, remaining_ms: self.table.get(&id).map_or(0, |lease| lease.end_ms.saturating_sub(now_ms)) }
+        KeyLease {
+            lease: id,
+            remaining_ms: self
+                .table
+                .get(&id)
+                .map_or(0, |lease| lease.end_ms.saturating_sub(now_ms)),
+        }
     }
 
     /// Up to `count` leases with a higher id than `after`, and whether these are the last.
     pub(crate) fn list(&self, after: u64, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
-        self.page(next_id(after).into_iter().flat_map(|from| self.table.range(from..)).map(|(id, _)| *id), count, now_ms)
+        self.page(
+            next_id(after).into_iter().flat_map(|from| self.table.range(from..)).map(|(id, _)| *id),
+            count,
+            now_ms,
+        )
     }
 
-    /// The same for the leases of a user. The one right after `after` is included if it has no owner, so that its client can ask for it.
-    pub(crate) fn list_of(&self, user: &str, after: u64, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
-        let unowned = next_id(after).filter(|id| self.holder(*id).is_some_and(|holder| holder.user.is_empty()));
-        let own = next_id(after).zip(self.by_user.get(user)).into_iter().flat_map(|(from, own)| own.range(from..).copied());
+    /// The same for the leases of a user. The one right after `after` is included if it has no
+    /// owner, so that its client can ask for it.
+    pub(crate) fn list_of(
+        &self,
+        user: &str,
+        after: u64,
+        count: usize,
+        now_ms: u64,
+    ) -> (Vec<LeaseStatus>, bool) {
+        let unowned = next_id(after)
+            .filter(|id| self.holder(*id).is_some_and(|holder| holder.user.is_empty()));
+        let own = next_id(after)
+            .zip(self.by_user.get(user))
+            .into_iter()
+            .flat_map(|(from, own)| own.range(from..).copied());
         self.page(unowned.into_iter().chain(own), count, now_ms)
     }
 
-    fn page(&self, mut ids: impl Iterator<Item = LeaseId>, count: usize, now_ms: u64) -> (Vec<LeaseStatus>, bool) {
+    fn page(
+        &self,
+        mut ids: impl Iterator<Item = LeaseId>,
+        count: usize,
+        now_ms: u64,
+    ) -> (Vec<LeaseStatus>, bool) {
         let status = |lease| {
             let Lease { ttl_ms, end_ms, key_count, .. } = self.table[&lease];
             LeaseStatus { lease, ttl_ms, remaining_ms: end_ms.saturating_sub(now_ms), key_count }
@@ -234,7 +276,17 @@ impl Leases {
         let LeaseImage { id, ttl_ms, end_ms, renewed, is_own, ref holder } = *image;
         let is_new = !self.table.contains_key(&id);
         if is_new {
-            self.insert(id, Lease { ttl_ms, end_ms, renewed, is_own, key_count: 0, holder: Rc::new(holder.clone()) });
+            self.insert(
+                id,
+                Lease {
+                    ttl_ms,
+                    end_ms,
+                    renewed,
+                    is_own,
+                    key_count: 0,
+                    holder: Rc::new(holder.clone()),
+                },
+            );
         }
         is_new
     }
@@ -248,8 +300,13 @@ impl Leases {
         self.views.open_whole(position)
     }
 
-    /// Continues to read a view until `take` has enough. Returns whether the end was reached; `None`: the view was dropped.
-    pub(crate) fn read_view(&mut self, id: ViewId, mut take: impl FnMut(LeaseImage) -> bool) -> Option<bool> {
+    /// Continues to read a view until `take` has enough. Returns whether the end was reached;
+    /// `None`: the view was dropped.
+    pub(crate) fn read_view(
+        &mut self,
+        id: ViewId,
+        mut take: impl FnMut(LeaseImage) -> bool,
+    ) -> Option<bool> {
         let image = |id: &LeaseId, lease: &Lease| LeaseImage {
             id: *id,
             ttl_ms: lease.ttl_ms,
@@ -258,7 +315,9 @@ impl Leases {
             is_own: lease.is_own,
             holder: Holder::clone(&lease.holder),
         };
-        self.views.read(id, &self.table, true, |id, lease| take(image(id, lease))).map(|slice| slice.is_last)
+        self.views
+            .read(id, &self.table, true, |id, lease| take(image(id, lease)))
+            .map(|slice| slice.is_last)
     }
 
     pub(crate) fn close_view(&mut self, id: ViewId) {
@@ -315,12 +374,18 @@ mod tests {
         }
 
         fn grant(&mut self, time_ms: u64, ttl_ms: u64) -> LeaseId {
-            assert_eq!(self.apply(time_ms, &Op::Lease(LeaseOp::Grant { ttl_ms })), WriteOutcome::Done);
+            assert_eq!(
+                self.apply(time_ms, &Op::Lease(LeaseOp::Grant { ttl_ms })),
+                WriteOutcome::Done
+            );
             LeaseId::granted_at(Index(self.index))
         }
 
         fn put(&mut self, time_ms: u64, key: &str, lease: NewLease) -> WriteOutcome {
-            self.apply(time_ms, &Op::PutLeased { key: key.as_bytes(), expect: None, lease, value: b"1" })
+            self.apply(
+                time_ms,
+                &Op::PutLeased { key: key.as_bytes(), expect: None, lease, value: b"1" },
+            )
         }
 
         /// Passes time, and returns the keys that are left.
@@ -346,14 +411,23 @@ mod tests {
         assert_eq!(log.put(1_060, "b", OWN), WriteOutcome::Done);
         assert_eq!(log.keys(1_099), "a b");
         assert_eq!(log.apply(1_099, &Op::Lease(LeaseOp::Keep { lease })), WriteOutcome::Done);
-        assert_eq!(log.keyspace.get(b"a", 1_100).unwrap().lease, Some(KeyLease { lease, remaining_ms: 99 }));
+        assert_eq!(
+            log.keyspace.get(b"a", 1_100).unwrap().lease,
+            Some(KeyLease { lease, remaining_ms: 99 })
+        );
         // It may have been granted at the end of its first millisecond.
-        assert_eq!((log.keys(1_160), log.keys(1_161), log.keys(1_199), log.keys(1_200)), ("a b".into(), "a".into(), "a".into(), "".into()));
+        assert_eq!(
+            (log.keys(1_160), log.keys(1_161), log.keys(1_199), log.keys(1_200)),
+            ("a b".into(), "a".into(), "a".into(), "".into())
+        );
         for op in [LeaseOp::Keep { lease }, LeaseOp::Revoke { lease }] {
             assert_eq!(log.apply(1_200, &Op::Lease(op)), WriteOutcome::LeaseNotFound);
         }
         assert_eq!(log.put(1_200, "a", lease.into()), WriteOutcome::LeaseNotFound);
-        assert_eq!((log.keys(1_200), log.keyspace.leases.count(), log.keyspace.data_bytes()), (String::new(), 0, 0));
+        assert_eq!(
+            (log.keys(1_200), log.keyspace.leases.count(), log.keyspace.data_bytes()),
+            (String::new(), 0, 0)
+        );
     }
 
     #[test]
@@ -374,7 +448,10 @@ mod tests {
     fn a_failed_condition_grants_no_lease() {
         let mut log = Log::default();
         let op = Op::PutLeased { key: b"k", expect: Some(Expect::Absent), lease: OWN, value: b"1" };
-        assert_eq!((log.apply(0, &op), log.apply(1, &op)), (WriteOutcome::Swapped, WriteOutcome::NotSwapped));
+        assert_eq!(
+            (log.apply(0, &op), log.apply(1, &op)),
+            (WriteOutcome::Swapped, WriteOutcome::NotSwapped)
+        );
         assert_eq!(log.keyspace.leases.count(), 1);
     }
 
@@ -396,9 +473,15 @@ mod tests {
         for n in 0..2 * ENDED_PER_ENTRY_MAX {
             log.put(0, &format!("{n:04}"), lease.into());
         }
-        assert_eq!(log.apply(101, &Op::Lease(LeaseOp::Keep { lease })), WriteOutcome::LeaseNotFound);
+        assert_eq!(
+            log.apply(101, &Op::Lease(LeaseOp::Keep { lease })),
+            WriteOutcome::LeaseNotFound
+        );
         assert_eq!(log.keyspace.key_count(), ENDED_PER_ENTRY_MAX as u64);
-        assert!(log.keyspace.leases.next_end_ms().is_some_and(|end_ms| end_ms <= 100), "the next entry is due");
+        assert!(
+            log.keyspace.leases.next_end_ms().is_some_and(|end_ms| end_ms <= 100),
+            "the next entry is due"
+        );
         assert_eq!(log.keys(101), "");
         assert_eq!(log.keyspace.leases.count(), 1);
         log.keys(101);
@@ -414,7 +497,10 @@ mod tests {
             transaction.write(KeyWrite::PutLeased { key, lease, value: b"1" });
         }
         assert_eq!(log.apply(0, &Op::Transaction(transaction.borrow())), WriteOutcome::Committed);
-        assert_eq!((log.keyspace.leases.count(), log.keys(51), log.keys(101)), (2, "a b".into(), String::new()));
+        assert_eq!(
+            (log.keyspace.leases.count(), log.keys(51), log.keys(101)),
+            (2, "a b".into(), String::new())
+        );
         let failed = WriteOutcome::WriteFailed { write: 2, error: WriteError::LeaseNotFound };
         assert_eq!(log.apply(101, &Op::Transaction(transaction.borrow())), failed);
         assert_eq!((log.keys(101), log.keyspace.leases.count()), (String::new(), 0));
@@ -440,7 +526,13 @@ mod tests {
         log.put(0, "k", all[1].into());
         let page = |after, count| {
             let (leases, last) = log.keyspace.leases.list(after, count, 40);
-            (leases.iter().map(|status| (status.lease, status.remaining_ms, status.key_count)).collect::<Vec<_>>(), last)
+            (
+                leases
+                    .iter()
+                    .map(|status| (status.lease, status.remaining_ms, status.key_count))
+                    .collect::<Vec<_>>(),
+                last,
+            )
         };
         assert_eq!(page(0, 2), (vec![(all[0], 60, 0), (all[1], 60, 1)], false));
         assert_eq!(page(2, 3), (vec![(all[2], 60, 0), (all[3], 60, 0), (all[4], 60, 0)], true));

@@ -1,7 +1,9 @@
-//! Named locks, a part of the replicated state. A lock is the queue of its claims, in the order of the log. The first one holds it; if that is shared, so do
-//! the shared claims after it, up to the first exclusive one. So no claim is overtaken, and a later holder has a higher token.
+//! Named locks, a part of the replicated state. A lock is the queue of its claims, in the order of
+//! the log. The first one holds it; if that is shared, so do the shared claims after it, up to the
+//! first exclusive one. So no claim is overtaken, and a later holder has a higher token.
 //!
-//! The claims of caches are here, too. They never wait: a claim of keys that others have claimed has no effect.
+//! The claims of caches are here, too. They never wait: a claim of keys that others have claimed
+//! has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -79,9 +81,18 @@ impl LastWrite for Claim {
 
 impl Locks {
     /// Adds a claim. Returns whether it holds the lock.
-    pub(crate) fn claim(&mut self, name: &[u8], token: Index, lease: LeaseId, shared: bool) -> bool {
+    pub(crate) fn claim(
+        &mut self,
+        name: &[u8],
+        token: Index,
+        lease: LeaseId,
+        shared: bool,
+    ) -> bool {
         let id: ClaimId = (name.into(), token);
-        self.insert(id.clone(), Claim { token, lease, shared, cache: false, holder: Rc::default() });
+        self.insert(
+            id.clone(),
+            Claim { token, lease, shared, cache: false, holder: Rc::default() },
+        );
         self.state(&id) == ClaimState::Held
     }
 
@@ -101,7 +112,16 @@ impl Locks {
 
     /// Adds the claim of a cache. Its lease has the same index.
     pub(crate) fn claim_cache(&mut self, prefix: &[u8], token: Index, shared: bool) {
-        self.insert((prefix.into(), token), Claim { token, lease: LeaseId::granted_at(token), shared, cache: true, holder: Rc::default() });
+        self.insert(
+            (prefix.into(), token),
+            Claim {
+                token,
+                lease: LeaseId::granted_at(token),
+                shared,
+                cache: true,
+                holder: Rc::default(),
+            },
+        );
     }
 
     /// The claim of the cache with this token.
@@ -146,8 +166,12 @@ impl Locks {
         }
         // Nothing has changed for the shared claims after a shared one.
         let waited = |other: &Claim| !(claim.shared && other.shared);
-        let behind = self.claims.range((Excluded(id.clone()), Included((id.0.clone(), Index(u64::MAX))))).filter(|(_, other)| !other.cache);
-        let held = behind.take_while(|(id, other)| waited(other) && self.state(id) == ClaimState::Held);
+        let behind = self
+            .claims
+            .range((Excluded(id.clone()), Included((id.0.clone(), Index(u64::MAX)))))
+            .filter(|(_, other)| !other.cache);
+        let held =
+            behind.take_while(|(id, other)| waited(other) && self.state(id) == ClaimState::Held);
         let held: Vec<ClaimId> = held.map(|(id, _)| id.clone()).collect();
         self.changed.extend(held);
         Some(claim.lease)
@@ -157,7 +181,8 @@ impl Locks {
         let Some(claim) = self.claims.get(id) else { return ClaimState::Ended };
         let before = (id.0.clone(), Index(0))..id.clone();
         let is_first = |claims: &BTreeSet<ClaimId>| claims.range(before.clone()).next().is_none();
-        let is_held = claim.cache || is_first(&self.exclusive) && (claim.shared || is_first(&self.shared));
+        let is_held =
+            claim.cache || is_first(&self.exclusive) && (claim.shared || is_first(&self.shared));
         if is_held { ClaimState::Held } else { ClaimState::Waiting }
     }
 
@@ -182,7 +207,14 @@ impl Locks {
     pub(crate) fn list(&self, after: ClaimId) -> impl Iterator<Item = Listed<'_>> {
         self.claims.range((Excluded(after), Unbounded)).map(|(id, claim)| {
             let held = self.state(id) == ClaimState::Held;
-            Listed { name: &id.0, token: id.1, lease: claim.lease, shared: claim.shared, held, cache: claim.cache }
+            Listed {
+                name: &id.0,
+                token: id.1,
+                lease: claim.lease,
+                shared: claim.shared,
+                held,
+                cache: claim.cache,
+            }
         })
     }
 
@@ -212,8 +244,13 @@ impl Locks {
         self.views.open_whole(position)
     }
 
-    /// Continues to read a view until `take` has enough. Returns whether the end was reached; `None`: the view was dropped.
-    pub(crate) fn read_view(&mut self, id: ViewId, mut take: impl FnMut(ClaimImage<'_>) -> bool) -> Option<bool> {
+    /// Continues to read a view until `take` has enough. Returns whether the end was reached;
+    /// `None`: the view was dropped.
+    pub(crate) fn read_view(
+        &mut self,
+        id: ViewId,
+        mut take: impl FnMut(ClaimImage<'_>) -> bool,
+    ) -> Option<bool> {
         let slice = self.views.read(id, &self.claims, true, |(name, token), claim| {
             take(ClaimImage {
                 token: *token,
@@ -257,8 +294,18 @@ fn data_bytes((name, _): &ClaimId) -> u64 {
 }
 
 fn claim_digest(name: &[u8], claim: &Claim) -> u64 {
-    let parts = [name.len() as u64, claim.token.0, claim.lease.0.get(), claim.shared.into(), claim.cache.into()];
-    parts.into_iter().fold(mix_name(mix(crc32c(name).into()), &claim.holder.user), |digest, part| mix(digest ^ part))
+    let parts = [
+        name.len() as u64,
+        claim.token.0,
+        claim.lease.0.get(),
+        claim.shared.into(),
+        claim.cache.into(),
+    ];
+    parts
+        .into_iter()
+        .fold(mix_name(mix(crc32c(name).into()), &claim.holder.user), |digest, part| {
+            mix(digest ^ part)
+        })
 }
 
 #[cfg(test)]
@@ -281,7 +328,11 @@ mod tests {
     }
 
     fn held(locks: &Locks) -> Vec<u64> {
-        locks.list(ClaimId::default()).filter(|claim| claim.held).map(|claim| claim.token.0).collect()
+        locks
+            .list(ClaimId::default())
+            .filter(|claim| claim.held)
+            .map(|claim| claim.token.0)
+            .collect()
     }
 
     /// Ends a claim, and returns those that have got the lock because of that.
@@ -301,12 +352,16 @@ mod tests {
         assert_eq!(held(&locks), [7]);
         assert_eq!((locks.remove(&id(3)), locks.state(&id(3))), (None, ClaimState::Ended));
         assert_eq!(remove(&mut locks, 7), [0; 0]);
-        assert_eq!((locks.digest(), locks.data_bytes(), locks.by_lease.len(), locks.exclusive.len()), (0, 0, 0, 0));
+        assert_eq!(
+            (locks.digest(), locks.data_bytes(), locks.by_lease.len(), locks.exclusive.len()),
+            (0, 0, 0, 0)
+        );
     }
 
     #[test]
     fn shared_claims_hold_a_lock_together_and_do_not_overtake_the_one_that_waits_for_them() {
-        let mut locks = locks(&[(1, true), (2, true), (3, false), (4, true), (5, true), (6, false)]);
+        let mut locks =
+            locks(&[(1, true), (2, true), (3, false), (4, true), (5, true), (6, false)]);
         assert_eq!(held(&locks), [1, 2]);
         assert_eq!(remove(&mut locks, 1), [0; 0]);
         assert_eq!(remove(&mut locks, 2), [3]);
@@ -326,7 +381,13 @@ mod tests {
         let mut locks = locks(&[(1, false)]);
         assert!(locks.claim(b"loc", Index(2), LeaseId::granted_at(LEASE), false));
         assert!(locks.claim(b"lock2", Index(3), LeaseId::granted_at(LEASE), false));
-        assert_eq!(locks.list((b"lock"[..].into(), Index(0))).map(|claim| claim.token.0).collect::<Vec<_>>(), [1, 3]);
+        assert_eq!(
+            locks
+                .list((b"lock"[..].into(), Index(0)))
+                .map(|claim| claim.token.0)
+                .collect::<Vec<_>>(),
+            [1, 3]
+        );
         assert_eq!(remove(&mut locks, 1), [0; 0]);
     }
 }

@@ -1,6 +1,7 @@
 //! The ordered map of keys: wide leaves, found by their separators.
 //!
-//! A full leaf is split and an empty one is removed. Leaves are never merged: each but the last has only the memory that its records need.
+//! A full leaf is split and an empty one is removed. Leaves are never merged: each but the last has
+//! only the memory that its records need.
 
 pub(crate) mod key; // a key that is quick to compare
 pub(crate) mod leaf; // adjacent keys and values in one piece of memory
@@ -41,7 +42,11 @@ impl Map {
     }
 
     /// Sets a key to what `change` makes of its present slot. Returns the new slot.
-    pub(crate) fn write<'v>(&mut self, key: &[u8], change: impl FnOnce(Option<Slot<&[u8]>>) -> Slot<NewValue<'v>>) -> Slot<NewValue<'v>> {
+    pub(crate) fn write<'v>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(Option<Slot<&[u8]>>) -> Slot<NewValue<'v>>,
+    ) -> Slot<NewValue<'v>> {
         if self.ends_before(key) {
             let slot = change(None);
             self.push(key, &slot.with(slot.value.added));
@@ -67,10 +72,12 @@ impl Map {
     #[inline(always)]
     fn ends_before(&self, key: &[u8]) -> bool {
         let leaf = self.leaves.value(self.leaves.last());
-        self.count == 0 || leaf.key(leaf.count() - 1) < key // the last leaf is empty only if the map is
+        // the last leaf is empty only if the map is
+        self.count == 0 || leaf.key(leaf.count() - 1) < key
     }
 
-    /// Adds a key to a map that is being loaded. Returns false unless it is greater than all others.
+    /// Adds a key to a map that is being loaded. Returns false unless it is greater than all
+    /// others.
     #[inline(always)]
     pub(crate) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
         let is_in_order = self.ends_before(key);
@@ -80,7 +87,8 @@ impl Map {
         is_in_order
     }
 
-    /// Adds a key that is greater than all others. This needs no search. If records have equal lengths, a leaf is allocated only once.
+    /// Adds a key that is greater than all others. This needs no search. If records have equal
+    /// lengths, a leaf is allocated only once.
     #[inline(always)]
     fn push(&mut self, key: &[u8], slot: &Slot<&[u8]>) {
         let range = self.leaves.last();
@@ -119,10 +127,12 @@ impl Map {
 
     #[cfg(test)]
     pub(crate) fn allocated_len(&self) -> usize {
-        self.leaves.allocated_len() + self.leaves.values_from(RangeId::default()).map(Leaf::allocated_len).sum::<usize>()
+        self.leaves.allocated_len()
+            + self.leaves.values_from(RangeId::default()).map(Leaf::allocated_len).sum::<usize>()
     }
 
-    /// Removes the leaf if it is empty. Replaces a separator that is longer than the first key: it would keep the memory of a deleted one.
+    /// Removes the leaf if it is empty. Replaces a separator that is longer than the first key: it
+    /// would keep the memory of a deleted one.
     fn first_key_changed(&mut self, range: RangeId) {
         let leaf = self.leaves.value(range);
         let first_len = if leaf.count() > 0 { leaf.key(0).len() } else { 0 };
@@ -157,9 +167,13 @@ impl LiveMap<Slot<Vec<u8>>> for Map {
         let key = if let Included(key) | Excluded(key) = from { key } else { &[] };
         let range = self.leaves.find(key);
         let search = self.leaves.value(range).search(key);
-        let mut first = search.map_or_else(|next| next, |number| number + usize::from(matches!(from, Excluded(_))));
+        let mut first = search
+            .map_or_else(|next| next, |number| number + usize::from(matches!(from, Excluded(_))));
         let leaves = self.leaves.values_from(range);
-        leaves.flat_map(move |leaf| (std::mem::take(&mut first)..leaf.count()).map(|number| (leaf.key(number), leaf.slot(number))))
+        leaves.flat_map(move |leaf| {
+            (std::mem::take(&mut first)..leaf.count())
+                .map(|number| (leaf.key(number), leaf.slot(number)))
+        })
     }
 
     fn borrow_value(saved: &Slot<Vec<u8>>) -> Slot<&[u8]> {
@@ -186,21 +200,35 @@ mod tests {
     use crate::state::map::leaf::LEAF_LEN_MAX;
 
     fn slot(added: &[u8]) -> Slot<NewValue<'_>> {
-        Slot { value: NewValue { kept_len: 0, added }, checksum: 7, version: 8, modified: Index(9), lease: None }
+        Slot {
+            value: NewValue { kept_len: 0, added },
+            checksum: 7,
+            version: 8,
+            modified: Index(9),
+            lease: None,
+        }
     }
 
     /// Short and long keys, many of which are prefixes of others.
     fn keys() -> impl Strategy<Value = Vec<u8>> {
-        vec(prop::sample::select(vec![vec![0], vec![1], vec![1; 21], vec![255]]), 1..4).prop_map(|parts| parts.concat())
+        vec(prop::sample::select(vec![vec![0], vec![1], vec![1; 21], vec![255]]), 1..4)
+            .prop_map(|parts| parts.concat())
     }
 
     fn lens() -> impl Strategy<Value = usize> {
-        prop_oneof![8 => 0..40_usize, 8 => 0..3000_usize, 1 => LEAF_LEN_MAX - 90..LEAF_LEN_MAX, 1 => Just(70_000)]
+        prop_oneof![
+            8 => 0..40_usize,
+            8 => 0..3000_usize,
+            1 => LEAF_LEN_MAX - 90..LEAF_LEN_MAX,
+            1 => Just(70_000)
+        ]
     }
 
     proptest! {
         #[test]
-        fn it_behaves_like_the_map_of_the_standard_library(steps in vec((0..5, keys(), lens(), keys()), 0..250)) {
+        fn it_behaves_like_the_map_of_the_standard_library(
+            steps in vec((0..5, keys(), lens(), keys()), 0..250)
+        ) {
             let (mut map, mut model) = (Map::default(), BTreeMap::<Vec<u8>, Slot<Vec<u8>>>::new());
             for (step, (action, key, len, from)) in (1..=u8::MAX).zip(steps) {
                 let (added, old) = (vec![step; len], model.remove(&key));
@@ -210,20 +238,36 @@ mod tests {
                 } else {
                     let (kept, lease) = match old {
                         Some(old) if action == 2 => (old.value, old.lease),
-                        _ => (&[][..], (action == 3).then(|| LeaseId::granted_at(Index(step.into())))),
+                        _ => (
+                            &[][..], (action == 3).then(|| LeaseId::granted_at(Index(step.into())))
+                        ),
                     };
                     let new = map.write(&key, |found| {
                         assert_eq!(found, old);
-                        Slot { value: NewValue { kept_len: kept.len(), added: &added }, lease, version: step.into(), ..slot(&[]) }
+                        Slot {
+                            value: NewValue { kept_len: kept.len(), added: &added },
+                            lease,
+                            version: step.into(),
+                            ..slot(&[])
+                        }
                     });
                     model.insert(key, new.with([kept, &added].concat()));
                 }
-                assert_eq!((map.count(), map.get(&from)), (model.len(), model.get(&from).map(Map::borrow_value)));
+                assert_eq!(
+                    (map.count(), map.get(&from)),
+                    (model.len(), model.get(&from).map(Map::borrow_value))
+                );
                 assert_eq!(map.ends_before(&from), model.keys().all(|key| *key < from));
-                let mut first_keys = map.leaves.values_from(RangeId::default()).skip(1).map(|leaf| leaf.key(0));
-                assert!(first_keys.all(|key| map.leaves.separator(map.leaves.find(key)).len() <= key.len()));
+                let mut first_keys =
+                    map.leaves.values_from(RangeId::default()).skip(1).map(|leaf| leaf.key(0));
+                assert!(
+                    first_keys.all(
+                        |key| map.leaves.separator(map.leaves.find(key)).len() <= key.len()
+                    )
+                );
                 for from in [Unbounded, Included(&from[..]), Excluded(&from[..])] {
-                    let expected = model.range::<[u8], _>((from, Unbounded)).map(|(key, slot)| (&key[..], Map::borrow_value(slot)));
+                    let expected = model.range::<[u8], _>((from, Unbounded))
+                        .map(|(key, slot)| (&key[..], Map::borrow_value(slot)));
                     assert!(map.iter_from(from).eq(expected), "from {from:?}");
                 }
             }
@@ -232,14 +276,23 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_loaded_map_has_its_keys_and_little_spare_memory(lens in btree_map(keys(), lens(), 0..100)) {
+        fn a_loaded_map_has_its_keys_and_little_spare_memory(
+            lens in btree_map(keys(), lens(), 0..100)
+        ) {
             let (mut map, bytes) = (Map::default(), vec![1; 70_000]);
-            let slot_of = |len: usize| Slot { lease: (len % 2 == 1).then(|| LeaseId::granted_at(Index(1))), ..slot(&[]).with(&bytes[..len]) };
+            let slot_of = |len: usize| Slot {
+                lease: (len % 2 == 1).then(|| LeaseId::granted_at(Index(1))),
+                ..slot(&[]).with(&bytes[..len])
+            };
             assert!(lens.iter().all(|(key, len)| map.try_push(key, &slot_of(*len))));
             assert!(lens.iter().all(|(key, len)| map.get(key) == Some(slot_of(*len))));
             assert!(map.iter_from(Unbounded).map(|(key, _)| key).eq(lens.keys()));
             let needed: usize = lens.iter().map(|(key, len)| 2 * key.len() + len + 110).sum();
-            assert!(map.allocated_len() < needed + 2 * LEAF_LEN_MAX, "{} bytes for {needed}", map.allocated_len());
+            assert!(
+                map.allocated_len() < needed + 2 * LEAF_LEN_MAX,
+                "{} bytes for {needed}",
+                map.allocated_len()
+            );
         }
     }
 
@@ -247,14 +300,23 @@ mod tests {
     fn keys_take_little_memory_in_any_order_and_none_after_their_removal() {
         const COUNT: usize = 10_000;
         for stride in [1, COUNT - 1, 6_181] {
-            let keys: Vec<String> = (0..COUNT).map(|number| format!("key/{:06}", number * stride % COUNT)).collect();
+            let keys: Vec<String> =
+                (0..COUNT).map(|number| format!("key/{:06}", number * stride % COUNT)).collect();
             let mut map = Map::default();
             for key in &keys {
                 map.write(key.as_bytes(), |_| slot(&[0; 100]));
             }
-            assert!(map.allocated_len() < 160 * COUNT, "stride {stride}: {} bytes", map.allocated_len());
+            assert!(
+                map.allocated_len() < 160 * COUNT,
+                "stride {stride}: {} bytes",
+                map.allocated_len()
+            );
             assert!(keys.iter().all(|key| map.remove(key.as_bytes(), |_| {})));
-            assert!(map.allocated_len() < 1000, "stride {stride}: {} bytes are left", map.allocated_len());
+            assert!(
+                map.allocated_len() < 1000,
+                "stride {stride}: {} bytes are left",
+                map.allocated_len()
+            );
         }
     }
 
@@ -267,12 +329,17 @@ mod tests {
             map.write(&[key], |_| slot(&[0; LEAF_LEN_MAX][..len]));
             needed += len + 200;
         }
-        assert!(map.allocated_len() < needed + 2 * LEAF_LEN_MAX, "{} bytes for {needed}", map.allocated_len());
+        assert!(
+            map.allocated_len() < needed + 2 * LEAF_LEN_MAX,
+            "{} bytes for {needed}",
+            map.allocated_len()
+        );
     }
 
     #[test]
     fn a_short_queue_of_ascending_keys_is_not_allocated_again_and_again() {
-        const QUEUE_LEN: u8 = 20; // well below a power of two, so that a doubled capacity would shrink again
+        // well below a power of two, so that a doubled capacity would shrink again
+        const QUEUE_LEN: u8 = 20;
         let (mut map, mut lens) = (Map::default(), Vec::new());
         for key in 0..100 {
             map.write(&[key], |_| slot(&[0; 100]));
@@ -290,7 +357,10 @@ mod tests {
     fn a_map_is_loaded_only_in_order_and_freed_in_slices() {
         let mut map = Map::default();
         for key in 1..=100 {
-            assert_eq!([key, key, key - 1].map(|key| map.try_push(&[key], &slot(&[]).with(&[0; 3000]))), [true, false, false]);
+            assert_eq!(
+                [key, key, key - 1].map(|key| map.try_push(&[key], &slot(&[]).with(&[0; 3000]))),
+                [true, false, false]
+            );
         }
         assert_eq!((map.drop_some(60), map.count(), map.drop_some(60)), (true, 40, false));
     }

@@ -1,4 +1,5 @@
-//! The membership after a change that an operator has asked for, or why it is impossible. Whether the members answer is checked elsewhere.
+//! The membership after a change that an operator has asked for, or why it is impossible. Whether
+//! the members answer is checked elsewhere.
 
 use address::{Address, parse_name};
 use raft::{Index, NodeId};
@@ -9,14 +10,16 @@ use wire::limits::MEMBERS_MAX;
 use crate::state::members::Members;
 
 impl Members {
-    /// The membership after `change`, if its entry gets this index: that is the id of a new member, so that no id is used twice.
+    /// The membership after `change`, if its entry gets this index: that is the id of a new member,
+    /// so that no id is used twice.
     pub(crate) fn after(&self, change: &MemberChange, index: Index) -> Result<Vec<Member>, String> {
         let mut members = self.list();
         match change {
             MemberChange::Add { name, peer_addr, learner } => {
                 if let Some(id) = self.named(name) {
                     return Err(format!(
-                        "{name} is a member already, at {}. If its machine is lost: kvcli member replace {name} NAME=HOST:PORT",
+                        "{name} is a member already, at {}. If its machine is lost: kvcli member \
+                         replace {name} NAME=HOST:PORT",
                         self.peer_addr(id)
                     ));
                 }
@@ -24,8 +27,12 @@ impl Members {
             }
             MemberChange::Promote { name, .. } => {
                 let id = self.find(name)?;
-                let member = members.iter_mut().find(|member| member.id == id).filter(|member| member.role != MemberRole::Voter);
-                member.ok_or_else(|| format!("{name} is a voter already"))?.role = MemberRole::Voter;
+                let member = members
+                    .iter_mut()
+                    .find(|member| member.id == id)
+                    .filter(|member| member.role != MemberRole::Voter);
+                member.ok_or_else(|| format!("{name} is a voter already"))?.role =
+                    MemberRole::Voter;
             }
             MemberChange::Remove { name, .. } => {
                 let id = self.find(name)?;
@@ -35,10 +42,18 @@ impl Members {
                 let id = self.find(old)?;
                 let others = self.without(id);
                 if let Some(other) = others.named(name) {
-                    return Err(format!("{name} is a member already, at {}", self.peer_addr(other)));
+                    return Err(format!(
+                        "{name} is a member already, at {}",
+                        self.peer_addr(other)
+                    ));
                 }
                 members = others.list();
-                members.push(others.new_member(name, peer_addr, self.role(id) == Some(MemberRole::Learner), index)?);
+                members.push(others.new_member(
+                    name,
+                    peer_addr,
+                    self.role(id) == Some(MemberRole::Learner),
+                    index,
+                )?);
             }
         }
         if members.iter().all(|member| member.role != MemberRole::Voter) {
@@ -54,9 +69,13 @@ impl Members {
         let is_new = |name: &str| self.named(name).is_some_and(|id| index.0 < id.0);
         match change {
             MemberChange::Add { name, .. } => is_new(name),
-            MemberChange::Promote { name, .. } => self.named(name).is_some_and(|id| self.membership().voters.contains(&id)),
+            MemberChange::Promote { name, .. } => {
+                self.named(name).is_some_and(|id| self.membership().voters.contains(&id))
+            }
             MemberChange::Remove { name, .. } => self.named(name).is_none(),
-            MemberChange::Replace { old, name, .. } => is_new(name) && (old == name || self.named(old).is_none()),
+            MemberChange::Replace { old, name, .. } => {
+                is_new(name) && (old == name || self.named(old).is_none())
+            }
         }
     }
 
@@ -70,40 +89,62 @@ impl Members {
         self.named(name).ok_or_else(|| format!("no member is called {name}; there are {}", names()))
     }
 
-    fn new_member(&self, name: &str, peer_addr: &str, learner: bool, index: Index) -> Result<Member, String> {
+    fn new_member(
+        &self,
+        name: &str,
+        peer_addr: &str,
+        learner: bool,
+        index: Index,
+    ) -> Result<Member, String> {
         parse_name(name)?;
         let address: Address = peer_addr.parse().map_err(|error| format!("{error}"))?;
-        if let Some((_, other, ..)) = self.iter().find(|(_, _, other_addr, _)| other_addr.parse() == Ok(address.clone())) {
+        if let Some((_, other, ..)) =
+            self.iter().find(|(_, _, other_addr, _)| other_addr.parse() == Ok(address.clone()))
+        {
             return Err(format!("{other} has the address {peer_addr} already"));
         }
         if let Some(mistake) = self.unreachable_reason(&address) {
             return Err(mistake);
         }
         if self.count() >= MEMBERS_MAX {
-            return Err(format!("there are {MEMBERS_MAX} members already, and no more are possible"));
+            return Err(format!(
+                "there are {MEMBERS_MAX} members already, and no more are possible"
+            ));
         }
         let role = if learner { MemberRole::Learner } else { MemberRole::Joining };
-        Ok(Member { id: NodeId(index.0), name: name.to_owned(), peer_addr: peer_addr.to_owned(), role })
+        Ok(Member {
+            id: NodeId(index.0),
+            name: name.to_owned(),
+            peer_addr: peer_addr.to_owned(),
+            role,
+        })
     }
 
     /// Why the present members could not connect to a new one at this address.
     fn unreachable_reason(&self, address: &Address) -> Option<String> {
         let port_of = |text: &str| text.parse().map(|address: Address| address.port);
-        let is_elsewhere = |text: &str| text.parse().is_ok_and(|address: Address| !address.is_loopback());
+        let is_elsewhere =
+            |text: &str| text.parse().is_ok_and(|address: Address| !address.is_loopback());
         if address.is_loopback()
             && let Some((_, other, at, _)) = self.iter().find(|(_, _, at, _)| is_elsewhere(at))
         {
             return Some(format!(
-                "{address} can be reached only from its own machine, and {other} is at {at}: name an address that {other} can reach"
+                "{address} can be reached only from its own machine, and {other} is at {at}: name \
+                 an address that {other} can reach"
             ));
         }
         // On machines of their own, nodes mostly use the same two ports.
         let has_clients_there = |id| port_of(self.client_addr(id)) == Ok(address.port);
         let mut announced = self.iter().filter(|(id, ..)| self.announced(*id).is_some()).peekable();
         if let Some((_, other, at, _)) = announced.peek().copied()
-            && announced.all(|(id, _, at, _)| port_of(at) != Ok(address.port) && has_clients_there(id))
+            && announced
+                .all(|(id, _, at, _)| port_of(at) != Ok(address.port) && has_clients_there(id))
         {
-            return Some(format!("port {} is for clients. Name the port for nodes, as in {at}, the address of {other}", address.port));
+            return Some(format!(
+                "port {} is for clients. Name the port for nodes, as in {at}, the address of \
+                 {other}",
+                address.port
+            ));
         }
         None
     }
@@ -119,7 +160,12 @@ mod tests {
     }
 
     fn replace(old: &str, name: &str, peer_addr: &str) -> MemberChange {
-        MemberChange::Replace { old: old.into(), name: name.into(), peer_addr: peer_addr.into(), force: false }
+        MemberChange::Replace {
+            old: old.into(),
+            name: name.into(),
+            peer_addr: peer_addr.into(),
+            force: false,
+        }
     }
 
     #[test]
@@ -128,9 +174,15 @@ mod tests {
         list[2].role = MemberRole::Learner;
         let mut members = Members::default();
         members.set(list);
-        let role_of_last =
-            |old| members.after(&replace(old, "n4", "h4:7217"), Index(9)).map(|planned| planned.last().map(|member| member.role));
-        assert_eq!((role_of_last("n3"), role_of_last("n2")), (Ok(Some(MemberRole::Learner)), Ok(Some(MemberRole::Joining))));
+        let role_of_last = |old| {
+            members
+                .after(&replace(old, "n4", "h4:7217"), Index(9))
+                .map(|planned| planned.last().map(|member| member.role))
+        };
+        assert_eq!(
+            (role_of_last("n3"), role_of_last("n2")),
+            (Ok(Some(MemberRole::Learner)), Ok(Some(MemberRole::Joining)))
+        );
     }
 
     fn remove(name: &str) -> MemberChange {
@@ -165,7 +217,8 @@ mod tests {
     #[test]
     fn an_impossible_change_is_refused_with_a_reason() {
         let mut members = three();
-        members.announce(wire::command::Announce { peer_addr: "moved:1".into(), ..announce(2, 12) });
+        members
+            .announce(wire::command::Announce { peer_addr: "moved:1".into(), ..announce(2, 12) });
         for (change, named) in [
             (add("n2", "h9:1"), "n2 is a member already, at moved:1"),
             (add("n9", "h3:7217"), "n3 has the address h3:7217 already"),
@@ -176,8 +229,15 @@ mod tests {
             (replace("n9", "n9", "h9:1"), "no member is called n9"),
             (replace("n1", "n3", "h9:1"), "n3 is a member already"),
             (MemberChange::Promote { name: "n1".into(), force: true }, "n1 is a voter already"),
-            (add("n9", "127.0.0.1:7217"), "127.0.0.1:7217 can be reached only from its own machine, and n1 is at h1:7217"),
-            (add("n9", "h9:7117"), "port 7117 is for clients. Name the port for nodes, as in moved:1, the address of n2"),
+            (
+                add("n9", "127.0.0.1:7217"),
+                "127.0.0.1:7217 can be reached only from its own machine, and n1 is at h1:7217",
+            ),
+            (
+                add("n9", "h9:7117"),
+                "port 7117 is for clients. Name the port for nodes, as in moved:1, the address of \
+                 n2",
+            ),
         ] {
             let error = members.after(&change, Index(9)).expect_err("it is impossible");
             assert!(error.contains(named), "{change:?}: {error}");
@@ -185,7 +245,12 @@ mod tests {
         changed(&mut members, &remove("n1"), 9);
         changed(&mut members, &remove("n2"), 10);
         for last in [remove("n3"), replace("n3", "n4", "h4:1")] {
-            assert!(members.after(&last, Index(11)).expect_err("it is the last").contains("at least one voter"));
+            assert!(
+                members
+                    .after(&last, Index(11))
+                    .expect_err("it is the last")
+                    .contains("at least one voter")
+            );
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The members of the cluster, and what they have announced.
 //!
-//! The membership entry names them. Each then *announces* its disk id and addresses through the log. The cluster is *formed*, and serves, once all
-//! first members have done so and that is committed. `replica::announcements` decides which peers are refused.
+//! The membership entry names them. Each then *announces* its disk id and addresses through the
+//! log. The cluster is *formed*, and serves, once all first members have done so and that is
+//! committed. `replica::announcements` decides which peers are refused.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,8 @@ struct Record {
 impl Members {
     /// Replaces the membership. Announcements are kept.
     pub(crate) fn set(&mut self, members: Vec<Member>) {
-        self.kept_origin = self.origin().filter(|_| members.iter().all(|member| member.id != FOUNDER));
+        self.kept_origin =
+            self.origin().filter(|_| members.iter().all(|member| member.id != FOUNDER));
         let mut old = std::mem::take(&mut self.records);
         for Member { id, name, peer_addr, role } in members {
             let announced = old.remove(&id).and_then(|record| record.announced);
@@ -51,22 +53,42 @@ impl Members {
     }
 
     /// From a snapshot.
-    pub(crate) fn restored(formed: bool, members: &[(Member, Option<Announce>)], removed: Vec<String>) -> Members {
+    pub(crate) fn restored(
+        formed: bool,
+        members: &[(Member, Option<Announce>)],
+        removed: Vec<String>,
+    ) -> Members {
         let record = |(member, announced): &(Member, Option<Announce>)| {
             let Member { id, name, peer_addr, role } = member.clone();
             (id, Record { name, peer_addr, role, announced: announced.clone() })
         };
-        Members { records: members.iter().map(record).collect(), formed, removed, kept_origin: None }
+        Members {
+            records: members.iter().map(record).collect(),
+            formed,
+            removed,
+            kept_origin: None,
+        }
     }
 
     /// From the head of a snapshot.
     pub(crate) fn of_head(head: &ImageHead) -> Members {
-        Members { kept_origin: head.removed.origin, ..Members::restored(head.formed, &head.members, head.removed.names.clone()) }
+        Members {
+            kept_origin: head.removed.origin,
+            ..Members::restored(head.formed, &head.members, head.removed.names.clone())
+        }
     }
 
-    /// Distinguishes this cluster from others that were initialised with the same arguments: a hash of the disk id of `FOUNDER`.
+    /// Distinguishes this cluster from others that were initialised with the same arguments: a hash
+    /// of the disk id of `FOUNDER`.
     pub(crate) fn origin(&self) -> Option<u64> {
-        let hash = |founder: &Announce| founder.disk_id.0.to_le_bytes().into_iter().fold(0, |hash, byte| mix(hash ^ u64::from(byte)));
+        let hash = |founder: &Announce| {
+            founder
+                .disk_id
+                .0
+                .to_le_bytes()
+                .into_iter()
+                .fold(0, |hash, byte| mix(hash ^ u64::from(byte)))
+        };
         self.announced(FOUNDER).map(hash).or(self.kept_origin)
     }
 
@@ -77,7 +99,10 @@ impl Members {
 
     /// For a snapshot: every member with its announcement.
     pub(crate) fn image(&self) -> Vec<(Member, Option<Announce>)> {
-        self.records.iter().map(|(id, record)| (record.member(*id), record.announced.clone())).collect()
+        self.records
+            .iter()
+            .map(|(id, record)| (record.member(*id), record.announced.clone()))
+            .collect()
     }
 
     pub(crate) fn removed(&self) -> &[String] {
@@ -89,11 +114,13 @@ impl Members {
         self.records.iter().map(|(id, record)| record.member(*id)).collect()
     }
 
-    /// Applies an announcement. A member keeps its first disk id for ever. One of a refused start changes nothing: its leader did not know of the
-    /// refusal yet.
+    /// Applies an announcement. A member keeps its first disk id for ever. One of a refused start
+    /// changes nothing: its leader did not know of the refusal yet.
     pub(crate) fn announce(&mut self, announce: Announce) {
         let Some(record) = self.records.get_mut(&announce.node) else { return };
-        if record.announced.as_ref().is_some_and(|known| known.disk_id != announce.disk_id || known.refused_start == Some(announce.start)) {
+        if record.announced.as_ref().is_some_and(|known| {
+            known.disk_id != announce.disk_id || known.refused_start == Some(announce.start)
+        }) {
             return;
         }
         record.announced = Some(announce);
@@ -105,9 +132,13 @@ impl Members {
         self.formed
     }
 
-    /// Names of the members that have not announced themselves, except those for which `is_known` holds.
+    /// Names of the members that have not announced themselves, except those for which `is_known`
+    /// holds.
     pub(crate) fn missing(&self, is_known: impl Fn(NodeId) -> bool) -> Vec<String> {
-        let missing = self.records.iter().filter(|(id, record)| record.announced.is_none() && !is_known(**id));
+        let missing = self
+            .records
+            .iter()
+            .filter(|(id, record)| record.announced.is_none() && !is_known(**id));
         missing.map(|(_, record)| record.name.clone()).collect()
     }
 
@@ -144,12 +175,20 @@ impl Members {
 
     /// Whether all programs support this level.
     pub(crate) fn support(&self, level: u16) -> bool {
-        self.formed && self.records.values().all(|record| record.announced.as_ref().is_some_and(|announced| level <= announced.level))
+        self.formed
+            && self.records.values().all(|record| {
+                record.announced.as_ref().is_some_and(|announced| level <= announced.level)
+            })
     }
 
     /// The highest level that any program supports.
     pub(crate) fn highest_level(&self) -> u16 {
-        self.records.values().filter_map(|record| record.announced.as_ref()).map(|announced| announced.level).max().unwrap_or(0)
+        self.records
+            .values()
+            .filter_map(|record| record.announced.as_ref())
+            .map(|announced| announced.level)
+            .max()
+            .unwrap_or(0)
     }
 
     pub fn count(&self) -> usize {
@@ -166,7 +205,9 @@ impl Members {
 
     /// Id, name, address for peers (the announced one, otherwise the initial one), and role.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &str, &str, MemberRole)> {
-        self.records.iter().map(|(id, record)| (*id, record.name.as_str(), record.peer_addr(), record.role))
+        self.records
+            .iter()
+            .map(|(id, record)| (*id, record.name.as_str(), record.peer_addr(), record.role))
     }
 
     /// The addresses for clients.
@@ -180,7 +221,8 @@ impl Members {
     }
 
     fn form_if_complete(&mut self) {
-        self.formed |= !self.records.is_empty() && self.records.values().all(|record| record.announced.is_some());
+        self.formed |= !self.records.is_empty()
+            && self.records.values().all(|record| record.announced.is_some());
     }
 }
 
@@ -196,25 +238,35 @@ impl Record {
 
 /// The members as raft sees them: a joining member is a learner.
 pub(crate) fn membership_of(members: &[Member]) -> Membership {
-    let (voters, learners): (Vec<&Member>, Vec<&Member>) = members.iter().partition(|member| member.role == MemberRole::Voter);
+    let (voters, learners): (Vec<&Member>, Vec<&Member>) =
+        members.iter().partition(|member| member.role == MemberRole::Voter);
     let ids = |members: Vec<&Member>| members.into_iter().map(|member| member.id).collect();
     Membership { voters: ids(voters), learners: ids(learners) }
 }
 
-/// Advice when a member of a formed cluster has lost its data. It cannot start empty, because the others rely on its votes and acknowledgements.
+/// Advice when a member of a formed cluster has lost its data. It cannot start empty, because the
+/// others rely on its votes and acknowledgements.
 pub(crate) fn when_data_is_lost(name: &str, peer_addr: &str, members: &Members) -> String {
     let rest = match members.membership().voters.len() {
-        2 => "The other member has the data, but cannot write alone. `kvcli dump --stale > FILE` reads it",
+        2 => {
+            "The other member has the data, but cannot write alone. `kvcli dump --stale > FILE` \
+             reads it"
+        }
         _ => {
             return format!(
-                "The other members have the data. Add it again as a new member: kvcli member replace {name} {name}={peer_addr}"
+                "The other members have the data. Add it again as a new member: kvcli member \
+                 replace {name} {name}={peer_addr}"
             );
         }
     };
-    format!("{rest}, and `kvcli load FILE` writes it to a new cluster, in which {name} has an empty directory")
+    format!(
+        "{rest}, and `kvcli load FILE` writes it to a new cluster, in which {name} has an empty \
+         directory"
+    )
 }
 
-/// Log entry 1 of every node: the initial membership. `init` writes it, with the same bytes everywhere.
+/// Log entry 1 of every node: the initial membership. `init` writes it, with the same bytes
+/// everywhere.
 pub fn first_entry(members: &[InitialMember]) -> Vec<u8> {
     let voter = |member: &InitialMember| Member {
         id: member.id,
@@ -225,7 +277,8 @@ pub fn first_entry(members: &[InitialMember]) -> Vec<u8> {
     let mut payload = Vec::new();
     wire::command::encode_membership(&members.iter().map(voter).collect::<Vec<_>>(), &mut payload);
     let payload_len = u32::try_from(payload.len()).expect("a membership is short");
-    let header = EntryHeader { term: Term(0), time_ms: 0, payload_len, kind: EntryKind::Membership };
+    let header =
+        EntryHeader { term: Term(0), time_ms: 0, payload_len, kind: EntryKind::Membership };
     [&header.encode()[..], &payload].concat()
 }
 
@@ -236,7 +289,12 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn three() -> Members {
-        let member = |id| Member { id: NodeId(id), name: format!("n{id}"), peer_addr: format!("h{id}:7217"), role: MemberRole::Voter };
+        let member = |id| Member {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            peer_addr: format!("h{id}:7217"),
+            role: MemberRole::Voter,
+        };
         let mut members = Members::default();
         members.set((1..=3).map(member).collect());
         members
@@ -272,9 +330,15 @@ pub(crate) mod tests {
         let mut members = three();
         members.announce(Announce { refused_start: Some(start(2)), ..announce(1, 11) });
         members.announce(Announce { start: start(2), ..announce(1, 11) });
-        assert_eq!(members.announced(NodeId(1)).map(|known| (known.start, known.refused_start)), Some((start(1), Some(start(2)))));
+        assert_eq!(
+            members.announced(NodeId(1)).map(|known| (known.start, known.refused_start)),
+            Some((start(1), Some(start(2))))
+        );
         members.announce(Announce { start: start(3), ..announce(1, 11) });
-        assert_eq!(members.announced(NodeId(1)).map(|known| (known.start, known.refused_start)), Some((start(3), None)));
+        assert_eq!(
+            members.announced(NodeId(1)).map(|known| (known.start, known.refused_start)),
+            Some((start(3), None))
+        );
     }
 
     #[test]

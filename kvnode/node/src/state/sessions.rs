@@ -1,12 +1,15 @@
-//! The session table, which makes a repeated call run only once (dissertation 6.3). It is part of the replicated state: all nodes decide the same,
-//! from the log alone.
+//! The session table, which makes a repeated call run only once (dissertation 6.3). It is part of
+//! the replicated state: all nodes decide the same, from the log alone.
 //!
-//! A session opens with its first write. Its kept replies answer repeated calls. An evicted session can never return: the *horizon* is the highest
-//! index at which an evicted session was active, and an unknown session born at or below it is refused. An unknown session born above the horizon has
-//! never written: its write would have been active after its birth, so its eviction would have raised the horizon above its birth.
+//! A session opens with its first write. Its kept replies answer repeated calls. An evicted session
+//! can never return: the *horizon* is the highest index at which an evicted session was active, and
+//! an unknown session born at or below it is refused. An unknown session born above the horizon has
+//! never written: its write would have been active after its birth, so its eviction would have
+//! raised the horizon above its birth.
 //!
-//! A session belongs to the user that has opened it. A full table evicts a session of the user with the most, and raises only that user's horizon. So a user
-//! who opens many sessions ends none of another who has few.
+//! A session belongs to the user that has opened it. A full table evicts a session of the user with
+//! the most, and raises only that user's horizon. So a user who opens many sessions ends none of
+//! another who has few.
 
 pub(crate) mod session_map; // finds a session by its id
 
@@ -29,14 +32,16 @@ use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
 #[derive(Default)]
 pub(crate) struct Sessions {
     table: SessionMap<Session>,
-    /// Every session, with index and cluster time of some call of it. A call changes nothing here: only an eviction needs the exact order, and
-    /// `evict` restores it. Cluster time never falls, so all nodes evict the same sessions. At most one session is active at each index.
+    /// Every session, with index and cluster time of some call of it. A call changes nothing here:
+    /// only an eviction needs the exact order, and `evict` restores it. Cluster time never falls,
+    /// so all nodes evict the same sessions. At most one session is active at each index.
     by_activity: BTreeMap<Index, (u64, SessionId)>,
     /// An unknown session born at or below this index is refused.
     horizon: Index,
     /// The same for single users, where it is higher.
     horizons: BTreeMap<Rc<str>, Index>,
-    /// The places of each user's sessions in `by_activity`. The empty name has those that were opened without a user.
+    /// The places of each user's sessions in `by_activity`. The empty name has those that were
+    /// opened without a user.
     by_user: BTreeMap<Rc<str>, BTreeSet<Index>>,
     digest: u64,
     /// Kept replies of all sessions.
@@ -52,7 +57,8 @@ struct Session {
     last_active_index: Index,
     last_active_ms: u64,
     first_unanswered: u64,
-    /// By sequence number. They are small and never contain values. Most sessions have one, which needs no allocation.
+    /// By sequence number. They are small and never contain values. Most sessions have one, which
+    /// needs no allocation.
     replies: SmallVec<[(u64, Written); 1]>,
     /// The highest number of a reply so far. A call with a higher one is new, and needs no search.
     seq_max: u64,
@@ -81,7 +87,8 @@ impl Session {
 }
 
 fn in_window(call: &CallId, first_unanswered: u64) -> Admission {
-    let in_window = call.seq >= first_unanswered.max(1) && call.seq - first_unanswered < SESSION_WINDOW;
+    let in_window =
+        call.seq >= first_unanswered.max(1) && call.seq - first_unanswered < SESSION_WINDOW;
     if in_window { Admission::Run } else { Admission::OutOfWindow }
 }
 
@@ -112,16 +119,19 @@ pub(crate) enum Admission {
     Repeated(Written),
     /// Its session was evicted, or is unknown and too old to open. Never run it.
     Expired,
-    /// Its number is outside the session's window: answered long ago, or too far ahead. Never run it.
+    /// Its number is outside the session's window: answered long ago, or too far ahead. Never run
+    /// it.
     OutOfWindow,
     /// Its session belongs to another user. Never run it.
     Foreign,
 }
 
 impl Sessions {
-    /// Decides about a call that is applied at `index`, and opens its session if it is new. If the call may run, calls `run` and keeps its reply.
+    /// Decides about a call that is applied at `index`, and opens its session if it is new. If the
+    /// call may run, calls `run` and keeps its reply.
     ///
-    /// `run` returns `None` if it has done only a part. Then call this again with the same arguments.
+    /// `run` returns `None` if it has done only a part. Then call this again with the same
+    /// arguments.
     pub(crate) fn admit(
         &mut self,
         user: &str,
@@ -134,9 +144,14 @@ impl Sessions {
         let Some(session) = self.table.get_mut(&call.session) else {
             let admission = self.check(user, call);
             match admission {
-                Admission::Run => self.reply_count += self.open(user, call, index, time_ms).keep(call, run()),
-                // A first call may come from a client that knew only an old index. A later one belongs to a session that existed and was evicted.
-                _ if call.seq > 1 => self.coverage.mark("a session was evicted while its calls were in flight"),
+                Admission::Run => {
+                    self.reply_count += self.open(user, call, index, time_ms).keep(call, run())
+                }
+                // A first call may come from a client that knew only an old index. A later one
+                // belongs to a session that existed and was evicted.
+                _ if call.seq > 1 => {
+                    self.coverage.mark("a session was evicted while its calls were in flight")
+                }
                 _ => self.coverage.mark("a call below the eviction horizon is refused"),
             }
             return admission;
@@ -161,7 +176,9 @@ impl Sessions {
         let admission = session.check(call);
         match admission {
             Admission::Run => self.reply_count += session.keep(call, run()),
-            Admission::Repeated(_) => self.coverage.mark("a call that is in the log twice runs once"),
+            Admission::Repeated(_) => {
+                self.coverage.mark("a call that is in the log twice runs once")
+            }
             Admission::Expired | Admission::OutOfWindow | Admission::Foreign => {}
         }
         admission
@@ -172,12 +189,15 @@ impl Sessions {
         self.coverage.take(out);
     }
 
-    /// Returns what `admit` would return now, without changes. With it a leader answers a repeated call without logging it again.
+    /// Returns what `admit` would return now, without changes. With it a leader answers a repeated
+    /// call without logging it again.
     pub(crate) fn check(&self, user: &str, call: &CallId) -> Admission {
         match self.table.get(&call.session) {
             Some(session) if session.is_foreign(user) => Admission::Foreign,
             Some(session) => session.check(call),
-            None if call.birth_index <= *self.horizons.get(user).unwrap_or(&self.horizon) => Admission::Expired,
+            None if call.birth_index <= *self.horizons.get(user).unwrap_or(&self.horizon) => {
+                Admission::Expired
+            }
             None => in_window(call, call.first_unanswered),
         }
     }
@@ -192,10 +212,13 @@ impl Sessions {
         Sessions { horizon, ..Sessions::default() }
     }
 
-    /// Adds a session from a snapshot. Returns false if it exists already, or another one was active at the same index.
+    /// Adds a session from a snapshot. Returns false if it exists already, or another one was
+    /// active at the same index.
     pub(crate) fn restore(&mut self, user: &str, image: SessionImage) -> bool {
-        let SessionImage { id, last_active_index, last_active_ms, first_unanswered, replies } = image;
-        let is_new = self.table.get(&id).is_none() && !self.by_activity.contains_key(&last_active_index);
+        let SessionImage { id, last_active_index, last_active_ms, first_unanswered, replies } =
+            image;
+        let is_new =
+            self.table.get(&id).is_none() && !self.by_activity.contains_key(&last_active_index);
         if is_new {
             let seq_max = replies.iter().map(|(seq, _)| *seq).max().unwrap_or(0);
             self.insert(
@@ -218,8 +241,13 @@ impl Sessions {
         self.views.open_whole(position)
     }
 
-    /// Continues to read a view until `take` has enough. Returns whether the end was reached; `None`: the view was dropped.
-    pub(crate) fn read_view(&mut self, id: ViewId, mut take: impl FnMut(&str, SessionImage) -> bool) -> Option<bool> {
+    /// Continues to read a view until `take` has enough. Returns whether the end was reached;
+    /// `None`: the view was dropped.
+    pub(crate) fn read_view(
+        &mut self,
+        id: ViewId,
+        mut take: impl FnMut(&str, SessionImage) -> bool,
+    ) -> Option<bool> {
         let image = |id: &SessionId, session: &Session| SessionImage {
             id: *id,
             last_active_index: session.last_active_index,
@@ -227,7 +255,9 @@ impl Sessions {
             first_unanswered: session.first_unanswered,
             replies: session.replies.to_vec(),
         };
-        self.views.read(id, &self.table, true, |id, session| take(&session.user, image(id, session))).map(|slice| slice.is_last)
+        self.views
+            .read(id, &self.table, true, |id, session| take(&session.user, image(id, session)))
+            .map(|slice| slice.is_last)
     }
 
     pub(crate) fn close_view(&mut self, id: ViewId) {
@@ -241,7 +271,9 @@ impl Sessions {
 
     /// The users with a higher horizon.
     pub(crate) fn horizons(&self) -> impl Iterator<Item = HorizonImage> {
-        self.horizons.iter().map(|(user, horizon)| HorizonImage { user: user.to_string(), horizon: *horizon })
+        self.horizons
+            .iter()
+            .map(|(user, horizon)| HorizonImage { user: user.to_string(), horizon: *horizon })
     }
 
     pub(crate) fn restore_horizon(&mut self, image: HorizonImage) {
@@ -254,13 +286,21 @@ impl Sessions {
 
     /// An upper bound for their length in a snapshot.
     pub(crate) fn image_len_max(&self) -> u64 {
-        let names_len: usize = self.by_user.iter().map(|(user, sessions)| user.len() * sessions.len()).sum();
-        (names_len + self.table.len() * size_of::<SessionImage>() + self.reply_count * size_of::<(u64, Written)>()) as u64
+        let names_len: usize =
+            self.by_user.iter().map(|(user, sessions)| user.len() * sessions.len()).sum();
+        (names_len
+            + self.table.len() * size_of::<SessionImage>()
+            + self.reply_count * size_of::<(u64, Written)>()) as u64
     }
 
-    /// Covers everything that decides whether a call runs: the sessions with their last activity, and the horizon.
+    /// Covers everything that decides whether a call runs: the sessions with their last activity,
+    /// and the horizon.
     pub(crate) fn digest(&self) -> u64 {
-        self.horizons.iter().fold(self.digest.wrapping_add(self.horizon.0), |digest, (user, horizon)| mix_name(digest ^ horizon.0, user))
+        self.horizons
+            .iter()
+            .fold(self.digest.wrapping_add(self.horizon.0), |digest, (user, horizon)| {
+                mix_name(digest ^ horizon.0, user)
+            })
     }
 
     fn shared_name(&self, user: &str) -> Rc<str> {
@@ -304,7 +344,13 @@ impl Sessions {
 
     /// Evicts the session that has been idle for longest, of the user with the most.
     fn evict_of_largest_user(&mut self) {
-        let user = Rc::clone(self.by_user.iter().max_by_key(|(_, sessions)| sessions.len()).expect("there are sessions").0);
+        let user = Rc::clone(
+            self.by_user
+                .iter()
+                .max_by_key(|(_, sessions)| sessions.len())
+                .expect("there are sessions")
+                .0,
+        );
         loop {
             let place = *self.by_user[&user].first().expect("it has sessions");
             if !self.evict(place) {
@@ -324,7 +370,8 @@ impl Sessions {
         self.horizons.retain(|_, horizon| index < *horizon);
     }
 
-    /// Evicts the session at this place of `by_activity`. If it has been active since, moves it to its true place instead, and returns false.
+    /// Evicts the session at this place of `by_activity`. If it has been active since, moves it to
+    /// its true place instead, and returns false.
     fn evict(&mut self, place: Index) -> bool {
         const SAME: &str = "all maps hold the same sessions";
         let (_, id) = self.by_activity.remove(&place).expect(SAME);
@@ -372,7 +419,10 @@ mod tests {
     }
 
     fn run(sessions: &mut Sessions, call: &CallId, index: u64, time_ms: u64) {
-        assert_eq!(sessions.admit("", call, Index(index), time_ms, || Some(written(index))), Admission::Run);
+        assert_eq!(
+            sessions.admit("", call, Index(index), time_ms, || Some(written(index))),
+            Admission::Run
+        );
     }
 
     fn never() -> Option<Written> {
@@ -384,8 +434,14 @@ mod tests {
         let mut sessions = Sessions::default();
         run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &call(7, 1, 2, 1), 11, 0);
-        assert_eq!(sessions.admit("", &call(7, 1, 1, 1), Index(12), 0, never), Admission::Repeated(written(10)));
-        assert_eq!(sessions.admit("", &call(7, 1, 2, 1), Index(13), 0, never), Admission::Repeated(written(11)));
+        assert_eq!(
+            sessions.admit("", &call(7, 1, 1, 1), Index(12), 0, never),
+            Admission::Repeated(written(10))
+        );
+        assert_eq!(
+            sessions.admit("", &call(7, 1, 2, 1), Index(13), 0, never),
+            Admission::Repeated(written(11))
+        );
         assert_eq!(sessions.count(), 1);
     }
 
@@ -396,7 +452,10 @@ mod tests {
             assert_eq!(in_parts.admit("", &call, Index(index), 5, || None), Admission::Run);
             run(&mut in_parts, &call, index, 5);
             run(&mut at_once, &call, index, 5);
-            assert_eq!((in_parts.digest(), in_parts.check("", &call)), (at_once.digest(), Admission::Repeated(written(index))));
+            assert_eq!(
+                (in_parts.digest(), in_parts.check("", &call)),
+                (at_once.digest(), Admission::Repeated(written(index)))
+            );
         }
     }
 
@@ -406,7 +465,10 @@ mod tests {
         for seq in [64, 2, 63, 1] {
             run(&mut sessions, &call(7, 1, seq, 1), 100 + seq, 0);
         }
-        assert_eq!(sessions.admit("", &call(7, 1, 65, 1), Index(200), 0, never), Admission::OutOfWindow);
+        assert_eq!(
+            sessions.admit("", &call(7, 1, 65, 1), Index(200), 0, never),
+            Admission::OutOfWindow
+        );
         run(&mut sessions, &call(7, 1, 65, 2), 201, 0);
     }
 
@@ -415,9 +477,17 @@ mod tests {
         let mut sessions = Sessions::default();
         run(&mut sessions, &call(7, 1, 1, 1), 10, 0);
         run(&mut sessions, &call(7, 1, 2, 2), 11, 0);
-        // A duplicate delayed by the network. The client has its reply, so the reply is no longer kept. The call must not run.
-        assert_eq!(sessions.admit("", &call(7, 1, 1, 1), Index(12), 0, never), Admission::OutOfWindow);
-        assert_eq!(sessions.check("", &call(7, 1, 0, 0)), Admission::OutOfWindow, "numbers begin at 1");
+        // A duplicate delayed by the network. The client has its reply, so the reply is no longer
+        // kept. The call must not run.
+        assert_eq!(
+            sessions.admit("", &call(7, 1, 1, 1), Index(12), 0, never),
+            Admission::OutOfWindow
+        );
+        assert_eq!(
+            sessions.check("", &call(7, 1, 0, 0)),
+            Admission::OutOfWindow,
+            "numbers begin at 1"
+        );
     }
 
     #[test]
@@ -427,7 +497,10 @@ mod tests {
         run(&mut sessions, &old, 10, 0);
         run(&mut sessions, &call(8, 12, 1, 1), 20, SESSION_IDLE_MS_MAX + 1);
         assert_eq!((sessions.count(), sessions.horizon), (1, Index(10)));
-        assert_eq!(sessions.admit("", &old, Index(21), SESSION_IDLE_MS_MAX + 1, never), Admission::Expired);
+        assert_eq!(
+            sessions.admit("", &old, Index(21), SESSION_IDLE_MS_MAX + 1, never),
+            Admission::Expired
+        );
         assert_eq!(
             sessions.admit("", &call(9, 10, 1, 1), Index(22), SESSION_IDLE_MS_MAX + 1, never),
             Admission::Expired,
@@ -451,7 +524,8 @@ mod tests {
         for n in 0..SESSIONS_MAX as u64 {
             run(&mut sessions, &call(u128::from(n), 1, 1, 1), 10 + n, 0);
         }
-        run(&mut sessions, &call(0, 1, 2, 2), 1_000_000, 0); // session 0 is no longer the longest idle
+        // session 0 is no longer the longest idle
+        run(&mut sessions, &call(0, 1, 2, 2), 1_000_000, 0);
         run(&mut sessions, &call(u128::MAX, 900_000, 1, 1), 1_000_001, 0);
         assert_eq!((sessions.count(), sessions.horizon), (SESSIONS_MAX as u64, Index(11)));
         assert_eq!(sessions.check("", &call(1, 1, 1, 1)), Admission::Expired);
@@ -468,7 +542,10 @@ mod tests {
         for newer in 3..=5 {
             run(&mut sessions, &call(newer, 12, 1, 1), 10 + u64::try_from(newer).unwrap(), 0);
         }
-        assert_eq!([ran, lost].map(|call| sessions.admit("", &call, Index(20), 0, never)), [Admission::Expired; 2]);
+        assert_eq!(
+            [ran, lost].map(|call| sessions.admit("", &call, Index(20), 0, never)),
+            [Admission::Expired; 2]
+        );
     }
 
     #[test]
@@ -501,14 +578,20 @@ mod tests {
         let mut random = 1_u128;
         let bytes = counting::kept_by(|| {
             for n in 0..100_000 {
-                // Random ids, as clients draw them: ids in order would leave the tree's nodes half full.
-                random = random.wrapping_mul(0x2d99_787f_d3a1_3c9d_ab54_9f1b_7a2e_c1c5).wrapping_add(0x5851_f42d_4c95_7f2d);
+                // Random ids, as clients draw them: ids in order would leave the tree's nodes half
+                // full.
+                random = random
+                    .wrapping_mul(0x2d99_787f_d3a1_3c9d_ab54_9f1b_7a2e_c1c5)
+                    .wrapping_add(0x5851_f42d_4c95_7f2d);
                 run(&mut sessions, &call(random, 1 + n, 1, 1), 10 + n, 0);
             }
         });
         assert_eq!(sessions.count(), SESSIONS_MAX as u64);
         assert!(bytes <= 17 << 20, "{bytes} bytes, {} each", bytes / SESSIONS_MAX);
-        assert!(bytes > SESSIONS_MAX * size_of::<Session>(), "{bytes} bytes: they were not counted");
+        assert!(
+            bytes > SESSIONS_MAX * size_of::<Session>(),
+            "{bytes} bytes: they were not counted"
+        );
     }
 }
 
@@ -527,13 +610,19 @@ mod counting {
     #[global_allocator]
     static COUNTING: Counting = Counting;
 
-    /// Memory that the system's allocator uses for a request: 8 bytes for itself, in steps of 16, at least 32.
+    /// Memory that the system's allocator uses for a request: 8 bytes for itself, in steps of 16,
+    /// at least 32.
     fn taken(size: usize) -> usize {
         (size + 8).next_multiple_of(16).max(32)
     }
 
-    #[expect(unsafe_code, reason = "the only way to see every allocation; all work is handed to the system's allocator unchanged")]
-    // SAFETY: the system's allocator keeps the contract, and counting does not touch the allocated memory.
+    #[expect(
+        unsafe_code,
+        reason = "the only way to see every allocation; all work is handed to the system's \
+                  allocator unchanged"
+    )]
+    // SAFETY: the system's allocator keeps the contract, and counting does not touch the allocated
+    // memory.
     unsafe impl GlobalAlloc for Counting {
         unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
             KEPT.set(KEPT.get().wrapping_add(taken(layout.size())));

@@ -1,4 +1,5 @@
-//! Users and their roles, a part of the replicated state. What a role allows is decided in `requests/access.rs`.
+//! Users and their roles, a part of the replicated state. What a role allows is decided in
+//! `requests/access.rs`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use crate::state::hash::mix;
 /// The user that `kvnode init --admin-token-file` makes.
 pub(crate) const FIRST_ADMIN: &str = "admin";
 
-/// The roles that the admin of a prefix can grant, each counted as `GRANT_BYTES` and its prefix. These decide what a command does, so they never change.
+/// The roles that the admin of a prefix can grant, each counted as `GRANT_BYTES` and its prefix.
+/// These decide what a command does, so they never change.
 const PREFIX_ADMIN_BYTES_MAX: usize = 32 << 10;
 const GRANT_BYTES: usize = 64;
 
@@ -61,11 +63,15 @@ impl Users {
         self.len
     }
 
-    /// Whether `author` administers only some keys, and the roles for these take more than its share of the table.
+    /// Whether `author` administers only some keys, and the roles for these take more than its
+    /// share of the table.
     fn is_above_share(&self, author: &str) -> bool {
-        let Some(author) = self.get(author).filter(|author| !is_admin(author)) else { return false };
+        let Some(author) = self.get(author).filter(|author| !is_admin(author)) else {
+            return false;
+        };
         let own = self.grants().filter(|grant| author.may(Role::Admin, &grant.prefix));
-        own.map(|grant| GRANT_BYTES + grant.prefix.len()).sum::<usize>() > PREFIX_ADMIN_BYTES_MAX || self.len > USERS_LEN_MAX / 2
+        own.map(|grant| GRANT_BYTES + grant.prefix.len()).sum::<usize>() > PREFIX_ADMIN_BYTES_MAX
+            || self.len > USERS_LEN_MAX / 2
     }
 
     /// By name.
@@ -84,13 +90,23 @@ impl Users {
         let name = op.name();
         let changed = match (*op, self.table.get(name).cloned()) {
             (UserOp::Add { .. }, Some(_)) => return Err(UserError::Exists),
-            (UserOp::Add { .. }, None) => Some(User { name: name.to_owned(), tokens: Vec::new(), grants: Vec::new() }),
+            (UserOp::Add { .. }, None) => {
+                Some(User { name: name.to_owned(), tokens: Vec::new(), grants: Vec::new() })
+            }
             (_, None) => return Err(UserError::NotFound),
             (UserOp::Remove { .. }, Some(_)) => None,
-            (UserOp::SetToken { token, .. }, Some(user)) => Some(User { tokens: vec![token], ..user }),
-            (UserOp::AddToken { .. }, Some(user)) if user.tokens.len() >= TOKENS_MAX => return Err(UserError::TooManyTokens),
-            (UserOp::AddToken { token, .. }, Some(user)) => Some(User { tokens: [&user.tokens[..], &[token]].concat(), ..user }),
-            (UserOp::RevokeTokens { .. }, Some(user)) => Some(User { tokens: Vec::from_iter(user.tokens.last().copied()), ..user }),
+            (UserOp::SetToken { token, .. }, Some(user)) => {
+                Some(User { tokens: vec![token], ..user })
+            }
+            (UserOp::AddToken { .. }, Some(user)) if user.tokens.len() >= TOKENS_MAX => {
+                return Err(UserError::TooManyTokens);
+            }
+            (UserOp::AddToken { token, .. }, Some(user)) => {
+                Some(User { tokens: [&user.tokens[..], &[token]].concat(), ..user })
+            }
+            (UserOp::RevokeTokens { .. }, Some(user)) => {
+                Some(User { tokens: Vec::from_iter(user.tokens.last().copied()), ..user })
+            }
             (UserOp::Grant { role, prefix, .. }, Some(mut user)) => {
                 let grant = Grant { role, prefix: prefix.to_vec() };
                 if let Err(place) = user.grants.binary_search(&grant) {
@@ -99,7 +115,10 @@ impl Users {
                 Some(user)
             }
             (UserOp::Revoke { role, prefix, .. }, Some(mut user)) => {
-                let place = user.grants.binary_search(&Grant { role, prefix: prefix.to_vec() }).map_err(|_| UserError::NotGranted)?;
+                let place = user
+                    .grants
+                    .binary_search(&Grant { role, prefix: prefix.to_vec() })
+                    .map_err(|_| UserError::NotGranted)?;
                 user.grants.remove(place);
                 Some(user)
             }
@@ -108,8 +127,12 @@ impl Users {
         self.table.extend(changed.map(|user| (name.to_owned(), user)));
         let is_refused = match self.update() {
             len if len > USERS_LEN_MAX => Err(UserError::TooMany),
-            _ if matches!(op, UserOp::Grant { .. }) && self.is_above_share(author) => Err(UserError::TooMany),
-            _ if self.admin_count == 0 && before.as_ref().is_some_and(is_admin) => Err(UserError::LastAdmin),
+            _ if matches!(op, UserOp::Grant { .. }) && self.is_above_share(author) => {
+                Err(UserError::TooMany)
+            }
+            _ if self.admin_count == 0 && before.as_ref().is_some_and(is_admin) => {
+                Err(UserError::LastAdmin)
+            }
             _ => return Ok(()),
         };
         self.table.remove(name);
@@ -128,7 +151,10 @@ impl Users {
     /// Makes `FIRST_ADMIN` an admin of all keys, with only this token.
     pub fn set_admin(&mut self, token: TokenHash) {
         let grants = vec![Grant { role: Role::Admin, prefix: Vec::new() }];
-        self.table.insert(FIRST_ADMIN.to_owned(), User { name: FIRST_ADMIN.to_owned(), tokens: vec![token], grants });
+        self.table.insert(
+            FIRST_ADMIN.to_owned(),
+            User { name: FIRST_ADMIN.to_owned(), tokens: vec![token], grants },
+        );
         self.update();
     }
 
@@ -141,13 +167,18 @@ impl Users {
         is_next
     }
 
-    /// Recomputes the fields that are derived from the table. Returns the encoded length of all users.
+    /// Recomputes the fields that are derived from the table. Returns the encoded length of all
+    /// users.
     pub(crate) fn update(&mut self) -> usize {
         let mut encoded = Vec::new();
         self.table.values().for_each(|user| user.encode(&mut encoded));
         self.admin_count = self.table.values().filter(|user| is_admin(user)).count();
         self.digest = if encoded.is_empty() { 0 } else { mix(crc32c(&encoded).into()) };
-        self.by_token = self.table.values().flat_map(|user| user.tokens.iter().map(|token| (*token, user.name.clone()))).collect();
+        self.by_token = self
+            .table
+            .values()
+            .flat_map(|user| user.tokens.iter().map(|token| (*token, user.name.clone())))
+            .collect();
         self.len = encoded.len();
         self.len
     }
@@ -202,7 +233,9 @@ mod tests {
     #[test]
     fn the_last_admin_of_all_keys_stays() {
         let mut users = Users::default();
-        [ADD, grant(Role::Admin, b"a")].iter().for_each(|op| assert_eq!(users.change("", op), Ok(())));
+        [ADD, grant(Role::Admin, b"a")]
+            .iter()
+            .for_each(|op| assert_eq!(users.change("", op), Ok(())));
         assert!(!users.are_enforced());
         users.add_admin(TOKEN);
         assert!(users.are_enforced());
@@ -225,7 +258,9 @@ mod tests {
         assert_eq!(users.change("", &ADD), Ok(()));
         let long = vec![7; USERS_LEN_MAX / 20 + 1000];
         let prefixes = (1..30).map(|len| &long[len..]);
-        let granted = prefixes.take_while(|prefix| users.change("", &grant(Role::Read, prefix)) == Ok(())).count();
+        let granted = prefixes
+            .take_while(|prefix| users.change("", &grant(Role::Read, prefix)) == Ok(()))
+            .count();
         assert_eq!(granted, 19);
         assert_eq!(users.change("", &UserOp::Add { name: "bob" }), Ok(()), "it is short");
     }

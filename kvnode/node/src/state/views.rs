@@ -1,14 +1,17 @@
 //! Frozen views: a map as it was at one log position, read in slices while writes continue.
 //!
-//! A view is a cursor over the *live* map. Before a write changes a key ahead of the cursor, the old value is saved; keys behind the cursor have been
-//! read already. So a view costs no memory until keys ahead of it change, and then as much as their old values. Views share these.
+//! A view is a cursor over the *live* map. Before a write changes a key ahead of the cursor, the
+//! old value is saved; keys behind the cursor have been read already. So a view costs no memory
+//! until keys ahead of it change, and then as much as their old values. Views share these.
 //!
-//! A view never keeps more than the map held when it was opened. The view of a snapshot is never dropped. All others together may keep as much as the
-//! largest of them can need, and a fixed amount more. So a single reader always finishes. Above that limit the largest view of the user who keeps most is dropped, and its
-//! reader gets an error.
+//! A view never keeps more than the map held when it was opened. The view of a snapshot is never
+//! dropped. All others together may keep as much as the largest of them can need, and a fixed
+//! amount more. So a single reader always finishes. Above that limit the largest view of the user
+//! who keeps most is dropped, and its reader gets an error.
 //!
-//! Each value has the position of its last write. A value written after the view was opened, with no old value saved, is a new key, which the view
-//! skips. So even a million new keys cost no memory.
+//! Each value has the position of its last write. A value written after the view was opened, with
+//! no old value saved, is a new key, which the view skips. So even a million new keys cost no
+//! memory.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -46,7 +49,10 @@ pub(crate) trait LiveMap<V: 'static>: 'static {
     type Key: Ord + ToOwned + ?Sized;
     type Value<'a>: LastWrite;
 
-    fn iter_from(&self, from: Bound<&Self::Key>) -> impl Iterator<Item = (&Self::Key, Self::Value<'_>)>;
+    fn iter_from(
+        &self,
+        from: Bound<&Self::Key>,
+    ) -> impl Iterator<Item = (&Self::Key, Self::Value<'_>)>;
     fn borrow_value(saved: &V) -> Self::Value<'_>;
 }
 
@@ -111,18 +117,32 @@ pub(crate) struct Slice {
 
 impl<K, V> Default for Views<K, V> {
     fn default() -> Views<K, V> {
-        Views { open: BTreeMap::new(), last_id: 0, saved_bytes: 0, saved_bytes_max: VIEW_BYTES_MAX, retired: Vec::new() }
+        Views {
+            open: BTreeMap::new(),
+            last_id: 0,
+            saved_bytes: 0,
+            saved_bytes_max: VIEW_BYTES_MAX,
+            retired: Vec::new(),
+        }
     }
 }
 
 impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views<K, V> {
-    /// Continues the ids of another map, whose readers may still use them. Call it before any view is opened.
+    /// Continues the ids of another map, whose readers may still use them. Call it before any view
+    /// is opened.
     pub(crate) fn continue_ids_after(&mut self, others: &Views<K, V>) {
         self.last_id = others.last_id;
     }
 
-    /// Opens a view of the keys from `from` (included) to `to` (excluded) as they are now, with everything up to `position` applied.
-    pub(crate) fn open(&mut self, position: Index, from: K, to: Option<K>, map_bytes: usize) -> ViewId {
+    /// Opens a view of the keys from `from` (included) to `to` (excluded) as they are now, with
+    /// everything up to `position` applied.
+    pub(crate) fn open(
+        &mut self,
+        position: Index,
+        from: K,
+        to: Option<K>,
+        map_bytes: usize,
+    ) -> ViewId {
         self.insert(View {
             owner: 0,
             extra_saves: 0,
@@ -177,9 +197,15 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         }
     }
 
-    /// Like `close`, but leaves the old values to `free_some`: freeing millions at once would stall the node.
+    /// Like `close`, but leaves the old values to `free_some`: freeing millions at once would stall
+    /// the node.
     pub(crate) fn retire(&mut self, id: ViewId) {
-        self.retired.extend(self.open.remove(&id).filter(|view| !view.saved.is_empty()).map(|view| view.saved.into_iter()));
+        self.retired.extend(
+            self.open
+                .remove(&id)
+                .filter(|view| !view.saved.is_empty())
+                .map(|view| view.saved.into_iter()),
+        );
     }
 
     /// Frees up to `count` old values of retired views.
@@ -204,8 +230,12 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
     }
 
     /// The same for a value that `copy` returns. `copy` is called only if a view needs the value.
-    pub(crate) fn before_write_with<Q>(&mut self, key: &Q, written_at: Index, copy: impl FnOnce() -> V)
-    where
+    pub(crate) fn before_write_with<Q>(
+        &mut self,
+        key: &Q,
+        written_at: Index,
+        copy: impl FnOnce() -> V,
+    ) where
         Q: Ord + ToOwned + ?Sized,
         K: Borrow<Q> + From<Q::Owned>,
     {
@@ -218,7 +248,10 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         self.saved_bytes += saved.content();
         let (mut counts, mut dropped) = (BTreeMap::new(), Vec::new());
         for (id, view) in self.open.iter_mut().filter(|(_, view)| is_needed(view)) {
-            if view.owner != 0 && *counts.entry(view.owner).and_modify(|count| *count += 1).or_insert(1) > CLIENT_SCANS_MAX {
+            if view.owner != 0
+                && *counts.entry(view.owner).and_modify(|count| *count += 1).or_insert(1)
+                    > CLIENT_SCANS_MAX
+            {
                 view.extra_saves += 1;
                 dropped.extend((view.extra_saves > EXTRA_SAVES_MAX).then_some(*id));
             }
@@ -231,17 +264,32 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         self.keep_limit();
     }
 
-    /// Frees old values of retired views while there are too many. If none are left, retires the scan that keeps most.
+    /// Frees old values of retired views while there are too many. If none are left, retires the
+    /// scan that keeps most.
     fn keep_limit(&mut self) {
-        let of_snapshots: usize = self.open.values().filter(|view| view.map_bytes.is_none()).map(|view| view.saved_bytes).sum();
-        let Some(of_one_scan) = self.open.values().filter_map(|view| view.map_bytes).max() else { return };
+        let of_snapshots: usize = self
+            .open
+            .values()
+            .filter(|view| view.map_bytes.is_none())
+            .map(|view| view.saved_bytes)
+            .sum();
+        let Some(of_one_scan) = self.open.values().filter_map(|view| view.map_bytes).max() else {
+            return;
+        };
         while self.saved_bytes > self.saved_bytes_max + of_snapshots + of_one_scan {
             if self.retired.is_empty() {
                 let scans = self.open.iter().filter(|(_, view)| view.map_bytes.is_some());
-                let kept_by =
-                    |owner| scans.clone().filter(|(_, view)| view.owner == owner).map(|(_, view)| view.saved_bytes).sum::<usize>();
-                let (greediest, _) =
-                    scans.clone().max_by_key(|(_, view)| (kept_by(view.owner), view.saved_bytes)).expect("only scans can exceed the limit");
+                let kept_by = |owner| {
+                    scans
+                        .clone()
+                        .filter(|(_, view)| view.owner == owner)
+                        .map(|(_, view)| view.saved_bytes)
+                        .sum::<usize>()
+                };
+                let (greediest, _) = scans
+                    .clone()
+                    .max_by_key(|(_, view)| (kept_by(view.owner), view.saved_bytes))
+                    .expect("only scans can exceed the limit");
                 self.retire(*greediest);
             }
             self.free_some(1);
@@ -250,12 +298,20 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
 
     /// A view no longer needs this value. It is freed if no other does.
     fn release(&mut self, saved: SavedValue<K, V>) {
-        self.saved_bytes -= SAVED_OVERHEAD + if Rc::strong_count(&saved.0) == 1 { saved.content() } else { 0 };
+        self.saved_bytes -=
+            SAVED_OVERHEAD + if Rc::strong_count(&saved.0) == 1 { saved.content() } else { 0 };
     }
 
-    /// Continues to read: passes keys and values in order to `take` until it returns false, or until many newer keys were skipped. Without `any`,
-    /// reads nothing. `None`: the view was dropped or closed.
-    pub(crate) fn read<M>(&mut self, id: ViewId, map: &M, any: bool, mut take: impl FnMut(&M::Key, M::Value<'_>) -> bool) -> Option<Slice>
+    /// Continues to read: passes keys and values in order to `take` until it returns false, or
+    /// until many newer keys were skipped. Without `any`, reads nothing. `None`: the view was
+    /// dropped or closed.
+    pub(crate) fn read<M>(
+        &mut self,
+        id: ViewId,
+        map: &M,
+        any: bool,
+        mut take: impl FnMut(&M::Key, M::Value<'_>) -> bool,
+    ) -> Option<Slice>
     where
         M: LiveMap<V>,
         K: Borrow<M::Key> + From<<M::Key as ToOwned>::Owned>,
@@ -267,13 +323,21 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         }
         let stopped_after = {
             let (from, to) = (view.from.as_ref().map(K::borrow), view.to.as_ref().map(K::borrow));
-            let mut live = map.iter_from(from).take_while(|(key, _)| to.is_none_or(|to| *key < to)).peekable();
-            let mut saved = view.saved.iter().map(|saved| (saved.0.key.borrow(), M::borrow_value(&saved.0.value))).peekable();
+            let mut live =
+                map.iter_from(from).take_while(|(key, _)| to.is_none_or(|to| *key < to)).peekable();
+            let mut saved = view
+                .saved
+                .iter()
+                .map(|saved| (saved.0.key.borrow(), M::borrow_value(&saved.0.value)))
+                .peekable();
             let mut stepped_over = 0;
             loop {
-                let next_saved = saved.next_if(|(key, _)| live.peek().is_none_or(|(live_key, _)| key <= live_key));
+                let next_saved = saved
+                    .next_if(|(key, _)| live.peek().is_none_or(|(live_key, _)| key <= live_key));
                 // A saved value hides the live one, which is newer than the view.
-                let next_live = live.next_if(|(live_key, _)| next_saved.as_ref().is_none_or(|(key, _)| key == live_key));
+                let next_live = live.next_if(|(live_key, _)| {
+                    next_saved.as_ref().is_none_or(|(key, _)| key == live_key)
+                });
                 let Some((key, value)) = next_saved.or(next_live) else { break None };
                 let is_enough = if view.position < value.written_at() {
                     stepped_over += 1;
@@ -294,7 +358,8 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
                 let mut read = std::mem::replace(&mut view.saved, ahead);
                 // The key at which it stopped was read, too.
                 read.extend(view.saved.take(&key));
-                view.saved_bytes -= read.iter().map(|saved| SAVED_OVERHEAD + saved.content()).sum::<usize>();
+                view.saved_bytes -=
+                    read.iter().map(|saved| SAVED_OVERHEAD + saved.content()).sum::<usize>();
                 view.from = Bound::Excluded(key);
                 read.into_iter().for_each(|saved| self.release(saved));
             }
@@ -367,7 +432,8 @@ mod tests {
         keyspace.apply(Index(index), 0, &Op::Put { key, value });
     }
 
-    /// Reads up to `most` keys. Returns them, and whether the end was reached. `None`: the view was dropped.
+    /// Reads up to `most` keys. Returns them, and whether the end was reached. `None`: the view was
+    /// dropped.
     fn read(keyspace: &mut Keyspace, view: ViewId, most: usize) -> Option<(Items, bool)> {
         let mut items = Vec::new();
         let slice = keyspace.read_view(view, true, |key, slot, _| {
@@ -384,14 +450,20 @@ mod tests {
             put(&mut keyspace, 1, key, b"old");
         }
         let view = keyspace.open_view(Index(4), b"", None);
-        assert_eq!(read(&mut keyspace, view, 1), Some((vec![(b"a".to_vec(), b"old".to_vec())], false)));
+        assert_eq!(
+            read(&mut keyspace, view, 1),
+            Some((vec![(b"a".to_vec(), b"old".to_vec())], false))
+        );
         put(&mut keyspace, 5, b"a", b"new"); // behind the cursor
         put(&mut keyspace, 6, b"b", b"new"); // ahead of it
         put(&mut keyspace, 7, b"b", b"newer");
         put(&mut keyspace, 8, b"bb", b"new"); // did not exist
         keyspace.apply(Index(9), 0, &Op::Delete { key: b"c" });
         let old = |key: &[u8]| (key.to_vec(), b"old".to_vec());
-        assert_eq!(read(&mut keyspace, view, 9), Some((vec![old(b"b"), old(b"c"), old(b"d")], true)));
+        assert_eq!(
+            read(&mut keyspace, view, 9),
+            Some((vec![old(b"b"), old(b"c"), old(b"d")], true))
+        );
         assert_eq!(read(&mut keyspace, view, 9), None, "it is closed at its end");
     }
 
@@ -424,7 +496,11 @@ mod tests {
         assert_eq!(read(&mut keyspace, view, 9), Some((vec![(b"b".to_vec(), vec![])], true)));
         for (from, to) in [(b"c", b"b"), (b"b", b"b")] {
             let view = keyspace.open_view(Index(3), from, Some(to));
-            assert_eq!(read(&mut keyspace, view, 9), Some((vec![], true)), "an empty range is no error");
+            assert_eq!(
+                read(&mut keyspace, view, 9),
+                Some((vec![], true)),
+                "an empty range is no error"
+            );
         }
     }
 
@@ -435,7 +511,8 @@ mod tests {
 
     /// Keys that take a hundred times the fixed limit of views.
     fn large() -> Keyspace {
-        let mut keyspace = Keyspace::default().bounded(Index(0), Bounds { view_bytes_max: 1000, ..Bounds::default() });
+        let mut keyspace = Keyspace::default()
+            .bounded(Index(0), Bounds { view_bytes_max: 1000, ..Bounds::default() });
         write_all(&mut keyspace, 1);
         keyspace
     }
@@ -448,14 +525,18 @@ mod tests {
         let scan = keyspace.open_view(Index(2), b"", None);
         write_all(&mut keyspace, 3);
         for (view, index) in [(snapshot, 1), (scan, 2)] {
-            assert!(read(&mut keyspace, view, 999) == Some(((0..100).map(|key| (vec![key], vec![index; 1000])).collect(), true)));
+            assert!(
+                read(&mut keyspace, view, 999)
+                    == Some(((0..100).map(|key| (vec![key], vec![index; 1000])).collect(), true))
+            );
         }
     }
 
     #[test]
     fn the_largest_scan_is_closed_when_all_scans_hold_more_than_the_keys() {
         let mut keyspace = large();
-        let (modest, greedy) = (keyspace.open_view(Index(1), &[99], None), keyspace.open_view(Index(1), b"", None));
+        let (modest, greedy) =
+            (keyspace.open_view(Index(1), &[99], None), keyspace.open_view(Index(1), b"", None));
         for index in 2..9 {
             write_all(&mut keyspace, index);
             keyspace.open_view(Index(index.into()), b"", None);
@@ -470,7 +551,8 @@ mod tests {
     /// Memory of saved values, counted again; shared ones count once.
     fn held(keyspace: &Keyspace) -> usize {
         let saved = || keyspace.views().open.values().flat_map(|view| &view.saved);
-        let distinct: BTreeMap<_, usize> = saved().map(|saved| (Rc::as_ptr(&saved.0), saved.content())).collect();
+        let distinct: BTreeMap<_, usize> =
+            saved().map(|saved| (Rc::as_ptr(&saved.0), saved.content())).collect();
         saved().count() * SAVED_OVERHEAD + distinct.values().sum::<usize>()
     }
 
@@ -479,12 +561,19 @@ mod tests {
         let mut keyspace = Keyspace::default();
         let (key, big) = (vec![b'k'; 64 << 10], vec![b'v'; 1 << 20]);
         put(&mut keyspace, 1, &key, &big);
-        let views: Vec<ViewId> = (0..256).map(|_| keyspace.open_view(Index(1), b"", None)).collect();
+        let views: Vec<ViewId> =
+            (0..256).map(|_| keyspace.open_view(Index(1), b"", None)).collect();
         put(&mut keyspace, 2, &key, b"new");
-        assert_eq!(keyspace.views().saved_bytes, key.len() + big.len() + views.len() * SAVED_OVERHEAD);
+        assert_eq!(
+            keyspace.views().saved_bytes,
+            key.len() + big.len() + views.len() * SAVED_OVERHEAD
+        );
         assert_eq!(keyspace.views().saved_bytes, held(&keyspace));
         for view in views {
-            assert!(read(&mut keyspace, view, 9) == Some((vec![(key.clone(), big.clone())], true)), "none was cut off");
+            assert!(
+                read(&mut keyspace, view, 9) == Some((vec![(key.clone(), big.clone())], true)),
+                "none was cut off"
+            );
         }
         assert_eq!(keyspace.views().saved_bytes, 0);
     }
@@ -506,7 +595,9 @@ mod tests {
         #[test]
         fn slices_of_a_view_show_the_state_at_its_start_despite_writes_between_them(
             before in proptest::collection::vec((0u8..20, any::<u8>()), 0..40),
-            during in proptest::collection::vec((0u8..20, proptest::option::of(any::<u8>()), 0usize..3), 0..40),
+            during in proptest::collection::vec(
+                (0u8..20, proptest::option::of(any::<u8>()), 0usize..3), 0..40
+            ),
         ) {
             let mut keyspace = Keyspace::default();
             let mut index = 0;
@@ -527,13 +618,15 @@ mod tests {
                 }
                 prop_assert_eq!(keyspace.views().saved_bytes, held(&keyspace));
                 if *most > 0 && !done {
-                    let (items, is_last) = read(&mut keyspace, view, *most).expect("within its memory");
+                    let (items, is_last) =
+                        read(&mut keyspace, view, *most).expect("within its memory");
                     seen.extend(items);
                     done = is_last;
                 }
                 if *most == 2 {
                     let probe = keyspace.open_view(Index(index), b"", None);
-                    let now = read(&mut keyspace, probe, usize::MAX).expect("nothing was written since").0;
+                    let now = read(&mut keyspace, probe, usize::MAX)
+                        .expect("nothing was written since").0;
                     later.push((keyspace.open_view(Index(index), b"", None), now));
                 }
                 prop_assert_eq!(keyspace.views().saved_bytes, held(&keyspace));
@@ -543,7 +636,9 @@ mod tests {
             }
             prop_assert_eq!(seen, expected.into_iter().collect::<Vec<_>>());
             for (view, then) in later {
-                prop_assert_eq!(read(&mut keyspace, view, usize::MAX).expect("within its memory").0, then);
+                prop_assert_eq!(
+                    read(&mut keyspace, view, usize::MAX).expect("within its memory").0, then
+                );
                 prop_assert_eq!(keyspace.views().saved_bytes, held(&keyspace));
             }
             prop_assert_eq!(keyspace.views().saved_bytes, 0);

@@ -20,7 +20,16 @@ impl World {
     }
 
     fn connect(&mut self, client: ClientId, name: &str) {
-        self.node.identify(client, Credentials { certificate: Some(name.to_owned()), token: None, from: "10.0.0.7:9".to_owned() }).unwrap();
+        self.node
+            .identify(
+                client,
+                Credentials {
+                    certificate: Some(name.to_owned()),
+                    token: None,
+                    from: "10.0.0.7:9".to_owned(),
+                },
+            )
+            .unwrap();
     }
 
     fn answer(&mut self, client: ClientId, op: Op<'_>) -> Reply {
@@ -54,13 +63,18 @@ fn watch<'a>(from: &'a [u8], to: &'a [u8], since: Index, wait_ms: u32) -> Reques
     Request::Watch(Watch { from, to: Some(to), since, keys_only: false, wait_ms })
 }
 
-const SCAN: Request<'static> = Request::Scan(Scan { stale: false, keys_only: false, from: b"a", to: Some(b"b"), limit: None });
+const SCAN: Request<'static> =
+    Request::Scan(Scan { stale: false, keys_only: false, from: b"a", to: Some(b"b"), limit: None });
 
 #[test]
 fn only_its_owner_and_an_admin_use_a_lease_or_a_claim() {
     let mut world = World::of_two_users();
-    let lease = LeaseId::granted_at(world.done(OTHER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })).position);
-    let token = world.done(OTHER, Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE })).position;
+    let lease = LeaseId::granted_at(
+        world.done(OTHER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })).position,
+    );
+    let token = world
+        .done(OTHER, Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE }))
+        .position;
     let next = world.position().next();
     for (lease, token) in [(lease, token), (LeaseId::granted_at(next), next)] {
         let mut transaction = OwnedTransaction::default();
@@ -76,24 +90,40 @@ fn only_its_owner_and_an_admin_use_a_lease_or_a_claim() {
             assert!(is_denied(&world.answer(USER, op)), "{op:?}");
         }
     }
-    assert!(matches!(only(world.ask(USER, Request::Leases { after: 0 })), Reply::Leases { leases, .. } if leases.is_empty()));
-    let Reply::Locks { holders, .. } = only(world.ask(USER, Request::Locks { from: b"", after: Index(0) })) else { panic!() };
+    assert!(matches!(
+        only(world.ask(USER, Request::Leases { after: 0 })),
+        Reply::Leases { leases, .. } if leases.is_empty()
+    ));
+    let Reply::Locks { holders, .. } =
+        only(world.ask(USER, Request::Locks { from: b"", after: Index(0) }))
+    else {
+        panic!()
+    };
     assert_eq!((&*holders[0].user, &*holders[0].host), ("other", "10.0.0.7"));
     assert_eq!(world.done(OTHER, Op::Lease(LeaseOp::Keep { lease })).outcome, WriteOutcome::Done);
-    assert_eq!(world.done(ADMIN, Op::Lock(LockOp::Release { name: b"a", token })).outcome, WriteOutcome::Done);
+    assert_eq!(
+        world.done(ADMIN, Op::Lock(LockOp::Release { name: b"a", token })).outcome,
+        WriteOutcome::Done
+    );
 }
 
 #[test]
 fn only_its_owner_passes_or_gives_up_a_cache() {
     let mut world = World::of_two_users();
-    let token = world.done(OTHER, Op::Lock(LockOp::Cache { prefix: b"a", shared: true, ttl_ms: 60_000 })).position;
+    let token = world
+        .done(OTHER, Op::Lock(LockOp::Cache { prefix: b"a", shared: true, ttl_ms: 60_000 }))
+        .position;
     let mut transaction = OwnedTransaction::default();
     transaction.check(b"a", Condition::Locked(token));
     transaction.write(KeyWrite::Delete { key: b"ab" });
     assert!(is_denied(&world.answer(USER, Op::Transaction(transaction.borrow()))));
-    let state = only(world.ask(USER, Request::WaitLock { name: b"a", token, wait_ms: 0, unused: true }));
+    let state =
+        only(world.ask(USER, Request::WaitLock { name: b"a", token, wait_ms: 0, unused: true }));
     assert!(matches!(state, Reply::Claim { state: ClaimState::Held, .. }), "{state:?}");
-    assert_eq!(world.done(OTHER, Op::Transaction(transaction.borrow())).outcome, WriteOutcome::Committed);
+    assert_eq!(
+        world.done(OTHER, Op::Transaction(transaction.borrow())).outcome,
+        WriteOutcome::Committed
+    );
 }
 
 #[test]
@@ -102,26 +132,53 @@ fn a_user_neither_uses_nor_evicts_the_session_of_another() {
     let (session, append) = (SessionId(u128::MAX), Op::Append { key: b"a", value: b"+" });
     let first = only(world.write_in(session, OTHER, &append));
     assert!(is_denied(&only(world.write_in(session, USER, &append))));
-    let (call, mut own) = (CallId { session: SessionId(0), birth_index: world.position(), seq: 1, first_unanswered: 1 }, Vec::new());
+    let (call, mut own) = (
+        CallId {
+            session: SessionId(0),
+            birth_index: world.position(),
+            seq: 1,
+            first_unanswered: 1,
+        },
+        Vec::new(),
+    );
     wire::encode_write(&call, &append, &mut own);
     world.ask(USER, Request::Write { command: &own });
     for _ in 0..200 {
         world.done(USER, append);
     }
     assert_eq!(only(world.write_in(session, OTHER, &append)), first);
-    assert_eq!(only(world.ask(USER, Request::Write { command: &own })), Reply::SessionExpired, "its own were evicted");
-    assert!(matches!(only(world.ask(OTHER, Request::Write { command: &own })), Reply::Written(_)), "the horizon of others is as it was");
+    assert_eq!(
+        only(world.ask(USER, Request::Write { command: &own })),
+        Reply::SessionExpired,
+        "its own were evicted"
+    );
+    assert!(
+        matches!(only(world.ask(OTHER, Request::Write { command: &own })), Reply::Written(_)),
+        "the horizon of others is as it was"
+    );
 }
 
 #[test]
 fn a_removed_user_loses_its_watches_and_scans_and_writes_nothing_but_its_lock_only_expires() {
     let mut world = World::of_two_users();
-    let token = world.done(USER, Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE })).position;
+    let token = world
+        .done(USER, Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE }))
+        .position;
     world.ask(USER, SCAN);
-    assert_eq!((world.ask(USER, watch(b"a", b"b", token, 60_000)), world.node.open_scans()), (Vec::new(), 1));
+    assert_eq!(
+        (world.ask(USER, watch(b"a", b"b", token, 60_000)), world.node.open_scans()),
+        (Vec::new(), 1)
+    );
     let replies = world.write(ADMIN, &Op::User(UserOp::Remove { name: "user" }));
-    assert!(replies.iter().any(|(client, _, reply)| *client == USER && is_denied(reply)) && world.node.open_scans() == 0, "{replies:?}");
-    for op in [Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }), Op::Transaction(OwnedTransaction::default().borrow())] {
+    assert!(
+        replies.iter().any(|(client, _, reply)| *client == USER && is_denied(reply))
+            && world.node.open_scans() == 0,
+        "{replies:?}"
+    );
+    for op in [
+        Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }),
+        Op::Transaction(OwnedTransaction::default().borrow()),
+    ] {
         assert!(is_denied(&world.answer(USER, op)), "{op:?}");
     }
     assert!(is_denied(&only(world.ask(USER, Request::Locks { from: b"", after: Index(0) }))));
@@ -147,15 +204,26 @@ fn a_user_who_fills_the_memory_leaves_room_for_others_and_can_be_removed() {
     let fill = |world: &mut World, client: ClientId| {
         for len in [VALUE_LEN_MAX, 20_000, 0] {
             let mut puts = (0..1_000).map(|number| {
-                world.answer(client, Op::Put { key: format!("a{} {len} {number}", client.0).as_bytes(), value: &value[..len] })
+                world.answer(
+                    client,
+                    Op::Put {
+                        key: format!("a{} {len} {number}", client.0).as_bytes(),
+                        value: &value[..len],
+                    },
+                )
             });
-            assert!(puts.any(|reply| reply == Reply::Busy { reason: BusyReason::Full }) || len == 0);
+            assert!(
+                puts.any(|reply| reply == Reply::Busy { reason: BusyReason::Full }) || len == 0
+            );
         }
     };
     fill(&mut world, USER);
     world.done(OTHER, Op::Put { key: b"b", value: &value });
     fill(&mut world, ADMIN);
-    world.done(ADMIN, Op::User(UserOp::Grant { name: "other", role: Role::Read, prefix: &value[..1_000] }));
+    world.done(
+        ADMIN,
+        Op::User(UserOp::Grant { name: "other", role: Role::Read, prefix: &value[..1_000] }),
+    );
     world.done(ADMIN, Op::User(UserOp::Remove { name: "user" }));
     world.done(ADMIN, Op::DeletePrefix { prefix: b"a" });
 }
@@ -165,21 +233,37 @@ fn a_flood_of_changes_ends_no_watch_of_other_keys() {
     let mut world = World::of_two_users();
     let since = world.position();
     world.done(ADMIN, Op::Put { key: b"c", value: b"new" });
-    let lease = LeaseId::granted_at(world.done(USER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })).position);
+    let lease = LeaseId::granted_at(
+        world.done(USER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })).position,
+    );
     for len in KEY_LEN_MAX - 50..KEY_LEN_MAX {
-        world.done(USER, Op::PutLeased { key: &vec![b'a'; len], expect: None, lease: lease.into(), value: b"" });
+        world.done(
+            USER,
+            Op::PutLeased { key: &vec![b'a'; len], expect: None, lease: lease.into(), value: b"" },
+        );
     }
     world.done(USER, Op::Lease(LeaseOp::Revoke { lease }));
-    assert!(matches!(only(world.ask(ADMIN, watch(b"b", b"z", since, 0))), Reply::Changes { changes, .. } if changes.len() == 1));
-    assert!(matches!(only(world.ask(ADMIN, watch(b"", b"z", since, 0))), Reply::PositionGone { .. }), "nothing is skipped silently");
+    assert!(matches!(
+        only(world.ask(ADMIN, watch(b"b", b"z", since, 0))),
+        Reply::Changes { changes, .. } if changes.len() == 1
+    ));
+    assert!(
+        matches!(only(world.ask(ADMIN, watch(b"", b"z", since, 0))), Reply::PositionGone { .. }),
+        "nothing is skipped silently"
+    );
     (0..50).for_each(|_| _ = world.done(ADMIN, Op::Put { key: b"c", value: &[0; 100_000] }));
-    assert!(matches!(only(world.ask(OTHER, watch(b"b", b"c", since, 0))), Reply::Changes { .. }), "not even a flood of an admin");
+    assert!(
+        matches!(only(world.ask(OTHER, watch(b"b", b"c", since, 0))), Reply::Changes { .. }),
+        "not even a flood of an admin"
+    );
 }
 
 #[test]
 fn many_scans_do_not_multiply_the_work_of_a_delete() {
     let mut world = World::of_two_users();
-    (0..2_000).for_each(|number| _ = world.done(USER, Op::Put { key: format!("a{number}").as_bytes(), value: b"" }));
+    (0..2_000).for_each(|number| {
+        _ = world.done(USER, Op::Put { key: format!("a{number}").as_bytes(), value: b"" })
+    });
     let open = |client| {
         world.connect(ClientId(client), "user");
         let Reply::Page(page) = only(world.ask(ClientId(client), SCAN)) else { panic!() };
@@ -188,7 +272,11 @@ fn many_scans_do_not_multiply_the_work_of_a_delete() {
     let scans: Vec<_> = (10..40).map(open).collect();
     world.done(USER, Op::DeletePrefix { prefix: b"a" });
     assert_eq!(
-        scans.into_iter().filter(|&(client, scan)| only(world.ask(client, Request::ScanNext { scan })) != Reply::ScanLost).count(),
+        scans
+            .into_iter()
+            .filter(|&(client, scan)| only(world.ask(client, Request::ScanNext { scan }))
+                != Reply::ScanLost)
+            .count(),
         8
     );
 }
@@ -197,28 +285,49 @@ fn many_scans_do_not_multiply_the_work_of_a_delete() {
 fn long_fields_and_requests_that_cause_much_work_are_rejected() {
     let (mut world, long) = (World::of_two_users(), vec![b'a'; VALUE_LEN_MAX]);
     for request in [
-        Request::Scan(Scan { stale: false, keys_only: false, from: b"a", to: Some(&long), limit: None }),
+        Request::Scan(Scan {
+            stale: false,
+            keys_only: false,
+            from: b"a",
+            to: Some(&long),
+            limit: None,
+        }),
         watch(&long, b"b", Index(0), 0),
         Request::Locks { from: &long, after: Index(0) },
         Request::WaitLock { name: &long, token: Index(1), wait_ms: 0, unused: false },
     ] {
-        assert_eq!(only(world.ask(USER, request)), Reply::Rejected { reason: RejectedReason::KeyTooLong });
+        assert_eq!(
+            only(world.ask(USER, request)),
+            Reply::Rejected { reason: RejectedReason::KeyTooLong }
+        );
     }
     let mut transaction = OwnedTransaction::default();
     for key in (1..=17).map(|len| &long[..len]) {
         world.done(USER, Op::Put { key, value: &long });
         transaction.write(KeyWrite::Incr { key, amount: 1 });
     }
-    assert_eq!(world.answer(USER, Op::Transaction(transaction.borrow())), Reply::Rejected { reason: RejectedReason::TooLarge });
+    assert_eq!(
+        world.answer(USER, Op::Transaction(transaction.borrow())),
+        Reply::Rejected { reason: RejectedReason::TooLarge }
+    );
 }
 
 #[test]
 fn the_admin_of_a_prefix_cannot_fill_the_table_of_users() {
     let (mut world, long) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
     world.done(ADMIN, Op::User(UserOp::Grant { name: "user", role: Role::Admin, prefix: b"a" }));
-    let mut grant =
-        |client, len| world.done(client, Op::User(UserOp::Grant { name: "other", role: Role::Read, prefix: &long[..len] })).outcome;
-    assert!((1_000..1_050).any(|len| grant(USER, len) == WriteOutcome::UserUnchanged(UserError::TooMany)));
+    let mut grant = |client, len| {
+        world
+            .done(
+                client,
+                Op::User(UserOp::Grant { name: "other", role: Role::Read, prefix: &long[..len] }),
+            )
+            .outcome
+    };
+    assert!(
+        (1_000..1_050)
+            .any(|len| grant(USER, len) == WriteOutcome::UserUnchanged(UserError::TooMany))
+    );
     assert_eq!(grant(ADMIN, KEY_LEN_MAX), WriteOutcome::Done);
 }
 
@@ -226,7 +335,12 @@ fn the_admin_of_a_prefix_cannot_fill_the_table_of_users() {
 fn writes_are_busy_until_their_audit_records_have_room() {
     let (mut world, key) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
     world.node.keep_audit();
-    let done = (0..200).take_while(|_| world.answer(USER, Op::Delete { key: &key }) != Reply::Busy { reason: BusyReason::Audit }).count();
+    let done = (0..200)
+        .take_while(|_| {
+            world.answer(USER, Op::Delete { key: &key })
+                != Reply::Busy { reason: BusyReason::Audit }
+        })
+        .count();
     assert!(done < 200 && world.audited.len() == done, "{done}");
     world.done(OTHER, Op::Delete { key: &key });
     world.audited.clear();
@@ -240,25 +354,45 @@ fn a_repeated_call_forges_no_audit_record_and_denials_are_counted() {
     for key in [&b"a real"[..], b"a forged"] {
         world.write_in(SessionId(0), USER, &Op::Put { key, value: b"" });
     }
-    let keys: Vec<_> = world.audited.drain(..).filter_map(|mut record| record.operations.remove(0).key).collect();
+    let keys: Vec<_> =
+        world.audited.drain(..).filter_map(|mut record| record.operations.remove(0).key).collect();
     assert_eq!(keys, [b"a real"]);
-    (0..1_000).for_each(|id| world.node.request(USER, id, Request::PinLevel { level: None }, world.now_us));
+    (0..1_000).for_each(|id| {
+        world.node.request(USER, id, Request::PinLevel { level: None }, world.now_us)
+    });
     world.now_us += 1_000_000;
     world.ask(ADMIN, Request::Status);
     let (summary, single) = world.audited.split_last().unwrap();
-    assert_eq!((single.len(), summary.operations[0].what.as_deref(), summary.outcome), (50, Some("950"), "denied"));
+    assert_eq!(
+        (single.len(), summary.operations[0].what.as_deref(), summary.outcome),
+        (50, Some("950"), "denied")
+    );
 }
 
 #[test]
 fn tokens_overlap_until_the_older_ones_are_revoked() {
     let mut world = World::new();
-    let add = |number: usize| Op::User(UserOp::AddToken { name: "admin", token: TokenHash([u8::try_from(number).unwrap(); 32]) });
+    let add = |number: usize| {
+        Op::User(UserOp::AddToken {
+            name: "admin",
+            token: TokenHash([u8::try_from(number).unwrap(); 32]),
+        })
+    };
     let revoke = Op::User(UserOp::RevokeTokens { name: "admin" });
     world.done(ADMIN, add(0));
-    assert!(matches!(world.answer(ADMIN, revoke), Reply::Refused { denied: false, .. }), "it may have lost the new one");
-    world.node.identify(OTHER, Credentials { token: Some(TokenHash([0; 32])), ..Credentials::default() }).unwrap();
+    assert!(
+        matches!(world.answer(ADMIN, revoke), Reply::Refused { denied: false, .. }),
+        "it may have lost the new one"
+    );
+    world
+        .node
+        .identify(OTHER, Credentials { token: Some(TokenHash([0; 32])), ..Credentials::default() })
+        .unwrap();
     world.done(OTHER, revoke);
     assert!(is_denied(&world.answer(ADMIN, add(1))));
-    let refused = (1..20).find(|number| world.done(OTHER, add(*number)).outcome == WriteOutcome::UserUnchanged(UserError::TooManyTokens));
+    let refused = (1..20).find(|number| {
+        world.done(OTHER, add(*number)).outcome
+            == WriteOutcome::UserUnchanged(UserError::TooManyTokens)
+    });
     assert_eq!(refused, Some(TOKENS_MAX));
 }

@@ -1,5 +1,5 @@
-//! No reply tells a client what its roles do not allow, and no write of it changes more, whatever else happens meanwhile. One node, an admin, and a user
-//! whose roles come and go.
+//! No reply tells a client what its roles do not allow, and no write of it changes more, whatever
+//! else happens meanwhile. One node, an admin, and a user whose roles come and go.
 
 mod isolation; // what one user can do to another
 
@@ -10,8 +10,8 @@ use node::{Bounds, ClientId, Credentials, MaxLogBytes, Node, NodeConfig, Outbox}
 use proptest::prelude::*;
 use raft::{DiskId, Incarnation, Index, Message, NodeId};
 use wire::{
-    AccessToken, CallId, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedTransaction, PeerFrame, Reply, Request,
-    Role, Scan, SessionId, UserOp, Watch, prefix_end,
+    AccessToken, CallId, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op,
+    OwnedTransaction, PeerFrame, Reply, Request, Role, Scan, SessionId, UserOp, Watch, prefix_end,
 };
 
 const ADMIN: ClientId = ClientId(1);
@@ -61,11 +61,20 @@ struct World {
 impl World {
     fn new() -> World {
         let disk = FakeDisk::new();
-        let members = vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
+        let members =
+            vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
-        let identity = Identity { cluster_id, node: NodeId(1), name: "n1".into(), disk_id: DiskId(7), members: members.clone() };
-        data::init(&mut disk.clone(), &identity, &node::first_entry(&members)).expect("init succeeds on an empty disk");
-        let (store, recovered) = Store::open(disk, &identity, Options::default()).expect("an intact disk");
+        let identity = Identity {
+            cluster_id,
+            node: NodeId(1),
+            name: "n1".into(),
+            disk_id: DiskId(7),
+            members: members.clone(),
+        };
+        data::init(&mut disk.clone(), &identity, &node::first_entry(&members))
+            .expect("init succeeds on an empty disk");
+        let (store, recovered) =
+            Store::open(disk, &identity, Options::default()).expect("an intact disk");
         let token = AccessToken("of the admin".to_owned()).hash();
         let config = NodeConfig {
             identity,
@@ -83,19 +92,47 @@ impl World {
             max_data_bytes: Some(64 << 20),
             max_log_bytes: MaxLogBytes::Never,
             max_log_entries: None,
-            bounds: Bounds { page_bytes_max: 30, sessions_max: 64, history_bytes_max: 1 << 20, ..Bounds::default() }, // a scan has several pages
+            // a scan has several pages
+            bounds: Bounds {
+                page_bytes_max: 30,
+                sessions_max: 64,
+                history_bytes_max: 1 << 20,
+                ..Bounds::default()
+            },
         };
         let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
-        let mut world = World { node, now_us: 0, last_request: 0, audited: Vec::new(), grants: Vec::new(), asked: Vec::new(), scan: None };
-        world.node.identify(ADMIN, Credentials { token: Some(token), ..Credentials::default() }).expect("nobody is refused yet");
+        let mut world = World {
+            node,
+            now_us: 0,
+            last_request: 0,
+            audited: Vec::new(),
+            grants: Vec::new(),
+            asked: Vec::new(),
+            scan: None,
+        };
         world
             .node
-            .identify(USER, Credentials { certificate: Some("user".to_owned()), ..Credentials::default() })
+            .identify(ADMIN, Credentials { token: Some(token), ..Credentials::default() })
             .expect("nobody is refused yet");
-        let invented = Credentials { token: Some(AccessToken("invented".to_owned()).hash()), ..Credentials::default() };
-        assert!(world.node.identify(ClientId(3), invented).is_err(), "also before the first admin is in the log");
+        world
+            .node
+            .identify(
+                USER,
+                Credentials { certificate: Some("user".to_owned()), ..Credentials::default() },
+            )
+            .expect("nobody is refused yet");
+        let invented = Credentials {
+            token: Some(AccessToken("invented".to_owned()).hash()),
+            ..Credentials::default()
+        };
+        assert!(
+            world.node.identify(ClientId(3), invented).is_err(),
+            "also before the first admin is in the log"
+        );
         let add = Op::User(UserOp::Add { name: "user" });
-        let is_added = |replies: Vec<(ClientId, u64, Reply)>| replies.iter().any(|(.., reply)| matches!(reply, Reply::Written(_)));
+        let is_added = |replies: Vec<(ClientId, u64, Reply)>| {
+            replies.iter().any(|(.., reply)| matches!(reply, Reply::Written(_)))
+        };
         while !is_added(world.write(ADMIN, &add)) {
             assert!(world.now_us < 1_000 * TICK_US, "there is no admin");
         }
@@ -130,32 +167,53 @@ impl World {
         self.write_in(SessionId(u128::from(self.last_request) + 1), client, op)
     }
 
-    fn write_in(&mut self, session: SessionId, client: ClientId, op: &Op<'_>) -> Vec<(ClientId, u64, Reply)> {
-        let call = CallId { session, birth_index: self.node.state().last_applied().index, seq: 1, first_unanswered: 1 };
+    fn write_in(
+        &mut self,
+        session: SessionId,
+        client: ClientId,
+        op: &Op<'_>,
+    ) -> Vec<(ClientId, u64, Reply)> {
+        let call = CallId {
+            session,
+            birth_index: self.node.state().last_applied().index,
+            seq: 1,
+            first_unanswered: 1,
+        };
         let mut command = Vec::new();
         wire::encode_write(&call, op, &mut command);
         self.ask(client, Request::Write { command: &command })
     }
 
     fn may(&self, role: Role, key: &[u8]) -> bool {
-        self.grants.iter().any(|(granted, prefix)| role <= *granted && (key.starts_with(prefix) || key == SOME_KEY))
+        self.grants.iter().any(|(granted, prefix)| {
+            role <= *granted && (key.starts_with(prefix) || key == SOME_KEY)
+        })
     }
 
     /// The user asks, and all replies to it are checked.
     fn check(&mut self, needs: Needs, ask: impl FnOnce(&mut World) -> Vec<(ClientId, u64, Reply)>) {
-        let before = KEYS.map(|key| self.node.state().get(key).map(|value| (value.value, value.version)));
+        let before =
+            KEYS.map(|key| self.node.state().get(key).map(|value| (value.value, value.version)));
         self.asked.push((self.last_request + 1, needs));
         let replies = ask(self);
         self.check_replies(&replies);
         for (key, before) in KEYS.iter().zip(before) {
             let now = self.node.state().get(key).map(|value| (value.value, value.version));
-            assert!(now == before || self.may(Role::Write, key), "{key:?} was written: {:?}", self.grants);
+            assert!(
+                now == before || self.may(Role::Write, key),
+                "{key:?} was written: {:?}",
+                self.grants
+            );
         }
     }
 
     fn check_replies(&mut self, replies: &[(ClientId, u64, Reply)]) {
         for (_, request, reply) in replies.iter().filter(|(client, ..)| *client == USER) {
-            let place = self.asked.iter().position(|(asked, _)| asked == request).expect("one reply to each request");
+            let place = self
+                .asked
+                .iter()
+                .position(|(asked, _)| asked == request)
+                .expect("one reply to each request");
             let (_, needs) = self.asked.remove(place);
             if let Reply::Page(page) = reply
                 && !page.last
@@ -164,7 +222,11 @@ impl World {
             }
             let is_allowed = needs.iter().all(|(role, key)| self.may(*role, key));
             let is_denied = matches!(reply, Reply::Refused { denied: true, .. });
-            assert!(is_allowed != is_denied || *reply == Reply::ScanLost, "{needs:?} with {:?}: {reply:?}", self.grants);
+            assert!(
+                is_allowed != is_denied || *reply == Reply::ScanLost,
+                "{needs:?} with {:?}: {reply:?}",
+                self.grants
+            );
             for key in shown(reply) {
                 assert!(self.may(Role::Read, &key), "{key:?} with {:?}: {reply:?}", self.grants);
             }
@@ -175,7 +237,9 @@ impl World {
 /// The keys in a reply. The value of each is its key.
 fn shown(reply: &Reply) -> Vec<Vec<u8>> {
     match reply {
-        Reply::Value { value, .. } | Reply::StaleValue { value, .. } => value.iter().map(|value| value.value.clone()).collect(),
+        Reply::Value { value, .. } | Reply::StaleValue { value, .. } => {
+            value.iter().map(|value| value.value.clone()).collect()
+        }
         Reply::Page(page) => page.items.iter().map(|item| item.key.clone()).collect(),
         Reply::Changes { changes, .. } => changes.iter().map(|change| change.key.clone()).collect(),
         Reply::Locks { claims, .. } => claims.iter().map(|claim| claim.name.clone()).collect(),
@@ -199,7 +263,9 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (role.clone(), prefix.clone()).prop_map(|(role, prefix)| Step::Grant(role, prefix)),
         1 => (role, prefix.clone()).prop_map(|(role, prefix)| Step::Revoke(role, prefix)),
         1 => (key.clone(), any::<bool>()).prop_map(|(key, leased)| Step::Put(key, leased)),
-        6 => (0_u8..25, key.clone(), key, prefix).prop_map(|(what, one, other, prefix)| Step::Ask(what, one, other, prefix)),
+        6 => (0_u8..25, key.clone(), key, prefix).prop_map(
+            |(what, one, other, prefix)| Step::Ask(what, one, other, prefix)
+        ),
     ]
 }
 
@@ -207,15 +273,31 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
     let read = |key: &[u8]| (Role::Read, key.to_vec());
     let write = |key: &[u8]| (Role::Write, key.to_vec());
     let to = prefix_end(prefix);
-    let scan = Scan { stale: what.is_multiple_of(2), keys_only: false, from: prefix, to: to.as_deref(), limit: None };
-    let watch = |since, wait_ms| Request::Watch(Watch { from: prefix, to: to.as_deref(), since, keys_only: false, wait_ms });
-    let ask = |world: &mut World, needs: Needs, request: Request<'_>| world.check(needs, |world| world.ask(USER, request));
-    let op = |world: &mut World, needs: Needs, op: Op<'_>| world.check(needs, |world| world.write(USER, &op));
+    let scan = Scan {
+        stale: what.is_multiple_of(2),
+        keys_only: false,
+        from: prefix,
+        to: to.as_deref(),
+        limit: None,
+    };
+    let watch = |since, wait_ms| {
+        Request::Watch(Watch { from: prefix, to: to.as_deref(), since, keys_only: false, wait_ms })
+    };
+    let ask = |world: &mut World, needs: Needs, request: Request<'_>| {
+        world.check(needs, |world| world.ask(USER, request))
+    };
+    let op = |world: &mut World, needs: Needs, op: Op<'_>| {
+        world.check(needs, |world| world.write(USER, &op))
+    };
     let lease = world.node.state().get(key).and_then(|value| value.lease).map(|lease| lease.lease);
     match what {
         0 => ask(world, vec![read(key)], Request::Get { key }),
         1 => ask(world, vec![read(key)], Request::GetStale { key }),
-        2 | 3 => ask(world, vec![read(key), read(other)], Request::GetMany { stale: what == 2, keys: vec![key, other] }),
+        2 | 3 => ask(
+            world,
+            vec![read(key), read(other)],
+            Request::GetMany { stale: what == 2, keys: vec![key, other] },
+        ),
         4 | 5 => ask(world, vec![read(prefix)], Request::Scan(scan)),
         6 => ask(world, vec![read(prefix)], watch(Index(1), 0)),
         // It is answered later, perhaps with other roles.
@@ -233,20 +315,44 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
             transaction.write(KeyWrite::Put { key: other, value: other });
             op(world, vec![read(key), write(other)], Op::Transaction(transaction.borrow()));
         }
-        16 => op(world, vec![write(key)], Op::Lock(LockOp::Claim { name: key, shared: true, lease: NewLease::Ttl { ttl_ms: 60_000 } })),
-        17 => op(world, vec![(Role::Admin, prefix.to_vec())], Op::User(UserOp::Revoke { name: "nobody", role: Role::Read, prefix })),
+        16 => op(
+            world,
+            vec![write(key)],
+            Op::Lock(LockOp::Claim {
+                name: key,
+                shared: true,
+                lease: NewLease::Ttl { ttl_ms: 60_000 },
+            }),
+        ),
+        17 => op(
+            world,
+            vec![(Role::Admin, prefix.to_vec())],
+            Op::User(UserOp::Revoke { name: "nobody", role: Role::Read, prefix }),
+        ),
         18 => op(world, vec![(Role::Admin, Vec::new())], Op::User(UserOp::Add { name: "admin" })),
         19 => ask(world, vec![(Role::Admin, Vec::new())], Request::PinLevel { level: None }),
         // No prefix but the empty one has such a range.
         23 => ask(world, vec![read(b"")], Request::Scan(Scan { from: key, to: None, ..scan })),
-        22 if let Some((scan, needs)) = world.scan.take() => ask(world, needs, Request::ScanNext { scan }),
+        22 if let Some((scan, needs)) = world.scan.take() => {
+            ask(world, needs, Request::ScanNext { scan })
+        }
         // If it were allowed, writes would wait for it.
         24 if !prefix.is_empty() && !world.may(Role::Write, prefix) => {
-            op(world, vec![write(prefix)], Op::Lock(LockOp::Cache { prefix, shared: true, ttl_ms: 60_000 }));
+            op(
+                world,
+                vec![write(prefix)],
+                Op::Lock(LockOp::Cache { prefix, shared: true, ttl_ms: 60_000 }),
+            );
         }
-        20 if let Some(lease) = lease => op(world, vec![(Role::Admin, Vec::new())], Op::Lease(LeaseOp::Revoke { lease })),
+        20 if let Some(lease) = lease => {
+            op(world, vec![(Role::Admin, Vec::new())], Op::Lease(LeaseOp::Revoke { lease }))
+        }
         21 if let Some(lease) = lease => {
-            op(world, vec![(Role::Admin, Vec::new())], Op::PutLeased { key: other, expect: None, lease: lease.into(), value: other });
+            op(
+                world,
+                vec![(Role::Admin, Vec::new())],
+                Op::PutLeased { key: other, expect: None, lease: lease.into(), value: other },
+            );
         }
         _ => {
             let lease = LeaseId(NonZeroU64::MAX);
@@ -261,12 +367,22 @@ fn a_connection_loses_its_user_with_the_token() {
     let [old, new] = ["old", "new"].map(|token| AccessToken(token.to_owned()).hash());
     world.write(ADMIN, &Op::User(UserOp::SetToken { name: "user", token: old }));
     world.write(ADMIN, &Op::User(UserOp::Grant { name: "user", role: Role::Read, prefix: b"a" }));
-    world.node.identify(USER, Credentials { token: Some(old), ..Credentials::default() }).expect("it is the token of the user");
-    let get = |world: &mut World| matches!(world.ask(USER, Request::Get { key: b"a" })[..], [(.., Reply::Value { .. })]);
+    world
+        .node
+        .identify(USER, Credentials { token: Some(old), ..Credentials::default() })
+        .expect("it is the token of the user");
+    let get = |world: &mut World| {
+        matches!(world.ask(USER, Request::Get { key: b"a" })[..], [(.., Reply::Value { .. })])
+    };
     assert!(get(&mut world));
     world.write(ADMIN, &Op::User(UserOp::SetToken { name: "user", token: new }));
     assert!(!get(&mut world));
-    assert!(world.node.identify(USER, Credentials { token: Some(old), ..Credentials::default() }).is_err());
+    assert!(
+        world
+            .node
+            .identify(USER, Credentials { token: Some(old), ..Credentials::default() })
+            .is_err()
+    );
 }
 
 #[test]
@@ -275,7 +391,16 @@ fn a_scan_goes_on_only_with_the_role_that_it_needs() {
     let (name, role, prefix) = ("user", Role::Read, &b"a"[..]);
     world.write(ADMIN, &Op::User(UserOp::Grant { name, role, prefix }));
     world.write(ADMIN, &Op::User(UserOp::Grant { name, role, prefix: b"c" }));
-    let first = world.ask(USER, Request::Scan(Scan { stale: false, keys_only: false, from: prefix, to: Some(b"b"), limit: None }));
+    let first = world.ask(
+        USER,
+        Request::Scan(Scan {
+            stale: false,
+            keys_only: false,
+            from: prefix,
+            to: Some(b"b"),
+            limit: None,
+        }),
+    );
     let [(.., Reply::Page(page))] = &first[..] else { panic!("{first:?}") };
     assert!(!page.last, "there are more pages");
     world.write(ADMIN, &Op::User(UserOp::Revoke { name, role, prefix }));
@@ -286,41 +411,67 @@ fn a_scan_goes_on_only_with_the_role_that_it_needs() {
 #[test]
 fn a_refusal_does_not_name_the_keys_of_another_users_lease() {
     let mut world = World::new();
-    world.write(ADMIN, &Op::PutLeased { key: b"secret", expect: None, lease: NewLease::Ttl { ttl_ms: 60_000 }, value: b"" });
-    let lease = world.node.state().get(b"secret").and_then(|value| value.lease).expect("it has one").lease;
+    world.write(
+        ADMIN,
+        &Op::PutLeased {
+            key: b"secret",
+            expect: None,
+            lease: NewLease::Ttl { ttl_ms: 60_000 },
+            value: b"",
+        },
+    );
+    let lease =
+        world.node.state().get(b"secret").and_then(|value| value.lease).expect("it has one").lease;
     let replies = world.write(USER, &Op::Lease(LeaseOp::Keep { lease }));
-    assert!(matches!(&replies[..], [(.., Reply::Refused { denied: true, message })] if !message.contains("secret")), "{replies:?}");
+    assert!(
+        matches!(
+            &replies[..],
+            [(.., Reply::Refused { denied: true, message })] if !message.contains("secret")
+        ),
+        "{replies:?}"
+    );
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_reply_tells_a_client_what_its_roles_do_not_allow(steps in prop::collection::vec(step(), 1..60)) {
+    fn no_reply_tells_a_client_what_its_roles_do_not_allow(
+        steps in prop::collection::vec(step(), 1..60)
+    ) {
         let mut world = World::new();
         for step in steps {
             match step {
                 Step::Grant(role, prefix) => {
                     let grant = (ROLES[role], PREFIXES[prefix].to_vec());
-                    let replies = world.write(ADMIN, &Op::User(UserOp::Grant { name: "user", role: grant.0, prefix: &grant.1 }));
+                    let replies = world.write(
+                        ADMIN,
+                        &Op::User(UserOp::Grant { name: "user", role: grant.0, prefix: &grant.1 })
+                    );
                     world.grants.retain(|other| *other != grant);
                     world.grants.push(grant);
                     world.check_replies(&replies);
                 }
                 Step::Revoke(role, prefix) => {
                     let grant = (ROLES[role], PREFIXES[prefix].to_vec());
-                    let replies = world.write(ADMIN, &Op::User(UserOp::Revoke { name: "user", role: grant.0, prefix: &grant.1 }));
+                    let replies = world.write(
+                        ADMIN,
+                        &Op::User(UserOp::Revoke { name: "user", role: grant.0, prefix: &grant.1 })
+                    );
                     world.grants.retain(|other| *other != grant);
                     world.check_replies(&replies);
                 }
                 Step::Put(key, leased) => {
                     let key = KEYS[key];
                     let lease = NewLease::Ttl { ttl_ms: 60_000 };
-                    let op = if leased { Op::PutLeased { key, expect: None, lease, value: key } } else { Op::Put { key, value: key } };
+                    let op = if leased {
+                        Op::PutLeased { key, expect: None, lease, value: key }
+                    } else { Op::Put { key, value: key } };
                     let replies = world.write(ADMIN, &op);
                     world.check_replies(&replies);
                 }
-                Step::Ask(what, one, other, prefix) => user_asks(&mut world, what, [KEYS[one], KEYS[other], PREFIXES[prefix]]),
+                Step::Ask(what, one, other, prefix) =>
+                    user_asks(&mut world, what, [KEYS[one], KEYS[other], PREFIXES[prefix]]),
             }
         }
     }

@@ -1,8 +1,10 @@
-//! `kvnode run --cluster` with an empty directory. The node asks the listed members for an invitation, and writes nothing until one invites it, or
-//! all are as new as itself. So one command serves on the first day, after a lost disk, and after a restore.
+//! `kvnode run --cluster` with an empty directory. The node asks the listed members for an
+//! invitation, and writes nothing until one invites it, or all are as new as itself. So one command
+//! serves on the first day, after a lost disk, and after a restore.
 //!
-//! The safety of an existing cluster does not depend on this decision: members refuse a disk that is not in their log (`replica/announcements.rs`).
-//! But members that were added later may have the data while all listed ones are empty. So this node also asks every peer that connects to it.
+//! The safety of an existing cluster does not depend on this decision: members refuse a disk that
+//! is not in their log (`replica/announcements.rs`). But members that were added later may have the
+//! data while all listed ones are empty. So this node also asks every peer that connects to it.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::ops::ControlFlow;
@@ -18,7 +20,9 @@ use wire::limits::HELLO_BODY_LEN_MAX;
 use wire::{FrameBuffer, Hello, Invitation, Refused, RefusedReason};
 
 use crate::commands::first_admin;
-use crate::commands::init::{create_disk, description, joined, lock, new_disk_id, open_disk, read_identity, wanted, write};
+use crate::commands::init::{
+    create_disk, description, joined, lock, new_disk_id, open_disk, read_identity, wanted, write,
+};
 use crate::commands::join::greet;
 use crate::commands::run::listen;
 use crate::commands::run::loading::Loading;
@@ -34,7 +38,8 @@ use crate::server::signals::{OnHangup, Signals};
 /// The pause between two questions to a member grows from the first to the second.
 const ASK_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 
-/// Before it founds a cluster, a node listens for unlisted members this much longer than an election timeout, the longest pause between their dials.
+/// Before it founds a cluster, a node listens for unlisted members this much longer than an
+/// election timeout, the longest pause between their dials.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
 
 /// Time between two looks at the sockets.
@@ -61,9 +66,16 @@ enum Decision {
     Stop,
 }
 
-/// Initialises the directory if it is empty and `--cluster` is given. `Break`: a signal has asked to stop.
+/// Initialises the directory if it is empty and `--cluster` is given. `Break`: a signal has asked
+/// to stop.
 pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<()>, Failure> {
-    let FirstStartArgs { name: Some(name), cluster: Some(cluster), cluster_token, admin_token_file } = &args.first_start else {
+    let FirstStartArgs {
+        name: Some(name),
+        cluster: Some(cluster),
+        cluster_token,
+        admin_token_file,
+    } = &args.first_start
+    else {
         return Ok(ControlFlow::Continue(()));
     };
     let (dir, mut disk) = (&args.data_dir, create_disk(&args.data_dir)?);
@@ -71,19 +83,23 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
         Some(present) if present.name == *name => return Ok(ControlFlow::Continue(())),
         Some(present) => {
             let (dir, present) = (dir.display(), description(&present));
-            return Err(
-                Exit::Config.with_message(format!("{dir} holds the data of {present}, not of {name}: correct --name or --data-dir"))
-            );
+            return Err(Exit::Config.with_message(format!(
+                "{dir} holds the data of {present}, not of {name}: correct --name or --data-dir"
+            )));
         }
         None => {}
     }
     let own = cluster.0.iter().find(|(listed, _)| listed == name).map(|(_, address)| address);
     let others = cluster.0.iter().filter(|(listed, _)| listed != name).cloned();
-    let members: Vec<_> = others.chain(args.addresses.peer.iter().map(|seed| (seed.host(), seed.clone()))).collect();
-    let may_found = |answers: &[Answer]| own.is_some() && answers.iter().all(|answer| *answer == Answer::Fresh);
+    let members: Vec<_> =
+        others.chain(args.addresses.peer.iter().map(|seed| (seed.host(), seed.clone()))).collect();
+    let may_found =
+        |answers: &[Answer]| own.is_some() && answers.iter().all(|answer| *answer == Answer::Fresh);
     match decide(args, name, own, &members, signals, may_found)? {
         Decision::Stop => return Ok(ControlFlow::Break(())),
-        Decision::Join(invitation) => write(dir, &mut disk, &joined(&invitation, name, new_disk_id()?), None)?,
+        Decision::Join(invitation) => {
+            write(dir, &mut disk, &joined(&invitation, name, new_disk_id()?), None)?
+        }
         Decision::Found => {
             tracing::info!("all members are new: founds a cluster");
             let identity = wanted(cluster, name, cluster_token.as_deref().unwrap_or_default())?;
@@ -94,11 +110,18 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
     Ok(ControlFlow::Continue(()))
 }
 
-/// The directory was initialised as on the first day and never used, but the member with this address and name belongs to a formed cluster. Waits for
-/// its invitation, as long as it answers. `Continue`: start again.
-pub(crate) fn join_anew(args: &RunArgs, identity: &Identity, (address, member): &(String, String)) -> Result<ControlFlow<()>, Failure> {
-    let signals = Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
-    let members = [(member.clone(), address.parse().map_err(|error| Exit::Internal.with_message(error))?)];
+/// The directory was initialised as on the first day and never used, but the member with this
+/// address and name belongs to a formed cluster. Waits for its invitation, as long as it answers.
+/// `Continue`: start again.
+pub(crate) fn join_anew(
+    args: &RunArgs,
+    identity: &Identity,
+    (address, member): &(String, String),
+) -> Result<ControlFlow<()>, Failure> {
+    let signals =
+        Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
+    let members =
+        [(member.clone(), address.parse().map_err(|error| Exit::Internal.with_message(error))?)];
     let is_gone = |answers: &[Answer]| !matches!(answers, [Answer::Uninvited(_), ..]);
     let invitation = match decide(args, &identity.name, None, &members, &signals, is_gone)? {
         Decision::Join(invitation) => invitation,
@@ -118,7 +141,8 @@ pub(crate) fn join_anew(args: &RunArgs, identity: &Identity, (address, member): 
     Ok(ControlFlow::Continue(()))
 }
 
-/// Asks the members until one invites this node, or `may_found` holds for the answers of all. `own`: its address in `--cluster`.
+/// Asks the members until one invites this node, or `may_found` holds for the answers of all.
+/// `own`: its address in `--cluster`.
 fn decide(
     args: &RunArgs,
     name: &str,
@@ -133,28 +157,44 @@ fn decide(
     let certificates = Certificates::given(&tuning.tls, name, tuning.insecure)?;
     let own = addresses.listen_peer.as_ref().or(own);
     let (mut peers, mut http) = (None, None);
-    for (who, address, socket) in [("peer", own, &mut peers), ("http", addresses.listen_http.as_ref(), &mut http)] {
+    for (who, address, socket) in
+        [("peer", own, &mut peers), ("http", addresses.listen_http.as_ref(), &mut http)]
+    {
         if let Some(address) = address {
-            let Some((listener, _)) = listen(who, address, None, signals, &log)? else { return Ok(Decision::Stop) };
+            let Some((listener, _)) = listen(who, address, None, signals, &log)? else {
+                return Ok(Decision::Stop);
+            };
             *socket = Some(listener.socket);
         }
     }
-    let mut probes = Loading::begin(None::<&TcpListener>, http.as_ref(), name, certificates.clone())
-        .or_exit(Exit::Io, || "cannot use the listening sockets")?;
+    let mut probes =
+        Loading::begin(None::<&TcpListener>, http.as_ref(), name, certificates.clone())
+            .or_exit(Exit::Io, || "cannot use the listening sockets")?;
     probes.message = format!("{name} has no data, and asks the other members");
     notify::ready(&probes.message);
 
     let (sender, received) = channel();
     let ask = |(place, member)| {
         let tls = certificates.as_ref().map(|certificates| certificates.client().clone());
-        let (question, sender) = (Question { member, name: name.to_owned(), tls, or_plain: tuning.insecure }, sender.clone());
+        let (question, sender) = (
+            Question { member, name: name.to_owned(), tls, or_plain: tuning.insecure },
+            sender.clone(),
+        );
         let thread = std::thread::Builder::new().name("join".to_owned());
-        thread.spawn(move || question.repeat(place, &sender)).or_exit(Exit::Io, || "cannot start a thread").map(drop)
+        thread
+            .spawn(move || question.repeat(place, &sender))
+            .or_exit(Exit::Io, || "cannot start a thread")
+            .map(drop)
     };
     members.iter().cloned().enumerate().try_for_each(ask)?;
     let (mut members, began) = (members.to_vec(), Instant::now());
-    let peer_addr = addresses.advertise_peer.as_ref().or(own).map_or("HOST:PORT".to_owned(), Address::to_string);
-    let (mut answers, mut callers, mut watchdog) = (vec![None; members.len()], Vec::new(), Watchdog::new(Instant::now()));
+    let peer_addr = addresses
+        .advertise_peer
+        .as_ref()
+        .or(own)
+        .map_or("HOST:PORT".to_owned(), Address::to_string);
+    let (mut answers, mut callers, mut watchdog) =
+        (vec![None; members.len()], Vec::new(), Watchdog::new(Instant::now()));
     while !signals.ask_to_stop() {
         for (place, answer) in received.try_iter() {
             if let Answer::Invited(invitation) = answer {
@@ -164,7 +204,9 @@ fn decide(
             answers[place] = Some(answer);
         }
         if let Some(answers) = answers.iter().cloned().collect::<Option<Vec<Answer>>>() {
-            if may_found(&answers) && began.elapsed() >= LISTEN_TIME + tuning.tick * tuning.election_ticks {
+            if may_found(&answers)
+                && began.elapsed() >= LISTEN_TIME + tuning.tick * tuning.election_ticks
+            {
                 return Ok(Decision::Found);
             }
             let message = why_waiting(name, &members, &answers).replace("HOST:PORT", &peer_addr);
@@ -174,7 +216,9 @@ fn decide(
                 probes.message = message;
             }
         }
-        for member in peers.iter().flat_map(|peers| answer_peers(peers, certificates.as_ref(), &mut callers)) {
+        for member in
+            peers.iter().flat_map(|peers| answer_peers(peers, certificates.as_ref(), &mut callers))
+        {
             if members.len() < CALLERS_MAX && members.iter().all(|(known, _)| *known != member.0) {
                 ask((members.len(), member.clone()))?;
                 members.push(member);
@@ -193,14 +237,24 @@ fn why_waiting(name: &str, members: &[(String, Address)], answers: &[Answer]) ->
     let mut silent = Vec::new();
     for ((member, address), answer) in members.iter().zip(answers) {
         match answer {
-            Answer::Uninvited(why) => return format!("{name} has no data, and waits until the cluster of {member} expects it: {why}"),
+            Answer::Uninvited(why) => {
+                return format!(
+                    "{name} has no data, and waits until the cluster of {member} expects it: {why}"
+                );
+            }
             Answer::Unknown(why) => silent.push(format!("{member} at {address}: {why}")),
             Answer::Fresh | Answer::Invited(_) => {}
         }
     }
     match silent.is_empty() {
-        true => format!("{name} is not in --cluster, and waits. Once that cluster runs: kvcli member add {name}=HOST:PORT"),
-        false => format!("{name} has no data, and founds a cluster only if all members are new. It waits for {}", silent.join("; ")),
+        true => format!(
+            "{name} is not in --cluster, and waits. Once that cluster runs: kvcli member add \
+             {name}=HOST:PORT"
+        ),
+        false => format!(
+            "{name} has no data, and founds a cluster only if all members are new. It waits for {}",
+            silent.join("; ")
+        ),
     }
 }
 
@@ -236,7 +290,13 @@ impl Question {
 
     fn ask(&self, tls: Option<&tls::Client>) -> Answer {
         let (member, address) = &self.member;
-        match greet(address, member, &Hello::Join { name: self.name.clone() }, tls, wire::decode_invitation) {
+        match greet(
+            address,
+            member,
+            &Hello::Join { name: self.name.clone() },
+            tls,
+            wire::decode_invitation,
+        ) {
             Ok((Ok(invitation), _)) => Answer::Invited(invitation),
             Ok((Err(Refused { reason, message }), _)) => match reason {
                 RefusedReason::Fresh => Answer::Fresh,
@@ -248,7 +308,8 @@ impl Question {
     }
 }
 
-/// Tells other new nodes that this one is new, too. Returns the names and addresses of members that have greeted. Never blocks.
+/// Tells other new nodes that this one is new, too. Returns the names and addresses of members that
+/// have greeted. Never blocks.
 fn answer_peers(
     listener: &TcpListener,
     certificates: Option<&Certificates>,
@@ -273,12 +334,17 @@ fn answer_peers(
             Ok(Ok(Hello::Join { .. })) => {
                 let mut answer = Vec::new();
                 wire::encode_refused(
-                    &Refused { reason: RefusedReason::Fresh, message: "this node has no data yet".to_owned() },
+                    &Refused {
+                        reason: RefusedReason::Fresh,
+                        message: "this node has no data yet".to_owned(),
+                    },
                     &mut answer,
                 );
                 let _ = socket.write_all(&answer); // if it is lost, the other node asks again
             }
-            Ok(Ok(Hello::Peer { peer, .. })) => greeted.extend(peer.peer_addr.parse().map(|address| (peer.name, address))),
+            Ok(Ok(Hello::Peer { peer, .. })) => {
+                greeted.extend(peer.peer_addr.parse().map(|address| (peer.name, address)))
+            }
             _ => {}
         }
         false

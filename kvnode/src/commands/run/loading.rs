@@ -1,5 +1,6 @@
-//! Refuses clients while a node loads its data, so that they can tell it from a stopped one, and asks the service manager to wait. The event loop
-//! needs the state, so until it starts this runs between reads of the disk. It never blocks.
+//! Refuses clients while a node loads its data, so that they can tell it from a stopped one, and
+//! asks the service manager to wait. The event loop needs the state, so until it starts this runs
+//! between reads of the disk. It never blocks.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -17,11 +18,13 @@ use wire::{Refused, RefusedReason};
 
 use crate::server::{Certificates, Response, notify};
 
-/// If a node starts faster than this, its first clients just wait: a refusal would delay them longer.
+/// If a node starts faster than this, its first clients just wait: a refusal would delay them
+/// longer.
 const QUIET: Duration = Duration::from_millis(200);
 /// Time for loading between two looks at the sockets.
 const ANSWER_EVERY: Duration = Duration::from_millis(10);
-/// Connections that are accepted at once, that wait for their request, and that stay open after their answer.
+/// Connections that are accepted at once, that wait for their request, and that stay open after
+/// their answer.
 const CONNECTIONS_MAX: usize = 64;
 /// An HTTP client that has sent no request after this time is refused.
 const REQUEST_MAX: Duration = Duration::from_secs(1);
@@ -49,7 +52,8 @@ struct Probe {
 }
 
 impl Loading {
-    /// The listening sockets for clients and for HTTP, in non-blocking mode. With TLS only HTTP gets a reason: other connections just end.
+    /// The listening sockets for clients and for HTTP, in non-blocking mode. With TLS only HTTP
+    /// gets a reason: other connections just end.
     pub(crate) fn begin(
         clients: Option<&impl AsFd>,
         http: Option<&impl AsFd>,
@@ -96,7 +100,10 @@ impl Loading {
         let Some(clients) = &self.clients else { return };
         let mut refusal = Vec::new();
         if self.certificates.is_none() {
-            wire::encode_refused(&Refused { reason: RefusedReason::Loading, message: self.message.clone() }, &mut refusal);
+            wire::encode_refused(
+                &Refused { reason: RefusedReason::Loading, message: self.message.clone() },
+                &mut refusal,
+            );
         }
         for client in accept(clients, CONNECTIONS_MAX) {
             self.send(Socket::Plain(client), &refusal);
@@ -110,12 +117,21 @@ impl Loading {
                 Some(certificates) => certificates.accept(client, tls::Node::accept_http),
                 None => Ok(Socket::Plain(client)),
             };
-            self.probes.extend(socket.map(|socket| Probe { socket, request: Vec::new(), accepted_at: now }));
+            self.probes.extend(socket.map(|socket| Probe {
+                socket,
+                request: Vec::new(),
+                accepted_at: now,
+            }));
         }
-        for Probe { socket, request, .. } in self.probes.extract_if(.., |probe| probe.read(now)).collect::<Vec<_>>() {
+        for Probe { socket, request, .. } in
+            self.probes.extract_if(.., |probe| probe.read(now)).collect::<Vec<_>>()
+        {
             // A node that loads its data must not be restarted: then it would begin again.
             let is_livez = request.split(|byte| *byte == b' ').nth(1) == Some(b"/livez");
-            let response = Response::text(if is_livez { "200 OK" } else { "503 Service Unavailable" }, &self.message);
+            let response = Response::text(
+                if is_livez { "200 OK" } else { "503 Service Unavailable" },
+                &self.message,
+            );
             let mut out = Vec::new();
             response.with("Retry-After: 1").write(!request.starts_with(b"HEAD "), true, &mut out);
             self.send(socket, &out);
@@ -123,7 +139,8 @@ impl Loading {
     }
 
     fn send(&mut self, mut socket: Socket<TcpStream>, answer: &[u8]) {
-        // A short answer always fits into the kernel's empty buffer, unless the connection is broken.
+        // A short answer always fits into the kernel's empty buffer, unless the connection is
+        // broken.
         let _ = socket.write_all(answer).and_then(|()| socket.tcp().shutdown(Shutdown::Write));
         self.answered.push_back(socket);
         if self.answered.len() > CONNECTIONS_MAX {
@@ -137,13 +154,19 @@ impl Probe {
     fn read(&mut self, now: Instant) -> bool {
         let missing = "HEAD /livez ".len() - self.request.len();
         let read = (&mut self.socket).take(missing as u64).read_to_end(&mut self.request);
-        self.accepted_at + REQUEST_MAX <= now || !read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        self.accepted_at + REQUEST_MAX <= now
+            || !read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     }
 }
 
 /// The waiting connections, in non-blocking mode.
 fn accept(listener: &TcpListener, count_max: usize) -> Vec<TcpStream> {
-    listener.incoming().take(count_max).map_while(Result::ok).filter(|client| client.set_nonblocking(true).is_ok()).collect()
+    listener
+        .incoming()
+        .take(count_max)
+        .map_while(Result::ok)
+        .filter(|client| client.set_nonblocking(true).is_ok())
+        .collect()
 }
 
 #[cfg(test)]
@@ -158,7 +181,8 @@ mod tests {
     fn load_during(loading: Loading, client: impl FnOnce() + Send) {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = RealDisk::open(dir.path()).unwrap();
-        let (_loading, file) = (loading.between_reads_of(&disk), data::Disk::create(&mut disk, "file").unwrap());
+        let (_loading, file) =
+            (loading.between_reads_of(&disk), data::Disk::create(&mut disk, "file").unwrap());
         std::thread::scope(|scope| {
             let client = scope.spawn(client);
             while !client.is_finished() {
@@ -178,13 +202,26 @@ mod tests {
             TcpStream::connect(address).unwrap().read_to_end(&mut bytes).unwrap();
             let mut frames = FrameBuffer::new(HELLO_BODY_LEN_MAX);
             frames.push(&bytes);
-            let refused = wire::decode_welcome(frames.next().unwrap().unwrap()).unwrap().unwrap_err();
-            assert_eq!((refused.reason, refused.message.as_str()), (RefusedReason::Loading, "n1 is loading its data"));
-            for (request, status) in [("GET /livez HTTP/1.1\r\n\r\n", "200 "), ("GET /readyz HTTP/1.1\r\n\r\n", "503 "), ("", "503 ")] {
-                let (mut stream, mut answer) = (TcpStream::connect(http.local_addr().unwrap()).unwrap(), String::new());
+            let refused =
+                wire::decode_welcome(frames.next().unwrap().unwrap()).unwrap().unwrap_err();
+            assert_eq!(
+                (refused.reason, refused.message.as_str()),
+                (RefusedReason::Loading, "n1 is loading its data")
+            );
+            for (request, status) in [
+                ("GET /livez HTTP/1.1\r\n\r\n", "200 "),
+                ("GET /readyz HTTP/1.1\r\n\r\n", "503 "),
+                ("", "503 "),
+            ] {
+                let (mut stream, mut answer) =
+                    (TcpStream::connect(http.local_addr().unwrap()).unwrap(), String::new());
                 stream.write_all(request.as_bytes()).unwrap();
                 stream.read_to_string(&mut answer).unwrap();
-                assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.ends_with("n1 is loading its data\n"), "{answer}");
+                assert!(
+                    answer.starts_with(&format!("HTTP/1.1 {status}"))
+                        && answer.ends_with("n1 is loading its data\n"),
+                    "{answer}"
+                );
             }
         });
         let _client = TcpStream::connect(address).unwrap();
@@ -195,14 +232,22 @@ mod tests {
     fn a_node_with_tls_is_alive_while_it_loads_its_data() {
         let dir = tempfile::tempdir().unwrap();
         let cluster = Some(Cluster(vec![("n1".to_owned(), "127.0.0.1:1".parse().unwrap())]));
-        crate::commands::certs::certs(&CertsCommand::Init { cluster, args: CertsArgs { certs_dir: dir.path().into() } }).unwrap();
+        crate::commands::certs::certs(&CertsCommand::Init {
+            cluster,
+            args: CertsArgs { certs_dir: dir.path().into() },
+        })
+        .unwrap();
         let [cert, key, ca] = [(); 3].map(|()| dir.path().join("node-n1.pem"));
         let certificates = Certificates::load(tls::Files { cert, key, ca }, "n1", false).unwrap();
         let [listener, http] = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         [&listener, &http].into_iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
-        let loading = Loading::begin(Some(&listener), Some(&http), "n1", Some(certificates.clone())).unwrap();
+        let loading =
+            Loading::begin(Some(&listener), Some(&http), "n1", Some(certificates.clone())).unwrap();
         load_during(loading, || {
-            let mut probe = certificates.client().connect(TcpStream::connect(http.local_addr().unwrap()).unwrap(), "n1").unwrap();
+            let mut probe = certificates
+                .client()
+                .connect(TcpStream::connect(http.local_addr().unwrap()).unwrap(), "n1")
+                .unwrap();
             probe.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
             let answer = io::read_to_string(probe).unwrap();
             assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");

@@ -11,8 +11,12 @@ use wire::{Refused, RefusedReason};
 
 use super::greeting_slots::GreetingSlot;
 use super::listener::Accepted;
-use crate::server::connection::{Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind};
-use crate::server::limits::{GREETING_MAX, HTTP_HEAD_LEN_MAX, UNAUTHENTICATED_BYTES_MAX, greetings_open_max};
+use crate::server::connection::{
+    Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind,
+};
+use crate::server::limits::{
+    GREETING_MAX, HTTP_HEAD_LEN_MAX, UNAUTHENTICATED_BYTES_MAX, greetings_open_max,
+};
 use crate::server::stream::Stream;
 use crate::server::work_queues::work_for;
 use crate::server::{CLIENT_LISTENER, HTTP_LISTENER, PEER_LISTENER, Server};
@@ -22,12 +26,16 @@ impl Server {
     pub(crate) fn accept(&mut self, now: Instant) {
         let slice = self.network.slice;
         let mut accept_from = |listener| work_for(slice, || self.accept_one(listener, now));
-        self.has_more_to_accept = accept_from(PEER_LISTENER) | accept_from(CLIENT_LISTENER) | accept_from(HTTP_LISTENER);
+        self.has_more_to_accept =
+            accept_from(PEER_LISTENER) | accept_from(CLIENT_LISTENER) | accept_from(HTTP_LISTENER);
     }
 
     /// Returns whether more may be waiting.
     fn accept_one(&mut self, token: Token, now: Instant) -> bool {
-        let Some(listener) = self.listeners.get_mut(token.0).filter(|listener| listener.pending) else { return false };
+        let Some(listener) = self.listeners.get_mut(token.0).filter(|listener| listener.pending)
+        else {
+            return false;
+        };
         match listener.accept() {
             Accepted::Stream(socket, remote) => {
                 let kind = listener_kind(token);
@@ -39,13 +47,21 @@ impl Server {
                     }
                 };
                 let (len_max, state) = match token {
-                    HTTP_LISTENER => {
-                        (HTTP_HEAD_LEN_MAX, ConnectionState::Client(Client::with_http(&self.node.requests.shares.common, now)))
-                    }
+                    HTTP_LISTENER => (
+                        HTTP_HEAD_LEN_MAX,
+                        ConnectionState::Client(Client::with_http(
+                            &self.node.requests.shares.common,
+                            now,
+                        )),
+                    ),
                     _ => (HELLO_BODY_LEN_MAX, ConnectionState::Handshaking { since: now }),
                 };
-                let stream = self.accepted(socket, token).map(|socket| Stream::new(socket, len_max));
-                let connection = |stream| Connection { greeting_slot: Some(slot), ..Connection::new(stream, remote, Some(kind), state) };
+                let stream =
+                    self.accepted(socket, token).map(|socket| Stream::new(socket, len_max));
+                let connection = |stream| Connection {
+                    greeting_slot: Some(slot),
+                    ..Connection::new(stream, remote, Some(kind), state)
+                };
                 match stream.and_then(|stream| self.network.add(connection(stream))) {
                     Ok(key) => self.enforce_connection_limit(kind, key, now),
                     Err(error) => drop(self.closed_log.add(remote, error, now)),
@@ -59,22 +75,38 @@ impl Server {
     }
 
     /// Handshakes of TLS cost so much that those of an address are limited if many fail.
-    fn take_greeting_slot(&mut self, kind: ListenerKind, remote: SocketAddr, now: Instant) -> Result<GreetingSlot, CloseReason> {
-        if self.certificates.is_some() && self.error_limits.greetings[kind as usize].is_blocked(remote.ip(), now) {
-            return Err(CloseReason::Violation("too many connections from there fail before their greeting".to_owned()));
+    fn take_greeting_slot(
+        &mut self,
+        kind: ListenerKind,
+        remote: SocketAddr,
+        now: Instant,
+    ) -> Result<GreetingSlot, CloseReason> {
+        if self.certificates.is_some()
+            && self.error_limits.greetings[kind as usize].is_blocked(remote.ip(), now)
+        {
+            return Err(CloseReason::Violation(
+                "too many connections from there fail before their greeting".to_owned(),
+            ));
         }
         let max = greetings_open_max(self.connections_max(kind));
         let slot = self.greeting_slots[kind as usize].take(remote.ip(), max);
-        slot.ok_or_else(|| CloseReason::Violation(format!("{max} connections from there have not greeted yet")))
+        slot.ok_or_else(|| {
+            CloseReason::Violation(format!("{max} connections from there have not greeted yet"))
+        })
     }
 
-    /// If unauthenticated connections hold too much memory, closes some until a quarter of the limit is free. So one search serves for many.
+    /// If unauthenticated connections hold too much memory, closes some until a quarter of the
+    /// limit is free. So one search serves for many.
     pub(crate) fn limit_unauthenticated(&mut self, now: Instant) {
         if self.network.unauthenticated_bytes <= UNAUTHENTICATED_BYTES_MAX {
             return;
         }
         let rank = |(key, connection): (ConnectionKey, &Connection)| {
-            Some((Reverse(Arc::strong_count(connection.greeting_slot.as_ref()?)), connection.idle_since()?, key))
+            Some((
+                Reverse(Arc::strong_count(connection.greeting_slot.as_ref()?)),
+                connection.idle_since()?,
+                key,
+            ))
         };
         let mut ranked: Vec<_> = self.network.iter().filter_map(rank).collect();
         ranked.sort_unstable();
@@ -82,7 +114,13 @@ impl Server {
             if self.network.unauthenticated_bytes <= UNAUTHENTICATED_BYTES_MAX / 4 * 3 {
                 return;
             }
-            self.close(key, CloseReason::Violation("too many connections from there are not authenticated".to_owned()), now);
+            self.close(
+                key,
+                CloseReason::Violation(
+                    "too many connections from there are not authenticated".to_owned(),
+                ),
+                now,
+            );
         }
     }
 
@@ -93,10 +131,16 @@ impl Server {
         }
     }
 
-    /// Called after each accepted connection. Above the limit the connection that has been idle for longest is closed: it may be dead, and a live
-    /// client reconnects when it needs to. Greeted clients count as used `GREETING_MAX` later than they were, so that many silent connections cannot
-    /// push out active clients. The newest is refused only if none is idle.
-    fn enforce_connection_limit(&mut self, kind: ListenerKind, newest: ConnectionKey, now: Instant) {
+    /// Called after each accepted connection. Above the limit the connection that has been idle for
+    /// longest is closed: it may be dead, and a live client reconnects when it needs to. Greeted
+    /// clients count as used `GREETING_MAX` later than they were, so that many silent connections
+    /// cannot push out active clients. The newest is refused only if none is idle.
+    fn enforce_connection_limit(
+        &mut self,
+        kind: ListenerKind,
+        newest: ConnectionKey,
+        now: Instant,
+    ) {
         let max = self.connections_max(kind);
         let message = match kind {
             ListenerKind::Client => format!("this node has {max} clients already"),
@@ -106,15 +150,24 @@ impl Server {
             return;
         }
         let Server { network, idle, .. } = self;
-        let all = || network.iter().filter(|(_, connection)| connection.accepted_by == Some(kind)).map(|(key, _)| key);
+        let all = || {
+            network
+                .iter()
+                .filter(|(_, connection)| connection.accepted_by == Some(kind))
+                .map(|(key, _)| key)
+        };
         let idle_since = |key| {
             let connection = network.get(key).filter(|_| key != newest)?;
-            let is_greeted = matches!(&connection.state, ConnectionState::Client(client) if client.is_new_since().is_none());
+            let is_greeted = matches!(
+                &connection.state,
+                ConnectionState::Client(client) if client.is_new_since().is_none()
+            );
             let favour = if is_greeted { GREETING_MAX } else { Duration::ZERO };
             Some(connection.idle_since()? + favour)
         };
         let longest = idle[kind as usize].take_longest_idle(now, all, idle_since);
-        let reason = CloseReason::Refuse(Refused { reason: RefusedReason::TooManyConnections, message });
+        let reason =
+            CloseReason::Refuse(Refused { reason: RefusedReason::TooManyConnections, message });
         self.close(longest.unwrap_or(newest), reason, now);
     }
 

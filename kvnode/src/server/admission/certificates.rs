@@ -32,21 +32,43 @@ pub(crate) struct Certificates {
 
 impl Certificates {
     /// Loads the files that the command line names. `None`: no TLS. `or_plain`: TLS is optional.
-    pub(crate) fn given(args: &TlsArgs, name: &str, or_plain: bool) -> Result<Option<Certificates>, Failure> {
+    pub(crate) fn given(
+        args: &TlsArgs,
+        name: &str,
+        or_plain: bool,
+    ) -> Result<Option<Certificates>, Failure> {
         let files = args.files().map_err(|error| Exit::Usage.with_message(error))?;
-        files.map(|files| Certificates::load(files, name, or_plain)).transpose().map_err(|error| Exit::Config.with_message(error))
+        files
+            .map(|files| Certificates::load(files, name, or_plain))
+            .transpose()
+            .map_err(|error| Exit::Config.with_message(error))
     }
 
     /// Logs a warning if others will refuse the certificate, now or soon.
-    pub(crate) fn load(files: Files, name: &str, or_plain: bool) -> Result<Certificates, FileError> {
+    pub(crate) fn load(
+        files: Files,
+        name: &str,
+        or_plain: bool,
+    ) -> Result<Certificates, FileError> {
         let versions = Versions::of(&files);
         let (node, warnings) = tls::Node::load(&files, name)?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        Ok(Certificates { files, name: name.to_owned(), node, read: Instant::now(), versions, or_plain })
+        Ok(Certificates {
+            files,
+            name: name.to_owned(),
+            node,
+            read: Instant::now(),
+            versions,
+            or_plain,
+        })
     }
 
     /// `accept` says what the other side needs.
-    pub(crate) fn accept<S>(&self, socket: S, accept: fn(&tls::Node, S) -> Result<Socket<S>, Refusal>) -> io::Result<Socket<S>> {
+    pub(crate) fn accept<S>(
+        &self,
+        socket: S,
+        accept: fn(&tls::Node, S) -> Result<Socket<S>, Refusal>,
+    ) -> io::Result<Socket<S>> {
         let socket = accept(&self.node, socket)?;
         Ok(if self.or_plain { socket.or_plain() } else { socket })
     }
@@ -62,12 +84,19 @@ impl Certificates {
 }
 
 impl Server {
-    /// The handshake needs no client certificate if tokens can exist. Over HTTP it never needs one, because health checks are open to all.
-    pub(crate) fn accepted(&self, socket: TcpStream, listener: Token) -> io::Result<Socket<TcpStream>> {
+    /// The handshake needs no client certificate if tokens can exist. Over HTTP it never needs one,
+    /// because health checks are open to all.
+    pub(crate) fn accepted(
+        &self,
+        socket: TcpStream,
+        listener: Token,
+    ) -> io::Result<Socket<TcpStream>> {
         let Some(certificates) = &self.certificates else { return Ok(Socket::Plain(socket)) };
         match listener {
             HTTP_LISTENER => certificates.accept(socket, tls::Node::accept_http),
-            CLIENT_LISTENER if self.node.takes_tokens() => certificates.accept(socket, tls::Node::accept_anyone),
+            CLIENT_LISTENER if self.node.takes_tokens() => {
+                certificates.accept(socket, tls::Node::accept_anyone)
+            }
             _ => certificates.accept(socket, tls::Node::accept),
         }
     }
@@ -75,28 +104,51 @@ impl Server {
     /// The certificate of the other side must name the member that this connection is for.
     pub(crate) fn dialled(&self, socket: TcpStream, peer: NodeId) -> io::Result<Socket<TcpStream>> {
         match &self.certificates {
-            Some(certificates) if certificates.or_plain && self.links.is_plain(peer) => Ok(Socket::Plain(socket)),
-            Some(certificates) => Ok(certificates.client().connect(socket, self.links.name(peer).unwrap_or_default())?),
+            Some(certificates) if certificates.or_plain && self.links.is_plain(peer) => {
+                Ok(Socket::Plain(socket))
+            }
+            Some(certificates) => Ok(certificates
+                .client()
+                .connect(socket, self.links.name(peer).unwrap_or_default())?),
             None => Ok(Socket::Plain(socket)),
         }
     }
 
-    /// Checks that the other side has the certificate of the node `name`. `node` is the id in its greeting; a machine that asks to join has none yet.
-    pub(crate) fn check_certificate(&self, key: ConnectionKey, name: &str, node: Option<NodeId>) -> Result<(), CloseReason> {
-        let Some(socket) = self.network.get(key).map(|connection| &connection.stream.socket).filter(|socket| socket.is_encrypted()) else {
+    /// Checks that the other side has the certificate of the node `name`. `node` is the id in its
+    /// greeting; a machine that asks to join has none yet.
+    pub(crate) fn check_certificate(
+        &self,
+        key: ConnectionKey,
+        name: &str,
+        node: Option<NodeId>,
+    ) -> Result<(), CloseReason> {
+        let Some(socket) = self
+            .network
+            .get(key)
+            .map(|connection| &connection.stream.socket)
+            .filter(|socket| socket.is_encrypted())
+        else {
             return Ok(());
         };
         let check = || {
             let known = node.and_then(|node| self.links.name(node));
-            [name].into_iter().chain(known).try_for_each(|name| socket.check_name(name)).map_err(|Refusal(why)| why)?;
-            let certificate = socket.certificate().filter(tls::Certificate::is_for_servers).ok_or("its certificate is only for clients")?;
+            [name]
+                .into_iter()
+                .chain(known)
+                .try_for_each(|name| socket.check_name(name))
+                .map_err(|Refusal(why)| why)?;
+            let certificate = socket
+                .certificate()
+                .filter(tls::Certificate::is_for_servers)
+                .ok_or("its certificate is only for clients")?;
             let is_node = certificate.is_marked_as_node() || matches_any(&self.node_names, name);
             node.map_or(Ok(()), |node| self.node.check_peer_name(node, name, is_node))
         };
         check().map_err(|why| Refusal(format!("it greets as {name}, but {why}")).into())
     }
 
-    /// Checks again the peers that were accepted although they are no members. Their names may have been removed since.
+    /// Checks again the peers that were accepted although they are no members. Their names may have
+    /// been removed since.
     pub(crate) fn recheck_unknown_peers(&mut self) {
         for ((node, _), key) in self.network.accepted.clone() {
             if !self.node.members().contains(node)
@@ -115,7 +167,9 @@ impl Server {
                 tracing::info!("SIGHUP: opens the file of --audit-log again");
                 audit.reopen();
             }
-            if self.certificates.is_none() && self.network.audit.is_none() || self.network.has_trace() {
+            if self.certificates.is_none() && self.network.audit.is_none()
+                || self.network.has_trace()
+            {
                 self.network.reopen_trace();
             }
             if self.certificates.is_some() && self.reload_certificates(Instant::now()) {
@@ -124,7 +178,8 @@ impl Server {
         });
     }
 
-    /// Reads the files when they have changed, and once a day, to warn before a certificate expires.
+    /// Reads the files when they have changed, and once a day, to warn before a certificate
+    /// expires.
     pub(crate) fn reload_changed(&mut self, now: Instant) {
         let Some(certificates) = &self.certificates else { return };
         let have_changed = Versions::of(&certificates.files) != certificates.versions;
@@ -136,16 +191,27 @@ impl Server {
         }
     }
 
-    /// Connections keep the certificates that they began with, unless these are revoked. Returns whether the files can be used.
+    /// Connections keep the certificates that they began with, unless these are revoked. Returns
+    /// whether the files can be used.
     fn reload_certificates(&mut self, now: Instant) -> bool {
         let Some(certificates) = &mut self.certificates else { return false };
         (certificates.read, certificates.versions) = (now, Versions::of(&certificates.files));
-        match Certificates::load(certificates.files.clone(), &certificates.name, certificates.or_plain) {
+        match Certificates::load(
+            certificates.files.clone(),
+            &certificates.name,
+            certificates.or_plain,
+        ) {
             Ok(new) => {
                 self.node.certificate_until_s = Some(new.valid_until_s());
-                let revoked = self.network.iter().filter(|(_, connection)| new.node.is_revoked(&connection.stream.socket));
+                let revoked = self
+                    .network
+                    .iter()
+                    .filter(|(_, connection)| new.node.is_revoked(&connection.stream.socket));
                 for key in revoked.map(|(key, _)| key).collect::<Vec<_>>() {
-                    self.network.close_later(key, CloseReason::Violation("its certificate is revoked".to_owned()));
+                    self.network.close_later(
+                        key,
+                        CloseReason::Violation("its certificate is revoked".to_owned()),
+                    );
                 }
                 *certificates = new;
             }

@@ -1,4 +1,5 @@
-//! Client authentication, by certificate or by token. A token is accepted only with TLS or from this machine.
+//! Client authentication, by certificate or by token. A token is accepted only with TLS or from
+//! this machine.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -14,10 +15,17 @@ use crate::server::connection::{ConnectionKey, TokenCheck};
 use crate::server::network::client_id;
 
 impl Server {
-    /// Whether the token must be checked again later. Then the connection is queued when this node has caught up.
-    pub(crate) fn catches_up_for(&mut self, key: ConnectionKey, token: Option<&AccessToken>, now: Instant) -> bool {
+    /// Whether the token must be checked again later. Then the connection is queued when this node
+    /// has caught up.
+    pub(crate) fn catches_up_for(
+        &mut self,
+        key: ConnectionKey,
+        token: Option<&AccessToken>,
+        now: Instant,
+    ) -> bool {
         let Some(connection) = self.network.get_mut(key) else { return false };
-        let is_first_check = std::mem::replace(&mut connection.token_check, TokenCheck::None) == TokenCheck::None;
+        let is_first_check =
+            std::mem::replace(&mut connection.token_check, TokenCheck::None) == TokenCheck::None;
         let waits = is_first_check && token.is_some_and(|token| self.node.may_lack_token(token));
         if waits {
             connection.token_check = TokenCheck::CatchingUp;
@@ -28,8 +36,9 @@ impl Server {
 }
 
 impl ErrorLimits {
-    /// Passes the credentials of a client to `identify`. `takes_tokens`: there are users. Otherwise any token would do, so with TLS a token is not enough. The
-    /// refusal names the source, so that each source is logged.
+    /// Passes the credentials of a client to `identify`. `takes_tokens`: there are users. Otherwise
+    /// any token would do, so with TLS a token is not enough. The refusal names the source, so that
+    /// each source is logged.
     pub(crate) fn check<T>(
         &mut self,
         (socket, remote): (&Socket<TcpStream>, SocketAddr),
@@ -38,22 +47,39 @@ impl ErrorLimits {
         identify: impl FnOnce(Credentials) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
         let (source, certificate) = (remote.ip().to_canonical(), socket.certificate());
-        let refuse = |why: &str| Err(Refused { reason: RefusedReason::NoUser, message: format!("{source}: {why}") });
+        let refuse = |why: &str| {
+            Err(Refused { reason: RefusedReason::NoUser, message: format!("{source}: {why}") })
+        };
         if token.is_some() && !socket.is_encrypted() && !source.is_loopback() {
-            return refuse("a token came without TLS, so others may know it now. An admin can make a new one: kvcli user token NAME");
+            return refuse(
+                "a token came without TLS, so others may know it now. An admin can make a new \
+                 one: kvcli user token NAME",
+            );
         }
         if token.is_none() && certificate.is_none() && socket.is_encrypted() {
             return refuse("it shows no certificate and no token: it needs --tls or --token-file");
         }
         if !takes_tokens && certificate.is_none() && socket.is_encrypted() {
-            return refuse("it shows no certificate, and tokens are not accepted because there are no users: it needs --tls");
+            return refuse(
+                "it shows no certificate, and tokens are not accepted because there are no users: \
+                 it needs --tls",
+            );
         }
-        let user = match certificate.as_ref().filter(|_| token.is_none()).map(tls::Certificate::user).transpose() {
+        let user = match certificate
+            .as_ref()
+            .filter(|_| token.is_none())
+            .map(tls::Certificate::user)
+            .transpose()
+        {
             Ok(user) => user.flatten().filter(|name| name.len() <= NAME_LEN_MAX),
             Err(tls::Refusal(why)) => return refuse(&why),
         };
         let from = SocketAddr::new(source, remote.port()).to_string();
-        let identified = identify(Credentials { certificate: user.map(str::to_owned), token: token.map(AccessToken::hash), from });
+        let identified = identify(Credentials {
+            certificate: user.map(str::to_owned),
+            token: token.map(AccessToken::hash),
+            from,
+        });
         match identified {
             Err(Refused { reason: RefusedReason::NoUser, message }) => {
                 self.wrong_tokens += 1;
@@ -74,12 +100,21 @@ mod tests {
         let socket = Socket::Plain(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
         let token = AccessToken("secret".to_owned());
         let check = |remote: &str, token: Option<&AccessToken>| {
-            ErrorLimits::default().check((&socket, remote.parse().unwrap()), token, true, |credentials| Ok(credentials.token))
+            ErrorLimits::default().check(
+                (&socket, remote.parse().unwrap()),
+                token,
+                true,
+                |credentials| Ok(credentials.token),
+            )
         };
         assert_eq!(check("127.0.0.1:9", Some(&token)), Ok(Some(token.hash())));
         assert_eq!(check("[::ffff:127.0.0.1]:9", Some(&token)), Ok(Some(token.hash())));
         assert_eq!(check("10.0.0.7:9", None), Ok(None));
         let refused = check("10.0.0.7:9", Some(&token)).unwrap_err();
-        assert!(refused.message.starts_with("10.0.0.7: a token came without TLS"), "{}", refused.message);
+        assert!(
+            refused.message.starts_with("10.0.0.7: a token came without TLS"),
+            "{}",
+            refused.message
+        );
     }
 }

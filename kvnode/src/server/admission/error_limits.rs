@@ -1,4 +1,5 @@
-//! Errors of unauthenticated connections, counted by address. An address with too many is blocked for a while.
+//! Errors of unauthenticated connections, counted by address. An address with too many is blocked
+//! for a while.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,7 +8,8 @@ use std::time::{Duration, Instant};
 use crate::server::limits::{GREETINGS_FAILED_MAX, SOURCES_MAX};
 
 pub(crate) struct ErrorLimits {
-    /// Tokens that no user has. They block nobody: a token cannot be guessed, and other clients may have the same address.
+    /// Tokens that no user has. They block nobody: a token cannot be guessed, and other clients may
+    /// have the same address.
     pub(crate) wrong_tokens: u64,
     /// Connections that failed before their greeting, by `ListenerKind`.
     pub(crate) greetings: [AddressErrors; 2],
@@ -16,13 +18,17 @@ pub(crate) struct ErrorLimits {
 impl Default for ErrorLimits {
     fn default() -> ErrorLimits {
         let errors = |max, period| AddressErrors { max, period, sources: BTreeMap::new() };
-        ErrorLimits { wrong_tokens: 0, greetings: [(); 2].map(|()| errors(GREETINGS_FAILED_MAX, Duration::from_secs(1))) }
+        ErrorLimits {
+            wrong_tokens: 0,
+            greetings: [(); 2].map(|()| errors(GREETINGS_FAILED_MAX, Duration::from_secs(1))),
+        }
     }
 }
 
 /// Errors of one kind.
 pub(crate) struct AddressErrors {
-    /// An address with this many errors is blocked until `period` has passed since the first of them.
+    /// An address with this many errors is blocked until `period` has passed since the first of
+    /// them.
     max: u32,
     period: Duration,
     sources: BTreeMap<IpAddr, (Instant, u32)>,
@@ -31,7 +37,9 @@ pub(crate) struct AddressErrors {
 impl AddressErrors {
     pub(crate) fn is_blocked(&self, source: IpAddr, now: Instant) -> bool {
         let is_recent = |since: Instant| now.duration_since(since) < self.period;
-        self.sources.get(&source).is_some_and(|(since, count)| *count >= self.max && is_recent(*since))
+        self.sources
+            .get(&source)
+            .is_some_and(|(since, count)| *count >= self.max && is_recent(*since))
     }
 
     pub(crate) fn add(&mut self, source: IpAddr, now: Instant) {

@@ -1,4 +1,5 @@
-//! The first frame in both directions: identifies the other side, and accepts or refuses it. A refusal is sent with its reason.
+//! The first frame in both directions: identifies the other side, and accepts or refuses it. A
+//! refusal is sent with its reason.
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -9,7 +10,9 @@ use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{Hello, PeerHello, Purpose, Refused, RefusedReason};
 
 use super::listener::enable_keepalive;
-use crate::server::connection::{Client, CloseReason, ConnectionKey, ConnectionState, ListenerKind, ReadStatus};
+use crate::server::connection::{
+    Client, CloseReason, ConnectionKey, ConnectionState, ListenerKind, ReadStatus,
+};
 use crate::server::http::response::Response;
 use crate::server::limits::{REFUSAL_REPEATED, REFUSALS_MAX};
 use crate::server::network::client_id;
@@ -21,7 +24,9 @@ fn refuse(reason: RefusedReason, message: String) -> CloseReason {
 }
 
 fn is_http(first: &[u8]) -> bool {
-    ["GET ", "PUT ", "POST ", "HEAD ", "DELETE "].iter().any(|method| first.starts_with(method.as_bytes()))
+    ["GET ", "PUT ", "POST ", "HEAD ", "DELETE "]
+        .iter()
+        .any(|method| first.starts_with(method.as_bytes()))
 }
 
 impl Server {
@@ -29,12 +34,19 @@ impl Server {
     pub(crate) fn log_access(&self) {
         // A new member does not know the users yet.
         if !self.node.takes_tokens() && self.node.state().members.count() > 0 {
-            tracing::info!("there is no admin yet, so every client may read and write everything. See `kvcli help user`");
+            tracing::info!(
+                "there is no admin yet, so every client may read and write everything. See `kvcli \
+                 help user`"
+            );
         }
     }
 
     /// Waits for the greeting of an accepted connection.
-    pub(crate) fn read_hello(&mut self, key: ConnectionKey, now: Instant) -> Result<ReadStatus, CloseReason> {
+    pub(crate) fn read_hello(
+        &mut self,
+        key: ConnectionKey,
+        now: Instant,
+    ) -> Result<ReadStatus, CloseReason> {
         let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
         let Some(kind) = connection.accepted_by else { return Ok(ReadStatus::Drained) };
         let mut hello = connection.hello.take().map(|hello| *hello);
@@ -42,7 +54,10 @@ impl Server {
             Ok(ReadStatus::More)
         } else {
             connection.read(&mut 0, |frame, _, _, _| {
-                hello = Some(wire::decode_hello(frame).map_err(|error| CloseReason::Refuse(Refused::unreadable(&error)))?);
+                hello = Some(
+                    wire::decode_hello(frame)
+                        .map_err(|error| CloseReason::Refuse(Refused::unreadable(&error)))?,
+                );
                 Ok(ControlFlow::Break(()))
             })
         };
@@ -50,20 +65,31 @@ impl Server {
             let elsewhere = self
                 .listeners
                 .get(HTTP_LISTENER.0)
-                .map_or("start the node with --listen-http".to_owned(), |http| format!("use port {}", http.address.port()));
-            let whom = if kind == ListenerKind::Client { "kvcli" } else { "the nodes of the cluster" };
-            Response::text("400 Bad Request", format!("this port is for {whom}, not for HTTP: {elsewhere}")).write(
-                true,
-                true,
-                connection.stream.output.buffer(),
-            );
+                .map_or("start the node with --listen-http".to_owned(), |http| {
+                    format!("use port {}", http.address.port())
+                });
+            let whom =
+                if kind == ListenerKind::Client { "kvcli" } else { "the nodes of the cluster" };
+            Response::text(
+                "400 Bad Request",
+                format!("this port is for {whom}, not for HTTP: {elsewhere}"),
+            )
+            .write(true, true, connection.stream.output.buffer());
             let (_, remote) = (connection.stream.send(now), connection.remote);
             self.network.linger(key);
-            self.log_closed(remote, &CloseReason::Violation("it speaks HTTP at another port".to_owned()), now);
+            self.log_closed(
+                remote,
+                &CloseReason::Violation("it speaks HTTP at another port".to_owned()),
+                now,
+            );
             return Ok(ReadStatus::More);
         }
         let status = status?;
-        let waits = matches!(&hello, Some(Hello::Client { token, .. }) if kind == ListenerKind::Client && self.catches_up_for(key, token.as_ref(), now));
+        let waits = matches!(
+            &hello,
+            Some(Hello::Client { token, .. }) if kind == ListenerKind::Client
+                && self.catches_up_for(key, token.as_ref(), now)
+        );
         let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
         if waits {
             connection.hello = hello.map(Box::new);
@@ -75,12 +101,18 @@ impl Server {
             (Some(Hello::Client { cluster_id, token }), ListenerKind::Client) => {
                 let (node, from) = (&mut self.node, (&connection.stream.socket, connection.remote));
                 let takes_tokens = node.takes_tokens();
-                let identify = |credentials| node.client_greeted(client_id(key), cluster_id, credentials);
-                let welcome = self.error_limits.check(from, token.as_ref(), takes_tokens, identify).map_err(CloseReason::Refuse)?;
+                let identify =
+                    |credentials| node.client_greeted(client_id(key), cluster_id, credentials);
+                let welcome = self
+                    .error_limits
+                    .check(from, token.as_ref(), takes_tokens, identify)
+                    .map_err(CloseReason::Refuse)?;
                 let account = self.node.account(client_id(key));
                 let mut client = Client::new(&account, now);
                 client.move_to(&account, self.clients_max).map_err(CloseReason::Refuse)?;
-                self.admit(key, ConnectionState::Client(client), |out| wire::encode_welcome(&welcome, out));
+                self.admit(key, ConnectionState::Client(client), |out| {
+                    wire::encode_welcome(&welcome, out)
+                });
             }
             (Some(Hello::Peer { cluster_id, purpose, peer }), ListenerKind::Peer) => {
                 if cluster_id != self.cluster_id && self.node.is_expected_by(&peer) {
@@ -89,16 +121,25 @@ impl Server {
                 }
                 self.node.check_cluster("node", cluster_id).map_err(CloseReason::Refuse)?;
                 self.check_certificate(key, &peer.name, Some(peer.node))?;
-                self.node.greeted(&peer).map_err(|refused| self.refuse_peer(peer.node, refused, now))?;
+                self.node
+                    .greeted(&peer)
+                    .map_err(|refused| self.refuse_peer(peer.node, refused, now))?;
                 self.network.http_addrs.insert(peer.node, peer.http_addr.clone());
                 if !self.links.contains(peer.node) {
                     self.update_members(now); // it has just become one, and waits for the leader
                 }
                 self.links.dial_now(peer.node, has_tls, now);
                 let answer = self.node.hello(None);
-                self.admit(key, ConnectionState::Peer { node: peer.node, purpose, heard: now, progress_sent: now }, |out| {
-                    wire::encode_peer_welcome(&answer, out)
-                });
+                self.admit(
+                    key,
+                    ConnectionState::Peer {
+                        node: peer.node,
+                        purpose,
+                        heard: now,
+                        progress_sent: now,
+                    },
+                    |out| wire::encode_peer_welcome(&answer, out),
+                );
                 // A peer that dials again has dropped the older connection.
                 if let Some(older) = self.network.accepted.insert((peer.node, purpose), key) {
                     self.network.remove(older);
@@ -107,24 +148,37 @@ impl Server {
             (Some(Hello::Join { name }), _) => {
                 self.check_certificate(key, &name, None)?;
                 let invitation = self.node.invite(&name).map_err(CloseReason::Refuse)?;
-                self.admit(key, ConnectionState::Closing { since: now }, |out| wire::encode_invitation(&invitation, out));
+                self.admit(key, ConnectionState::Closing { since: now }, |out| {
+                    wire::encode_invitation(&invitation, out)
+                });
             }
             (Some(Hello::Client { .. }), ListenerKind::Peer) => {
                 let clients = self.listeners[0].address;
                 return Err(refuse(
                     RefusedReason::NotHello,
-                    format!("this address is for the nodes of the cluster; clients connect to {clients}"),
+                    format!(
+                        "this address is for the nodes of the cluster; clients connect to \
+                         {clients}"
+                    ),
                 ));
             }
             (Some(Hello::Peer { .. }), ListenerKind::Client) => {
                 let peers = self.listeners[1].address;
-                return Err(refuse(RefusedReason::NotHello, format!("this address is for clients; nodes connect to {peers}")));
+                return Err(refuse(
+                    RefusedReason::NotHello,
+                    format!("this address is for clients; nodes connect to {peers}"),
+                ));
             }
         }
         Ok(ReadStatus::More)
     }
 
-    fn admit(&mut self, key: ConnectionKey, state: ConnectionState, answer: impl FnOnce(&mut Vec<u8>)) {
+    fn admit(
+        &mut self,
+        key: ConnectionKey,
+        state: ConnectionState,
+        answer: impl FnOnce(&mut Vec<u8>),
+    ) {
         if let Some(connection) = self.network.get_mut(key) {
             if let ConnectionState::Peer { purpose, .. } = state {
                 connection.stream.size_for(purpose);
@@ -136,7 +190,8 @@ impl Server {
         self.network.write(key, answer);
     }
 
-    /// Logs the disk id that the member joined with, to help an operator with two directories find the right one. The refused node is not told.
+    /// Logs the disk id that the member joined with, to help an operator with two directories find
+    /// the right one. The refused node is not told.
     fn refuse_peer(&mut self, node: NodeId, refused: Refused, now: Instant) -> CloseReason {
         if refused.reason == RefusedReason::WrongDisk
             && let Some(disk_id) = self.node.disk_id_of(node)
@@ -152,25 +207,34 @@ impl Server {
     /// A dial has succeeded or failed.
     pub(crate) fn finish_dial(&mut self, key: ConnectionKey, read_closed: bool, now: Instant) {
         let Some(connection) = self.network.get_mut(key) else { return };
-        let ConnectionState::Dialled { peer, purpose, connected } = &mut connection.state else { return };
+        let ConnectionState::Dialled { peer, purpose, connected } = &mut connection.state else {
+            return;
+        };
         let socket = connection.stream.socket.tcp();
         match socket.take_error() {
             Ok(None) => {}
-            Ok(Some(error)) | Err(error) => return self.close(key, CloseReason::Stream(StreamEnd::Error(error)), now),
+            Ok(Some(error)) | Err(error) => {
+                return self.close(key, CloseReason::Stream(StreamEnd::Error(error)), now);
+            }
         }
         match socket.peer_addr() {
             Ok(_) => {}
-            Err(error) if error.kind() == std::io::ErrorKind::NotConnected => return, // still on its way
-            Err(error) => return self.close(key, CloseReason::Stream(StreamEnd::Error(error)), now),
+            // still on its way
+            Err(error) if error.kind() == std::io::ErrorKind::NotConnected => return,
+            Err(error) => {
+                return self.close(key, CloseReason::Stream(StreamEnd::Error(error)), now);
+            }
         }
         *connected = true;
         let (peer, purpose) = (*peer, *purpose);
         // Output is written once per turn, so Nagle's algorithm would only add delay.
         let _ = socket.set_nodelay(true);
-        // Entries that arrive keep the other links to that peer from timing out, so a dead connection must be found by the kernel.
+        // Entries that arrive keep the other links to that peer from timing out, so a dead
+        // connection must be found by the kernel.
         let _ = enable_keepalive(socket);
         self.links.connected(peer, purpose, now);
-        let hello = Hello::Peer { cluster_id: self.cluster_id, purpose, peer: self.node.hello(Some(peer)) };
+        let hello =
+            Hello::Peer { cluster_id: self.cluster_id, purpose, peer: self.node.hello(Some(peer)) };
         self.network.write(key, |out| wire::encode_hello(&hello, out));
         // Data that came with the same event causes no other event.
         if let Some(connection) = self.network.get_mut(key) {
@@ -195,7 +259,10 @@ impl Server {
         })?;
         let Some(answer) = answer else { return Ok(status) };
         if answer.node != peer {
-            let message = format!("this connection was meant for node {}, and node {} answers", peer.0, answer.node.0);
+            let message = format!(
+                "this connection was meant for node {}, and node {} answers",
+                peer.0, answer.node.0
+            );
             return Err(refuse(RefusedReason::WrongNode, message));
         }
         self.node.greeted(&answer).map_err(|refused| self.refuse_peer(peer, refused, now))?;
@@ -207,17 +274,28 @@ impl Server {
         Ok(ReadStatus::More)
     }
 
-    /// Sends a refusal, if that is the reason. Returns `None` if the connection stays open until the other side has had time to read it.
-    pub(crate) fn send_refusal(&mut self, key: ConnectionKey, reason: CloseReason, now: Instant) -> Option<CloseReason> {
+    /// Sends a refusal, if that is the reason. Returns `None` if the connection stays open until
+    /// the other side has had time to read it.
+    pub(crate) fn send_refusal(
+        &mut self,
+        key: ConnectionKey,
+        reason: CloseReason,
+        now: Instant,
+    ) -> Option<CloseReason> {
         let CloseReason::Refuse(refused) = &reason else { return Some(reason) };
         let Some(connection) = self.network.get_mut(key) else { return Some(reason) };
         if matches!(connection.state, ConnectionState::Client(_)) {
             if !connection.has_not_greeted() || refused.reason != RefusedReason::Other {
-                // A greeted client has done nothing wrong: closing an idle connection needs no refusal.
+                // A greeted client has done nothing wrong: closing an idle connection needs no
+                // refusal.
                 return Some(reason);
             }
-            // It speaks HTTP, and no TLS. If its certificate is refused, it has got an alert, and nothing else is sent.
-            let response = Response::text("400 Bad Request", "this address needs TLS, and a certificate or a token: use https://");
+            // It speaks HTTP, and no TLS. If its certificate is refused, it has got an alert, and
+            // nothing else is sent.
+            let response = Response::text(
+                "400 Bad Request",
+                "this address needs TLS, and a certificate or a token: use https://",
+            );
             response.write(true, true, connection.stream.output.buffer());
             let remote = connection.remote;
             let _ = connection.stream.send(now);
@@ -226,11 +304,14 @@ impl Server {
             return None;
         }
         wire::encode_refused(refused, connection.stream.output.buffer());
-        // One small frame always fits into the kernel's empty buffer, unless the connection is broken.
+        // One small frame always fits into the kernel's empty buffer, unless the connection is
+        // broken.
         let _ = connection.stream.send(now);
         connection.stream.finish();
         // These are closed at once.
-        if refused.reason == RefusedReason::TooManyConnections || matches!(connection.state, ConnectionState::Dialled { .. }) {
+        if refused.reason == RefusedReason::TooManyConnections
+            || matches!(connection.state, ConnectionState::Dialled { .. })
+        {
             return Some(reason);
         }
         connection.state = ConnectionState::Closing { since: now };
@@ -240,7 +321,8 @@ impl Server {
         None
     }
 
-    /// Logs and counts why a connection was closed: once per reason, address and `REFUSAL_REPEATED`, since most refused clients retry.
+    /// Logs and counts why a connection was closed: once per reason, address and
+    /// `REFUSAL_REPEATED`, since most refused clients retry.
     pub(crate) fn log_closed(&mut self, remote: SocketAddr, reason: &CloseReason, now: Instant) {
         self.refused_count += 1;
         let line = format!("{}: {reason}", remote.ip());
@@ -250,7 +332,11 @@ impl Server {
     }
 
     pub(crate) fn should_log(&mut self, what: &str, now: Instant) -> bool {
-        if self.refusals.get(what).is_some_and(|logged_at| now.duration_since(*logged_at) < REFUSAL_REPEATED) {
+        if self
+            .refusals
+            .get(what)
+            .is_some_and(|logged_at| now.duration_since(*logged_at) < REFUSAL_REPEATED)
+        {
             return false;
         }
         if self.refusals.len() >= REFUSALS_MAX {

@@ -1,10 +1,12 @@
-//! Limits how many connections from one address may be without a greeting at the same time, so that one address cannot take the places of all others.
+//! Limits how many connections from one address may be without a greeting at the same time, so that
+//! one address cannot take the places of all others.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Held by a connection until it has greeted or is closed. All of one address share it, so its reference count says how many they are.
+/// Held by a connection until it has greeted or is closed. All of one address share it, so its
+/// reference count says how many they are.
 pub(crate) type GreetingSlot = Arc<()>;
 
 #[derive(Default)]

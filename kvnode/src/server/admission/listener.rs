@@ -15,8 +15,8 @@ pub(crate) struct Listener {
     pub(crate) socket: TcpListener,
     pub(crate) address: SocketAddr,
     pub(crate) pending: bool,
-    /// A spare file descriptor. When none is left it is closed for a moment, to accept and close a connection. Otherwise that would stay in the
-    /// queue, and the loop would spin.
+    /// A spare file descriptor. When none is left it is closed for a moment, to accept and close a
+    /// connection. Otherwise that would stay in the queue, and the loop would spin.
     reserve: Option<File>,
 }
 
@@ -43,7 +43,12 @@ impl Listener {
         // Output is written once per turn, so Nagle's algorithm would only add delay.
         setsockopt(&socket, sockopt::TcpNoDelay, &true)?;
         enable_keepalive(&socket)?;
-        Ok(Listener { address: socket.local_addr()?, socket, pending: false, reserve: Some(File::open("/dev/null")?) })
+        Ok(Listener {
+            address: socket.local_addr()?,
+            socket,
+            pending: false,
+            reserve: Some(File::open("/dev/null")?),
+        })
     }
 
     pub(crate) fn accept(&mut self) -> Accepted {
@@ -54,7 +59,11 @@ impl Listener {
                     self.pending = false;
                     return Accepted::Nobody;
                 }
-                Err(error) if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted) => {}
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted
+                    ) => {}
                 Err(error) if no_descriptor(&error) && self.reserve.is_some() => {
                     self.reserve = None;
                     let remote = self.socket.accept().map(|(_closed, remote)| remote);
@@ -73,7 +82,9 @@ impl Listener {
 
 fn no_descriptor(error: &io::Error) -> bool {
     use nix::errno::Errno;
-    error.raw_os_error().is_some_and(|code| matches!(Errno::from_raw(code), Errno::EMFILE | Errno::ENFILE))
+    error
+        .raw_os_error()
+        .is_some_and(|code| matches!(Errno::from_raw(code), Errno::EMFILE | Errno::ENFILE))
 }
 
 #[cfg(test)]

@@ -24,8 +24,13 @@ pub(crate) enum Framing {
 impl Framing {
     pub(crate) const END: Framing = Framing::Length(0);
 
-    /// Adds the content of `input` to `body`, and returns how many bytes were used. `Err`: the response.
-    pub(crate) fn read(&mut self, input: &[u8], body: &mut Vec<u8>) -> Result<usize, Response<'static>> {
+    /// Adds the content of `input` to `body`, and returns how many bytes were used. `Err`: the
+    /// response.
+    pub(crate) fn read(
+        &mut self,
+        input: &[u8],
+        body: &mut Vec<u8>,
+    ) -> Result<usize, Response<'static>> {
         let invalid = || Response::text("400 Bad Request", "the chunks of the body are invalid");
         let mut rest = input;
         while *self != Framing::END && !rest.is_empty() {
@@ -47,13 +52,18 @@ impl Framing {
                 (Framing::Chunk(_), b"\r\n") => Framing::ChunkSize,
                 (Framing::Trailer, b"\r\n") => Framing::END,
                 (Framing::Trailer, [.., b'\r', _]) => Framing::Trailer,
-                (Framing::ChunkSize, [first, ..]) if first.is_ascii_hexdigit() => match parse_chunk_size(line) {
-                    Ok(Status::Complete((_, 0))) => Framing::Trailer,
-                    Ok(Status::Complete((_, len))) => {
-                        Framing::Chunk(usize::try_from(len).ok().filter(|len| *len <= HTTP_BODY_LEN_MAX - body.len()).ok_or_else(too_long)?)
+                (Framing::ChunkSize, [first, ..]) if first.is_ascii_hexdigit() => {
+                    match parse_chunk_size(line) {
+                        Ok(Status::Complete((_, 0))) => Framing::Trailer,
+                        Ok(Status::Complete((_, len))) => Framing::Chunk(
+                            usize::try_from(len)
+                                .ok()
+                                .filter(|len| *len <= HTTP_BODY_LEN_MAX - body.len())
+                                .ok_or_else(too_long)?,
+                        ),
+                        _ => return Err(invalid()),
                     }
-                    _ => return Err(invalid()),
-                },
+                }
                 _ => return Err(invalid()),
             };
         }
@@ -72,15 +82,30 @@ mod tests {
             let (mut framing, mut body) = (Framing::ChunkSize, Vec::new());
             let mut used = framing.read(&input[..cut], &mut body).unwrap();
             used += framing.read(&input[used..], &mut body).unwrap();
-            assert_eq!((framing, &body[..], &input[used..]), (Framing::END, &b"h\n0123456789"[..], &b"next"[..]), "{cut}");
+            assert_eq!(
+                (framing, &body[..], &input[used..]),
+                (Framing::END, &b"h\n0123456789"[..], &b"next"[..]),
+                "{cut}"
+            );
         }
     }
 
     #[test]
     fn invalid_chunks_and_too_long_ones_are_refused() {
         let long = "0".repeat(LINE_LEN_MAX);
-        for (input, status) in [("\r\n", "400"), ("1\n", "400"), ("1\r\nab\r\n", "400"), (&long, "400"), ("1\r\na\r\n100000\r\n", "413")] {
-            assert_eq!(&Framing::ChunkSize.read(input.as_bytes(), &mut Vec::new()).unwrap_err().status[..3], status, "{input:?}");
+        for (input, status) in [
+            ("\r\n", "400"),
+            ("1\n", "400"),
+            ("1\r\nab\r\n", "400"),
+            (&long, "400"),
+            ("1\r\na\r\n100000\r\n", "413"),
+        ] {
+            assert_eq!(
+                &Framing::ChunkSize.read(input.as_bytes(), &mut Vec::new()).unwrap_err().status
+                    [..3],
+                status,
+                "{input:?}"
+            );
         }
     }
 }

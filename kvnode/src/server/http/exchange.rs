@@ -1,10 +1,13 @@
-//! A request and its response. The response may need several replies of the node: the pages of a list, or the changes of a watch.
+//! A request and its response. The response may need several replies of the node: the pages of a
+//! list, or the changes of a watch.
 
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use raft::Index;
-use wire::{BusyReason, Change, Page, Reply, Request, Scan, Value, Watch, WriteOutcome, Written, prefix_end};
+use wire::{
+    BusyReason, Change, Page, Reply, Request, Scan, Value, Watch, WriteOutcome, Written, prefix_end,
+};
 
 use super::body::Framing;
 use super::head::Head;
@@ -16,7 +19,8 @@ use super::response::{
 };
 use crate::server::limits::{HTTP_ANSWER_MAX, HTTP_RETRY_MAX, HTTP_WATCH_MS, HTTP_WATCH_RETRY_MAX};
 
-/// The HTTP part of a client's connection: the request that is being answered, or was answered last.
+/// The HTTP part of a client's connection: the request that is being answered, or was answered
+/// last.
 #[derive(Debug)]
 pub(crate) struct Exchange {
     /// When the node was asked.
@@ -100,14 +104,26 @@ impl HttpRequestKind {
         match self {
             HttpRequestKind::IsReady => Request::WhoAmI,
             HttpRequestKind::Get { key, stale: true, .. } => Request::GetStale { key },
-            HttpRequestKind::Get { key, .. } | HttpRequestKind::Version { key } => Request::Get { key },
-            HttpRequestKind::Write { command, .. } => Request::Write { command },
-            HttpRequestKind::List { keys: Keys(from, to), limit, stale } => {
-                Request::Scan(Scan { stale: *stale, keys_only: false, from, to: to.as_deref(), limit: *limit })
+            HttpRequestKind::Get { key, .. } | HttpRequestKind::Version { key } => {
+                Request::Get { key }
             }
+            HttpRequestKind::Write { command, .. } => Request::Write { command },
+            HttpRequestKind::List { keys: Keys(from, to), limit, stale } => Request::Scan(Scan {
+                stale: *stale,
+                keys_only: false,
+                from,
+                to: to.as_deref(),
+                limit: *limit,
+            }),
             HttpRequestKind::Page { scan } => Request::ScanNext { scan: *scan },
             HttpRequestKind::Watch { keys: Keys(from, to), since, wait_ms } => {
-                Request::Watch(Watch { from, to: to.as_deref(), since: *since, keys_only: false, wait_ms: *wait_ms })
+                Request::Watch(Watch {
+                    from,
+                    to: to.as_deref(),
+                    since: *since,
+                    keys_only: false,
+                    wait_ms: *wait_ms,
+                })
             }
         }
     }
@@ -115,7 +131,8 @@ impl HttpRequestKind {
 
 impl Exchange {
     pub(crate) fn new(now: Instant) -> Exchange {
-        let (upload, failing_since, may_be_done, is_head, closes, is_begun, goes_on) = Default::default();
+        let (upload, failing_since, may_be_done, is_head, closes, is_begun, goes_on) =
+            Default::default();
         Exchange {
             since: now,
             ask: HttpRequestKind::IsReady,
@@ -133,18 +150,27 @@ impl Exchange {
 
     /// The exchange of a request whose head was complete at this time.
     pub(crate) fn of(head: &Head<'_>, now: Instant) -> Exchange {
-        Exchange { is_new: false, is_chunked: !head.is_http_1_0, is_head: head.method == "HEAD", closes: head.closes, ..Exchange::new(now) }
+        Exchange {
+            is_new: false,
+            is_chunked: !head.is_http_1_0,
+            is_head: head.method == "HEAD",
+            closes: head.closes,
+            ..Exchange::new(now)
+        }
     }
 
     /// The memory of the value of a write, in bytes.
     pub(crate) fn body_len(&self) -> usize {
         match (&self.upload, &self.ask) {
-            (Some((.., bytes)), _) | (_, HttpRequestKind::Write { command: bytes, .. }) => bytes.capacity(),
+            (Some((.., bytes)), _) | (_, HttpRequestKind::Write { command: bytes, .. }) => {
+                bytes.capacity()
+            }
             _ => 0,
         }
     }
 
-    /// Whether to ask the node again instead of responding with this reply. A write keeps its session, so it takes effect once.
+    /// Whether to ask the node again instead of responding with this reply. A write keeps its
+    /// session, so it takes effect once.
     pub(crate) fn retries(&mut self, reply: &Reply, now: Instant) -> bool {
         self.may_be_done |= *reply == Reply::LeadershipLost;
         let is_passing = matches!(
@@ -174,19 +200,34 @@ impl Exchange {
         }
         let response = match (&self.ask, reply) {
             (HttpRequestKind::IsReady, Reply::Caller { .. }) => Response::text("200 OK", "ready"),
-            (HttpRequestKind::Get { known, .. }, Reply::Value { position, value }) => found(value.as_ref(), *position, known),
-            (HttpRequestKind::Get { known, .. }, Reply::StaleValue { position, value, age_ms }) => found(value.as_ref(), *position, known)
-                .with(&format!("{AGE}: {}", age_ms.map_or("unknown".to_owned(), |ms| ms.to_string()))),
-            (HttpRequestKind::Write { key, .. }, Reply::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. })) => {
+            (HttpRequestKind::Get { known, .. }, Reply::Value { position, value }) => {
+                found(value.as_ref(), *position, known)
+            }
+            (HttpRequestKind::Get { known, .. }, Reply::StaleValue { position, value, age_ms }) => {
+                found(value.as_ref(), *position, known).with(&format!(
+                    "{AGE}: {}",
+                    age_ms.map_or("unknown".to_owned(), |ms| ms.to_string())
+                ))
+            }
+            (
+                HttpRequestKind::Write { key, .. },
+                Reply::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. }),
+            ) => {
                 (self.ask, self.goes_on) = (HttpRequestKind::Version { key: key.clone() }, true);
                 return;
             }
-            (HttpRequestKind::Write { next_version, .. }, Reply::Written(written)) => done(written, *next_version),
+            (HttpRequestKind::Write { next_version, .. }, Reply::Written(written)) => {
+                done(written, *next_version)
+            }
             (HttpRequestKind::Version { .. }, Reply::Value { value, .. }) => {
                 precondition_failed(value.as_ref().map_or(0, |value| value.version))
             }
-            (HttpRequestKind::List { .. } | HttpRequestKind::Page { .. }, Reply::Page(page)) => return self.page(page, out),
-            (HttpRequestKind::Watch { .. }, Reply::Changes { position, changes }) => return self.changes(*position, changes, out),
+            (HttpRequestKind::List { .. } | HttpRequestKind::Page { .. }, Reply::Page(page)) => {
+                return self.page(page, out);
+            }
+            (HttpRequestKind::Watch { .. }, Reply::Changes { position, changes }) => {
+                return self.changes(*position, changes, out);
+            }
             _ if self.is_begun => return self.abort(&refusal(reply), out),
             (HttpRequestKind::Write { .. }, _) if self.may_be_done => unknown(),
             (_, reply) => refusal(reply),
@@ -194,7 +235,8 @@ impl Exchange {
         self.respond(&response, out);
     }
 
-    /// Ends a response whose status is sent. Its last chunk is missing, but not every client or proxy notices that. So its last line says it.
+    /// Ends a response whose status is sent. Its last chunk is missing, but not every client or
+    /// proxy notices that. So its last line says it.
     fn abort(&mut self, why: &Response<'_>, out: &mut Vec<u8>) {
         let error = serde_json::json!({ "error": String::from_utf8_lossy(&why.body).trim_end() });
         let line = if self.is_endless() { format!(": {error}\n\n") } else { format!("{error}\n") };
@@ -213,7 +255,9 @@ impl Exchange {
     fn page(&mut self, page: &Page, out: &mut Vec<u8>) {
         let age = page.age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"));
         self.begin(&format!("application/x-ndjson{age}"), page.position, out);
-        response::part(self.is_chunked, out, |out| page.items.iter().for_each(|item| lines::item(item, out)));
+        response::part(self.is_chunked, out, |out| {
+            page.items.iter().for_each(|item| lines::item(item, out))
+        });
         if page.last {
             if self.is_chunked {
                 response::end(out);
@@ -223,7 +267,8 @@ impl Exchange {
         }
     }
 
-    /// Each change is an event. The id of an event is the position from which the client can resume, so the changes of a transaction share one id.
+    /// Each change is an event. The id of an event is the position from which the client can
+    /// resume, so the changes of a transaction share one id.
     fn changes(&mut self, reached: Index, changes: &[Change], out: &mut Vec<u8>) {
         // Otherwise nginx keeps the events until its buffer is full.
         self.begin("text/event-stream\r\nX-Accel-Buffering: no", reached, out);
@@ -255,7 +300,8 @@ impl Exchange {
 
     /// Whether the node should have replied by now.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
-        let wait_ms = if let HttpRequestKind::Watch { wait_ms, .. } = self.ask { wait_ms } else { 0 };
+        let wait_ms =
+            if let HttpRequestKind::Watch { wait_ms, .. } = self.ask { wait_ms } else { 0 };
         now.duration_since(self.since) >= HTTP_ANSWER_MAX + Duration::from_millis(wait_ms.into())
     }
 
@@ -279,11 +325,19 @@ fn found<'a>(value: Option<&'a Value>, position: Index, known: &str) -> Response
     let position = format!("{POSITION}: {}", position.0);
     let Some(value) = value else { return no_such_key().with(&position) };
     let tag = format!("\"{}\"", value.version);
-    let is_known = known.split(',').any(|known| known.trim().trim_start_matches("W/") == tag || known.trim() == "*");
-    let (status, body) = if is_known { ("304 Not Modified", &[][..]) } else { ("200 OK", &value.value[..]) };
+    let is_known = known
+        .split(',')
+        .any(|known| known.trim().trim_start_matches("W/") == tag || known.trim() == "*");
+    let (status, body) =
+        if is_known { ("304 Not Modified", &[][..]) } else { ("200 OK", &value.value[..]) };
     let response = Response { status, fields: String::new(), body: Cow::Borrowed(body) };
-    let response = value.lease.iter().fold(response, |response, lease| response.with(&format!("Kvraft-Ttl-Ms: {}", lease.remaining_ms)));
-    response.with("Content-Type: application/octet-stream").with(&format!("ETag: {tag}")).with(&position)
+    let response = value.lease.iter().fold(response, |response, lease| {
+        response.with(&format!("Kvraft-Ttl-Ms: {}", lease.remaining_ms))
+    });
+    response
+        .with("Content-Type: application/octet-stream")
+        .with(&format!("ETag: {tag}"))
+        .with(&position)
 }
 
 fn done(written: &Written, next_version: u64) -> Response<'static> {
@@ -291,8 +345,12 @@ fn done(written: &Written, next_version: u64) -> Response<'static> {
         WriteOutcome::NotFound => return no_such_key(),
         WriteOutcome::NotSwapped => return precondition_failed(written.version),
         WriteOutcome::ValueTooLong | WriteOutcome::WriteFailed { .. } => return too_long(),
-        WriteOutcome::NotANumber => return Response::text("409 Conflict", "the value is not a number"),
-        WriteOutcome::Overflow => return Response::text("409 Conflict", "the sum does not fit into 64 bits"),
+        WriteOutcome::NotANumber => {
+            return Response::text("409 Conflict", "the value is not a number");
+        }
+        WriteOutcome::Overflow => {
+            return Response::text("409 Conflict", "the sum does not fit into 64 bits");
+        }
         WriteOutcome::Committed => next_version,
         _ => written.version,
     };
@@ -304,7 +362,11 @@ fn done(written: &Written, next_version: u64) -> Response<'static> {
 }
 
 fn precondition_failed(version: u64) -> Response<'static> {
-    let line = if version > 0 { format!("the version is {version}") } else { "there is no such key".to_owned() };
+    let line = if version > 0 {
+        format!("the version is {version}")
+    } else {
+        "there is no such key".to_owned()
+    };
     Response::text("412 Precondition Failed", line).with_version(version)
 }
 
@@ -322,7 +384,8 @@ mod tests {
     /// The response to a write.
     fn response(reply: &Reply, earlier: Option<Reply>) -> String {
         let mut exchange = Exchange::new(Instant::now());
-        exchange.ask = HttpRequestKind::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
+        exchange.ask =
+            HttpRequestKind::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
         assert!(earlier.is_none_or(|earlier| exchange.retries(&earlier, Instant::now())));
         let mut out = Vec::new();
         exchange.reply(reply, &mut out);
@@ -331,7 +394,10 @@ mod tests {
 
     #[test]
     fn only_a_write_that_may_have_happened_is_called_unknown() {
-        let not_leader = |leader: Option<u64>| Reply::NotLeader { leader: leader.map(NodeId), client_addr: "h:7117".to_owned() };
+        let not_leader = |leader: Option<u64>| Reply::NotLeader {
+            leader: leader.map(NodeId),
+            client_addr: "h:7117".to_owned(),
+        };
         let busy = |reason| Reply::Busy { reason };
         for (reply, status) in [
             (Reply::LeadershipLost, "504"),
@@ -347,7 +413,10 @@ mod tests {
             (Reply::Rejected { reason: RejectedReason::ValueTooLong }, "413"),
             (Reply::Rejected { reason: RejectedReason::KeyTooLong }, "400"),
         ] {
-            assert!(response(&reply, Some(Reply::LeadershipLost)).starts_with("HTTP/1.1 504"), "a refused retry settles nothing");
+            assert!(
+                response(&reply, Some(Reply::LeadershipLost)).starts_with("HTTP/1.1 504"),
+                "a refused retry settles nothing"
+            );
             let text = response(&reply, None);
             assert!(text.starts_with(&format!("HTTP/1.1 {status} ")), "{reply:?}: {text}");
             assert_eq!(text.contains("unknown: it may have happened"), status == "504", "{text}");
@@ -358,18 +427,31 @@ mod tests {
     #[test]
     fn a_response_that_has_begun_ends_without_its_end_if_the_node_cannot_go_on() {
         let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
-        exchange.ask = HttpRequestKind::List { keys: Keys::with_prefix(Vec::new()), limit: None, stale: false };
-        let page = Page { scan: 7, position: Index(9), age_ms: None, last: false, items: Vec::new() };
+        exchange.ask = HttpRequestKind::List {
+            keys: Keys::with_prefix(Vec::new()),
+            limit: None,
+            stale: false,
+        };
+        let page =
+            Page { scan: 7, position: Index(9), age_ms: None, last: false, items: Vec::new() };
         exchange.reply(&Reply::Page(page), &mut out);
         assert!(exchange.goes_on && !exchange.closes);
         exchange.reply(&Reply::ScanLost, &mut out);
-        assert!(exchange.closes && out.ends_with(b"{\"error\":\"not done: try again\"}\n\r\n"), "{}", String::from_utf8_lossy(&out));
+        assert!(
+            exchange.closes && out.ends_with(b"{\"error\":\"not done: try again\"}\n\r\n"),
+            "{}",
+            String::from_utf8_lossy(&out)
+        );
     }
 
     #[test]
     fn the_changes_of_a_transaction_have_one_id_together() {
         let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
-        exchange.ask = HttpRequestKind::Watch { keys: Keys::with_prefix(Vec::new()), since: Index(1), wait_ms: 0 };
+        exchange.ask = HttpRequestKind::Watch {
+            keys: Keys::with_prefix(Vec::new()),
+            since: Index(1),
+            wait_ms: 0,
+        };
         let change = |position, key: &str| Change {
             position: Index(position),
             kind: wire::ChangeKind::Delete,
@@ -383,6 +465,11 @@ mod tests {
         let text = String::from_utf8(out).unwrap();
         let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
         assert_eq!((ids, text.matches("data: ").count()), (vec!["5", "6", "8"], 3), "{text}");
-        assert!(matches!(exchange.ask, HttpRequestKind::Watch { since: Index(8), wait_ms: HTTP_WATCH_MS, .. }) && exchange.goes_on);
+        assert!(
+            matches!(
+                exchange.ask,
+                HttpRequestKind::Watch { since: Index(8), wait_ms: HTTP_WATCH_MS, .. }
+            ) && exchange.goes_on
+        );
     }
 }

@@ -19,7 +19,8 @@ pub(crate) struct Head<'a> {
     pub(crate) host: Option<&'a str>,
     /// The `Origin` header: the web page whose script has sent the request.
     pub(crate) origin: Option<&'a str>,
-    /// The `Sec-Fetch-Site` header: where the page is from that has caused the request. Browsers send it only with TLS or to their own machine.
+    /// The `Sec-Fetch-Site` header: where the page is from that has caused the request. Browsers
+    /// send it only with TLS or to their own machine.
     pub(crate) site: Option<&'a str>,
     /// It has a field that browsers send when they load a page or a part of one.
     pub(crate) is_from_browser: bool,
@@ -35,7 +36,8 @@ pub(crate) struct Head<'a> {
     pub(crate) awaits_continue: bool,
 }
 
-/// Reads the head at the beginning of `bytes`. `None`: it is incomplete. `Err`: the response; where the next request would begin is unknown.
+/// Reads the head at the beginning of `bytes`. `None`: it is incomplete. `Err`: the response; where
+/// the next request would begin is unknown.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>> {
     let mut headers = [EMPTY_HEADER; HTTP_HEADERS_MAX];
     let mut request = Request::new(&mut headers);
@@ -43,25 +45,39 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
         Ok(Status::Complete(len)) => len,
         Ok(Status::Partial) if bytes.len() < HTTP_HEAD_LEN_MAX => return Ok(None),
         Ok(Status::Partial) | Err(Error::TooManyHeaders) => {
-            let message = format!("URL and header fields may have {HTTP_HEAD_LEN_MAX} bytes and {HTTP_HEADERS_MAX} fields");
+            let message = format!(
+                "URL and header fields may have {HTTP_HEAD_LEN_MAX} bytes and {HTTP_HEADERS_MAX} \
+                 fields"
+            );
             return Err(Response::text("431 Request Header Fields Too Large", message));
         }
         Err(error) => {
-            return Err(Response::text("400 Bad Request", format!("this port is for HTTP, and this is not an HTTP request: {error}")));
+            return Err(Response::text(
+                "400 Bad Request",
+                format!("this port is for HTTP, and this is not an HTTP request: {error}"),
+            ));
         }
     };
     let (method, target) = (request.method.unwrap_or_default(), request.path.unwrap_or_default());
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let has = |name, word: &str| {
-        let mut words = fields(request.headers, name).flat_map(|value| value.split(|byte| *byte == b','));
+        let mut words =
+            fields(request.headers, name).flat_map(|value| value.split(|byte| *byte == b','));
         words.any(|found| found.trim_ascii().eq_ignore_ascii_case(word.as_bytes()))
     };
     let is_there = |name| fields(request.headers, name).next().is_some();
     let body = match field(request.headers, "transfer-encoding") {
         None => Framing::Length(body_len(request.headers)?),
         // With both, a proxy might see another end of the request than this node.
-        Some(coding) if coding.eq_ignore_ascii_case("chunked") && !is_there("content-length") => Framing::ChunkSize,
-        Some(_) => return Err(Response::text("400 Bad Request", "send either Content-Length or Transfer-Encoding: chunked")),
+        Some(coding) if coding.eq_ignore_ascii_case("chunked") && !is_there("content-length") => {
+            Framing::ChunkSize
+        }
+        Some(_) => {
+            return Err(Response::text(
+                "400 Bad Request",
+                "send either Content-Length or Transfer-Encoding: chunked",
+            ));
+        }
     };
     let is_http_1_0 = request.version == Some(0);
     Ok(Some(Head {
@@ -74,19 +90,25 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
         host: field(request.headers, "host"),
         origin: field(request.headers, "origin"),
         token: field(request.headers, "authorization").map(|value| {
-            value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map_or("", |(_, token)| token.trim())
+            value
+                .split_once(' ')
+                .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+                .map_or("", |(_, token)| token.trim())
         }),
         is_http_1_0,
         len,
         body,
         site: field(request.headers, "sec-fetch-site"),
-        is_from_browser: ["origin", "referer", "upgrade-insecure-requests"].into_iter().any(is_there),
+        is_from_browser: ["origin", "referer", "upgrade-insecure-requests"]
+            .into_iter()
+            .any(is_there),
         closes: is_http_1_0 || has("connection", "close"),
         awaits_continue: has("expect", "100-continue"),
     }))
 }
 
-/// The value of a field that must be there only once. Otherwise it is empty, which is not a valid value for any of them.
+/// The value of a field that must be there only once. Otherwise it is empty, which is not a valid
+/// value for any of them.
 fn field<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a str> {
     let mut values = fields(headers, name);
     let value = str::from_utf8(values.next()?).unwrap_or_default();
@@ -94,16 +116,24 @@ fn field<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a str> {
 }
 
 fn fields<'a>(headers: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {
-    headers.iter().filter(move |header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value)
+    headers
+        .iter()
+        .filter(move |header| header.name.eq_ignore_ascii_case(name))
+        .map(|header| header.value)
 }
 
 fn body_len(headers: &[Header<'_>]) -> Result<usize, Response<'static>> {
     let mut lengths = fields(headers, "content-length");
     let Some(length) = lengths.next() else { return Ok(0) };
-    let digits = std::str::from_utf8(length).ok().filter(|digits| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit()));
+    let digits = std::str::from_utf8(length)
+        .ok()
+        .filter(|digits| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit()));
     match digits.filter(|_| lengths.next().is_none()).map(str::parse) {
         Some(Ok(len)) if len <= HTTP_BODY_LEN_MAX => Ok(len),
-        Some(_) => Err(Response::text("413 Content Too Large", format!("a value has at most {HTTP_BODY_LEN_MAX} bytes"))),
+        Some(_) => Err(Response::text(
+            "413 Content Too Large",
+            format!("a value has at most {HTTP_BODY_LEN_MAX} bytes"),
+        )),
         None => Err(Response::text("400 Bad Request", "Content-Length is not a number".to_owned())),
     }
 }

@@ -31,7 +31,9 @@ pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static
         "/kv" | "/kv/" | "/watch" if head.method != "GET" => Err(Response::not_allowed("GET")),
         "/kv" | "/kv/" => list(head.query).map(Task::Request),
         "/watch" => watch(head, now).map(Task::Request),
-        path if let Some(key) = path.strip_prefix("/kv/") => of_key(head, percent_decode_str(key).collect()),
+        path if let Some(key) = path.strip_prefix("/kv/") => {
+            of_key(head, percent_decode_str(key).collect())
+        }
         _ => Err(Response::text("404 Not Found", "try /kv/KEY, /kv/?prefix=P or /watch?prefix=P")),
     }
 }
@@ -39,13 +41,20 @@ pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static
 /// `GET /kv/?prefix=P&after=KEY&limit=N&stale`.
 fn list(query: &str) -> Result<HttpRequestKind, Response<'static>> {
     let [prefix, after, limit, stale] = parameters(query, ["prefix", "after", "limit", "stale"])?;
-    let limit = limit.map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys"))).transpose()?;
-    Ok(HttpRequestKind::List { keys: Keys::with_prefix(prefix.unwrap_or_default()).after(after), limit, stale: is_stale(stale)? })
+    let limit = limit
+        .map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys")))
+        .transpose()?;
+    Ok(HttpRequestKind::List {
+        keys: Keys::with_prefix(prefix.unwrap_or_default()).after(after),
+        limit,
+        stale: is_stale(stale)?,
+    })
 }
 
 /// `GET /watch?prefix=P&since=N`. Without N it begins at `now`.
 fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'static>> {
-    let [prefix, since] = parameters(head.query, ["prefix", "since"])?.map(Option::unwrap_or_default);
+    let [prefix, since] =
+        parameters(head.query, ["prefix", "since"])?.map(Option::unwrap_or_default);
     // A client that has lost its connection repeats the URL, and adds the last id that it has seen.
     let since = head.last_event_id.map_or(since, |id| id.as_bytes().to_vec());
     let since = if since.is_empty() { Some(now) } else { number(&since).map(Index) };
@@ -57,12 +66,18 @@ fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'stati
 fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
     let verb = match head.method {
         "GET" | "HEAD" => {
-            let ([stale], known) = (parameters(head.query, ["stale"])?, head.if_none_match.unwrap_or_default().to_owned());
+            let ([stale], known) = (
+                parameters(head.query, ["stale"])?,
+                head.if_none_match.unwrap_or_default().to_owned(),
+            );
             return Ok(Task::Request(HttpRequestKind::Get { key, known, stale: is_stale(stale)? }));
         }
         "PUT" => {
             let [ttl] = parameters(head.query, ["ttl"])?;
-            let ttl = ttl.map(|ttl| number::<humantime::Duration>(&ttl).ok_or_else(|| bad("ttl is a time with a unit, such as 30s")));
+            let ttl = ttl.map(|ttl| {
+                number::<humantime::Duration>(&ttl)
+                    .ok_or_else(|| bad("ttl is a time with a unit, such as 30s"))
+            });
             Verb::Put(ttl.transpose()?.map(|ttl| NewLease::from(*ttl)))
         }
         "POST" => match parameters(head.query, ["append", "incr"])? {
@@ -71,7 +86,9 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
                 return Err(bad("incr takes no condition: use PUT with If-Match"));
             }
             [None, Some(amount)] if amount.is_empty() => Verb::Incr(1),
-            [None, Some(amount)] => Verb::Incr(number(&amount).ok_or_else(|| bad("incr is a whole number, such as 5 or -1"))?),
+            [None, Some(amount)] => Verb::Incr(
+                number(&amount).ok_or_else(|| bad("incr is a whole number, such as 5 or -1"))?,
+            ),
             _ => return Err(bad("POST takes either ?append or ?incr")),
         },
         "DELETE" if head.query.is_empty() => Verb::Delete,
@@ -84,13 +101,18 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
 impl Write {
     /// The request to the node. A write is the only call of its session.
     pub(super) fn with_value(self, value: &[u8], call: CallId) -> Task {
-        let (key, mut transaction, mut next_version) = (&self.key[..], OwnedTransaction::default(), 0);
+        let (key, mut transaction, mut next_version) =
+            (&self.key[..], OwnedTransaction::default(), 0);
         let op = match (self.verb, self.expected) {
             (Verb::Put(Some(lease)), expect) => Op::PutLeased { key, expect, lease, value },
             (Verb::Put(None), None) => Op::Put { key, value },
             (Verb::Append, None) => Op::Append { key, value },
-            (Verb::Put(None), Some(expect)) | (Verb::Append, Some(expect @ Expect::Absent)) => Op::Cas { key, expect, value },
-            (Verb::Incr(_), _) if !value.is_empty() => return Task::Respond(bad("incr takes no body: write the amount as in ?incr=5")),
+            (Verb::Put(None), Some(expect)) | (Verb::Append, Some(expect @ Expect::Absent)) => {
+                Op::Cas { key, expect, value }
+            }
+            (Verb::Incr(_), _) if !value.is_empty() => {
+                return Task::Respond(bad("incr takes no body: write the amount as in ?incr=5"));
+            }
             (Verb::Incr(amount), _) => Op::Incr { key, amount },
             (Verb::Delete, None) => Op::Delete { key },
             // Only transactions can append or delete on a condition.
@@ -126,19 +148,26 @@ fn expected(head: &Head<'_>) -> Result<Option<Expect<'static>>, Response<'static
         (None, Some("*")) => Ok(Some(Expect::Absent)),
         (Some(tag), None) => {
             let version = number(tag.trim_matches('"').as_bytes());
-            version.map(|version| Some(Expect::Version(version))).ok_or_else(|| bad("If-Match takes one version, as an ETag of this key"))
+            version
+                .map(|version| Some(Expect::Version(version)))
+                .ok_or_else(|| bad("If-Match takes one version, as an ETag of this key"))
         }
         _ => Err(bad("a write takes If-Match with a version, or If-None-Match: *")),
     }
 }
 
 /// The values of these parameters.
-fn parameters<const N: usize>(query: &str, names: [&str; N]) -> Result<[Option<Vec<u8>>; N], Response<'static>> {
+fn parameters<const N: usize>(
+    query: &str,
+    names: [&str; N],
+) -> Result<[Option<Vec<u8>>; N], Response<'static>> {
     let mut values = [const { None }; N];
     for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
         let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-        let place =
-            names.iter().position(|known| *known == name).ok_or_else(|| bad(&format!("the parameters here are: {}", names.join(", "))))?;
+        let place = names
+            .iter()
+            .position(|known| *known == name)
+            .ok_or_else(|| bad(&format!("the parameters here are: {}", names.join(", "))))?;
         values[place] = Some(percent_decode_str(&value.replace('+', " ")).collect());
     }
     Ok(values)

@@ -29,8 +29,17 @@ struct Line<'a> {
 
 pub(crate) fn item(item: &Item, out: &mut Vec<u8>) {
     let lease = item.lease.as_ref();
-    let (lease, remaining_ms) = (lease.map(|lease| lease.lease.0.get()), lease.map(|lease| lease.remaining_ms));
-    write(Line { modified: Some(item.modified.0), lease, remaining_ms, ..line(&item.key, Some(&item.value), item.version) }, out);
+    let (lease, remaining_ms) =
+        (lease.map(|lease| lease.lease.0.get()), lease.map(|lease| lease.remaining_ms));
+    write(
+        Line {
+            modified: Some(item.modified.0),
+            lease,
+            remaining_ms,
+            ..line(&item.key, Some(&item.value), item.version)
+        },
+        out,
+    );
 }
 
 pub(crate) fn change(change: &Change, out: &mut Vec<u8>) {
@@ -45,8 +54,20 @@ pub(crate) fn change(change: &Change, out: &mut Vec<u8>) {
 }
 
 fn line<'a>(key: &'a [u8], value: Option<&'a Vec<u8>>, version: u64) -> Line<'a> {
-    let ((key, key_b64), (value, value_b64)) = (text_or_base64(key), value.map_or((None, None), |value| text_or_base64(value)));
-    Line { event: None, key, key_b64, value, value_b64, version, modified: None, position: None, lease: None, remaining_ms: None }
+    let ((key, key_b64), (value, value_b64)) =
+        (text_or_base64(key), value.map_or((None, None), |value| text_or_base64(value)));
+    Line {
+        event: None,
+        key,
+        key_b64,
+        value,
+        value_b64,
+        version,
+        modified: None,
+        position: None,
+        lease: None,
+        remaining_ms: None,
+    }
 }
 
 fn write(line: Line<'_>, out: &mut Vec<u8>) {

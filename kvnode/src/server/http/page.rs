@@ -1,4 +1,5 @@
-//! The status page: one file without resources from elsewhere. Its script reads `/members` of this node, and `/metrics` of all.
+//! The status page: one file without resources from elsewhere. Its script reads `/members` of this
+//! node, and `/metrics` of all.
 
 use std::borrow::Cow;
 
@@ -25,8 +26,11 @@ struct Member<'a> {
 pub(crate) fn page() -> Response<'static> {
     let response = Response { status: "200 OK", fields: String::new(), body: Cow::Borrowed(PAGE) };
     // Only the page's own inline script may run.
-    let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; img-src data:; connect-src http: https:";
-    response.with("Content-Type: text/html; charset=utf-8").with(&format!("Content-Security-Policy: {policy}"))
+    let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
+                  img-src data:; connect-src http: https:";
+    response
+        .with("Content-Type: text/html; charset=utf-8")
+        .with(&format!("Content-Security-Policy: {policy}"))
 }
 
 impl Server {
@@ -39,8 +43,10 @@ impl Server {
             this: id == own,
             leads: self.node.leader() == Some(id),
         };
-        let members: Vec<Member<'_>> = state.members.iter().map(|(id, name, ..)| (id, name)).map(member).collect();
+        let members: Vec<Member<'_>> =
+            state.members.iter().map(|(id, name, ..)| (id, name)).map(member).collect();
         let body = Cow::Owned(serde_json::to_vec(&members).expect("text can be written as JSON"));
-        Response { status: "200 OK", fields: String::new(), body }.with("Content-Type: application/json")
+        Response { status: "200 OK", fields: String::new(), body }
+            .with("Content-Type: application/json")
     }
 }

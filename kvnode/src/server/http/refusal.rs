@@ -10,16 +10,27 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
     match reply {
         Reply::LeadershipLost => unknown(),
         Reply::NotLeader { .. } => unavailable("there is no leader that this node can reach"),
-        Reply::Forming { missing } => unavailable(&format!("the cluster is still forming, never heard of: {}", missing.join(", "))),
+        Reply::Forming { missing } => unavailable(&format!(
+            "the cluster is still forming, never heard of: {}",
+            missing.join(", ")
+        )),
         Reply::Unavailable { message } => unavailable(message),
-        Reply::Busy { reason: BusyReason::Full } => unavailable("full: it is at its --max-data-bytes; deletes still work"),
-        Reply::Busy { reason: BusyReason::NoSpace } => unavailable("disk full, on this node or on too many others; reads still work"),
+        Reply::Busy { reason: BusyReason::Full } => {
+            unavailable("full: it is at its --max-data-bytes; deletes still work")
+        }
+        Reply::Busy { reason: BusyReason::NoSpace } => {
+            unavailable("disk full, on this node or on too many others; reads still work")
+        }
         Reply::Busy { reason: BusyReason::Log } => unavailable("the log waits to be compacted"),
         Reply::Busy { reason: BusyReason::Audit } => unavailable("the audit log cannot be written"),
         Reply::Busy { .. } => too_many(),
-        Reply::PositionGone { oldest } => {
-            Response::text("410 Gone", format!("this node has only the changes after position {}: read the keys again", oldest.0))
-        }
+        Reply::PositionGone { oldest } => Response::text(
+            "410 Gone",
+            format!(
+                "this node has only the changes after position {}: read the keys again",
+                oldest.0
+            ),
+        ),
         Reply::Rejected { reason } => rejected(*reason),
         Reply::Refused { message, .. } => Response::text("403 Forbidden", message.clone()),
         _ => unavailable("not done: try again"),
@@ -29,15 +40,25 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
 fn rejected(reason: RejectedReason) -> Response<'static> {
     match reason {
         RejectedReason::ValueTooLong | RejectedReason::TooLarge => too_long(),
-        RejectedReason::NoSuchPosition => Response::text("400 Bad Request", "the log has not reached this position"),
-        RejectedReason::Ttl => Response::text("400 Bad Request", "ttl is a time from 100ms to ten years"),
-        RejectedReason::Level => Response::text("400 Bad Request", "the level of the cluster is too low for this: see kvcli status"),
+        RejectedReason::NoSuchPosition => {
+            Response::text("400 Bad Request", "the log has not reached this position")
+        }
+        RejectedReason::Ttl => {
+            Response::text("400 Bad Request", "ttl is a time from 100ms to ten years")
+        }
+        RejectedReason::Level => Response::text(
+            "400 Bad Request",
+            "the level of the cluster is too low for this: see kvcli status",
+        ),
         _ => Response::text("400 Bad Request", "the key is empty or too long"),
     }
 }
 
 pub(crate) fn too_long() -> Response<'static> {
-    Response::text("413 Content Too Large", format!("a value has at most {HTTP_BODY_LEN_MAX} bytes"))
+    Response::text(
+        "413 Content Too Large",
+        format!("a value has at most {HTTP_BODY_LEN_MAX} bytes"),
+    )
 }
 
 pub(crate) fn too_many() -> Response<'static> {

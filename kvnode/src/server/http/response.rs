@@ -16,11 +16,13 @@ impl Response<'static> {
     /// A line of text.
     pub(crate) fn text(status: &'static str, line: impl Into<String>) -> Response<'static> {
         let body = Cow::Owned((line.into() + "\n").into_bytes());
-        Response { status, fields: String::new(), body }.with("Content-Type: text/plain; charset=utf-8")
+        Response { status, fields: String::new(), body }
+            .with("Content-Type: text/plain; charset=utf-8")
     }
 
     pub(crate) fn not_allowed(methods: &str) -> Response<'static> {
-        Response::text("405 Method Not Allowed", format!("use {methods}")).with(&format!("Allow: {methods}"))
+        Response::text("405 Method Not Allowed", format!("use {methods}"))
+            .with(&format!("Allow: {methods}"))
     }
 }
 
@@ -51,18 +53,26 @@ impl Response<'_> {
     }
 }
 
-/// A browser must not hand any response to a page of another origin, not even as a script, an image or a frame. No cache may keep one.
-const PROTECTION: &str =
-    "Cross-Origin-Resource-Policy: same-origin\r\nX-Content-Type-Options: nosniff\r\nX-Frame-Options: DENY\r\nCache-Control: no-store\r\n";
+/// A browser must not hand any response to a page of another origin, not even as a script, an image
+/// or a frame. No cache may keep one.
+const PROTECTION: &str = "Cross-Origin-Resource-Policy: same-origin\r\nX-Content-Type-Options: \
+                          nosniff\r\nX-Frame-Options: DENY\r\nCache-Control: no-store\r\n";
 
 fn head(status: &str, fields: &[&str], closes: bool, out: &mut Vec<u8>) {
     let close = if closes { "Connection: close\r\n" } else { "" };
-    write!(out, "HTTP/1.1 {status}\r\n{PROTECTION}{}{close}\r\n", fields.concat()).expect("memory does not fail");
+    write!(out, "HTTP/1.1 {status}\r\n{PROTECTION}{}{close}\r\n", fields.concat())
+        .expect("memory does not fail");
 }
 
-/// Begins a response whose length is unknown. HTTP/1.0 has no chunks: there the body ends with the connection.
+/// Begins a response whose length is unknown. HTTP/1.0 has no chunks: there the body ends with the
+/// connection.
 pub(crate) fn begin(fields: &str, is_chunked: bool, closes: bool, out: &mut Vec<u8>) {
-    head("200 OK", &[fields, "\r\n", if is_chunked { "Transfer-Encoding: chunked\r\n" } else { "" }], closes, out);
+    head(
+        "200 OK",
+        &[fields, "\r\n", if is_chunked { "Transfer-Encoding: chunked\r\n" } else { "" }],
+        closes,
+        out,
+    );
 }
 
 /// Adds a part of the body, with its length before it. An empty one would end the response.

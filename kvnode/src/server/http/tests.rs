@@ -15,7 +15,10 @@ use tempfile::TempDir;
 use wire::Reply;
 
 use crate::server::connection::{Connection, ConnectionState, ListenerKind};
-use crate::server::limits::{CLIENT_REQUEST_MAX, GREETING_MAX, HTTP_ANSWER_MAX, HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX, HTTP_HEADERS_MAX};
+use crate::server::limits::{
+    CLIENT_REQUEST_MAX, GREETING_MAX, HTTP_ANSWER_MAX, HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX,
+    HTTP_HEADERS_MAX,
+};
 use crate::server::network::client_id;
 use crate::server::{HTTP_LISTENER, Server, tests};
 
@@ -29,7 +32,11 @@ struct Host {
 impl Host {
     fn start() -> Host {
         let dir = tempfile::tempdir().unwrap();
-        let mut host = Host { server: *tests::server(dir.path()), events: Events::with_capacity(100), _dir: dir };
+        let mut host = Host {
+            server: *tests::server(dir.path()),
+            events: Events::with_capacity(100),
+            _dir: dir,
+        };
         while host.server.node.state().level().level < wire::LEVEL_MAX {
             host.turn();
         }
@@ -78,15 +85,22 @@ impl Host {
     }
 }
 
-const ALIVE: &str = "HTTP/1.1 200 OK\r\nCross-Origin-Resource-Policy: same-origin\r\nX-Content-Type-Options: nosniff\r\nX-Frame-Options: DENY\r\n\
-    Cache-Control: no-store\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 6\r\n\r\nalive\n";
+const ALIVE: &str = "HTTP/1.1 200 OK\r\nCross-Origin-Resource-Policy: \
+                     same-origin\r\nX-Content-Type-Options: nosniff\r\nX-Frame-Options: \
+                     DENY\r\nCache-Control: no-store\r\nContent-Type: text/plain; \
+                     charset=utf-8\r\nContent-Length: 6\r\n\r\nalive\n";
 
 #[test]
 fn requests_on_one_connection_are_answered_in_their_order() {
     let mut host = Host::start();
-    let asked = "GET /readyz HTTP/1.1\r\n\r\nGET /livez HTTP/1.1\r\n\r\nHEAD /livez?x HTTP/1.1\r\n\r\nGET /x HTTP/1.1\r\n\r\nGET /livez HTTP/1.1\r\n\r\n";
+    let asked = "GET /readyz HTTP/1.1\r\n\r\nGET /livez HTTP/1.1\r\n\r\nHEAD /livez?x \
+                 HTTP/1.1\r\n\r\nGET /x HTTP/1.1\r\n\r\nGET /livez HTTP/1.1\r\n\r\n";
     let answer = host.say(asked.as_bytes());
-    let statuses: Vec<&str> = answer.lines().filter_map(|line| line.split_once("HTTP/1.1 ")).map(|(_, status)| status).collect();
+    let statuses: Vec<&str> = answer
+        .lines()
+        .filter_map(|line| line.split_once("HTTP/1.1 "))
+        .map(|(_, status)| status)
+        .collect();
     assert_eq!(statuses, ["200 OK", "200 OK", "200 OK", "404 Not Found", "200 OK"], "{answer}");
     assert!(answer.contains("\r\n\r\nready\nHTTP/1.1 200") && answer.ends_with(ALIVE), "{answer}");
     assert_eq!(answer.matches("alive").count(), 2, "HEAD has no body: {answer}");
@@ -95,10 +109,16 @@ fn requests_on_one_connection_are_answered_in_their_order() {
 #[test]
 fn the_connection_ends_when_the_client_wants_that() {
     let mut host = Host::start();
-    for request in ["GET /livez HTTP/1.0\r\n\r\n", "GET /livez HTTP/1.1\r\nconnection: te, Close\r\n\r\n"] {
+    for request in
+        ["GET /livez HTTP/1.0\r\n\r\n", "GET /livez HTTP/1.1\r\nconnection: te, Close\r\n\r\n"]
+    {
         let mut stream = host.connect();
         host.send(&mut stream, [request, request].concat().as_bytes());
-        assert_eq!(host.read_to_end(stream), ALIVE.replace("\r\n\r\n", "\r\nConnection: close\r\n\r\n"), "one answer");
+        assert_eq!(
+            host.read_to_end(stream),
+            ALIVE.replace("\r\n\r\n", "\r\nConnection: close\r\n\r\n"),
+            "one answer"
+        );
     }
 }
 
@@ -107,14 +127,24 @@ fn the_connection_ends_when_the_client_wants_that() {
 fn a_last_request_gets_its_whole_response() {
     let mut host = Host::start();
     let answer = host.say(b"DELETE /kv/k HTTP/1.1\r\nIf-Match: \"1\"\r\nConnection: close\r\n\r\n");
-    assert!(answer.starts_with("HTTP/1.1 412") && answer.contains("there is no such key"), "{answer}");
+    assert!(
+        answer.starts_with("HTTP/1.1 412") && answer.contains("there is no such key"),
+        "{answer}"
+    );
     for key in ["a", "b"] {
         let value = "x".repeat(HTTP_BODY_LEN_MAX);
-        let answer = host.say(format!("PUT /kv/{key} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{value}", value.len()).as_bytes());
+        let answer = host.say(
+            format!("PUT /kv/{key} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{value}", value.len())
+                .as_bytes(),
+        );
         assert!(answer.starts_with("HTTP/1.1 204"), "{answer}");
     }
     let answer = host.say(b"GET /kv/ HTTP/1.1\r\nConnection: close\r\n\r\n");
-    assert!(answer.matches("\"key\":").count() == 2 && answer.ends_with("\r\n0\r\n\r\n"), "{}", answer.len());
+    assert!(
+        answer.matches("\"key\":").count() == 2 && answer.ends_with("\r\n0\r\n\r\n"),
+        "{}",
+        answer.len()
+    );
 }
 
 #[test]
@@ -128,16 +158,32 @@ fn a_request_beyond_a_limit_is_refused_and_its_client_can_read_why() {
         (long, "431 "),
         (format!("GET / HTTP/1.1\r\n{many}\r\n"), "431 "),
         (format!("PUT /livez HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len()), "413 "),
-        (format!("PUT /livez HTTP/1.1\r\nContent-Length: {}\r\n\r\n{}", body.len() - 1, &body[1..]), "405 "),
+        (
+            format!(
+                "PUT /livez HTTP/1.1\r\nContent-Length: {}\r\n\r\n{}",
+                body.len() - 1,
+                &body[1..]
+            ),
+            "405 ",
+        ),
         (format!("PUT / HTTP/1.1\r\nContent-Length: {}0\r\n\r\n", u64::MAX), "413 "),
         ("PUT / HTTP/1.1\r\nContent-Length: +1\r\n\r\n1".to_owned(), "400 "),
         ("PUT / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n12".to_owned(), "400 "),
-        ("PUT /kv/k HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Length: 1\r\n\r\n1\r\na\r\n0\r\n\r\n".to_owned(), "400 "),
+        (
+            "PUT /kv/k HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Length: \
+             1\r\n\r\n1\r\na\r\n0\r\n\r\n"
+                .to_owned(),
+            "400 ",
+        ),
         ("GET / HTTP/2.0\r\n\r\n".to_owned(), "400 "),
         ("\0\0\0\0 kvraft".to_owned(), "400 "),
     ] {
         let answer = host.say(request.as_bytes());
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{}: {answer}", &request[..request.len().min(50)]);
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status}")),
+            "{}: {answer}",
+            &request[..request.len().min(50)]
+        );
         assert_eq!(answer.matches("HTTP/1.1 ").count(), 1, "{answer}");
     }
 }
@@ -146,7 +192,10 @@ fn a_request_beyond_a_limit_is_refused_and_its_client_can_read_why() {
 fn a_client_that_waits_for_it_is_told_once_to_send_the_body() {
     let mut host = Host::start();
     let mut stream = host.connect();
-    host.send(&mut stream, b"PUT /kv/k HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n");
+    host.send(
+        &mut stream,
+        b"PUT /kv/k HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n",
+    );
     let mut buffer = [0; 100];
     let told = loop {
         match stream.read(&mut buffer) {
@@ -174,8 +223,11 @@ fn half_a_request_and_a_request_without_an_answer_end_in_time() {
 
     let mut half = host.connect();
     host.send(&mut half, b"PUT /kv/k HTTP/1.1\r\nContent-Length: 2\r\n\r\na");
-    let has_begun =
-        |connection: &Connection| matches!(&connection.state, ConnectionState::Client(client) if client.unfinished_since.is_some());
+    let has_begun = |connection: &Connection| {
+        matches!(
+            &connection.state, ConnectionState::Client(client) if client.unfinished_since.is_some()
+        )
+    };
     while !host.server.network.iter().any(|(_, connection)| has_begun(connection)) {
         host.turn();
     }
@@ -191,12 +243,18 @@ fn half_a_request_and_a_request_without_an_answer_end_in_time() {
     }
     // As if it had sent a request, which the node answers too late.
     let (key, _) = host.server.network.iter().next().unwrap();
-    let ConnectionState::Client(client) = &mut host.server.network.get_mut(key).unwrap().state else { panic!("it is a client") };
+    let ConnectionState::Client(client) = &mut host.server.network.get_mut(key).unwrap().state
+    else {
+        panic!("it is a client")
+    };
     (client.in_flight, client.paused) = (1, true);
     host.server.end_late_requests(Instant::now() + HTTP_ANSWER_MAX);
     host.server.network.reply(client_id(key), 0, &Reply::ScanLost);
     let answer = host.read_to_end(waiting);
-    assert!(answer.starts_with("HTTP/1.1 503") && answer.matches("HTTP/1.1").count() == 1, "{answer}");
+    assert!(
+        answer.starts_with("HTTP/1.1 503") && answer.matches("HTTP/1.1").count() == 1,
+        "{answer}"
+    );
 }
 
 /// Requests for keys that are wrong, and the status of each.
@@ -236,7 +294,9 @@ fn a_wrong_request_for_keys_changes_nothing() {
 fn a_foreign_page_is_refused_whatever_it_asks_for() {
     let mut host = Host::start();
     host.server.http_hosts = vec!["*.example.org".to_owned()];
-    let mut status = |path, field| host.say(format!("GET {path} HTTP/1.1\r\n{field}\r\n\r\n").as_bytes())[9..12].to_owned();
+    let mut status = |path, field| {
+        host.say(format!("GET {path} HTTP/1.1\r\n{field}\r\n\r\n").as_bytes())[9..12].to_owned()
+    };
     for path in ["/kv/", "/metrics", "/members"] {
         for field in [
             "Origin: http://h",
@@ -247,26 +307,46 @@ fn a_foreign_page_is_refused_whatever_it_asks_for() {
         ] {
             assert_eq!(status(path, field), "403", "{path} {field}");
         }
-        for field in ["Sec-Fetch-Site: none", "Sec-Fetch-Mode: cors", "Host: KV.example.org:80", "Host: [::1]:7317", "Host: LocalHost:7317"]
-        {
+        for field in [
+            "Sec-Fetch-Site: none",
+            "Sec-Fetch-Mode: cors",
+            "Host: KV.example.org:80",
+            "Host: [::1]:7317",
+            "Host: LocalHost:7317",
+        ] {
             assert_eq!(status(path, field), "200", "{path} {field}");
         }
     }
-    assert_eq!([status("/kv/k", "Referer: http://h/"), status("/kv/k", "Upgrade-Insecure-Requests: 1")], ["403"; 2]);
+    assert_eq!(
+        [status("/kv/k", "Referer: http://h/"), status("/kv/k", "Upgrade-Insecure-Requests: 1")],
+        ["403"; 2]
+    );
 }
 
 #[test]
 fn ttl_incr_stale_and_limit_do_what_they_say() {
     let mut host = Host::start();
     let mut ask = |line: &str| host.say(format!("{line} HTTP/1.0\r\n\r\n").as_bytes());
-    assert!(ask("POST /kv/a?incr").ends_with("\r\n1\n") && ask("POST /kv/a?incr=-3").ends_with("\r\n-2\n"));
-    assert!(ask("PUT /kv/b?ttl=1h").contains(" 204 ") && ask("GET /kv/b").contains("Kvraft-Ttl-Ms: 3"));
+    assert!(
+        ask("POST /kv/a?incr").ends_with("\r\n1\n")
+            && ask("POST /kv/a?incr=-3").ends_with("\r\n-2\n")
+    );
+    assert!(
+        ask("PUT /kv/b?ttl=1h").contains(" 204 ") && ask("GET /kv/b").contains("Kvraft-Ttl-Ms: 3")
+    );
     assert!(ask("POST /kv/b?incr").contains(" 409 "));
-    assert!(ask("GET /kv/a?stale").contains("Kvraft-Age-Ms: ") && !ask("GET /kv/a?stale=false").contains("Kvraft-Age-Ms: "));
+    assert!(
+        ask("GET /kv/a?stale").contains("Kvraft-Age-Ms: ")
+            && !ask("GET /kv/a?stale=false").contains("Kvraft-Age-Ms: ")
+    );
     for (query, key) in [("limit=1", "a"), ("after=a&stale", "b")] {
         let answer = ask(&format!("GET /kv/?{query}"));
         let body = answer.split_once("\r\n\r\n").unwrap().1;
-        assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["key"], key, "one line, and no chunks for HTTP/1.0");
+        assert_eq!(
+            serde_json::from_str::<serde_json::Value>(body).unwrap()["key"],
+            key,
+            "one line, and no chunks for HTTP/1.0"
+        );
     }
 }
 
@@ -276,34 +356,48 @@ fn http_at_another_port_is_told_the_right_one() {
     let mut stream = TcpStream::connect(host.server.listeners[0].address).unwrap();
     stream.set_nonblocking(true).unwrap();
     host.send(&mut stream, b"GET /kv/k HTTP/1.1\r\n\r\n");
-    let expected = format!("not for HTTP: use port {}\n", host.server.listeners[HTTP_LISTENER.0].address.port());
+    let expected = format!(
+        "not for HTTP: use port {}\n",
+        host.server.listeners[HTTP_LISTENER.0].address.port()
+    );
     assert!(host.read_to_end(stream).ends_with(&expected));
 }
 
 #[test]
 fn every_metric_of_the_dashboard_and_the_alerts_exists() {
     let text = Host::start().say(b"GET /metrics HTTP/1.1\r\n\r\n");
-    let names =
-        |text: &'static str| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| word.starts_with("kvnode_"));
-    let used: BTreeSet<&str> =
-        [include_str!("../../../../packaging/monitoring/dashboard.json"), include_str!("../../../../packaging/monitoring/alerts.yml")]
-            .into_iter()
-            .flat_map(names)
-            .collect();
+    let names = |text: &'static str| {
+        text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+            .filter(|word| word.starts_with("kvnode_"))
+    };
+    let used: BTreeSet<&str> = [
+        include_str!("../../../../packaging/monitoring/dashboard.json"),
+        include_str!("../../../../packaging/monitoring/alerts.yml"),
+    ]
+    .into_iter()
+    .flat_map(names)
+    .collect();
     assert!(used.len() > 20, "{used:?}");
     for name in used {
-        // A metric without samples, such as the lag of followers that there are not, still has a type.
-        let is_known = [format!("\n{name} "), format!("\n{name}{{"), format!("\n# TYPE {name} ")].iter().any(|line| text.contains(line));
+        // A metric without samples, such as the lag of followers that there are not, still has a
+        // type.
+        let is_known = [format!("\n{name} "), format!("\n{name}{{"), format!("\n# TYPE {name} ")]
+            .iter()
+            .any(|line| text.contains(line));
         assert!(is_known, "{name} is not in\n{text}");
     }
 }
 
 #[test]
 fn docs_operate_md_explains_every_alert() {
-    let alerts =
-        include_str!("../../../../packaging/monitoring/alerts.yml").lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let rows = include_str!("../../../../docs/operate/install.md").lines().filter_map(|line| line.strip_prefix("| `Kvnode"));
-    let explained: Vec<String> = rows.map(|row| format!("Kvnode{}", row.split('`').next().unwrap())).collect();
+    let alerts = include_str!("../../../../packaging/monitoring/alerts.yml")
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "));
+    let rows = include_str!("../../../../docs/operate/install.md")
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `Kvnode"));
+    let explained: Vec<String> =
+        rows.map(|row| format!("Kvnode{}", row.split('`').next().unwrap())).collect();
     assert_eq!(explained, alerts.collect::<Vec<_>>());
 }
 
@@ -312,15 +406,16 @@ fn docs_operate_md_explains_every_alert() {
 fn no_input_harms_the_node() {
     let host = RefCell::new(Host::start());
     let config = ProptestConfig { cases: 200, ..ProptestConfig::default() };
-    let run = TestRunner::new(config).run(&(vec(part(), 0..20), 1..200_usize), |(parts, piece_len)| {
-        let mut host = host.borrow_mut();
-        let mut stream = host.connect();
-        parts.concat().chunks(piece_len).for_each(|piece| host.send(&mut stream, piece));
-        let _ = stream.shutdown(Shutdown::Write);
-        host.read_to_end(stream);
-        prop_assert_eq!(host.say(b"GET /livez HTTP/1.1\r\n\r\n"), ALIVE);
-        Ok(())
-    });
+    let run =
+        TestRunner::new(config).run(&(vec(part(), 0..20), 1..200_usize), |(parts, piece_len)| {
+            let mut host = host.borrow_mut();
+            let mut stream = host.connect();
+            parts.concat().chunks(piece_len).for_each(|piece| host.send(&mut stream, piece));
+            let _ = stream.shutdown(Shutdown::Write);
+            host.read_to_end(stream);
+            prop_assert_eq!(host.say(b"GET /livez HTTP/1.1\r\n\r\n"), ALIVE);
+            Ok(())
+        });
     run.unwrap();
 }
 

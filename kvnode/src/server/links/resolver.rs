@@ -1,5 +1,5 @@
-//! Looks up names without blocking the loop. The system's resolver blocks, so each lookup runs on a thread of its own, one at a time. A node with
-//! literal addresses never starts one.
+//! Looks up names without blocking the loop. The system's resolver blocks, so each lookup runs on a
+//! thread of its own, one at a time. A node with literal addresses never starts one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ impl Resolver {
         if self.busy {
             return;
         }
-        let (address, sender, waker) = (address.clone(), self.sender.clone(), Arc::clone(&self.waker));
+        let (address, sender, waker) =
+            (address.clone(), self.sender.clone(), Arc::clone(&self.waker));
         let lookup = move || {
             let outcome = address.look_up();
             // The receiver may be gone when the node stops.
@@ -41,7 +42,11 @@ impl Resolver {
             let _ = waker.wake();
         };
         // If no thread can be started, the next dial asks again.
-        self.busy = std::thread::Builder::new().name("resolver".to_owned()).stack_size(256 << 10).spawn(lookup).is_ok();
+        self.busy = std::thread::Builder::new()
+            .name("resolver".to_owned())
+            .stack_size(256 << 10)
+            .spawn(lookup)
+            .is_ok();
     }
 
     pub(crate) fn take(&mut self) -> Option<Resolved> {

@@ -1,5 +1,7 @@
-//! `--peer`: the present addresses of other members, for a start after all have moved. This node greets each address until it is answered. The answer
-//! names the member, and the greeting tells it where this node is: from then on the links of both connect them, and they tell the other members.
+//! `--peer`: the present addresses of other members, for a start after all have moved. This node
+//! greets each address until it is answered. The answer names the member, and the greeting tells it
+//! where this node is: from then on the links of both connect them, and they tell the other
+//! members.
 //!
 //! Each greeting blocks, so it runs on a thread of its own, which ends with the answer.
 
@@ -17,7 +19,8 @@ use crate::exit::{Exit, Failure, OrExit};
 pub(crate) struct Seeds {
     addresses: Vec<Address>,
     answers: Option<Receiver<Answer>>,
-    /// The last problem that was logged for each address. It is not logged again with every attempt.
+    /// The last problem that was logged for each address. It is not logged again with every
+    /// attempt.
     logged: Vec<(Address, String)>,
 }
 
@@ -32,32 +35,53 @@ impl Seeds {
     }
 
     /// Starts to greet the addresses. `or_plain`: every second time without TLS.
-    pub(crate) fn greet(&mut self, hello: &Hello, tls: Option<&tls::Client>, or_plain: bool) -> Result<(), Failure> {
+    pub(crate) fn greet(
+        &mut self,
+        hello: &Hello,
+        tls: Option<&tls::Client>,
+        or_plain: bool,
+    ) -> Result<(), Failure> {
         let (sender, answers) = channel();
         for address in std::mem::take(&mut self.addresses) {
             let (hello, tls, sender) = (hello.clone(), tls.cloned(), sender.clone());
-            let greet = move || greet_until_answered(&address, &hello, tls.as_ref(), or_plain, &sender);
-            std::thread::Builder::new().name("seed".to_owned()).spawn(greet).or_exit(Exit::Io, || "cannot start a thread")?;
+            let greet =
+                move || greet_until_answered(&address, &hello, tls.as_ref(), or_plain, &sender);
+            std::thread::Builder::new()
+                .name("seed".to_owned())
+                .spawn(greet)
+                .or_exit(Exit::Io, || "cannot start a thread")?;
         }
         self.answers = Some(answers);
         Ok(())
     }
 
     /// Whether any member has answered since. `accept` may refuse it.
-    pub(crate) fn take_answers(&mut self, mut accept: impl FnMut(&PeerHello) -> Result<(), Refused>) -> bool {
+    pub(crate) fn take_answers(
+        &mut self,
+        mut accept: impl FnMut(&PeerHello) -> Result<(), Refused>,
+    ) -> bool {
         let mut any = false;
-        while let Some(Answer { address, outcome }) = self.answers.as_ref().and_then(|answers| answers.try_recv().ok()) {
-            let outcome = outcome.map(|answer| answer.and_then(|hello| accept(&hello).map(|()| hello)));
+        while let Some(Answer { address, outcome }) =
+            self.answers.as_ref().and_then(|answers| answers.try_recv().ok())
+        {
+            let outcome =
+                outcome.map(|answer| answer.and_then(|hello| accept(&hello).map(|()| hello)));
             match outcome {
                 Ok(Ok(hello)) => {
                     tracing::info!("--peer {address}: {} answers", hello.name);
                     any = true;
                 }
                 Ok(Err(refused)) => match wrong_address(&refused) {
-                    Some(what) => self.log_once(&address, format!("{what}; it is ignored from now on"), ""),
+                    Some(what) => {
+                        self.log_once(&address, format!("{what}; it is ignored from now on"), "")
+                    }
                     None => self.log_once(&address, refused.message, ""),
                 },
-                Err(error) => self.log_once(&address, "no answer yet".to_owned(), &format!(": {error:#}; trying again")),
+                Err(error) => self.log_once(
+                    &address,
+                    "no answer yet".to_owned(),
+                    &format!(": {error:#}; trying again"),
+                ),
             }
         }
         any
@@ -73,15 +97,22 @@ impl Seeds {
     }
 }
 
-fn greet_until_answered(address: &Address, hello: &Hello, tls: Option<&tls::Client>, or_plain: bool, answers: &Sender<Answer>) {
+fn greet_until_answered(
+    address: &Address,
+    hello: &Hello,
+    tls: Option<&tls::Client>,
+    or_plain: bool,
+    answers: &Sender<Answer>,
+) {
     for attempt in 0.. {
         let tls = tls.filter(|_| !or_plain || attempt % 2 == 0);
-        let outcome = greet(address, &address.host(), hello, tls, wire::decode_peer_welcome).and_then(|(answer, socket)| {
-            if let Ok(hello) = &answer {
-                socket.check_name(&hello.name)?;
-            }
-            Ok(answer)
-        });
+        let outcome = greet(address, &address.host(), hello, tls, wire::decode_peer_welcome)
+            .and_then(|(answer, socket)| {
+                if let Ok(hello) = &answer {
+                    socket.check_name(&hello.name)?;
+                }
+                Ok(answer)
+            });
         let is_last = match &outcome {
             Ok(Ok(_)) => true,
             Ok(Err(refused)) => wrong_address(refused).is_some(),
@@ -116,7 +147,9 @@ mod tests {
         let mut seeds = Seeds { answers: Some(answers), ..Seeds::default() };
         let address: Address = "h:1".parse().expect("an address");
         for why in ["timed out", "connection refused"] {
-            sender.send(Answer { address: address.clone(), outcome: Err(anyhow::anyhow!(why)) }).expect("it is received");
+            sender
+                .send(Answer { address: address.clone(), outcome: Err(anyhow::anyhow!(why)) })
+                .expect("it is received");
             assert!(!seeds.take_answers(|_| Ok(())));
             assert_eq!(seeds.logged, [(address.clone(), "no answer yet".to_owned())], "{why}");
         }

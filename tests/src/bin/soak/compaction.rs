@@ -1,4 +1,5 @@
-//! Compares the throughput with and without snapshots under a load that fills the log every few seconds: in turn, on the same disk.
+//! Compares the throughput with and without snapshots under a load that fills the log every few
+//! seconds: in turn, on the same disk.
 
 use tests::Cluster;
 
@@ -7,7 +8,10 @@ const SHARE_MIN: f64 = 0.85;
 
 /// Whether the median of so many rounds is good enough, and no term changed.
 pub(crate) fn run(rounds: u64) -> bool {
-    println!("bench --clients 64 --value-size 256 --keys 10000 with --max-log-bytes 64MiB, compared with -1:");
+    println!(
+        "bench --clients 64 --value-size 256 --keys 10000 with --max-log-bytes 64MiB, compared \
+         with -1:"
+    );
     let mut shares: Vec<f64> = Vec::new();
     let mut good = true;
     for _ in 0..rounds {
@@ -15,7 +19,10 @@ pub(crate) fn run(rounds: u64) -> bool {
         good &= same;
         let (with, snapshots, same) = bench("64MiB");
         good &= same;
-        println!("  {without:.0}/s without, {with:.0}/s with {snapshots} snapshots at the leader: {:.2}", with / without);
+        println!(
+            "  {without:.0}/s without, {with:.0}/s with {snapshots} snapshots at the leader: {:.2}",
+            with / without
+        );
         good &= snapshots > 0;
         shares.push(with / without);
     }
@@ -25,7 +32,8 @@ pub(crate) fn run(rounds: u64) -> bool {
     good && median >= SHARE_MIN
 }
 
-/// Puts per second on a new cluster, how many snapshots its leader has taken, and whether the term stayed.
+/// Puts per second on a new cluster, how many snapshots its leader has taken, and whether the term
+/// stayed.
 fn bench(max_log_bytes: &str) -> (f64, u64, bool) {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args = ["--max-log-bytes", max_log_bytes].map(String::from).into();
@@ -36,11 +44,23 @@ fn bench(max_log_bytes: &str) -> (f64, u64, bool) {
     let mut figures = serde_json::Value::Null;
     std::thread::scope(|scope| {
         let running = scope.spawn(|| {
-            let args = ["bench", "--clients", "64", "--value-size", "256", "--keys", "10000", "--seconds", "20", "--json"];
+            let args = [
+                "bench",
+                "--clients",
+                "64",
+                "--value-size",
+                "256",
+                "--keys",
+                "10000",
+                "--seconds",
+                "20",
+                "--json",
+            ];
             serde_json::from_slice(&cluster.kvcli(args).expect_code(0).stdout).expect("a document")
         });
         while !running.is_finished() {
-            let index = cluster.status().number(&cluster.nodes[leader].name, "snapshot_index").unwrap_or(0);
+            let index =
+                cluster.status().number(&cluster.nodes[leader].name, "snapshot_index").unwrap_or(0);
             snapshots += u64::from(index > last);
             last = last.max(index);
             tests::wait::let_pass(std::time::Duration::from_millis(200));

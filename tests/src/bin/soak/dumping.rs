@@ -1,5 +1,5 @@
-//! One writer always writes the same number to the first and then to the last of 100,000 keys. Every dump must show one point in time, and must not
-//! delay other writers for long.
+//! One writer always writes the same number to the first and then to the last of 100,000 keys.
+//! Every dump must show one point in time, and must not delay other writers for long.
 
 use std::process::Stdio;
 
@@ -21,7 +21,10 @@ pub(crate) fn run(seconds: u64) -> bool {
     let count = dumps.check_while(&cluster, 1, || bench.try_wait().expect("a child").is_none());
     let output = bench.wait_with_output().expect("it ends");
     let figures: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a document");
-    println!("dumps of {KEYS} keys for {seconds} s, one after the other: {count}, each one point in time");
+    println!(
+        "dumps of {KEYS} keys for {seconds} s, one after the other: {count}, each one point in \
+         time"
+    );
     println!("  a bench of 16 clients at the same time: {figures}");
     output.status.success() & crate::same_term(&cluster, before)
 }

@@ -1,4 +1,5 @@
-//! The longest time in which 16 clients get no write acknowledged, when the leader is killed, stopped in order, or paused.
+//! The longest time in which 16 clients get no write acknowledged, when the leader is killed,
+//! stopped in order, or paused.
 
 use std::process::Stdio;
 
@@ -26,7 +27,17 @@ pub(super) fn run(rounds: u64) -> bool {
     for (name, act) in CASES {
         let mut gaps: Vec<u64> = (0..rounds)
             .map(|_| {
-                let args = ["bench", "--clients", "16", "--seconds", "3", "--warmup", "0", "--failover", "--json"];
+                let args = [
+                    "bench",
+                    "--clients",
+                    "16",
+                    "--seconds",
+                    "3",
+                    "--warmup",
+                    "0",
+                    "--failover",
+                    "--json",
+                ];
                 let mut bench = cluster.kvcli_command(&cluster.endpoints(), args);
                 bench.stdout(Stdio::piped());
                 let bench = process::spawn(bench).expect("kvcli runs");
@@ -34,7 +45,8 @@ pub(super) fn run(rounds: u64) -> bool {
                 let leader = cluster.leader();
                 act(&mut cluster, leader);
                 let output = bench.wait_with_output().expect("kvcli ends");
-                let figures: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+                let figures: serde_json::Value =
+                    serde_json::from_slice(&output.stdout).expect("JSON");
                 errors += figures["errors"].as_u64().expect("a number");
                 if cluster.nodes[leader].state() == ProcessState::Paused {
                     cluster.resume(leader);

@@ -1,4 +1,5 @@
-//! What clients of a cluster with TLS lose while somebody sends the beginning of a recorded handshake to the leader, 2,000 times per second.
+//! What clients of a cluster with TLS lose while somebody sends the beginning of a recorded
+//! handshake to the leader, 2,000 times per second.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -17,7 +18,8 @@ const PER_SECOND: u32 = 2_000;
 pub(crate) fn run(rounds: u64) -> bool {
     let mut cluster = Cluster::prepare(3);
     let certs = cluster.path().join("certs");
-    let members: Vec<String> = cluster.nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
+    let members: Vec<String> =
+        cluster.nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
     let mut make = programs::command(programs::kvnode());
     make.args(["certs", "init", "--cluster", &members.join(","), "--certs-dir"]).arg(&certs);
     CommandOutput::run(make, b"").expect_code(0);
@@ -31,9 +33,13 @@ pub(crate) fn run(rounds: u64) -> bool {
     let (term, leader) = (cluster.wait_healthy().term(), cluster.leader());
     let hello = record_hello(&cluster);
 
-    println!("bench --clients 64, without and with {PER_SECOND} handshakes per second that never end:");
+    println!(
+        "bench --clients 64, without and with {PER_SECOND} handshakes per second that never end:"
+    );
     let bench = || {
-        let ran = cluster.kvcli(["bench", "--clients", "64", "--seconds", "5", "--warmup", "1", "--json"]).expect_code(0);
+        let ran = cluster
+            .kvcli(["bench", "--clients", "64", "--seconds", "5", "--warmup", "1", "--json"])
+            .expect_code(0);
         let figures: serde_json::Value = serde_json::from_slice(&ran.stdout).expect("a document");
         figures["ops_per_s"].as_f64().expect("a number")
     };
@@ -41,30 +47,46 @@ pub(crate) fn run(rounds: u64) -> bool {
         .map(|_| {
             let (quiet, ends) = (bench(), AtomicBool::new(false));
             let (sent, flooded) = thread::scope(|scope| {
-                let flood = scope.spawn(|| flood(&cluster.nodes[leader].client_addr, &hello, &ends));
+                let flood =
+                    scope.spawn(|| flood(&cluster.nodes[leader].client_addr, &hello, &ends));
                 let flooded = bench();
                 ends.store(true, Ordering::Relaxed);
                 (flood.join().expect("the flood"), flooded)
             });
-            println!("  {quiet:.0}/s, {flooded:.0}/s beside {sent:.0} handshakes per second: {:.2}", flooded / quiet);
+            println!(
+                "  {quiet:.0}/s, {flooded:.0}/s beside {sent:.0} handshakes per second: {:.2}",
+                flooded / quiet
+            );
             flooded / quiet
         })
         .collect();
     shares.sort_by(f64::total_cmp);
     let median = shares[shares.len() / 2];
     println!("  with / without: median {median:.2} of {rounds} (at least {SHARE_MIN})");
-    println!("  the leader's slowest turn, the longest that a heartbeat has waited: {:.1} ms", 1000.0 * slowest_turn_s(&cluster, leader));
+    println!(
+        "  the leader's slowest turn, the longest that a heartbeat has waited: {:.1} ms",
+        1000.0 * slowest_turn_s(&cluster, leader)
+    );
     crate::same_term(&cluster, term) && median >= SHARE_MIN
 }
 
 /// Of the last two minutes.
 fn slowest_turn_s(cluster: &Cluster, number: usize) -> f64 {
     let mut curl = programs::command("curl");
-    curl.current_dir(cluster.path().join("certs")).args(["--cacert", "ca.crt", "--cert", "client-admin.pem"]);
+    curl.current_dir(cluster.path().join("certs")).args([
+        "--cacert",
+        "ca.crt",
+        "--cert",
+        "client-admin.pem",
+    ]);
     // The flood came from the same address, which is blocked for up to a second.
-    curl.args(["--retry", "3", "--retry-all-errors"]).arg(format!("https://{}/metrics", cluster.http_addr(number)));
-    let metrics = String::from_utf8(CommandOutput::run(curl, b"").expect_code(0).stdout).expect("text");
-    let steps = metrics.lines().filter_map(|line| line.strip_prefix("kvnode_slow_turn_seconds{rank=\"1\"")?.split_once(' '));
+    curl.args(["--retry", "3", "--retry-all-errors"])
+        .arg(format!("https://{}/metrics", cluster.http_addr(number)));
+    let metrics =
+        String::from_utf8(CommandOutput::run(curl, b"").expect_code(0).stdout).expect("text");
+    let steps = metrics.lines().filter_map(|line| {
+        line.strip_prefix("kvnode_slow_turn_seconds{rank=\"1\"")?.split_once(' ')
+    });
     steps.map(|(_, seconds)| seconds.parse::<f64>().expect("a number")).sum()
 }
 

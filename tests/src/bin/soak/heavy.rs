@@ -1,4 +1,5 @@
-//! Small writes from many clients, or large ones: the term must not change, and small reads of another client must never take long.
+//! Small writes from many clients, or large ones: the term must not change, and small reads of
+//! another client must never take long.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -19,11 +20,21 @@ struct Phase {
 }
 
 pub(crate) fn small(seconds: u64) -> bool {
-    run(&Phase { name: "small writes", clients: 64, value_len: 256, time: Duration::from_secs(seconds) })
+    run(&Phase {
+        name: "small writes",
+        clients: 64,
+        value_len: 256,
+        time: Duration::from_secs(seconds),
+    })
 }
 
 pub(crate) fn large(seconds: u64) -> bool {
-    run(&Phase { name: "large writes", clients: 16, value_len: 1 << 20, time: Duration::from_secs(seconds) })
+    run(&Phase {
+        name: "large writes",
+        clients: 16,
+        value_len: 1 << 20,
+        time: Duration::from_secs(seconds),
+    })
 }
 
 fn run(phase: &Phase) -> bool {
@@ -37,18 +48,22 @@ fn run(phase: &Phase) -> bool {
     good
 }
 
-/// Runs one load and a reader of one byte. Returns whether no read took too long and every write was acknowledged.
+/// Runs one load and a reader of one byte. Returns whether no read took too long and every write
+/// was acknowledged.
 fn load(cluster: &Cluster, phase: &Phase) -> bool {
     let (stop, writes, failures) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
     let start = Instant::now();
     let mut reads = std::thread::scope(|scope| {
         for client in 0..phase.clients {
-            let (endpoints, stop, writes, failures) = (cluster.endpoints(), &stop, &writes, &failures);
+            let (endpoints, stop, writes, failures) =
+                (cluster.endpoints(), &stop, &writes, &failures);
             scope.spawn(move || {
-                let (mut clerk, key) = (Client::new(&endpoints, WAIT_MAX), format!("soak-{client}"));
+                let (mut clerk, key) =
+                    (Client::new(&endpoints, WAIT_MAX), format!("soak-{client}"));
                 let value = vec![b'v'; phase.value_len];
                 while !stop.load(Ordering::Relaxed) {
-                    let counter = if clerk.put(&key, value.clone()).is_ok() { writes } else { failures };
+                    let counter =
+                        if clerk.put(&key, value.clone()).is_ok() { writes } else { failures };
                     counter.fetch_add(1, Ordering::Relaxed);
                 }
             });
@@ -69,18 +84,21 @@ fn load(cluster: &Cluster, phase: &Phase) -> bool {
         stop.store(true, Ordering::Relaxed);
         reader.join().expect("the reader")
     });
-    let (seconds, writes, failures) = (start.elapsed().as_secs_f64(), writes.into_inner(), failures.into_inner());
+    let (seconds, writes, failures) =
+        (start.elapsed().as_secs_f64(), writes.into_inner(), failures.into_inner());
     reads.sort();
     let at = |share: usize| reads[(reads.len() - 1) * share / 1000].as_secs_f64() * 1000.0;
     println!(
-        "{}: {} clients, {} bytes each, {seconds:.0} s: {writes} acknowledged ({:.0}/s), {failures} failed",
+        "{}: {} clients, {} bytes each, {seconds:.0} s: {writes} acknowledged ({:.0}/s), \
+         {failures} failed",
         phase.name,
         phase.clients,
         phase.value_len,
         writes as f64 / seconds
     );
     println!(
-        "  a get of 1 byte at the same time: {} reads, p50 {:.1} ms, p99 {:.1} ms, longest {:.1} ms",
+        "  a get of 1 byte at the same time: {} reads, p50 {:.1} ms, p99 {:.1} ms, longest {:.1} \
+         ms",
         reads.len(),
         at(500),
         at(990),

@@ -1,4 +1,5 @@
-//! SIGKILL at random moments under load, with a snapshot about every second: no acknowledged write may be lost or duplicated.
+//! SIGKILL at random moments under load, with a snapshot about every second: no acknowledged write
+//! may be lost or duplicated.
 
 use std::time::{Duration, Instant};
 
@@ -36,9 +37,16 @@ pub(crate) fn run(rounds: u64) -> bool {
     cluster.wait_healthy();
     cluster.wait_equal();
     account.check_all(&cluster.endpoints());
-    let installs: usize = (0..3).map(|number| cluster.log(number).matches("caught up").count()).sum();
+    let installs: usize =
+        (0..3).map(|number| cluster.log(number).matches("caught up").count()).sum();
     let (done, seconds) = (account.count(Outcome::Done), start.elapsed().as_secs());
-    println!("SIGKILL while snapshots are taken, seed {seed}: {one} times one node, {all} times all three, {seconds} s under load");
-    println!("  {done} acknowledged appends: 0 lost, 0 doubled; {installs} times a node was caught up by a snapshot");
+    println!(
+        "SIGKILL while snapshots are taken, seed {seed}: {one} times one node, {all} times all \
+         three, {seconds} s under load"
+    );
+    println!(
+        "  {done} acknowledged appends: 0 lost, 0 doubled; {installs} times a node was caught up \
+         by a snapshot"
+    );
     true
 }

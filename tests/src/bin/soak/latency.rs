@@ -1,5 +1,6 @@
-//! Measures the latency of one client during another load, and that of the disk alone at the same time: a put is as slow as the syncs that it waits
-//! for, and on a shared machine some of these are slow independently of the nodes.
+//! Measures the latency of one client during another load, and that of the disk alone at the same
+//! time: a put is as slow as the syncs that it waits for, and on a shared machine some of these are
+//! slow independently of the nodes.
 
 use std::fmt;
 use std::fs::OpenOptions;
@@ -14,9 +15,11 @@ use tests::wait::{WAIT_MAX, let_pass};
 
 /// The length of one raw write: that of a batch of some 25 puts.
 const WRITE_LEN: usize = 4096;
-/// The length of the file for raw writes, which is reused in a circle. It is allocated before, like a log, so that a sync has no new length to write.
+/// The length of the file for raw writes, which is reused in a circle. It is allocated before, like
+/// a log, so that a sync has no new length to write.
 const FILE_LEN: usize = 4 << 20;
-/// The pauses between two puts and between two raw writes. Raw writes are rare, so that they are no load themselves.
+/// The pauses between two puts and between two raw writes. Raw writes are rare, so that they are no
+/// load themselves.
 const PUT_PAUSE: Duration = Duration::from_millis(1);
 const SYNC_PAUSE: Duration = Duration::from_millis(5);
 
@@ -33,8 +36,12 @@ pub(crate) struct LatencySamples {
     syncs: Vec<Timed>,
 }
 
-/// Runs `act` while one client writes one value after the other, and a separate thread writes and syncs its own file on the same disk.
-pub(crate) fn measure_latency_during<T>(cluster: &Cluster, act: impl FnOnce() -> T) -> (T, LatencySamples) {
+/// Runs `act` while one client writes one value after the other, and a separate thread writes and
+/// syncs its own file on the same disk.
+pub(crate) fn measure_latency_during<T>(
+    cluster: &Cluster,
+    act: impl FnOnce() -> T,
+) -> (T, LatencySamples) {
     let stop = AtomicBool::new(false);
     let (endpoints, file) = (cluster.endpoints(), cluster.path().join("raw"));
     std::thread::scope(|scope| {
@@ -49,12 +56,19 @@ pub(crate) fn measure_latency_during<T>(cluster: &Cluster, act: impl FnOnce() ->
         let syncs = scope.spawn(|| raw_syncs(&stop, &file));
         let done = act();
         stop.store(true, Ordering::Relaxed);
-        (done, LatencySamples { puts: puts.join().expect("the writer"), syncs: syncs.join().expect("the raw writer") })
+        (
+            done,
+            LatencySamples {
+                puts: puts.join().expect("the writer"),
+                syncs: syncs.join().expect("the raw writer"),
+            },
+        )
     })
 }
 
 fn raw_syncs(stop: &AtomicBool, path: &Path) -> Vec<Timed> {
-    let file = OpenOptions::new().create(true).truncate(true).write(true).open(path).expect("a file");
+    let file =
+        OpenOptions::new().create(true).truncate(true).write(true).open(path).expect("a file");
     file.write_all_at(&vec![0; FILE_LEN], 0).and_then(|()| file.sync_all()).expect("a disk");
     let mut at = 0;
     let syncs = repeat(stop, SYNC_PAUSE, || {
@@ -90,7 +104,8 @@ impl LatencySamples {
     /// The slowest raw sync that overlapped with the slowest put.
     fn sync_beside_longest_put(&self) -> Option<Timed> {
         let put = longest(&self.puts)?;
-        let meets = |sync: &&Timed| sync.start < put.start + put.took && put.start < sync.start + sync.took;
+        let meets =
+            |sync: &&Timed| sync.start < put.start + put.took && put.start < sync.start + sync.took;
         self.syncs.iter().filter(meets).max_by_key(|sync| sync.took).copied()
     }
 }
@@ -117,7 +132,8 @@ impl Summary {
     fn of(all: &[Timed]) -> Summary {
         let mut took: Vec<f64> = all.iter().map(|one| ms(one.took)).collect();
         took.sort_by(f64::total_cmp);
-        let at = |part: usize| took.get(took.len() * part / 100).or(took.last()).copied().unwrap_or(0.0);
+        let at =
+            |part: usize| took.get(took.len() * part / 100).or(took.last()).copied().unwrap_or(0.0);
         Summary { longest_ms: at(100), p99_ms: at(99), count: took.len() }
     }
 }

@@ -1,4 +1,5 @@
-//! Compares the speed of `load` with a bench that has as many pending calls: in turn, on the same nodes, so that both have the same conditions.
+//! Compares the speed of `load` with a bench that has as many pending calls: in turn, on the same
+//! nodes, so that both have the same conditions.
 
 use std::time::Instant;
 
@@ -12,8 +13,12 @@ const SHARE_MIN: f64 = 0.5;
 /// Returns whether `load` is fast enough, in the median of so many rounds.
 pub(crate) fn run(rounds: u64) -> bool {
     let cluster = crate::cluster();
-    let lines: String = (0..LINES).map(|number| format!("load/{number:010}\t{:v<VALUE_LEN$}\n", number)).collect();
-    println!("{LINES} lines of {VALUE_LEN} bytes loaded, compared with bench --clients 1 --in-flight 64 --value-size {VALUE_LEN}:");
+    let lines: String =
+        (0..LINES).map(|number| format!("load/{number:010}\t{:v<VALUE_LEN$}\n", number)).collect();
+    println!(
+        "{LINES} lines of {VALUE_LEN} bytes loaded, compared with bench --clients 1 --in-flight \
+         64 --value-size {VALUE_LEN}:"
+    );
     let mut shares: Vec<f64> = (0..rounds).map(|_| round(&cluster, &lines)).collect();
     shares.sort_by(f64::total_cmp);
     let median = shares[shares.len() / 2];
@@ -24,7 +29,20 @@ pub(crate) fn run(rounds: u64) -> bool {
 /// Runs one bench and one load; returns the ratio of their rates.
 fn round(cluster: &Cluster, lines: &str) -> f64 {
     let (keys, len) = (LINES.to_string(), VALUE_LEN.to_string());
-    let bench = ["bench", "--clients", "1", "--in-flight", "64", "--value-size", &len, "--keys", &keys, "--seconds", "4", "--json"];
+    let bench = [
+        "bench",
+        "--clients",
+        "1",
+        "--in-flight",
+        "64",
+        "--value-size",
+        &len,
+        "--keys",
+        &keys,
+        "--seconds",
+        "4",
+        "--json",
+    ];
     let figures = cluster.kvcli(bench).expect_code(0).stdout;
     let figures: serde_json::Value = serde_json::from_slice(&figures).expect("a document");
     let bench = figures["ops_per_s"].as_f64().expect("a number");

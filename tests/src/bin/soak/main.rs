@@ -1,5 +1,6 @@
-//! Measurements and tests that take too long for `cargo xtask test`, on real nodes with their default settings: heavy load for minutes,
-//! dumps of many keys, many idle connections, bursts of them, lines loaded against a bench, snapshots under kills and of a million keys, failovers.
+//! Measurements and tests that take too long for `cargo xtask test`, on real nodes with their
+//! default settings: heavy load for minutes, dumps of many keys, many idle connections, bursts of
+//! them, lines loaded against a bench, snapshots under kills and of a million keys, failovers.
 //! `cargo xtask soak` runs this program once for each part.
 
 mod bursts; // 17,000 connections at once
@@ -27,7 +28,9 @@ fn main() -> ExitCode {
         std::process::abort();
     }));
     let mut args = std::env::args().skip(1);
-    let (Some(part), Ok(length)) = (args.next(), args.next().map(|length| length.parse::<NonZeroU64>()).transpose()) else {
+    let (Some(part), Ok(length)) =
+        (args.next(), args.next().map(|length| length.parse::<NonZeroU64>()).transpose())
+    else {
         eprintln!("usage: soak PART [SECONDS or ROUNDS]");
         return ExitCode::from(64);
     };
@@ -62,7 +65,8 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Whether the cluster is healthy and still has this term. Prints the term, and the logs of the nodes if it has changed.
+/// Whether the cluster is healthy and still has this term. Prints the term, and the logs of the
+/// nodes if it has changed.
 fn same_term(cluster: &Cluster, before: u64) -> bool {
     let after = cluster.wait_healthy().term();
     println!("  term before {before}, after {after}");

@@ -1,4 +1,5 @@
-//! A key, or a separator in the map. Short ones, which most are, need no allocation. Views compare them as two integers.
+//! A key, or a separator in the map. Short ones, which most are, need no allocation. Views compare
+//! them as two integers.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -61,7 +62,9 @@ impl Borrow<[u8]> for Key {
 impl Ord for Key {
     #[inline]
     fn cmp(&self, other: &Key) -> Ordering {
-        let (Key::Short(one), Key::Short(other)) = (self, other) else { return (**self).cmp(&**other) };
+        let (Key::Short(one), Key::Short(other)) = (self, other) else {
+            return (**self).cmp(&**other);
+        };
         let head = |bytes: &[u8]| bytes.first_chunk().copied().map(u128::from_be_bytes);
         let tail = |bytes: &[u8]| bytes.last_chunk().copied().map(u64::from_be_bytes);
         head(one).cmp(&head(other)).then_with(|| tail(one).cmp(&tail(other)))
@@ -86,7 +89,9 @@ mod tests {
 
     #[test]
     fn keys_have_the_order_of_their_bytes_at_every_length() {
-        let with_end = |len| [&[][..], &[1], &[255], &[1, 0], &[1, 255]].map(|end| [&vec![0; len], end].concat());
+        let with_end = |len| {
+            [&[][..], &[1], &[255], &[1, 0], &[1, 255]].map(|end| [&vec![0; len], end].concat())
+        };
         let all: Vec<Vec<u8>> = (0..SHORT_LEN_MAX + 3).flat_map(with_end).collect();
         for one in &all {
             let key = Key::from(one.clone());

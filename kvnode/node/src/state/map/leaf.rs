@@ -1,6 +1,8 @@
-//! A leaf of the map: adjacent keys with their values, in one piece of memory. A key costs 28 bytes here besides its own bytes and its value.
+//! A leaf of the map: adjacent keys with their values, in one piece of memory. A key costs 28 bytes
+//! here besides its own bytes and its value.
 //!
-//! The records are sorted by key, without gaps. They are never saved or sent, so their format may change at any time.
+//! The records are sorted by key, without gaps. They are never saved or sent, so their format may
+//! change at any time.
 //!
 //! | size   | field                                           |
 //! |-------:|-------------------------------------------------|
@@ -22,7 +24,8 @@ use wire::LeaseId;
 
 use crate::state::map::slot::{NewValue, Slot};
 
-/// Bytes of records in a leaf, unless it has only one. An insert moves half of these bytes on average.
+/// Bytes of records in a leaf, unless it has only one. An insert moves half of these bytes on
+/// average.
 pub(crate) const LEAF_LEN_MAX: usize = 8 << 10;
 const _: () = assert!(LEAF_LEN_MAX < 1 << 16, "offsets have 16 bits");
 
@@ -40,7 +43,8 @@ pub(crate) struct Leaf {
 
 #[derive(Clone, Copy)]
 struct Place {
-    /// Finds a key without reading other records, each of which would be a miss of the processor's cache.
+    /// Finds a key without reading other records, each of which would be a miss of the processor's
+    /// cache.
     key_hash: u16,
     offset: u16,
 }
@@ -79,12 +83,22 @@ impl Leaf {
             checksum: LE::read_u32(&record[CHECKSUM_OFFSET..]),
             version: LE::read_u64(&record[VERSION_OFFSET..]),
             modified: Index(LE::read_u64(&record[MODIFIED_OFFSET..])),
-            lease: if key.start > LEASE_OFFSET { NonZeroU64::new(LE::read_u64(&record[LEASE_OFFSET..])).map(LeaseId) } else { None },
+            lease: if key.start > LEASE_OFFSET {
+                NonZeroU64::new(LE::read_u64(&record[LEASE_OFFSET..])).map(LeaseId)
+            } else {
+                None
+            },
         }
     }
 
-    /// Replaces or inserts a record. Returns false, and changes nothing, if the leaf would be too long.
-    pub(crate) fn try_write(&mut self, search: Search, key: &[u8], slot: &Slot<NewValue<'_>>) -> bool {
+    /// Replaces or inserts a record. Returns false, and changes nothing, if the leaf would be too
+    /// long.
+    pub(crate) fn try_write(
+        &mut self,
+        search: Search,
+        key: &[u8],
+        slot: &Slot<NewValue<'_>>,
+    ) -> bool {
         let (old, key_offset) = (self.range(search), key_offset(slot.lease.is_some()));
         let len = key_offset + key.len() + slot.value.len();
         let others_len = self.records.len() - old.len();
@@ -93,18 +107,23 @@ impl Leaf {
         }
         let (Ok(number) | Err(number)) = search;
         if search.is_err() {
-            self.places.insert(number, Place { key_hash: key_hash(key), offset: to_u16(old.start) });
+            self.places
+                .insert(number, Place { key_hash: key_hash(key), offset: to_u16(old.start) });
         }
         self.resize(number, len);
         let record = &mut self.records[old.start..][..len];
-        assert!(slot.value.kept_len == 0 || key_range(record).start == key_offset, "an append keeps the lease");
+        assert!(
+            slot.value.kept_len == 0 || key_range(record).start == key_offset,
+            "an append keeps the lease"
+        );
         record[..key_offset].copy_from_slice(&header(key, slot)[..key_offset]);
         record[key_offset..][..key.len()].copy_from_slice(key);
         record[len - slot.value.added.len()..].copy_from_slice(slot.value.added);
         true
     }
 
-    /// Adds a record after all others. Returns false, and changes nothing, if the leaf would be too long.
+    /// Adds a record after all others. Returns false, and changes nothing, if the leaf would be too
+    /// long.
     #[inline(always)]
     pub(crate) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
         let (offset, key_offset) = (self.records.len(), key_offset(slot.lease.is_some()));
@@ -120,10 +139,12 @@ impl Leaf {
         true
     }
 
-    /// Frees the spare memory of this full leaf. Returns an empty one with room for the same records, since the next are often alike.
+    /// Frees the spare memory of this full leaf. Returns an empty one with room for the same
+    /// records, since the next are often alike.
     pub(crate) fn begin_next(&mut self) -> Leaf {
         self.shrink_to_fit();
-        let len = if self.count() > 1 { self.records.len() } else { 0 }; // a single record gets its exact length when it is added
+        // a single record gets its exact length when it is added
+        let len = if self.count() > 1 { self.records.len() } else { 0 };
         Leaf { places: Vec::with_capacity(self.count()), records: Vec::with_capacity(len) }
     }
 
@@ -139,7 +160,8 @@ impl Leaf {
             return std::mem::take(self); // its only value may be long
         }
         let offset = self.offset(number);
-        let mut right = Leaf { places: self.places.split_off(number), records: self.records.split_off(offset) };
+        let mut right =
+            Leaf { places: self.places.split_off(number), records: self.records.split_off(offset) };
         right.places.iter_mut().for_each(|place| place.offset -= to_u16(offset));
         self.shrink_to_fit();
         right
@@ -174,7 +196,8 @@ impl Leaf {
         }
     }
 
-    /// Makes room for `total` bytes of records. By default the capacity would double, and much of the memory would be empty.
+    /// Makes room for `total` bytes of records. By default the capacity would double, and much of
+    /// the memory would be empty.
     #[inline(always)]
     fn reserve_total(&mut self, total: usize) {
         if self.records.capacity() < total {
@@ -201,7 +224,11 @@ impl Leaf {
 /// The fields before the key. Without a lease, only the beginning counts.
 fn header<V>(key: &[u8], slot: &Slot<V>) -> [u8; LEASED_KEY_OFFSET] {
     let mut header = [0; LEASED_KEY_OFFSET];
-    LE::write_u32(&mut header, u32::try_from(2 * key.len()).expect("at most KEY_LEN_MAX") + u32::from(slot.lease.is_some()));
+    LE::write_u32(
+        &mut header,
+        u32::try_from(2 * key.len()).expect("at most KEY_LEN_MAX")
+            + u32::from(slot.lease.is_some()),
+    );
     LE::write_u32(&mut header[CHECKSUM_OFFSET..], slot.checksum);
     LE::write_u64(&mut header[VERSION_OFFSET..], slot.version);
     LE::write_u64(&mut header[MODIFIED_OFFSET..], slot.modified.0);

@@ -1,7 +1,8 @@
 //! Divides all keys into ranges, with a value for each: the index of the map.
 //!
-//! The separators lie in sorted arrays, in two levels. So a search touches little memory, and an insert moves few separators. A full group is split and an empty one
-//! is removed. Groups are never merged.
+//! The separators lie in sorted arrays, in two levels. So a search touches little memory, and an
+//! insert moves few separators. A full group is split and an empty one is removed. Groups are never
+//! merged.
 
 use crate::state::map::key::Key;
 use crate::state::map::sorted_keys::{SortedKeys, remove_and_shrink};
@@ -52,7 +53,10 @@ impl<V> Separators<V> {
 
     /// Where a range begins. The first begins with the empty key.
     pub(crate) fn separator(&self, range: RangeId) -> &[u8] {
-        self.groups.values[range.group].separator(range.number).or(self.groups.separator(range.group)).unwrap_or_default()
+        self.groups.values[range.group]
+            .separator(range.number)
+            .or(self.groups.separator(range.group))
+            .unwrap_or_default()
     }
 
     pub(crate) fn value(&self, range: RangeId) -> &V {
@@ -78,7 +82,8 @@ impl<V> Separators<V> {
         }
     }
 
-    /// Joins a range to the one before it, and returns its value. The first range cannot be removed.
+    /// Joins a range to the one before it, and returns its value. The first range cannot be
+    /// removed.
     pub(crate) fn remove(&mut self, range: RangeId) -> V {
         let group = &mut self.groups.values[range.group];
         if range.number > 0 {
@@ -94,7 +99,8 @@ impl<V> Separators<V> {
 
     #[cfg(test)]
     pub(crate) fn allocated_len(&self) -> usize {
-        self.groups.allocated_len() + self.groups.values.iter().map(Group::allocated_len).sum::<usize>()
+        self.groups.allocated_len()
+            + self.groups.values.iter().map(Group::allocated_len).sum::<usize>()
     }
 }
 
@@ -120,7 +126,8 @@ impl<V> Group<V> {
     /// Returns the second half, and the separator before it.
     fn split(&mut self) -> (Key, Group<V>) {
         let middle = self.values.len() / 2;
-        let ((separator, separators), values) = (self.separators.split_at(middle - 1), self.values.split_off(middle));
+        let ((separator, separators), values) =
+            (self.separators.split_at(middle - 1), self.values.split_off(middle));
         self.values.shrink_to_fit();
         (separator, Group { separators, values })
     }
@@ -142,14 +149,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_key_is_in_the_range_of_the_last_separator_that_is_not_greater(steps in vec((0..3, 1..60_u8, 1..30_usize), 0..300)) {
+        fn every_key_is_in_the_range_of_the_last_separator_that_is_not_greater(
+            steps in vec((0..3, 1..60_u8, 1..30_usize), 0..300)
+        ) {
             let (mut ranges, mut model) = (Separators::new(0), BTreeMap::from([(Vec::new(), 0)]));
             for (step, (action, byte, len)) in (1..).zip(steps) {
                 let key = vec![byte; len];
                 let range = ranges.find(&key);
-                let (separator, value) = model.range(..=key.clone()).next_back().map(|(key, value)| (key.clone(), *value)).expect("the empty one");
+                let (separator, value) = model.range(..=key.clone()).next_back()
+                    .map(|(key, value)| (key.clone(), *value)).expect("the empty one");
                 assert_eq!(ranges.separator(range), separator);
-                assert!(ranges.values_from(range).eq(model.range(separator.clone()..).map(|(_, value)| value)));
+                assert!(
+                    ranges.values_from(range)
+                        .eq(model.range(separator.clone()..).map(|(_, value)| value))
+                );
                 if action == 0 && !range.is_first() {
                     assert_eq!(ranges.remove(range), value);
                     model.remove(&separator);
@@ -158,7 +171,9 @@ mod tests {
                     model.insert(key, step);
                 }
                 assert_eq!(Some(ranges.value(ranges.last())), model.values().last());
-                assert!(ranges.groups.values.iter().all(|group| group.values.len() <= GROUP_LEN_MAX));
+                assert!(
+                    ranges.groups.values.iter().all(|group| group.values.len() <= GROUP_LEN_MAX)
+                );
             }
         }
     }

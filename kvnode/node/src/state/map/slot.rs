@@ -5,7 +5,8 @@ use wire::LeaseId;
 
 use crate::state::views::{HeapSize, LastWrite};
 
-/// `V` is `&[u8]` when it is read, `NewValue` when it is written, and `Vec<u8>` when a view keeps it.
+/// `V` is `&[u8]` when it is read, `NewValue` when it is written, and `Vec<u8>` when a view keeps
+/// it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Slot<V> {
     pub(crate) value: V,
@@ -32,7 +33,13 @@ impl NewValue<'_> {
 impl<V> Slot<V> {
     /// The same slot, with its value in another form.
     pub(crate) fn with<W>(&self, value: W) -> Slot<W> {
-        Slot { value, checksum: self.checksum, version: self.version, modified: self.modified, lease: self.lease }
+        Slot {
+            value,
+            checksum: self.checksum,
+            version: self.version,
+            modified: self.modified,
+            lease: self.lease,
+        }
     }
 }
 

@@ -1,5 +1,6 @@
-//! A sorted list of keys that is quick to search. Adjacent keys often begin alike, so a search compares the eight bytes after their common prefix, as
-//! one number (Graefe, Modern B-Tree Techniques, 3.6). It reads a whole key only if these are equal.
+//! A sorted list of keys that is quick to search. Adjacent keys often begin alike, so a search
+//! compares the eight bytes after their common prefix, as one number (Graefe, Modern B-Tree
+//! Techniques, 3.6). It reads a whole key only if these are equal.
 
 use crate::state::map::key::Key;
 
@@ -14,8 +15,15 @@ pub(crate) struct SortedKeys {
 
 impl SortedKeys {
     fn new(keys: Vec<Key>) -> SortedKeys {
-        let prefix = keys.first().zip(keys.last()).map_or(Key::default(), |(first, last)| first[..common_len(first, last)].into());
-        SortedKeys { heads: keys.iter().map(|key| head(&key[prefix.len()..])).collect(), prefix, keys }
+        let prefix = keys
+            .first()
+            .zip(keys.last())
+            .map_or(Key::default(), |(first, last)| first[..common_len(first, last)].into());
+        SortedKeys {
+            heads: keys.iter().map(|key| head(&key[prefix.len()..])).collect(),
+            prefix,
+            keys,
+        }
     }
 
     pub(crate) fn keys(&self) -> &[Key] {
@@ -24,7 +32,9 @@ impl SortedKeys {
 
     /// The number of keys that are not greater than `key`.
     pub(crate) fn count_up_to(&self, key: &[u8]) -> usize {
-        let Some(rest) = key.strip_prefix(&*self.prefix) else { return if *key < *self.prefix { 0 } else { self.keys.len() } };
+        let Some(rest) = key.strip_prefix(&*self.prefix) else {
+            return if *key < *self.prefix { 0 } else { self.keys.len() };
+        };
         let head = head(rest);
         let end = self.heads.partition_point(|other| *other <= head);
         if self.heads[..end].last() != Some(&head) {
@@ -34,7 +44,8 @@ impl SortedKeys {
         start + self.keys[start..end].partition_point(|other| **other <= *key)
     }
 
-    /// Inserts a key at its place in the order. If it lacks the prefix, all heads are computed again.
+    /// Inserts a key at its place in the order. If it lacks the prefix, all heads are computed
+    /// again.
     pub(crate) fn insert(&mut self, number: usize, key: Key) {
         self.keys.insert(number, key);
         match self.keys[number].strip_prefix(&*self.prefix) {
@@ -73,7 +84,9 @@ impl SortedKeys {
     pub(crate) fn allocated_len(&self) -> usize {
         use crate::state::views::HeapSize;
         let long_keys: usize = self.keys.iter().chain([&self.prefix]).map(Key::bytes).sum();
-        long_keys + self.keys.capacity() * size_of::<Key>() + self.heads.capacity() * size_of::<u64>()
+        long_keys
+            + self.keys.capacity() * size_of::<Key>()
+            + self.heads.capacity() * size_of::<u64>()
     }
 }
 
@@ -91,7 +104,8 @@ pub(crate) fn common_len(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
-/// The first eight bytes, followed by zeros if there are fewer. A greater key never has a smaller head.
+/// The first eight bytes, followed by zeros if there are fewer. A greater key never has a smaller
+/// head.
 fn head(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
         Some(first) => u64::from_be_bytes(*first),
@@ -108,12 +122,15 @@ mod tests {
 
     /// Many have long common prefixes, or differ only in zeros at their ends.
     fn keys() -> impl Strategy<Value = Vec<u8>> {
-        vec(prop::sample::select(vec![vec![0], vec![1], vec![1; 7], vec![255]]), 0..6).prop_map(|parts| parts.concat())
+        vec(prop::sample::select(vec![vec![0], vec![1], vec![1; 7], vec![255]]), 0..6)
+            .prop_map(|parts| parts.concat())
     }
 
     proptest! {
         #[test]
-        fn a_search_agrees_with_comparing_whole_keys_after_any_change(prefix in keys(), steps in vec((0..8, keys(), keys()), 0..60)) {
+        fn a_search_agrees_with_comparing_whole_keys_after_any_change(
+            prefix in keys(), steps in vec((0..8, keys(), keys()), 0..60)
+        ) {
             let mut sorted = SortedKeys::default();
             for (action, end, other) in steps {
                 let key = [&prefix[..], &end].concat();
@@ -125,7 +142,11 @@ mod tests {
                 }
                 let kept = sorted.keys().iter().map(|key| key.to_vec());
                 for key in kept.chain([key, [&prefix[..], &other].concat(), other]) {
-                    assert_eq!(sorted.count_up_to(&key), sorted.keys().iter().filter(|other| ***other <= *key).count(), "{key:?}");
+                    assert_eq!(
+                        sorted.count_up_to(&key),
+                        sorted.keys().iter().filter(|other| ***other <= *key).count(),
+                        "{key:?}"
+                    );
                 }
             }
         }

@@ -1,7 +1,8 @@
 //! An ordered map by session id that finds recently used sessions without a search.
 //!
-//! Each write looks up its session on every node. A B-tree lookup misses the processor's cache at several levels, since idle sessions lie between
-//! the active ones. A hash table has no order for snapshots, and needs more memory. So a lookup tries a hint first, and only then the B-tree.
+//! Each write looks up its session on every node. A B-tree lookup misses the processor's cache at
+//! several levels, since idle sessions lie between the active ones. A hash table has no order for
+//! snapshots, and needs more memory. So a lookup tries a hint first, and only then the B-tree.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -20,7 +21,8 @@ pub(crate) struct SessionMap<V> {
     items: Vec<(SessionId, V)>,
     /// Where each session is in `items`.
     positions: BTreeMap<SessionId, usize>,
-    /// Where `get_mut` last found a session. A hint may be out of date, or belong to another session.
+    /// Where `get_mut` last found a session. A hint may be out of date, or belong to another
+    /// session.
     hints: Vec<u16>,
 }
 
@@ -76,7 +78,9 @@ impl<V: LastWrite + 'static> LiveMap<V> for SessionMap<V> {
     type Value<'a> = &'a V;
 
     fn iter_from(&self, from: Bound<&SessionId>) -> impl Iterator<Item = (&SessionId, &V)> {
-        self.positions.range((from, Bound::Unbounded)).map(|(id, position)| (id, &self.items[*position].1))
+        self.positions
+            .range((from, Bound::Unbounded))
+            .map(|(id, position)| (id, &self.items[*position].1))
     }
 
     fn borrow_value(saved: &V) -> &V {
@@ -84,7 +88,8 @@ impl<V: LastWrite + 'static> LiveMap<V> for SessionMap<V> {
     }
 }
 
-/// Ids are random or consecutive, so they need no hash. A client that chooses colliding ids causes only searches of the B-tree.
+/// Ids are random or consecutive, so they need no hash. A client that chooses colliding ids causes
+/// only searches of the B-tree.
 fn hint_number(id: &SessionId) -> usize {
     (id.0 % HINT_COUNT as u128) as usize
 }
@@ -113,7 +118,9 @@ mod tests {
             assert_eq!(map.get(&id), model.get(&id));
             match random.u8(..3) {
                 0 => assert_eq!(map.remove(&id), model.remove(&id)),
-                1 if !model.contains_key(&id) => assert_eq!(map.insert(id, Value(step)), model.entry(id).or_insert(Value(step))),
+                1 if !model.contains_key(&id) => {
+                    assert_eq!(map.insert(id, Value(step)), model.entry(id).or_insert(Value(step)))
+                }
                 _ => assert_eq!(map.get_mut(&id), model.get_mut(&id)),
             }
             assert_eq!(map.len(), model.len());
