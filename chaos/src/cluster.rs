@@ -55,6 +55,8 @@ pub(crate) struct Cluster {
     network: Network,
     processes: Processes,
     nodes: Vec<Node>,
+    /// As `kvnode init --cluster` takes them.
+    members: String,
     in_force: Vec<ActiveFault>,
     last_id: u64,
     journal: Journal,
@@ -95,7 +97,6 @@ impl Cluster {
         let kvnode = programs::given_or_ours(options.kvnode.as_deref(), "kvnode")?;
         options.dir = programs::absolute(&options.dir)?;
         programs::text(&options.dir)?;
-        options.kvnode = Some(kvnode);
         let io = |doing: &'static str| {
             move |error: std::io::Error| Exit::Io.with_message(format!("cannot {doing}: {error}"))
         };
@@ -128,12 +129,15 @@ impl Cluster {
         let processes = Processes::begin(&mark)?;
         let network = Network::make(options.nodes, options.clients, backend, options.seed)?;
         let hosts = &network.hosts()[..options.nodes];
-        let nodes: Vec<Node> = hosts.iter().map(|host| Node::new(host, &options, &mark)).collect();
+        let launcher::Cluster { nodes, members, .. } =
+            launcher::Cluster::new(&kvnode, &options.dir, hosts.iter().map(Node::addresses));
+        let nodes = nodes.into_iter().map(|node| Node::new(node, &options, &mark)).collect();
         let random = Rng::with_seed(options.seed);
         let mut cluster = Cluster {
             network,
             processes,
             nodes,
+            members,
             in_force: Vec::new(),
             last_id: 0,
             journal,
@@ -320,8 +324,7 @@ impl Cluster {
     }
 
     fn init_node(&self, at: usize) -> Result<(), Failure> {
-        let members: Vec<String> = self.nodes.iter().map(Node::as_first_member).collect();
-        self.nodes[at].init(&self.processes, &self.network.hosts()[at], &members.join(","))
+        self.nodes[at].init(&self.processes, &self.network.hosts()[at], &self.members)
     }
 
     fn start_node(&mut self, at: usize) -> Result<(), Failure> {

@@ -3,7 +3,7 @@
 //!
 //! Its steps, in order:
 //!
-//! 1. `cluster` starts three `kvnode` processes in a `demo_dir`;
+//! 1. `context` starts three `kvnode` processes in a `demo_dir`;
 //! 2. `tour` runs the first commands that a user would try;
 //! 3. `failover` kills the leader while clients append, and `judge` checks the result;
 //! 4. on a terminal, the user gets a shell, with `Controls` for the nodes.
@@ -11,7 +11,6 @@
 //! The nodes end with the demo, even after SIGKILL. If the directory could not be deleted, the next
 //! demo deletes it.
 
-mod cluster; // the nodes as processes
 mod context; // the nodes, the terminal and the signals
 mod demo_dir; // the directory of the demo
 mod failover; // kills the leader under load
@@ -24,7 +23,6 @@ use std::io::{IsTerminal as _, Write as _};
 
 use anyhow::Context as _;
 
-use self::cluster::LocalCluster;
 use self::context::{CheckFailed, DemoContext, StdoutFailed, say};
 use self::demo_dir::{DemoDir, NotEmpty};
 use self::interrupts::{Interrupted, Interrupts};
@@ -75,8 +73,7 @@ fn start_and_run(
         None => DemoDir::temporary(&std::env::temp_dir())
             .context("cannot make a temporary directory")?,
     };
-    let cluster = LocalCluster::start(kvnode, dir.path().to_owned(), NODES, &RUN_ARGS)?;
-    let mut demo = DemoContext::new(cluster, interrupts, kvcli)?;
+    let mut demo = DemoContext::start(&kvnode, dir.path(), interrupts, kvcli)?;
     let played = run_steps(&mut demo, shell);
     let stopped = stop(demo, dir);
     // Report the first error, but stop the nodes in any case.
@@ -94,7 +91,8 @@ fn run_steps(
     failover::failover(demo)?;
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         let (endpoints, kvcli) = (demo.cluster.endpoints(), demo.kvcli_as_typed());
-        say(&format!("\nIn a browser, the cluster as it changes:\n  {}", demo.cluster.page))?;
+        let page = demo.cluster.nodes[0].http_addr.as_ref().expect("the nodes serve HTTP");
+        say(&format!("\nIn a browser, the cluster as it changes:\n  http://{page}/"))?;
         say(&format!(
             "\nIn a second terminal:\n  export KVCLI_ENDPOINTS={endpoints}\n  {kvcli} get \
              greeting\n"
@@ -108,8 +106,7 @@ fn run_steps(
 fn stop(mut demo: DemoContext, dir: DemoDir) -> anyhow::Result<()> {
     let stopped = demo.cluster.stop();
     if dir.is_kept() {
-        let commands: String =
-            (0..NODES).map(|at| format!("\n  {}", demo.cluster.run_line(at))).collect();
+        let commands: String = (0..NODES).map(|at| format!("\n  {}", demo.run_line(at))).collect();
         let (dir, endpoints) = (dir.path().display(), demo.cluster.endpoints());
         say(&format!(
             "stopped; kept in {dir}. Start it again with these, each in a terminal of its \
@@ -120,5 +117,5 @@ fn stop(mut demo: DemoContext, dir: DemoDir) -> anyhow::Result<()> {
         dir.leave().context("cannot remove the temporary directory")?;
         say("stopped; nothing left")?;
     }
-    stopped
+    Ok(stopped?)
 }

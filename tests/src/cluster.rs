@@ -2,12 +2,13 @@
 
 use std::ffi::OsStr;
 use std::net::{Ipv6Addr, SocketAddr};
+use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use clerk::{Clerk, Options};
-use launcher::{Node, ProcessState, free_addresses, spawn};
+use launcher::{Node, ProcessState, free_addresses};
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
@@ -17,16 +18,12 @@ use crate::status::Status;
 use crate::wait::{WAIT_MAX, let_pass, wait_for, wait_until};
 use crate::{place, programs};
 
-/// The nodes of one cluster. Dropping it kills them; their files are kept if the test has failed.
+/// A [`launcher::Cluster`] that panics on errors, with `kvcli` to query it. Dropping it kills the
+/// nodes; their files are kept if the test has failed.
 #[derive(Debug)]
 pub struct Cluster {
     dir: Option<TempDir>,
-    /// In order of name; `n1` is number 0.
-    pub nodes: Vec<Node>,
-    /// The `--cluster` argument of every node.
-    pub members: String,
-    /// More arguments for every `kvnode run`.
-    pub run_args: Vec<String>,
+    launcher: launcher::Cluster,
     /// More arguments for every `kvcli`.
     pub kvcli_args: Vec<String>,
 }
@@ -79,42 +76,18 @@ impl Cluster {
     }
 
     /// Nodes with these client and peer addresses.
-    fn prepare_at(addresses: impl IntoIterator<Item = [String; 2]>) -> Cluster {
+    fn prepare_at(addresses: impl Iterator<Item = [String; 2]>) -> Cluster {
         let dir = place::directory();
-        let node = |(number, [client_addr, peer_addr]): (usize, [String; 2])| {
-            Node::new(
-                &programs::kvnode(),
-                dir.path(),
-                &format!("n{}", number + 1),
-                client_addr,
-                peer_addr,
-            )
-        };
-        let nodes: Vec<Node> = addresses.into_iter().enumerate().map(node).collect();
-        let members = nodes
-            .iter()
-            .map(|node| format!("{}={}", node.name, node.peer_addr))
-            .collect::<Vec<_>>()
-            .join(",");
+        let mut launcher = launcher::Cluster::new(&programs::kvnode(), dir.path(), addresses);
         // Small segments: the default would write 128 MiB per node before the first entry.
-        let run_args = ["--max-log-bytes", "4MiB"].map(String::from).into();
-        let cluster = Cluster { dir: Some(dir), nodes, members, run_args, kvcli_args: Vec::new() };
-        for number in 0..cluster.nodes.len() {
-            cluster.init(number).expect_code(0);
-        }
-        cluster
+        launcher.run_args = ["--max-log-bytes", "4MiB"].map(String::from).into();
+        launcher.init_all().expect("kvnode init");
+        Cluster { dir: Some(dir), launcher, kvcli_args: Vec::new() }
     }
 
     /// Runs `kvnode init` for one node.
     pub fn init(&self, number: usize) -> CommandOutput {
         CommandOutput::run(self.nodes[number].init_command(&self.members), b"")
-    }
-
-    /// The command `kvnode run` for one node.
-    pub fn run_command(&self, number: usize) -> Command {
-        let mut command = self.nodes[number].run_command();
-        command.args(&self.run_args);
-        command
     }
 
     /// The directory of the cluster's files.
@@ -138,17 +111,13 @@ impl Cluster {
 
     /// Starts a node. It appends to its log file.
     pub fn start_node(&mut self, number: usize) {
-        let command = self.run_command(number);
-        self.nodes[number].start(command, spawn).expect("kvnode starts");
+        assert!(self.nodes[number].pid().is_none(), "it runs already");
+        self.launcher.restart(number).expect("kvnode starts");
     }
 
     /// Starts every node that does not run.
     pub fn start_all(&mut self) {
-        for number in 0..self.nodes.len() {
-            if self.nodes[number].state() == ProcessState::Down {
-                self.start_node(number);
-            }
-        }
+        self.launcher.start_all().expect("kvnode starts");
     }
 
     /// Starts all nodes with an election timeout of so many ticks of 10 ms, or up to twice that,
@@ -165,13 +134,13 @@ impl Cluster {
         self.start_all();
         self.wait_healthy();
         while self.leader() == last {
-            self.restart(last);
+            self.restart_and_wait(last);
         }
         self.nodes[last].run_args.extend(calm);
-        self.restart(last);
+        self.restart_and_wait(last);
     }
 
-    fn restart(&mut self, number: usize) {
+    fn restart_and_wait(&mut self, number: usize) {
         self.kill(number);
         self.start_node(number);
         self.wait_healthy();
@@ -184,12 +153,7 @@ impl Cluster {
 
     /// Sends SIGKILL to every running node before it waits for the first.
     pub fn kill_all(&mut self) {
-        self.nodes
-            .iter()
-            .for_each(|node| node.signal(Signal::SIGKILL).expect("SIGKILL is delivered"));
-        for node in &mut self.nodes {
-            node.kill().expect("it is waited for");
-        }
+        self.launcher.kill_all().expect("SIGKILL is delivered");
     }
 
     /// Sends SIGTERM and waits for the end.
@@ -259,20 +223,6 @@ impl Cluster {
     /// The whole log of a node.
     pub fn log(&self, number: usize) -> String {
         std::fs::read_to_string(&self.nodes[number].log_file).unwrap_or_default()
-    }
-
-    /// `--endpoints` for all nodes.
-    pub fn endpoints(&self) -> String {
-        self.endpoints_of(0..self.nodes.len())
-    }
-
-    /// `--endpoints` for these nodes, in this order.
-    pub fn endpoints_of(&self, numbers: impl IntoIterator<Item = usize>) -> String {
-        numbers
-            .into_iter()
-            .map(|number| self.nodes[number].client_addr.clone())
-            .collect::<Vec<_>>()
-            .join(",")
     }
 
     /// Runs `kvcli` against all nodes.
@@ -353,7 +303,7 @@ impl Cluster {
                         && status.number(&node.name, "term") == Some(term)
                 };
                 let followers = self.nodes.iter().filter(follows).count();
-                (followers * 2 > self.nodes.len()).then(|| self.number(&name))
+                (followers * 2 > self.nodes.len()).then(|| self.find(&name).expect("a node"))
             });
             found.ok_or_else(|| format!("{:#}", status.0))
         })
@@ -371,10 +321,6 @@ impl Cluster {
         let follower = (0..self.nodes.len())
             .find(|number| *number != leader && self.nodes[*number].pid().is_some());
         (leader, follower.expect("a follower"))
-    }
-
-    fn number(&self, name: &str) -> usize {
-        self.nodes.iter().position(|node| node.name == name).expect("a node of this cluster")
     }
 
     /// Waits until every running node has applied the same state: same index, same digest.
@@ -403,6 +349,20 @@ impl Cluster {
 
     fn running(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.state() == ProcessState::Running)
+    }
+}
+
+impl Deref for Cluster {
+    type Target = launcher::Cluster;
+
+    fn deref(&self) -> &launcher::Cluster {
+        &self.launcher
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut launcher::Cluster {
+        &mut self.launcher
     }
 }
 

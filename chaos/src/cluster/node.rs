@@ -44,8 +44,6 @@ pub(crate) struct Node {
     pid_file: PathBuf,
     mark: String,
     down_since: Option<Instant>,
-    /// Its address for peers when the cluster was made. The id of the cluster depends on it.
-    first_peer_addr: String,
     /// More arguments of `kvnode run`, after a move to another address.
     peer_args: Vec<String>,
 }
@@ -59,33 +57,28 @@ impl Deref for Node {
 }
 
 impl Node {
-    pub(super) fn new(host: &Host, options: &Options, mark: &str) -> Node {
-        let kvnode = options.kvnode.as_deref().expect("found when the cluster started");
-        let address = |port| format!("{}:{port}", host.address);
-        let mut node = launcher::Node::new(
-            kvnode,
-            &options.dir,
-            &host.name,
-            address(CLIENT_PORT),
-            address(PEER_PORT),
-        );
-        let has_short_log = options.short_logs && host.name.ends_with(['1', '3', '5', '7', '9']);
+    /// The addresses for clients and peers of a node on this host.
+    pub(super) fn addresses(host: &Host) -> [String; 2] {
+        [CLIENT_PORT, PEER_PORT].map(|port| format!("{}:{port}", host.address))
+    }
+
+    pub(super) fn new(mut node: launcher::Node, options: &Options, mark: &str) -> Node {
+        let has_short_log = options.short_logs && node.name.ends_with(['1', '3', '5', '7', '9']);
         node.run_args = match options.run_args.as_slice() {
             [] if has_short_log => SHORT_LOG.map(String::from).into(),
             [] => RUN_ARGS.map(String::from).into(),
             given => given.to_vec(),
         };
         Node {
-            first_peer_addr: node.peer_addr.clone(),
             peer_args: Vec::new(),
-            node,
             other_kvnode: options.other_kvnode.clone(),
             apply_trace: options
                 .apply_traces
-                .then(|| options.dir.join(format!("{}.applied.jsonl", host.name))),
-            pid_file: options.dir.join(format!("{}.pid", host.name)),
+                .then(|| options.dir.join(format!("{}.applied.jsonl", node.name))),
+            pid_file: options.dir.join(format!("{}.pid", node.name)),
             mark: mark.to_owned(),
             down_since: None,
+            node,
         }
     }
 
@@ -100,11 +93,6 @@ impl Node {
             |status| format!("ended with {}", describe_exit(status)),
         );
         format!("{} {ended}{}", self.name, self.log_end(QUOTED_LINES))
-    }
-
-    /// As `kvnode init --cluster` needs it.
-    pub(super) fn as_first_member(&self) -> String {
-        format!("{}={}", self.name, self.first_peer_addr)
     }
 
     /// Changes its address for peers from the next start on. `known`: where another node is, for

@@ -3,16 +3,18 @@
 use std::io::{
     Write as _, {self},
 };
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use clerk::{Driver, Options};
-use launcher::ProcessState;
+use launcher::{Cluster, ProcessState};
 use text::words;
 use wire::{NodeStatus, RoleName};
 
-use super::cluster::{LocalCluster, NodeFailed};
 use super::interrupts::{Interrupted, Interrupts};
+use super::{NODES, RUN_ARGS};
 
 /// Timeout for steps that usually take much less than a second. The machine may be busy and its
 /// disk slow.
@@ -36,26 +38,45 @@ pub(super) struct StdoutFailed(pub(super) io::Error);
 
 /// See the [module](self).
 pub(super) struct DemoContext {
-    pub(super) cluster: LocalCluster,
+    pub(super) cluster: Cluster,
     pub(super) interrupts: Interrupts,
     /// The path of this program.
-    pub(super) kvcli: std::path::PathBuf,
+    pub(super) kvcli: PathBuf,
+    dir: PathBuf,
     /// For status requests.
     clerk: Driver,
 }
 
-fn status_clerk(cluster: &LocalCluster) -> anyhow::Result<Driver> {
+fn start_cluster(kvnode: &Path, dir: &Path) -> anyhow::Result<Cluster> {
+    let mut cluster = Cluster::on_free_ports(kvnode, dir, NODES)?;
+    cluster.run_args = RUN_ARGS.map(String::from).into();
+    cluster.init_all()?;
+    cluster.start_all()?;
+    Ok(cluster)
+}
+
+fn status_clerk(cluster: &Cluster) -> anyhow::Result<Driver> {
     let options = Options { timeout: ANSWER_WAIT_MAX, ..Options::default() };
     Ok(Driver::new(cluster.nodes.iter().map(|node| &node.client_addr), options)?)
 }
 
 impl DemoContext {
-    pub(super) fn new(
-        cluster: LocalCluster,
+    /// Starts the nodes. There may be no leader yet when this returns.
+    pub(super) fn start(
+        kvnode: &Path,
+        dir: &Path,
         interrupts: Interrupts,
-        kvcli: std::path::PathBuf,
+        kvcli: PathBuf,
     ) -> anyhow::Result<DemoContext> {
-        Ok(DemoContext { clerk: status_clerk(&cluster)?, cluster, interrupts, kvcli })
+        let cluster = start_cluster(kvnode, dir)?;
+        let clerk = status_clerk(&cluster)?;
+        Ok(DemoContext { cluster, interrupts, kvcli, dir: dir.into(), clerk })
+    }
+
+    /// The command that starts a node, quoted for a shell.
+    pub(super) fn run_line(&self, at: usize) -> String {
+        let command = self.cluster.run_command(at);
+        words::join(std::iter::once(command.get_program()).chain(command.get_args()))
     }
 
     /// Waits until all nodes follow the same leader. Starts again if another process has taken a
@@ -63,8 +84,13 @@ impl DemoContext {
     pub(super) fn open(&mut self) -> anyhow::Result<()> {
         for _ in 1..STARTS_MAX {
             match self.wait_ready() {
-                Err(error) if error.downcast_ref().is_some_and(NodeFailed::is_port_clash) => {
-                    self.cluster.start_over()?;
+                Err(error) if error.downcast_ref().is_some_and(launcher::Error::is_port_clash) => {
+                    self.cluster.kill_all()?;
+                    for dir in self.cluster.nodes.iter().map(|node| &node.data_dir) {
+                        std::fs::remove_dir_all(dir)
+                            .with_context(|| format!("cannot remove {}", dir.display()))?;
+                    }
+                    self.cluster = start_cluster(&self.cluster.nodes[0].kvnode, &self.dir)?;
                     self.clerk = status_clerk(&self.cluster)?;
                 }
                 other => return other,

@@ -95,7 +95,7 @@ impl Controls<'_> {
     /// Prints an error and continues, unless it ends the demo.
     fn go_on(&mut self, done: anyhow::Result<()>) -> anyhow::Result<()> {
         // Also report a node that has ended by itself.
-        match done.and_then(|()| self.0.cluster.check_running()) {
+        match done.and_then(|()| Ok(self.0.cluster.check_running()?)) {
             Err(error) if error.is::<Interrupted>() || error.is::<StdoutFailed>() => Err(error),
             Err(error) => Ok(say(&error.to_string())?),
             Ok(()) => Ok(()),

@@ -21,6 +21,8 @@ pub struct Node {
     pub client_addr: String,
     /// `HOST:PORT` for the other members.
     pub peer_addr: String,
+    /// `HOST:PORT` for HTTP, if it serves that.
+    pub http_addr: Option<String>,
     pub data_dir: PathBuf,
     /// The log of all its processes, one after the other.
     pub log_file: PathBuf,
@@ -71,6 +73,7 @@ impl Node {
             name: name.to_owned(),
             client_addr,
             peer_addr,
+            http_addr: None,
             data_dir: dir.join(name),
             log_file: dir.join(format!("{name}.log")),
             run_args: Vec::new(),
@@ -131,6 +134,7 @@ impl Node {
             .args(["run", "--data-dir"])
             .arg(&self.data_dir)
             .args(["--listen-client", &self.client_addr])
+            .args(self.http_addr.iter().flat_map(|address| ["--listen-http", address]))
             .args(&self.run_args);
         command
     }

@@ -74,7 +74,7 @@ async fn instructions(programs: &Path, operation: Operation, calls: u32) -> Resu
     let puts = Point::new(Operation::Put, 1, 32);
     cluster.run(puts, Plan::Calls(0..puts.keys)).await?;
     cluster.run(Point { operation, ..puts }, Plan::Calls(0..calls)).await?;
-    let node = &mut cluster.nodes[0];
+    let node = &mut cluster.launcher.nodes[0];
     node.terminate()?;
     node.wait_until(Instant::now() + WAIT_MAX)?;
     number_after("summary:", &std::fs::read_to_string(profile.path())?)

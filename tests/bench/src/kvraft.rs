@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail};
 use launcher::Node;
 use tempfile::TempDir;
 use wire::{
@@ -17,13 +17,11 @@ use wire::{RoleName, SessionId, WriteOutcome, Written};
 use crate::load::{Call, Figures, Plan};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
-use crate::process::{free_addresses, wait_for, wait_in_steps};
+use crate::process::{wait_for, wait_in_steps};
 use crate::slow_turns;
 
 pub(crate) struct Kvraft {
-    pub(crate) nodes: Vec<Node>,
-    /// Of each node.
-    http_addrs: Vec<String>,
+    pub(crate) launcher: launcher::Cluster,
     session_ids: RefCell<fastrand::Rng>,
     _dir: TempDir,
 }
@@ -35,28 +33,11 @@ impl Kvraft {
         configure: impl Fn(&mut Node),
     ) -> Result<Kvraft> {
         let (kvnode, dir) = (programs.join("kvnode"), TempDir::with_prefix("bench-kvraft-")?);
-        let node = |(pair, number): (&[String], u32)| {
-            Node::new(&kvnode, dir.path(), &format!("n{number}"), pair[0].clone(), pair[1].clone())
-        };
-        let mut addresses = free_addresses(3 * count)?;
-        let http_addrs = addresses.split_off(2 * count);
-        let mut nodes: Vec<Node> = addresses.chunks(2).zip(1..).map(node).collect();
-        let members: Vec<String> =
-            nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
-        for (node, http_addr) in nodes.iter_mut().zip(&http_addrs) {
-            let init = node.init_command(&members.join(",")).output();
-            let init = init.with_context(|| format!("cannot run {}", kvnode.display()))?;
-            ensure!(init.status.success(), "{}", String::from_utf8_lossy(&init.stderr));
-            configure(node);
-            node.run_args.extend(["--listen-http".to_owned(), http_addr.clone()]);
-            node.start(node.run_command(), launcher::spawn)?;
-        }
-        Ok(Kvraft {
-            nodes,
-            http_addrs,
-            session_ids: RefCell::new(fastrand::Rng::with_seed(1)),
-            _dir: dir,
-        })
+        let mut launcher = launcher::Cluster::on_free_ports(&kvnode, dir.path(), count)?;
+        launcher.nodes.iter_mut().for_each(configure);
+        launcher.init_all()?;
+        launcher.start_all()?;
+        Ok(Kvraft { launcher, session_ids: RefCell::new(fastrand::Rng::with_seed(1)), _dir: dir })
     }
 
     pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
@@ -71,12 +52,13 @@ impl Kvraft {
         }
         let figures = pipeline::run(point, plan, connections).await?;
         if figures.errors > 0 {
-            self.nodes
+            self.launcher
+                .nodes
                 .iter()
                 .for_each(|node| eprintln!("the log of {}:{}", node.name, node.log_end(5)));
         }
         // Under callgrind the metrics would add to the count of instructions.
-        if slow_turns::has_stall(&figures) && self.nodes[0].wrapper.is_empty() {
+        if slow_turns::has_stall(&figures) && self.launcher.nodes[0].wrapper.is_empty() {
             self.show_slowest_turns(figures.latency_us.max(), &leader);
         }
         Ok(figures)
@@ -84,9 +66,9 @@ impl Kvraft {
 
     fn show_slowest_turns(&self, call_us: u64, leader: &NodeStatus) {
         eprintln!("a call took {} ms. The slowest turns of the last two minutes:", call_us / 1000);
-        for (node, http_addr) in self.nodes.iter().zip(&self.http_addrs) {
+        for node in &self.launcher.nodes {
             let role = if node.client_addr == leader.client_addr { "leader" } else { "follower" };
-            let steps = slow_turns::slowest(http_addr)
+            let steps = slow_turns::slowest(node.http_addr.as_ref().expect("it serves HTTP"))
                 .unwrap_or_else(|error| format!("unknown: {error:#}"));
             eprintln!("  {} {role}: {steps}", node.name);
         }
@@ -97,7 +79,7 @@ impl Kvraft {
     pub(crate) async fn leader(&self) -> Result<NodeStatus> {
         wait_for(async || {
             let mut all = Vec::new();
-            for node in &self.nodes {
+            for node in &self.launcher.nodes {
                 all.push(status(&node.client_addr).with_context(|| {
                     format!("{} does not answer:{}", node.name, node.log_end(5))
                 })?);
@@ -114,6 +96,7 @@ impl Kvraft {
     pub(crate) async fn restart_follower(&mut self) -> Result<Duration> {
         let leader = self.leader().await?;
         let node = self
+            .launcher
             .nodes
             .iter_mut()
             .find(|node| node.client_addr != leader.client_addr)
@@ -140,12 +123,12 @@ impl Kvraft {
                 .flatten();
             files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
         };
-        self.nodes.iter().map(bytes).max().unwrap_or(0) >> 20
+        self.launcher.nodes.iter().map(bytes).max().unwrap_or(0) >> 20
     }
 
     /// The most resident memory that any node has had.
     pub(crate) fn resident_mib_max(&self) -> Result<u64> {
-        self.nodes.iter().filter_map(Node::pid).try_fold(0, |max, pid| {
+        self.launcher.nodes.iter().filter_map(Node::pid).try_fold(0, |max, pid| {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
             let kib = status
                 .split_whitespace()
