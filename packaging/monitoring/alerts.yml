@@ -1,4 +1,4 @@
-# Alert rules for Prometheus; docs/operate/install.md explains each of them. They expect that all nodes of a cluster are the targets of one job:
+# Alert rules for Prometheus; docs/operate/monitoring.md explains each of them. They expect that all nodes of a cluster are the targets of one job:
 #
 #   scrape_configs:
 #     - job_name: kvnode

@@ -155,9 +155,17 @@ impl Drop for Machine {
     }
 }
 
-/// The blocks of commands of docs/operate/install.md. The second is for each of the three machines.
+/// The blocks of commands for operators, in order. The second is for each of the three machines.
 pub fn operate_md() -> Vec<&'static str> {
-    let blocks = include_str!("../../docs/operate/install.md").split("```sh\n").skip(1);
+    let pages = [
+        include_str!("../../docs/operate/install.md"),
+        include_str!("../../docs/operate/members.md"),
+        include_str!("../../docs/operate/upgrade.md"),
+        include_str!("../../docs/operate/backup.md"),
+        include_str!("../../docs/operate/monitoring.md"),
+        include_str!("../../docs/operate/access.md"),
+    ];
+    let blocks = pages.into_iter().flat_map(|page| page.split("```sh\n").skip(1));
     blocks.map(|rest| rest.split("```").next().expect("a text")).collect()
 }
 

@@ -133,7 +133,7 @@ fn the_commands_for_operators_work_on_the_installed_package() {
     let machine = Machine::with_services();
     make_next_version(&machine);
     // In one shell, as an operator would. `apt` asks nothing, because it has no terminal.
-    let commands = operate_md()[2..].concat();
+    let commands = operate_md()[2..].concat() + "systemctl stop kvnode.target\n";
     let text = machine.run(&format!(
         "unset KVCLI_TLS; exec bash -euxc 'cd /srv\n{}' 2>&1",
         commands.replace('\'', r"'\''")

@@ -150,11 +150,8 @@ fn a_service_manager_waits_for_a_node_that_loads_its_data_for_long() {
 }
 
 #[test]
-fn the_commands_of_the_readme_for_three_nodes_work() {
-    let readme =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md"))
-            .expect("README.md");
-    let section = readme
+fn the_commands_of_the_guide_for_three_nodes_work() {
+    let section = include_str!("../../docs/guide/demo.md")
         .split("\n## ")
         .find(|section| section.starts_with("Three nodes by hand"))
         .expect("the section");

@@ -242,7 +242,7 @@ fn the_ca_is_exchanged_while_clients_write() {
     secure.cluster.start_all();
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
 
-    // As in docs/operate/install.md.
+    // As in docs/operate/access.md.
     let ca = |dir: &PathBuf| std::fs::read_to_string(dir.join("ca.crt")).expect("a CA");
     let (old_dir, new_dir) = (secure.certs.clone(), secure.cluster.path().join("new"));
     let old = ca(&old_dir);

@@ -1,4 +1,4 @@
-//! Decodes hexadecimal digits in tests and in PROTOCOL.md. Blanks are ignored, and `#` begins a
+//! Decodes hexadecimal digits in tests and in protocol.md. Blanks are ignored, and `#` begins a
 //! comment.
 
 pub(crate) fn hex(text: &str) -> Vec<u8> {

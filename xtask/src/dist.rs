@@ -90,6 +90,9 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
         ("LICENSE-APACHE", "share/doc/kvraft/LICENSE-APACHE"),
         ("LICENSE-MIT", "share/doc/kvraft/LICENSE-MIT"),
         ("README.md", "share/doc/kvraft/README.md"),
+        ("ARCHITECTURE.md", "share/doc/kvraft/ARCHITECTURE.md"),
+        ("CHANGELOG.md", "share/doc/kvraft/CHANGELOG.md"),
+        ("CONTRIBUTING.md", "share/doc/kvraft/CONTRIBUTING.md"),
     ] {
         copy(&root().join(from), to, 0o644)?;
     }

@@ -389,11 +389,11 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
 }
 
 #[test]
-fn docs_operate_md_explains_every_alert() {
+fn the_documentation_explains_every_alert() {
     let alerts = include_str!("../../../../packaging/monitoring/alerts.yml")
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let rows = include_str!("../../../../docs/operate/install.md")
+    let rows = include_str!("../../../../docs/operate/monitoring.md")
         .lines()
         .filter_map(|line| line.strip_prefix("| `Kvnode"));
     let explained: Vec<String> =
