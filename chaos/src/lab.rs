@@ -8,10 +8,10 @@
 mod counter; // M-R: a counter that everybody increments
 mod generic; // K-A, K-B: appends that must all be there, once and in order
 mod lock; // M-L: a lock made of conditional puts
-mod parameters;
+mod parameters; // the parameters of a case
 mod partition; // K-A6, M-K5: one partition, step by step
 mod puts; // M-K: conditional puts of one key
-mod stage; // a cluster, its network and the history of all calls // the parameters of a case
+mod stage; // a cluster, its network and the history of all calls
 
 use std::io::{
     Write as _, {self},

@@ -4,7 +4,7 @@
 mod check; // `chaos check`
 mod cli; // the command line
 mod cluster; // real nodes and their faults
-mod exit;
+mod exit; // exit codes
 mod external; // faults for nodes that chaos did not start
 mod fault; // the notation of faults
 mod host; // network namespaces, and processes in them
@@ -13,7 +13,7 @@ mod journal; // the undo journal
 mod lab; // `chaos lab`
 mod manual; // `chaos up`, `inject`, `heal` and the like
 mod run; // `chaos run`
-mod sim; // `chaos sim` // exit codes
+mod sim; // `chaos sim`
 
 use std::io::Write;
 use std::process::ExitCode;

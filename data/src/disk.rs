@@ -2,9 +2,9 @@
 //! are relative to the data directory and use `/`. The empty path is the directory itself.
 
 pub(crate) mod direct; // writing the log without the page cache
-pub(crate) mod garbage;
+pub(crate) mod garbage; // deleting large files in slices
 pub(crate) mod real;
-pub(crate) mod write_buffer; // the memory of direct writes // deleting large files in slices
+pub(crate) mod write_buffer; // the memory of direct writes
 
 use std::fmt::Debug;
 use std::io;

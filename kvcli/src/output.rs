@@ -1,9 +1,9 @@
 //! Prints results in every output mode.
 
 pub(crate) mod escape; // escapes bytes for a terminal
-pub(crate) mod holder;
+pub(crate) mod holder; // who holds a lease or a claim
 pub(crate) mod json; // the JSON output for scripts
-pub(crate) mod terminal; // size and colours of the terminal // who holds a lease or a claim
+pub(crate) mod terminal; // size and colours of the terminal
 
 use std::io::{
     Write, {self},

@@ -19,8 +19,8 @@ pub(crate) mod signals; // signals as events // the command line
 mod slow_turns; // where the slowest turns spent their time
 mod stream; // a socket with its buffers
 #[cfg(test)]
-mod tests;
-mod work_queues; // connections to read, to send on and to close // tests of the loop
+mod tests; // tests of the loop
+mod work_queues; // connections to read, to send on and to close
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,10 +1,10 @@
 //! Messages between clients and nodes. Each request has an id; replies may come in any order.
 
-pub mod health;
+pub mod health; // what is wrong with a node
 pub mod page; // keys with their values, as of one position
 pub mod reasons; // why a node refuses a request
 pub mod status; // the status of a node
-pub mod watch; // changes of keys // what is wrong with a node
+pub mod watch; // changes of keys
 
 use page::{BackupPart, Page};
 use raft::{Index, NodeId};

@@ -4,14 +4,14 @@
 //! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table
 //! in docs/reference/protocol.md follow from that.
 
-pub(crate) mod key;
+pub(crate) mod key; // the limits of keys, and ranges of them
 pub mod lease; // leases: keys that are deleted unless the lease is renewed
 pub(crate) mod level; // the level of a cluster
 pub mod lock; // named locks
 pub(crate) mod member; // members, and what they announce
 pub(crate) mod owned_op; // an operation that owns its keys and values
 pub mod transaction; // checks and writes of several keys
-pub mod user; // users and their roles // the limits of keys, and ranges of them
+pub mod user; // users and their roles
 
 pub use key::{validate_key, validate_keys};
 use lease::{LeaseOp, NewLease};

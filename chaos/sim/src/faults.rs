@@ -2,13 +2,13 @@
 //! parameters: if one is left out, the others stay the same.
 
 pub(crate) mod damage; // bad disks, and whether they are repaired
-pub(crate) mod effects;
+pub(crate) mod effects; // counts the effects of faults
 pub(crate) mod inject; // applies faults
 pub(crate) mod kind; // the kinds of faults
 pub(crate) mod lost_majority; // a new cluster after the loss of a majority
 pub(crate) mod moves; // machines that come back on other addresses
 pub(crate) mod recovery; // ends the faults: for a majority, then for all
-mod words; // faults as text // counts the effects of faults
+mod words; // faults as text
 
 use data::fake::Rot;
 use kind::FaultKind;

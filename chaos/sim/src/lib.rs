@@ -9,7 +9,7 @@
 //! The same seed gives the same run, event for event: `Report::trace_digest` proves it. So a failed
 //! run is simply repeated to record its last events ([`Failure::last_events`]).
 
-mod checks;
+mod checks; // invariants, checked at every step
 mod clients; // all who send requests: clerks, a hostile user and an operator
 mod cluster; // a cluster that a script controls, without random faults
 mod faults; // faults as data
@@ -18,7 +18,7 @@ mod network; // links, cuts and delays
 mod plan; // all settings of a run, drawn from its seed
 mod report; // the results of a run
 mod run; // runs a plan
-mod world; // the clock and the events // invariants, checked at every step
+mod world; // the clock and the events
 
 pub use clients::bank::{Account, Change, accounts, transaction, transfer, wrong_total};
 pub use clients::contents::{COUNTER, STROKE, as_read, lengthen, long_len, shorten, word};

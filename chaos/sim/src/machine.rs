@@ -5,8 +5,8 @@ pub(crate) mod disk; // a disk, and which log entries would survive a power cut
 pub(crate) mod environment; // the steps of a turn of a node
 pub(crate) mod outgoing; // the messages of one turn, and when they leave
 pub(crate) mod process; // starts, drives and kills processes
-pub(crate) mod programs;
-pub(crate) mod view; // the state of a node at one moment // versions of the program
+pub(crate) mod programs; // versions of the program
+pub(crate) mod view; // the state of a node at one moment
 
 use std::collections::VecDeque;
 

@@ -15,7 +15,7 @@ mod event; // events to log
 #[cfg(test)]
 mod fixture; // one node for tests
 pub mod limits; // bounds, with their reasons
-pub mod link;
+pub mod link; // outgoing connections, without their sockets
 pub mod metrics; // for Prometheus
 mod new_cluster; // the data of one member, or of a backup, as the beginning of a new cluster
 mod node; // the whole node, without sockets
@@ -25,7 +25,7 @@ mod replica; // one member of a Raft group
 mod requests; // requests of clients, pending and answered
 mod state; // the replicated state
 mod status; // the reply to a status request
-pub mod turn; // one turn of the event loop // outgoing connections, without their sockets
+pub mod turn; // one turn of the event loop
 
 pub use config::{MaxLogBytes, NodeConfig};
 pub use error::{ImageError, NodeError, TooOld};

@@ -88,7 +88,7 @@ pub enum Change {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteResult {
-    CommandOutput(Written),
+    Executed(Written),
     /// It had run before, with this result.
     Repeated(Written),
     /// A client has claimed a key for its cache, so it did not run. The same call may run later.
@@ -269,7 +269,7 @@ impl State {
             );
         }
         match admission {
-            Admission::Run => written.map(WriteResult::CommandOutput),
+            Admission::Run => written.map(WriteResult::Executed),
             Admission::Repeated(written) => Some(WriteResult::Repeated(written)),
             Admission::Expired => Some(WriteResult::SessionExpired),
             Admission::OutOfWindow | Admission::Foreign => Some(WriteResult::OutOfWindow),
@@ -389,9 +389,7 @@ mod tests {
         let seq = COUNT as u64 + 1;
         apply(seq, Op::Put { key: b"many0", value: b"stays" });
         let (slices, change, left) = apply(seq + 1, Op::DeletePrefix { prefix: b"many/" });
-        let Change::Write(_, WriteResult::CommandOutput(written)) = change else {
-            panic!("{change:?}")
-        };
+        let Change::Write(_, WriteResult::Executed(written)) = change else { panic!("{change:?}") };
         assert_eq!(
             (slices, written.outcome, left),
             (3, WriteOutcome::DeletedMany(COUNT as u64), 1)

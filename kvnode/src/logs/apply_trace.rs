@@ -110,7 +110,7 @@ impl ApplyTrace {
         }
         self.last = entry.index;
         let outcome = match result {
-            WriteResult::CommandOutput(written) => written.outcome.name(),
+            WriteResult::Executed(written) => written.outcome.name(),
             WriteResult::Repeated(_) => "repeated",
             WriteResult::Cached => "cached",
             WriteResult::SessionExpired => "expired",
@@ -226,7 +226,7 @@ mod tests {
     fn a_trace_continues_after_its_last_complete_line() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("trace");
-        let first = write(5, 1, WriteResult::CommandOutput(done(5)));
+        let first = write(5, 1, WriteResult::Executed(done(5)));
         let mut trace = open(&path);
         trace.add(&first).unwrap();
         assert_eq!(text(&path), "", "not before the flush");

@@ -25,7 +25,7 @@ pub(crate) enum Fact {
         entry: EntryId,
         known_in: Term,
     },
-    NextCall(ReadId),
+    ReadStarted(ReadId),
     Served {
         read: ReadId,
         index: Index,
@@ -81,7 +81,7 @@ impl History {
                 })
             }
             Fact::Committed { entry, known_in } => self.commit(*entry, *known_in),
-            Fact::NextCall(read) => {
+            Fact::ReadStarted(read) => {
                 self.read_floors.insert(*read, Index(self.committed.len() as u64));
                 Ok(())
             }

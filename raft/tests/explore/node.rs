@@ -216,7 +216,7 @@ impl Node {
             Event::Propose => _ = node.raft.propose(10).expect("a leader that is not busy"),
             Event::Read(read) => {
                 node.raft.read(*read).expect("there is a leader to ask");
-                said.facts.push(Fact::NextCall(*read));
+                said.facts.push(Fact::ReadStarted(*read));
             }
             Event::Break(peer) => node.raft.peer_unreachable(*peer),
             Event::Saved => {

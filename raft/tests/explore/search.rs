@@ -349,7 +349,7 @@ impl Space {
                     }
                     Fact::Served { .. } => self.seen.reads += 1,
                     Fact::Installed => self.seen.installs += 1,
-                    Fact::Voted { .. } | Fact::NextCall(_) | Fact::Failed(_) => {}
+                    Fact::Voted { .. } | Fact::ReadStarted(_) | Fact::Failed(_) => {}
                 }
             }
             reached.history = self.histories.number(history);

@@ -6,5 +6,5 @@ mod brute; // compares short histories with a search through all orders
 mod format; // histories as text
 mod good; // histories of a single copy are never rejected
 mod make; // random histories of a single copy
-mod positions_and_versions;
-mod several; // operations on several keys // histories in which only some operations have them
+mod positions_and_versions; // histories in which only some operations have them
+mod several; // operations on several keys

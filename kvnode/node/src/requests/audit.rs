@@ -191,7 +191,7 @@ impl Audit {
             let ((_, term), record) = first.remove_entry();
             let outcome = match applied.change {
                 _ if term != applied.entry.term => continue,
-                Change::Write(_, WriteResult::CommandOutput(written)) => written.outcome.name(),
+                Change::Write(_, WriteResult::Executed(written)) => written.outcome.name(),
                 Change::Write(_, WriteResult::Repeated(written)) => {
                     self.note(AuditRecord {
                         operations: repeated(),
@@ -329,12 +329,12 @@ mod tests {
             });
             taken(&mut audit)
         };
-        assert_eq!(apply(5, 1, WriteResult::CommandOutput(written)), []);
-        assert_eq!(apply(6, 2, WriteResult::CommandOutput(written)), [("put", "done")]);
+        assert_eq!(apply(5, 1, WriteResult::Executed(written)), []);
+        assert_eq!(apply(6, 2, WriteResult::Executed(written)), [("put", "done")]);
         assert_eq!(apply(7, 2, WriteResult::Repeated(written)), [("retry", "repeated")]);
         assert_eq!(apply(8, 2, WriteResult::Cached), [], "it is written again");
         assert_eq!(
-            apply(9, 3, WriteResult::CommandOutput(written)),
+            apply(9, 3, WriteResult::Executed(written)),
             [],
             "another leader has replaced it"
         );

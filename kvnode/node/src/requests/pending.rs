@@ -182,9 +182,7 @@ impl Requests {
 
 fn reply_to(result: WriteResult) -> Reply {
     match result {
-        WriteResult::CommandOutput(written) | WriteResult::Repeated(written) => {
-            Reply::Written(written)
-        }
+        WriteResult::Executed(written) | WriteResult::Repeated(written) => Reply::Written(written),
         WriteResult::Cached => Reply::Busy { reason: BusyReason::Unwanted },
         WriteResult::SessionExpired => Reply::SessionExpired,
         WriteResult::OutOfWindow => Reply::Rejected { reason: RejectedReason::Sequence },
