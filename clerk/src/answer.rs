@@ -49,6 +49,14 @@ pub enum Answer {
         /// In the order of the log.
         changes: Vec<Change>,
     },
+    /// The result of a `Range`.
+    Range(wire::RangePage),
+    /// The result of an `Events`.
+    Events(wire::EventsPage),
+    /// The result of a `LeaseKeys`.
+    LeaseKeys(wire::LeaseKeys),
+    /// The result of a full transaction that has taken effect. One that has not gives `Written`.
+    Transacted(Transacted),
     /// The result of a `Leases`.
     Leases {
         /// By id.
@@ -90,10 +98,11 @@ pub enum Answer {
 
 impl Answer {
     pub(crate) fn written(self) -> Written {
-        let Answer::Written(written) = self else {
-            unreachable!("the core answers what was asked")
-        };
-        written
+        match self {
+            Answer::Written(written) => written,
+            Answer::Transacted(done) => done.written(),
+            _ => unreachable!("the core answers what was asked"),
+        }
     }
 
     pub(crate) fn page(self) -> (Page, Option<Cursor>) {
@@ -164,4 +173,35 @@ pub struct Incremented {
     pub version: u64,
     /// The log index of the write.
     pub position: Index,
+}
+
+/// A full transaction has taken effect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Transacted {
+    /// Its log index.
+    pub position: Index,
+    /// The log index of the last change of any key: `position` if it has changed one.
+    pub revision: Index,
+    /// A bit for each transaction that was reached, in order from the lowest: whether its compares
+    /// held. See [`wire::Txn::taken`].
+    pub branches: u64,
+    /// The number of keys that it has deleted.
+    pub deleted: u32,
+    /// A page for each read that was taken, in order. `None`: they are gone from the history, as
+    /// after a late retry.
+    pub reads: Option<Vec<wire::RangePage>>,
+}
+
+impl Transacted {
+    /// Whether the outermost compares held.
+    pub fn succeeded(&self) -> bool {
+        self.branches & 1 == 1
+    }
+
+    /// The same without the reads, as a session keeps it.
+    pub fn written(&self) -> Written {
+        let outcome =
+            wire::WriteOutcome::Decided { branches: self.branches, deleted: self.deleted };
+        Written { outcome, version: self.revision.0, position: self.position }
+    }
 }

@@ -597,6 +597,20 @@ impl Core {
                 let watch = wire::Watch { from, to, since: *since, keys_only: *keys_only, wait_ms };
                 wire::encode_request(request.0, &wire::Request::Watch(watch), &mut bytes);
             }
+            (Request::Range { read, stale }, ..) => {
+                let range = wire::Request::Range { stale: *stale, read: read.clone() };
+                wire::encode_request(request.0, &range, &mut bytes);
+            }
+            (Request::Events(read), ..) => {
+                let since =
+                    read.since.map(|since| since.min(raft::Index(raft::TERM_AND_INDEX_LIMIT - 1)));
+                let read = wire::EventsRead { since, wait_ms: call.wait_ms(), ..read.clone() };
+                wire::encode_request(request.0, &wire::Request::Events(read), &mut bytes);
+            }
+            (Request::LeaseKeys { lease, from }, ..) => {
+                let keys = wire::Request::LeaseKeys { lease: *lease, from: from.as_deref() };
+                wire::encode_request(request.0, &keys, &mut bytes);
+            }
             (Request::ChangeMembers(change), ..) => {
                 let before = *call.tried_after.get_or_insert(self.sessions.known_index());
                 let request_body = wire::Request::ChangeMembers {
@@ -821,7 +835,7 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
         _ => {}
     }
     let preferred = match &call.request {
-        Request::Watch { .. } => servers.watched,
+        Request::Watch { .. } | Request::Events(_) => servers.watched,
         request if request.prefers_leader() => servers.leader,
         _ => None,
     };

@@ -5,8 +5,9 @@ use std::io;
 use raft::Index;
 use wire::client::WriteError;
 use wire::limits::{
-    CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX, KEY_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TTL_MS_MIN,
-    VALUE_LEN_MAX, VALUES_LEN_MAX,
+    CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX, EXAMINED_MAX, HISTORY_BYTES_MAX, HISTORY_BYTES_MIN,
+    KEY_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TTL_MS_MIN, TXN_DEPTH_MAX, VALUE_LEN_MAX,
+    VALUES_LEN_MAX,
 };
 use wire::{RejectedReason, WriteOutcome, Written};
 
@@ -40,8 +41,8 @@ pub enum ClerkError {
         /// requested.
         endpoints: Vec<Tried>,
     },
-    /// No node that was asked has all changes since the position from which to watch. Read the keys
-    /// again, then watch from there.
+    /// The history does not go back to the position. To watch, read the keys again, and continue
+    /// from there.
     #[error("the changes since then are no longer kept, only those after position {}", oldest.0)]
     PositionGone {
         /// The oldest position from which a node can continue.
@@ -90,7 +91,7 @@ pub enum ClerkError {
         /// The last transactions may still have been committed, all of them or none.
         unknown: bool,
     },
-    /// The key to delete does not exist.
+    /// The key to delete or update does not exist.
     #[error("no such key")]
     KeyNotFound,
     /// The key is not as expected. Nothing was changed.
@@ -108,6 +109,9 @@ pub enum ClerkError {
     /// The lease does not exist, or has ended. Nothing was changed.
     #[error("no such lease, or it has ended")]
     LeaseNotFound,
+    /// A lease with the chosen id exists. Nothing was changed.
+    #[error("a lease with this id exists")]
+    LeaseExists,
     /// Others held the lock until the wait was over.
     #[error("the lock is held by others")]
     LockHeld,
@@ -162,8 +166,24 @@ pub(crate) fn effective(written: Written) -> Result<Written, ClerkError> {
         | W::Swapped
         | W::Incremented(_)
         | W::Committed
+        | W::Decided { .. }
         | W::Waiting => return Ok(written),
-        W::NotFound => ClerkError::KeyNotFound,
+        W::LeaseExists => ClerkError::LeaseExists,
+        W::WriteFailed { error: WriteError::PositionGone, .. } => {
+            ClerkError::PositionGone { oldest: Index(written.version) }
+        }
+        W::WriteFailed { error: WriteError::KeyWrittenTwice, .. } => {
+            ClerkError::Rejected { reason: RejectedReason::KeyWrittenTwice }
+        }
+        W::WriteFailed { error: WriteError::TooLarge, .. } => {
+            ClerkError::Rejected { reason: RejectedReason::TooLarge }
+        }
+        W::WriteFailed { error: WriteError::NoSuchPosition, .. } => {
+            ClerkError::Rejected { reason: RejectedReason::NoSuchPosition }
+        }
+        W::NotFound | W::WriteFailed { error: WriteError::KeyNotFound, .. } => {
+            ClerkError::KeyNotFound
+        }
         W::NotSwapped => ClerkError::NotSwapped { version: written.version },
         W::NotANumber | W::WriteFailed { error: WriteError::NotANumber, .. } => {
             ClerkError::NotANumber
@@ -218,15 +238,22 @@ fn rejected(reason: RejectedReason) -> String {
                                   yet: upgrade them, and see `kvcli cluster level`"
             .into(),
         RejectedReason::TooLarge => {
-            let (mib, values) = (TRANSACTION_LEN_MAX >> 20, VALUES_LEN_MAX >> 20);
+            let (kib, values) = (TRANSACTION_LEN_MAX >> 10, VALUES_LEN_MAX >> 20);
             format!(
                 "rejected: too large: a transaction has at most {KEYS_MAX} checks, {KEYS_MAX} \
-                 writes and {mib} MiB, a read {KEYS_MAX} keys and {values} MiB of values"
+                 writes, {kib} KiB and {TXN_DEPTH_MAX} levels, and examines {EXAMINED_MAX} keys; \
+                 a read has {KEYS_MAX} keys and {values} MiB of values"
             )
         }
+        RejectedReason::LeaseId => "rejected: the chosen id of a lease must be 2^56 or more".into(),
+        RejectedReason::Budget => format!(
+            "rejected: the history takes from {} MiB to {} MiB",
+            HISTORY_BYTES_MIN >> 20,
+            HISTORY_BYTES_MAX >> 20
+        ),
         RejectedReason::KeyWrittenTwice => "rejected: the transaction writes a key twice".into(),
         RejectedReason::NoSuchPosition => {
-            "rejected: the cluster's log has not reached the position from which to watch".into()
+            "rejected: the cluster's log has not reached the position: see `kvcli status`".into()
         }
         RejectedReason::Ttl => {
             format!(

@@ -2,6 +2,7 @@
 
 pub(crate) mod blocking; // waits for a future
 pub(crate) mod guard; // locks and leases
+mod history; // reads of the past, and full transactions
 pub(crate) mod scan; // reading many keys, page by page
 pub(crate) mod transaction; // several keys at once, all or nothing
 pub(crate) mod watch; // changes of keys, as they happen
@@ -151,11 +152,15 @@ impl AsyncClerk {
         self.worker.order(|reply| Order::Sleep(time, reply))
     }
 
-    /// Keeps the write for `settle` if its outcome is unknown.
     pub(crate) async fn attempt(&self, op: Op<'_>) -> Result<Written, ClerkError> {
-        self.call(op.into()).await.map(Answer::written).inspect_err(|error| {
+        self.call_write(|| op.into()).await.map(Answer::written)
+    }
+
+    /// Keeps the write for `settle` if its outcome is unknown.
+    async fn call_write(&self, request: impl Fn() -> Request) -> Result<Answer, ClerkError> {
+        self.call(request()).await.inspect_err(|error| {
             let mut unsettled = locked(&self.unsettled);
-            error.resume().into_iter().for_each(|token| unsettled.push_front((*token, op.into())));
+            error.resume().into_iter().for_each(|token| unsettled.push_front((*token, request())));
             unsettled.truncate(UNSETTLED_MAX);
         })
     }
@@ -191,6 +196,7 @@ macro_rules! operations {
         }
     };
 }
+use operations;
 
 operations! {
     /// Reads `key`, with the effects of all calls that finished before this one began.

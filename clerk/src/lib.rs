@@ -29,7 +29,7 @@ pub mod resume_token; // settles a write of unknown outcome
 pub use core::{CallNumber, Timeouts};
 
 pub use address::AddressError;
-pub use answer::{Answer, Cursor, Deleted, Incremented, Reading, StaleReading, Stored};
+pub use answer::{Answer, Cursor, Deleted, Incremented, Reading, StaleReading, Stored, Transacted};
 pub use cache::{Buffered, CacheOptions, Cached, Listing};
 pub use driver::Driver;
 pub use endpoint::{parse_endpoint, parse_endpoints};
@@ -61,7 +61,9 @@ pub use tls::{Client as Tls, FileError as TlsError};
 /// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
 pub use wire;
 pub use wire::{
-    AccessToken, BusyReason, Change, ChangeKind, ClaimState, Expect, Item, KeyLease, LeaseId,
-    LeaseStatus, LockClaim, MemberChange, MemberRole, NewLease, NodeStatus, Op, OwnedOp, Page,
-    RefusedReason, RejectedReason, SessionId, User, Value, WriteOutcome, Written,
+    AccessToken, At, BusyReason, Change, ChangeKind, ClaimState, Compare, EventsPage, EventsRead,
+    Expect, Item, KeyEvent, KeyLease, KeyRecord, KeyWrite, LeaseId, LeaseKeys, LeaseStatus,
+    LockClaim, MemberChange, MemberRole, NewLease, NodeStatus, Op, Operand, OwnedOp, Page,
+    RangePage, RangeRead, RefusedReason, RejectedReason, Relation, SessionId, Step, Txn, User,
+    Value, WriteOutcome, Written,
 };

@@ -80,6 +80,22 @@ pub enum Request {
         /// If there is no change for this long, the answer has none.
         wait_ms: u32,
     },
+    /// Reads a page of a range of keys, now or in the past.
+    Range {
+        /// The keys.
+        read: wire::RangeRead,
+        /// Read what any one node has applied, leader or not. The values may be old.
+        stale: bool,
+    },
+    /// Reads or awaits changes with their records. Any node can answer.
+    Events(wire::EventsRead),
+    /// Reads a lease and a page of its keys.
+    LeaseKeys {
+        /// Its id.
+        lease: wire::LeaseId,
+        /// The first key, included. `None`: no keys are wanted.
+        from: Option<Vec<u8>>,
+    },
     /// The status of the node at this address. It is asked once, and any failure ends the call.
     Status {
         /// `HOST:PORT`.
@@ -128,6 +144,8 @@ impl Request {
             self,
             Request::GetStale { .. }
                 | Request::Watch { .. }
+                | Request::Events(_)
+                | Request::Range { stale: true, .. }
                 | Request::GetMany { stale: true, .. }
                 | Request::Scan(Range { stale: true, .. })
         )
@@ -145,6 +163,8 @@ impl Request {
     pub(crate) fn check(&self) -> Result<(), RejectedReason> {
         match self {
             Request::Write(op) => op.validate(),
+            Request::Range { read, .. } => wire::validate_range(&read.from, read.to.as_deref()),
+            Request::Events(read) => wire::validate_range(&read.from, read.to.as_deref()),
             Request::Get { key } | Request::GetStale { key } => wire::validate_key(key),
             Request::GetMany { keys, .. } => {
                 wire::validate_keys(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>())

@@ -225,8 +225,14 @@ fn positions_and_versions_rise_through_restores_and_recoveries_and_locks_end() {
 fn a_backup_of_an_older_version_is_restored_with_a_warning() {
     let (mut writer, mut record, mut bytes) =
         (backup::Writer::new(raft::ClusterId(1), raft::Index(9), 0, None), Vec::new(), Vec::new());
-    wire::image::KeyImage { version: 1, modified: raft::Index(9), key: b"k", value: b"v" }
-        .encode(None, &mut record);
+    wire::image::KeyImage {
+        life: None,
+        version: 1,
+        modified: raft::Index(9),
+        key: b"k",
+        value: b"v",
+    }
+    .encode(None, &mut record);
     writer.push(&record, &mut bytes).and_then(|()| writer.finish(&mut bytes)).expect("a backup");
     let dir = place::directory();
     let file = dir.path().join("old");

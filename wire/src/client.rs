@@ -2,6 +2,7 @@
 
 pub mod health; // what is wrong with a node
 pub mod page; // keys with their values, as of one position
+pub mod range; // reads of the present and the past
 pub mod reasons; // why a node refuses a request
 pub mod status; // the status of a node
 pub mod watch; // changes of keys
@@ -24,6 +25,7 @@ use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame};
 use crate::hello::{MemberAddress, write_later_fields};
 use crate::limits::{COMMAND_LEN_MAX, KEY_LEN_MAX};
+use crate::{EventsPage, EventsRead, LeaseId, LeaseKeys, RangePage, RangeRead, validate_range};
 
 encoded! {
     /// A request of a client.
@@ -119,6 +121,22 @@ encoded! {
             /// 0 begins a backup. Each further request has the next number.
             part: u64,
         } = 20,
+        /// Reads a range of keys, now or in the past. The reply is `Range` or `PositionGone`.
+        Range {
+            /// Whether to read what this node has applied; otherwise the read is linearizable.
+            stale: bool,
+            /// The keys.
+            read: RangeRead,
+        } = 21,
+        /// Reads or awaits changes with their records. The reply is `Events` or `PositionGone`.
+        Events(EventsRead) = 22,
+        /// Reads a lease and its keys.
+        LeaseKeys {
+            /// Its id.
+            lease: LeaseId,
+            /// The first key, included. `None`: no keys are wanted.
+            from: Option<&'a [u8]>,
+        } = 23,
     }
 
     /// A change of the membership. Members are named, because people make such changes.
@@ -280,10 +298,12 @@ encoded! {
             /// replies.
             changes: Vec<Change> as Many,
         } = 19,
-        /// This node no longer has the changes after the position in the request. Others may.
+        /// This node no longer has the changes after the position in the request.
         PositionGone {
             /// It has those after this one.
             oldest: Index,
+            /// Whether other nodes would say the same.
+            everywhere: bool as Later<bool>,
         } = 20,
         /// Some leases.
         Leases {
@@ -334,6 +354,19 @@ encoded! {
         } = 25,
         /// A part of a backup.
         Backup(BackupPart) = 28,
+        /// Keys of a range.
+        Range(RangePage) = 29,
+        /// Changes with their records.
+        Events(EventsPage) = 30,
+        /// A lease and its keys.
+        LeaseKeys(LeaseKeys) = 31,
+        /// A full transaction has taken effect. Every retry gets the same reads, or none.
+        Transacted {
+            /// Its outcome is `Decided`.
+            written: Written,
+            /// A page for each read that was taken. `None`: the history no longer has them.
+            reads: Option<Vec<RangePage>> as Option<Many>,
+        } = 32,
     }
 
     /// The result of a write.
@@ -341,7 +374,8 @@ encoded! {
     pub struct Written {
         /// Whether it has changed anything, and if not, why.
         pub outcome: WriteOutcome,
-        /// The key's version afterwards; 0 if the key does not exist.
+        /// The key's version afterwards; 0 if the key does not exist. With `Decided`: the position
+        /// of the last change of any key. With the error `PositionGone`: the oldest position.
         pub version: u64,
         /// The log index of the write.
         pub position: Index,
@@ -373,7 +407,7 @@ encoded! {
         Committed = 10,
         /// Transaction: this check did not hold, counted from 0. Nothing changed.
         CheckFailed(u16) = 11,
-        /// Transaction: a write is impossible, so nothing changed.
+        /// Transaction or compaction: a step is impossible, so nothing changed.
         WriteFailed {
             /// Which one, counted from 0.
             write: u16,
@@ -390,6 +424,16 @@ encoded! {
         ClaimNotFound = 16,
         /// User: nothing changed.
         UserUnchanged(UserError) = 17,
+        /// Full transaction: the chosen steps have taken effect.
+        Decided {
+            /// A bit for each transaction that was reached, in order from the lowest: whether its
+            /// compares held.
+            branches: u64,
+            /// The number of keys that it has deleted.
+            deleted: u32,
+        } = 18,
+        /// A lease with the chosen id exists. Nothing changed.
+        LeaseExists = 19,
     }
 
     /// Why a write of a transaction is impossible.
@@ -403,6 +447,17 @@ encoded! {
         Overflow = 3,
         /// The lease does not exist, or has ended.
         LeaseNotFound = 4,
+        /// The key to update does not exist.
+        KeyNotFound = 5,
+        /// Another step writes or deletes the same key.
+        KeyWrittenTwice = 6,
+        /// It would examine more than `EXAMINED_MAX` keys, return more than `VALUES_LEN_MAX` bytes,
+        /// or reach more than 64 transactions.
+        TooLarge = 7,
+        /// The history no longer has the position.
+        PositionGone = 8,
+        /// The log has not reached the position.
+        NoSuchPosition = 9,
     }
 
     /// A value with its version.
@@ -429,6 +484,10 @@ impl Request<'_> {
             Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
                 from.len() + to.map_or(0, <[u8]>::len)
             }
+            Request::Range { read: RangeRead { from, to, .. }, .. }
+            | Request::Events(EventsRead { from, to, .. }) => {
+                from.len() + to.as_ref().map_or(0, Vec::len)
+            }
             Request::Write { command } => command.len(),
             request => Request::longest_bytes(request),
         }
@@ -441,14 +500,12 @@ impl Request<'_> {
         match self {
             Request::Get { key } | Request::GetStale { key } => crate::validate_key(key),
             Request::GetMany { keys, .. } => crate::validate_keys(keys),
-            // The range after a key begins with one more byte.
             Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
-                at_most(
-                    from.len().max(to.map_or(0, <[u8]>::len)),
-                    KEY_LEN_MAX + 1,
-                    RejectedReason::KeyTooLong,
-                )
+                validate_range(from, *to)
             }
+            Request::Range { read: RangeRead { from, to, .. }, .. }
+            | Request::Events(EventsRead { from, to, .. }) => validate_range(from, to.as_deref()),
+            Request::LeaseKeys { from, .. } => validate_range(b"", *from),
             Request::WaitLock { name, .. } | Request::Locks { from: name, .. } => {
                 at_most(name.len(), KEY_LEN_MAX, RejectedReason::KeyTooLong)
             }
@@ -569,6 +626,9 @@ impl WriteOutcome {
             WriteOutcome::Waiting => "waiting",
             WriteOutcome::ClaimNotFound => "claim_not_found",
             WriteOutcome::UserUnchanged(_) => "user_unchanged",
+            WriteOutcome::Decided { branches, .. } if branches & 1 == 1 => "then",
+            WriteOutcome::Decided { .. } => "else",
+            WriteOutcome::LeaseExists => "lease_exists",
         }
     }
 }
@@ -847,7 +907,7 @@ mod tests {
                 ),
             );
         }
-        pinned(Reply::PositionGone { oldest: position }, "14 0400000000000000");
+        pinned(Reply::PositionGone { everywhere: false, oldest: position }, "14 0400000000000000");
     }
 
     #[test]

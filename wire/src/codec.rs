@@ -121,11 +121,14 @@ pub enum DecodeError {
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
     offset: usize,
+    /// The items of nested lists so far, and how many of these lists are open.
+    pub(crate) items: usize,
+    pub(crate) depth: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { bytes, offset: 0 }
+        Reader { bytes, offset: 0, items: 0, depth: 0 }
     }
 
     pub(crate) fn offset(&self) -> usize {

@@ -4,6 +4,7 @@
 //! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table
 //! in docs/reference/protocol.md follow from that.
 
+pub mod history; // compaction, and the size of the history
 pub(crate) mod key; // the limits of keys, and ranges of them
 pub mod lease; // leases: keys that are deleted unless the lease is renewed
 pub(crate) mod level; // the level of a cluster
@@ -11,11 +12,12 @@ pub mod lock; // named locks
 pub(crate) mod member; // members, and what they announce
 pub(crate) mod owned_op; // an operation that owns its keys and values
 pub mod transaction; // checks and writes of several keys
+pub mod txn; // full transactions
 pub mod user; // users and their roles
 
 pub use key::{validate_key, validate_keys};
 use lease::{LeaseOp, NewLease};
-pub use level::{ClusterLevel, LEVEL_MAX, OWNERS_LEVEL};
+pub use level::{ClusterLevel, HISTORY_LEVEL, LEVEL_MAX, OWNERS_LEVEL};
 use lock::LockOp;
 pub use member::{Announce, Member, MemberRole};
 use raft::{Index, NodeId};
@@ -24,7 +26,8 @@ use user::{Author, TokenHash, UserOp};
 
 use crate::client::reasons::RejectedReason;
 use crate::codec::{DecodeError, Field, Many, Reader, newtypes, read_list, write_list};
-use crate::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
+use crate::limits::{KEY_LEN_MAX, LEN_MAX_BELOW_LEVEL_5, VALUE_LEN_MAX};
+use crate::{LeaseId, Step, Txn};
 
 /// Version of the encoding of commands and memberships: the first byte of each.
 pub const COMMAND_VERSION: u8 = 1;
@@ -59,6 +62,13 @@ macro_rules! operations {
                 Lock(LockOp<'a>) = 10,
                 /// Changes the users.
                 User(UserOp<'a>) = 11,
+                /// A full transaction. Make it with `OwnedOp::from`.
+                Txn {
+                    /// A `Txn`.
+                    encoded: &'a [u8],
+                } = 12,
+                /// Compacts the history, or sets its size.
+                History(history::HistoryOp) = 13,
             }
         }
 
@@ -67,14 +77,16 @@ macro_rules! operations {
             pub fn key(&self) -> Option<&'a [u8]> {
                 match self {
                     $($(#[cfg(feature = $feature)])? Op::$op { key, .. } => Some(key),)*
-                    Op::Transaction(_) | Op::Lease(_) | Op::DeletePrefix { .. } | Op::Lock(_)
-                        | Op::User(_) => None,
+                    _ => None,
                 }
             }
 
             /// The level at which the operation exists.
             pub fn level(&self) -> u16 {
                 match self {
+                    op if Op::longest_bytes(op) > LEN_MAX_BELOW_LEVEL_5 => HISTORY_LEVEL,
+                    Op::Txn { .. } | Op::History(_) => HISTORY_LEVEL,
+                    Op::Lease(LeaseOp::GrantAs { .. }) => HISTORY_LEVEL,
                     $(
                         $(
                             #[cfg(feature = $feature)]
@@ -125,7 +137,7 @@ operations! {
     } = 7 at 2,
     /// Writes the present value again, so that the key gets a new version. It exists to test a
     /// cluster of two versions.
-    Touch {} = 250 at 5 when "next-level",
+    Touch {} = 250 at 6 when "next-level",
 }
 
 encoded! {
@@ -178,6 +190,12 @@ encoded! {
             /// The operation.
             op: Op<'a>,
         } = 7,
+        /// Drops old changes, because disks or memory are too small for the budget of the history.
+        /// It exists from level 5 on.
+        TrimHistory {
+            /// The size that is left, at most.
+            bytes: u64,
+        } = 8,
     }
 
     /// Identifies a call, which takes effect once, however often it is sent.
@@ -209,36 +227,50 @@ impl<'a> Op<'a> {
         Op::write(self, out);
     }
 
-    /// The number of keys to write.
+    /// A valid transaction of either form, as a full one.
+    pub fn txn(&self) -> Option<Txn<'a>> {
+        match *self {
+            Op::Transaction(transaction) => Some(transaction.into()),
+            Op::Txn { encoded } => Txn::decode(encoded).ok(),
+            _ => None,
+        }
+    }
+
+    /// The number of single keys that it may write.
     pub fn key_count(&self) -> usize {
-        match self {
-            Op::Transaction(transaction) => transaction.writes().len(),
-            Op::Lease(_) | Op::DeletePrefix { .. } | Op::Lock(_) | Op::User(_) => 0,
-            _ => 1,
+        if self.key().is_some() { 1 } else { self.keys().len() }
+    }
+
+    /// The existing leases that it may use, each once.
+    pub fn leases(&self) -> std::collections::BTreeSet<LeaseId> {
+        match *self {
+            Op::PutLeased { lease, .. } | Op::Lock(LockOp::Claim { lease, .. }) => {
+                lease.existing().into_iter().collect()
+            }
+            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => [lease].into(),
+            _ => self
+                .txn()
+                .iter()
+                .flat_map(Txn::all_steps)
+                .filter_map(|step| step.lease()?.existing())
+                .collect(),
         }
     }
 
     /// Whether it may create a lease or a claim.
     pub fn has_holder(&self) -> bool {
-        match self {
-            Op::Transaction(transaction) => {
-                transaction.writes().any(|write| Op::from(write).has_holder())
-            }
-            Op::PutLeased { lease, .. } => matches!(lease, NewLease::Ttl { .. }),
-            op => matches!(
-                op,
-                Op::Lease(LeaseOp::Grant { .. })
-                    | Op::Lock(LockOp::Claim { .. } | LockOp::Cache { .. })
-            ),
+        let is_new = |lease: NewLease| lease.existing().is_none();
+        match *self {
+            Op::PutLeased { lease, .. } => is_new(lease),
+            Op::Lease(op) => matches!(op, LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }),
+            Op::Lock(op) => matches!(op, LockOp::Claim { .. } | LockOp::Cache { .. }),
+            _ => self.txn().is_some_and(|txn| txn.all_steps().filter_map(Step::lease).any(is_new)),
         }
     }
 
-    /// The keys to write.
+    /// The single keys that it may write.
     pub fn keys(&self) -> Vec<&'a [u8]> {
-        match self {
-            Op::Transaction(transaction) => transaction.writes().map(|write| write.key()).collect(),
-            op => op.key().into_iter().collect(),
-        }
+        self.txn().iter().flat_map(Txn::all_steps).filter_map(Step::key).chain(self.key()).collect()
     }
 
     /// Checks the limits of key and values. This is separate from decoding, so that a client with
@@ -246,6 +278,8 @@ impl<'a> Op<'a> {
     pub fn validate(&self) -> Result<(), RejectedReason> {
         match self {
             Op::Transaction(transaction) => return transaction.validate(),
+            Op::Txn { encoded } => return Txn::decode(encoded)?.validate(),
+            Op::History(history) => return history.validate(),
             Op::Lease(lease) => return lease.validate(),
             Op::Lock(lock) => return lock.validate(),
             Op::User(user) => return user.validate(),

@@ -14,10 +14,14 @@
 //! |    7 | a `User`                            | by name            |
 //! |    8 | a user (name) and a `SessionImage`  | as those of type 2 |
 //! |    9 | a `HorizonImage`                    | by name            |
+//! |   10 | an optional lease, a `Life`, a `KeyImage` | as those of type 3 |
+//! |   11 | a `HistoryImage`                    | one, from level 5  |
+//! |   12 | a `PartImage`                       | by prefix          |
+//! |   13 | a `ChangeImage`                     | by part and offset |
 //!
-//! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys.
-//! The head has the numbers of sessions and keys and the digest of the state, so a truncated or
-//! changed image is recognised.
+//! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys,
+//! then the history. The head has the numbers of sessions and keys and the digest of the state, so
+//! a truncated or changed image is recognised.
 //!
 //! A later level may add fields at the end of the head, and types of records, as level 2 did with
 //! leases and locks. An older program ignores such fields, and refuses the image because of the
@@ -133,6 +137,77 @@ encoded! {
         pub horizon: Index,
     }
 
+    /// Since when a key exists.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Life {
+        /// The log index of the write that created it.
+        pub created: Index,
+        /// The number of writes since then, including that one.
+        pub writes: u64,
+    }
+
+    /// The summary of the history.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+    pub struct HistoryImage {
+        /// In bytes. `None`: the default.
+        pub budget: Option<u64>,
+        /// The log index of the last change of any key.
+        pub revision: Index,
+        /// The position of the last compaction.
+        pub compacted: Index,
+        /// The size of all changes that were ever added, in bytes.
+        pub added_bytes: u64,
+    }
+
+    /// A part of the history. Its changes follow.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct PartImage<'a> {
+        /// All changes of its keys after this position are kept.
+        pub oldest: Index,
+        /// The cluster time of that position, in milliseconds.
+        pub oldest_ms: u64,
+        /// Whether a user may write this prefix.
+        pub is_granted: bool,
+        /// The beginning of its keys.
+        pub prefix: &'a [u8],
+    }
+
+    /// A change in the history.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct ChangeImage<'a> {
+        /// `HistoryImage::added_bytes` after it was added.
+        pub offset: u64,
+        /// Its log index.
+        pub position: Index,
+        /// Its cluster time, in milliseconds.
+        pub time_ms: u64,
+        /// What has happened.
+        pub kind: crate::ChangeKind,
+        /// For an append: the length of the value before it.
+        pub kept_len: u32,
+        /// The key.
+        pub key: &'a [u8] as Key,
+        /// `None`: the key did not exist.
+        pub old: Option<OldImage<'a>>,
+    }
+
+    /// The record that a change has replaced.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct OldImage<'a> {
+        /// Its version.
+        pub version: u64,
+        /// The log index of its last write.
+        pub modified: Index,
+        /// Since when the key had existed.
+        pub life: Life,
+        /// Its lease.
+        pub lease: Option<LeaseId>,
+        /// CRC-32C of the whole value.
+        pub checksum: u32,
+        /// Empty for an append.
+        pub value: &'a [u8] as Rest,
+    }
+
     /// A key with its value.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct KeyImage<'a> {
@@ -140,6 +215,8 @@ encoded! {
         pub version: u64,
         /// The log index of the last write.
         pub modified: Index,
+        /// `None`: that write has created the key.
+        pub life: Option<Life> as InFront,
         /// The key.
         pub key: &'a [u8] as Key,
         /// Its value.
@@ -164,6 +241,12 @@ pub enum Record<'a> {
     Claim(ClaimImage<'a>),
     /// A key, with its lease if it has one.
     Key(Option<LeaseId>, KeyImage<'a>),
+    /// The summary of the history.
+    History(HistoryImage),
+    /// A part of the history.
+    Part(PartImage<'a>),
+    /// A change of the last part.
+    Change(ChangeImage<'a>),
 }
 
 fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
@@ -205,10 +288,38 @@ impl HorizonImage {
 impl KeyImage<'_> {
     /// Appends the record.
     pub fn encode(&self, lease: Option<LeaseId>, out: &mut Vec<u8>) {
+        if let Some(life) = &self.life {
+            return encode_record(out, 10, |out| {
+                Option::<LeaseId>::write(&lease, out);
+                Life::write(life, out);
+                KeyImage::write(self, out);
+            });
+        }
         encode_record(out, if lease.is_some() { 5 } else { 3 }, |out| {
             lease.iter().for_each(|lease| LeaseId::write(lease, out));
             KeyImage::write(self, out);
         });
+    }
+}
+
+impl HistoryImage {
+    /// Appends the record.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        encode_record(out, 11, |out| HistoryImage::write(self, out));
+    }
+}
+
+impl PartImage<'_> {
+    /// Appends the record.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        encode_record(out, 12, |out| PartImage::write(self, out));
+    }
+}
+
+impl ChangeImage<'_> {
+    /// Appends the record.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        encode_record(out, 13, |out| ChangeImage::write(self, out));
     }
 }
 
@@ -256,6 +367,15 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         4 => Record::Lease(decode(body)?),
         6 => Record::Claim(decode(body)?),
         7 => Record::User(decode(body)?),
+        10 => {
+            let mut reader = Reader::new(body);
+            let lease = Option::<LeaseId>::read(&mut reader, "lease")?;
+            let life = Some(Life::read(&mut reader, "life")?);
+            Record::Key(lease, KeyImage { life, ..KeyImage::read(&mut reader, "key")? })
+        }
+        11 => Record::History(decode(body)?),
+        12 => Record::Part(decode(body)?),
+        13 => Record::Change(decode(body)?),
         _ => {
             let mut reader = Reader::new(body);
             Record::Key(
@@ -296,7 +416,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let mut header = Reader::new(bytes);
     let (code, len) =
         (header.u8("record type")?, u32::read(&mut header, "record length")? as usize);
-    if !(1..=9).contains(&code) {
+    if !(1..=13).contains(&code) {
         return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
     }
     if len > RECORD_LEN_MAX {
@@ -387,6 +507,17 @@ impl Field<'_, Vec<(u64, Written)>> for Replies {
     }
 }
 
+/// The life of a key: its record has it in front of the `KeyImage`.
+struct InFront;
+
+impl Field<'_, Option<Life>> for InFront {
+    fn read(_: &mut Reader<'_>, _: &'static str) -> Result<Option<Life>, DecodeError> {
+        Ok(None)
+    }
+
+    fn write(_: &Option<Life>, _: &mut Vec<u8>) {}
+}
+
 /// A key within its limits.
 struct Key;
 
@@ -463,7 +594,7 @@ mod tests {
     }
 
     const KEY: KeyImage<'static> =
-        KeyImage { key: b"k", value: b"val", version: 3, modified: Index(9) };
+        KeyImage { life: None, key: b"k", value: b"val", version: 3, modified: Index(9) };
 
     const LEASE: LeaseImage = LeaseImage {
         id: LeaseId(std::num::NonZeroU64::new(8).unwrap()),
@@ -591,29 +722,32 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn any_bytes_are_decoded_or_refused_without_a_panic(
-                bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7
-            ) {
-                let _ = decode_record(&bytes);
-                let mut framed = vec![code];
-                framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
-                framed.extend_from_slice(&bytes);
-                if let Ok(Some((record, len))) = decode_record(&framed) {
-                    let mut again = Vec::new();
-                    match record {
-                        Record::Head(head) => head.encode(&mut again),
-                        Record::Session(user, session) => session.encode(&user, &mut again),
-    Record::Horizon(horizon) => horizon.encode(&mut again),
-                        Record::Key(lease, key) => key.encode(lease, &mut again),
-                        Record::Lease(lease) => lease.encode(&mut again),
-                        Record::Claim(claim) => claim.encode(&mut again),
-                        Record::User(user) => user.encode(&mut again),
-                    }
-                    // An announced address that equals the initial one may be included. Everything
-                    // else has only one encoding.
-                    prop_assert!(again == framed[..len] || code == 1);
+        #[test]
+        fn any_bytes_are_decoded_or_refused_without_a_panic(
+            bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7
+        ) {
+            let _ = decode_record(&bytes);
+            let mut framed = vec![code];
+            framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
+            framed.extend_from_slice(&bytes);
+            if let Ok(Some((record, len))) = decode_record(&framed) {
+                let mut again = Vec::new();
+                match record {
+                    Record::Head(head) => head.encode(&mut again),
+                    Record::Session(user, session) => session.encode(&user, &mut again),
+                    Record::Horizon(horizon) => horizon.encode(&mut again),
+                    Record::History(history) => history.encode(&mut again),
+                    Record::Part(part) => part.encode(&mut again),
+                    Record::Change(change) => change.encode(&mut again),
+                    Record::Key(lease, key) => key.encode(lease, &mut again),
+                    Record::Lease(lease) => lease.encode(&mut again),
+                    Record::Claim(claim) => claim.encode(&mut again),
+                    Record::User(user) => user.encode(&mut again),
                 }
+                // An announced address that equals the initial one may be included. Everything
+                // else has only one encoding.
+                prop_assert!(again == framed[..len] || code == 1);
             }
         }
+    }
 }

@@ -46,25 +46,29 @@ pub mod peer; // messages between nodes
 mod tests; // tests that docs/reference/protocol.md agrees with the code
 
 pub use client::page::{BackupPart, Item, Page};
+pub use client::range::{At, KeyRecord, RangePage, RangeRead, validate_range};
 pub use client::reasons::{BusyReason, RejectedReason};
-pub use client::status::{MemberStatus, NodeStatus, RoleName};
-pub use client::watch::{Change, ChangeKind, Watch};
+pub use client::status::{HistoryStatus, MemberStatus, NodeStatus, RoleName};
+pub use client::watch::{Change, ChangeKind, EventsPage, EventsRead, KeyEvent, Watch};
 pub use client::{
     MemberChange, Reply, Request, RequestError, Scan, Value, WriteOutcome, Written, decode_reply,
     decode_request, encode_reply, encode_request, encode_write_request,
 };
 pub use codec::DecodeError;
+pub use command::history::HistoryOp;
 pub use command::key::{prefix_end, prefixes_of};
-pub use command::lease::{KeyLease, LeaseId, LeaseOp, LeaseStatus, NewLease};
+pub use command::lease::{KeyLease, LeaseId, LeaseKeys, LeaseOp, LeaseStatus, NewLease};
 pub use command::lock::{ClaimState, LockClaim, LockOp};
 pub use command::owned_op::OwnedOp;
 pub use command::transaction::{Condition, KeyWrite, OwnedTransaction, Transaction};
+pub use command::txn::{Compare, Operand, Relation, Step, Txn};
 pub use command::user::{
     AccessToken, Author, Credentials, Grant, Holder, Role, TokenHash, User, UserError, UserOp,
 };
 pub use command::{
-    Announce, CallId, ClusterLevel, Command, Expect, LEVEL_MAX, Member, MemberRole, OWNERS_LEVEL,
-    Op, SessionId, decode_membership, encode_membership, encode_write, validate_key, validate_keys,
+    Announce, CallId, ClusterLevel, Command, Expect, HISTORY_LEVEL, LEVEL_MAX, Member, MemberRole,
+    OWNERS_LEVEL, Op, SessionId, decode_membership, encode_membership, encode_write, validate_key,
+    validate_keys,
 };
 /// The checksum of frames: CRC-32C.
 pub use crc32c::crc32c as checksum;

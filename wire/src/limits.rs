@@ -4,7 +4,10 @@
 /// Longest key, in bytes. The shortest has 1.
 pub const KEY_LEN_MAX: usize = 64 << 10;
 /// Longest value, in bytes, also after appends.
-pub const VALUE_LEN_MAX: usize = 1 << 20;
+pub const VALUE_LEN_MAX: usize = 3 << 19;
+
+/// Longest value and longest transaction in a cluster below level 5, in bytes.
+pub const LEN_MAX_BELOW_LEVEL_5: usize = 1 << 20;
 /// Sessions that the state machine keeps. For one more the one that has been idle for longest is
 /// evicted.
 pub const SESSIONS_MAX: usize = 65_536;
@@ -21,7 +24,23 @@ pub const VALUES_LEN_MAX: usize = 2 << 20;
 /// smaller ones before it.
 pub const CHANGES_LEN_MAX: usize = 2 << 20;
 /// Checks and writes of a transaction together, encoded, in bytes.
-pub const TRANSACTION_LEN_MAX: usize = 1 << 20;
+pub const TRANSACTION_LEN_MAX: usize = VALUE_LEN_MAX + KEY_LEN_MAX;
+
+/// Compares and steps of a full transaction, with all nested ones.
+pub const TXN_ITEMS_MAX: usize = 2048;
+
+/// Levels of nested transactions, including the outermost.
+pub const TXN_DEPTH_MAX: usize = 16;
+
+/// Keys that the compares and reads of a transaction examine. A long key or a compared value counts
+/// once more for every 256 bytes, and a key that is returned 16 times more.
+pub const EXAMINED_MAX: usize = 1 << 17;
+
+/// Smallest budget of the history, in bytes. Watches need the changes of the longest write.
+pub const HISTORY_BYTES_MIN: u64 = 4 << 20;
+
+/// Largest budget of the history, in bytes. The start of a snapshot takes a step for each change.
+pub const HISTORY_BYTES_MAX: u64 = 1 << 30;
 /// Shortest time of a lease, in milliseconds. A renewal may take this long, even without a failure.
 pub const TTL_MS_MIN: u64 = 100;
 /// Longest time of a lease, in milliseconds: ten years. A key that must last longer needs no lease.
@@ -31,8 +50,9 @@ pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
 pub const CACHE_TTL_MS_MAX: u64 = 60_000;
 /// Longest prefix of a cache, in bytes. Every write looks for a cache of each length.
 pub const CACHE_PREFIX_LEN_MAX: usize = 256;
-/// Keys and leases that one entry deletes because leases have ended. The next entries delete the
-/// rest, so that no write waits for many of them.
+/// Keys and leases that one entry deletes because leases have ended. From level 5 on it also
+/// finishes the last lease. The next entries delete the rest, so that no write waits for many of
+/// them.
 pub const ENDED_PER_ENTRY_MAX: usize = 128;
 /// Leases in one reply.
 pub const LEASES_PER_PAGE_MAX: usize = 1024;
@@ -41,11 +61,11 @@ pub const LEASES_PER_PAGE_MAX: usize = 1024;
 pub const COMMAND_LEN_MAX: usize = KEY_LEN_MAX + 2 * VALUE_LEN_MAX + 2 * NAME_LEN_MAX + 96;
 /// Longest record of a snapshot's content, in bytes: the longest key and value, with fixed fields.
 /// Sessions and members are shorter.
-pub const RECORD_LEN_MAX: usize = KEY_LEN_MAX + VALUE_LEN_MAX + 64;
+pub const RECORD_LEN_MAX: usize = KEY_LEN_MAX + VALUE_LEN_MAX + 128;
 /// Longest body of a frame, in bytes. It is longer than the longest command, so that a slightly too
 /// long one gets a reply instead of a closed connection. Appends have 1 MiB of entries, or a single
 /// larger one.
-pub const FRAME_BODY_LEN_MAX: usize = 3 << 20;
+pub const FRAME_BODY_LEN_MAX: usize = 4 << 20;
 /// Longest part of a snapshot in one frame, in bytes. It is long enough to make the overhead of the
 /// frame negligible, and short enough that a link that transfers one per second is not considered
 /// dead.

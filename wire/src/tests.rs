@@ -133,6 +133,18 @@ fn the_tables_match_the_types() {
         KeyWrite<'_>,
         client::WriteError
     );
+    compare!(
+        At,
+        RangeRead,
+        RangePage,
+        KeyRecord,
+        EventsRead,
+        EventsPage,
+        KeyEvent,
+        HistoryOp,
+        HistoryStatus
+    );
+    compare!(Txn<'_>, Compare<'_>, Relation, Operand<'_>, Step<'_>, LeaseKeys);
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);
     compare!(
         UserOp<'_>,
@@ -190,6 +202,12 @@ fn the_limits_match_the_code() {
         VALUE_LEN_MAX,
         COMMAND_LEN_MAX,
         TOKENS_MAX,
+        LEN_MAX_BELOW_LEVEL_5,
+        TXN_ITEMS_MAX,
+        TXN_DEPTH_MAX,
+        EXAMINED_MAX,
+        HISTORY_BYTES_MIN,
+        HISTORY_BYTES_MAX,
         CHANGED_VALUES_LEN_MAX,
         HELLO_BODY_LEN_MAX,
         WELCOME_BODY_LEN_MAX,

@@ -9,6 +9,7 @@ pub(crate) mod ledger; // all applied writes
 pub(crate) mod levels; // the level of the cluster
 mod logs; // log matching and leader completeness
 pub(crate) mod pages; // what scans must show
+pub(crate) mod past; // the model of old reads and full transactions
 pub(crate) mod promises; // messages between nodes, and replies to clients
 pub(crate) mod watches; // judges the answers to watches
 

@@ -8,4 +8,5 @@ pub(crate) mod contents; // the contents of keys and values
 pub(crate) mod follower; // clients that follow keys
 pub(crate) mod hostile; // a user who tries to harm the others
 pub(crate) mod operator; // requests of an operator
-pub(crate) mod workload; // the calls of clients // how far a change of the members has come
+mod past; // old reads and full transactions
+pub(crate) mod workload; // the calls of clients

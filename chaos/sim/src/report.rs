@@ -43,6 +43,10 @@ pub struct Report {
     pub buffered_writes: u64,
     /// Watches of changes that no node had any more.
     pub positions_gone: u64,
+    /// Pages of ranges at any position that were compared with the model.
+    pub old_reads: u64,
+    /// Full transactions whose replies were compared with it.
+    pub full_transactions: u64,
     /// Length of the longest key that was written, bytes.
     pub longest_key: usize,
     /// Length of the longest value that was read, bytes.

@@ -58,11 +58,13 @@ impl Ended {
             WriteOutcome::Deleted | WriteOutcome::Swapped => Answer::Flag(true),
             WriteOutcome::NotFound | WriteOutcome::NotSwapped => Answer::Flag(false),
             WriteOutcome::Incremented(_) | WriteOutcome::Committed => Answer::Done,
+            WriteOutcome::Decided { branches, .. } => Answer::Flag(branches & 1 == 1),
             WriteOutcome::CheckFailed(check) => Answer::CheckFailed(check.into()),
             WriteOutcome::ValueTooLong
             | WriteOutcome::NotANumber
             | WriteOutcome::Overflow
             | WriteOutcome::WriteFailed { .. }
+            | WriteOutcome::LeaseExists
             | WriteOutcome::LeaseNotFound
             | WriteOutcome::ClaimNotFound
             | WriteOutcome::UserUnchanged(_) => {

@@ -114,7 +114,7 @@ impl Buffered {
                 && written.keys().all(|key| self.cached.has(key))
                 && self.cached.memory.token(now_us) == Some(token);
             let is_small =
-                len(&written) <= limits::TRANSACTION_LEN_MAX && written.len() < limits::KEYS_MAX;
+                len(&written) <= limits::LEN_MAX_BELOW_LEVEL_5 && written.len() < limits::KEYS_MAX;
             if is_here && is_small {
                 let result = result?;
                 if !has_room(&buffer.written, &written) {
@@ -270,7 +270,7 @@ impl Keys for InMemory<'_> {
 /// Whether both fit into one transaction that also checks the claim.
 fn has_room(buffer: &Writes, written: &Writes) -> bool {
     buffer.len() + written.len() < limits::KEYS_MAX
-        && len(buffer) + len(written) <= limits::TRANSACTION_LEN_MAX
+        && len(buffer) + len(written) <= limits::LEN_MAX_BELOW_LEVEL_5
 }
 
 /// An upper bound of the encoded length, including the check of the claim.

@@ -187,7 +187,7 @@ impl Cached {
         transaction.write(write);
         let call = match write {
             KeyWrite::Put { key, value }
-                if transaction.borrow().encoded_len() > limits::TRANSACTION_LEN_MAX =>
+                if transaction.borrow().encoded_len() > limits::LEN_MAX_BELOW_LEVEL_5 =>
             {
                 Call::Plain(Op::Put { key, value }.into())
             }

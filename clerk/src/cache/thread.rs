@@ -247,5 +247,5 @@ impl Thread {
 fn has_room(transaction: &OwnedTransaction, prefix: &[u8]) -> bool {
     let transaction = transaction.borrow();
     transaction.checks().len() < limits::KEYS_MAX
-        && transaction.encoded_len() + prefix.len() + 16 <= limits::TRANSACTION_LEN_MAX
+        && transaction.encoded_len() + prefix.len() + 16 <= limits::LEN_MAX_BELOW_LEVEL_5
 }

@@ -130,7 +130,9 @@ impl Call {
     /// another takes its place, an immediate reply shows that it is alive.
     pub(super) fn wait_ms(&self) -> u32 {
         match self.request {
-            Request::Watch { wait_ms, .. } | Request::WaitLock { wait_ms, .. }
+            Request::Watch { wait_ms, .. }
+            | Request::Events(wire::EventsRead { wait_ms, .. })
+            | Request::WaitLock { wait_ms, .. }
                 if self.reasons.is_empty() =>
             {
                 wait_ms

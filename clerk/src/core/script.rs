@@ -284,6 +284,7 @@ impl Script {
                             Command::Announce(_)
                             | Command::SetLevel(_)
                             | Command::Expire
+                            | Command::TrimHistory { .. }
                             | Command::WriteBy { .. }
                             | Command::EndCaches { .. }
                             | Command::AddAdmin { .. } => {

@@ -62,7 +62,20 @@ impl Core {
                 self.servers.watched = Some(id);
                 self.finish(number, Ok(Answer::Changes { position, changes }));
             }
-            (Request::Watch { .. }, Reply::PositionGone { oldest }) => {
+            (Request::Range { .. }, Reply::Range(page)) => {
+                self.finish(number, Ok(Answer::Range(page)))
+            }
+            (Request::Events(_), Reply::Events(page)) => {
+                self.servers.watched = Some(id);
+                self.finish(number, Ok(Answer::Events(page)));
+            }
+            (Request::LeaseKeys { .. }, Reply::LeaseKeys(keys)) => {
+                self.finish(number, Ok(Answer::LeaseKeys(keys)))
+            }
+            (read, Reply::PositionGone { oldest, everywhere: true }) if !read.is_write() => {
+                self.finish(number, Err(ClerkError::PositionGone { oldest }));
+            }
+            (Request::Watch { .. }, Reply::PositionGone { oldest, .. }) => {
                 self.go_on(number, request, id, Reason::PositionGone(oldest))
             }
             (Request::WaitLock { .. }, Reply::Claim { position, state }) => {
@@ -77,9 +90,10 @@ impl Core {
                 );
             }
             // Other nodes may have room for another watch, or be newer.
-            (Request::Watch { .. } | Request::WaitLock { .. }, Reply::Busy { reason }) => {
-                self.go_on(number, request, id, Reason::Busy(reason))
-            }
+            (
+                Request::Watch { .. } | Request::Events(_) | Request::WaitLock { .. },
+                Reply::Busy { reason },
+            ) => self.go_on(number, request, id, Reason::Busy(reason)),
             (
                 Request::Watch { .. } | Request::WaitLock { .. },
                 Reply::Rejected { reason: RejectedReason::Version },
@@ -135,6 +149,15 @@ impl Core {
                         self.finish_unknown(number, resume);
                     }
                 }
+            }
+            (Request::Write(_), Reply::Transacted { written, reads })
+                if let WriteOutcome::Decided { branches, deleted } = written.outcome =>
+            {
+                let (position, revision) = (written.position, raft::Index(written.version));
+                self.sessions.learn(position);
+                self.servers.leader.get_or_insert(id);
+                let done = crate::Transacted { position, revision, branches, deleted, reads };
+                self.finish(number, Ok(Answer::Transacted(done)));
             }
             (Request::Write(_), Reply::Written(written)) => {
                 self.sessions.learn(written.position);
@@ -429,6 +452,10 @@ fn name_of(reply: &Reply) -> &'static str {
         Reply::Leases { .. } => "leases",
         Reply::Claim { .. } => "claim",
         Reply::Locks { .. } => "locks",
+        Reply::Range(_) => "range",
+        Reply::Events(_) => "events",
+        Reply::LeaseKeys(_) => "lease keys",
+        Reply::Transacted { .. } => "transacted",
         Reply::Users { .. } => "users",
     }
 }

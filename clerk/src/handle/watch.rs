@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use raft::Index;
-use wire::{Change, Item, Page};
+use wire::{Change, EventsRead, Item, Page};
 
 use crate::backoff::Backoff;
 use crate::core::{Answer, Cursor};
@@ -71,12 +71,21 @@ pub struct WatchState {
     position: Option<Index>,
     /// More pages of the state follow.
     next_page: Option<Cursor>,
+    large: Option<LargeUpdate>,
+}
+
+/// The changes of a position that may be too many for one reply, collected from several.
+#[derive(Clone, Debug)]
+struct LargeUpdate {
+    position: Index,
+    next: EventsRead,
+    changes: Vec<Change>,
 }
 
 impl WatchState {
     /// Begins where the options say.
     pub fn new(options: WatchOptions) -> WatchState {
-        WatchState { position: options.since, options, next_page: None }
+        WatchState { position: options.since, options, next_page: None, large: None }
     }
 
     /// See [`Watch::position`].
@@ -86,7 +95,7 @@ impl WatchState {
 
     /// See [`Watch::restart`].
     pub fn restart(&mut self) {
-        (self.position, self.next_page) = (None, None);
+        (self.position, self.next_page, self.large) = (None, None, None);
     }
 
     /// The timeout for its calls, which may wait at the node, if that of other calls is `usual`.
@@ -96,6 +105,9 @@ impl WatchState {
 
     /// The next call. Pass its answer to `take`.
     pub fn ask(&self) -> Request {
+        if let Some(large) = &self.large {
+            return Request::Events(large.next.clone());
+        }
         let range = self.options.range.clone();
         match (self.next_page, self.position) {
             (Some(cursor), _) => Request::ScanNext { cursor },
@@ -107,7 +119,7 @@ impl WatchState {
         }
     }
 
-    /// The update in an answer, if any. After an error, too, `request` continues after the last
+    /// The update in an answer, if any. After an error, too, `ask` continues after the last
     /// update.
     pub fn take(
         &mut self,
@@ -127,13 +139,43 @@ impl WatchState {
                 self.position = Some(position);
                 Ok((!changes.is_empty()).then_some(Update::Changes { position, changes }))
             }
+            Ok(Answer::Events(page)) => {
+                let mut large = self.large.take().expect("only a large update asks for events");
+                large.next = large.next.after(&page);
+                let events =
+                    page.events.into_iter().filter(|event| event.position <= large.position);
+                large.changes.extend(events.map(Change::from));
+                if page.position < large.position {
+                    self.large = Some(large);
+                    return Ok(None);
+                }
+                self.take(Ok(Answer::Changes { position: large.position, changes: large.changes }))
+            }
             Ok(_) => unreachable!("the core answers what was asked"),
             // Begin again with the state.
             Err(ClerkError::ScanLost { .. }) => {
                 self.next_page = None;
                 Ok(None)
             }
-            Err(ClerkError::PositionGone { .. }) if self.options.with_state => {
+            Err(ClerkError::PositionGone { oldest }) if self.large.is_none() => {
+                let Range { from, to, keys_only, .. } = self.options.range.clone();
+                let next = EventsRead {
+                    from,
+                    to,
+                    keys_only,
+                    since: self.position,
+                    ..EventsRead::default()
+                };
+                self.large = Some(LargeUpdate { position: oldest, next, changes: Vec::new() });
+                Ok(None)
+            }
+            // They are really gone, or the cluster is too old to send them in parts.
+            Err(ClerkError::PositionGone { .. } | ClerkError::Rejected { .. })
+                if let Some(large) = self.large.take() =>
+            {
+                if !self.options.with_state {
+                    return Err(ClerkError::PositionGone { oldest: large.position });
+                }
                 self.position = None;
                 Ok(None)
             }

@@ -284,7 +284,7 @@ mod tests {
     static VALUE: [u8; 40_000] = [7; 40_000];
 
     fn image(key: &[u8]) -> KeyImage<'_> {
-        KeyImage { version: 3, modified: Index(8), key, value: &VALUE }
+        KeyImage { life: None, version: 3, modified: Index(8), key, value: &VALUE }
     }
 
     fn records(keys: &[&[u8]]) -> Vec<u8> {

@@ -241,7 +241,7 @@ fn part_of(answer: Answer) -> (BackupPart, Option<Request>) {
                 records: Vec::new(),
             };
             for Item { key, value, version, modified, .. } in &page.items {
-                KeyImage { version: *version, modified: *modified, key, value }
+                KeyImage { life: None, version: *version, modified: *modified, key, value }
                     .encode(None, &mut part.records);
             }
             (part, next.map(|cursor| Request::ScanNext { cursor }))

@@ -64,10 +64,11 @@ pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failur
         }
         WriteOutcome::WriteFailed { write, error } => {
             let why = match error {
-                WriteError::ValueTooLong => "the value would become longer than 1 MiB",
+                WriteError::ValueTooLong => "the value would become too long",
                 WriteError::NotANumber => "the key does not hold a 64-bit number",
                 WriteError::Overflow => "the sum would not fit in 64 bits",
                 WriteError::LeaseNotFound => "there is no such lease, or it has ended",
+                _ => "it is not possible",
             };
             Err(Failure::No(format!("not committed: {}: {why}", name(&writes, write))))
         }

@@ -411,6 +411,9 @@ impl Shared {
             Request::WaitLock { .. } | Request::Locks { .. } | Request::Users | Request::WhoAmI => {
                 None
             }
+            Request::Range { .. } | Request::Events(_) | Request::LeaseKeys { .. } => {
+                Some(Reply::Rejected { reason: wire::RejectedReason::Version })
+            }
             Request::GetStale { key } => {
                 let value = self.value(key);
                 Some(Reply::StaleValue {
@@ -521,6 +524,8 @@ impl Shared {
             | Op::Lease(_)
             | Op::Lock(_)
             | Op::DeletePrefix { .. }
+            | Op::Txn { .. }
+            | Op::History(_)
             | Op::User(_) => {
                 unreachable!("these are tested with real nodes")
             }
@@ -680,6 +685,7 @@ fn name_of(request: &Request<'_>) -> String {
         Request::Leases { .. } => "leases".into(),
         Request::Users | Request::WhoAmI => "users".into(),
         Request::WaitLock { .. } => "wait lock".into(),
+        Request::Range { .. } | Request::Events(_) | Request::LeaseKeys { .. } => "history".into(),
         Request::Locks { .. } => "locks".into(),
     }
 }

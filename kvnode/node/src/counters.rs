@@ -180,6 +180,10 @@ impl Outcome {
             | Reply::Members { .. }
             | Reply::Page(_)
             | Reply::Backup(_)
+            | Reply::Range(_)
+            | Reply::Events(_)
+            | Reply::LeaseKeys(_)
+            | Reply::Transacted { .. }
             | Reply::Changed { .. }
             | Reply::Transferred { .. }
             | Reply::Changes { .. }

@@ -177,6 +177,10 @@ impl Node {
     /// Does what follows from the applied state: for leases, reads and peers.
     fn react_to_state(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.end_leases(&self.state);
+        self.replica.fit_history(&self.state);
+        if self.state.keyspace.is_new() {
+            self.replica.raise_level(&self.state); // its first write waits for that
+        }
         self.replica.record_start(&self.state.members)?;
         self.replica.update_roster(&self.state)?;
         self.all_applied();

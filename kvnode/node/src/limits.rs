@@ -99,7 +99,7 @@ pub struct Bounds {
     pub page_bytes_max: usize,
     /// See `VIEW_BYTES_MAX`.
     pub view_bytes_max: usize,
-    /// Memory for the latest changes of keys.
+    /// The default budget of the history. All nodes must have the same.
     pub history_bytes_max: usize,
     /// Bytes of a snapshot in one message.
     pub chunk_bytes_max: usize,
@@ -127,7 +127,7 @@ impl Default for Bounds {
             session_idle_ms_max: SESSION_IDLE_MS_MAX,
             page_bytes_max: PAGE_BYTES_MAX,
             view_bytes_max: VIEW_BYTES_MAX,
-            history_bytes_max: HISTORY_BYTES_MAX,
+            history_bytes_max: HISTORY_BYTES_DEFAULT,
             chunk_bytes_max: SNAPSHOT_CHUNK_LEN_MAX,
             deleted_keys_max: DELETED_PER_TURN,
             log_bytes_default: data::limits::LOG_BYTES_DEFAULT,
@@ -152,20 +152,21 @@ pub(crate) const EXTRA_SAVES_MAX: usize = 1_024;
 /// Newer keys that one slice of a view may skip, at some 50 ns each.
 pub const VIEW_STEPS_MAX: usize = 16_384;
 
-/// Memory for the latest changes of keys. A client that watches keys can be away for as long as
-/// these last: at 10,000 small writes a second, some 20 seconds. If it is away for longer, it reads
-/// the keys again.
-pub const HISTORY_BYTES_MAX: usize = 32 << 20;
+/// The budget of the history until an admin sets another: some 180,000 changes of small keys.
+pub const HISTORY_BYTES_DEFAULT: usize = 64 << 20;
 
-/// Data of changes that are allocated together, unless a single one is longer: few allocations, and
-/// little is dropped at once.
-pub(crate) const CHUNK_DATA_BYTES: usize = 64 << 10;
+/// A history of this size is not trimmed when disks are full.
+pub(crate) const HISTORY_BYTES_ON_FULL_DISK: u64 = 256 << 10;
 
-/// Changes that are allocated together. With their data they need 96 KiB.
-pub(crate) const CHUNK_CHANGES_MAX: usize = 1024;
+/// How long a node keeps its own history after the rise to level 5, in cluster time.
+pub(crate) const EARLIER_HISTORY_MS: u64 = 60_000;
 
-/// Changes that one reply to a watch may look at, at some 10 ns each.
-pub(crate) const HISTORY_STEPS_MAX: usize = 65_536;
+/// While there is a history and nobody writes, a leader logs the time at this interval. So ages
+/// lose little when all nodes restart.
+pub(crate) const HISTORY_CLOCK_MS: u64 = 60_000;
+
+/// Steps for one page of keys or changes, at some 20 ns each.
+pub(crate) const PAGE_STEPS_MAX: usize = 65_536;
 
 /// Waiting watches of all clients. Each needs some 500 bytes, and its keys.
 pub const WATCHES_MAX: usize = 65_536;

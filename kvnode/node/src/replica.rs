@@ -70,6 +70,8 @@ pub struct Replica {
     ticks_without_leader: u32,
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
+    /// The last entry with which this node has trimmed the history.
+    history_trimmed: EntryId,
     /// The commit index that this leader has last seen, and when to tell the others.
     committed: Index,
     pub(crate) tell_commit_at_us: Option<u64>,
@@ -134,6 +136,7 @@ impl Replica {
             last_save_us: 0,
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
+            history_trimmed: EntryId::default(),
             committed: Index(0),
             tell_commit_at_us: None,
             ticked: false,
@@ -191,8 +194,9 @@ impl Replica {
         let (leases, now_ms) = (&state.keyspace.leases, self.clock.now_ms());
         let is_due = leases.next_end_ms().is_some_and(|end_ms| end_ms < now_ms);
         // If all nodes fail, the time of leases goes on from the last entry.
-        let is_old = leases.count() > 0
-            && now_ms.saturating_sub(self.clock.last_entry_ms) >= limits::LEASE_CLOCK_MS;
+        let idle_ms = now_ms.saturating_sub(self.clock.last_entry_ms);
+        let is_old = leases.count() > 0 && idle_ms >= limits::LEASE_CLOCK_MS
+            || state.history_bytes() > 0 && idle_ms >= limits::HISTORY_CLOCK_MS;
         // While writes are refused, renewals are, too.
         let is_refused = !self.has_room_for_deletes() || self.log_is_full();
         if (is_due || is_old)
@@ -207,6 +211,11 @@ impl Replica {
                 self.coverage.mark("a lease ends although nobody writes");
             }
         }
+    }
+
+    /// Whether this leader's entry may still take effect.
+    fn is_pending(&self, entry: EntryId, state: &State) -> bool {
+        entry.term == self.raft.term() && state.last_applied().index < entry.index
     }
 
     /// Appends an entry as leader.

@@ -6,6 +6,7 @@ pub mod audit; // audit records
 mod backups; // backups that are being read
 mod cached; // writes of keys that clients cache
 mod forwarding; // requests that a follower passes to the leader
+mod history; // watches, and reads of the past
 mod members; // requests for the cluster itself
 mod operators; // pending membership changes and transfers
 pub(crate) mod pending; // all pending requests
@@ -31,16 +32,13 @@ use wire::limits::{
     CHANGED_VALUES_LEN_MAX, KEYS_LEN_MAX, LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX,
 };
 use wire::{
-    Author, BusyReason, CallId, ClaimState, Credentials, Item, KeyWrite, LeaseOp, LeaseStatus,
-    LockClaim, LockOp, OWNERS_LEVEL, Page, RejectedReason, Reply, Request, Role, Scan, Value,
-    Watch,
+    Author, BusyReason, CallId, ClaimState, Credentials, Item, LeaseOp, LeaseStatus, LockClaim,
+    LockOp, OWNERS_LEVEL, Page, RejectedReason, Reply, Request, Role, Scan, Step, Value, Watch,
+    WriteOutcome,
 };
 
-use crate::limits::{
-    ENDED_CACHES_MAX, HISTORY_STEPS_MAX, {self},
-};
+use crate::limits::{self, ENDED_CACHES_MAX};
 use crate::node::Node;
-use crate::state::history::{ChangeRef, Gone};
 use crate::state::keyspace::KEY_BYTES;
 use crate::state::locks::ClaimId;
 use crate::state::sessions::Admission;
@@ -128,7 +126,16 @@ impl Node {
             Request::GetMany { stale, keys } => self.get_many(id, stale, &keys),
             Request::Scan(scan) => self.scan(id, scan),
             Request::ScanNext { scan } => self.wait_for_room(id, ReadQuery::Page(scan)),
-            Request::Watch(watch) => self.watch(id, watch),
+            Request::Watch(Watch { from, to, since, keys_only, wait_ms }) => {
+                let range =
+                    Range { from: from.into(), to: to.map(Into::into), keys_only, limit: None };
+                self.watch(id, ReadQuery::Changes(range, since), wait_ms)
+            }
+            Request::Events(read) => self.start_events(id, read),
+            Request::Range { stale, read } => self.start_range(id, stale, read),
+            Request::LeaseKeys { lease, from } => {
+                self.read(id, ReadQuery::LeaseKeys(lease, from.map(Into::into)))
+            }
             Request::Leases { after } => self.read(id, ReadQuery::Leases(after)),
             Request::WaitLock { name, token, wait_ms, unused } => {
                 self.wait_lock(id, (name.into(), token), wait_ms, unused)
@@ -230,6 +237,9 @@ impl Node {
         {
             self.replica.coverage.mark("a repeated call is answered from the session table");
             self.audit_repeated(&request, written.position);
+            if let WriteOutcome::Decided { .. } = written.outcome {
+                return self.wait_for_room(request, ReadQuery::TxnReads(command.to_vec(), written));
+            }
             return Some(Reply::Written(written));
         }
         if self.is_forming() {
@@ -237,6 +247,10 @@ impl Node {
         }
         if !self.replica.raft.is_leader() {
             return Some(self.not_leader());
+        }
+        // The first write of a new cluster waits for the level, so that the history has it.
+        if self.state.keyspace.is_new() && self.replica.may_raise_level(&self.state) {
+            return Some(Reply::Busy { reason: BusyReason::Uncommitted });
         }
         if let Some(refused) = self.prevent_lockout(&request.caller, &op) {
             return Some(refused);
@@ -317,6 +331,7 @@ impl Node {
             },
         };
         self.requests.shares.charge(account, work);
+        self.charge_examined(account, op);
         let reason = if is_unwanted {
             BusyReason::Unwanted
         } else if !account.has_room(Resource::Audit) {
@@ -442,37 +457,6 @@ impl Node {
         }
     }
 
-    fn watch(&mut self, request: RequestId, watch: Watch<'_>) -> Option<Reply> {
-        let Watch { from, to, since, keys_only, wait_ms } = watch;
-        let range = Range { from: from.into(), to: to.map(Into::into), keys_only, limit: None };
-        if self.state.last_applied().index < since
-            || !self.allows(&request.caller, &range.request())
-        {
-            // This node is behind, or there is no such position or role. It knows once it has
-            // applied everything that is committed now.
-            return self.read(request, ReadQuery::Changes(range, since));
-        }
-        let concerns = self.concerns(request.account(), &range, since);
-        let is_changed = match self.state.keyspace.history.after(since, concerns) {
-            // If it has looked at too many changes of other keys, the reply tells the client where
-            // to continue.
-            Ok(mut changes) => {
-                changes.by_ref().take(HISTORY_STEPS_MAX).any(|change| concerns(&change))
-                    || changes.next().is_some()
-            }
-            Err(Gone(oldest)) => return Some(Reply::PositionGone { oldest }),
-        };
-        let wanted = ReadQuery::Changes(range, since);
-        self.requests.watches.wait(
-            request,
-            wanted,
-            is_changed,
-            u64::from(wait_ms) * 1000,
-            self.replica.clock.now_us,
-        );
-        None
-    }
-
     /// Answers when the claim holds its lock, has ended, or has waited for long enough. The claim
     /// of a cache holds from the beginning: its client waits until it is unwanted, which only the
     /// leader knows, and then, `unused`, until it has ended.
@@ -571,6 +555,10 @@ impl Node {
                 continue;
             }
             let client = read.request.client;
+            if let ReadQuery::TxnReads(command, written) = &read.wanted {
+                let reply = self.transacted(&read.request, command, *written);
+                return Some((read.request, reply));
+            }
             if let Some(denied) = self.deny_read(&read.request.caller, &read.wanted.request()) {
                 return Some((read.request, denied));
             }
@@ -597,6 +585,10 @@ impl Node {
                 ReadQuery::Changes(range, since) => {
                     self.changes(read.request.account(), &range, since)
                 }
+                ReadQuery::Events(events) => self.events(read.request.account(), &events),
+                ReadQuery::Range(range) => self.range(read.request.account(), &range),
+                ReadQuery::LeaseKeys(lease, from) => self.lease_keys(lease, from.as_deref()),
+                ReadQuery::TxnReads(..) => unreachable!("it was answered above"),
                 ReadQuery::Backup(part) => {
                     self.requests.backups.part(&mut self.state, client, part, &self.replica.clock)
                 }
@@ -638,45 +630,6 @@ impl Node {
         None
     }
 
-    /// Tells whether a change after `since` may be one of these keys. A watch may look at many
-    /// others, so that counts as work.
-    fn concerns(
-        &self,
-        account: &Rc<Account>,
-        range: &Range,
-        since: Index,
-    ) -> impl Fn(&ChangeRef<'_>) -> bool + Copy {
-        let len_min =
-            self.state.keyspace.history.prefix_len_min(&range.from, range.to.as_deref(), since);
-        move |change| {
-            self.requests
-                .shares
-                .charge(account, STEP_WORK + range.from.len().min(change.key.len()) / STEP_WORK);
-            len_min <= change.key.len() && range.concerns(change)
-        }
-    }
-
-    fn changes(&self, account: &Rc<Account>, range: &Range, since: Index) -> Reply {
-        let (applied, bytes_max) =
-            (self.state.last_applied().index, self.replica.config.bounds.page_bytes_max);
-        if applied < since {
-            return Reply::Rejected { reason: RejectedReason::NoSuchPosition };
-        }
-        match self.state.keyspace.history.read(
-            since,
-            applied,
-            bytes_max,
-            range.keys_only,
-            self.concerns(account, range, since),
-        ) {
-            // Without a leader, or if it waits for a snapshot or for disk space, this node hears of
-            // no changes. Another may.
-            Ok((_, changes)) if changes.is_empty() && self.is_behind() => self.not_leader(),
-            Ok((position, changes)) => Reply::Changes { position, changes },
-            Err(Gone(oldest)) => Reply::PositionGone { oldest },
-        }
-    }
-
     /// Whether the leader may have committed more than this node has applied, for some time.
     pub(crate) fn is_behind(&self) -> bool {
         let age_ms = self.requests.staleness.ms(self.replica.clock.now_us);
@@ -704,6 +657,20 @@ impl Node {
         let holders =
             leases.iter().filter_map(|status| all.holder(status.lease)).cloned().collect();
         Reply::Leases { position: self.state.last_applied().index, last, leases, holders, time_ms }
+    }
+
+    fn lease_keys(&self, lease: wire::LeaseId, from: Option<&[u8]>) -> Reply {
+        let leases = &self.state.keyspace.leases;
+        let (mut next, _) = leases.list(lease.0.get() - 1, 1, self.replica.clock.now_ms());
+        let mut later = from.into_iter().flat_map(|from| leases.keys_from(lease, from)).peekable();
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while let Some(key) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max) {
+            bytes += size_of::<Vec<u8>>() + key.len();
+            keys.push(key.to_vec());
+        }
+        let (status, rest) =
+            (next.pop_if(|next| next.lease == lease), later.next().map(<[u8]>::to_vec));
+        Reply::LeaseKeys(wire::LeaseKeys { revision: self.revision(), status, rest, keys })
     }
 
     /// The claims that the user may read. It does not look at the others.
@@ -799,15 +766,11 @@ impl Node {
             ReadQuery::Scan(_)
             | ReadQuery::StaleScan(_)
             | ReadQuery::Page(_)
+            | ReadQuery::Range(_)
+            | ReadQuery::TxnReads(..)
+            | ReadQuery::LeaseKeys(..)
             | ReadQuery::Claims(_) => self.replica.config.bounds.page_bytes_max,
-            ReadQuery::Changes(_, since) => {
-                64 + self
-                    .state
-                    .keyspace
-                    .history
-                    .len_after(*since)
-                    .min(self.replica.config.bounds.page_bytes_max)
-            }
+            ReadQuery::Changes(..) | ReadQuery::Events(_) => self.changes_len(wanted),
             ReadQuery::Leases(_) => {
                 LEASES_PER_PAGE_MAX * (size_of::<LeaseStatus>() + HOLDER_LEN_MAX)
             }
@@ -930,12 +893,13 @@ impl Node {
 fn memory_of(request: &Request<'_>) -> (Resource, usize) {
     match request {
         // its keys are also in a tree
-        Request::Watch(_) | Request::WaitLock { .. } => {
+        Request::Watch(_) | Request::Events(_) | Request::WaitLock { .. } => {
             (Resource::Watches, 2 * request.content_len())
         }
         Request::GetStale { .. }
         | Request::GetMany { stale: true, .. }
         | Request::Scan(Scan { stale: true, .. })
+        | Request::Range { stale: true, .. }
         | Request::Backup { .. }
         | Request::ScanNext { .. } => (Resource::LocalReads, request.content_len()),
         _ => (Resource::Requests, request.content_len()),
@@ -945,15 +909,14 @@ fn memory_of(request: &Request<'_>) -> (Resource, usize) {
 /// Whether the data cannot grow. The users have a small limit of their own.
 fn only_deletes(op: &Op<'_>) -> bool {
     match op {
-        Op::Transaction(transaction) => {
-            transaction.writes().all(|write| matches!(write, KeyWrite::Delete { .. }))
-        }
+        op if let Some(txn) = op.txn() => !txn.all_steps().any(Step::stores),
         op => matches!(
             op,
             Op::Delete { .. }
                 | Op::DeletePrefix { .. }
                 | Op::Lease(LeaseOp::Keep { .. } | LeaseOp::Revoke { .. })
                 | Op::Lock(LockOp::Release { .. })
+                | Op::History(_)
                 | Op::User(_)
         ),
     }

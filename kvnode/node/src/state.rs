@@ -19,6 +19,7 @@ pub(crate) mod users; // users and their roles
 pub(crate) mod views; // a map as of one position, read in slices
 
 use data::SnapshotMeta;
+use history::change::Moment;
 use keyspace::Keyspace;
 use members::Members;
 use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId};
@@ -26,7 +27,7 @@ use sessions::{Admission, Sessions};
 use users::Users;
 use wire::client::{Value, WriteOutcome, Written};
 use wire::command::{CallId, ClusterLevel, Command, Op};
-use wire::{Author, Holder, LeaseStatus, LockClaim};
+use wire::{Author, HISTORY_LEVEL, Holder, LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
 use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK};
@@ -39,11 +40,20 @@ pub struct State {
     pub(crate) level: ClusterLevel,
     /// The last applied entry, and its cluster time.
     pub(crate) position: SnapshotMeta,
-    /// The next entry is applied in part: it has deleted this many keys.
-    deleted: Option<u64>,
+    /// The next entry is applied in part.
+    partial: Option<Partial>,
     deleted_keys_max: usize,
     /// Keys of a replaced state, to be freed.
     retired: Option<Keyspace>,
+}
+
+/// How far an entry has come that removes many keys or changes.
+#[derive(Clone, Copy, Debug)]
+enum Partial {
+    /// Leases end, or the history is trimmed. A write has not run yet.
+    Begun,
+    /// The write has run, with this result so far.
+    Written(Written),
 }
 
 impl Default for State {
@@ -55,7 +65,7 @@ impl Default for State {
             users: Users::default(),
             level: ClusterLevel::first(),
             position: SnapshotMeta::default(),
-            deleted: None,
+            partial: None,
             deleted_keys_max: DELETED_PER_TURN,
             retired: None,
         }
@@ -109,12 +119,22 @@ impl State {
         // later.
         self.sessions = Sessions::with_horizon(position.prev());
         self.position.last.index = position;
+        if self.keyspace.history.is_replicated() {
+            self.keyspace.history = self.keyspace.history.restarted(self.moment());
+            self.keyspace.history.divide(self.users.grants());
+        }
     }
 
-    /// With these limits. The history of its keys begins here.
+    /// The last applied entry.
+    pub(crate) fn moment(&self) -> Moment {
+        Moment { position: self.position.last.index, time_ms: self.position.time_ms }
+    }
+
+    /// With these limits.
     pub(crate) fn bounded(self, bounds: Bounds) -> State {
-        let mut keyspace = self.keyspace.bounded(self.position.last.index, bounds);
-        keyspace.history.divide(self.position.last.index, self.users.grants());
+        let now = self.moment();
+        let mut keyspace = self.keyspace.bounded(now, bounds);
+        keyspace.history.divide(self.users.grants());
         State {
             keyspace,
             sessions: self.sessions.bounded(bounds),
@@ -148,7 +168,7 @@ impl State {
 
     /// Whether the next entry is applied in part. Then nothing may be read.
     pub fn is_partial(&self) -> bool {
-        self.deleted.is_some()
+        self.partial.is_some()
     }
 
     /// Applies the next entry. `entry` is its header and payload. `None`: a part of it is applied;
@@ -167,6 +187,10 @@ impl State {
         let unreadable = |error| NodeError::Command { index, error };
         if !self.is_partial() {
             self.keyspace.end_leases(index, header.time_ms);
+        }
+        self.partial.get_or_insert(Partial::Begun);
+        if !self.keyspace.remove_some(self.deleted_keys_max) {
+            return Ok(None);
         }
         let change = match header.kind {
             EntryKind::NoOp => Change::Nothing,
@@ -187,7 +211,18 @@ impl State {
                     if level.level <= self.level.level || self.members.support(level.level) {
                         self.level.apply(level);
                     }
+                    if HISTORY_LEVEL <= self.level.level && !self.keyspace.history.is_replicated() {
+                        self.keyspace.replicate_history();
+                        self.keyspace.history.divide(self.users.grants());
+                    }
                     Change::Level
+                }
+                Command::TrimHistory { bytes } => {
+                    self.keyspace.trim_history(bytes);
+                    if !self.keyspace.remove_some(self.deleted_keys_max) {
+                        return Ok(None);
+                    }
+                    Change::Nothing
                 }
                 Command::Expire => Change::Nothing,
                 Command::EndCaches { tokens } => {
@@ -208,6 +243,7 @@ impl State {
                 }
             },
         };
+        self.partial = None;
         let entry = EntryId { index, term: header.term };
         self.position = SnapshotMeta { last: entry, time_ms: header.time_ms };
         Ok(Some(Applied { entry, change }))
@@ -219,8 +255,19 @@ impl State {
             && self.sessions.check(user, call) == Admission::Run
     }
 
-    /// Runs a call, unless its session forbids that. `None`: a deletion of a prefix is not
-    /// finished; call it again.
+    /// A chosen id can get another owner after the leader has checked the write, so it is checked
+    /// again here.
+    fn uses_foreign_lease(&self, user: &str, op: &Op<'_>) -> bool {
+        let is_foreign = |lease: wire::LeaseId| {
+            let holder = self.keyspace.leases.holder(lease).filter(|_| lease.position().is_none());
+            holder.is_some_and(|holder| !holder.user.is_empty() && holder.user != user)
+        };
+        !user.is_empty()
+            && op.leases().into_iter().any(is_foreign)
+            && !self.users.get(user).is_some_and(users::is_admin)
+    }
+
+    /// Runs a call, unless its session forbids that. `None`: it has more to remove; call it again.
     fn run_call(
         &mut self,
         index: Index,
@@ -229,33 +276,34 @@ impl State {
         call: &CallId,
         op: &Op<'_>,
     ) -> Option<WriteResult> {
-        if !self.is_partial() && self.is_cached(author.user, call, op) {
+        let begun =
+            if let Some(Partial::Written(written)) = self.partial { Some(written) } else { None };
+        if begun.is_none() && self.is_cached(author.user, call, op) {
             return Some(WriteResult::Cached);
         }
+        let uses_foreign_lease = self.uses_foreign_lease(author.user, op);
         let without_version = |outcome| Written { outcome, version: 0, position: index };
         let mut written = None;
         let admission = self.sessions.admit(author.user, call, index, time_ms, || {
-            written = match op {
-                Op::DeletePrefix { prefix } => {
-                    let count = self.keyspace.delete_some(index, prefix, self.deleted_keys_max);
-                    let deleted = self.deleted.unwrap_or(0) + count as u64;
-                    self.deleted = (count == self.deleted_keys_max).then_some(deleted);
-                    self.deleted
-                        .is_none()
-                        .then(|| without_version(WriteOutcome::DeletedMany(deleted)))
-                }
+            let so_far = begun.unwrap_or_else(|| match op {
+                _ if uses_foreign_lease => without_version(WriteOutcome::LeaseNotFound),
                 Op::User(op) => {
                     let outcome = self.users.apply(author.user, op);
-                    self.keyspace.history.divide(index, self.users.grants());
-                    Some(without_version(outcome))
+                    self.keyspace.history.divide(self.users.grants());
+                    without_version(outcome)
                 }
-                op => Some(self.keyspace.apply(index, time_ms, op)),
-            };
+                op => self.keyspace.apply(index, time_ms, op),
+            });
+            self.partial = Some(Partial::Written(so_far));
+            written = self
+                .keyspace
+                .remove_some(self.deleted_keys_max)
+                .then(|| self.keyspace.finished(so_far));
             written
         });
         assert!(
-            admission == Admission::Run || !self.is_partial(),
-            "a deletion that has begun is finished"
+            admission == Admission::Run || begun.is_none(),
+            "a write that has begun is finished"
         );
         if author != Author::default() && op.has_holder() {
             self.keyspace.set_holder(
@@ -279,10 +327,16 @@ impl State {
     /// An upper bound for the length of a snapshot, apart from members and users. Leases and locks
     /// take less than in memory.
     pub(crate) fn image_len_max(&self) -> u64 {
-        const KEY_RECORD_BYTES: u64 = 32;
+        const KEY_RECORD_BYTES: u64 = 48;
         self.keyspace.data_bytes()
             - (keyspace::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count()
             + self.sessions.image_len_max()
+            + self.history_bytes()
+    }
+
+    /// The size of the replicated history.
+    pub(crate) fn history_bytes(&self) -> u64 {
+        if self.keyspace.history.is_replicated() { self.keyspace.history.bytes() } else { 0 }
     }
 
     pub fn last_applied(&self) -> EntryId {
@@ -299,13 +353,18 @@ impl State {
         (self.last_applied(), self.content_digest())
     }
 
-    /// Covers everything that decides what a write does, and the users.
+    /// Covers everything that decides what a write does, the users, and the history.
     pub(crate) fn content_digest(&self) -> u64 {
+        self.digest_with(&self.keyspace.history)
+    }
+
+    fn digest_with(&self, history: &history::History) -> u64 {
         let digest = self
             .keyspace
             .digest()
             .wrapping_add(hash::mix(self.sessions.digest()))
-            .wrapping_add(self.users.digest());
+            .wrapping_add(self.users.digest())
+            .wrapping_add(history.digest());
         // All nodes are at the same level after the same entry, so another level may have another
         // digest.
         if cfg!(feature = "next-level") && self.level.level == wire::LEVEL_MAX {

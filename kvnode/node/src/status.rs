@@ -91,6 +91,7 @@ impl Node {
                 unreached: self.unreached.clone(),
                 audit_stalled: self.audit_stalled,
                 settings: self.settings.clone(),
+                history: self.history_status(),
             }),
         }
     }

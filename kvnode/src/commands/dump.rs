@@ -12,8 +12,8 @@ use wire::image::{
     decode_record, {self},
 };
 use wire::{
-    ClusterLevel, Command, Condition, LeaseOp, LockOp, Member, MemberRole, NewLease, Op, Role,
-    UserOp, decode_membership,
+    ClusterLevel, Command, Compare, Condition, HistoryOp, LeaseOp, LockOp, Member, MemberRole,
+    NewLease, Op, Operand, Role, Step, Txn, UserOp, decode_membership,
 };
 
 use crate::config::flags::DumpArgs;
@@ -225,6 +225,24 @@ impl<W: Write> Printer<W> {
                     }
                 }
             }
+            image::Record::History(history) => self.line(format!(
+                "  history, last change {}, compacted {}",
+                history.revision, history.compacted
+            )),
+            image::Record::Part(part) => {
+                self.line(format!("    prefix={} after {}", bytes(part.prefix), part.oldest))
+            }
+            image::Record::Change(change) => {
+                let old = change
+                    .old
+                    .map_or("nothing".to_owned(), |old| format!("version {}", old.version));
+                self.line(format!(
+                    "      {} {:?} of {} replaced {old}",
+                    change.position,
+                    change.kind,
+                    bytes(change.key)
+                ));
+            }
             image::Record::Horizon(of) => {
                 self.line(format!("    horizon {} of {}", of.horizon, bytes(of.user.as_bytes())))
             }
@@ -363,6 +381,7 @@ fn command(command: &Command<'_>) -> String {
             announce.start.number
         ),
         Command::AddAdmin { .. } => "add the first admin, unless there is one".to_owned(),
+        Command::TrimHistory { bytes } => format!("trim the history to {bytes} bytes"),
         Command::Expire => "leases that are due end".to_owned(),
         Command::EndCaches { tokens } => {
             format!(
@@ -437,16 +456,50 @@ fn operation(op: &Op<'_>) -> String {
         Op::DeletePrefix { prefix } => format!("delete prefix={}", bytes(prefix)),
         Op::Lease(LeaseOp::Keep { lease }) => format!("keep lease {lease}"),
         Op::Lease(LeaseOp::Revoke { lease }) => format!("revoke lease {lease}"),
-        Op::Transaction(transaction) => {
-            let checks = transaction.checks().map(|check| {
-                format!("check key={} {}", bytes(check.key), condition(check.condition))
-            });
-            let writes = transaction.writes().map(|write| operation(&Op::from(write)));
-            format!("transaction ({})", checks.chain(writes).collect::<Vec<_>>().join(", "))
+        Op::Lease(LeaseOp::GrantAs { lease, ttl_ms }) => {
+            format!("grant lease {lease} of {ttl_ms} ms")
         }
+        Op::History(HistoryOp::Compact { position, .. }) => {
+            format!("compact the history before i{position}")
+        }
+        Op::History(HistoryOp::SetBudget { bytes }) => format!("keep {bytes} bytes of history"),
+        Op::Transaction(_) | Op::Txn { .. } => transaction(&op.txn().unwrap_or_default()),
         #[cfg(feature = "next-level")]
         Op::Touch { key } => format!("touch key={}", bytes(key)),
     }
+}
+
+fn transaction(txn: &Txn<'_>) -> String {
+    let range = |from: &[u8], to: Option<&[u8]>| {
+        format!("keys={}..{}", bytes(from), to.map(bytes).unwrap_or_default())
+    };
+    let compare = |compare: &Compare<'_>| match *compare {
+        Compare::Key(check) => {
+            format!("check key={} {}", bytes(check.key), condition(check.condition))
+        }
+        Compare::Range { from, to, relation, operand: Operand::Value(value) } => {
+            format!("check {} {relation:?} value({})", range(from, to), value.len())
+        }
+        Compare::Range { from, to, relation, operand } => {
+            format!("check {} {relation:?} {operand:?}", range(from, to))
+        }
+    };
+    let step = |step: &Step<'_>| match step {
+        Step::Write(write) => operation(&Op::from(*write)),
+        Step::Update { key, .. } => format!("update key={}", bytes(key)),
+        Step::DeleteRange { from, to } => format!("delete {}", range(from, *to)),
+        Step::Read(read) => format!("read {}", range(&read.from, read.to.as_deref())),
+        Step::Nested(txn) => transaction(txn),
+    };
+    let otherwise = txn.otherwise.iter().map(|otherwise| format!("else {}", step(otherwise)));
+    let items: Vec<_> = txn
+        .compares
+        .iter()
+        .map(compare)
+        .chain(txn.then.iter().map(step))
+        .chain(otherwise)
+        .collect();
+    format!("transaction ({})", items.join(", "))
 }
 
 fn role(role: Role, prefix: &[u8]) -> String {

@@ -52,9 +52,13 @@ encoded! {
         KeyWrittenTwice = 8,
         /// The time of a lease is shorter than `TTL_MS_MIN` or longer than `TTL_MS_MAX`.
         Ttl = 9,
-        /// The log has not reached the position from which to watch.
+        /// The log has not reached the position.
         NoSuchPosition = 10,
         /// The keys of the transaction have leases of their own with different times.
         TtlsDiffer = 11,
+        /// The chosen id of a lease is below 2^56.
+        LeaseId = 12,
+        /// The budget of the history is below `HISTORY_BYTES_MIN` or above `HISTORY_BYTES_MAX`.
+        Budget = 13,
     }
 }

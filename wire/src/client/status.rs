@@ -127,6 +127,21 @@ encoded! {
         /// The settings that it was given, as `NAME=VALUE` or `NAME`, and always `listen-client`.
         /// Empty: its version does not tell.
         pub settings: Vec<String> as Later<Vec<Explanation>>,
+        /// The history of the keys. `None`: the cluster is below level 5.
+        pub history: Option<HistoryStatus> as Later<Option<HistoryStatus>>,
+    }
+
+    /// How much of the past a node has.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct HistoryStatus {
+        /// The oldest position at which all keys can be read. Some prefixes may go back further.
+        pub oldest: Index,
+        /// Milliseconds of cluster time since then.
+        pub age_ms: u64,
+        /// Its size, in bytes.
+        pub bytes: u64,
+        /// The size above which the oldest changes are dropped, in bytes.
+        pub budget_bytes: u64,
     }
 
     /// A member, as this node knows it.
@@ -249,6 +264,7 @@ mod tests {
             level_max: 3,
             refused: "no".into(),
             setup: Some(NodeSetup {
+                history: None,
                 disk_free_bytes: Some(23),
                 election_us: 24,
                 heartbeat_us: 25,

@@ -2,6 +2,9 @@
 
 use raft::Index;
 
+use crate::KeyRecord;
+use crate::codec::Many;
+
 encoded! {
     /// The keys to watch, and from when on.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,5 +50,96 @@ encoded! {
         Delete = 3,
         /// Its lease has ended, or was revoked.
         Expire = 4,
+    }
+}
+
+encoded! {
+    /// Like `Watch`, for changes with their whole records. Those of one position may take several
+    /// replies.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct EventsRead {
+        /// The start of the range, included.
+        pub from: Vec<u8>,
+        /// The end of the range, excluded. `None`: no end.
+        pub to: Option<Vec<u8>>,
+        /// The position up to which the client knows all changes. `None`: the oldest that is kept.
+        pub since: Option<Index>,
+        /// From the last page, if that ended within a position. It is valid at any node.
+        pub cursor: Option<u64>,
+        /// Whether to leave values empty.
+        pub keys_only: bool,
+        /// Whether to include the value of each previous record.
+        pub previous_values: bool,
+        /// How long to wait for a change, at most. With 0 it is a linearizable read.
+        pub wait_ms: u32,
+    }
+
+    /// The result of an `EventsRead`.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct EventsPage {
+        /// There are no other changes up to here.
+        pub position: Index,
+        /// Present if the page ends with a part of the changes of the next position.
+        pub cursor: Option<u64>,
+        /// The log index of the last change of any key, at the time of the reply.
+        pub revision: Index,
+        /// The history has all changes of the range after this position.
+        pub oldest: Index,
+        /// In the order of the log.
+        pub events: Vec<KeyEvent> as Many,
+    }
+
+    /// A change of a key, with the records before and after it. At least one of them is present.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct KeyEvent {
+        /// The log index of the change.
+        pub position: Index,
+        /// Milliseconds of cluster time since then.
+        pub age_ms: u64,
+        /// What has happened to the key.
+        pub kind: ChangeKind,
+        /// For an append: the length of the value before it, in bytes.
+        pub kept_len: u32,
+        /// The key before. `None`: it did not exist.
+        pub previous: Option<KeyRecord>,
+        /// The key afterwards, with its whole value. `None`: it is gone.
+        pub record: Option<KeyRecord>,
+    }
+}
+
+impl EventsRead {
+    /// The read that continues this one after its page.
+    pub fn after(self, page: &EventsPage) -> EventsRead {
+        EventsRead { since: Some(page.position), cursor: page.cursor, ..self }
+    }
+}
+
+impl EventsPage {
+    /// Whether the node knew of no later change.
+    pub fn is_last(&self) -> bool {
+        self.revision <= self.position
+    }
+}
+
+impl KeyEvent {
+    /// The key that has changed.
+    pub fn key(&self) -> &[u8] {
+        self.record.as_ref().or(self.previous.as_ref()).map_or(&[], |record| &record.key)
+    }
+
+    /// An upper bound of its encoded length, in bytes.
+    pub fn encoded_len(&self) -> usize {
+        KeyRecord::OVERHEAD
+            + self.previous.iter().chain(&self.record).map(KeyRecord::encoded_len).sum::<usize>()
+    }
+}
+
+impl From<KeyEvent> for Change {
+    fn from(KeyEvent { position, kind, kept_len, previous, record, .. }: KeyEvent) -> Change {
+        let gone =
+            previous.map(|previous| KeyRecord { value: Vec::new(), lease: None, ..previous });
+        let KeyRecord { key, mut value, version, lease, .. } = record.or(gone).unwrap_or_default();
+        value.drain(..value.len().min(kept_len as usize));
+        Change { position, kind, key, version, value, leased: lease.is_some() }
     }
 }

@@ -10,11 +10,17 @@ use crate::client::reasons::RejectedReason;
 use crate::codec::{DecodeError, Field, Reader};
 use crate::limits::{TTL_MS_MAX, TTL_MS_MIN};
 
-/// Identifies a lease: the log index of the entry that granted it.
+/// Identifies a lease: the log index of the entry that granted it, or a number above all indexes
+/// that its client has chosen.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LeaseId(pub NonZeroU64);
 
 impl LeaseId {
+    /// The log index at which it was granted. `None`: its client has chosen it.
+    pub fn position(self) -> Option<Index> {
+        Some(Index(self.0.get())).filter(|index| index.0 < raft::TERM_AND_INDEX_LIMIT)
+    }
+
     /// The lease granted at this log index.
     ///
     /// # Panics
@@ -67,6 +73,13 @@ encoded! {
             /// Its id.
             lease: LeaseId,
         } = 3,
+        /// Grants a lease with a chosen id, unless one with that id exists.
+        GrantAs {
+            /// Its id: 2^56 or more.
+            lease: LeaseId,
+            /// How long it lasts without a renewal, in milliseconds of cluster time.
+            ttl_ms: u64,
+        } = 4,
     }
 
     /// The lease for a key that is written.
@@ -91,6 +104,19 @@ encoded! {
         pub lease: LeaseId,
         /// Milliseconds until it ends if nobody renews it, at the time of the reply.
         pub remaining_ms: u64,
+    }
+
+    /// A lease with some of its keys.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct LeaseKeys {
+        /// The log index of the last change of any key.
+        pub revision: Index,
+        /// `None`: the lease does not exist.
+        pub status: Option<LeaseStatus>,
+        /// The key with which the next page begins. `None`: this is the last.
+        pub rest: Option<Vec<u8>>,
+        /// In byte order.
+        pub keys: Vec<Vec<u8>> as crate::codec::Many,
     }
 
     /// A lease in a list.
@@ -123,11 +149,22 @@ impl From<Duration> for NewLease {
 
 impl LeaseOp {
     pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
-        if let LeaseOp::Grant { ttl_ms } = self { validate_ttl(*ttl_ms) } else { Ok(()) }
+        match *self {
+            LeaseOp::GrantAs { lease, .. } if lease.position().is_some() => {
+                Err(RejectedReason::LeaseId)
+            }
+            LeaseOp::Grant { ttl_ms } | LeaseOp::GrantAs { ttl_ms, .. } => validate_ttl(ttl_ms),
+            LeaseOp::Keep { .. } | LeaseOp::Revoke { .. } => Ok(()),
+        }
     }
 }
 
 impl NewLease {
+    /// Its id, unless it is a new one.
+    pub fn existing(self) -> Option<LeaseId> {
+        if let NewLease::Existing { lease } = self { Some(lease) } else { None }
+    }
+
     pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
         if let NewLease::Ttl { ttl_ms } = self { validate_ttl(*ttl_ms) } else { Ok(()) }
     }

@@ -4,11 +4,16 @@ use crate::codec::Version;
 
 /// The highest level that this program supports. An operation or a format that older programs do
 /// not know needs a new one.
-pub const LEVEL_MAX: u16 = if cfg!(feature = "next-level") { 5 } else { 4 };
+pub const LEVEL_MAX: u16 = if cfg!(feature = "next-level") { 6 } else { 5 };
 
 /// From this level on, sessions, leases and claims have owners, and a user may have several tokens.
 /// Programs that support it accept forwarded requests.
 pub const OWNERS_LEVEL: u16 = 4;
+
+/// From this level on, the history is replicated, keys know when they were created, and all keys of
+/// a lease end at one position. It adds full transactions, chosen ids of leases, and values above 1
+/// MiB.
+pub const HISTORY_LEVEL: u16 = 5;
 
 encoded! {
     /// What all members may use: operations, formats, and how the digest of the state is computed.

@@ -8,9 +8,8 @@ use raft::{Index, TERM_AND_INDEX_LIMIT};
 
 use crate::client::reasons::RejectedReason;
 use crate::codec::{DecodeError, Field, Reader};
-use crate::command::key::validate_key;
 use crate::command::lease::NewLease;
-use crate::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
+use crate::limits::{KEYS_MAX, LEN_MAX_BELOW_LEVEL_5, TRANSACTION_LEN_MAX};
 
 encoded! {
     /// All writes take effect if all checks hold; otherwise none does. It borrows its items and
@@ -134,14 +133,8 @@ impl<'a> Transaction<'a> {
             Put { .. } | Append { .. } | Delete { .. } | Incr { .. } => 1,
             PutLeased { .. } => 2,
         });
-        checks.chain(writes).max().unwrap_or(1)
-    }
-
-    /// The lease of each write that has one.
-    fn leases(&self) -> impl Iterator<Item = NewLease> {
-        self.writes().filter_map(|write| {
-            if let KeyWrite::PutLeased { lease, .. } = write { Some(lease) } else { None }
-        })
+        let long = (self.encoded_len() > LEN_MAX_BELOW_LEVEL_5).then_some(crate::HISTORY_LEVEL);
+        checks.chain(writes).chain(long).max().unwrap_or(1)
     }
 
     /// The encoded length of all checks and writes, in bytes.
@@ -156,15 +149,7 @@ impl<'a> Transaction<'a> {
         {
             return Err(RejectedReason::TooLarge);
         }
-        self.checks()
-            .map(|check| check.key)
-            .chain(self.writes().map(|write| write.key()))
-            .try_for_each(validate_key)?;
-        self.leases().try_for_each(|lease| lease.validate())?;
-        let mut own = self.leases().filter(|lease| matches!(lease, NewLease::Ttl { .. }));
-        if own.next().is_some_and(|first| own.any(|other| other != first)) {
-            return Err(RejectedReason::TtlsDiffer);
-        }
+        crate::Txn::from(*self).validate()?;
         let mut written = BTreeSet::new();
         if self.writes().all(|write| written.insert(write.key())) {
             Ok(())

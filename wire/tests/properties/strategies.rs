@@ -431,7 +431,7 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         stale_value,
         page,
         changes,
-        index().prop_map(|oldest| Reply::PositionGone { oldest }),
+        index().prop_map(|oldest| Reply::PositionGone { everywhere: false, oldest }),
         (option::of(user()), any::<bool>())
             .prop_map(|(user, enforced)| Reply::Caller { user, enforced }),
         Just(Reply::ScanLost),
@@ -560,6 +560,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                     level_max: 1,
                     refused: String::new(),
                     setup: formed.then_some(wire::client::status::NodeSetup {
+                        history: None,
                         disk_free_bytes: Some(n[0]),
                         election_us: n[1],
                         heartbeat_us: n[2],

@@ -8,7 +8,7 @@ use clerk::{Answer, ClerkError, Range, Reason, Request};
 use raft::Index;
 use wire::client::{WriteOutcome, Written};
 use wire::command::Command;
-use wire::limits::{VALUE_LEN_MAX, VALUES_LEN_MAX};
+use wire::limits::{LEN_MAX_BELOW_LEVEL_5, VALUES_LEN_MAX};
 use wire::{
     ClaimState, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, Op as Write, RejectedReason,
     Transaction,
@@ -16,6 +16,7 @@ use wire::{
 
 use crate::checks::ledger::{Identity, Ledger, own_ttl_ms, timeless};
 use crate::checks::pages::{expected, first_difference};
+use crate::checks::past;
 use crate::checks::watches;
 use crate::clients::bank;
 use crate::clients::clerks::Call;
@@ -49,6 +50,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
     let call = &mut world.clerks.calls[place];
     call.fenced_at = match &call.outcome {
         Some(Ok(Answer::Written(written))) => Some(written.position),
+        Some(Ok(Answer::Transacted(done))) => Some(done.position),
         // Its session has been evicted, so no earlier call of the session can take effect any more.
         Some(Err(ClerkError::Unknown { resume: None, .. })) => {
             Some(world.clerks.ledger.last_index())
@@ -63,6 +65,10 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
     check_forgotten(world, place);
     let call = &world.clerks.calls[place];
     let (ledger, report) = (&world.clerks.ledger, &mut world.report);
+    let workload = &world.plan.workload;
+    let may_be_cut = ledger.is_history_cut
+        || workload.bounds.history_bytes_max < node::limits::HISTORY_BYTES_DEFAULT
+        || workload.long_value_len_max.is_some();
     report.calls += 1;
     match call.outcome.as_ref().expect("it is over") {
         Ok(Answer::Written(written)) => {
@@ -81,6 +87,9 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 )
             {
                 world.clerks.asks.granted(LeaseId::granted_at(written.position));
+            }
+            if let Some(Write::Lease(LeaseOp::GrantAs { lease, .. })) = call.request.op() {
+                world.clerks.asks.granted(lease);
             }
             if matches!(call.request.op(), Some(Write::Lock(LockOp::Claim { .. }))) {
                 world.clerks.asks.claimed(written.position);
@@ -168,6 +177,34 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 );
             }
         }
+        Ok(Answer::Transacted(done)) => {
+            report.acknowledged += 1;
+            report.full_transactions += 1;
+            check_write(call, &done.written(), ledger);
+            past::check_transacted(call, done, ledger);
+            must!(
+                done.reads.is_some() || may_be_cut,
+                "the history keeps what fits its budget",
+                "{call}: its reads are gone"
+            );
+        }
+        Ok(Answer::Range(page)) => {
+            report.old_reads += 1;
+            past::check_range(call, page, ledger);
+        }
+        Ok(Answer::Events(page)) => past::check_events(call, page, ledger),
+        Ok(Answer::LeaseKeys(page)) => {
+            let lease = page.status.as_ref().map(|status| status.lease);
+            let records = ledger
+                .records_at(page.revision)
+                .into_values()
+                .filter(|record| lease.is_some() && record.lease == lease);
+            let keys = records
+                .map(|record| record.key)
+                .filter(|key| past::is_within(key, b"", page.rest.as_deref()));
+            must!(keys.eq(page.keys.iter().cloned()), "a lease lists its keys", "{call}: {page:?}");
+        }
+        Err(ClerkError::Denied { .. }) if matches!(call.request.op(), Some(Write::History(_))) => {}
         Ok(Answer::Transferred { .. }) => report.effects[Effect::LeaderTransferred] += 1,
         Ok(Answer::Changed { .. }) if matches!(call.request, Request::PinLevel { .. }) => {
             report.effects[Effect::LevelPinned] += 1
@@ -184,7 +221,15 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             report.changes += changes.len() as u64;
             watches::check(call, *position, changes, ledger);
         }
-        Err(ClerkError::PositionGone { .. }) => report.positions_gone += 1,
+        Err(ClerkError::PositionGone { oldest }) => {
+            report.positions_gone += 1;
+            let is_early = ledger.history_from.is_none_or(|from| *oldest <= from);
+            must!(
+                is_early || may_be_cut,
+                "the history keeps what fits its budget",
+                "{call}: it begins at {oldest}"
+            );
+        }
         Ok(Answer::Claim(state)) => {
             let Request::WaitLock { name, token, .. } = &call.request else {
                 panic!("it answers who waits for a lock: {:?}", call.request)
@@ -237,7 +282,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             };
             let longest = ledger.longest(key);
             must!(
-                VALUE_LEN_MAX < longest + value.len(),
+                LEN_MAX_BELOW_LEVEL_5 < longest + value.len(),
                 "only values that would be too long are refused as too long",
                 "{call}: {longest} bytes were there"
             );
@@ -254,7 +299,8 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             );
         }
         Err(ClerkError::Rejected { reason: RejectedReason::Level }) => {
-            let is_new = call.request.op().is_some_and(|op| op.level() > 1);
+            let is_new = call.request.op().is_some_and(|op| op.level() > 1)
+                || matches!(call.request, Request::Range { .. } | Request::Events(_));
             must!(is_new, "only an operation above the level is refused because of it", "{call}");
         }
         Err(error) => {
@@ -350,7 +396,22 @@ fn check_write(call: &Call, written: &Written, ledger: &Ledger) {
     let Some(op) = call.request.op() else {
         panic!("a read was answered as a write: {:?}", call.request)
     };
-    let changed = {
+    let expected = ledger.txns.get(&at).filter(|_| matches!(op, Write::Txn { .. }));
+    if let (Some(Ok(effect)), WriteOutcome::WriteFailed { error, .. }) = (expected, written.outcome)
+    {
+        must!(
+            error == wire::client::WriteError::PositionGone,
+            "a possible transaction is not refused",
+            "{call}: {error:?} instead of {effect:?}"
+        );
+    }
+    let changed = if let (Some(Ok(effect)), WriteOutcome::Decided { .. }) =
+        (expected, written.outcome)
+    {
+        !effect.changes.is_empty()
+    } else if let Write::History(_) = op {
+        false
+    } else {
         use WriteOutcome::{Committed, Deleted, DeletedMany, Done, Incremented, Swapped, Waiting};
         matches!(
             written.outcome,
@@ -431,7 +492,9 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             | Write::DeletePrefix { .. }
             | Write::Lease(_)
             | Write::Lock(_)
-            | Write::User(_),
+            | Write::User(_)
+            | Write::Txn { .. }
+            | Write::History(_),
         ) => return None,
         Some(Write::Transaction(transaction))
             if transaction.writes().all(|write| is_leased(write.key())) =>
@@ -454,6 +517,9 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             | Request::Leases { .. }
             | Request::WaitLock { .. }
             | Request::Locks { .. }
+            | Request::Range { .. }
+            | Request::Events(_)
+            | Request::LeaseKeys { .. }
             | Request::Users
             | Request::Backup { .. }
             | Request::WhoAmI,

@@ -10,6 +10,8 @@ use wire::{Condition, KeyLease, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp
 /// See the [module](self).
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Leases {
+    /// Whether all keys of a lease end at one position.
+    pub(crate) end_whole: bool,
     known: BTreeMap<LeaseId, Lease>,
     /// The lease of each key that has one.
     pub(crate) keys: BTreeMap<Vec<u8>, LeaseId>,
@@ -49,7 +51,7 @@ impl Leases {
 
     /// Advances to the cluster time of an entry. Returns the keys that expire.
     pub(crate) fn pass(&mut self, time_ms: u64) -> Vec<Vec<u8>> {
-        let mut gone = Vec::new();
+        let (mut gone, mut begun) = (Vec::new(), None);
         for _ in 0..ENDED_PER_ENTRY_MAX {
             let over = self
                 .known
@@ -63,6 +65,7 @@ impl Leases {
                 self.written(&key, None);
                 self.end_unused();
                 gone.push(key);
+                begun = Some(id);
             } else if let Some(claim) = self
                 .claims
                 .iter()
@@ -75,6 +78,9 @@ impl Leases {
                 self.known.remove(&id);
             }
         }
+        let rest = self.keys.extract_if(.., |_, lease| self.end_whole && Some(*lease) == begun);
+        gone.extend(rest.map(|(key, _)| key));
+        self.end_unused();
         gone
     }
 
@@ -94,7 +100,7 @@ impl Leases {
     /// All keys of a write were `written`. Leases that were granted with their keys, and have none
     /// any more, end now.
     pub(crate) fn end_unused(&mut self) {
-        let Leases { known, keys, claims } = self;
+        let Leases { known, keys, claims, .. } = self;
         known.retain(|id, lease| {
             !lease.with_keys
                 || keys.values().chain(claims.values().map(|claim| &claim.lease)).any(|of| of == id)
@@ -109,6 +115,8 @@ impl Leases {
     pub(crate) fn change(&mut self, op: LeaseOp, granted: LeaseId, time_ms: u64) -> Vec<Vec<u8>> {
         match op {
             LeaseOp::Grant { ttl_ms } => self.grant(granted, ttl_ms, time_ms, false),
+            LeaseOp::GrantAs { lease, .. } if self.known.contains_key(&lease) => {}
+            LeaseOp::GrantAs { lease, ttl_ms } => self.grant(lease, ttl_ms, time_ms, false),
             LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }
                 if !self.is_alive(lease, time_ms) => {}
             LeaseOp::Keep { lease } => {
@@ -176,12 +184,21 @@ impl Leases {
                 .any(|check| check.key == name && check.condition == Condition::Locked(token)),
             _ => false,
         };
+        let deletes = |prefix: &[u8], step: &wire::Step<'_>| match *step {
+            wire::Step::DeleteRange { from, to } => {
+                from.starts_with(prefix) || super::past::is_within(prefix, from, to)
+            }
+            _ => false,
+        };
         let mut caches = self.claims.iter().filter(|(_, claim)| claim.cache);
         caches.any(|((prefix, token), claim)| match op {
             Op::DeletePrefix { prefix: deleted } => overlap(prefix, deleted),
             Op::Lease(LeaseOp::Revoke { lease }) => claim.lease == *lease,
             Op::Lock(LockOp::Cache { prefix: other, shared, .. }) => {
                 overlap(prefix, other) && !(claim.shared && *shared)
+            }
+            op if op.txn().is_some_and(|txn| txn.all_steps().any(|step| deletes(prefix, step))) => {
+                true
             }
             op => {
                 op.keys().iter().any(|key| key.starts_with(prefix)) && !is_checked(prefix, *token)

@@ -9,11 +9,15 @@ use node::State;
 use raft::{ENTRY_HEADER_LEN, EntryHeader, EntryId, EntryKind, Index, NodeId};
 use wire::command::transaction::Check;
 use wire::command::{ClusterLevel, Command, Op, SessionId, decode_membership};
+use wire::image::Life;
 use wire::limits::VALUE_LEN_MAX;
-use wire::{Condition, KeyLease, KeyWrite, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Value};
+use wire::{
+    Condition, KeyLease, KeyRecord, KeyWrite, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Value,
+};
 
 use crate::checks::leases::Leases;
 use crate::checks::levels::Levels;
+use crate::checks::past;
 use crate::report::failure::must;
 use crate::report::words::{Named, ShowOp, held, shown};
 
@@ -37,6 +41,12 @@ pub(crate) struct Ledger {
     /// Renewals of a lease in the same millisecond as another one. The state does not show whether
     /// they had an effect or were refused.
     unseen: BTreeMap<Identity, Index>,
+    /// The entry that has raised the level to 5.
+    pub(crate) history_from: Option<Index>,
+    /// Whether any entry has compacted or trimmed the history.
+    pub(crate) is_history_cut: bool,
+    /// What each full transaction in the log would do, or has done.
+    pub(crate) txns: BTreeMap<Index, Result<past::TxnEffect, wire::client::WriteError>>,
     pub(crate) levels: Levels,
     /// The number of entries that had no effect because the write was repeated or refused.
     pub(crate) refused_count: u64,
@@ -82,6 +92,7 @@ impl Ledger {
             "cluster time never goes back",
             "{id} at {index}: {time_ms} after {earlier_ms} ms"
         );
+        leases.end_whole = self.history_from.is_some();
         let mut ended = leases.pass(time_ms);
         self.timed_out.extend(before.timed_out(&leases, time_ms));
         ended.iter().for_each(|key| self.set(key, index, None));
@@ -89,6 +100,14 @@ impl Ledger {
             self.write(identity, &op, index, state, &mut leases, &mut ended);
         }
         ended_caches(entry).into_iter().for_each(|token| leases.end_cache(token));
+        if wire::HISTORY_LEVEL <= state.level().level {
+            self.history_from.get_or_insert(index);
+        }
+        self.is_history_cut |= matches!(write_in(entry), Some((_, Op::History(_))))
+            || matches!(
+                Command::decode(&entry[ENTRY_HEADER_LEN..]),
+                Ok(Command::TrimHistory { .. })
+            );
         let lost = ended
             .iter()
             .chain(leases.keys.keys())
@@ -190,7 +209,27 @@ impl Ledger {
             }
             return;
         }
-        match self.changes(op, index, leases, time_ms) {
+        let effect = op.txn().filter(|_| matches!(op, Op::Txn { .. })).map(|txn| {
+            past::run(
+                &txn,
+                index,
+                self.deleted_version,
+                |lease| leases.is_alive(lease, time_ms),
+                self,
+            )
+        });
+        self.txns.extend(effect.clone().map(|effect| (index, effect)));
+        let changes = match &effect {
+            Some(Ok(effect)) if !effect.changes.is_empty() => Some(
+                effect
+                    .changes
+                    .iter()
+                    .map(|(key, after)| (&key[..], after.clone().map(value_of)))
+                    .collect(),
+            ),
+            _ => self.changes(op, index, leases, time_ms),
+        };
+        match changes {
             Some(changes) if changes.iter().all(|(key, after)| found(state, key) == *after) => {
                 takes_effect(self);
                 if let Some(ttl_ms) = own_ttl_ms(op) {
@@ -311,6 +350,7 @@ impl Ledger {
         self.effects.retain(|_, at| *at <= last);
         self.unseen.retain(|_, at| *at <= last);
         self.leases.retain(|(at, _)| *at <= last);
+        self.history_from.take_if(|at| last < *at);
         self.time_ms = self.entries.last().map_or(0, |(entry, _)| {
             EntryHeader::decode(entry).expect("what was applied is an entry").time_ms
         });
@@ -352,6 +392,43 @@ impl Ledger {
     /// The value of a key at `position`.
     pub(crate) fn value_at(&self, key: &[u8], position: Index) -> Option<&Value> {
         at(self.keys.get(key)?, position)
+    }
+
+    /// All keys at `position`.
+    pub(crate) fn records_at(&self, position: Index) -> past::Records {
+        let record = |key: &Vec<u8>| {
+            let (_, life) = self.lives_of(key).take_while(|(at, _)| *at <= position).last()?;
+            Some((key.clone(), record_of(key, life?)))
+        };
+        self.keys().filter_map(record).collect()
+    }
+
+    /// The record of a key after each of its changes.
+    pub(crate) fn records_of(
+        &self,
+        key: &[u8],
+    ) -> impl Iterator<Item = (Index, Option<KeyRecord>)> {
+        self.lives_of(key).map(|(at, life)| (at, life.map(|life| record_of(key, life))))
+    }
+
+    /// Below level 5 every write counts as the first.
+    fn lives_of(&self, key: &[u8]) -> impl Iterator<Item = (Index, Option<(&Value, Life)>)> {
+        self.keys[key].iter().scan(None, |life: &mut Option<Life>, (at, value)| {
+            let continued = life.filter(|_| self.history_from.is_some_and(|from| from < *at));
+            let Life { created, writes } = continued.unwrap_or(Life { created: *at, writes: 0 });
+            *life = value.as_ref().map(|_| Life { created, writes: writes + 1 });
+            Some((*at, value.as_ref().zip(*life)))
+        })
+    }
+
+    /// Where the lease with this id was last granted before `position`.
+    pub(crate) fn granted_at(&self, lease: LeaseId, position: Index) -> Option<Index> {
+        let grants = |at: &Index| {
+            let op = write_in(&self.entries[place(*at)].0).map(|(_, op)| op);
+            *at < position
+                && matches!(op, Some(Op::Lease(LeaseOp::GrantAs { lease: id, .. })) if id == lease)
+        };
+        lease.position().or_else(|| self.effects.values().copied().filter(grants).max())
     }
 
     /// The value that made this version of a key.
@@ -463,6 +540,7 @@ fn write_in(entry: &[u8]) -> Option<(Identity, Op<'_>)> {
         Command::Announce(_)
         | Command::SetLevel(_)
         | Command::Expire
+        | Command::TrimHistory { .. }
         | Command::EndCaches { .. }
         | Command::AddAdmin { .. } => None,
     }
@@ -499,6 +577,23 @@ fn shows(state: &State, leases: &Leases) -> bool {
     let claims =
         state.claims().into_iter().map(|claim| LockClaim { lease: of(claim.lease.lease), ..claim });
     leases.list(state.time_ms()) == state.leases() && claims.eq(leases.claims())
+}
+
+fn value_of(KeyRecord { value, version, modified, lease, .. }: KeyRecord) -> Value {
+    Value { value, version, modified, lease: lease.map(of) }
+}
+
+fn record_of(key: &[u8], (value, Life { created, writes }): (&Value, Life)) -> KeyRecord {
+    let Value { value, version, modified, lease } = value.clone();
+    KeyRecord {
+        key: key.to_vec(),
+        value,
+        version,
+        modified,
+        created,
+        writes,
+        lease: lease.map(|lease| lease.lease),
+    }
 }
 
 fn found(state: &State, key: &[u8]) -> Option<Value> {
@@ -549,7 +644,7 @@ fn outcome(
             set(value)
         }
         Op::PutLeased { .. } => None,
-        Op::Lease(_) | Op::Lock(_) | Op::DeletePrefix { .. } | Op::User(_) => {
+        Op::Lease(_) | Op::Lock(_) | Op::DeletePrefix { .. } | Op::User(_) | Op::History(_) => {
             unreachable!("it has no key")
         }
         Op::Append { value, .. } => {
@@ -559,7 +654,7 @@ fn outcome(
         Op::Delete { .. } => before.map(|_| None),
         Op::Cas { expect, value, .. } if holds((*expect).into(), before) => set(value),
         Op::Cas { .. } => None,
-        Op::Transaction(_) => unreachable!("its writes are judged one by one"),
+        Op::Transaction(_) | Op::Txn { .. } => unreachable!("its writes are judged one by one"),
         Op::Incr { amount, .. } => {
             let number = before.map_or(Some(0), |before| {
                 std::str::from_utf8(&before.value).ok()?.parse::<i64>().ok()

@@ -9,11 +9,12 @@ use node::{ClientId, Credentials};
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, KEYS_MAX, TTL_MS_MAX, VALUE_LEN_MAX};
 use wire::{
-    BusyReason, CallId, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, MemberChange,
-    NewLease, Op, OwnedTransaction, Reply, Request, Role, Scan, SessionId, TokenHash, UserOp,
-    Watch, WriteOutcome,
+    BusyReason, CallId, Condition, EventsRead, Expect, HistoryOp, KeyWrite, LeaseId, LeaseOp,
+    LockOp, MemberChange, NewLease, Op, OwnedTransaction, RangeRead, Reply, Request, Role, Scan,
+    SessionId, Step, TokenHash, Txn, UserOp, Watch, WriteOutcome,
 };
 
+use crate::clients::past;
 use crate::machine::environment::Source;
 use crate::machine::process;
 use crate::plan::profile::Profile;
@@ -122,6 +123,65 @@ pub(crate) fn attack(world: &mut World) {
             );
         }
         burst(world, node, &mut rng);
+        attack_history(world, node, &mut rng);
+    }
+}
+
+/// Tries to read the past of other keys, to drop it, and to hide steps in lists that are rarely
+/// taken.
+fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
+    let (last, is_own, lease) =
+        (world.clerks.ledger.last_index(), rng.bool(), past::chosen_lease(rng));
+    let since = Index(last.0.saturating_sub(rng.u64(..50)));
+    let read = RangeRead::prefix(if is_own { PREFIX } else { b"s" }).at(since);
+    match rng.u32(..16) {
+        0 => attempt(
+            world,
+            node,
+            Some(Request::Range { stale: rng.bool(), read }),
+            None,
+            !is_own,
+            None,
+        ),
+        1 => {
+            let events = EventsRead {
+                from: read.from,
+                to: read.to,
+                since: Some(since),
+                previous_values: true,
+                ..EventsRead::default()
+            };
+            attempt(world, node, Some(Request::Events(events)), None, !is_own, None);
+        }
+        2 => attempt(
+            world,
+            node,
+            None,
+            Some(Op::History(HistoryOp::Compact { position: last.0, keep_changes: false })),
+            true,
+            None,
+        ),
+        3 | 4 => attempt(
+            world,
+            node,
+            None,
+            Some(Op::Lease(LeaseOp::Revoke { lease })),
+            false,
+            Some(Index(lease.0.get())),
+        ),
+        5..8 => {
+            let mut txn = past::txn(&[b"h~0", b"h~1", b"h~2", PREFIX_END], last, 2, rng);
+            let hidden = if rng.bool() {
+                Step::Read(read)
+            } else {
+                Step::DeleteRange { from: PREFIX, to: None }
+            };
+            txn.otherwise.extend(
+                (!is_own).then(|| Step::Nested(Txn { otherwise: vec![hidden], ..Txn::default() })),
+            );
+            attempt(world, node, None, wire::OwnedOp::from(&txn).borrow(), !is_own, None);
+        }
+        _ => {}
     }
 }
 
@@ -351,7 +411,9 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
     }
     let Some(Attempt { shown, is_forbidden, guessed }) = hostile.sent.remove(&id) else { return };
     let position = match reply {
-        Reply::Written(written) => written.position,
+        Reply::Written(written) | Reply::Transacted { written, .. } => written.position,
+        Reply::Range(page) => page.revision,
+        Reply::Events(page) => page.revision,
         Reply::Page(page) => page.position,
         Reply::Value { position, .. }
         | Reply::StaleValue { position, .. }
@@ -369,7 +431,7 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
     world.report.hostile[0] += 1;
     // A node that lags may still answer a stale read from before there were users.
     let enforced_at = hostile.done[STEPS.len() - 2];
-    let is_late_read = !matches!(reply, Reply::Written(_))
+    let is_late_read = !matches!(reply, Reply::Written(_) | Reply::Transacted { .. })
         && hostile.done.get(STEPS.len() - 1).is_some_and(|removed_at| *removed_at <= position);
     must!(
         position < enforced_at || !is_forbidden && !is_late_read,
@@ -385,7 +447,10 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
                 WriteOutcome::Done | WriteOutcome::Waiting | WriteOutcome::Committed
             )
     );
-    let owner = guessed.filter(|_| has_worked).and_then(|made| world.clerks.ledger.author_at(made));
+    let ledger = &world.clerks.ledger;
+    let owner = guessed
+        .filter(|_| has_worked)
+        .and_then(|id| ledger.author_at(ledger.granted_at(LeaseId::granted_at(id), position)?));
     must!(
         owner != Some(OTHERS),
         "nobody uses the lease or the claim of another user",

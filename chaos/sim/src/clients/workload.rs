@@ -83,6 +83,8 @@ pub struct Weights {
     pub bank: u32,
     /// Leases, and keys that belong to them.
     pub lease: u32,
+    /// Old reads, compactions and full transactions.
+    pub past: u32,
 }
 
 /// Digits after the filler of short-lived keys. With them these keys are as long as keys may be.
@@ -109,6 +111,7 @@ impl Workload {
             watch: weight() / 2,
             bank: 0,
             lease: weight() / 2,
+            past: weight(),
         };
         let defaults = Bounds::default();
         let mut sometimes = |most: f64| if rng.bool() { rng.f64() * most } else { 0.0 };
@@ -132,7 +135,7 @@ impl Workload {
                 defaults.view_bytes_max
             },
             history_bytes_max: if rng.u32(0..4) > 0 {
-                rng.usize(500..20_000)
+                rng.usize(1_000..40_000)
             } else {
                 defaults.history_bytes_max
             },
@@ -406,6 +409,7 @@ impl RequestGenerator {
             watch,
             bank,
             lease,
+            past,
         } = workload.weights;
         let writes = put + append + delete + cas + incr + transaction;
         let mut drawn = rng.u32(
@@ -418,7 +422,8 @@ impl RequestGenerator {
                 + status
                 + watch
                 + bank
-                + lease,
+                + lease
+                + past,
         );
         let mut is = |weight: u32| {
             let is_this = drawn < weight;
@@ -472,6 +477,8 @@ impl RequestGenerator {
                 since,
                 wait_ms: rng.u32(0..3_000),
             }
+        } else if is(past) {
+            super::past::draw(range(workload, rng), self.position, rng)
         } else if is(lease) {
             self.lease(rng)
         } else if is(status) {

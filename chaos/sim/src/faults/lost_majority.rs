@@ -200,6 +200,7 @@ fn last_entry(world: &World, node: usize) -> EntryId {
 fn forget_calls(world: &mut World, common: Index) {
     let position = |call: &Call| match &call.outcome {
         Some(Ok(Answer::Written(written))) => Some(written.position),
+        Some(Ok(Answer::Transacted(done))) => Some(done.position),
         Some(Ok(Answer::Value { position, .. } | Answer::StaleValue { position, .. })) => {
             Some(*position)
         }

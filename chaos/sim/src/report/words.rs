@@ -78,12 +78,16 @@ impl fmt::Display for ShowRequest<'_> {
                     Command::Announce(_)
                     | Command::SetLevel(_)
                     | Command::Expire
+                    | Command::TrimHistory { .. }
                     | Command::WriteBy { .. }
                     | Command::EndCaches { .. }
                     | Command::AddAdmin { .. },
                 )
                 | Err(_) => f.write_str("what no client writes"),
             },
+            request @ (Request::Range { .. } | Request::Events(_) | Request::LeaseKeys { .. }) => {
+                write!(f, "{request:?}")
+            }
             Request::WhoAmI => f.write_str("whoami"),
             Request::Get { key } => write!(f, "get {}", shown(key)),
             Request::GetStale { key } => write!(f, "get {} --stale", shown(key)),
@@ -193,6 +197,8 @@ impl fmt::Display for ShowOp<'_> {
             Op::Lease(op) => write!(f, "lease {op:?}"),
             Op::Lock(op) => write!(f, "lock {op:?}"),
             Op::User(op) => write!(f, "user {op:?}"),
+            op @ Op::Txn { .. } => write!(f, "{:?}", op.txn().unwrap_or_default()),
+            Op::History(op) => write!(f, "{op:?}"),
             Op::DeletePrefix { prefix } => write!(f, "delete --prefix {}", shown(prefix)),
             Op::Transaction(transaction) => {
                 f.write_str("txn")?;

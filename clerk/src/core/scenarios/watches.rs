@@ -44,7 +44,7 @@ fn a_node_may_wait_for_a_change_and_a_silent_one_is_replaced() {
 #[test]
 fn changes_are_gone_only_if_no_node_has_them() {
     let (mut script, _) = with_leader();
-    let gone = |oldest| Reply::PositionGone { oldest: Index(oldest) };
+    let gone = |oldest| Reply::PositionGone { everywhere: false, oldest: Index(oldest) };
     for last_has_them in [true, false] {
         let call = script.submit(watch());
         let mut asked = Vec::new();
@@ -91,7 +91,7 @@ fn a_node_that_does_not_answer_may_still_have_the_changes() {
         let call = script.submit(watch());
         for next in ["n2:1", "n3:1"] {
             let seen = script.take();
-            script.reply(&seen, &Reply::PositionGone { oldest: Index(30) });
+            script.reply(&seen, &Reply::PositionGone { everywhere: false, oldest: Index(30) });
             if next == "n2:1" {
                 script.welcome(next, None);
             } else {
@@ -102,7 +102,7 @@ fn a_node_that_does_not_answer_may_still_have_the_changes() {
         while script.finished.is_empty() && !(comes_back && script.dialled().contains(&"n3:1")) {
             script.pass(10 * MS);
             for seen in std::mem::take(&mut script.asked) {
-                script.reply(&seen, &Reply::PositionGone { oldest: Index(20) });
+                script.reply(&seen, &Reply::PositionGone { everywhere: false, oldest: Index(20) });
             }
         }
         if comes_back {

@@ -61,7 +61,9 @@ impl<T> Lanes<T> {
                 .ok()
                 .filter(|lane| *lane < self.kinds.len())
                 .unwrap_or(0),
-            Request::Watch { .. } | Request::WaitLock { .. } => self.choose(Kind::Waiting),
+            Request::Watch { .. } | Request::Events(_) | Request::WaitLock { .. } => {
+                self.choose(Kind::Waiting)
+            }
             _ => self.choose(kind),
         };
         let (now_us, core) = (self.transport.now_us(), self.transport.core_mut(lane));

@@ -19,10 +19,10 @@ impl Replica {
 
     /// Raises the level by one if that is possible.
     pub(crate) fn raise_level(&mut self, state: &State) {
-        // The last attempt may still take effect.
-        let is_pending = self.level_raised.term == self.raft.term()
-            && state.last_applied().index < self.level_raised.index;
-        if is_pending || !self.raft.own_term_committed() || !self.may_raise_level(state) {
+        if self.is_pending(self.level_raised, state)
+            || !self.raft.own_term_committed()
+            || !self.may_raise_level(state)
+        {
             return;
         }
         let next = state.level.level + 1;

@@ -123,7 +123,7 @@ impl Replica {
                 ImageEncoder::begin(state)
             }
         };
-        let is_small = state.keyspace.data_bytes()
+        let is_small = state.keyspace.data_bytes() + state.history_bytes()
             < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
         let sliced = if self.own_snapshot.is_written {
             SliceStatus::End

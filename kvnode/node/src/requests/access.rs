@@ -3,13 +3,12 @@
 //! `authorize` and `authorize_write` have all rules, and no default: a new request does not compile
 //! without its own.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use raft::Index;
 use wire::{
-    BusyReason, Command, Condition, Credentials, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op,
-    Refused, RefusedReason, Reply, Request, Role, Scan, TokenHash, User, UserOp, Watch,
+    BusyReason, Command, Compare, Condition, Credentials, LeaseId, LeaseOp, LockOp, NewLease, Op,
+    Refused, RefusedReason, Reply, Request, Role, Scan, Step, TokenHash, Txn, User, UserOp, Watch,
 };
 
 use super::request_id::{Caller, ClientId, RequestId};
@@ -48,6 +47,10 @@ type Check = Result<(), Missing>;
 
 fn need(user: &User, role: Role, key: &[u8]) -> Check {
     if user.may(role, key) { Ok(()) } else { Err(Missing::Role(role, key.to_vec())) }
+}
+
+fn need_range(user: &User, role: Role, from: &[u8], to: Option<&[u8]>) -> Check {
+    if user.may_in_range(role, from, to) { Ok(()) } else { Err(Missing::Role(role, from.to_vec())) }
 }
 
 fn need_any(user: &User, role: Role) -> Check {
@@ -109,10 +112,17 @@ impl Node {
                 keys.iter().try_for_each(|key| need(user, Role::Read, key))
             }
             Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
-                match user.may_in_range(Role::Read, from, to) {
-                    true => Ok(()),
-                    false => Err(Missing::Role(Role::Read, from.to_vec())),
-                }
+                need_range(user, Role::Read, from, to)
+            }
+            // Today's roles decide about old values, too.
+            Request::Range { ref read, .. } => {
+                need_range(user, Role::Read, &read.from, read.to.as_deref())
+            }
+            Request::Events(ref read) => {
+                need_range(user, Role::Read, &read.from, read.to.as_deref())
+            }
+            Request::LeaseKeys { lease, .. } => {
+                need(user, Role::Read, b"").or_else(|_| self.need_lease(user, lease))
             }
             // A scan belongs to its connection, and ends with its role. The lists have only what
             // the user may see.
@@ -163,39 +173,47 @@ impl Node {
                 }
             }
             Op::Lock(LockOp::Release { name, token }) => self.need_claim(user, name, token),
-            Op::Lease(LeaseOp::Grant { .. }) => need_any(user, Role::Write),
+            Op::Lease(LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }) => {
+                need_any(user, Role::Write)
+            }
             Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => {
                 self.need_lease(user, lease)
             }
             Op::User(change) => need(user, Role::Admin, change.prefix()),
-            Op::Transaction(transaction) => {
-                for check in transaction.checks() {
-                    match check.condition {
-                        // The check of a cache lets the write pass its claim.
-                        Condition::Locked(token)
-                            if self.is_ahead(token)
-                                || self.state.keyspace.locks.caches.prefix(token).is_some() =>
-                        {
-                            self.need_claim(user, check.key, token)?;
-                        }
-                        _ => need(user, Role::Read, check.key)?,
+            Op::History(_) => need(user, Role::Admin, b""),
+            Op::Transaction(_) | Op::Txn { .. } => {
+                let txn = op.txn().unwrap_or_default();
+                txn.all_compares().try_for_each(|compare| self.authorize_compare(user, compare))?;
+                // Both lists count, whichever is taken.
+                txn.all_steps().try_for_each(|step| match *step {
+                    Step::Write(write) => need(user, Role::Write, write.key()),
+                    Step::Update { key, .. } => need(user, Role::Write, key),
+                    Step::DeleteRange { from, to } => need_range(user, Role::Write, from, to),
+                    Step::Read(ref read) => {
+                        need_range(user, Role::Read, &read.from, read.to.as_deref())
                     }
-                }
-                let mut leases = BTreeSet::new();
-                for write in transaction.writes() {
-                    need(user, Role::Write, write.key())?;
-                    if let KeyWrite::PutLeased { lease: NewLease::Existing { lease }, .. } = write
-                        && leases.insert(lease)
-                    {
-                        self.need_lease(user, lease)?;
-                    }
-                }
+                    Step::Nested(_) => Ok(()),
+                })?;
+                op.leases().into_iter().try_for_each(|lease| self.need_lease(user, lease))?;
                 // Even without keys it takes a place in the log.
-                need_any(
-                    user,
-                    if transaction.checks().len() > 0 { Role::Read } else { Role::Write },
-                )
+                need_any(user, if txn == Txn::default() { Role::Write } else { Role::Read })
             }
+        }
+    }
+
+    fn authorize_compare(&self, user: &User, compare: &Compare<'_>) -> Check {
+        let caches = &self.state.keyspace.locks.caches;
+        match *compare {
+            Compare::Key(check) => match check.condition {
+                // The check of a cache lets the write pass its claim.
+                Condition::Locked(token)
+                    if self.is_ahead(token) || caches.prefix(token).is_some() =>
+                {
+                    self.need_claim(user, check.key, token)
+                }
+                _ => need(user, Role::Read, check.key),
+            },
+            Compare::Range { from, to, .. } => need_range(user, Role::Read, from, to),
         }
     }
 
@@ -217,7 +235,7 @@ impl Node {
         let keyspace = &self.state.keyspace;
         let is_own = self.owns(
             user,
-            Index(lease.0.get()),
+            lease.position().unwrap_or_default(),
             keyspace.leases.holder(lease).map(|holder| &*holder.user),
         );
         if is_admin(user) || is_own && keyspace.outside_of(lease, user).is_none() {

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use raft::{EntryId, Index, Term};
-use wire::{Command, LeaseOp, LockOp, Op, Request, UserOp};
+use wire::{Command, HistoryOp, LeaseOp, LockOp, Op, Request, Step, Txn, UserOp};
 
 use super::members;
 use super::request_id::RequestId;
@@ -237,14 +237,19 @@ fn repeated() -> Vec<Operation> {
     vec![Operation { name: "retry", ..Operation::default() }]
 }
 
-/// One for each key of a transaction; never none.
+/// One for each key or range that a transaction may write, in either list; never none.
 pub(super) fn operations(op: &Op<'_>) -> Vec<Operation> {
-    match op {
-        Op::Transaction(transaction) if op.key_count() > 0 => {
-            transaction.writes().map(|write| operation(&write.into())).collect()
+    let of_step = |step: &Step<'_>| match *step {
+        Step::Write(write) => Some(operation(&write.into())),
+        Step::Update { key, .. } => Some(operation(&Op::Put { key, value: b"" })),
+        Step::DeleteRange { from, to } => {
+            let what = to.map(|to| format!("to {}", to.escape_ascii()));
+            Some(Operation { name: "delete range", key: Some(from.to_vec()), what })
         }
-        op => vec![operation(op)],
-    }
+        Step::Read(_) | Step::Nested(_) => None,
+    };
+    let writes: Vec<_> = op.txn().iter().flat_map(Txn::all_steps).filter_map(of_step).collect();
+    if writes.is_empty() { vec![operation(op)] } else { writes }
 }
 
 fn operation(op: &Op<'_>) -> Operation {
@@ -280,7 +285,12 @@ fn operation(op: &Op<'_>) -> Operation {
                 }
             }
         }
-        Op::Transaction(_) => Operation { name: "txn", ..Operation::default() },
+        Op::Lease(LeaseOp::GrantAs { lease, ttl_ms }) => {
+            of("lease grant", format!("{ttl_ms} ms as {lease}"))
+        }
+        Op::History(HistoryOp::Compact { position, .. }) => of("compact", position.to_string()),
+        Op::History(HistoryOp::SetBudget { bytes }) => of("cluster history", bytes.to_string()),
+        Op::Transaction(_) | Op::Txn { .. } => Operation { name: "txn", ..Operation::default() },
         Op::Put { key, .. } | Op::PutLeased { key, .. } => of_key("put", key),
         #[cfg(feature = "next-level")]
         Op::Touch { key } => of_key("touch", key),

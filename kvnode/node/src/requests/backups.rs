@@ -41,14 +41,14 @@ impl Backups {
             let empty_part = BackupPart {
                 position,
                 time_ms,
-                total_len: state.image_len_max(),
+                total_len: state.image_len_max() - state.history_bytes(),
                 last: false,
                 records: Vec::new(),
             };
             self.0.insert(
                 client,
                 Backup {
-                    image: ImageEncoder::begin(state),
+                    image: ImageEncoder::begin_backup(state),
                     empty_part,
                     next_part: 0,
                     last_used_us: 0,
@@ -101,7 +101,13 @@ mod tests {
         let (mut state, mut backups) = (State::default(), Backups::default());
         for key in [b"a", b"b", b"c"] {
             state.keyspace.restore(
-                &KeyImage { version: 1, modified: Index(0), key, value: &vec![0; PAGE_BYTES_MAX] },
+                &KeyImage {
+                    life: None,
+                    version: 1,
+                    modified: Index(0),
+                    key,
+                    value: &vec![0; PAGE_BYTES_MAX],
+                },
                 None,
             );
         }

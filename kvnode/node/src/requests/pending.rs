@@ -2,14 +2,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use raft::{Index, ReadId};
-use wire::{BusyReason, Command, RejectedReason, Reply};
+use wire::{BusyReason, Command, RejectedReason, Reply, WriteOutcome, Written};
 
 use super::audit::Audit;
 use super::backups::Backups;
 use super::cached::{CachedWrites, Since};
 use super::forwarding::Forwarding;
 use super::operators::WaitingOperators;
-use super::reads::{WaitingRead, WaitingReads};
+use super::reads::{ReadQuery, WaitingRead, WaitingReads};
 use super::request_id::{AddressedReply, Caller, ClientId, RequestId};
 use super::scans::Scans;
 use super::shares::{Account, REQUEST_WORK, Resource, STEP_WORK, Shares, is_within_share};
@@ -98,6 +98,10 @@ impl Requests {
         };
         self.writes.applied(applied.entry.index, written, |request, reply| match reply {
             Reply::Busy { .. } => self.cached.refused(request, as_requested(entry)),
+            Reply::Written(written @ Written { outcome: WriteOutcome::Decided { .. }, .. }) => {
+                let wanted = ReadQuery::TxnReads(as_requested(entry), written);
+                self.reads.wait_for_room(WaitingRead { request, wanted });
+            }
             reply => self.replies.push((request, reply)),
         });
         self.replies.extend(self.operators.applied(
@@ -239,6 +243,10 @@ pub(crate) fn reply_work(reply: &Reply) -> usize {
             Reply::Caller { user: Some(user), .. } => {
                 user.grants.iter().map(|grant| 4 * STEP_WORK + grant.prefix.len()).sum()
             }
+            Reply::Transacted { reads: Some(pages), .. } => {
+                pages.iter().flat_map(|page| &page.records).map(|record| record.encoded_len()).sum()
+            }
+            Reply::LeaseKeys(page) => page.keys.iter().map(|key| 4 * STEP_WORK + key.len()).sum(),
             Reply::Status(_) => 16 * REQUEST_WORK,
             _ => 0,
         }

@@ -8,9 +8,9 @@ use wire::{Request, Scan};
 
 use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{ClientId, RequestId};
-use crate::state::history::ChangeRef;
 use crate::state::locks::ClaimId;
 use crate::state::map::key::Key;
+use crate::state::map::key::KeyRange;
 
 pub(crate) struct WaitingRead {
     pub(crate) request: RequestId,
@@ -36,6 +36,14 @@ pub(crate) enum ReadQuery {
     Backup(u64),
     /// The changes in a range after a position.
     Changes(Range, Index),
+    /// The same with their records.
+    Events(Box<wire::EventsRead>),
+    /// Keys at any position.
+    Range(Box<wire::RangeRead>),
+    /// The reads of the transaction in this command, which has taken effect.
+    TxnReads(Vec<u8>, wire::Written),
+    /// A lease, and its keys from this one on.
+    LeaseKeys(wire::LeaseId, Option<Key>),
     /// Leases with a higher id.
     Leases(u64),
     /// The state of a claim of a lock.
@@ -47,6 +55,26 @@ pub(crate) enum ReadQuery {
 }
 
 impl ReadQuery {
+    /// The keys of a watch, and the position up to which its client knows their changes.
+    pub(crate) fn watched(&self) -> Option<(KeyRange<'_>, Index)> {
+        match self {
+            ReadQuery::Changes(range, since) => Some((range.keys(), *since)),
+            ReadQuery::Events(read) => {
+                Some((KeyRange { from: &read.from, to: read.to.as_deref() }, read.since?))
+            }
+            _ => None,
+        }
+    }
+
+    /// The watched keys have no new changes up to here.
+    pub(crate) fn skip_to(&mut self, position: Index) {
+        match self {
+            ReadQuery::Changes(_, since) => *since = position.max(*since),
+            ReadQuery::Events(read) => read.since = read.since.max(Some(position)),
+            _ => {}
+        }
+    }
+
     /// A request that needs the same roles.
     pub(crate) fn request(&self) -> Request<'_> {
         match self {
@@ -64,6 +92,10 @@ impl ReadQuery {
                 Request::WaitLock { name, token: *token, wait_ms: 0, unused: false }
             }
             ReadQuery::Claims((from, after)) => Request::Locks { from, after: *after },
+            ReadQuery::Events(read) => Request::Events(*read.clone()),
+            ReadQuery::Range(read) => Request::Range { stale: false, read: *read.clone() },
+            ReadQuery::TxnReads(command, _) => Request::Write { command },
+            ReadQuery::LeaseKeys(lease, _) => Request::LeaseKeys { lease: *lease, from: None },
             ReadQuery::Users => Request::Users,
             ReadQuery::Caller => Request::WhoAmI,
         }
@@ -80,13 +112,8 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        *self.from <= *key && self.to.as_ref().is_none_or(|to| *key < **to)
-    }
-
-    /// Whether the change may be one of these keys.
-    pub(crate) fn concerns(&self, change: &ChangeRef<'_>) -> bool {
-        self.contains(change.key) || change.kind.is_none() && self.from.starts_with(change.key)
+    pub(crate) fn keys(&self) -> KeyRange<'_> {
+        KeyRange { from: &self.from, to: self.to.as_deref() }
     }
 
     /// A request that needs the same roles.

@@ -81,16 +81,18 @@ impl RequestKind {
             Request::Get { .. } | Request::GetStale { .. } | Request::GetMany { .. } => {
                 RequestKind::Get
             }
-            Request::Scan(_) | Request::ScanNext { .. } | Request::Backup { .. } => {
-                RequestKind::Scan
-            }
-            Request::Watch(_) | Request::WaitLock { .. } => RequestKind::Watch,
+            Request::Scan(_)
+            | Request::Range { .. }
+            | Request::ScanNext { .. }
+            | Request::Backup { .. } => RequestKind::Scan,
+            Request::Watch(_) | Request::Events(_) | Request::WaitLock { .. } => RequestKind::Watch,
             Request::Status
             | Request::Members
             | Request::ChangeMembers { .. }
             | Request::TransferLeader { .. }
             | Request::PinLevel { .. }
             | Request::Leases { .. }
+            | Request::LeaseKeys { .. }
             | Request::Users
             | Request::WhoAmI
             | Request::Locks { .. } => RequestKind::Other,

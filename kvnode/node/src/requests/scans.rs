@@ -296,7 +296,8 @@ mod tests {
             &CLOCK,
         ))
         .scan;
-        keyspace.delete_some(Index(11), b"k", 10);
+        keyspace.apply(Index(11), 0, &wire::Op::DeletePrefix { prefix: b"k" });
+        keyspace.remove_some(10);
         for (idle_us, is_lost) in [(bounds.scan_stall_us, false), (bounds.scan_stall_us + 1, true)]
         {
             scans.close_idle(&mut keyspace, &bounds, idle_us);

@@ -221,11 +221,17 @@ impl Shares {
     /// Counts work that a user has caused.
     pub fn charge(&self, account: &Rc<Account>, work: usize) {
         if account.id != 0 {
-            let mut pace = account.pace.borrow_mut();
-            pace.turn_work += work;
-            if !std::mem::replace(&mut pace.is_active, true) {
-                self.active.borrow_mut().push(Rc::clone(account));
-            }
+            self.charge_anyone(account, work);
+        }
+    }
+
+    /// The same, also in a cluster without users: for work that neither the length of the request
+    /// nor that of the reply limits.
+    pub(crate) fn charge_anyone(&self, account: &Rc<Account>, work: usize) {
+        let mut pace = account.pace.borrow_mut();
+        pace.turn_work += work;
+        if !std::mem::replace(&mut pace.is_active, true) {
+            self.active.borrow_mut().push(Rc::clone(account));
         }
     }
 

@@ -10,10 +10,11 @@ use raft::Index;
 
 use crate::limits::{WATCH_COUNTED_US, WATCH_PACE_PER_REPLY_US, WATCH_PACE_US, WATCH_WAIT_US_MAX};
 use crate::requests::ranges::Ranges;
-use crate::requests::reads::{Range, ReadQuery, WaitingRead};
+use crate::requests::reads::{ReadQuery, WaitingRead};
 use crate::requests::request_id::{ClientId, RequestId};
 use crate::state::history::History;
 use crate::state::locks::ClaimId;
+use crate::state::map::key::KeyRange;
 
 #[derive(Default)]
 pub(crate) struct Watches {
@@ -85,7 +86,7 @@ impl Watches {
         wait_us: u64,
         now_us: u64,
     ) {
-        let pace_us = if let ReadQuery::Changes(..) = wanted {
+        let pace_us = if wanted.watched().is_some() {
             self.replies.entry(request.account().id).or_default().pace_us(now_us)
         } else {
             0
@@ -111,7 +112,7 @@ impl Watches {
         match &wanted {
             _ if is_changed => {}
             ReadQuery::Claim(claim) => drop(self.claims.insert((claim.clone(), id))),
-            wanted => self.unchanged.insert(&range(wanted).from, range(wanted).to.as_deref(), id),
+            wanted => self.unchanged.insert(range(wanted).from, range(wanted).to, id),
         }
         self.timers.insert((due_us, id));
         self.by_client.insert((request.client, id));
@@ -125,22 +126,18 @@ impl Watches {
         if self.waiting.is_empty() || seen == applied {
             return;
         }
-        // The history does not go back to `seen` for these keys, so the replies will say that.
-        let lost = history.lost(seen).map(|summary| (summary, seen));
+        let is_lost = |range: KeyRange<'_>| seen < history.oldest(range).position;
+        if is_lost(KeyRange::ALL) {
+            // The history does not go back to `seen` for these keys, so the replies will say that.
+            let lost = self.unchanged_where(|_, wanted| {
+                wanted.watched().is_some_and(|(range, _)| is_lost(range))
+            });
+            lost.into_iter().for_each(|id| self.changed(id, seen));
+        }
         let mut changed = Vec::new();
-        for (change, unchanged) in
-            lost.chain(history.kept(seen, |_| true).map(|change| (change, change.position.prev())))
-        {
-            if change.kind.is_some() {
-                self.unchanged.find(change.key, &mut |id| changed.push(id));
-            } else {
-                changed.extend(self.unchanged_where(|_, wanted| {
-                    matches!(
-                        wanted, ReadQuery::Changes(range, _) if range.concerns(&change)
-                    )
-                }));
-            }
-            changed.drain(..).for_each(|id| self.changed(id, unchanged));
+        for change in history.after(KeyRange::ALL, seen, 0) {
+            self.unchanged.find(&change.key, &mut |id| changed.push(id));
+            changed.drain(..).for_each(|id| self.changed(id, change.at.position.prev()));
         }
     }
 
@@ -182,9 +179,7 @@ impl Watches {
     fn changed(&mut self, id: u64, unchanged: Index) {
         let Some(watch) = self.waiting.get_mut(&id) else { return };
         watch.is_changed = true;
-        if let ReadQuery::Changes(_, since) = &mut watch.wanted {
-            *since = unchanged.max(*since);
-        }
+        watch.wanted.skip_to(unchanged);
         remove_unchanged(&mut self.unchanged, &mut self.claims, &watch.wanted, id);
         self.timers.remove(&(watch.due_us, id));
         watch.due_us = watch.paced_us;
@@ -199,9 +194,11 @@ impl Watches {
     pub(crate) fn pop_due(&mut self, now_us: u64) -> Option<WaitingRead> {
         let (_, id) = *self.timers.first().filter(|(due_us, _)| *due_us <= now_us)?;
         let Watch { request, mut wanted, is_changed, .. } = self.remove(id)?;
-        if let ReadQuery::Changes(_, since) = &mut wanted {
+        if wanted.watched().is_some() {
             self.replies.entry(request.account().id).or_default().count += u64::from(is_changed);
-            *since = if is_changed { *since } else { self.seen.max(*since) };
+        }
+        if !is_changed {
+            wanted.skip_to(self.seen);
         }
         Some(WaitingRead { request, wanted })
     }
@@ -232,15 +229,12 @@ fn remove_unchanged(
 ) {
     match wanted {
         ReadQuery::Claim(claim) => drop(claims.remove(&(claim.clone(), id))),
-        wanted => unchanged.remove(&range(wanted).from, id),
+        wanted => unchanged.remove(range(wanted).from, id),
     }
 }
 
-fn range(wanted: &ReadQuery) -> &Range {
-    let ReadQuery::Changes(range, _) = wanted else {
-        unreachable!("only keys and claims are watched")
-    };
-    range
+fn range(wanted: &ReadQuery) -> KeyRange<'_> {
+    wanted.watched().expect("only keys and claims are watched").0
 }
 
 #[cfg(test)]
@@ -248,7 +242,12 @@ mod tests {
     use wire::ChangeKind;
 
     use super::*;
-    use crate::state::history::Gone;
+    use crate::requests::reads::Range;
+    use crate::state::history::change::Moment;
+
+    fn at(position: u64) -> Moment {
+        Moment { position: Index(position), time_ms: 0 }
+    }
 
     const WAIT_US: u64 = 1_000_000;
 
@@ -298,7 +297,7 @@ mod tests {
             watches.wait(request(client), keys(from, to, 3), false, WAIT_US, 0);
         }
         for (position, key) in [(6, b"a"), (7, b"b"), (8, b"b")] {
-            history.push(Index(position), ChangeKind::Put, key, 1, b"", false);
+            history.push(at(position), ChangeKind::Put, key, None);
         }
         watches.applied(&history, Index(9));
         assert_eq!(due(&mut watches, WATCH_PACE_US), [(1, 5), (2, 6)]);
@@ -313,7 +312,7 @@ mod tests {
         let (mut watches, mut history) = (Watches::default(), History::default());
         let all = || keys(b"", b"z", 0);
         watches.wait(request(1), all(), false, WAIT_US, 100);
-        history.push(Index(1), ChangeKind::Put, b"k", 1, b"", false);
+        history.push(at(1), ChangeKind::Put, b"k", None);
         watches.applied(&history, Index(1));
         watches.wait(request(2), all(), true, WAIT_US, 200);
         watches.wait(request(3), all(), true, 0, 200);
@@ -357,11 +356,10 @@ mod tests {
         let mut watches = Watches::default();
         watches.applied(&History::default(), Index(5));
         watches.wait(request(1), keys(b"a", b"b", 2), false, WAIT_US, 0);
-        let installed = History::new(Index(9), 0);
+        let installed = History::new(at(9), 0);
         watches.applied(&installed, Index(9));
         let answered = due(&mut watches, WATCH_PACE_US);
         assert_eq!(answered, [(1, 5)]);
-        assert_eq!(installed.after(Index(5), |_| true).map(drop), Err(Gone(Index(9))));
     }
 
     #[test]

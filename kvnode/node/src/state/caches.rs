@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use raft::Index;
-use wire::{Condition, LeaseOp, LockOp, Op, prefixes_of};
+use wire::{Condition, LeaseOp, LockOp, Op, Step, prefixes_of};
+
+use super::map::key::KeyRange;
 
 /// The tokens of the claims of one prefix. They are all shared, or there is only one.
 #[derive(Default)]
@@ -75,10 +77,19 @@ impl Caches {
                     Some(Index(lease.0.get())).filter(|token| self.prefixes.contains_key(token)),
                 );
             }
-            Op::Transaction(transaction) => {
+            op if let Some(txn) = op.txn() => {
                 // Keys with a common prefix share the search from there on.
                 let searched = RefCell::new(BTreeSet::new());
-                for key in transaction.writes().map(|write| write.key()) {
+                let mut ranges = Vec::new();
+                for step in txn.all_steps() {
+                    let key = match *step {
+                        Step::DeleteRange { from, to } => {
+                            ranges.push(KeyRange { from, to });
+                            from
+                        }
+                        _ if let Some(key) = step.key() => key,
+                        _ => continue,
+                    };
                     found.extend(prefixes_of(key, |start| {
                         searched
                             .borrow_mut()
@@ -86,12 +97,21 @@ impl Caches {
                             .then(|| self.floor(start))?
                     }));
                 }
-                checked.extend(transaction.checks().filter_map(|check| match check.condition {
-                    Condition::Locked(token) if self.prefix(token) == Some(check.key) => {
-                        Some(token)
-                    }
-                    _ => None,
-                }));
+                found.extend(self.beginning_within(ranges));
+                // A full transaction may write even if a check fails.
+                let checks = if let Op::Transaction(transaction) = op {
+                    Some(transaction.checks())
+                } else {
+                    None
+                };
+                checked.extend(checks.into_iter().flatten().filter_map(
+                    |check| match check.condition {
+                        Condition::Locked(token) if self.prefix(token) == Some(check.key) => {
+                            Some(token)
+                        }
+                        _ => None,
+                    },
+                ));
             }
             op => found.extend(op.key().into_iter().flat_map(|key| self.of_key(key))),
         }
@@ -101,6 +121,22 @@ impl Caches {
             .filter(|token| !checked.contains(*token))
             .copied()
             .collect()
+    }
+
+    /// The claims whose prefix is in any of the ranges. It looks at each once.
+    fn beginning_within(&self, mut ranges: Vec<KeyRange<'_>>) -> Vec<(&[u8], &Claims)> {
+        ranges.sort_by_key(|range| range.from);
+        let mut found: Vec<(&[u8], &Claims)> = Vec::new();
+        for range in ranges {
+            let after = found.last().map_or(range.from, |(last, _)| range.from.max(last));
+            let later = self.by_prefix.range::<[u8], _>((Excluded(after), Unbounded));
+            found.extend(
+                later
+                    .map(|(prefix, claims)| (&**prefix, claims))
+                    .take_while(|(prefix, _)| range.contains(prefix)),
+            );
+        }
+        found
     }
 
     fn floor(&self, key: &[u8]) -> Option<(&[u8], &Claims)> {

@@ -11,6 +11,8 @@ use wire::image::{
 use wire::{LeaseId, User};
 
 use super::State;
+use super::history::History;
+use super::history::image::HistoryEncoder;
 use super::keyspace::Keyspace;
 use super::members::Members;
 use super::sessions::Sessions;
@@ -30,7 +32,8 @@ pub(crate) struct ImageEncoder {
     sessions: Option<ViewId>,
     leases: Option<ViewId>,
     locks: Option<ViewId>,
-    keys: ViewId,
+    keys: Option<ViewId>,
+    history: HistoryEncoder,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,7 +45,21 @@ pub(crate) enum SliceStatus {
 impl ImageEncoder {
     /// Starts with the state as it is now.
     pub(crate) fn begin(state: &mut State) -> ImageEncoder {
-        let (digest, position) = (state.content_digest(), state.position.last.index);
+        ImageEncoder::with_history(state, None)
+    }
+
+    /// The same with an empty history, for a backup: its positions mean nothing in a restored
+    /// cluster, and it may hold deleted secrets.
+    pub(crate) fn begin_backup(state: &mut State) -> ImageEncoder {
+        let history = &state.keyspace.history;
+        let empty = history.is_replicated().then(|| history.restarted(state.moment()));
+        ImageEncoder::with_history(state, empty.as_ref())
+    }
+
+    fn with_history(state: &mut State, other: Option<&History>) -> ImageEncoder {
+        let history = other.unwrap_or(&state.keyspace.history);
+        let (digest, position) = (state.digest_with(history), state.position.last.index);
+        let history = HistoryEncoder::begin(history);
         let State { keyspace, sessions, members, users, level, .. } = state;
         let head = ImageHead {
             digest,
@@ -62,7 +79,8 @@ impl ImageEncoder {
             sessions: Some(sessions.open_view(position)),
             leases: Some(keyspace.leases.open_view(position)),
             locks: Some(keyspace.locks.open_view(position)),
-            keys: keyspace.open_whole(position),
+            keys: Some(keyspace.open_whole(position)),
+            history,
         }
     }
 
@@ -106,22 +124,37 @@ impl ImageEncoder {
                 return status;
             }
         }
-        let slice = state.keyspace.read_view(self.keys, out.len() < end, |key, slot, _| {
-            KeyImage { key, value: slot.value, version: slot.version, modified: slot.modified }
+        if let Some(view) = self.keys {
+            let slice = state.keyspace.read_view(view, out.len() < end, |key, slot, _| {
+                KeyImage {
+                    key,
+                    value: slot.value,
+                    version: slot.version,
+                    modified: slot.modified,
+                    life: slot.longer_life(),
+                }
                 .encode(slot.lease, out);
-            out.len() < end
-        });
-        if slice.expect(NEVER_DROPPED).is_last { SliceStatus::End } else { SliceStatus::More }
+                out.len() < end
+            });
+            if let Some(status) = end_part(&mut self.keys, slice.map(|slice| slice.is_last)) {
+                return status;
+            }
+        }
+        let is_done = self.history.slice(end, out);
+        *state.keyspace.is_rotten.get_mut() |= self.history.is_rotten;
+        if is_done { SliceStatus::End } else { SliceStatus::More }
     }
 
     /// Memory of the old values that are kept for this image.
     pub(crate) fn kept_bytes(&self, state: &State) -> usize {
-        state.keyspace.views().kept_bytes(self.keys)
+        self.keys.map_or(0, |view| state.keyspace.views().kept_bytes(view))
     }
 
     /// Frees the views.
     pub(crate) fn close(self, state: &mut State) {
-        state.keyspace.close_view(self.keys);
+        if let Some(view) = self.keys {
+            state.keyspace.close_view(view);
+        }
         if let Some(view) = self.sessions {
             state.sessions.close_view(view);
         }
@@ -191,7 +224,7 @@ impl Loading {
     /// Adds the next record.
     pub(crate) fn record(&mut self, record: Record<'_>) -> Result<(), ImageError> {
         let has_keys = self.keyspace.key_count() > 0;
-        let Keyspace { leases, locks, .. } = &mut self.keyspace;
+        let Keyspace { leases, locks, history, .. } = &mut self.keyspace;
         match (record, &self.head) {
             (Record::Head(head), None) => {
                 TooOld::check(&head.level, self.level_max)?;
@@ -225,6 +258,9 @@ impl Loading {
                 leases.joined(claim.lease);
                 Ok(())
             }
+            (Record::History(head), Some(_)) if history.restore(head) => Ok(()),
+            (Record::Part(part), _) if history.restore_part(&part) => Ok(()),
+            (Record::Change(change), _) if history.restore_change(&change) => Ok(()),
             (Record::Key(lease, image), _) => self.add_key(&image, lease),
             _ => Err(ImageError::Order),
         }
@@ -494,7 +530,8 @@ mod tests {
     #[test]
     fn a_key_before_the_head_or_after_a_greater_key_is_refused() {
         let (content, mut key) = (state().take(1 << 20, |_| {}), Vec::new());
-        KeyImage { key: b"a", value: b"v", version: 1, modified: Index(1) }.encode(None, &mut key);
+        KeyImage { life: None, key: b"a", value: b"v", version: 1, modified: Index(1) }
+            .encode(None, &mut key);
         assert_eq!(load(&key, 64).err(), Some(ImageError::Order));
         assert_eq!(load(&[content, key].concat(), 64).err(), Some(ImageError::Order));
     }

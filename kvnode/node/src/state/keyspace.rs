@@ -1,29 +1,34 @@
 //! The map of keys with their leases, and what each operation does to it. Applying never fails: a
 //! lost cas is a reply, the same on every node. It knows nothing of raft, sessions or sockets.
 
+pub(crate) mod past; // reads at any position
+mod removal; // removing many keys in slices
+mod txn; // transactions
+
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::rc::Rc;
 
 use crc32c::{crc32c, crc32c_append};
 use raft::Index;
 use wire::client::{Value, WriteError, WriteOutcome, Written};
-use wire::command::transaction::{Condition, KeyWrite, Transaction};
+use wire::command::transaction::{Condition, KeyWrite};
 use wire::command::{Expect, Op};
-use wire::image::KeyImage;
-use wire::limits::{ENDED_PER_ENTRY_MAX, VALUE_LEN_MAX};
+use wire::image::{KeyImage, Life};
+use wire::limits::{LEN_MAX_BELOW_LEVEL_5, VALUE_LEN_MAX};
 use wire::{
-    ChangeKind, ClaimState, Holder, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Role, User,
+    ChangeKind, ClaimState, Holder, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Role, Step, User,
 };
 
-use crate::limits::Bounds;
+use crate::limits::{Bounds, EARLIER_HISTORY_MS};
 use crate::state::hash::mix;
 use crate::state::history::History;
-use crate::state::leases::{Ended, Leases};
+use crate::state::history::change::Moment;
+use crate::state::leases::Leases;
 use crate::state::locks::{ClaimId, Listed, Locks};
 use crate::state::map::Map;
-use crate::state::map::key::Key;
+use crate::state::map::key::{Key, KeyRange};
 use crate::state::map::slot::{NewValue, Slot};
 use crate::state::views::{LiveMap, Slice, ViewId, Views};
 
@@ -37,13 +42,20 @@ pub(crate) struct Keyspace {
     map: Map,
     views: Views<Key, Slot<Vec<u8>>>,
     pub(crate) history: History,
+    /// This node's own history up to the rise to level 5, so that watches continue across it.
+    earlier: Option<(Moment, History)>,
+    /// The entry that is being applied, the keys that its command has deleted, and what it has
+    /// still to remove.
+    now: Moment,
+    deleted: u64,
+    removals: VecDeque<removal::Removal>,
     data_bytes: u64,
     /// Sum of the digests of all slots.
     slots_digest: u64,
     /// The views whose values are checked. For one of all keys: the sum of the digests that are
     /// still to be read.
     checked_views: BTreeMap<ViewId, Option<u64>>,
-    is_rotten: Cell<bool>,
+    pub(super) is_rotten: Cell<bool>,
     /// The highest version that any deleted key had. New keys start above it. Otherwise a deleted
     /// and recreated key would repeat its versions, and a `cas` that expects version 1 would
     /// overwrite a value that its client has never seen.
@@ -56,7 +68,10 @@ impl Keyspace {
     /// Executes `op` at log position `index` and cluster time `time_ms`. Keys and values were
     /// checked before they entered the log. Only the state can decide whether an append makes a
     /// value too long: that is a reply.
+    ///
+    /// Then call `remove_some` until it is done, and `finished`.
     pub(crate) fn apply(&mut self, index: Index, time_ms: u64, op: &Op<'_>) -> Written {
+        self.now = Moment { position: index, time_ms };
         let (outcome, version) = match *op {
             Op::Put { key, value } => (WriteOutcome::Done, self.put(index, key, value, None)),
             Op::PutLeased { key, expect, lease, value } => {
@@ -64,19 +79,23 @@ impl Keyspace {
             }
             Op::Lease(op) => (self.change_lease(index, time_ms, op), 0),
             Op::Lock(op) => (self.change_lock(index, time_ms, op), 0),
-            Op::DeletePrefix { .. } | Op::User(_) => {
-                unreachable!(
-                    "the state does it: users are no keys, and many keys are deleted in slices"
-                )
+            Op::User(_) => unreachable!("users are not keys"),
+            Op::History(op) => self.change_history(op),
+            Op::DeletePrefix { prefix } => {
+                self.delete_range(
+                    KeyRange { from: prefix, to: wire::prefix_end(prefix).as_deref() },
+                    &mut 0,
+                );
+                (WriteOutcome::DeletedMany(0), 0)
             }
             Op::Append { key, value } => self.append(index, key, value),
-            Op::Delete { key } => match self.remove(index, key, ChangeKind::Delete) {
+            Op::Delete { key } => match self.remove(key, ChangeKind::Delete) {
                 true => (WriteOutcome::Deleted, 0),
                 false => (WriteOutcome::NotFound, 0),
             },
             Op::Cas { key, expect, value } => self.cas(index, key, expect, value),
             Op::Incr { key, amount } => self.incr(index, key, amount),
-            Op::Transaction(transaction) => (self.transaction(index, time_ms, &transaction), 0),
+            Op::Transaction(_) | Op::Txn { .. } => self.transaction(op),
             #[cfg(feature = "next-level")]
             Op::Touch { key } => {
                 let value = self.get(key, time_ms).map_or(Vec::new(), |value| value.value);
@@ -89,7 +108,12 @@ impl Keyspace {
     /// Names the holder of the lease and the claim that `op` has just made at `index`, if it has.
     pub(crate) fn set_holder(&mut self, index: Index, op: &Op<'_>, holder: Holder) {
         let holder = Rc::new(holder);
-        self.leases.set_holder(LeaseId::granted_at(index), &holder);
+        let lease = if let Op::Lease(LeaseOp::GrantAs { lease, .. }) = *op {
+            lease
+        } else {
+            LeaseId::granted_at(index)
+        };
+        self.leases.set_holder(index, lease, &holder);
         if let Op::Lock(lock) = op {
             self.locks.set_holder((lock.name().into(), index), &holder);
         }
@@ -97,35 +121,14 @@ impl Keyspace {
 
     /// The length of the stored values that `op` must read or may have to copy.
     pub(crate) fn changed_len(&self, op: &Op<'_>) -> usize {
-        match op {
-            Op::Transaction(transaction) => {
-                transaction.writes().map(|write| self.changed_len(&write.into())).sum()
-            }
-            Op::Append { key, .. } | Op::Incr { key, .. } => self.value_len(key),
+        let of_step = |step: &Step<'_>| match step {
+            Step::Write(KeyWrite::Append { key, .. } | KeyWrite::Incr { key, .. })
+            | Step::Update { key, .. } => self.value_len(key),
             _ => 0,
-        }
-    }
-
-    /// Deletes up to `count` keys that begin with `prefix`. Returns how many.
-    pub(crate) fn delete_some(&mut self, index: Index, prefix: &[u8], count: usize) -> usize {
-        let keys = self.map.iter_from(Bound::Included(prefix)).map(|(key, _)| key);
-        let keys: Vec<Key> =
-            keys.take_while(|key| key.starts_with(prefix)).take(count).map(Key::from).collect();
-        keys.iter().filter(|key| self.remove(index, key, ChangeKind::Delete)).count()
-    }
-
-    /// Deletes keys whose lease has ended at this time, then its claims of locks and the lease. The
-    /// next entries delete what is above the limit.
-    pub(crate) fn end_leases(&mut self, index: Index, time_ms: u64) {
-        for _ in 0..ENDED_PER_ENTRY_MAX {
-            match self.leases.next_ended(time_ms) {
-                None => return,
-                Some(Ended::Key(key)) => drop(self.remove(index, &key, ChangeKind::Expire)),
-                Some(Ended::Lease(lease)) => match self.locks.first_of(lease) {
-                    Some(claim) => drop(self.release(&claim)),
-                    None => self.leases.remove(lease),
-                },
-            }
+        };
+        match op {
+            Op::Append { key, .. } | Op::Incr { key, .. } => self.value_len(key),
+            _ => op.txn().map_or(0, |txn| txn.all_steps().map(of_step).sum()),
         }
     }
 
@@ -135,9 +138,16 @@ impl Keyspace {
     }
 
     fn checked(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
-        self.map.get(key).inspect(|slot| {
-            self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum)
-        })
+        self.map.get(key).map(|slot| self.check(slot))
+    }
+
+    fn check<'a>(&self, slot: Slot<&'a [u8]>) -> Slot<&'a [u8]> {
+        self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum);
+        slot
+    }
+
+    fn value_len_max(&self) -> usize {
+        if self.history.is_replicated() { VALUE_LEN_MAX } else { LEN_MAX_BELOW_LEVEL_5 }
     }
 
     /// Whether a read has found that a key or a value differs from what was written.
@@ -209,9 +219,8 @@ impl Keyspace {
         let slice = self.views.read(id, &self.map, any, |key, slot| {
             if let Some(left) = &mut check {
                 *is_rotten |= crc32c(slot.value) != slot.checksum;
-                *left = left.map(|left| {
-                    left.wrapping_sub(slot_digest(key_sums(key), &slot, slot.value.len()))
-                });
+                *left = left
+                    .map(|left| left.wrapping_sub(slot.digest(key_sums(key), slot.value.len())));
             }
             take(key, slot, &self.leases)
         })?;
@@ -235,6 +244,9 @@ impl Keyspace {
     /// Frees up to `count` old values of closed views.
     pub(crate) fn free_old_values(&mut self, count: usize) {
         self.views.free_some(count);
+        self.earlier.take_if(|(end, earlier)| {
+            end.time_ms + EARLIER_HISTORY_MS < self.now.time_ms && earlier.trim(0, count)
+        });
     }
 
     /// The claims of locks after this one, by name, those of a lock in order.
@@ -262,7 +274,7 @@ impl Keyspace {
                 from = wire::prefix_end(prefix)?;
             }
         };
-        first(&|from| self.leases.next_key(lease, from).map(<[u8]>::to_vec))
+        first(&|from| self.leases.keys_from(lease, from).next().map(<[u8]>::to_vec))
             .or_else(|| first(&|from| self.locks.next_lock(lease, from).map(<[u8]>::to_vec)))
     }
 
@@ -302,14 +314,15 @@ impl Keyspace {
     /// exist.
     #[inline(always)]
     pub(crate) fn restore(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> bool {
-        let KeyImage { key, value, version, modified } = *image;
-        let slot = Slot { value, checksum: crc32c(value), version, modified, lease };
+        let KeyImage { key, value, version, modified, life } = *image;
+        let life = life.unwrap_or(Life { created: modified, writes: 1 });
+        let slot = Slot { value, checksum: crc32c(value), version, modified, life, lease };
         let is_valid =
             lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.try_push(key, &slot);
         if is_valid {
             self.leases.moved(key, None, lease);
             self.slots_digest =
-                self.slots_digest.wrapping_add(slot_digest(key_sums(key), &slot, value.len()));
+                self.slots_digest.wrapping_add(slot.digest(key_sums(key), value.len()));
             self.data_bytes += weight(key, value.len());
         }
         is_valid
@@ -344,17 +357,20 @@ impl Keyspace {
             for key in &keys {
                 let new = self.map.write(key, |old| {
                     let old = old.expect("the key was just listed");
+                    let life = if self.history.is_replicated() {
+                        old.life
+                    } else {
+                        Life { created: position, writes: 1 }
+                    };
                     Slot {
                         version: position.0,
                         modified: position,
+                        life,
                         ..old.with(NewValue { kept_len: old.value.len(), added: &[] })
                     }
                 });
-                self.slots_digest = self.slots_digest.wrapping_add(slot_digest(
-                    key_sums(key),
-                    &new,
-                    new.value.len(),
-                ));
+                self.slots_digest =
+                    self.slots_digest.wrapping_add(new.digest(key_sums(key), new.value.len()));
             }
         }
     }
@@ -366,17 +382,36 @@ impl Keyspace {
         self
     }
 
-    /// With these limits, and a history that begins after `position`.
-    pub(crate) fn bounded(mut self, position: Index, bounds: Bounds) -> Keyspace {
+    /// With these limits. A history that is not replicated begins `now`.
+    pub(crate) fn bounded(mut self, now: Moment, bounds: Bounds) -> Keyspace {
         self.views.set_saved_bytes_max(bounds.view_bytes_max);
-        self.history = History::new(position, bounds.history_bytes_max);
+        if !self.history.is_replicated() {
+            self.history = History::new(now, 0);
+        }
+        self.history.default_budget = bounds.history_bytes_max as u64;
         self
+    }
+
+    /// Whether no key was ever written.
+    pub(crate) fn is_new(&self) -> bool {
+        self.key_count() == 0 && self.deleted_version_max == 0
+    }
+
+    /// The present entry raises the level to 5.
+    pub(crate) fn replicate_history(&mut self) {
+        let oldest = match self.now.position {
+            _ if self.is_new() => Moment { position: Index(0), ..self.now },
+            position if position == self.history.revision() => self.now,
+            position => Moment { position: position.prev(), ..self.now },
+        };
+        let replicated = self.history.restarted(oldest);
+        self.earlier = Some((oldest, std::mem::replace(&mut self.history, replicated)));
     }
 
     /// Drops about `count` keys of a replaced state. Freeing all at once would stall the node.
     /// Returns false once few are left.
     pub(crate) fn drop_some(&mut self, count: usize) -> bool {
-        self.map.drop_some(count)
+        self.map.drop_some(count) || !self.history.trim(0, count)
     }
 
     /// The key belongs to this lease from now on.
@@ -386,7 +421,7 @@ impl Keyspace {
 
     fn append(&mut self, index: Index, key: &[u8], value: &[u8]) -> (WriteOutcome, u64) {
         match self.map.get(key) {
-            Some(old) if is_too_long(old.value.len(), value) => {
+            Some(old) if old.value.len() + value.len() > self.value_len_max() => {
                 (WriteOutcome::ValueTooLong, old.version)
             }
             old => (
@@ -434,9 +469,17 @@ impl Keyspace {
                 self.leases.grant(index, time_ms, ttl_ms, false);
                 true
             }
+            LeaseOp::GrantAs { lease, .. } if self.leases.contains(lease) => {
+                return WriteOutcome::LeaseExists;
+            }
+            LeaseOp::GrantAs { lease, ttl_ms } => {
+                self.leases.grant_as(lease, index, time_ms, ttl_ms, false);
+                true
+            }
             LeaseOp::Keep { lease } => self.leases.keep(index, time_ms, lease),
             LeaseOp::Revoke { lease } if self.leases.revoke(index, time_ms, lease) => {
                 self.end_leases(index, time_ms);
+                self.finish_lease(lease);
                 true
             }
             LeaseOp::Revoke { .. } => false,
@@ -497,58 +540,6 @@ impl Keyspace {
         }
     }
 
-    fn transaction(
-        &mut self,
-        index: Index,
-        time_ms: u64,
-        transaction: &Transaction<'_>,
-    ) -> WriteOutcome {
-        if let Some((check, _)) = (0..)
-            .zip(transaction.checks())
-            .find(|(_, check)| !self.holds(check.key, check.condition))
-        {
-            return WriteOutcome::CheckFailed(check);
-        }
-        // Each key is written once, so the state before tells whether all writes are possible.
-        for (write, key_write) in (0..).zip(transaction.writes()) {
-            let possible = match key_write {
-                KeyWrite::Append { key, value } if is_too_long(self.value_len(key), value) => {
-                    Err(WriteError::ValueTooLong)
-                }
-                KeyWrite::Incr { key, amount } => self.sum(key, amount).map(drop),
-                KeyWrite::PutLeased { lease: NewLease::Existing { lease }, .. }
-                    if !self.leases.is_alive(lease, time_ms) =>
-                {
-                    Err(WriteError::LeaseNotFound)
-                }
-                _ => Ok(()),
-            };
-            if let Err(error) = possible {
-                return WriteOutcome::WriteFailed { write, error };
-            }
-        }
-        // A lease may lose its last key before it gets another. It exists until the end.
-        let existing = |write| {
-            if let KeyWrite::PutLeased { lease: NewLease::Existing { lease }, .. } = write {
-                Some(lease)
-            } else {
-                None
-            }
-        };
-        let leases = || transaction.writes().filter_map(existing);
-        leases().for_each(|lease| self.leases.joined(lease));
-        for write in transaction.writes() {
-            let outcome = self.apply(index, time_ms, &Op::from(write)).outcome;
-            assert_ne!(
-                outcome,
-                WriteOutcome::LeaseNotFound,
-                "all writes of a transaction are possible: {write:?}"
-            );
-        }
-        leases().for_each(|lease| self.leases.left(lease));
-        WriteOutcome::Committed
-    }
-
     fn holds(&self, key: &[u8], condition: Condition<'_>) -> bool {
         if let Condition::Locked(token) = condition {
             return self.locks.state(&(key.into(), token)) == ClaimState::Held;
@@ -597,7 +588,7 @@ impl Keyspace {
             if let Some(old) = old {
                 self.views.before_write_with(key, old.modified, || old.with(old.value.to_vec()));
                 self.slots_digest =
-                    self.slots_digest.wrapping_sub(slot_digest(key_sums, &old, old.value.len()));
+                    self.slots_digest.wrapping_sub(old.digest(key_sums, old.value.len()));
                 self.data_bytes -= weight(key, old.value.len());
             }
             self.leases.moved(key, old.and_then(|old| old.lease), lease);
@@ -605,37 +596,37 @@ impl Keyspace {
                 .filter(|_| kind == ChangeKind::Append)
                 .map_or((0, 0), |old| (old.value.len(), old.checksum));
             let version = old.map_or(self.deleted_version_max, |old| old.version) + 1;
+            let life = match old.filter(|_| self.history.is_replicated()) {
+                Some(Slot { life, .. }) => Life { writes: life.writes + 1, ..life },
+                None => Life { created: index, writes: 1 },
+            };
+            self.history.push(self.now, kind, key, old);
             Slot {
                 value: NewValue { kept_len, added },
                 checksum: crc32c_append(checksum, added),
                 version,
                 modified: index,
+                life,
                 lease,
             }
         });
-        self.slots_digest =
-            self.slots_digest.wrapping_add(slot_digest(key_sums, &new, new.value.len()));
+        self.slots_digest = self.slots_digest.wrapping_add(new.digest(key_sums, new.value.len()));
         self.data_bytes += weight(key, new.value.len());
-        self.history.push(index, kind, key, new.version, added, lease.is_some());
         new.version
     }
 
-    fn remove(&mut self, index: Index, key: &[u8], kind: ChangeKind) -> bool {
+    fn remove(&mut self, key: &[u8], kind: ChangeKind) -> bool {
         self.map.remove(key, |slot| {
             self.views.before_write_with(key, slot.modified, || slot.with(slot.value.to_vec()));
             self.leases.moved(key, slot.lease, None);
             self.slots_digest =
-                self.slots_digest.wrapping_sub(slot_digest(key_sums(key), &slot, slot.value.len()));
+                self.slots_digest.wrapping_sub(slot.digest(key_sums(key), slot.value.len()));
             self.deleted_version_max = self.deleted_version_max.max(slot.version);
             self.data_bytes -= weight(key, slot.value.len());
-            self.history.push(index, kind, key, slot.version, &[], false);
+            self.deleted += u64::from(kind == ChangeKind::Delete);
+            self.history.push(self.now, kind, key, Some(slot));
         })
     }
-}
-
-/// Whether a value of this length cannot be appended to.
-fn is_too_long(len: usize, more: &[u8]) -> bool {
-    len + more.len() > VALUE_LEN_MAX
 }
 
 fn number_in(value: &[u8]) -> Option<i64> {
@@ -649,14 +640,6 @@ fn weight(key: &[u8], value_len: usize) -> u64 {
 /// The parts of its slot's digest that depend only on the key.
 fn key_sums(key: &[u8]) -> [u64; 2] {
     [u64::from(crc32c(key)) << 32, (key.len() as u64) << 32]
-}
-
-fn slot_digest<V>([key_sum, key_len]: [u64; 2], slot: &Slot<V>, value_len: usize) -> u64 {
-    let (sums, lens) = (key_sum | u64::from(slot.checksum), key_len | value_len as u64);
-    let digest = [lens, slot.version, slot.modified.0]
-        .into_iter()
-        .fold(mix(sums), |digest, part| mix(digest ^ part));
-    slot.lease.map_or(digest, |lease| mix(digest ^ lease.0.get()))
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ struct Lease {
 
 /// The next thing to delete for an expired lease.
 pub(crate) enum Ended {
-    Key(Box<[u8]>),
+    Key(LeaseId, Box<[u8]>),
     Lease(LeaseId),
 }
 
@@ -90,16 +90,28 @@ impl Leases {
 
     /// Grants a lease. `is_own`: it is removed with the last of its keys.
     pub(crate) fn grant(&mut self, index: Index, time_ms: u64, ttl_ms: u64, is_own: bool) {
+        self.grant_as(LeaseId::granted_at(index), index, time_ms, ttl_ms, is_own);
+    }
+
+    /// The same with an id that no lease has.
+    pub(crate) fn grant_as(
+        &mut self,
+        id: LeaseId,
+        index: Index,
+        time_ms: u64,
+        ttl_ms: u64,
+        is_own: bool,
+    ) {
         let end_ms = time_ms.saturating_add(ttl_ms);
         self.insert(
-            LeaseId::granted_at(index),
+            id,
             Lease { ttl_ms, end_ms, renewed: index, is_own, key_count: 0, holder: Rc::default() },
         );
     }
 
     /// Names the holder of a lease that the present entry may have granted.
-    pub(crate) fn set_holder(&mut self, id: LeaseId, holder: &Rc<Holder>) {
-        if let Some(lease) = self.table.get(&id).cloned() {
+    pub(crate) fn set_holder(&mut self, index: Index, id: LeaseId, holder: &Rc<Holder>) {
+        if let Some(lease) = self.table.get(&id).filter(|lease| lease.renewed == index).cloned() {
             self.remove(id);
             self.insert(id, Lease { holder: Rc::clone(holder), ..lease });
         }
@@ -142,7 +154,7 @@ impl Leases {
     pub(crate) fn next_ended(&self, time_ms: u64) -> Option<Ended> {
         let (_, id) = self.by_end.first().filter(|(end_ms, _)| *end_ms < time_ms)?;
         let first_key = self.keys.range((*id, Box::default())..).next().filter(|(of, _)| of == id);
-        Some(first_key.map_or(Ended::Lease(*id), |(_, key)| Ended::Key(key.clone())))
+        Some(first_key.map_or(Ended::Lease(*id), |(_, key)| Ended::Key(*id, key.clone())))
     }
 
     /// The next lease ends after this cluster time.
@@ -150,12 +162,15 @@ impl Leases {
         self.by_end.first().map(|(end_ms, _)| *end_ms)
     }
 
-    /// The first key of the lease from this one on.
-    pub(crate) fn next_key(&self, id: LeaseId, from: &[u8]) -> Option<&[u8]> {
+    /// The keys of the lease from this one on.
+    pub(crate) fn keys_from(
+        &self,
+        id: LeaseId,
+        from: &[u8],
+    ) -> impl Iterator<Item = &[u8]> + use<'_> {
         self.keys
             .range((id, from.into())..)
-            .next()
-            .filter(|(of, _)| *of == id)
+            .take_while(move |(of, _)| *of == id)
             .map(|(_, key)| &**key)
     }
 

@@ -13,7 +13,7 @@ use std::ops::Bound::{
     Excluded, Included, {self},
 };
 
-use key::Key;
+use key::{Key, KeyRange};
 use leaf::Leaf;
 use separators::{RangeId, Separators};
 use slot::{NewValue, Slot};
@@ -39,6 +39,29 @@ impl Map {
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
         self.leaves.value(self.leaves.find(key)).get(key)
+    }
+
+    pub(crate) fn ascending<'a>(
+        &'a self,
+        keys: KeyRange<'a>,
+    ) -> impl Iterator<Item = (&'a [u8], Slot<&'a [u8]>)> {
+        self.iter_from(Included(keys.from))
+            .take_while(move |(key, _)| keys.to.is_none_or(|to| *key < to))
+    }
+
+    pub(crate) fn descending<'a>(
+        &'a self,
+        keys: KeyRange<'a>,
+    ) -> impl Iterator<Item = (&'a [u8], Slot<&'a [u8]>)> {
+        let range = keys.to.map_or(self.leaves.last(), |to| self.leaves.find(to));
+        let mut end =
+            keys.to.map(|to| self.leaves.value(range).search(to).unwrap_or_else(|next| next));
+        let records = self.leaves.values_down_from(range).flat_map(move |leaf| {
+            (0..end.take().unwrap_or(leaf.count()))
+                .rev()
+                .map(|number| (leaf.key(number), leaf.slot(number)))
+        });
+        records.take_while(move |(key, _)| keys.from <= *key)
     }
 
     /// Sets a key to what `change` makes of its present slot. Returns the new slot.
@@ -201,6 +224,7 @@ mod tests {
 
     fn slot(added: &[u8]) -> Slot<NewValue<'_>> {
         Slot {
+            life: wire::image::Life { created: Index(1), writes: 1 },
             value: NewValue { kept_len: 0, added },
             checksum: 7,
             version: 8,

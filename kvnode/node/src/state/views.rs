@@ -512,7 +512,7 @@ mod tests {
     /// Keys that take a hundred times the fixed limit of views.
     fn large() -> Keyspace {
         let mut keyspace = Keyspace::default()
-            .bounded(Index(0), Bounds { view_bytes_max: 1000, ..Bounds::default() });
+            .bounded(Default::default(), Bounds { view_bytes_max: 1000, ..Bounds::default() });
         write_all(&mut keyspace, 1);
         keyspace
     }

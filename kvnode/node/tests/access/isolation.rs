@@ -1,7 +1,10 @@
 //! `USER` may write `a`, and tries to harm `OTHER`, who may write `a` and `b`.
 
 use wire::limits::{KEY_LEN_MAX, TOKENS_MAX, VALUE_LEN_MAX};
-use wire::{BusyReason, ClaimState, RejectedReason, TokenHash, UserError, WriteOutcome, Written};
+use wire::{
+    BusyReason, ClaimState, Compare, EventsRead, HistoryOp, Operand, OwnedOp, RangeRead,
+    RejectedReason, Relation, Step, TokenHash, Txn, UserError, WriteOutcome, Written,
+};
 
 use super::*;
 
@@ -395,4 +398,83 @@ fn tokens_overlap_until_the_older_ones_are_revoked() {
             == WriteOutcome::UserUnchanged(UserError::TooManyTokens)
     });
     assert_eq!(refused, Some(TOKENS_MAX));
+}
+
+#[test]
+fn the_present_roles_decide_about_the_past_and_about_both_lists_of_a_transaction() {
+    let mut world = World::of_two_users();
+    let at = world.done(OTHER, Op::Put { key: b"b", value: b"old" }).position;
+    world.done(ADMIN, Op::User(UserOp::Revoke { name: "other", role: Role::Write, prefix: b"b" }));
+    for (key, is_allowed) in [(b"a", true), (b"b", false)] {
+        let read = RangeRead::key(key).at(at);
+        let (from, to) = (&read.from[..], read.to.as_deref());
+        let events =
+            EventsRead { from: from.to_vec(), to: read.to.clone(), ..EventsRead::default() };
+        for request in [Request::Range { stale: true, read: read.clone() }, Request::Events(events)]
+        {
+            assert_ne!(is_denied(&only(world.ask(OTHER, request))), is_allowed);
+        }
+        let compares = vec![Compare::Range {
+            from,
+            to,
+            relation: Relation::Less,
+            operand: Operand::Value(b"p"),
+        }];
+        for step in [
+            Step::Read(read.clone()),
+            Step::Write(KeyWrite::Delete { key }),
+            Step::Update { key, value: None, lease: None },
+            Step::DeleteRange { from: b"a", to },
+            Step::Nested(Txn { compares, ..Txn::default() }),
+        ] {
+            let txn = OwnedOp::from(&Txn { otherwise: vec![step], ..Txn::default() });
+            assert_ne!(is_denied(&world.answer(OTHER, txn.borrow().unwrap())), is_allowed);
+        }
+    }
+    for op in [
+        HistoryOp::Compact { position: at.0, keep_changes: false },
+        HistoryOp::SetBudget { bytes: 4 << 20 },
+    ] {
+        assert!(is_denied(&world.answer(OTHER, Op::History(op))));
+    }
+}
+
+#[test]
+fn a_chosen_lease_belongs_to_its_user_even_before_its_grant_is_applied() {
+    let (mut world, lease) = (World::of_two_users(), LeaseId(std::num::NonZeroU64::MAX));
+    let (grant, revoke) = (
+        Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: 60_000 }),
+        Op::Lease(LeaseOp::Revoke { lease }),
+    );
+    let (call, mut command) = (
+        CallId {
+            session: SessionId(0),
+            birth_index: world.position(),
+            seq: 1,
+            first_unanswered: 1,
+        },
+        Vec::new(),
+    );
+    wire::encode_write(&call, &grant, &mut command);
+    world.node.request(OTHER, 1, Request::Write { command: &command }, 0);
+    assert_eq!(world.write(USER, &revoke).len(), 2);
+    assert_eq!(world.done(USER, grant).outcome, WriteOutcome::LeaseExists);
+    assert!(
+        is_denied(&world.answer(USER, revoke))
+            && is_denied(&only(world.ask(USER, Request::LeaseKeys { lease, from: None })))
+    );
+    assert_eq!(world.done(OTHER, revoke).outcome, WriteOutcome::Done);
+}
+
+#[test]
+fn a_range_delete_waits_for_the_caches_within_it() {
+    let mut world = World::of_two_users();
+    world.done(OTHER, Op::Lock(LockOp::Cache { prefix: b"am", shared: true, ttl_ms: 60_000 }));
+    for (to, replies) in [(b"am", 1), (b"an", 0)] {
+        let txn = OwnedOp::from(&Txn {
+            then: vec![Step::DeleteRange { from: b"a", to: Some(to) }],
+            ..Txn::default()
+        });
+        assert_eq!(world.write(USER, &txn.borrow().unwrap()).len(), replies);
+    }
 }

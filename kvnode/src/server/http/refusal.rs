@@ -24,7 +24,7 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
         Reply::Busy { reason: BusyReason::Log } => unavailable("the log waits to be compacted"),
         Reply::Busy { reason: BusyReason::Audit } => unavailable("the audit log cannot be written"),
         Reply::Busy { .. } => too_many(),
-        Reply::PositionGone { oldest } => Response::text(
+        Reply::PositionGone { oldest, .. } => Response::text(
             "410 Gone",
             format!(
                 "this node has only the changes after position {}: read the keys again",

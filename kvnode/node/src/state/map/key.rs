@@ -77,6 +77,25 @@ impl PartialOrd for Key {
     }
 }
 
+/// The keys from `from` (included) to `to` (excluded), or without an end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyRange<'a> {
+    pub(crate) from: &'a [u8],
+    pub(crate) to: Option<&'a [u8]>,
+}
+
+impl<'a> KeyRange<'a> {
+    pub(crate) const ALL: KeyRange<'static> = KeyRange { from: b"", to: None };
+
+    pub(crate) fn of(read: &'a wire::RangeRead) -> KeyRange<'a> {
+        KeyRange { from: &read.from, to: read.to.as_deref() }
+    }
+
+    pub(crate) fn contains(self, key: &[u8]) -> bool {
+        self.from <= key && self.to.is_none_or(|to| key < to)
+    }
+}
+
 impl HeapSize for Key {
     fn bytes(&self) -> usize {
         if let Key::Long(bytes) = self { bytes.len() } else { 0 }

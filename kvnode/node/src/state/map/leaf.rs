@@ -1,4 +1,4 @@
-//! A leaf of the map: adjacent keys with their values, in one piece of memory. A key costs 28 bytes
+//! A leaf of the map: adjacent keys with their values, in one piece of memory. A key costs 44 bytes
 //! here besides its own bytes and its value.
 //!
 //! The records are sorted by key, without gaps. They are never saved or sent, so their format may
@@ -10,6 +10,8 @@
 //! |      4 | checksum                                        |
 //! |      8 | version                                         |
 //! |      8 | modified                                        |
+//! |      8 | created                                         |
+//! |      8 | writes                                          |
 //! | 0 or 8 | lease                                           |
 //! |        | key, then value                                 |
 
@@ -21,6 +23,7 @@ use byteorder::{ByteOrder, LE};
 use foldhash::fast::FixedState;
 use raft::Index;
 use wire::LeaseId;
+use wire::image::Life;
 
 use crate::state::map::slot::{NewValue, Slot};
 
@@ -32,7 +35,9 @@ const _: () = assert!(LEAF_LEN_MAX < 1 << 16, "offsets have 16 bits");
 const CHECKSUM_OFFSET: usize = size_of::<u32>();
 const VERSION_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
 const MODIFIED_OFFSET: usize = VERSION_OFFSET + size_of::<u64>();
-const LEASE_OFFSET: usize = MODIFIED_OFFSET + size_of::<u64>();
+const CREATED_OFFSET: usize = MODIFIED_OFFSET + size_of::<u64>();
+const WRITES_OFFSET: usize = CREATED_OFFSET + size_of::<u64>();
+const LEASE_OFFSET: usize = WRITES_OFFSET + size_of::<u64>();
 const LEASED_KEY_OFFSET: usize = LEASE_OFFSET + size_of::<u64>();
 
 #[derive(Default)]
@@ -83,6 +88,10 @@ impl Leaf {
             checksum: LE::read_u32(&record[CHECKSUM_OFFSET..]),
             version: LE::read_u64(&record[VERSION_OFFSET..]),
             modified: Index(LE::read_u64(&record[MODIFIED_OFFSET..])),
+            life: Life {
+                created: Index(LE::read_u64(&record[CREATED_OFFSET..])),
+                writes: LE::read_u64(&record[WRITES_OFFSET..]),
+            },
             lease: if key.start > LEASE_OFFSET {
                 NonZeroU64::new(LE::read_u64(&record[LEASE_OFFSET..])).map(LeaseId)
             } else {
@@ -232,6 +241,8 @@ fn header<V>(key: &[u8], slot: &Slot<V>) -> [u8; LEASED_KEY_OFFSET] {
     LE::write_u32(&mut header[CHECKSUM_OFFSET..], slot.checksum);
     LE::write_u64(&mut header[VERSION_OFFSET..], slot.version);
     LE::write_u64(&mut header[MODIFIED_OFFSET..], slot.modified.0);
+    LE::write_u64(&mut header[CREATED_OFFSET..], slot.life.created.0);
+    LE::write_u64(&mut header[WRITES_OFFSET..], slot.life.writes);
     LE::write_u64(&mut header[LEASE_OFFSET..], slot.lease.map_or(0, |lease| lease.0.get()));
     header
 }

@@ -72,6 +72,12 @@ impl<V> Separators<V> {
         self.groups.values[range.group..].iter().flat_map(|group| &group.values).skip(range.number)
     }
 
+    /// The values of this range and all earlier ones, backwards.
+    pub(crate) fn values_down_from(&self, range: RangeId) -> impl Iterator<Item = &V> {
+        let earlier = self.groups.values[..range.group].iter().flat_map(|group| &group.values);
+        earlier.chain(&self.groups.values[range.group].values[..=range.number]).rev()
+    }
+
     /// Divides a range: its keys from `separator` on get `value`.
     pub(crate) fn insert_after(&mut self, range: RangeId, separator: Key, value: V) {
         let group = &mut self.groups.values[range.group];

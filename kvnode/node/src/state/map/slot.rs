@@ -2,7 +2,9 @@
 
 use raft::Index;
 use wire::LeaseId;
+use wire::image::Life;
 
+use crate::state::hash::mix;
 use crate::state::views::{HeapSize, LastWrite};
 
 /// `V` is `&[u8]` when it is read, `NewValue` when it is written, and `Vec<u8>` when a view keeps
@@ -14,6 +16,7 @@ pub(crate) struct Slot<V> {
     pub(crate) checksum: u32,
     pub(crate) version: u64,
     pub(crate) modified: Index,
+    pub(crate) life: Life,
     pub(crate) lease: Option<LeaseId>,
 }
 
@@ -31,6 +34,22 @@ impl NewValue<'_> {
 }
 
 impl<V> Slot<V> {
+    /// `None`: the last write has created the key. Below level 5 that holds for all keys, so their
+    /// snapshots and digests stay as they were.
+    pub(crate) fn longer_life(&self) -> Option<Life> {
+        Some(self.life).filter(|life| *life != Life { created: self.modified, writes: 1 })
+    }
+
+    /// The first argument has the parts that depend only on the key.
+    pub(crate) fn digest(&self, [key_sum, key_len]: [u64; 2], value_len: usize) -> u64 {
+        let (sums, lens) = (key_sum | u64::from(self.checksum), key_len | value_len as u64);
+        let digest = [lens, self.version, self.modified.0]
+            .into_iter()
+            .fold(mix(sums), |digest, part| mix(digest ^ part));
+        let digest = self.lease.map_or(digest, |lease| mix(digest ^ lease.0.get()));
+        self.longer_life().map_or(digest, |life| mix(mix(digest ^ life.created.0) ^ life.writes))
+    }
+
     /// The same slot, with its value in another form.
     pub(crate) fn with<W>(&self, value: W) -> Slot<W> {
         Slot {
@@ -38,6 +57,7 @@ impl<V> Slot<V> {
             checksum: self.checksum,
             version: self.version,
             modified: self.modified,
+            life: self.life,
             lease: self.lease,
         }
     }

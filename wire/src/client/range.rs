@@ -1,0 +1,135 @@
+//! Reads of a range of keys as they are, or as they were at a position that the history still has.
+//!
+//! A node keeps nothing between two pages. The next one is a read of the rest of the range at the
+//! position of the first, so any node can answer it.
+
+use raft::Index;
+
+use crate::codec::Many;
+use crate::limits::KEY_LEN_MAX;
+use crate::{LeaseId, RejectedReason, prefix_end};
+
+encoded! {
+    /// A point in time.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+    pub enum At {
+        /// The present.
+        #[default]
+        Now = 0,
+        /// After the log entry with this index. It need not have changed a key.
+        Position(u64) = 1,
+        /// This many milliseconds of cluster time ago.
+        AgeMs(u64) = 2,
+    }
+
+    /// The keys to read, and how. The default is all keys as they are now.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct RangeRead {
+        /// The start of the range, included.
+        pub from: Vec<u8>,
+        /// The end of the range, excluded. `None`: no end.
+        pub to: Option<Vec<u8>>,
+        /// The point in time.
+        pub at: At,
+        /// The maximum number of records.
+        pub limit: Option<u64>,
+        /// Whether to leave values empty.
+        pub keys_only: bool,
+        /// Whether to begin with the greatest key.
+        pub descending: bool,
+        /// Whether to count the keys beyond the limit, too.
+        pub count: bool,
+    }
+
+    /// The result of a `RangeRead`, or its first part.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct RangePage {
+        /// The log index at which the keys were like this.
+        pub position: Index,
+        /// The log index of the last change of any key, at the time of the reply.
+        pub revision: Index,
+        /// The number of keys in the part of the range that this page covers.
+        pub count: u64,
+        /// Where the rest begins: its `from`, or its `to` if the read descends. `None`: there is no
+        /// rest.
+        pub rest: Option<Vec<u8>>,
+        /// In the order of the read.
+        pub records: Vec<KeyRecord> as Many,
+    }
+
+    /// A key with everything that is stored for it.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct KeyRecord {
+        /// The key.
+        pub key: Vec<u8>,
+        /// Empty if only keys were requested.
+        pub value: Vec<u8>,
+        /// Grows by one with every write. A deleted and recreated key repeats no version.
+        pub version: u64,
+        /// The log index of the last write.
+        pub modified: Index,
+        /// The log index of the write that created the key.
+        pub created: Index,
+        /// The number of writes since then, including that one.
+        pub writes: u64,
+        /// Its lease, if it has one.
+        pub lease: Option<LeaseId>,
+    }
+}
+
+impl From<Index> for At {
+    fn from(position: Index) -> At {
+        At::Position(position.0)
+    }
+}
+
+/// So long ago.
+impl From<std::time::Duration> for At {
+    fn from(age: std::time::Duration) -> At {
+        At::AgeMs(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
+    }
+}
+
+impl RangeRead {
+    /// One key.
+    pub fn key(key: impl AsRef<[u8]>) -> RangeRead {
+        let from = key.as_ref().to_vec();
+        RangeRead { to: Some([&from[..], &[0]].concat()), from, ..RangeRead::default() }
+    }
+
+    /// All keys with this prefix.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> RangeRead {
+        let from = prefix.as_ref().to_vec();
+        RangeRead { to: prefix_end(&from), from, ..RangeRead::default() }
+    }
+
+    /// The same keys at another time.
+    pub fn at(self, at: impl Into<At>) -> RangeRead {
+        RangeRead { at: at.into(), ..self }
+    }
+
+    /// The read that continues this one after its page. `None`: the result is complete.
+    pub fn after(&self, page: &RangePage) -> Option<RangeRead> {
+        let limit = self.limit.map(|limit| limit.saturating_sub(page.records.len() as u64));
+        let rest = page.rest.clone().filter(|_| self.count || limit != Some(0))?;
+        let (from, to) =
+            if self.descending { (self.from.clone(), Some(rest)) } else { (rest, self.to.clone()) };
+        Some(RangeRead { from, to, limit, at: page.position.into(), ..*self })
+    }
+}
+
+impl KeyRecord {
+    /// An upper bound of its encoded length besides key and value, in bytes.
+    pub const OVERHEAD: usize = 64;
+
+    /// An upper bound of its encoded length, in bytes.
+    pub fn encoded_len(&self) -> usize {
+        KeyRecord::OVERHEAD + self.key.len() + self.value.len()
+    }
+}
+
+/// Checks the limits of a range. The one after a key begins with one more byte than the key has.
+pub fn validate_range(from: &[u8], to: Option<&[u8]>) -> Result<(), RejectedReason> {
+    let is_valid = from.len().max(to.map_or(0, <[u8]>::len)) <= KEY_LEN_MAX + 1;
+    if is_valid { Ok(()) } else { Err(RejectedReason::KeyTooLong) }
+}
