@@ -28,7 +28,6 @@ mod ipv6; // all features with IPv6 addresses
 mod labs_kv; // the labs' key/value cases
 mod labs_locks; // the labs' lock, made of conditional puts
 mod labs_puts; // the labs' conditional puts
-mod labs_raft; // the labs' raft cases that need real connections
 mod labs_rsm; // the labs' replicated counter
 mod labs_scan; // the labs' scans
 mod labs_snapshots; // the labs' snapshot cases
@@ -43,6 +42,7 @@ mod many_keys; // load, dump, scan and cas while nodes are killed
 mod members; // members are added, removed and replaced
 mod monitoring; // a real Prometheus with the rules that are shipped
 mod paused; // a leader that was paused returns no stale value
+mod peer_traffic; // bytes between nodes
 mod proxies;
 mod quorum; // without a majority no write is acknowledged; a wiped disk is refused
 mod random_kills; // random kills and pauses under load
