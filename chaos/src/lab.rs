@@ -8,9 +8,10 @@
 mod counter; // M-R: a counter that everybody increments
 mod generic; // K-A, K-B: appends that must all be there, once and in order
 mod lock; // M-L: a lock made of conditional puts
-mod parameters; // the parameters of a case
+mod parameters; // of the common drivers
 mod partition; // K-A6, M-K5: one partition, step by step
 mod puts; // M-K: conditional puts of one key
+mod single_client; // speed and snapshots
 mod stage; // a cluster, its network and the history of all calls
 
 use std::io::{
@@ -20,7 +21,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use self::parameters::{Length, MaxLog, NEVER, Parameters};
+use self::Driver::*;
+use self::parameters::{ALL_FAULTS, Length, MaxLog, NEVER, Parameters, SHORT, clients};
 use crate::exit::{Exit, Failure};
 
 #[derive(Args)]
@@ -38,87 +40,79 @@ pub(crate) struct LabArgs {
 enum Driver {
     Appends(Parameters),
     ContendedPuts(Parameters),
-    OneKey,
     OnePartition { conditional: bool },
-    LeaderFailure,
-    LeaderPartition,
+    Sequence { conditional: bool, max_log: MaxLog },
+    Rejoin { conditional: bool },
+    SnapshotSize { conditional: bool },
+    Restart { shutdown: bool, max_log: MaxLog },
+    Script(fn(seed: u64) -> Result<String, Failure>),
     Lock { clients: usize, unreliable: bool },
 }
 
-const LABS: MaxLog = Some(1000);
-
-/// Clients, servers, unreliable, restarts, partitions, random keys, limit on the log.
-const fn parameters(
-    clients: usize,
-    servers: usize,
-    flags: [bool; 4],
-    max_log: MaxLog,
-) -> Parameters {
-    let [unreliable, restarts, partitions, random_keys] = flags;
-    Parameters { clients, servers, unreliable, restarts, partitions, random_keys, max_log }
-}
-
-/// Of K-A and K-B.
-const fn appends(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxLog) -> Driver {
-    Driver::Appends(parameters(clients, servers, flags, max_log))
-}
-
-/// Of M-K.
-const fn fight(clients: usize, servers: usize, flags: [bool; 4], max_log: MaxLog) -> Driver {
-    Driver::ContendedPuts(parameters(clients, servers, flags, max_log))
-}
-
-const N: bool = false;
-const Y: bool = true;
-
-const CASES: [(&str, Driver); 41] = [
-    ("K-A1", appends(1, 5, [N, N, N, N], NEVER)),
-    ("K-A3", appends(5, 5, [N, N, N, N], NEVER)),
-    ("K-A4", appends(5, 5, [Y, N, N, N], NEVER)),
-    ("K-A5", Driver::OneKey),
-    ("K-A6", Driver::OnePartition { conditional: false }),
-    ("K-A7", appends(1, 5, [N, N, Y, N], NEVER)),
-    ("K-A8", appends(5, 5, [N, N, Y, N], NEVER)),
-    ("K-A9", appends(1, 5, [N, Y, N, N], NEVER)),
-    ("K-A10", appends(5, 5, [N, Y, N, N], NEVER)),
-    ("K-A11", appends(5, 5, [Y, Y, N, N], NEVER)),
-    ("K-A12", appends(5, 5, [N, Y, Y, N], NEVER)),
-    ("K-A13", appends(5, 5, [Y, Y, Y, N], NEVER)),
-    ("K-A14", appends(15, 7, [Y, Y, Y, Y], NEVER)),
-    ("K-B4", appends(1, 5, [N, Y, N, N], LABS)),
-    ("K-B5", appends(20, 5, [N, Y, N, N], LABS)),
-    ("K-B6", appends(5, 5, [Y, N, N, N], LABS)),
-    ("K-B7", appends(5, 5, [Y, Y, N, N], LABS)),
-    ("K-B8", appends(5, 5, [Y, Y, Y, N], LABS)),
-    ("K-B9", appends(15, 7, [Y, Y, Y, Y], LABS)),
-    ("M-R3", Driver::LeaderFailure),
-    ("M-R4", Driver::LeaderPartition),
-    ("M-K1", fight(1, 5, [N, N, N, N], NEVER)),
-    ("M-K3", fight(5, 5, [N, N, N, N], NEVER)),
-    ("M-K4", fight(5, 5, [Y, N, N, N], NEVER)),
-    ("M-K5", Driver::OnePartition { conditional: true }),
-    ("M-K6", fight(1, 5, [N, N, Y, N], NEVER)),
-    ("M-K7", fight(5, 5, [N, N, Y, N], NEVER)),
-    ("M-K8", fight(1, 5, [N, Y, N, N], NEVER)),
-    ("M-K9", fight(5, 5, [N, Y, N, N], NEVER)),
-    ("M-K10", fight(5, 5, [Y, Y, N, N], NEVER)),
-    ("M-K11", fight(5, 5, [N, Y, Y, N], NEVER)),
-    ("M-K12", fight(5, 5, [Y, Y, Y, N], NEVER)),
-    ("M-K13", fight(15, 7, [Y, Y, Y, Y], NEVER)),
-    ("M-K17", fight(1, 5, [N, Y, N, N], LABS)),
-    ("M-K19", fight(5, 5, [Y, N, N, N], LABS)),
-    ("M-K20", fight(5, 5, [Y, Y, N, N], LABS)),
-    ("M-K21", fight(5, 5, [Y, Y, Y, N], LABS)),
-    ("M-K22", fight(15, 7, [Y, Y, Y, Y], LABS)),
-    ("M-L2", Driver::Lock { clients: 10, unreliable: N }),
-    ("M-L3", Driver::Lock { clients: 1, unreliable: Y }),
-    ("M-L4", Driver::Lock { clients: 10, unreliable: Y }),
+const CASES: &[(&str, Driver)] = &[
+    ("K-A1", Appends(clients(1))),
+    ("K-A2", Sequence { conditional: false, max_log: NEVER }),
+    ("K-A3", Appends(clients(5))),
+    ("K-A4", Appends(clients(5).unreliable())),
+    ("K-A5", Script(generic::one_key)),
+    ("K-A6", OnePartition { conditional: false }),
+    ("K-A7", Appends(clients(1).partitions())),
+    ("K-A8", Appends(clients(5).partitions())),
+    ("K-A9", Appends(clients(1).restarts())),
+    ("K-A10", Appends(clients(5).restarts())),
+    ("K-A11", Appends(clients(5).unreliable().restarts())),
+    ("K-A12", Appends(clients(5).restarts().partitions())),
+    ("K-A13", Appends(clients(5).unreliable().restarts().partitions())),
+    ("K-A14", Appends(ALL_FAULTS)),
+    ("K-B1", Rejoin { conditional: false }),
+    ("K-B2", SnapshotSize { conditional: false }),
+    ("K-B3", Sequence { conditional: false, max_log: SHORT }),
+    ("K-B4", Appends(clients(1).restarts().snapshots())),
+    ("K-B5", Appends(clients(20).restarts().snapshots())),
+    ("K-B6", Appends(clients(5).unreliable().snapshots())),
+    ("K-B7", Appends(clients(5).unreliable().restarts().snapshots())),
+    ("K-B8", Appends(clients(5).unreliable().restarts().partitions().snapshots())),
+    ("K-B9", Appends(ALL_FAULTS.snapshots())),
+    ("M-R1", Script(counter::in_sequence)),
+    ("M-R2", Script(counter::concurrently)),
+    ("M-R3", Script(counter::leader_failure)),
+    ("M-R4", Script(counter::leader_partition)),
+    ("M-R5", Restart { shutdown: false, max_log: NEVER }),
+    ("M-R6", Script(counter::shutdown)),
+    ("M-R7", Restart { shutdown: true, max_log: NEVER }),
+    ("M-R8", Restart { shutdown: false, max_log: SHORT }),
+    ("M-K1", ContendedPuts(clients(1))),
+    ("M-K2", Sequence { conditional: true, max_log: NEVER }),
+    ("M-K3", ContendedPuts(clients(5))),
+    ("M-K4", ContendedPuts(clients(5).unreliable())),
+    ("M-K5", OnePartition { conditional: true }),
+    ("M-K6", ContendedPuts(clients(1).partitions())),
+    ("M-K7", ContendedPuts(clients(5).partitions())),
+    ("M-K8", ContendedPuts(clients(1).restarts())),
+    ("M-K9", ContendedPuts(clients(5).restarts())),
+    ("M-K10", ContendedPuts(clients(5).unreliable().restarts())),
+    ("M-K11", ContendedPuts(clients(5).restarts().partitions())),
+    ("M-K12", ContendedPuts(clients(5).unreliable().restarts().partitions())),
+    ("M-K13", ContendedPuts(ALL_FAULTS)),
+    ("M-K14", Rejoin { conditional: true }),
+    ("M-K15", SnapshotSize { conditional: true }),
+    ("M-K16", Sequence { conditional: true, max_log: SHORT }),
+    ("M-K17", ContendedPuts(clients(1).restarts().snapshots())),
+    ("M-K18", ContendedPuts(clients(20).restarts().snapshots())),
+    ("M-K19", ContendedPuts(clients(5).unreliable().snapshots())),
+    ("M-K20", ContendedPuts(clients(5).unreliable().restarts().snapshots())),
+    ("M-K21", ContendedPuts(clients(5).unreliable().restarts().partitions().snapshots())),
+    ("M-K22", ContendedPuts(ALL_FAULTS.snapshots())),
+    ("M-L1", Lock { clients: 1, unreliable: false }),
+    ("M-L2", Lock { clients: 10, unreliable: false }),
+    ("M-L3", Lock { clients: 1, unreliable: true }),
+    ("M-L4", Lock { clients: 10, unreliable: true }),
 ];
 
 pub(crate) fn lab(args: &LabArgs) -> Result<Exit, Failure> {
     let mut out = io::stdout();
     if args.case == "list" {
-        for (id, _) in &CASES {
+        for (id, _) in CASES {
             writeln!(out, "{id}")?;
         }
         return Ok(Exit::Passed);
@@ -138,13 +132,15 @@ pub(crate) fn lab(args: &LabArgs) -> Result<Exit, Failure> {
     };
     let start = Instant::now();
     let told = match driver {
-        Driver::Appends(parameters) => generic::run(parameters, length(5), seed)?,
-        Driver::ContendedPuts(parameters) => puts::run(parameters, length(1), seed)?,
-        Driver::OneKey => generic::one_key(seed)?,
-        Driver::OnePartition { conditional } => partition::one_partition(*conditional, seed)?,
-        Driver::LeaderFailure => counter::leader_failure(seed)?,
-        Driver::LeaderPartition => counter::leader_partition(seed)?,
-        Driver::Lock { clients, unreliable } => {
+        Appends(parameters) => generic::run(parameters, length(5), seed)?,
+        ContendedPuts(parameters) => puts::run(parameters, length(1), seed)?,
+        OnePartition { conditional } => partition::one_partition(*conditional, seed)?,
+        Sequence { conditional, max_log } => single_client::sequence(*conditional, *max_log, seed)?,
+        Rejoin { conditional } => single_client::rejoin(*conditional, seed)?,
+        SnapshotSize { conditional } => single_client::snapshot_size(*conditional, seed)?,
+        Restart { shutdown, max_log } => counter::restart(*shutdown, *max_log, seed)?,
+        Script(script) => script(seed)?,
+        Lock { clients, unreliable } => {
             lock::lock(*clients, *unreliable, Duration::from_secs(2), seed)?
         }
     };

@@ -13,7 +13,6 @@ use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
 use crate::cli::{CommandOutput, kvcli_command};
-use crate::max_log::MaxLog;
 use crate::status::Status;
 use crate::wait::{WAIT_MAX, let_pass, wait_for, wait_until};
 use crate::{place, programs};
@@ -50,9 +49,9 @@ impl Cluster {
     }
 
     /// The same, with this limit of the log.
-    pub fn start_with_log(size: usize, max: MaxLog) -> Cluster {
+    pub fn start_with_log(size: usize, bytes_max: u64) -> Cluster {
         let mut cluster = Cluster::prepare(size);
-        cluster.run_args = vec!["--max-log-bytes".into(), max.arg()];
+        cluster.run_args = vec!["--max-log-bytes".into(), bytes_max.to_string()];
         cluster.start_all();
         cluster.wait_healthy();
         cluster

@@ -23,23 +23,18 @@ pub mod firewall; // dropped packets
 pub mod load; // clients that append, and the result of every append
 pub mod lossy; // proxies that lose replies and delay requests
 pub mod machine; // a machine with its own systemd
-pub mod max_log; // when nodes take snapshots
 pub mod place; // addresses and directories that no other test uses
 pub mod process; // child processes that end with the test
 pub mod programs; // the binaries under test
 pub mod raw; // a bare connection
-pub mod sizes; // the sizes of logs and snapshots, checked all the time
 pub mod status; // `kvcli status -o json`, read
 pub mod strace; // system calls of a node, and delays in them
 pub mod values; // long values
-pub mod versions; // conditional puts on one key, and whether they are linearizable
 pub mod wait; // conditions
 
 pub use cli::CommandOutput;
 pub use cluster::Cluster;
 pub use host;
 pub use launcher::{Node, ProcessState};
-pub use max_log::MaxLog;
-pub use sizes::{Sampler, Sizes};
 pub use status::Status;
 pub use wait::{wait_for, wait_until};

@@ -25,12 +25,6 @@ mod first_start; // one start command, whatever has happened
 mod http; // `--listen-http`, with curl
 mod invalid_bytes; // connections with invalid bytes
 mod ipv6; // all features with IPv6 addresses
-mod labs_kv; // the labs' key/value cases
-mod labs_locks; // the labs' lock, made of conditional puts
-mod labs_puts; // the labs' conditional puts
-mod labs_rsm; // the labs' replicated counter
-mod labs_scan; // the labs' scans
-mod labs_snapshots; // the labs' snapshot cases
 mod leases;
 mod limits; // writes above a limit are refused, and accepted again when there is space
 mod load_resumed; // a load is resumed while its earlier writes may still arrive

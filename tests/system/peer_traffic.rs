@@ -1,8 +1,6 @@
-//! The labs' raft cases that are about real connections (rows R-B).
+//! The bytes that nodes send to each other.
 
-use clerk::{Clerk, Options};
 use tests::cluster::CALM_TICKS;
-use tests::wait::WAIT_MAX;
 use tests::{Cluster, Status, host};
 
 /// The bytes between the nodes so far. Each is counted by its sender and by its receiver.
@@ -25,10 +23,7 @@ fn r_b2_each_command_crosses_the_network_once_per_peer() {
     }
     cluster.start_all_calm(CALM_TICKS);
     let servers = cluster.nodes.len() as u64;
-    let endpoints = cluster.endpoints();
-    let clerk =
-        Clerk::new(endpoints.split(','), Options { timeout: WAIT_MAX, ..Options::default() })
-            .expect("a clerk");
+    let clerk = cluster.clerk();
     clerk.put("first", "99").expect("a put");
     cluster.wait_equal();
     let mut random = fastrand::Rng::with_seed(host::seed());

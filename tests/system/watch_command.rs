@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Stdio};
 use nix::sys::signal::Signal;
 use tests::cli::CommandOutput;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, MaxLog, process, wait_until};
+use tests::{Cluster, process, wait_until};
 
 /// A `kvcli watch` that runs.
 struct Watching {
@@ -150,7 +150,7 @@ fn a_watch_ends_when_its_reader_has_ended() {
 
 #[test]
 fn a_position_that_does_not_exist_or_is_no_longer_kept_has_its_own_code() {
-    let mut cluster = Cluster::start_with_log(1, MaxLog::LABS);
+    let mut cluster = Cluster::start_with_log(1, 1000);
     cluster
         .kvcli(["watch", "--since", "1000000"])
         .expect_code(6)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clerk::{Change, ChangeKind, Clerk, ClerkError, Item, Options, Range, Update, WatchOptions};
 use raft::Index;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, MaxLog, wait_until};
+use tests::{Cluster, wait_until};
 use wire::RejectedReason;
 
 const KEYS: usize = 5;
@@ -151,7 +151,7 @@ fn every_change_is_seen_once_though_the_nodes_that_tell_it_are_killed() {
 
 #[test]
 fn a_position_that_no_node_can_continue_from_is_an_error_or_begins_with_the_state() {
-    let mut cluster = Cluster::start_with_log(3, MaxLog::Bytes(1000));
+    let mut cluster = Cluster::start_with_log(3, 1000);
     write(&cluster.endpoints(), 50);
     wait_until("all nodes have taken a snapshot", WAIT_MAX, || {
         let status = cluster.status();

@@ -1,4 +1,4 @@
-//! M-R3 and M-R4: a counter that all clients increment, without its leader. The counter is a key's
+//! M-R: a counter that all clients increment. The counter is a key's
 //! version: it counts appends.
 
 use std::time::{Duration, Instant};
@@ -6,23 +6,20 @@ use std::time::{Duration, Instant};
 use checker::{Call, Outcome};
 use clerk::{Clerk, Options};
 
-use super::parameters::NEVER;
+use super::parameters::{MaxLog, NEVER};
+use super::partition::addresses;
 use super::stage::{Caller, Stage, Work, broken};
 use crate::exit::{Exit, Failure};
 
 const COUNTER: &str = "counter";
 /// The labs' own time limit for a counter to be equal on all nodes.
 const EVERYWHERE: Duration = Duration::from_secs(29);
-/// The timeout of a client that reaches only the old leader.
+/// The timeout of a client that cannot succeed.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Increments the counter; returns the new count.
 fn increment(client: &mut Caller) -> Result<u64, Failure> {
-    let ended = client.call(Call::Append { key: COUNTER.into(), value: b"+".to_vec() })?;
-    match (&ended.outcome, ended.version) {
-        (Outcome::Ok(_), Some(version)) => Ok(version),
-        (other, _) => Err(broken(format!("an increment ended with {other:?}"))),
-    }
+    client.append(COUNTER, "+")
 }
 
 /// Waits until each of these nodes has exactly this count.
@@ -53,41 +50,101 @@ fn wait_counter(stage: &mut Stage, nodes: &[String], count: u64) -> Result<(), F
     Ok(())
 }
 
+/// Ends a case: every node must have this count, and the history must be linearizable.
+fn conclude(mut stage: Stage, count: u64) -> Result<String, Failure> {
+    let names = stage.names();
+    wait_counter(&mut stage, &names, count)?;
+    stage.client(0).get(COUNTER)?;
+    stage.converge()?;
+    Ok(format!("{} calls; every node counts {count}", stage.judge()?))
+}
+
+pub(crate) fn in_sequence(seed: u64) -> Result<String, Failure> {
+    let mut stage = Stage::new(3, false, NEVER, seed)?;
+    let names = stage.names();
+    for count in 1..=10 {
+        stage.with_client(increment)?;
+        wait_counter(&mut stage, &names, count)?;
+    }
+    conclude(stage, 10)
+}
+
+pub(crate) fn concurrently(seed: u64) -> Result<String, Failure> {
+    let mut stage = Stage::new(3, false, NEVER, seed)?;
+    let mut clients = Vec::new();
+    for number in 0..50 {
+        let mut client = stage.client(number);
+        clients.push(stage.spawn("c1", move || increment(&mut client))?);
+    }
+    stage.finish(clients)?;
+    conclude(stage, 50)
+}
+
+/// A hundred increments, a restart of all nodes, and one more increment.
+pub(crate) fn restart(shutdown: bool, max_log: MaxLog, seed: u64) -> Result<String, Failure> {
+    let mut stage = Stage::new(3, false, max_log, seed)?;
+    stage.with_client(|client| (0..100).try_for_each(|_| increment(client).map(drop)))?;
+    stage.converge()?;
+    // The labs' limit is stricter here than in other cases.
+    if max_log.is_some_and(|max| stage.longest_log() > 2 * max) {
+        return Err(broken(format!("a log had {} bytes", stage.longest_log())));
+    }
+    stage.restart_all()?;
+    if shutdown {
+        stage.converge()?;
+        kill_during_appends(&mut stage)?;
+    }
+    stage.with_client(increment)?;
+    conclude(stage, 101)
+}
+
+pub(crate) fn shutdown(seed: u64) -> Result<String, Failure> {
+    let mut stage = Stage::new(3, false, NEVER, seed)?;
+    kill_during_appends(&mut stage)?;
+    conclude(stage, 0)
+}
+
+/// A hundred clients append, and all nodes are killed halfway. Every call must end while they are
+/// down. A later read shows the checker which appends have happened.
+fn kill_during_appends(stage: &mut Stage) -> Result<(), Failure> {
+    let endpoints = addresses(stage, &stage.names());
+    let (mut clients, mut kill) = (Vec::new(), 0);
+    for number in 1..=100 {
+        let mut client = stage.client_of(number, endpoints.clone(), TIMEOUT);
+        let append = Call::Append { key: "burst".into(), value: format!("{number};").into() };
+        clients.push(stage.spawn("c1", move || client.call(append))?);
+        if number == 50 {
+            kill = stage.inject("kill all")?;
+        }
+    }
+    stage.finish(clients)?;
+    stage.heal(kill)?;
+    stage.client(0).get("burst").map(drop)
+}
+
 pub(crate) fn leader_failure(seed: u64) -> Result<String, Failure> {
     let mut stage = Stage::new(3, false, NEVER, seed)?;
-    let mut client = stage.client(0);
-    increment(&mut client)?;
+    stage.with_client(increment)?;
     let leader = stage.leader()?;
     let cut = stage.inject(&format!("partition {leader}"))?;
     let ways = stage.inject(&format!("one-way c1 {leader}"))?;
-    client.hang_up();
-    let count = stage.spawn("c1", move || increment(&mut client))?.end()?;
+    let count = stage.with_client(increment)?;
     let names = stage.names();
     let others: Vec<String> = names.iter().filter(|name| **name != leader).cloned().collect();
     wait_counter(&mut stage, &others, count)?;
     stage.heal(ways)?;
     stage.heal(cut)?;
-    wait_counter(&mut stage, &names, 2)?;
-    stage.converge()?;
-    let calls = stage.judge()?;
-    Ok(format!("{calls} calls; every node counts {count}"))
+    conclude(stage, 2)
 }
 
 pub(crate) fn leader_partition(seed: u64) -> Result<String, Failure> {
     const DECREMENTS: usize = 100;
     let mut stage = Stage::new(3, false, NEVER, seed)?;
-    let mut client = stage.client(0);
-    increment(&mut client)?;
+    stage.with_client(increment)?;
     let leader = stage.leader()?;
     let names = stage.names();
     let others: Vec<String> = names.iter().filter(|name| **name != leader).cloned().collect();
-    let address: Vec<String> = stage
-        .cluster
-        .nodes()
-        .iter()
-        .filter(|node| node.name == leader)
-        .map(|node| node.client_addr.clone())
-        .collect();
+    let address = addresses(&stage, std::slice::from_ref(&leader));
     // Clients of c2 reach only the leader, and the leader reaches no other node.
     let mut faults = vec![stage.inject(&format!("partition {leader}"))?];
     faults.push(stage.inject(&format!("one-way c2 {}", others.join(",")))?);
@@ -105,8 +162,7 @@ pub(crate) fn leader_partition(seed: u64) -> Result<String, Failure> {
         })?);
     }
     stage.pass(Duration::from_millis(10))?;
-    client.hang_up();
-    let count = stage.spawn("c1", move || increment(&mut client))?.end()?;
+    let count = stage.with_client(increment)?;
     // Our clients retry at the node that the old leader names after it has stepped down, which they
     // cannot reach. So their calls end at the timeout, or succeed at the new leader after the
     // partition. The labs' leader keeps the calls waiting and fails them afterwards.

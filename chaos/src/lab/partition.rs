@@ -19,8 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Failure> {
     // M-K5 needs an unreliable network as well, K-A6 does not.
     let mut stage = Stage::new(5, conditional, NEVER, seed)?;
-    let mut first = stage.client(0);
-    put(&mut first, conditional, "13")?;
+    stage.client(0).put(KEY, "13", conditional)?;
 
     let leader = stage.leader()?;
     let names = stage.names();
@@ -36,21 +35,19 @@ pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Fail
     ways.push(stage.inject(&format!("one-way c1 {}", minority.join(",")))?);
 
     // (a) The majority serves.
-    let mut of_majority = stage.client(1);
-    of_majority = on_c1(&stage, of_majority, move |client| {
-        put(client, conditional, "14")?;
+    stage.with_client(move |client| {
+        client.put(KEY, "14", conditional)?;
         expect(client, "14")
     })?;
 
     // (b) The minority does not answer, and the majority still serves.
     let mut writer = stage.client_of(2, addresses(&stage, &minority), TIMEOUT);
     let mut reader = stage.client_of(3, addresses(&stage, &minority), TIMEOUT);
-    let seen = on_c1_get(&stage, &mut of_majority)?;
     let put_15: Work<Outcome> = stage.spawn("c2", move || {
         let ended = match conditional {
             // It expects the version that the key will have after the partition: one more put
             // follows.
-            true => writer.put_at(KEY, Some((seen + 1, b"16".to_vec())), b"15".to_vec())?,
+            true => writer.put_at(KEY, Some((3, b"16".to_vec())), b"15".to_vec())?,
             false => writer.call(Call::Put { key: KEY.into(), value: b"15".to_vec() })?,
         };
         Ok(ended.outcome)
@@ -61,9 +58,9 @@ pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Fail
     if put_15.is_over() || get.is_over() {
         return Err(broken("a call to the minority was answered while it was cut off"));
     }
-    of_majority = on_c1(&stage, of_majority, move |client| {
+    stage.with_client(move |client| {
         expect(client, "14")?;
-        put(client, conditional, "16")?;
+        client.put(KEY, "16", conditional)?;
         expect(client, "16")
     })?;
     if put_15.is_over() || get.is_over() {
@@ -80,7 +77,6 @@ pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Fail
     if !matches!(ended[..], [Outcome::Ok(Answer::Done | Answer::Flag(true)), Outcome::Ok(_)]) {
         return Err(broken(format!("the put of 15 and the get ended with {ended:?}")));
     }
-    drop(of_majority);
     expect(&mut stage.client(4), "15")?;
     stage.converge()?;
     let calls = stage.judge()?;
@@ -90,7 +86,7 @@ pub(crate) fn one_partition(conditional: bool, seed: u64) -> Result<String, Fail
     ))
 }
 
-fn addresses(stage: &Stage, names: &[String]) -> Vec<String> {
+pub(super) fn addresses(stage: &Stage, names: &[String]) -> Vec<String> {
     stage
         .cluster
         .nodes()
@@ -98,40 +94,6 @@ fn addresses(stage: &Stage, names: &[String]) -> Vec<String> {
         .filter(|node| names.contains(&node.name))
         .map(|node| node.client_addr.clone())
         .collect()
-}
-
-/// Runs `work` on host c1 with this client.
-fn on_c1(
-    stage: &Stage,
-    mut client: Caller,
-    work: impl FnOnce(&mut Caller) -> Result<(), Failure> + Send + 'static,
-) -> Result<Caller, Failure> {
-    client.hang_up();
-    let work = stage.spawn("c1", move || {
-        work(&mut client)?;
-        client.hang_up();
-        Ok(client)
-    })?;
-    work.end()
-}
-
-/// The version of the key on the majority's side.
-fn on_c1_get(stage: &Stage, client: &mut Caller) -> Result<u64, Failure> {
-    let mut other = client.clone_idle();
-    stage.spawn("c1", move || Ok(other.get(KEY)?.map_or(0, |(version, _)| version)))?.end()
-}
-
-fn put(client: &mut Caller, conditional: bool, value: &str) -> Result<(), Failure> {
-    let ended = if conditional {
-        let seen = client.get(KEY)?;
-        client.put_at(KEY, seen, value.into())?
-    } else {
-        client.call(Call::Put { key: KEY.into(), value: value.into() })?
-    };
-    match ended.outcome {
-        Outcome::Ok(Answer::Done | Answer::Flag(true)) => Ok(()),
-        other => Err(broken(format!("the put of {value} ended with {other:?}"))),
-    }
 }
 
 fn expect(client: &mut Caller, expected: &str) -> Result<(), Failure> {

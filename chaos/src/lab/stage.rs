@@ -32,6 +32,8 @@ pub(crate) struct Stage {
     pub(crate) start: Instant,
     max_log: MaxLog,
     longest_log: u64,
+    /// Of any node in any check, in bytes.
+    pub(crate) largest_snapshot: u64,
     ops: Arc<Mutex<Vec<Op>>>,
     next_sample: Instant,
     /// Removed at the end of the case.
@@ -69,6 +71,7 @@ impl Stage {
             start,
             max_log,
             longest_log: 0,
+            largest_snapshot: 0,
             ops: Arc::default(),
             next_sample: start,
             _dir: dir,
@@ -124,6 +127,7 @@ impl Stage {
             overview.rows.iter().filter_map(|row| row.status().map(|status| (row, status)))
         {
             self.longest_log = self.longest_log.max(status.log_bytes);
+            self.largest_snapshot = self.largest_snapshot.max(status.snapshot_bytes);
             match self.max_log {
                 Some(max) if status.log_bytes > 8 * max => {
                     return Err(broken(format!(
@@ -258,6 +262,16 @@ impl Stage {
         Ok(Work(thread))
     }
 
+    /// Runs `work` with a new client on host `c1`, and checks the logs meanwhile.
+    pub(crate) fn with_client<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut Caller) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let mut client = self.client(0);
+        let work = self.spawn("c1", move || work(&mut client))?;
+        Ok(self.finish(vec![work])?.remove(0))
+    }
+
     /// Waits for the nodes to converge, and checks that their states are equal.
     pub(crate) fn converge(&mut self) -> Result<(), Failure> {
         let converged = self.cluster.converge(CONVERGE_MAX)?;
@@ -349,6 +363,29 @@ impl Caller {
         })
     }
 
+    /// A put that must succeed. A conditional one reads the version first.
+    pub(crate) fn put(&mut self, key: &str, value: &str, conditional: bool) -> Result<(), Failure> {
+        let ended = if conditional {
+            let seen = self.get(key)?;
+            self.put_at(key, seen, value.into())?
+        } else {
+            self.call(Call::Put { key: key.into(), value: value.into() })?
+        };
+        match ended.outcome {
+            Outcome::Ok(Answer::Done | Answer::Flag(true)) => Ok(()),
+            other => Err(broken(format!("the put of {value:?} ended with {other:?}"))),
+        }
+    }
+
+    /// An append that must succeed. Returns the new version.
+    pub(crate) fn append(&mut self, key: &str, value: &str) -> Result<u64, Failure> {
+        let ended = self.call(Call::Append { key: key.into(), value: value.into() })?;
+        match (&ended.outcome, ended.version) {
+            (Outcome::Ok(_), Some(version)) => Ok(version),
+            (other, _) => Err(broken(format!("the append of {value:?} ended with {other:?}"))),
+        }
+    }
+
     /// The version and value of a key.
     pub(crate) fn get(&mut self, key: &str) -> Result<Option<(u64, Vec<u8>)>, Failure> {
         let ended = self.call(Call::Get { key: key.into() })?;
@@ -357,24 +394,6 @@ impl Caller {
                 Ok(value.map(|value| (version, value)))
             }
             (other, _) => Err(broken(format!("a read of {key} did not finish: {other:?}"))),
-        }
-    }
-
-    /// Closes its connections: the next call opens new ones, from the host that it runs on then.
-    pub(crate) fn hang_up(&mut self) {
-        self.clerk = None;
-    }
-
-    /// Another client with the same options.
-    pub(crate) fn clone_idle(&self) -> Caller {
-        let Caller { number, endpoints, timeout, start, ops, clerk: _ } = self;
-        Caller {
-            number: number + 100,
-            endpoints: endpoints.clone(),
-            timeout: *timeout,
-            start: *start,
-            ops: Arc::clone(ops),
-            clerk: None,
         }
     }
 
