@@ -5,7 +5,7 @@
 //!
 //! 1. `context` starts three `kvnode` processes in a `demo_dir`;
 //! 2. `tour` runs the first commands that a user would try;
-//! 3. `failover` kills the leader while clients append, and `judge` checks the result;
+//! 3. `failover` kills the leader while clients append, and checks the result;
 //! 4. on a terminal, the user gets a shell, with `Controls` for the nodes.
 //!
 //! The nodes end with the demo, even after SIGKILL. If the directory could not be deleted, the next
@@ -15,7 +15,6 @@ mod context; // the nodes, the terminal and the signals
 mod demo_dir; // the directory of the demo
 mod failover; // kills the leader under load
 mod interrupts; // signals
-mod judge; // checks that every acknowledged append was done exactly once
 mod shell; // commands for the nodes
 mod tour; // the first commands
 

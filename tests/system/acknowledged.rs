@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use tests::client::Client;
-use tests::load::{Account, Load, Outcome};
-use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, host};
+use tests::Cluster;
+use tests::load::{Account, Load};
+use tests::wait::let_pass;
 
 const CLIENTS: usize = 4;
 const ROUNDS: usize = 5;
@@ -14,18 +13,7 @@ const ROUNDS: usize = 5;
 const PROGRESS: usize = 40;
 
 fn check(cluster: &Cluster, account: &Account) {
-    let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
-    for client in 0..CLIENTS {
-        let value = reader.get(&Load::key(client)).expect("a read").expect("the key exists");
-        account.check(client, &value);
-    }
-    host::report(format!(
-        "{} acknowledged, {} not done, {} unknown; the longest took {} ms",
-        account.count(Outcome::Done),
-        account.count(Outcome::NotDone),
-        account.count(Outcome::Unknown),
-        account.longest.as_millis()
-    ));
+    account.check_all(&cluster.endpoints());
     cluster.wait_equal();
 }
 

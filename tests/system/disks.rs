@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tests::client::Client;
-use tests::load::{Load, Outcome};
+use tests::load::Load;
 use tests::strace::Strace;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, host, wait_until};
@@ -144,7 +144,7 @@ fn under_load_one_sync_of_the_leader_covers_many_writes() {
     load.wait_progress(600);
     let writes = load.done() - before;
     let syncs = strace.detach().iter().filter(|line| line.contains("fdatasync(")).count();
-    assert!(load.stop().count(Outcome::Done) > writes);
+    assert!(load.stop().done() > writes);
     host::report(format!(
         "{writes} acknowledged writes of 32 clients took {syncs} syncs of the leader"
     ));
@@ -222,11 +222,5 @@ fn a_failed_sync_stops_the_node_with_74_and_the_others_continue() {
     load.wait_progress(50);
     let account = load.stop();
     cluster.wait_healthy();
-    let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
-    for client in account.told.keys() {
-        account.check(
-            *client,
-            &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"),
-        );
-    }
+    account.check_all(&cluster.endpoints());
 }

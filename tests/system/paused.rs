@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use tests::Cluster;
-use tests::client::Client;
 use tests::cluster::CALM_TICKS;
-use tests::load::{Load, Outcome};
+use tests::load::Load;
 use tests::raw::Raw;
-use tests::wait::{WAIT_MAX, let_pass};
+use tests::wait::let_pass;
 use wire::{Reply, Request};
 
 const PAUSE: Duration = Duration::from_secs(5);
@@ -45,14 +44,8 @@ fn a_leader_paused_for_5_s_under_load_answers_nothing_stale() {
     }
     load.wait_progress(20);
     let account = load.stop();
-    let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
-    for client in account.told.keys() {
-        account.check(
-            *client,
-            &reader.get(&Load::key(*client)).expect("a read").expect("the key exists"),
-        );
-    }
-    assert!(account.count(Outcome::Done) > 0);
+    account.check_all(&cluster.endpoints());
+    assert!(account.done() > 0);
     cluster.wait_healthy();
     cluster.wait_equal();
 }

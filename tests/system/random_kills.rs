@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tests::client::{Client, Failed};
-use tests::load::{Load, Outcome};
+use tests::load::Load;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, ProcessState, host, wait_until};
 
@@ -121,14 +121,10 @@ fn kill_at_random(size: usize) {
     });
     let account = load.stop();
     cluster.wait_healthy();
-    let mut reader = Client::new(&cluster.endpoints(), WAIT_MAX);
-    for client in 0..CLIENTS {
-        let value = reader.get(&Load::key(client)).expect("a read").expect("the key exists");
-        account.check(client, &value);
-    }
+    account.check_all(&cluster.endpoints());
     cluster.wait_equal();
     let (done, writes, reads) =
-        (account.count(Outcome::Done), register.done.into_inner(), register.reads.into_inner());
+        (account.done(), register.done.into_inner(), register.reads.into_inner());
     host::report(format!(
         "{size} nodes, {faults} faults: {done} appends, {writes} register writes, {reads} reads"
     ));

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, ClerkError, Options, Stored};
+use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
+use clerk::{Clerk, ClerkError, Options};
 
 use super::context::{CheckFailed, DemoContext, say};
-use super::judge::{Outcome, judge, token};
 
 /// Clients that append concurrently to the same key.
 const CLIENTS: usize = 4;
@@ -24,7 +24,8 @@ const KEY: &str = "appends";
 
 /// Kills the leader under load, measures the gap, checks the data, and restarts the node.
 pub(super) fn failover(demo: &mut DemoContext) -> anyhow::Result<()> {
-    let writers = Writers::start(demo)?;
+    let start = Instant::now();
+    let writers = Writers::start(demo, start)?;
     demo.interrupts.sleep(WRITING_MIN)?;
     writers.wait_for(demo, &[APPENDS_EACH_MIN; CLIENTS])?;
 
@@ -36,10 +37,11 @@ pub(super) fn failover(demo: &mut DemoContext) -> anyhow::Result<()> {
     // The clients must also make progress with the new leader.
     let more = writers.progress().map(|done| done + APPENDS_EACH_MIN);
     writers.wait_for(demo, &more)?;
-    let outcomes = writers.stop()?;
+    let appends = writers.stop()?;
 
-    let found = clerk(demo)?.get(KEY)?.value;
-    let verdict = judge(&found.map_or_else(Vec::new, |found| found.value), &outcomes);
+    let read = Op::new("reader", Call::Get { key: KEY.into() }, now_ns(start));
+    let found = clerk(demo)?.get(KEY)?.value.map(|found| found.value);
+    let verdict = judge(appends, read.ok(now_ns(start), Answer::Value(found)))?;
     let name = |at: usize| demo.cluster.nodes[at].name.as_str();
     say(&format!(
         "killed {}: {} leads after {} ms; {verdict}",
@@ -47,9 +49,6 @@ pub(super) fn failover(demo: &mut DemoContext) -> anyhow::Result<()> {
         name(successor),
         took.as_millis()
     ))?;
-    if !verdict.holds() {
-        anyhow::bail!(CheckFailed("a promise was broken: please report this".to_owned()));
-    }
 
     let restarted_at = Instant::now();
     demo.cluster.restart(killed)?;
@@ -67,26 +66,50 @@ fn clerk(demo: &DemoContext) -> Result<Clerk, ClerkError> {
     Clerk::new(demo.cluster.nodes.iter().map(|node| &node.client_addr), options)
 }
 
-/// The result of an append, for the check.
-fn outcome_of(answer: &Result<Stored, ClerkError>) -> Outcome {
-    match answer {
-        Ok(_) => Outcome::Done,
+fn now_ns(start: Instant) -> u64 {
+    u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// Appends a value, and records the call for the checker.
+fn append(clerk: &Clerk, client: usize, value: String, start: Instant) -> Op {
+    let call = Call::Append { key: KEY.into(), value: value.clone().into() };
+    let op = Op::new(client as u64, call, now_ns(start));
+    match clerk.append(KEY, value) {
+        Ok(_) => op.ok(now_ns(start), Answer::Done),
         Err(ClerkError::Unknown { .. } | ClerkError::Refused { .. } | ClerkError::Local { .. }) => {
-            Outcome::Unknown
+            op
         }
-        _ => Outcome::NotDone,
+        Err(_) => op.fail(now_ns(start)),
     }
 }
 
-/// Clients that append one token after the other until they are stopped.
+/// Returns a summary if the last read shows every acknowledged append once and in order.
+fn judge(appends: Vec<Op>, read: Op) -> anyhow::Result<String> {
+    let count = |outcome| appends.iter().filter(|op| op.outcome == outcome).count();
+    let (done, unknown) = (count(Outcome::Ok(Answer::Done)), count(Outcome::Unknown));
+    let mut summary = format!("{done} acknowledged appends: 0 lost, 0 doubled");
+    if unknown > 0 {
+        summary += &format!(", {unknown} of unknown outcome");
+    }
+    let mut history = History::new();
+    appends.into_iter().chain([read]).try_for_each(|op| history.push(op))?;
+    let why = match checker::check(&history, &Limits::default()) {
+        Verdict::Linearizable => return Ok(summary),
+        Verdict::Violation(why) => format!("a promise was broken: please report this\n{why}"),
+        Verdict::Unknown(why) => format!("the check has no verdict: {why}"),
+    };
+    Err(CheckFailed(why).into())
+}
+
+/// Clients that append one unique value after the other until they are stopped.
 struct Writers {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<[AtomicUsize; CLIENTS]>,
-    threads: Vec<JoinHandle<Vec<Outcome>>>,
+    threads: Vec<JoinHandle<Vec<Op>>>,
 }
 
 impl Writers {
-    fn start(demo: &DemoContext) -> anyhow::Result<Writers> {
+    fn start(demo: &DemoContext, start: Instant) -> anyhow::Result<Writers> {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged: Arc<[AtomicUsize; CLIENTS]> = Arc::default();
         let mut threads = Vec::new();
@@ -94,14 +117,16 @@ impl Writers {
             let clerk = clerk(demo)?;
             let (stop, acknowledged) = (Arc::clone(&stop), Arc::clone(&acknowledged));
             threads.push(std::thread::spawn(move || {
-                let mut outcomes = Vec::new();
-                while !stop.load(Ordering::Relaxed) && outcomes.len() < APPENDS_EACH_MAX {
-                    let outcome = outcome_of(&clerk.append(KEY, token(client, outcomes.len())));
-                    acknowledged[client]
-                        .fetch_add(usize::from(outcome == Outcome::Done), Ordering::Relaxed);
-                    outcomes.push(outcome);
+                let mut ops = Vec::new();
+                while !stop.load(Ordering::Relaxed) && ops.len() < APPENDS_EACH_MAX {
+                    let op = append(&clerk, client, format!("{client}.{};", ops.len()), start);
+                    acknowledged[client].fetch_add(
+                        usize::from(matches!(op.outcome, Outcome::Ok(_))),
+                        Ordering::Relaxed,
+                    );
+                    ops.push(op);
                 }
-                outcomes
+                ops
             }));
         }
         Ok(Writers { stop, acknowledged, threads })
@@ -129,15 +154,31 @@ impl Writers {
     }
 
     /// Returns the result of each append of each client.
-    fn stop(mut self) -> anyhow::Result<Vec<Vec<Outcome>>> {
+    fn stop(mut self) -> anyhow::Result<Vec<Op>> {
         self.stop.store(true, Ordering::Relaxed);
-        let joined = self.threads.drain(..).map(JoinHandle::join).collect::<Result<_, _>>();
-        joined.map_err(|_| anyhow::anyhow!("a client of the demo panicked"))
+        let joined = self.threads.drain(..).map(JoinHandle::join).collect::<Result<Vec<_>, _>>();
+        joined.map(|ops| ops.concat()).map_err(|_| anyhow::anyhow!("a client of the demo panicked"))
     }
 }
 
 impl Drop for Writers {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed); // after an interrupt the threads are not joined
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_or_doubled_append_fails_the_demo() {
+        let append = Op::new(0, Call::Append { key: KEY.into(), value: "0.0;".into() }, 1);
+        for (found, fails) in [(Some("0.0;"), false), (None, true), (Some("0.0;0.0;"), true)] {
+            let read = Op::new(1, Call::Get { key: KEY.into() }, 3);
+            let read = read.ok(4, Answer::Value(found.map(Into::into)));
+            let verdict = judge(vec![append.clone().ok(2, Answer::Done)], read);
+            assert_eq!(verdict.is_err_and(|error| error.is::<CheckFailed>()), fails, "{found:?}");
+        }
     }
 }

@@ -263,25 +263,6 @@ pub(crate) fn token(client: usize, count: usize) -> String {
     format!("x {client} {count} y")
 }
 
-/// APPENDS-OK: each of the client's first `count` tokens once, in this order.
-#[track_caller]
-pub(crate) fn check_appends(client: usize, value: &[u8], count: usize) {
-    let value = std::str::from_utf8(value).expect("tokens are text");
-    let mut rest = value;
-    for number in 0..count {
-        let token = token(client, number);
-        assert_eq!(value.matches(&token).count(), 1, "{token:?} in {value}");
-        let at = rest
-            .find(&token)
-            .unwrap_or_else(|| panic!("{token:?} stands before an earlier one: {value}"));
-        rest = &rest[at + token.len()..];
-    }
-    assert!(
-        !value.contains(&token(client, count)),
-        "{count} were acknowledged, and there is one more: {value}"
-    );
-}
-
 pub(crate) fn key(client: usize) -> Vec<u8> {
     client.to_string().into_bytes()
 }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use tests::load::{Load, Outcome};
+use tests::load::Load;
 use tests::wait::let_pass;
 use tests::{Cluster, host};
 
@@ -39,7 +39,7 @@ pub(crate) fn run(rounds: u64) -> bool {
     account.check_all(&cluster.endpoints());
     let installs: usize =
         (0..3).map(|number| cluster.log(number).matches("caught up").count()).sum();
-    let (done, seconds) = (account.count(Outcome::Done), start.elapsed().as_secs());
+    let (done, seconds) = (account.done(), start.elapsed().as_secs());
     println!(
         "SIGKILL while snapshots are taken, seed {seed}: {one} times one node, {all} times all \
          three, {seconds} s under load"
