@@ -23,7 +23,10 @@ pub(crate) fn build(args: &[&str]) -> Result<Command> {
             ("dist", install::PACKAGES)
         };
         shell::run(
-            cargo().args(["build", "--profile", profile, "--bin", "kvnode"]).args(packages),
+            cargo()
+                .args(["build", "--profile", profile, "--bin", "kvnode"])
+                .args(has("--failover").then_some("--bin=kvcli"))
+                .args(packages),
         )?;
         bench.arg("--programs").arg(target_dir().join(profile));
     }

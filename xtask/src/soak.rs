@@ -11,19 +11,7 @@ use crate::{bench, cargo, lab_runs, mutants, shell, simulate, target_dir};
 /// The parts that are other jobs.
 const JOBS: [&str; 5] = ["simulate", "explore", "labs", "guard", "mutants"];
 /// The parts of the program `soak`, which puts real nodes under load on a real disk.
-const LOADS: [&str; 11] = [
-    "small",
-    "large",
-    "dumps",
-    "idle",
-    "bursts",
-    "loads",
-    "kills",
-    "compactions",
-    "million",
-    "failovers",
-    "floods",
-];
+const LOADS: [&str; 7] = ["small", "large", "dumps", "idle", "bursts", "kills", "floods"];
 
 pub(crate) fn run(args: &[&str]) -> Result<()> {
     let mut options = Options::new(args);

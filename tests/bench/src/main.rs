@@ -8,6 +8,7 @@ mod chart; // curves as SVG
 mod cluster; // a running store of any kind
 mod comparison; // the table of all stores
 mod etcd; // its processes and its protocol
+mod failover; // how long clients wait for another leader
 mod growth; // more clients, bytes, keys and nodes; overload
 mod guard; // instructions per call
 mod kvraft; // its processes and its protocol
@@ -34,6 +35,8 @@ async fn main() -> Result<()> {
     let job = tasks.run_until(async {
         if options.guard {
             guard::run(&options).await
+        } else if options.failover {
+            failover::run(&options).await
         } else if options.growth {
             growth::run(&options).await
         } else {

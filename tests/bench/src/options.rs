@@ -17,7 +17,7 @@ pub(crate) struct Options {
         conflicts_with = "job"
     )]
     pub(crate) points: Vec<String>,
-    /// Runs of each store at each point [default: 5; with --growth: 1]
+    /// Runs of each store at each point [default: 5; with --growth: 1; with --failover: 20]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     pub(crate) rounds: Option<u32>,
     /// The length of a run, after a warm-up of a quarter of it
@@ -68,6 +68,9 @@ pub(crate) struct Options {
     /// How long the large state is overwritten. It must be long enough for several snapshots
     #[arg(long, value_name = "S", default_value_t = 300.0)]
     pub(crate) large_seconds: f64,
+    /// Measure how long clients wait when the leader is killed, stopped or paused
+    #[arg(long, group = "job", conflicts_with = "write")]
+    pub(crate) failover: bool,
     /// Count instructions per call, and compare them with tests/bench/instructions.txt
     #[arg(long, group = "job")]
     pub(crate) guard: bool,

@@ -18,17 +18,14 @@ const PER_SECOND: u32 = 2_000;
 pub(crate) fn run(rounds: u64) -> bool {
     let mut cluster = Cluster::prepare(3);
     let certs = cluster.path().join("certs");
-    let members: Vec<String> =
-        cluster.nodes.iter().map(|node| format!("{}={}", node.name, node.peer_addr)).collect();
     let mut make = programs::command(programs::kvnode());
-    make.args(["certs", "init", "--cluster", &members.join(","), "--certs-dir"]).arg(&certs);
+    make.args(["certs", "init", "--cluster", &cluster.members, "--certs-dir"]).arg(&certs);
     CommandOutput::run(make, b"").expect_code(0);
     cluster.run_args.clear();
     for node in &mut cluster.nodes {
         node.run_args = vec![format!("--tls={}/node-{}.pem", certs.display(), node.name)];
     }
     cluster.kvcli_args = vec![format!("--tls={}/client-admin.pem", certs.display())];
-    cluster.serve_http();
     cluster.start_all();
     let (term, leader) = (cluster.wait_healthy().term(), cluster.leader());
     let hello = record_hello(&cluster);
@@ -63,31 +60,7 @@ pub(crate) fn run(rounds: u64) -> bool {
     shares.sort_by(f64::total_cmp);
     let median = shares[shares.len() / 2];
     println!("  with / without: median {median:.2} of {rounds} (at least {SHARE_MIN})");
-    println!(
-        "  the leader's slowest turn, the longest that a heartbeat has waited: {:.1} ms",
-        1000.0 * slowest_turn_s(&cluster, leader)
-    );
     crate::same_term(&cluster, term) && median >= SHARE_MIN
-}
-
-/// Of the last two minutes.
-fn slowest_turn_s(cluster: &Cluster, number: usize) -> f64 {
-    let mut curl = programs::command("curl");
-    curl.current_dir(cluster.path().join("certs")).args([
-        "--cacert",
-        "ca.crt",
-        "--cert",
-        "client-admin.pem",
-    ]);
-    // The flood came from the same address, which is blocked for up to a second.
-    curl.args(["--retry", "3", "--retry-all-errors"])
-        .arg(format!("https://{}/metrics", cluster.http_addr(number)));
-    let metrics =
-        String::from_utf8(CommandOutput::run(curl, b"").expect_code(0).stdout).expect("text");
-    let steps = metrics.lines().filter_map(|line| {
-        line.strip_prefix("kvnode_slow_turn_seconds{rank=\"1\"")?.split_once(' ')
-    });
-    steps.map(|(_, seconds)| seconds.parse::<f64>().expect("a number")).sum()
 }
 
 /// The first bytes that a client with TLS sends.

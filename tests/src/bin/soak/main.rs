@@ -1,24 +1,36 @@
-//! Measurements and tests that take too long for `cargo xtask test`, on real nodes with their
-//! default settings: heavy load for minutes, dumps of many keys, many idle connections, bursts of
-//! them, lines loaded against a bench, snapshots under kills and of a million keys, failovers.
-//! `cargo xtask soak` runs this program once for each part.
+//! Tests that take too long for `cargo xtask test`, on real nodes and a real disk.
+//! `cargo xtask soak` runs this program once for each part. Measurements are in `tests/bench`.
 
 mod bursts; // 17,000 connections at once
-mod compaction; // throughput with and without snapshots
 mod dumping; // dumps of 100,000 keys beside a writer and a bench
-mod failovers; // how long clients wait for another leader
 mod floods; // handshakes that never end
 mod heavy; // small writes from many clients, or large ones
 mod idle; // 4,000 connections that say nothing for long
 mod kills; // SIGKILL while snapshots are taken
-mod latency; // what one client waits for, and what the disk alone takes
-mod loading; // `kvcli load` against `kvcli bench`
-mod million; // snapshots, transfer and restart with a million keys
 
 use std::num::NonZeroU64;
-use std::process::ExitCode;
+use std::process::{ExitCode, Stdio};
 
+use clap::{Parser, ValueEnum};
 use tests::Cluster;
+
+#[derive(Parser)]
+struct Args {
+    part: Part,
+    /// Seconds or rounds
+    length: Option<NonZeroU64>,
+}
+
+#[derive(Clone, ValueEnum)]
+enum Part {
+    Small,
+    Large,
+    Dumps,
+    Idle,
+    Bursts,
+    Kills,
+    Floods,
+}
 
 fn main() -> ExitCode {
     // After a panic the other threads of a part would go on for ever.
@@ -27,31 +39,23 @@ fn main() -> ExitCode {
         say(panic);
         std::process::abort();
     }));
-    let mut args = std::env::args().skip(1);
-    let (Some(part), Ok(length)) =
-        (args.next(), args.next().map(|length| length.parse::<NonZeroU64>()).transpose())
-    else {
-        eprintln!("usage: soak PART [SECONDS or ROUNDS]");
-        return ExitCode::from(64);
+    let Args { part, length } = match Args::try_parse() {
+        Ok(args) => args,
+        Err(error) => {
+            eprint!("{error}");
+            return ExitCode::from(64);
+        }
     };
     let seconds = |default| length.map_or(default, NonZeroU64::get);
     let rounds = seconds;
-    let passed = match part.as_str() {
-        "small" => heavy::small(seconds(300)),
-        "large" => heavy::large(seconds(60)),
-        "dumps" => dumping::run(seconds(60)),
-        "idle" => idle::run(seconds(60)),
-        "bursts" => bursts::run(rounds(4)),
-        "loads" => loading::run(rounds(5)),
-        "kills" => kills::run(rounds(100)),
-        "compactions" => compaction::run(rounds(5)),
-        "million" => million::run(rounds(1)),
-        "failovers" => failovers::run(rounds(20)),
-        "floods" => floods::run(rounds(5)),
-        _ => {
-            eprintln!("no such part: {part}");
-            return ExitCode::from(64);
-        }
+    let passed = match part {
+        Part::Small => heavy::run(64, 256, seconds(300)),
+        Part::Large => heavy::run(16, 1 << 20, seconds(60)),
+        Part::Dumps => dumping::run(seconds(60)),
+        Part::Idle => idle::run(seconds(60)),
+        Part::Bursts => bursts::run(rounds(4)),
+        Part::Kills => kills::run(rounds(100)),
+        Part::Floods => floods::run(rounds(5)),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -63,6 +67,25 @@ fn cluster() -> Cluster {
     cluster.start_all();
     cluster.wait_healthy();
     cluster
+}
+
+/// Runs `kvcli bench` with these arguments, and `beside` with a function that tells whether it
+/// still runs. Returns whether every call succeeded in the same term.
+fn under_load(
+    cluster: &Cluster,
+    args: &str,
+    beside: impl FnOnce(&mut dyn FnMut() -> bool),
+) -> bool {
+    let term = cluster.status().term();
+    let mut bench = cluster.kvcli_command(&cluster.endpoints(), ["bench", "--json"]);
+    bench.args(args.split(' ')).stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut bench = launcher::spawn(bench).expect("kvcli starts");
+    beside(&mut || bench.try_wait().expect("a child").is_none());
+    let output = bench.wait_with_output().expect("it ends");
+    let figures: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a document");
+    println!("  kvcli bench {args}: {figures}");
+    cluster.wait_equal();
+    same_term(cluster, term) && output.status.success() && figures["errors"] == 0
 }
 
 /// Whether the cluster is healthy and still has this term. Prints the term, and the logs of the
