@@ -7,7 +7,7 @@ use anyhow::Result;
 use crate::{cargo, install, shell, target_dir};
 
 /// Builds what the arguments need, and returns the command that measures.
-pub(crate) fn build(args: &[&str]) -> Result<Command> {
+pub(crate) fn build(args: &[String]) -> Result<Command> {
     let has = |option| args.iter().any(|arg| arg.split('=').next() == Some(option));
     if has("--install") {
         shell::install(missing_package())?;

@@ -6,20 +6,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
 use crate::{cargo, read, root, shell, target_dir};
 
 const PROGRAMS: [&str; 3] = ["kvnode", "kvcli", "chaos"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(crate) fn run(args: &[&str]) -> Result<()> {
-    let (programs, to) = match args {
-        [] => (None, target_dir().join("dist")),
-        ["--programs", programs, to] => (Some(PathBuf::from(programs)), PathBuf::from(to)),
-        [to] if !to.starts_with('-') => (None, PathBuf::from(to)),
-        _ => bail!("usage: cargo xtask dist [--programs DIR] [DIR]"),
-    };
+pub(crate) fn run(programs: Option<PathBuf>, to: Option<PathBuf>) -> Result<()> {
+    let to = to.unwrap_or_else(|| target_dir().join("dist"));
     let files = to.join("files");
     if files.exists() {
         std::fs::remove_dir_all(&files)
@@ -147,6 +142,9 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
 
 /// The licences of all libraries in the programs, each text once, with the names of those that it
 /// is for.
+///
+/// Not cargo-about: every machine and image that packs would first have to build that program, and
+/// its configuration and template would replace this one function.
 fn licences() -> Result<String> {
     let mut tree = cargo();
     tree.args([
@@ -194,6 +192,7 @@ fn licences() -> Result<String> {
             texts.entry(text?).or_default().push(format!("{package} ({names})"));
         }
     }
+    ensure!(!texts.is_empty(), "no licences of libraries in {sources:?}");
     let mut all = String::new();
     for (text, mut packages) in texts {
         packages.sort_unstable();

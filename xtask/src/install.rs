@@ -3,19 +3,15 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use crate::shell;
 
 pub(crate) const PACKAGES: &[&str] =
     &["-p", "kvnode", "-p", "kvcli", "-p", "chaos", "-p", "kvraft-pages"];
 
-pub(crate) fn run(args: &[&str]) -> Result<()> {
-    let prefix = match args {
-        [] => default_prefix()?,
-        ["--prefix", prefix] => PathBuf::from(prefix),
-        _ => bail!("usage: cargo xtask install [--prefix DIR]"),
-    };
+pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
+    let prefix = prefix.map_or_else(default_prefix, Ok)?;
     // As in packages: these take a few minutes longer to build than `--release`, and write about a
     // tenth more per second.
     shell::run(crate::cargo().args(["build", "--profile", "dist"]).args(PACKAGES))?;

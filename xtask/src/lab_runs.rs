@@ -6,12 +6,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::options::Options;
 use crate::{cargo, labs, shell, target_dir};
 
-pub(crate) fn run(args: &[&str]) -> Result<()> {
-    let mut options = Options::new(args);
-    let (seed, names) = (options.seed()?, options.names()?);
+pub(crate) fn run(seed: u64, names: &[String]) -> Result<()> {
     if let Some(need) = ["netns", "mount", "tun"].into_iter().find_map(host::unmet_need) {
         bail!("the labs need {need}");
     }
@@ -24,10 +21,10 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
         labs::runs()? == all.iter().cloned().collect(),
         "`chaos lab list` and what `labs --list` takes for it differ: {all:?}"
     );
-    if let Some(unknown) = names.iter().find(|name| !all.iter().any(|id| id == *name)) {
+    if let Some(unknown) = names.iter().find(|name| !all.contains(name)) {
         bail!("no run of {unknown}: `cargo xtask labs --list` says where each is tested");
     }
-    let wanted = |id: &&String| names.is_empty() || names.contains(&id.as_str());
+    let wanted = |id: &&String| names.is_empty() || names.contains(id);
     let mut failed = Vec::new();
     let start = Instant::now();
     let ids: Vec<&String> = all.iter().filter(wanted).collect();

@@ -27,7 +27,6 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::options::Options;
 use crate::workspace::{BUILD_AS_TESTS, temp_dir};
 
 const TIERS: [&str; 6] = ["script", "unit", "property", "exhaustive", "simulation", "real"];
@@ -77,11 +76,9 @@ enum Verdict {
     Wrong(String),
 }
 
-pub(crate) fn run(args: &[&str]) -> Result<()> {
+pub(crate) fn run(seed: u64, count: Option<u64>, names: &[String]) -> Result<()> {
     let start = Instant::now();
-    let mut options = Options::new(args);
-    let (seed, count) = (options.seed()?, options.number("--count")?);
-    let mut mutants = chosen(all()?, &options.names()?)?;
+    let mut mutants = chosen(all()?, names)?;
     if let Some(count) = count {
         ensure!(count > 0, "--count 0 would try nothing");
         // Neighbours mostly need the same test programs, so few are built.
@@ -227,7 +224,7 @@ fn all() -> Result<Vec<Mutant>> {
 }
 
 /// The mutants whose names contain one of `names`; all, if there are no names.
-fn chosen(mutants: Vec<Mutant>, names: &[&str]) -> Result<Vec<Mutant>> {
+fn chosen(mutants: Vec<Mutant>, names: &[String]) -> Result<Vec<Mutant>> {
     for name in names {
         ensure!(
             mutants.iter().any(|mutant| mutant.name.contains(name)),
@@ -747,8 +744,11 @@ mod tests {
         let mutants =
             vec![parse("001-one", PATCH).expect("one"), parse("002-two", PATCH).expect("two")];
         assert_eq!(chosen(mutants.clone(), &[]).expect("all").len(), 2);
-        assert_eq!(chosen(mutants.clone(), &["two"]).expect("one of them")[0].name, "002-two");
-        assert!(chosen(mutants, &["three"]).is_err());
+        assert_eq!(
+            chosen(mutants.clone(), &["two".into()]).expect("one of them")[0].name,
+            "002-two"
+        );
+        assert!(chosen(mutants, &["three".into()]).is_err());
         assert!(chosen(Vec::new(), &[]).is_err());
     }
 }

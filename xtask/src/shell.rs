@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
+use text::words::quote;
 
 /// Prints the command as a shell accepts it.
 pub(crate) fn echo(command: &Command) {
@@ -14,25 +15,14 @@ fn line(command: &Command) -> String {
     let mut words = Vec::new();
     for (name, value) in command.get_envs() {
         if let Some(value) = value {
-            words.push(format!("{}={}", name.to_string_lossy(), quoted(&value.to_string_lossy())));
+            words.push(format!("{}={}", name.to_string_lossy(), quote(value.as_encoded_bytes())));
         }
     }
     let program = std::path::Path::new(command.get_program());
     let shown = if program.ends_with("cargo") { "cargo".into() } else { program.to_string_lossy() };
-    words.push(quoted(&shown));
-    words.extend(command.get_args().map(|word| quoted(&word.to_string_lossy())));
+    words.push(quote(shown.as_bytes()));
+    words.extend(command.get_args().map(|word| quote(word.as_encoded_bytes())));
     words.join(" ")
-}
-
-/// Not `text::words::quote`: that crate needs a procedural macro, which would have to be built
-/// before any job can start.
-fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_=/.,:@%+".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 /// Runs a command with the same output as this program; any failure is an error.

@@ -4,10 +4,11 @@
 
 use anyhow::{Context, Result, ensure};
 
-use crate::options::Options;
 use crate::workspace::BUILD_AS_TESTS;
 use crate::{cargo, shell, target_dir};
 
+/// The default length.
+pub(crate) const SECONDS: u64 = 600;
 /// Number of nodes, profile, and share of the time in tenths.
 const PARTS: [(u32, &str, u32); 6] = [
     (3, "default", 3),
@@ -20,14 +21,7 @@ const PARTS: [(u32, &str, u32); 6] = [
 /// The distance between the first seeds of two parts.
 const SEEDS_APART: u64 = 1_000_000_000;
 
-pub(crate) fn run(args: &[&str]) -> Result<()> {
-    let mut options = Options::new(args);
-    let (dev, seed, seconds) =
-        (options.flag("--dev"), options.seed()?, options.number("--seconds")?.unwrap_or(600));
-    ensure!(
-        options.rest().is_empty(),
-        "usage: cargo xtask simulate [--dev] [--seed N] [--seconds S]"
-    );
+pub(crate) fn run(dev: bool, seed: u64, seconds: u64) -> Result<()> {
     ensure!(seconds >= 10, "less than 10 s show nothing");
     let (build, chaos) = if dev {
         (BUILD_AS_TESTS, "debug/chaos")

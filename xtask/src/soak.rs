@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::options::Options;
 use crate::{bench, cargo, lab_runs, mutants, shell, simulate, target_dir};
 
 /// The parts that are other jobs.
@@ -13,10 +12,8 @@ const JOBS: [&str; 5] = ["simulate", "explore", "labs", "guard", "mutants"];
 /// The parts of the program `soak`, which puts real nodes under load on a real disk.
 const LOADS: [&str; 7] = ["small", "large", "dumps", "idle", "bursts", "kills", "floods"];
 
-pub(crate) fn run(args: &[&str]) -> Result<()> {
-    let mut options = Options::new(args);
-    let (install, seed) = (options.flag("--install"), options.seed()?.to_string());
-    let parts = chosen(options.names()?)?;
+pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
+    let parts = chosen(parts.iter().map(String::as_str).collect())?;
     if install {
         shell::install(host::missing_packages().into_iter().chain(bench::missing_package()))?;
     }
@@ -24,7 +21,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
     for part in parts {
         println!("== {part}");
         let start = Instant::now();
-        let outcome = run_part(part, &seed).inspect_err(|_| failed.push(part));
+        let outcome = run_part(part, seed).inspect_err(|_| failed.push(part));
         let outcome =
             outcome.map_or_else(|error| format!("FAILED: {error:#}"), |()| "passed".to_owned());
         summary += &format!("{part:<14} {:>5} s  {outcome}\n", start.elapsed().as_secs());
@@ -47,25 +44,18 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
     Ok(if names.is_empty() { [&LOADS[..], &JOBS].concat() } else { names })
 }
 
-fn run_part(part: &str, seed: &str) -> Result<()> {
+fn run_part(part: &str, seed: u64) -> Result<()> {
     match part {
-        "simulate" => simulate::run(&["--seed", seed]),
-        "explore" => crate::explore(&[]),
-        "labs" => lab_runs::run(&["--seed", seed]),
-        "guard" => shell::run(&mut bench::build(&["--guard"])?),
-        "mutants" => mutants::run(&["--seed", seed]),
+        "simulate" => simulate::run(false, seed, simulate::SECONDS),
+        "explore" => crate::explore(None, &[]),
+        "labs" => lab_runs::run(seed, &[]),
+        "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
+        "mutants" => mutants::run(seed, None, &[]),
         load => {
-            shell::run(cargo().args([
-                "build",
-                "--release",
-                "-p",
-                "kvnode",
-                "-p",
-                "kvcli",
-                "-p",
-                "kvraft-tests",
-                "--bins",
-            ]))?;
+            shell::run(
+                cargo()
+                    .args("build --release -p kvnode -p kvcli -p kvraft-tests --bins".split(' ')),
+            )?;
             let programs = target_dir().join("release");
             let temp =
                 std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
@@ -75,7 +65,7 @@ fn run_part(part: &str, seed: &str) -> Result<()> {
             shell::run(
                 soak.args(load.split('='))
                     .env("KVRAFT_BIN_DIR", programs)
-                    .env("KVRAFT_SEED", seed)
+                    .env("KVRAFT_SEED", seed.to_string())
                     .env("TMPDIR", temp),
             )
         }

@@ -5,14 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::options::Options;
 use crate::traces::Traces;
 use crate::{cargo, root, shell, target_dir, workspace};
 
-pub(crate) fn run(args: &[&str]) -> Result<()> {
-    let mut options = Options::new(args);
-    let (install, full, seed) =
-        (options.flag("--install"), options.flag("--full"), options.seed()?);
+pub(crate) fn run(install: bool, full: bool, seed: u64, args: &[String]) -> Result<()> {
     if install {
         shell::install(host::missing_packages())?;
     }
@@ -23,7 +19,7 @@ pub(crate) fn run(args: &[&str]) -> Result<()> {
         .with_context(|| format!("cannot write {}", notes_file.display()))?;
 
     let mut command = cargo();
-    command.args(["test", "--no-fail-fast"]).args(options.rest());
+    command.args(["test", "--no-fail-fast"]).args(args);
     command.envs(["KVRAFT_SEED", "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
     command.env("KVRAFT_RUN", &name).env("TMPDIR", &temp).env(host::NOTES, &notes_file);
     if !full {
