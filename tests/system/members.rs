@@ -161,11 +161,18 @@ fn a_rolling_restart_causes_no_client_errors() {
 
 #[test]
 fn transfer_leader_moves_the_leadership_to_the_named_node() {
-    let cluster = Cluster::start(3);
-    for name in ["n1", "n2", "n3", "n1"] {
-        cluster.kvcli(["transfer-leader", name]).expect_code(0);
+    let cluster = Cluster::start(5);
+    for name in ["n1", "n2", "n3", "n4", "n5"] {
+        cluster.kvcli_at([cluster.follower()], ["transfer-leader", name]).expect_code(0);
         assert_eq!(cluster.nodes[cluster.leader()].name, name);
     }
+}
+
+#[test]
+fn the_last_member_cannot_be_removed() {
+    let cluster = Cluster::start(1);
+    cluster.kvcli(["member", "remove", "--force", "n1"]).expect_code(1);
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
 }
 
 #[test]

@@ -15,8 +15,8 @@ struct Case {
     note: String,
 }
 
-/// The tiers in which a case can be tested. Other rows say `later` or `not applicable`, and their
-/// note says when or why.
+/// The tiers in which a case can be tested. Other rows say `not applicable`, and their
+/// note says why.
 const TIERS: [&str; 5] = ["script", "unit", "simulation", "real", RUN];
 /// Tested on real processes by `cargo xtask labs ID`, not by a test.
 const RUN: &str = "run";
@@ -41,8 +41,8 @@ pub(crate) fn check() -> Result<()> {
             wrong.push(format!("{id}: twice in the table as {tier}"));
         }
         match tier.as_str() {
-            "later" | "not applicable" if test == "-" && !note.is_empty() => {}
-            "later" | "not applicable" => wrong
+            "not applicable" if test == "-" && !note.is_empty() => {}
+            "not applicable" => wrong
                 .push(format!("{id}: {tier}, but test is not `-` or the note does not say why")),
             known if !TIERS.contains(&known) => wrong.push(format!("{id}: no such tier: {tier}")),
             RUN if !runs.contains(id) || *test != command(id) => {
@@ -63,26 +63,18 @@ pub(crate) fn check() -> Result<()> {
         }
     }
     for (id, tiers) in &seen {
-        if tiers.len() > 1 && tiers.iter().any(|tier| tier == "not applicable" || tier == "later") {
+        if tiers.len() > 1 && tiers.iter().any(|tier| tier == "not applicable") {
             wrong.push(format!("{id}: has a test, and has none"));
-        }
-    }
-    for id in due_ids() {
-        if seen
-            .get(&id)
-            .is_some_and(|tiers| tiers.iter().all(|tier| !TIERS.contains(&tier.as_str())))
-        {
-            wrong.push(format!("{id}: must have a test by now"));
         }
     }
     for id in simulated_ids() {
         if seen.get(&id).is_some_and(|tiers| !tiers.contains("simulation")) {
-            wrong.push(format!("{id}: must be tested in simulation by now"));
+            wrong.push(format!("{id}: must be tested in simulation"));
         }
     }
     for id in real_ids() {
         if seen.get(&id).is_some_and(|tiers| !tiers.contains("real") && !tiers.contains(RUN)) {
-            wrong.push(format!("{id}: must be tested on real processes by now"));
+            wrong.push(format!("{id}: must be tested on real processes"));
         }
     }
     for id in runs.iter().filter(|id| seen.get(*id).is_some_and(|tiers| !tiers.contains(RUN))) {
@@ -106,7 +98,7 @@ pub(crate) fn check() -> Result<()> {
     let simulated = seen.values().filter(|tiers| tiers.contains("simulation")).count();
     let real = seen.values().filter(|tiers| tiers.contains("real") || tiers.contains(RUN)).count();
     println!(
-        "labs: {} cases, {tested} of them tested so far, {simulated} in virtual time, {real} on \
+        "labs: {} cases, {tested} of them tested, {simulated} in virtual time, {real} on \
          real processes",
         seen.len()
     );
@@ -208,23 +200,6 @@ fn all_ids() -> impl Iterator<Item = String> {
     families.into_iter().flat_map(|(family, count)| ids(family, 1..=count))
 }
 
-/// The cases that must have a test.
-fn due_ids() -> impl Iterator<Item = String> {
-    let raft = ["R-B2", "R-D1", "R-D2", "R-D4", "R-D6", "R-D7"];
-    let appends =
-        ["K-A1", "K-A2", "K-A3", "K-A5", "K-A9", "K-A10", "K-B1", "K-B2", "K-B3", "K-B4", "K-B5"];
-    let puts = [
-        "M-K1", "M-K2", "M-K3", "M-K8", "M-K9", "M-K14", "M-K15", "M-K16", "M-K17", "M-K18",
-        "M-L1", "M-L2",
-    ];
-    let counter = ["M-R1", "M-R2", "M-R5", "M-R6", "M-R7", "M-R8"];
-    let scans = ["T-B1", "T-B2", "T-B7", "T-B8", "T-C1", "T-C2", "T-C3"];
-    let core = ids("T-", 1..=65).chain(ids("T-", 67..=72)).chain(ids("T-", 74..=79));
-    core.chain(
-        raft.into_iter().chain(appends).chain(puts).chain(counter).chain(scans).map(String::from),
-    )
-}
-
 /// The cases that must be tested in virtual time with the labs' own values, in addition to other
 /// tests.
 fn simulated_ids() -> impl Iterator<Item = String> {
@@ -270,8 +245,6 @@ mod tests {
         let all: Vec<String> = all_ids().collect();
         let distinct: BTreeSet<&String> = all.iter().collect();
         assert_eq!((all.len(), distinct.len()), (28 + 25 + 34 + 79 + 17 + 32, all.len()));
-        assert!(
-            due_ids().chain(simulated_ids()).chain(real_ids()).all(|id| distinct.contains(&id))
-        );
+        assert!(simulated_ids().chain(real_ids()).all(|id| distinct.contains(&id)));
     }
 }

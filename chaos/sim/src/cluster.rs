@@ -35,8 +35,8 @@ pub use self::conditions::Conditions;
 pub use self::disks::DiskCopy;
 pub use self::requests::RequestId;
 use crate::checks::end;
-use crate::clients::connections;
 use crate::clients::workload::Workload;
+use crate::clients::{connections, operator};
 use crate::faults::inject;
 use crate::machine::disk::Process;
 use crate::machine::process;
@@ -311,6 +311,19 @@ impl Cluster {
     pub fn pause(&mut self, node: usize, ms: u64) {
         let now_us = self.world.now_us;
         process::pause(&mut self.world, node, now_us + 1000 * ms);
+    }
+
+    // Members.
+
+    /// Lets an operator remove a member, and after `away_ms` add a new one with its name. Does
+    /// nothing while another change is under way.
+    pub fn remove_and_add_member(&mut self, node: usize, away_ms: u64) {
+        operator::remove_member(&mut self.world, node, 1000 * away_ms);
+    }
+
+    /// Whether the new member does not vote yet.
+    pub fn is_changing_members(&self) -> bool {
+        self.world.member_change.is_some()
     }
 
     // The state of nodes.

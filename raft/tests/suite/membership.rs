@@ -181,6 +181,19 @@ fn a_removed_node_does_not_campaign_even_on_request() {
 }
 
 #[test]
+fn a_node_that_is_no_member_stays_a_follower_even_with_votes() {
+    let mut cluster = led(3, &[4]);
+    let term = cluster.raft(1).term();
+    cluster.step(4, 1, heartbeat(term.0, 0));
+    cluster.step(4, 1, Message::TimeoutNow { term });
+    for voter in 1..=3 {
+        assert_eq!(cluster.raft(4).role(), RoleName::Follower);
+        cluster.step(4, voter, vote_reply(term.0 + 1, true));
+    }
+    assert_eq!(cluster.raft(4).role(), RoleName::Follower);
+}
+
+#[test]
 fn the_membership_survives_restarts_and_is_part_of_snapshots() {
     let mut cluster = led(3, &[4, 5]);
     change(&mut cluster, 1, &[1, 2, 3, 4], &[]);

@@ -132,12 +132,56 @@ fn a_second_transfer_replaces_the_first_and_one_to_the_leader_itself_cancels_it(
 }
 
 #[test]
-fn a_transfer_ends_when_its_target_is_removed() {
+fn a_voter_that_needs_a_snapshot_takes_over_only_after_installing_it() {
     let mut cluster = led();
-    cluster.hold_saves(1);
-    cluster
-        .propose_membership(1, Membership::of_voters([1, 3].map(NodeId)))
-        .expect("nothing is under way");
+    cluster.isolate(3);
+    for _ in 0..15 {
+        cluster.propose(1).expect("it leads");
+        cluster.tick_all();
+    }
+    cluster.compact_all(1);
+    cluster.heal();
+    assert_eq!(transfer(&mut cluster, Some(3)), Err(TransferError::Behind));
+    (0..15).for_each(|_| cluster.tick_all());
+    assert!(cluster.fetch(3) && cluster.install(3));
+    (0..5).for_each(|_| cluster.tick_all());
+    assert_eq!(transfer(&mut cluster, Some(3)), Ok(NodeId(3)));
+    cluster.settle();
+    assert_eq!(cluster.leader(), Some(3));
+}
+
+#[test]
+fn a_transfer_to_the_leader_or_to_no_member_changes_nothing() {
+    let mut cluster = led();
+    for (to, result) in [(1, Ok(NodeId(1))), (9, Err(TransferError::NotAVoter))] {
+        assert_eq!(transfer(&mut cluster, Some(to)), result);
+        cluster.settle();
+        assert!(cluster.propose(1).is_ok());
+    }
+}
+
+#[test]
+fn a_higher_term_ends_a_transfer() {
+    let mut cluster = led();
+    cluster.isolate(3);
+    assert_eq!(transfer(&mut cluster, Some(3)), Ok(NodeId(3)));
+    cluster.step(2, 1, Message::TimeoutNow { term: cluster.raft(1).term() });
+    cluster.settle();
+    assert_eq!((cluster.leader(), cluster.raft(1).transferring_to()), (Some(2), None));
+}
+
+#[test]
+fn the_target_of_a_transfer_is_removed_only_after_the_transfer_has_ended() {
+    let mut cluster = led();
+    let rest = || Membership::of_voters([1, 3].map(NodeId));
+    cluster.isolate(2);
+    assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
+    assert_eq!(
+        cluster.propose_membership(1, rest()),
+        Err(MembershipError::Proposal(ProposeError::Busy))
+    );
+    (0..10).for_each(|_| cluster.tick_all());
+    cluster.propose_membership(1, rest()).expect("the transfer was abandoned");
     cluster.turn(1);
     assert_eq!(transfer(&mut cluster, Some(2)), Err(TransferError::NotAVoter));
 }

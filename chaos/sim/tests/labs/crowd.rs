@@ -149,7 +149,8 @@ impl<B: Behaviour> Clients<B> {
         cluster.run_for_us(us);
         self.faults += 1;
         self.trouble_until_now(cluster);
-        let nodes = 0..cluster.size();
+        let nodes =
+            Vec::from_iter((0..cluster.size()).filter(|node| cluster.is_up(*node))).into_iter();
         nodes.clone().for_each(|node| cluster.crash(node));
         self.rest_for_ms(cluster, dark_ms);
         assert!(self.are_calling(), "nobody waits while all nodes are down");

@@ -1,5 +1,5 @@
-//! T-B, T-C: puts and scans. A client's scans must show exactly its puts, with the network and node
-//! faults of the labs.
+//! T-B, T-C, T-N20 to T-N25: puts and scans. A client's scans must show exactly its puts, with the
+//! network and node faults of the labs.
 
 use clerk::{Answer, Op, Range, Request, WriteOutcome};
 use sim::{ClerkId, Cluster, Conditions, Limits};
@@ -22,6 +22,7 @@ struct PutAndScan {
     drops: bool,
     partitions: bool,
     restarts: bool,
+    member_changes: bool,
     snapshot_every: Option<u64>,
 }
 
@@ -31,6 +32,7 @@ impl PutAndScan {
         drops: false,
         partitions: false,
         restarts: false,
+        member_changes: false,
         snapshot_every: None,
     };
 
@@ -45,7 +47,7 @@ impl PutAndScan {
         let term = cluster.term(0).expect("it is up").0;
         for round in 0..effort::share(3) {
             let crowd = self.round(&mut cluster, round);
-            if !self.drops && !self.restarts && !self.partitions {
+            if !self.drops && !self.restarts && !self.partitions && !self.member_changes {
                 check_quiet(&cluster, term);
             }
             let reader = cluster.clerk();
@@ -101,7 +103,13 @@ impl PutAndScan {
                 cluster.set_conditions(slow(Conditions::drop_filters(filters)));
             }
             let ms = 500 + cluster.draw(200);
-            crowd.run_for_ms(cluster, ms.min(end_ms - cluster.now_ms()));
+            let until_ms = end_ms.min(cluster.now_ms() + ms);
+            while self.member_changes && cluster.now_ms() + 200 < until_ms {
+                let (node, ms) = (cluster.draw_node(), cluster.draw(200));
+                cluster.remove_and_add_member(node, ms);
+                crowd.run_for_ms(cluster, ms);
+            }
+            crowd.run_for_ms(cluster, until_ms - cluster.now_ms());
         }
         crowd.heal(cluster);
         cluster.set_conditions(slow(conditions(false)));
@@ -112,7 +120,12 @@ impl PutAndScan {
             crowd.rest_for_ms(cluster, 500);
         }
         crowd.finish(cluster);
-        crowd.check_waits(self.drops);
+        crowd.check_waits(self.drops || self.member_changes);
+        if self.member_changes {
+            let is_done = cluster.run_until(30_000, |cluster| !cluster.is_changing_members());
+            let has_new_member = is_done && (0..5).any(|node| cluster.status(node).id.0 > 5);
+            assert!(has_new_member, "{}", cluster.describe());
+        }
         let puts: usize = crowd.members.iter().map(|member| member.behaviour.count).sum();
         assert!(puts > 5 * self.clients, "{puts} puts: this exercised nothing");
         crowd
@@ -281,7 +294,7 @@ fn t_b10_restarts_and_partitions_and_five_clients() {
 
 #[test]
 fn t_b11_restarts_and_partitions_and_drops_and_five_clients() {
-    PutAndScan { clients: 5, restarts: true, partitions: true, drops: true, snapshot_every: None }
+    PutAndScan { clients: 5, restarts: true, partitions: true, drops: true, ..PutAndScan::QUIET }
         .run(2);
 }
 
@@ -369,6 +382,46 @@ fn t_c6_all_faults_and_snapshots_and_five_clients() {
         partitions: true,
         drops: true,
         snapshot_every: Some(100),
+        ..PutAndScan::QUIET
     }
     .run(2);
+}
+
+const CHANGES: PutAndScan = PutAndScan { clients: 5, member_changes: true, ..PutAndScan::QUIET };
+
+#[test]
+fn t_n20_members_change_with_restarts_and_one_client() {
+    PutAndScan { clients: 1, restarts: true, ..CHANGES }.run(1);
+}
+
+#[test]
+fn t_n21_members_change_with_restarts_and_twenty_clients() {
+    PutAndScan { clients: 20, restarts: true, ..CHANGES }.run(1);
+}
+
+#[test]
+fn t_n22_members_change_with_drops() {
+    PutAndScan { drops: true, ..CHANGES }.run(1);
+}
+
+#[test]
+fn t_n23_members_change_with_drops_and_restarts() {
+    PutAndScan { drops: true, restarts: true, ..CHANGES }.run(1);
+}
+
+#[test]
+fn t_n24_members_change_with_drops_and_restarts_and_snapshots() {
+    PutAndScan { drops: true, restarts: true, snapshot_every: Some(100), ..CHANGES }.run(1);
+}
+
+#[test]
+fn t_n25_members_change_with_all_faults_and_snapshots() {
+    PutAndScan {
+        drops: true,
+        restarts: true,
+        partitions: true,
+        snapshot_every: Some(100),
+        ..CHANGES
+    }
+    .run(1);
 }
