@@ -5,20 +5,22 @@
 //! T-73, one key in two column families, has no counterpart: there is one column family, and a key
 //! is its bytes.
 
-use data::{FakeDisk, Identity, InitialMember, Options, Store};
-use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
-use raft::{DiskId, Incarnation, Index, Message, NodeId, RoleName};
+mod common;
+
+use common::TICK_US;
+use data::{FakeDisk, Options, Store};
+use node::{ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
+use raft::{Incarnation, Index, Message, NodeId, RoleName};
 use wire::{
     CallId, Op, Page, PeerFrame, Reply, Request, Scan, SessionId, Value, WriteOutcome, Written,
 };
 
 const ME: ClientId = ClientId(1);
-const TICK_US: u64 = 10_000;
 
 /// The only node of its cluster. A single voter need not wait for others: every request is answered
 /// before `request` returns.
 struct SingleNode {
-    identity: Identity,
+    config: NodeConfig,
     disk: FakeDisk,
     running: Node,
     /// Counts its processes.
@@ -49,21 +51,10 @@ impl Outbox for Replies {
 
 impl SingleNode {
     fn new() -> SingleNode {
-        let members =
-            vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
-        let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
-        let identity = Identity {
-            cluster_id,
-            node: NodeId(1),
-            name: "n1".into(),
-            disk_id: DiskId(7),
-            members: members.clone(),
-        };
-        let mut disk = FakeDisk::new();
-        data::init(&mut disk, &identity, &node::first_entry(&members))
-            .expect("init succeeds on an empty disk");
-        let running = start(&identity, &disk, 1, 0);
-        let mut alone = SingleNode { identity, disk, running, incarnation: 1, now_us: 0, seq: 0 };
+        let disk = FakeDisk::new();
+        let config = common::init(&disk);
+        let running = start(&config, &disk, 1, 0);
+        let mut alone = SingleNode { config, disk, running, incarnation: 1, now_us: 0, seq: 0 };
         alone.serve();
         alone
     }
@@ -72,7 +63,7 @@ impl SingleNode {
     fn lose_power(&mut self) {
         self.disk.crash_losing_all();
         self.incarnation += 1;
-        self.running = start(&self.identity, &self.disk, self.incarnation, self.now_us);
+        self.running = start(&self.config, &self.disk, self.incarnation, self.now_us);
         self.serve();
     }
 
@@ -160,26 +151,15 @@ impl SingleNode {
     }
 }
 
-fn start(identity: &Identity, disk: &FakeDisk, incarnation: u64, now_us: u64) -> Node {
+fn start(config: &NodeConfig, disk: &FakeDisk, incarnation: u64, now_us: u64) -> Node {
     let options = Options { max_log_bytes: Some(4 << 20), ..Options::default() };
-    let (store, recovered) = Store::open(disk.clone(), identity, options).expect("an intact disk");
+    let (store, recovered) =
+        Store::open(disk.clone(), &config.identity, options).expect("an intact disk");
     let config = NodeConfig {
-        identity: identity.clone(),
         incarnation: Incarnation(incarnation),
         seed: incarnation,
-        client_addr: "n1:7117".into(),
-        peer_addr: "n1:7217".into(),
-        http_addr: String::new(),
-        version: "test".into(),
-        level_max: wire::LEVEL_MAX,
-        election_ticks: 30,
-        heartbeat_ticks: 5,
-        tick_us: TICK_US,
-        max_data_bytes: None,
         max_log_bytes: MaxLogBytes::Default,
-        first_admin: None,
-        max_log_entries: None,
-        bounds: Bounds::default(),
+        ..config.clone()
     };
     Node::new(config, recovered, store, now_us).expect("a recovered log can be read")
 }

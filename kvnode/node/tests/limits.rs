@@ -1,14 +1,16 @@
 //! The memory that a single whole node uses while its disk or its clients are slow: it is bounded,
 //! requests beyond it are refused, and accepted ones are not lost.
 
+mod common;
+
 use data::limits::BATCH_BODY_LEN_MAX;
-use data::{FakeDisk, Identity, InitialMember, Options, Store};
+use data::{FakeDisk, Options, Store};
 use node::limits::{
     DELETED_PER_TURN, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX,
     WAITING_BYTES_MAX,
 };
 use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
-use raft::{DiskId, Incarnation, Index, Message, NodeId};
+use raft::{Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
 use wire::{BusyReason, CallId, Op, PeerFrame, Reply, Request, Scan, SessionId};
 
@@ -50,38 +52,9 @@ impl SingleNode {
     }
 
     fn with(disk: &FakeDisk, configure: impl FnOnce(&mut NodeConfig)) -> SingleNode {
-        let members =
-            vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
-        let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
-        let identity = Identity {
-            cluster_id,
-            node: NodeId(1),
-            name: "n1".into(),
-            disk_id: DiskId(7),
-            members: members.clone(),
-        };
-        data::init(&mut disk.clone(), &identity, &node::first_entry(&members))
-            .expect("init succeeds on an empty disk");
-        let (store, recovered) =
-            Store::open(disk.clone(), &identity, Options::default()).expect("an intact disk");
-        let mut config = NodeConfig {
-            identity,
-            incarnation: Incarnation(1),
-            seed: 1,
-            client_addr: "n1:7117".into(),
-            peer_addr: "n1:7217".into(),
-            http_addr: String::new(),
-            version: "test".into(),
-            level_max: wire::LEVEL_MAX,
-            election_ticks: 30,
-            heartbeat_ticks: 5,
-            tick_us: 10_000,
-            max_data_bytes: None,
-            max_log_bytes: MaxLogBytes::Never,
-            first_admin: None,
-            max_log_entries: None,
-            bounds: Bounds::default(),
-        };
+        let mut config = common::init(disk);
+        let (store, recovered) = Store::open(disk.clone(), &config.identity, Options::default())
+            .expect("an intact disk");
         configure(&mut config);
         let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
         let mut alone = SingleNode { node, now_us: 0, replies: Replies::default() };

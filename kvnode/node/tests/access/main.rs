@@ -1,14 +1,17 @@
 //! No reply tells a client what its roles do not allow, and no write of it changes more, whatever
 //! else happens meanwhile. One node, an admin, and a user whose roles come and go.
 
+#[path = "../common/mod.rs"]
+mod common;
 mod isolation; // what one user can do to another
 
 use std::num::NonZeroU64;
 
-use data::{FakeDisk, Identity, InitialMember, Options, Store};
-use node::{Bounds, ClientId, Credentials, MaxLogBytes, Node, NodeConfig, Outbox};
+use common::TICK_US;
+use data::{FakeDisk, Options, Store};
+use node::{Bounds, ClientId, Credentials, Node, NodeConfig, Outbox};
 use proptest::prelude::*;
-use raft::{DiskId, Incarnation, Index, Message, NodeId};
+use raft::{Index, Message, NodeId};
 use wire::{
     AccessToken, CallId, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op,
     OwnedTransaction, PeerFrame, Reply, Request, Role, Scan, SessionId, UserOp, Watch, prefix_end,
@@ -21,7 +24,6 @@ const PREFIXES: [&[u8]; 5] = [b"", b"a", b"ab", b"b", b"c"];
 const ROLES: [Role; 3] = [Role::Read, Role::Write, Role::Admin];
 /// Stands for any key.
 const SOME_KEY: &[u8] = b"?";
-const TICK_US: u64 = 10_000;
 
 #[derive(Default)]
 struct Replies(Vec<(ClientId, u64, Reply)>, Vec<node::AuditRecord>);
@@ -61,37 +63,13 @@ struct World {
 impl World {
     fn new() -> World {
         let disk = FakeDisk::new();
-        let members =
-            vec![InitialMember { id: NodeId(1), name: "n1".into(), peer_addr: "n1:7217".into() }];
-        let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
-        let identity = Identity {
-            cluster_id,
-            node: NodeId(1),
-            name: "n1".into(),
-            disk_id: DiskId(7),
-            members: members.clone(),
-        };
-        data::init(&mut disk.clone(), &identity, &node::first_entry(&members))
-            .expect("init succeeds on an empty disk");
+        let config = common::init(&disk);
         let (store, recovered) =
-            Store::open(disk, &identity, Options::default()).expect("an intact disk");
+            Store::open(disk, &config.identity, Options::default()).expect("an intact disk");
         let token = AccessToken("of the admin".to_owned()).hash();
         let config = NodeConfig {
-            identity,
-            incarnation: Incarnation(1),
-            seed: 1,
-            client_addr: "n1:7117".into(),
-            peer_addr: "n1:7217".into(),
-            http_addr: String::new(),
-            version: "test".into(),
             first_admin: Some(token),
-            level_max: wire::LEVEL_MAX,
-            election_ticks: 30,
-            heartbeat_ticks: 5,
-            tick_us: TICK_US,
             max_data_bytes: Some(64 << 20),
-            max_log_bytes: MaxLogBytes::Never,
-            max_log_entries: None,
             // a scan has several pages
             bounds: Bounds {
                 page_bytes_max: 30,
@@ -99,6 +77,7 @@ impl World {
                 history_bytes_max: 1 << 20,
                 ..Bounds::default()
             },
+            ..config
         };
         let node = Node::new(config, recovered, store, 0).expect("a recovered log can be read");
         let mut world = World {
