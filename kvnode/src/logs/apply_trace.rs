@@ -24,7 +24,6 @@
 //! The trace is a diagnostic. If the file cannot be written any more, the node logs an error, stops
 //! tracing and continues. The lines in the file stay valid, and a restart continues after them.
 
-use std::fmt::Write as _;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{
     Write as _, {self},
@@ -42,12 +41,23 @@ const BUFFER_BYTES_MAX: usize = 64 << 10;
 const LINE_LEN_MAX: usize = 256;
 const BEGINNING: &str = "{\"index\":";
 
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Line<'a> {
+    index: u64,
+    term: u64,
+    session: &'a str,
+    seq: u64,
+    outcome: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first: Option<u64>,
+}
+
 pub(crate) struct ApplyTrace {
     path: PathBuf,
     file: File,
     /// Of the last line.
     last: Index,
-    buffer: String,
+    buffer: Vec<u8>,
 }
 
 impl ApplyTrace {
@@ -87,7 +97,7 @@ impl ApplyTrace {
         file.set_len(len - torn as u64).or_exit(Exit::Io, || {
             format!("--apply-trace {shown}: cannot remove an incomplete last line")
         })?;
-        Ok(ApplyTrace { path: path.into(), file, last, buffer: String::new() })
+        Ok(ApplyTrace { path: path.into(), file, last, buffer: Vec::new() })
     }
 
     /// Opens the file anew under the same path, after a rotation.
@@ -116,18 +126,15 @@ impl ApplyTrace {
             WriteResult::SessionExpired => "expired",
             WriteResult::OutOfWindow => "out_of_window",
         };
-        let (index, term, session, seq) = (entry.index.0, entry.term.0, call.session.0, call.seq);
-        let to_text = "text takes what is written to it";
-        write!(
-            self.buffer,
-            "{BEGINNING}{index},\"term\":{term},\"session\":\"{session:032x}\",\"seq\":{seq},\"\
-             outcome\":\"{outcome}\""
-        )
-        .expect(to_text);
-        if let WriteResult::Repeated(written) = result {
-            write!(self.buffer, ",\"first\":{}", written.position.0).expect(to_text);
-        }
-        self.buffer.push_str("}\n");
+        let first =
+            if let WriteResult::Repeated(first) = result { Some(first.position.0) } else { None };
+        let (index, term, seq) = (entry.index.0, entry.term.0, call.seq);
+        let session = &format!("{:032x}", call.session.0);
+        serde_json::to_writer(
+            &mut self.buffer,
+            &Line { index, term, session, seq, outcome, first },
+        )?;
+        self.buffer.push(b'\n');
         if self.buffer.len() < BUFFER_BYTES_MAX { Ok(()) } else { self.flush() }
     }
 
@@ -135,7 +142,7 @@ impl ApplyTrace {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let written = self.file.write_all(self.buffer.as_bytes());
+        let written = self.file.write_all(&self.buffer);
         self.buffer.clear();
         written
     }
@@ -165,9 +172,8 @@ fn end_of(tail: &[u8], is_all: bool) -> Option<(Index, usize)> {
         None if is_all => 0,
         None => return None,
     };
-    let line = std::str::from_utf8(&before[start..]).ok()?;
-    let (index, _) = line.strip_prefix(BEGINNING)?.split_once(",\"term\":")?;
-    Some((Index(index.parse().ok()?), torn.len()))
+    let line: Line<'_> = serde_json::from_slice(&before[start..]).ok()?;
+    Some((Index(line.index), torn.len()))
 }
 
 #[cfg(test)]
