@@ -1,4 +1,5 @@
-#![doc = include_str!("../../docs/guide/rust-client.md")]
+// The guide. `cargo package` copies it, and adjusts this path.
+#![doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]
 #![warn(missing_docs)]
 // The blocking client is built on the async one, which only the feature exports.
 #![cfg_attr(not(feature = "async"), allow(dead_code, unreachable_pub))]

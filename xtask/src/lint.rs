@@ -10,6 +10,12 @@ pub(crate) fn run() -> Result<()> {
     labs::check()?;
     mutants::check()?;
     rust_version()?;
+    // Without `--no-verify` this would also build the packages, from scratch.
+    let published =
+        ["raft", "wire", "address", "tls", "clerk"].map(|name| format!("-pkvraft-{name}"));
+    shell::run(
+        cargo().args(["package", "--quiet", "--no-verify", "--allow-dirty"]).args(published),
+    )?;
     shell::run(cargo().args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
     bench::lint()?;
     shell::run(cargo().args(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
