@@ -39,6 +39,16 @@ const BALANCER_TRIES: u32 = 12;
 ///
 /// It has no thread, so it works only while one of its methods runs. It sends any [`Request`], and
 /// returns the outcome of a write as data, even if that has changed nothing.
+///
+/// ```no_run
+/// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
+/// println!("{}", clerk.driver()?.health()?.headline());
+/// # Ok::<(), clerk::ClerkError>(())
+/// ```
+///
+/// # Errors
+/// The cluster can answer an operator's request with [`ClerkError::Declined`]. Other errors are
+/// [those of every call](crate::Clerk#errors).
 #[derive(Debug)]
 pub struct Driver {
     pub(crate) transport: Transport,
@@ -313,10 +323,10 @@ impl Driver {
     }
 
     /// Ends the session started by `hold_session`. If the outcome of any write is unknown, returns
-    /// a token for the next write, which must have this [digest](Token::digest_of). Once any clerk
-    /// has [resumed](Driver::submit_resumed) it, none of the older writes can take effect any more.
-    /// That holds after an answer, and after [`ClerkError::Unknown`] without a token, which means
-    /// that the cluster has forgotten the session; then repeat the next write.
+    /// a token for the next write, which must have this [digest](ResumeToken::digest_of). Once any
+    /// clerk has [resumed](Driver::submit_resumed) it, none of the older writes can take effect any
+    /// more. That holds after an answer, and after [`ClerkError::Unknown`] without a token, which
+    /// means that the cluster has forgotten the session; then repeat the next write.
     pub fn leave_session(&mut self, next_digest: u32) -> Option<ResumeToken> {
         self.transport.core_mut(0).leave_session(next_digest)
     }

@@ -37,6 +37,25 @@ const UNSETTLED_MAX: usize = 512;
 ///
 /// Clones are cheap. They share one background thread and its connections, on which the calls of
 /// all threads are pipelined.
+///
+/// A key has 1 byte to 64 KiB, and a value at most 1 MiB.
+///
+/// ```no_run
+/// let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
+/// clerk.put("city", "Turin")?;
+/// let city = clerk.get("city")?.value.expect("nobody deletes it");
+/// assert_eq!(city.value, b"Turin");
+/// # Ok::<(), clerk::ClerkError>(())
+/// ```
+///
+/// # Errors
+/// Methods name only their own errors. Every call can also fail with:
+/// - [`ClerkError::NotDone`]: it had no effect within the timeout, and is safe to repeat.
+/// - [`ClerkError::Unknown`]: a write may have taken effect. See [`Clerk::settle`].
+/// - [`ClerkError::Rejected`]: the call is invalid, for example because a key is too long.
+/// - [`ClerkError::Denied`]: the user has no role that allows it.
+/// - [`ClerkError::Refused`]: the nodes refuse the connection, for example in another cluster.
+/// - [`ClerkError::Local`]: an error of this machine.
 #[derive(Clone, Debug)]
 pub struct Clerk(pub(crate) AsyncClerk);
 
@@ -242,6 +261,9 @@ operations! {
     }
 
     /// Appends `value` to the value of `key`. A missing key counts as empty.
+    ///
+    /// # Errors
+    /// [`ClerkError::Rejected`] if the value would become longer than 1 MiB.
     async fn append(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Stored {
         self.write(Op::Append { key: key.as_ref(), value: value.as_ref() }).await.map(Stored::of)
     }
@@ -286,6 +308,10 @@ operations! {
 
     /// Grants a lease that the caller renews. It ends `ttl` after its last renewal, never earlier.
     /// [`lease`](Self::lease) renews it by itself.
+    ///
+    /// # Errors
+    /// [`ClerkError::Rejected`] unless the TTL is between 100 ms and ten years. It counts in whole
+    /// milliseconds.
     async fn grant_lease(&self, ttl: Duration) -> LeaseId {
         Ok(
             LeaseId::granted_at(

@@ -18,7 +18,7 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Settings of a clerk.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// For a whole call, with all retries.
+    /// For a whole call, with all retries. The default is 5 seconds.
     pub timeout: Duration,
     /// Timeouts after which another server is tried.
     pub timeouts: Timeouts,

@@ -62,6 +62,20 @@ struct Buffer {
 impl Clerk {
     /// Claims the keys with this prefix for transactions that run in memory. It has its own
     /// connections, and two threads.
+    ///
+    /// ```no_run
+    /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
+    /// let scores = clerk.buffered("scores/", clerk::CacheOptions::default())?;
+    /// scores.transaction(|keys| {
+    ///     keys.put("scores/ada", "7");
+    ///     Ok(())
+    /// })?;
+    /// scores.flush()?;
+    /// # Ok::<(), clerk::ClerkError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`Clerk::cached`].
     pub fn buffered(
         &self,
         prefix: impl AsRef<[u8]>,
@@ -148,6 +162,9 @@ impl Buffered {
     }
 
     /// Writes the buffer. After that, all earlier transactions are committed.
+    ///
+    /// # Errors
+    /// [`ClerkError::BufferLost`], which says whether they may still have been committed.
     pub fn flush(&self) -> Result<(), ClerkError> {
         self.lock()?.write(&self.cached)
     }

@@ -25,9 +25,11 @@ use crate::transport::micros;
 /// Settings of a cache.
 #[derive(Clone, Copy, Debug)]
 pub struct CacheOptions {
-    /// If this client cannot be reached, writers of its keys wait for at most this long.
+    /// If this client cannot be reached, writers of its keys wait for at most this long. The
+    /// default is 5 seconds.
     pub ttl: Duration,
-    /// Memory for keys and values, in bytes. The least recently read keys are evicted first.
+    /// Memory for keys and values, in bytes. The least recently read keys are evicted first. The
+    /// default is 64 MiB.
     pub bytes_max: usize,
 }
 
@@ -72,6 +74,17 @@ struct Handle {
 impl Clerk {
     /// Caches the keys with this prefix. The cache has its own connections, and a thread that uses
     /// them.
+    ///
+    /// ```no_run
+    /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
+    /// let config = clerk.cached("config/", clerk::CacheOptions::default())?;
+    /// println!("{:?}", config.get("config/port")?.value);
+    /// # Ok::<(), clerk::ClerkError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`ClerkError::Rejected`] if the prefix is longer than 256 bytes, or the TTL is not between
+    /// 100 ms and 60 s. [`ClerkError::Local`] if a thread cannot be started.
     pub fn cached(
         &self,
         prefix: impl AsRef<[u8]>,

@@ -68,11 +68,32 @@ pub struct LockRequest<C = Clerk> {
 impl Clerk {
     /// Prepares a request for the lock with this name. Locks are granted in the order of the
     /// requests, and are not reentrant.
+    ///
+    /// ```no_run
+    /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
+    /// let guard = clerk.lock("job").acquire(std::time::Duration::from_secs(60))?;
+    /// println!("the fencing token is {}", guard.token().0);
+    /// guard.release()?;
+    /// # Ok::<(), clerk::ClerkError>(())
+    /// ```
     pub fn lock(&self, name: impl AsRef<[u8]>) -> LockRequest {
         LockRequest::new(self.clone(), name.as_ref())
     }
 
     /// Grants a lease that lasts as long as its guard, and `ttl` longer if this process dies.
+    ///
+    /// ```no_run
+    /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
+    /// let lease = clerk.lease(std::time::Duration::from_secs(10))?;
+    /// clerk.put_leased("web/1", "up", &lease)?;
+    /// drop(lease); // deletes the key
+    ///     
+    /// # Ok::<(), clerk::ClerkError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`ClerkError::Rejected`] unless the TTL is between 100 ms and ten years. It counts in whole
+    /// milliseconds.
     pub fn lease(&self, ttl: Duration) -> Result<LeaseGuard, ClerkError> {
         block_on(self.0.lease(ttl)).map(Guard::blocking)
     }

@@ -38,6 +38,18 @@ pub struct AsyncScan {
 impl Clerk {
     /// Scans a range, with the effects of all calls that finished before this one began, unless the
     /// range is stale. The timeout applies to each page.
+    ///
+    /// ```no_run
+    /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
+    /// for item in clerk.scan(clerk::Range::prefix("web/"))? {
+    ///     println!("{}", item?.key.escape_ascii());
+    /// }
+    /// # Ok::<(), clerk::ClerkError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// For the first page, [those of every call](crate::Clerk#errors). Later errors are items of
+    /// the [`Scan`].
     pub fn scan(&self, range: Range) -> Result<Scan, ClerkError> {
         block_on(self.0.scan(range)).map(Scan)
     }

@@ -204,6 +204,10 @@ impl Clerk {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// [`ClerkError::Conflict`] if other clients were faster in every attempt; the error of `run`;
+    /// and [those of every call](crate::Clerk#errors).
     pub fn transaction<T>(
         &self,
         run: impl FnMut(&mut Transaction<'_>) -> Result<T, ClerkError>,

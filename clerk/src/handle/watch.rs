@@ -203,6 +203,14 @@ pub struct AsyncWatch {
 
 impl Clerk {
     /// Watches keys. The watch begins when its first update is requested.
+    ///
+    /// ```no_run
+    /// # let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
+    /// for update in clerk.watch(clerk::WatchOptions::prefix("config/")) {
+    ///     println!("{:?}", update?);
+    /// }
+    /// # Ok::<(), clerk::ClerkError>(())
+    /// ```
     pub fn watch(&self, options: WatchOptions) -> Watch {
         Watch(self.0.watch(options))
     }
@@ -223,6 +231,10 @@ impl AsyncClerk {
 
 impl Watch {
     /// The next update. `None`: there is none within this time.
+    ///
+    /// # Errors
+    /// [`ClerkError::PositionGone`] if the next changes are no longer kept and the options do not
+    /// ask for the state; otherwise [those of every call](crate::Clerk#errors).
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<Update>, ClerkError> {
         block_within(wait, self.0.update()).transpose()
     }
