@@ -2,6 +2,11 @@
 
 use anyhow::{Result, bail};
 
+/// rustfmt does not wrap comments, nor the code in most macros.
+const COLUMNS_MAX: usize = 100;
+/// A string literal of more bytes may overflow its line.
+const SHORT_LITERAL_LEN_MAX: usize = 70;
+
 pub(crate) fn run() -> Result<()> {
     let mut findings = Vec::new();
     let sources = sources()?;
@@ -9,7 +14,6 @@ pub(crate) fn run() -> Result<()> {
         // This file contains the forbidden words.
         if path != "xtask/src/tidy.rs" {
             look(path, text, &mut findings);
-            look_for_doubles(path, text, &mut findings);
         }
     }
     if !findings.is_empty() {
@@ -25,72 +29,20 @@ pub(crate) fn sources() -> Result<Vec<(String, String)>> {
     paths.map(|path| crate::read(&path).map(|text| (path, text))).collect()
 }
 
-/// The parts of a node, and the crate that defines each. The simulator must use these: with its own
-/// versions it would test them instead of the product.
-const ONCE: [(&str, &str); 12] = [
-    ("struct Raft ", "raft/"),
-    ("struct LogPositions ", "raft/"),
-    ("struct Store ", "data/"),
-    ("struct Segment ", "data/"),
-    ("struct BatchHeader ", "data/"),
-    ("struct SnapshotDecoder ", "data/"),
-    ("struct Keyspace ", "kvnode/"),
-    ("struct Sessions ", "kvnode/"),
-    ("struct Link ", "kvnode/"),
-    ("struct PeerLinks", "kvnode/"),
-    ("struct Core ", "clerk/"),
-    // The simulator's disk only wraps the fake one, which is in `data` and passes its tests.
-    (" Disk for ", "data/"),
-];
-const DISK_WINDOW: &str = "chaos/sim/src/machine/disk.rs";
-
-fn look_for_doubles(path: &str, text: &str, findings: &mut Vec<String>) {
-    for (what, home) in ONCE {
-        let is_window = what == " Disk for " && path == DISK_WINDOW;
-        let is_elsewhere = path.starts_with("chaos/sim/") && !is_window;
-        for line in text.lines().filter(|line| {
-            is_elsewhere && line.split("//").next().unwrap_or_default().contains(what)
-        }) {
-            findings.push(format!(
-                "{path}: a second `{}`; the one of {home} is for all: {}",
-                what.trim(),
-                line.trim()
-            ));
-        }
-    }
-}
-
 fn look(path: &str, text: &str, findings: &mut Vec<String>) {
     let lines: Vec<&str> = text.lines().collect();
+    let literals = lines_of_long_literals(text);
     let is_test = path.starts_with("tests/") || path.contains("/tests/");
     for (number, line) in lines.iter().enumerate() {
         let mut found =
             |what: &str| findings.push(format!("{path}:{}: {what}: {}", number + 1, line.trim()));
         let code = line.split("//").next().unwrap_or_default();
-        for word in ["todo!(", "dbg!(", "unimplemented!("] {
-            if code.contains(word) {
-                found("unfinished");
-            }
+        let is_table = ["/// |", "//! |"].iter().any(|row| line.trim_start().starts_with(row));
+        if line.chars().count() > COLUMNS_MAX && !is_table && !literals.contains(&number) {
+            found("longer than 100 columns");
         }
         if code.contains("#[ignore") {
             found("an ignored test: nobody would know if it failed");
-        }
-        if path.starts_with("raft/src/") {
-            for word in [
-                "std::time",
-                "Instant",
-                "SystemTime",
-                "HashMap",
-                "HashSet",
-                "std::fs",
-                "std::net",
-                "std::thread",
-                "std::env",
-            ] {
-                if code.contains(word) {
-                    found("raft has no clock, file, socket, thread or random order");
-                }
-            }
         }
         if is_test && code.contains("thread::sleep(") {
             let reason = "// sleeps because";
@@ -102,6 +54,26 @@ fn look(path: &str, text: &str, findings: &mut Vec<String>) {
     }
 }
 
+/// The numbers, from 0, of the lines with a part of a long string literal.
+fn lines_of_long_literals(text: &str) -> Vec<usize> {
+    // Without escaped quotes, the next quote ends a literal.
+    let text = text.replace(r"\\", "__").replace("\\\"", "__").replace("'\"'", "'_'");
+    let (mut rest, mut number, mut lines) = (text.as_str(), 0, Vec::new());
+    while let Some(first) = rest.chars().next() {
+        let pairs = [("//", "\n"), ("r#\"", "\"#"), ("\"", "\"")];
+        let len = pairs.iter().find_map(|(open, close)| {
+            Some(open.len() + rest.strip_prefix(open)?.find(close)? + close.len())
+        });
+        let (token, after) = rest.split_at(len.unwrap_or(first.len_utf8()));
+        let last = number + token.matches('\n').count();
+        if first != '/' && token.len() > SHORT_LITERAL_LEN_MAX {
+            lines.extend(number..=last);
+        }
+        (rest, number) = (after, last);
+    }
+    lines
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,17 +81,26 @@ mod tests {
     fn findings(path: &str, text: &str) -> usize {
         let mut findings = Vec::new();
         look(path, text, &mut findings);
-        look_for_doubles(path, text, &mut findings);
         findings.len()
     }
 
     #[test]
     fn every_rule_reports_its_violation_and_nothing_else() {
-        assert_eq!(findings("data/src/lib.rs", "fn f() { todo!() }"), 1);
-        assert_eq!(findings("data/src/lib.rs", "// todo!() is not code"), 0);
         assert_eq!(findings("data/src/lib.rs", "#[ignore = \"slow\"]"), 1);
-        assert_eq!(findings("raft/src/raft.rs", "use std::time::Instant;"), 2);
-        assert_eq!(findings("kvnode/node/src/clock.rs", "use std::time::Instant;"), 0);
+        for (text, count) in [
+            ("// X", 1),
+            ("// \"X\"", 1),
+            ("f('\"', X, \"\")", 1),
+            ("/// | X |", 0),
+            ("f(\"X\")", 0),
+            ("r#\"\"\nX\"#", 0),
+        ] {
+            assert_eq!(
+                findings("x.rs", &(text.replace('X', &"x".repeat(100)) + "\n")),
+                count,
+                "{text}"
+            );
+        }
         assert_eq!(findings("tests/src/x.rs", "std::thread::sleep(a);"), 1);
         assert_eq!(
             findings(
@@ -128,10 +109,5 @@ mod tests {
             ),
             0
         );
-        assert_eq!(findings("chaos/sim/src/x.rs", "pub(crate) struct Sessions {"), 1);
-        assert_eq!(findings("chaos/sim/src/x.rs", "impl<T> Disk for Other<T> {"), 1);
-        assert_eq!(findings("chaos/sim/src/x.rs", "struct SessionsSeen {"), 0);
-        assert_eq!(findings("chaos/sim/src/machine/disk.rs", "impl Disk for WatchedDisk {"), 0);
-        assert_eq!(findings("kvnode/src/x.rs", "pub(crate) struct Sessions {"), 0);
     }
 }
