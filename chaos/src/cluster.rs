@@ -4,7 +4,7 @@
 //! let mut cluster = Cluster::start(options)?;          // before this process has a second thread
 //! cluster.wait_healthy(limit)?;
 //! let id = cluster.inject(&Fault::parse(&["pause", "leader"])?, None)?;
-//! cluster.turn()?;                                     // every few milliseconds: children, deadlines, crash loops
+//! cluster.turn()?;                                     // every few milliseconds
 //! let effect = cluster.heal(id)?;
 //! ```
 //!

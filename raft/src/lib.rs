@@ -7,10 +7,13 @@
 //! One turn looks like this. Its *order* is what makes it safe:
 //! ```
 //! # use raft::*;
-//! # let config = Config { id: NodeId(1), incarnation: Incarnation(1), seed: 7, election_ticks: 30, heartbeat_ticks: 5, append_bytes_max: 1 << 20,
-//! #     inflight_appends_max: 64, inflight_bytes_max: 8 << 20, uncommitted_bytes_max: 16 << 20, unsaved_bytes_max: 16 << 20 };
-//! # let recovered = Recovered { hard_state: HardState::default(), commit_index: Index(0), applied_index: Index(0), snapshot: EntryId::default(),
-//! #     base: EntryId::default(), entries: vec![], membership: Membership::of_voters([NodeId(1)]) };
+//! # let config = Config { id: NodeId(1), incarnation: Incarnation(1), seed: 7, election_ticks: 30,
+//! #     heartbeat_ticks: 5, append_bytes_max: 1 << 20, inflight_appends_max: 64,
+//! #     inflight_bytes_max: 8 << 20, uncommitted_bytes_max: 16 << 20, unsaved_bytes_max: 16 << 20
+//! #     };
+//! # let recovered = Recovered { hard_state: HardState::default(), commit_index: Index(0),
+//! #     applied_index: Index(0), snapshot: EntryId::default(), base: EntryId::default(),
+//! #     entries: vec![], membership: Membership::of_voters([NodeId(1)]) };
 //! # fn send(_: Vec<(NodeId, Message)>) {}
 //! # fn write_and_sync(_: &Save) {}
 //! let mut raft = Raft::new(config, recovered);
@@ -18,15 +21,20 @@
 //! let mut applied = vec![];
 //! while raft.has_ready() {
 //!     let ready = raft.take_ready();
-//!     send(ready.appends); //               1. a leader's entries may travel while its own disk syncs (dissertation 10.2.1)
+//!     // 1. a leader's entries may travel while its own disk syncs (dissertation 10.2.1)
+//!     send(ready.appends);
 //!     if let Some(save) = ready.save {
-//!         write_and_sync(&save); //         2. hard state and entries: one batch, one sync
-//!         raft.saved(save.id); //           an input like any other: own votes and entries count from here
+//!         // 2. hard state and entries: one batch, one sync
+//!         write_and_sync(&save);
+//!         // an input like any other: own votes and entries count from here
+//!         raft.saved(save.id);
 //!     }
 //!     let released = raft.take_released();
-//!     send(released.promises); //           3. votes and acknowledgements leave after the disk agrees
+//!     // 3. votes and acknowledgements leave after the disk agrees
+//!     send(released.promises);
 //!     if let Some((first, last)) = released.committed {
-//!         applied.extend(first.0..=last.0); // 4. apply in log order, then answer clients and `released.reads`
+//!         // 4. apply in log order, then answer clients and `released.reads`
+//!         applied.extend(first.0..=last.0);
 //!         raft.applied(last);
 //!     }
 //! }

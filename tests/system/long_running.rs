@@ -39,8 +39,7 @@ fn add_member(secure: &mut Secure, name: &str) {
 }
 
 #[test]
-fn a_lock_a_lease_a_cache_and_a_watch_outlive_all_members_and_credentials() -> Result<(), ClerkError>
-{
+fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Result<(), ClerkError> {
     let mut secure = Secure::prepare(3);
     let (used, dir) = (secure.certs.clone(), secure.cluster.path().to_owned());
     for number in 0..3 {

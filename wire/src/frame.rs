@@ -128,7 +128,8 @@ pub(crate) fn encode_kind_and_body(out: &mut Vec<u8>, kind_and_body: impl FnOnce
 ///
 /// ```
 /// # use wire::{FrameBuffer, FrameError, Kind, limits::HELLO_BODY_LEN_MAX};
-/// # fn read(space: &mut [u8]) -> usize { let mut ping = Vec::new(); wire::encode_ping(&mut ping); space[..9].copy_from_slice(&ping); 9 }
+/// # fn read(space: &mut [u8]) -> usize { let mut ping = Vec::new();
+/// #     wire::encode_ping(&mut ping); space[..9].copy_from_slice(&ping); 9 }
 /// let mut buffer = FrameBuffer::new(HELLO_BODY_LEN_MAX);
 /// let count = read(buffer.space());
 /// buffer.filled(count);

@@ -17,7 +17,8 @@
 //! wire::encode_write(&call, &op, &mut command);
 //! wire::encode_request(42, &Request::Write { command: &command }, &mut sent);
 //!
-//! // ...a node reads it, however the stream was cut on the way; the bytes of `command` go into its log as they are.
+//! // ...a node reads it, however the stream was cut on the way.
+//! // The bytes of `command` go into its log as they are.
 //! let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
 //! buffer.space()[..sent.len()].copy_from_slice(&sent);
 //! buffer.filled(sent.len());

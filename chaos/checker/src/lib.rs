@@ -28,9 +28,10 @@
 //! let put = |value: &str| Call::Put { key: b"x".into(), value: value.into() };
 //! history.push(Op::new(1, put("old"), 10).ok(20, Answer::Done))?;
 //! history.push(Op::new(1, put("new"), 30).ok(40, Answer::Done))?;
-//! history.push(Op::new(2, Call::Get { key: b"x".into() }, 50).ok(60, Answer::Value(Some(b"old".into()))))?;
-//! let Verdict::Violation(violation) = check(&history, &Limits::default()) else { panic!("not noticed") };
-//! println!("{violation}"); // the anomaly, the operations that prove it, the reasons, and a drawing
+//! let get = Op::new(2, Call::Get { key: b"x".into() }, 50);
+//! history.push(get.ok(60, Answer::Value(Some(b"old".into()))))?;
+//! let Verdict::Violation(violation) = check(&history, &Limits::default()) else { panic!() };
+//! println!("{violation}"); // the anomaly, the operations that prove it, reasons and a drawing
 //! # Ok::<(), checker::OpError>(())
 //! ```
 

@@ -132,8 +132,8 @@ mod tests {
     fn a_table_of_nodes_and_a_line_per_fault() {
         let shown = status(&json!({
             "nodes": [
-                {"name": "n1", "process": "running", "role": "leader", "term": 3, "applied_index": 12, "pid": 7,
-                 "client_addr": "10.117.0.1:7117"},
+                {"name": "n1", "process": "running", "role": "leader", "term": 3,
+                 "applied_index": 12, "pid": 7, "client_addr": "10.117.0.1:7117"},
                 {
                     "name": "n2",
                     "process": "ended",

@@ -76,11 +76,14 @@ pub(crate) struct TlsFiles {
     pub(crate) flags: String,
 }
 
+/// The value of an option or of its variable.
+type Setting = Result<Option<String>, Failure>;
+
 impl TlsFiles {
     /// `file` returns an option or its variable.
     pub(crate) fn new(
         args: &TlsArgs,
-        file: impl Fn(&Option<String>, &'static str, &'static str) -> Result<Option<String>, Failure>,
+        file: impl Fn(&Option<String>, &'static str, &'static str) -> Setting,
     ) -> Result<TlsFiles, Failure> {
         let token = file(&args.token_file, "--token-file", "KVCLI_TOKEN_FILE")?;
         let three = [&args.tls_ca, &args.tls_cert, &args.tls_key];
@@ -114,7 +117,7 @@ impl TlsFiles {
     /// `ca` and `own`.
     fn in_three(
         args: &TlsArgs,
-        file: impl Fn(&Option<String>, &'static str, &'static str) -> Result<Option<String>, Failure>,
+        file: impl Fn(&Option<String>, &'static str, &'static str) -> Setting,
     ) -> Result<TlsFiles, Failure> {
         let ca = file(&args.tls_ca, "--tls-ca", "KVCLI_TLS_CA")?;
         let cert = file(&args.tls_cert, "--tls-cert", "KVCLI_TLS_CERT")?;

@@ -102,9 +102,10 @@ pub(crate) struct Seen {
 
 impl fmt::Display for Searched {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Searched { model, states, transitions, depth, is_complete, elapsed, node_states, seen } =
-            self;
-        let Seen { term_max, committed_max, reads, installs } = seen;
+        let Searched {
+            model, states, transitions, depth, is_complete, elapsed, node_states, ..
+        } = self;
+        let Seen { term_max, committed_max, reads, installs } = self.seen;
         let end = if *is_complete { "nothing left" } else { "cut there" };
         write!(
             f,

@@ -13,17 +13,22 @@ use crate::cluster::{Cluster, Envelope, Start, config, notation};
 /// Commands; nodes are written `n1`, and most commands take several.
 ///
 /// ```text
-/// cluster 3 [seed=N] [heartbeat=N] [append_bytes=N] [inflight=N] [uncommitted_bytes=N] [unsaved_bytes=N] [n1="1 1 2x3, t5, i2" ...]
-///                       so many nodes; a log by the terms of its entries, then term and commit index
-/// campaign n1           it asks for an election now          elect n1      the same, others listen, all settles
-/// tick n1 .. [ticks=N] [gap=N]   ticks one by one, or a gap  tick_all [ticks=N]   every node, with deliveries
-/// propose n1 [count=N] [bytes=N]   read n1 N   step_down n1   lost n1 leader=n2   unreachable n1 peer=n2
-/// turn n1 ..            settle          deliver [from=n1] [to=n2] [max=N]   what is on its way now
-/// drop [from=n1] [to=n2]   repeat [from=n1] [to=n2]   reverse   lose, double or turn round what is on its way
-/// snapshot n1 ..   compact n1 [to=i2]   everything applied; all of it, or up to there, leaves the log
-/// fetch n3 ..   install n3 ..   a whole snapshot from the leader that offered it; it replaces state and log
-/// cut n1 n2   isolate n1   heal   crash n1 [save=lost|done] [installing=yes]   restart n1   hold n1   finish n1   saves stay under way, or end
-/// status [n1 ..]   log [n1 ..]   progress n1           (a command in parentheses is not shown)
+/// cluster 3 [seed=N] [heartbeat=N] [append_bytes=N] [inflight=N] [uncommitted_bytes=N]
+///     [unsaved_bytes=N] [n1="1 1 2x3, t5, i2" ...]   terms of the entries, term, commit index
+/// campaign n1                                   starts an election
+/// elect n1                                      the same, and delivers all messages
+/// tick n1 .. [ticks=N] [gap=N]                  ticks one by one, or several at once
+/// tick_all [ticks=N]                            ticks every node, with deliveries
+/// propose n1 [count=N] [bytes=N]; read n1 N; step_down n1
+/// lost n1 leader=n2; unreachable n1 peer=n2; turn n1 ..; settle
+/// deliver [from=n1] [to=n2] [max=N]             delivers the messages now in flight
+/// drop|repeat [from=n1] [to=n2]; reverse        loses, duplicates or reorders them
+/// snapshot n1 ..; compact n1 [to=i2]            by default, of everything applied
+/// fetch n3 ..; install n3 ..                    the snapshot that the leader has offered
+/// cut n1 n2; isolate n1; heal
+/// crash n1 [save=lost|done] [installing=yes]; restart n1
+/// hold n1; finish n1                            keeps saves pending, or completes them
+/// status [n1 ..]; log [n1 ..]; progress n1      a command in parentheses is not shown
 /// ```
 struct Runner {
     cluster: Cluster,
