@@ -131,7 +131,7 @@ pub(crate) fn lab(args: &LabArgs) -> Result<Exit, Failure> {
         }
     };
     let start = Instant::now();
-    let told = match driver {
+    let summary = match driver {
         Appends(parameters) => generic::run(parameters, length(5), seed)?,
         ContendedPuts(parameters) => puts::run(parameters, length(1), seed)?,
         OnePartition { conditional } => partition::one_partition(*conditional, seed)?,
@@ -144,6 +144,6 @@ pub(crate) fn lab(args: &LabArgs) -> Result<Exit, Failure> {
             lock::lock(*clients, *unreliable, Duration::from_secs(2), seed)?
         }
     };
-    writeln!(out, "{id} passed in {:.1} s: {told}", start.elapsed().as_secs_f64())?;
+    writeln!(out, "{id} passed in {:.1} s: {summary}", start.elapsed().as_secs_f64())?;
     Ok(Exit::Passed)
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
-use tests::{place, programs};
+use tests::{programs, unique};
 
 /// The time limit of conditions that usually take a fraction of it.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ struct Place {
 
 impl Place {
     fn new() -> Place {
-        Place { dir: place::directory(), state: place::directory() }
+        Place { dir: unique::directory(), state: unique::directory() }
     }
 
     fn demo(&self) -> Command {

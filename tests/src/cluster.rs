@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::cli::{CommandOutput, kvcli_command};
 use crate::status::Status;
 use crate::wait::{WAIT_MAX, let_pass, wait_for, wait_until};
-use crate::{place, programs};
+use crate::{programs, unique};
 
 /// A [`launcher::Cluster`] that panics on errors, with `kvcli` to query it. Dropping it kills the
 /// nodes; their files are kept if the test has failed.
@@ -60,8 +60,8 @@ impl Cluster {
     /// Initialised directories; no node runs yet.
     pub fn prepare(size: usize) -> Cluster {
         Cluster::prepare_at((0..size).map(|_| {
-            let address = place::loopback();
-            [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{address}:{port}"))
+            let address = unique::loopback();
+            [unique::CLIENT_PORT, unique::PEER_PORT].map(|port| format!("{address}:{port}"))
         }))
     }
 
@@ -76,7 +76,7 @@ impl Cluster {
 
     /// Nodes with these client and peer addresses.
     fn prepare_at(addresses: impl Iterator<Item = [String; 2]>) -> Cluster {
-        let dir = place::directory();
+        let dir = unique::directory();
         let mut launcher = launcher::Cluster::new(&programs::kvnode(), dir.path(), addresses);
         // Small segments: the default would write 128 MiB per node before the first entry.
         launcher.run_args = ["--max-log-bytes", "4MiB"].map(String::from).into();
@@ -105,7 +105,7 @@ impl Cluster {
     /// Where a node serves HTTP.
     pub fn http_addr(&self, number: usize) -> String {
         let client: SocketAddr = self.nodes[number].client_addr.parse().expect("IP:PORT");
-        SocketAddr::new(client.ip(), place::HTTP_PORT).to_string()
+        SocketAddr::new(client.ip(), unique::HTTP_PORT).to_string()
     }
 
     /// Starts a node. It appends to its log file.

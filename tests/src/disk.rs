@@ -55,7 +55,7 @@ impl SmallDisk {
     }
 
     /// Fills the disk with a file, except for this many bytes.
-    pub fn fill_but(&self, bytes: u64) {
+    pub fn fill_except(&self, bytes: u64) {
         let stat = nix::sys::statvfs::statvfs(&self.path("")).expect("a file system");
         let free = stat.blocks_available() * stat.fragment_size();
         let len = usize::try_from(free.saturating_sub(bytes)).expect("a small disk");

@@ -22,7 +22,7 @@ impl BlackHole {
     }
 
     /// The number of dropped packets.
-    pub fn swallowed(&self) -> u64 {
+    pub fn dropped_packets(&self) -> u64 {
         let (host, port) = (&self.rule[4], &self.rule[6]);
         let list = Command::new("iptables")
             .args(["-w", "-nvxL", "INPUT"])
@@ -57,14 +57,14 @@ fn iptables(action: &str, rule: &[String]) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{host, place};
+    use crate::{host, unique};
 
     #[test]
     fn a_firewall_rule_is_removed_even_after_a_panic() {
         if host::lacks("iptables", "a_firewall_rule_is_removed_even_after_a_panic") {
             return;
         }
-        let address = SocketAddr::from((place::loopback(), place::CLIENT_PORT));
+        let address = SocketAddr::from((unique::loopback(), unique::CLIENT_PORT));
         let is_there = || {
             let rules =
                 Command::new("iptables").args(["-w", "-S"]).output().expect("iptables runs");

@@ -16,19 +16,19 @@
 pub mod cli; // a finished command, and assertions about it
 pub mod client; // a Clerk with the outcomes that the tests distinguish
 pub mod cluster; // clusters of real nodes
-pub mod crowd; // many connections to one node
+pub mod connections; // many connections to one node
 pub mod disk; // a small disk for one node
 pub mod dumps; // dumps during writes
 pub mod firewall; // dropped packets
 pub mod load; // clients that append, and the result of every append
 pub mod lossy; // proxies that lose replies and delay requests
 pub mod machine; // a machine with its own systemd
-pub mod place; // addresses and directories that no other test uses
 pub mod process; // child processes that end with the test
 pub mod programs; // the binaries under test
 pub mod raw; // a bare connection
 pub mod status; // `kvcli status -o json`, read
 pub mod strace; // system calls of a node, and delays in them
+pub mod unique; // addresses and directories that no other test uses
 pub mod values; // long values
 pub mod wait; // conditions
 

@@ -15,9 +15,9 @@ use crate::client::{Client, Failed};
 const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The appends of a load, by client.
-pub struct Account(Vec<Vec<Op>>);
+pub struct AppendHistory(Vec<Vec<Op>>);
 
-impl Account {
+impl AppendHistory {
     /// The number of acknowledged appends.
     pub fn done(&self) -> usize {
         self.0.iter().flatten().filter(|op| matches!(op.outcome, Outcome::Ok(_))).count()
@@ -117,15 +117,17 @@ impl Load {
     pub fn finish_without_errors(self, endpoints: &str) {
         self.wait_progress(2 * self.clients.len());
         let reader = Client::with_options(endpoints, self.options.clone());
-        let account = self.stop();
-        assert_eq!(account.done(), account.0.iter().flatten().count(), "acknowledged appends");
-        account.check_all_with(reader);
+        let history = self.stop();
+        assert_eq!(history.done(), history.0.iter().flatten().count(), "acknowledged appends");
+        history.check_all_with(reader);
     }
 
     /// Stops the clients after their pending appends.
-    pub fn stop(self) -> Account {
+    pub fn stop(self) -> AppendHistory {
         self.stop.store(true, Ordering::Relaxed);
-        Account(self.clients.into_iter().map(|thread| thread.join().expect("no panic")).collect())
+        AppendHistory(
+            self.clients.into_iter().map(|thread| thread.join().expect("no panic")).collect(),
+        )
     }
 }
 

@@ -11,7 +11,7 @@ use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{FrameBuffer, Kind, Reply};
 
 use crate::wait::{WAIT_MAX, wait_until};
-use crate::{Cluster, CommandOutput, place, raw};
+use crate::{Cluster, CommandOutput, raw, unique};
 
 /// One proxy for every node of a cluster. The nodes announce the proxies' addresses as their own,
 /// so clients never learn the real ones.
@@ -40,7 +40,7 @@ impl Proxies {
         let proxies = cluster.nodes.iter_mut().map(|node| {
             // Another test program may take an address after we have checked that it is free.
             let listener = (0..10)
-                .find_map(|_| TcpListener::bind((place::loopback(), place::CLIENT_PORT)).ok())
+                .find_map(|_| TcpListener::bind((unique::loopback(), unique::CLIENT_PORT)).ok())
                 .expect("a free address");
             let address = listener.local_addr().expect("an address").to_string();
             node.run_args.extend(["--advertise-client".to_owned(), address.clone()]);
@@ -59,7 +59,7 @@ impl Proxies {
 
     /// Runs a write whose reply is lost, so that it ends unknown. If a stalled machine did not even
     /// send it in time, it was not done, and is repeated.
-    pub fn unheard(&self, write: impl Fn() -> CommandOutput) -> CommandOutput {
+    pub fn with_lost_reply(&self, write: impl Fn() -> CommandOutput) -> CommandOutput {
         self.lose_replies(true);
         let ran = CommandOutput::until(4, &[], &[3], write);
         self.lose_replies(false);

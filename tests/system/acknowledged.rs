@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tests::Cluster;
-use tests::load::{Account, Load};
+use tests::load::{AppendHistory, Load};
 use tests::wait::let_pass;
 
 const CLIENTS: usize = 4;
@@ -12,8 +12,8 @@ const ROUNDS: usize = 5;
 /// The minimum number of acknowledged appends between two kills.
 const PROGRESS: usize = 40;
 
-fn check(cluster: &Cluster, account: &Account) {
-    account.check_all(&cluster.endpoints());
+fn check(cluster: &Cluster, history: &AppendHistory) {
+    history.check_all(&cluster.endpoints());
     cluster.wait_equal();
 }
 
@@ -29,9 +29,9 @@ fn kill_in_a_loop(choose: impl Fn(&Cluster) -> usize) {
         cluster.start_node(victim);
     }
     load.wait_progress(PROGRESS);
-    let account = load.stop();
+    let history = load.stop();
     cluster.wait_healthy();
-    check(&cluster, &account);
+    check(&cluster, &history);
 }
 
 #[test]
@@ -54,9 +54,9 @@ fn appends_survive_sigkill_of_all_in_a_loop() {
         cluster.start_all();
     }
     load.wait_progress(PROGRESS);
-    let account = load.stop();
+    let history = load.stop();
     cluster.wait_healthy();
-    check(&cluster, &account);
+    check(&cluster, &history);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! the node, and addresses that have all changed.
 
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, CommandOutput, host, place, programs};
+use tests::{Cluster, CommandOutput, host, programs, unique};
 
 /// Runs in its own network namespace, which ends with the shell.
 const SCRIPT: &str = r#"
@@ -20,7 +20,7 @@ fn a_node_waits_for_its_address_which_may_contain_an_interface() {
     if host::lacks("userns", "a_node_waits_for_its_address_which_may_contain_an_interface") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     let mut command = programs::command("unshare");
     command.args([
         "--map-root-user",
@@ -46,9 +46,9 @@ fn members_that_have_all_moved_find_each_other_with_one_address() {
     cluster.kvcli(["put", "city", "Turin"]).expect_code(0);
     cluster.kill_all();
     for node in &mut cluster.nodes {
-        let address = place::loopback();
+        let address = unique::loopback();
         [node.client_addr, node.peer_addr] =
-            [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{address}:{port}"));
+            [unique::CLIENT_PORT, unique::PEER_PORT].map(|port| format!("{address}:{port}"));
         node.run_args = ["--listen-peer".to_owned(), node.peer_addr.clone()].into();
     }
     let first = cluster.nodes[0].peer_addr.clone();

@@ -11,7 +11,7 @@ use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, wait_until};
 
-use crate::resumed::{finish_line, paste};
+use crate::resumed::{finish_line, run_in_shell};
 
 /// Nodes with a trace outside their data directories, and frequent snapshots.
 fn prepare(size: usize) -> Cluster {
@@ -119,7 +119,7 @@ fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
     let proxies = Proxies::to(&mut cluster);
     cluster.start_all();
     cluster.wait_healthy();
-    let ran = proxies.unheard(|| {
+    let ran = proxies.with_lost_reply(|| {
         CommandOutput::kvcli([
             "--endpoints",
             &proxies.endpoints,
@@ -142,7 +142,7 @@ fn a_write_without_a_reply_is_found_by_its_token_and_does_not_run_again() {
     wait_until("all have applied it", WAIT_MAX, || {
         (0..3).all(|number| lines(&cluster, number).iter().any(|line| is_it(&line)))
     });
-    paste(&line).expect_code(0);
+    run_in_shell(&line).expect_code(0);
     cluster.wait_equal();
     for number in 0..3 {
         let lines = lines(&cluster, number);
@@ -171,7 +171,7 @@ fn a_trace_that_cannot_be_written_ends_and_its_node_continues() {
     cluster.start_all();
     cluster.wait_healthy();
     cluster.kvcli(["put", "k", "1"]).expect_code(0);
-    disk.fill_but(0);
+    disk.fill_except(0);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     // On a full disk the last page of a file may still have space.
     for count in 0..100 {

@@ -9,7 +9,7 @@ use raft::{EntryId, Index, Message, Term};
 use tests::cli::CommandOutput;
 use tests::cluster::CALM_TICKS;
 use tests::wait::{WAIT_MAX, repeat};
-use tests::{Cluster, place, process, raw};
+use tests::{Cluster, process, raw, unique};
 use tls::Socket;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
@@ -177,7 +177,7 @@ fn wait_for_outcome(cluster: &Cluster, attack: &Attack, socket: &mut Socket<TcpS
             (Ok(0), _) => Some(false),
             (Ok(count), aim) => {
                 answer.extend_from_slice(&bytes[..count]);
-                if let Target::Answer = aim { is_obeyed(&answer) } else { None }
+                if let Target::Answer = aim { is_accepted(&answer) } else { None }
             }
             (Err(error), aim)
                 if [ErrorKind::WouldBlock, ErrorKind::TimedOut, ErrorKind::Interrupted]
@@ -196,7 +196,7 @@ fn wait_for_outcome(cluster: &Cluster, attack: &Attack, socket: &mut Socket<TcpS
 }
 
 /// Whether the node has done what it was asked. `None`: it has not said so yet.
-fn is_obeyed(answer: &[u8]) -> Option<bool> {
+fn is_accepted(answer: &[u8]) -> Option<bool> {
     if let Some(status) = answer.strip_prefix(b"HTTP/1.1 ") {
         return status.first().map(|digit| *digit == b'2');
     }
@@ -221,7 +221,7 @@ fn is_obeyed(answer: &[u8]) -> Option<bool> {
 
 /// The first bytes of a client with this certificate.
 fn record_client_hello(client: &tls::Client) -> Vec<u8> {
-    let listener = TcpListener::bind((place::loopback(), 0)).expect("a free port");
+    let listener = TcpListener::bind((unique::loopback(), 0)).expect("a free port");
     let stream =
         TcpStream::connect(listener.local_addr().expect("an address")).expect("it listens");
     client.connect(stream, "n1").expect("a valid name").flush().expect("it is sent");

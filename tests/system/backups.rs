@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use tests::cli::LONG_TIMEOUT;
 use tests::dumps::Dumps;
 use tests::raw::Raw;
-use tests::{Cluster, CommandOutput, place, programs};
+use tests::{Cluster, CommandOutput, programs, unique};
 use wire::{CallId, Op, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
@@ -99,7 +99,7 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
     assert_eq!(keys(&new), expected);
     assert!(!new.kvcli(["lease", "list"]).expect_code(0).stdout.is_empty());
     // It does not wait for the machines that were lost.
-    let endpoints = format!("{},{}", place::loopback(), new.endpoints());
+    let endpoints = format!("{},{}", unique::loopback(), new.endpoints());
     CommandOutput::run(
         new.kvcli_command(&endpoints, ["watch", "--since", &last.to_string(), "--timeout", "1h"]),
         b"",
@@ -234,7 +234,7 @@ fn a_backup_of_an_older_version_is_restored_with_a_warning() {
     }
     .encode(None, &mut record);
     writer.push(&record, &mut bytes).and_then(|()| writer.finish(&mut bytes)).expect("a backup");
-    let dir = place::directory();
+    let dir = unique::directory();
     let file = dir.path().join("old");
     std::fs::write(&file, bytes).expect("a file");
     restore(&file, &dir.path().join("n1"), "n1=127.0.0.1:7217")
@@ -274,7 +274,7 @@ fn bash(dir: &Path, script: &str) -> CommandOutput {
 
 #[test]
 fn the_timer_deletes_old_backups_only_after_a_new_one() {
-    let (mut cluster, dir) = (Cluster::start(1), place::directory());
+    let (mut cluster, dir) = (Cluster::start(1), unique::directory());
     let script = format!(
         "KVCLI_ENDPOINTS={} sh {}/../packaging/systemd/backup .",
         cluster.endpoints(),
@@ -296,8 +296,8 @@ fn the_drill_works_as_it_is_printed() {
     let blocks = include_str!("../../docs/operate/drill.md").split("```sh\n").skip(1);
     let script: String = blocks.filter_map(|rest| rest.split("```").next()).collect();
     let ran = bash(
-        place::directory().path(),
-        &script.replace("127.0.0.1", &place::loopback().to_string()),
+        unique::directory().path(),
+        &script.replace("127.0.0.1", &unique::loopback().to_string()),
     )
     .expect_code(0);
     let said = String::from_utf8_lossy(&ran.stdout);

@@ -131,7 +131,8 @@ fn the_resume_command_works_for_a_file_with_an_unusual_name() {
     std::fs::write(&path, b"once,").expect("a file");
     let args = ["--endpoints", &proxies.endpoints, "--timeout", "1s", "append", "k", "--file"]
         .map(OsStr::new);
-    let ran = proxies.unheard(|| CommandOutput::kvcli(args.into_iter().chain([path.as_os_str()])));
+    let ran = proxies
+        .with_lost_reply(|| CommandOutput::kvcli(args.into_iter().chain([path.as_os_str()])));
     let line = ran
         .stderr
         .lines()
@@ -156,7 +157,7 @@ fn a_token_settles_only_its_own_command_at_its_own_cluster() {
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["put", "k", "v"]).expect_code(0);
     let unknown =
-        proxies.unheard(|| kvcli(&["--timeout", "1s", "cas", "k", "--version", "1", "w"]));
+        proxies.with_lost_reply(|| kvcli(&["--timeout", "1s", "cas", "k", "--version", "1", "w"]));
     let token = unknown
         .stderr
         .split_whitespace()

@@ -173,14 +173,14 @@ fn a_cache_that_was_dropped_delays_nobody() {
 }
 
 /// A process that uses a cache: it answers each line.
-struct Helper {
+struct CacheProcess {
     process: Child,
     requests: ChildStdin,
     answers: BufReader<ChildStdout>,
 }
 
-impl Helper {
-    fn start(program: &str, cluster: &Cluster, prefix: &str, ttl: Duration) -> Helper {
+impl CacheProcess {
+    fn start(program: &str, cluster: &Cluster, prefix: &str, ttl: Duration) -> CacheProcess {
         let mut command = programs::command(program);
         command
             .args([&cluster.endpoints(), prefix, &ttl.as_millis().to_string()])
@@ -189,7 +189,7 @@ impl Helper {
         let mut process = process::spawn(command).expect("it starts");
         let (requests, answers) =
             (process.stdin.take().expect("a pipe"), process.stdout.take().expect("a pipe"));
-        Helper { process, requests, answers: BufReader::new(answers) }
+        CacheProcess { process, requests, answers: BufReader::new(answers) }
     }
 
     fn ask(&mut self, line: &str) {
@@ -215,8 +215,10 @@ impl Helper {
 #[test]
 fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
     let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
-    let (writer, mut reader) =
-        (cluster.clerk(), Helper::start(env!("CARGO_BIN_EXE_read_cached"), &cluster, "app/k", ttl));
+    let (writer, mut reader) = (
+        cluster.clerk(),
+        CacheProcess::start(env!("CARGO_BIN_EXE_read_cached"), &cluster, "app/k", ttl),
+    );
     writer.put("app/k", "0").expect("it serves");
     for round in 1..=4 {
         let old = format!("memory {}", round - 1);
@@ -240,7 +242,8 @@ fn a_client_that_was_paused_for_longer_than_its_claim_reads_nothing_old() {
 #[test]
 fn the_buffered_writes_of_a_paused_client_are_dropped_after_writes_of_others() {
     let (cluster, ttl) = (Cluster::start(3), Duration::from_secs(1));
-    let mut client = Helper::start(env!("CARGO_BIN_EXE_write_buffered"), &cluster, "app/", ttl);
+    let mut client =
+        CacheProcess::start(env!("CARGO_BIN_EXE_write_buffered"), &cluster, "app/", ttl);
     let writer = cluster.clerk();
     wait_until("something is lost", WAIT_MAX, || {
         client.ask("stop");
@@ -270,7 +273,7 @@ fn the_buffered_writes_of_a_killed_client_are_all_applied_or_all_lost() {
     let cluster = Cluster::start(3);
     let reader = cluster.clerk();
     for _ in 0..3 {
-        let mut client = Helper::start(
+        let mut client = CacheProcess::start(
             env!("CARGO_BIN_EXE_write_buffered"),
             &cluster,
             "app/",

@@ -2,7 +2,7 @@
 //! `kvcli`.
 
 use tests::cli::CommandOutput;
-use tests::{Cluster, place};
+use tests::{Cluster, unique};
 
 #[test]
 fn kvnode_names_an_unknown_flag_and_ends_with_64() {
@@ -16,7 +16,7 @@ fn kvnode_names_an_unparsable_address_and_ends_with_64() {
     CommandOutput::kvnode(["run", "--data-dir", "d", "--listen-client", "nowhere"])
         .expect_code(64)
         .expect_output(&["nowhere", "--listen-client"]);
-    let dir = place::directory();
+    let dir = unique::directory();
     let data_dir = dir.path().join("n1");
     let args = [
         "init".as_ref(),
@@ -41,7 +41,7 @@ fn kvnode_names_an_unparsable_address_and_ends_with_64() {
 
 #[test]
 fn kvnode_init_refuses_a_name_that_is_not_a_member() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let data_dir = dir.path().join("n9");
     let args = [
         "init",

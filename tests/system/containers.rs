@@ -2,13 +2,13 @@
 //! `containers.sh`.
 
 use tests::cli::LONG_TIMEOUT;
-use tests::{CommandOutput, host, place, programs};
+use tests::{CommandOutput, host, programs, unique};
 
-fn play(scenario: &str, test: &str) {
+fn run_scenario(scenario: &str, test: &str) {
     if host::lacks("containers", test) {
         return;
     }
-    let (dir, mut command) = (place::directory(), programs::command("unshare"));
+    let (dir, mut command) = (unique::directory(), programs::command("unshare"));
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
     command.args([
         concat!(env!("CARGO_MANIFEST_DIR"), "/system/containers.sh"),
@@ -21,15 +21,15 @@ fn play(scenario: &str, test: &str) {
 
 #[test]
 fn one_container_is_a_node_to_try() {
-    play("try", "one_container_is_a_node_to_try");
+    run_scenario("try", "one_container_is_a_node_to_try");
 }
 
 #[test]
 fn the_compose_file_founds_a_cluster_and_replaces_a_lost_volume() {
-    play("compose", "the_compose_file_founds_a_cluster_and_replaces_a_lost_volume");
+    run_scenario("compose", "the_compose_file_founds_a_cluster_and_replaces_a_lost_volume");
 }
 
 #[test]
 fn the_stateful_set_founds_a_cluster_is_restored_and_grows() {
-    play("kubernetes", "the_stateful_set_founds_a_cluster_is_restored_and_grows");
+    run_scenario("kubernetes", "the_stateful_set_founds_a_cluster_is_restored_and_grows");
 }

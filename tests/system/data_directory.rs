@@ -8,7 +8,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use tests::cli::CommandOutput;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, place, programs, wait_until};
+use tests::{Cluster, programs, unique, wait_until};
 
 fn run(data_dir: &Path, args: &[&str]) -> CommandOutput {
     let mut command: Command = programs::command(programs::kvnode());
@@ -36,7 +36,7 @@ fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn run_on_an_uninitialised_directory_names_init_and_ends_with_78() {
-    let dir = place::directory();
+    let dir = unique::directory();
     run(dir.path(), &[])
         .expect_code(78)
         .expect_output(&["kvnode init", &dir.path().display().to_string()]);
@@ -48,8 +48,8 @@ fn run_on_an_uninitialised_directory_names_init_and_ends_with_78() {
 #[test]
 fn run_on_a_directory_locked_by_another_process_names_that_process() {
     let mut cluster = Cluster::start(1);
-    let free = place::loopback();
-    let listen = [("--listen-client", place::CLIENT_PORT), ("--listen-peer", place::PEER_PORT)];
+    let free = unique::loopback();
+    let listen = [("--listen-client", unique::CLIENT_PORT), ("--listen-peer", unique::PEER_PORT)];
     let listen: Vec<String> = listen
         .iter()
         .flat_map(|(flag, port)| [(*flag).to_owned(), format!("{free}:{port}")])

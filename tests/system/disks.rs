@@ -220,7 +220,7 @@ fn a_failed_sync_stops_the_node_with_74_and_the_others_continue() {
     let_pass(Duration::from_millis(100));
     cluster.start_node(leader);
     load.wait_progress(50);
-    let account = load.stop();
+    let history = load.stop();
     cluster.wait_healthy();
-    account.check_all(&cluster.endpoints());
+    history.check_all(&cluster.endpoints());
 }

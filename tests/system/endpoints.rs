@@ -2,11 +2,11 @@
 
 use tests::cli::CommandOutput;
 use tests::firewall::BlackHole;
-use tests::{Cluster, host, place};
+use tests::{Cluster, host, unique};
 
 /// Puts and gets with this endpoint first and a good one after it, with the default timeout.
 /// Repeated only if the machine itself stalls for that long.
-fn served_behind(cluster: &Cluster, first: &str, good: usize) {
+fn expect_fallback(cluster: &Cluster, first: &str, good: usize) {
     let endpoints = format!("{first},{}", cluster.nodes[good].client_addr);
     for value in ["v", "w"] {
         let kvcli = |args: &[&str]| {
@@ -26,7 +26,7 @@ fn the_first_endpoint_may_be_a_stopped_process() {
     let mut cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
     cluster.pause(follower);
-    served_behind(&cluster, &cluster.nodes[follower].client_addr.clone(), leader);
+    expect_fallback(&cluster, &cluster.nodes[follower].client_addr.clone(), leader);
     cluster.resume(follower);
     cluster.wait_healthy();
 }
@@ -36,7 +36,7 @@ fn the_first_endpoint_may_be_a_stopped_leader() {
     let mut cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
     cluster.pause(leader);
-    served_behind(&cluster, &cluster.nodes[leader].client_addr.clone(), follower);
+    expect_fallback(&cluster, &cluster.nodes[leader].client_addr.clone(), follower);
     cluster.resume(leader);
     cluster.wait_healthy();
 }
@@ -51,11 +51,11 @@ fn packets_to_the_first_endpoint_may_be_dropped_by_a_firewall() {
     // A running member whose clients' packets are dropped; then an address without a node.
     for first in [
         cluster.nodes[follower].client_addr.clone(),
-        format!("{}:{}", place::loopback(), place::CLIENT_PORT),
+        format!("{}:{}", unique::loopback(), unique::CLIENT_PORT),
     ] {
         let hole = BlackHole::at(&first);
-        served_behind(&cluster, &first, leader);
-        assert!(hole.swallowed() > 0, "nobody dialled it, and this showed nothing");
+        expect_fallback(&cluster, &first, leader);
+        assert!(hole.dropped_packets() > 0, "nobody dialled it, and this showed nothing");
         let ran = CommandOutput::kvcli(["--endpoints", &first, "--timeout", "1s", "get", "k"])
             .expect_code(3);
         ran.expect_output(&[&first]);
@@ -68,11 +68,11 @@ fn packets_to_the_first_endpoint_may_be_dropped_by_a_firewall() {
 #[test]
 fn the_first_endpoint_may_refuse_be_unroutable_or_fail_to_resolve() {
     let cluster = Cluster::start(3);
-    let refusing = format!("{}:{}", place::loopback(), place::CLIENT_PORT);
+    let refusing = format!("{}:{}", unique::loopback(), unique::CLIENT_PORT);
     // The second address is reserved for documentation: no host has it, and there may be no reply
     // at all.
     for first in [refusing.as_str(), "192.0.2.1:7117", "no-such-host.invalid:7117"] {
-        served_behind(&cluster, first, 0);
+        expect_fallback(&cluster, first, 0);
     }
 }
 
@@ -80,7 +80,7 @@ fn the_first_endpoint_may_refuse_be_unroutable_or_fail_to_resolve() {
 fn the_first_endpoint_may_be_a_follower() {
     let cluster = Cluster::start(3);
     let (leader, follower) = cluster.leader_and_follower();
-    served_behind(&cluster, &cluster.nodes[follower].client_addr, leader);
+    expect_fallback(&cluster, &cluster.nodes[follower].client_addr, leader);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn any_node_may_be_the_only_endpoint() {
 #[test]
 fn every_unreachable_endpoint_is_named_with_a_reason() {
     let endpoints: Vec<String> =
-        (0..2).map(|_| format!("{}:{}", place::loopback(), place::CLIENT_PORT)).collect();
+        (0..2).map(|_| format!("{}:{}", unique::loopback(), unique::CLIENT_PORT)).collect();
     let all = format!("{},{},no-such-host.invalid:7117", endpoints[0], endpoints[1]);
     for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
         let options = ["--endpoints", &all, "--timeout", "1s"];

@@ -16,7 +16,7 @@ use tests::client::Client;
 use tests::cluster::CALM_TICKS;
 use tests::lossy::Proxies;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, CommandOutput, Status, place, process, programs, wait_until};
+use tests::{Cluster, CommandOutput, Status, process, programs, unique, wait_until};
 
 /// Where standard output goes.
 enum Stdout {
@@ -152,7 +152,7 @@ fn kvcli_exits_4_5_and_130_after_lost_replies() {
 
     // 4: it may have happened.
     let unknown = proxies
-        .unheard(|| kvcli(&["append", "k", "v", "--timeout", "1s"]))
+        .with_lost_reply(|| kvcli(&["append", "k", "v", "--timeout", "1s"]))
         .expect_output(&["unknown", "finish safely with: kvcli"]);
     proxies.lose_replies(true);
     // 3: a read is never unknown.
@@ -239,7 +239,7 @@ fn kvcli_exits_74_on_a_full_disk_and_141_on_a_closed_pipe() {
 fn kvnode_exits_0_64_65_74_and_78() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "value-to-be-damaged"]).expect_code(0);
-    let free = format!("{}:{}", place::loopback(), place::CLIENT_PORT);
+    let free = format!("{}:{}", unique::loopback(), unique::CLIENT_PORT);
     let data_dir = cluster.nodes[0].data_dir.clone();
     let run = |data_dir: &Path, listen: &str| {
         CommandOutput::kvnode([

@@ -17,7 +17,7 @@ fn wipe(cluster: &Cluster, number: usize) {
     std::fs::remove_dir_all(&cluster.nodes[number].data_dir).expect("its directory");
 }
 
-fn wait_until_said(cluster: &Cluster, number: usize, text: &str) {
+fn wait_until_logged(cluster: &Cluster, number: usize, text: &str) {
     wait_until(&format!("its log says {text:?}"), WAIT_MAX, || cluster.log(number).contains(text));
 }
 
@@ -40,9 +40,9 @@ fn empty_directories_found_a_cluster_only_if_all_are_empty() {
         std::fs::remove_file(&cluster.nodes[number].log_file).expect("its log");
         cluster.start_node(number);
     }
-    wait_until_said(&cluster, 2, "It waits for n1");
+    wait_until_logged(&cluster, 2, "It waits for n1");
     cluster.start_node(0);
-    wait_until_said(&cluster, 2, "kvcli member replace n3 n3=");
+    wait_until_logged(&cluster, 2, "kvcli member replace n3 n3=");
     assert!(!cluster.nodes[2].data_dir.join("identity").exists());
     assert!(cluster.terminate(2).success());
 
@@ -51,7 +51,7 @@ fn empty_directories_found_a_cluster_only_if_all_are_empty() {
     cluster.start_all();
     for number in [1, 2] {
         let member = format!("n{}={}", number + 1, cluster.nodes[number].peer_addr);
-        wait_until_said(&cluster, number, &format!("kvcli member add {member}"));
+        wait_until_logged(&cluster, number, &format!("kvcli member add {member}"));
         cluster.kvcli(["member", "add", &member]).expect_code(0);
     }
     wait_for_voters(&cluster, &["n1", "n2", "n3"]);
@@ -70,7 +70,7 @@ fn a_wiped_founder_waits_for_members_that_it_does_not_list() {
     wipe(&cluster, 0);
     cluster.nodes[0].run_args = first_day;
     cluster.start_node(0);
-    wait_until_said(&cluster, 0, "waits until the cluster of n2 expects it");
+    wait_until_logged(&cluster, 0, "waits until the cluster of n2 expects it");
     assert!(!cluster.nodes[0].data_dir.join("identity").exists());
 }
 

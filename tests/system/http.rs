@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use tests::cluster::CALM_TICKS;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, CommandOutput, host, place, process, programs, wait_for};
+use tests::{Cluster, CommandOutput, host, process, programs, unique, wait_for};
 
 /// A cluster of this size that serves HTTP.
 fn start(size: usize) -> Cluster {
@@ -137,7 +137,7 @@ fn the_examples_of_the_page_about_http_work() {
     if host::lacks("curl", "the_examples_of_the_page_about_http_work") {
         return;
     }
-    let (address, dir) = (place::loopback().to_string(), place::directory());
+    let (address, dir) = (unique::loopback().to_string(), unique::directory());
     let page = include_str!("../../docs/guide/http.md")
         .replace("127.0.0.1", &address)
         .replace("--max-time 1 ", "--max-time 10 ");

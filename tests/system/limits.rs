@@ -150,7 +150,7 @@ fn a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     client.put("before", "all this").expect("enough space");
     cluster.kvcli(["put", "--ttl=15s", "leased", "v"]).expect_code(0);
-    disk.fill_but(1 << 20);
+    disk.fill_except(1 << 20);
     let (count, why) = put_until_refused(&mut client, "k", LEN);
     assert!(why.contains("disk full") && why.contains(&cluster.nodes[0].client_addr), "{why}");
     let_pass(Duration::from_secs(15));
@@ -210,7 +210,7 @@ fn a_disk_that_fills_under_large_writes_does_not_stop_the_node() {
         for number in 0..first {
             client.put(&format!("first{number:05}"), value(number, 4 << 10)).expect("enough space");
         }
-        disk.fill_but(random.u64(0..4 << 20));
+        disk.fill_except(random.u64(0..4 << 20));
         // 64 lines are pending at once, and one save may contain all of them.
         let lines = value_lines((16 << 20) / len, len);
         let mut done = 0;
@@ -265,7 +265,7 @@ fn a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up() {
     cluster.nodes[number].wrapper = disk.wrapper();
     cluster.start_node(number);
     cluster.wait_healthy();
-    disk.fill_but(64 << 10);
+    disk.fill_except(64 << 10);
     let pid = cluster.pid(number);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for key in 0..100 {
@@ -318,7 +318,7 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     cluster.wait_healthy();
     let leader = cluster.leader();
     let pid = cluster.pid(leader);
-    disks[leader].fill_but(64 << 10);
+    disks[leader].fill_except(64 << 10);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
     for key in 0..100 {
         client.put(&format!("k{key:05}"), value(key, 64 << 10)).expect("the others have room");
@@ -543,7 +543,7 @@ fn cpu_ticks(pid: u32) -> u64 {
 }
 
 /// Many connections that say nothing, in turn from so many addresses of this machine.
-fn crowd(address: &str, sources: usize, count: usize) -> Vec<TcpStream> {
+fn connect_many(address: &str, sources: usize, count: usize) -> Vec<TcpStream> {
     let address = address.parse::<SocketAddrV4>().expect("an address");
     let connect = |number: usize| {
         let socket = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)
@@ -573,15 +573,15 @@ fn one_address_has_a_quarter_of_the_connections_until_it_greets() {
     let mut cluster = with_descriptors(1, DESCRIPTORS);
     cluster.start_all();
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    let crowds = [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr]
-        .map(|address| crowd(address, 1, DESCRIPTORS));
-    for (crowd, max) in crowds.iter().zip([DESCRIPTORS / 2, DESCRIPTORS / 4]) {
-        crowd.iter().for_each(|socket| socket.set_nonblocking(true).expect("a socket"));
+    let floods = [&cluster.nodes[0].client_addr, &cluster.nodes[0].peer_addr]
+        .map(|address| connect_many(address, 1, DESCRIPTORS));
+    for (streams, max) in floods.iter().zip([DESCRIPTORS / 2, DESCRIPTORS / 4]) {
+        streams.iter().for_each(|socket| socket.set_nonblocking(true).expect("a socket"));
         let is_open = |mut socket: &TcpStream| {
             socket.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         };
         wait_until("the others are closed", WAIT_MAX, || {
-            crowd.iter().filter(|socket| is_open(socket)).count() <= max / 4
+            streams.iter().filter(|socket| is_open(socket)).count() <= max / 4
         });
     }
     assert_eq!(
@@ -608,15 +608,15 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     const SOURCES: usize = 8; // more than have room
     let said = |cluster: &Cluster, what: &str| cluster.log(leader).matches(what).count();
     let addresses = [&cluster.nodes[leader].peer_addr, &cluster.nodes[leader].client_addr];
-    let mut crowds = addresses.map(|address| crowd(address, SOURCES, 4 * DESCRIPTORS));
+    let mut floods = addresses.map(|address| connect_many(address, SOURCES, 4 * DESCRIPTORS));
     let [of_peers, of_clients] = ["the address for nodes has", "clients already"];
     // A node writes few such lines a second, and those of one listener may use them up.
     for ((line, address), connections) in
-        [of_peers, of_clients].into_iter().zip(addresses).zip(&mut crowds)
+        [of_peers, of_clients].into_iter().zip(addresses).zip(&mut floods)
     {
         wait_until("it says so", WAIT_MAX, || {
             connections.drain(..SOURCES); // the node has closed the oldest
-            connections.extend(crowd(address, SOURCES, SOURCES));
+            connections.extend(connect_many(address, SOURCES, SOURCES));
             said(&cluster, line) > 0
         });
     }
@@ -649,7 +649,7 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
         cluster.log(leader)
     );
 
-    drop(crowds);
+    drop(floods);
     let mut client = Client::new(&cluster.endpoints_of([leader]), WAIT_MAX);
     assert_eq!(client.get("k"), Ok(Some(value(7, 1 << 20))));
     cluster.wait_healthy();

@@ -10,7 +10,7 @@ use tests::status::Status;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, wait_until};
 
-use crate::resumed::{finish_line, paste};
+use crate::resumed::{finish_line, run_in_shell};
 
 const KEYS: usize = 500;
 const LINES: usize = 20_000;
@@ -83,7 +83,7 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
     });
     proxies.hold_requests(false);
     let line = finish_line(&ran);
-    paste(&line).expect_code(0);
+    run_in_shell(&line).expect_code(0);
     let dump = || cluster.kvcli(["dump"]).expect_code(0).stdout;
     assert!(dump() == loaded, "what is dumped is not what was loaded");
     let late = proxies.let_requests_arrive();
@@ -91,7 +91,7 @@ fn delayed_packets_change_nothing_after_a_load_was_resumed() {
     host::report(format!("{late} requests were late"));
     assert!(dump() == loaded, "what came late took effect");
     // The same command again changes nothing.
-    paste(&line).expect_code(0);
+    run_in_shell(&line).expect_code(0);
     assert!(dump() == loaded);
     cluster.wait_equal();
 }
@@ -119,7 +119,7 @@ fn under_a_stopped_leader(wakes: ResumeTime) {
     if wakes == ResumeTime::BeforeTheNextLoad {
         cluster.resume(leader);
     }
-    paste(&finish_line(&ran)).expect_code(0);
+    run_in_shell(&finish_line(&ran)).expect_code(0);
     if wakes == ResumeTime::BehindTheNextLoad {
         assert_ne!(cluster.leader(), leader, "it was asleep");
         cluster.resume(leader);

@@ -8,7 +8,7 @@ use clerk::{CacheOptions, Clerk, ClerkError, Options, Tls, Update, WatchOptions}
 use launcher::Node;
 use nix::sys::signal::Signal;
 use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, CommandOutput, place, process, programs, wait_until};
+use tests::{Cluster, CommandOutput, process, programs, unique, wait_until};
 
 use crate::tls::Secure;
 
@@ -21,9 +21,9 @@ fn admin(cluster: &Cluster, line: &str) {
 }
 
 fn add_member(secure: &mut Secure, name: &str) {
-    let host = place::loopback().to_string();
+    let host = unique::loopback().to_string();
     let [client_addr, peer_addr] =
-        [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{host}:{port}"));
+        [unique::CLIENT_PORT, unique::PEER_PORT].map(|port| format!("{host}:{port}"));
     secure.certs(["node", name, &host]);
     let (tls, cluster) = (secure.all_in_one(&format!("node-{name}")), &mut secure.cluster);
     admin(cluster, &format!("member add {name}={peer_addr}"));
@@ -176,7 +176,7 @@ fn locks_leases_caches_and_watches_outlive_all_members_and_credentials() -> Resu
 
 /// Passes each connection to the next node. Returns its address.
 fn balancer(cluster: &Cluster) -> String {
-    let listener = TcpListener::bind((place::loopback(), 0)).expect("a port");
+    let listener = TcpListener::bind((unique::loopback(), 0)).expect("a port");
     let (address, nodes) = (listener.local_addr().expect("an address"), cluster.endpoints());
     thread::spawn(move || -> io::Result<()> {
         for (client, node) in listener.incoming().zip(nodes.split(',').cycle()) {
@@ -193,10 +193,9 @@ fn balancer(cluster: &Cluster) -> String {
 #[test]
 fn writes_and_status_work_where_the_announced_addresses_are_unreachable() {
     let mut cluster = Cluster::prepare(3);
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.run_args.push(format!("--advertise-client={}:1", place::loopback())));
+    cluster.nodes.iter_mut().for_each(|node| {
+        node.run_args.push(format!("--advertise-client={}:1", unique::loopback()))
+    });
     cluster.start_all();
     cluster.wait_healthy();
     let balancer = balancer(&cluster);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft::Index;
-use tests::crowd::IdleClients;
+use tests::connections::IdleClients;
 use tests::process::memory_kib;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, let_pass};
@@ -14,7 +14,7 @@ use wire::{CallId, Op, Reply, Request, SessionId, WriteOutcome};
 /// Sessions that write once each.
 const SESSIONS: usize = 70_000;
 /// Pending requests on the single connection that stands for all clients.
-const UNDER_WAY: usize = 2_000;
+const IN_FLIGHT: usize = 2_000;
 
 /// Sends a put whose value is the id of the request.
 fn put(raw: &mut Raw, id: u64, call: &CallId) {
@@ -28,7 +28,7 @@ fn put(raw: &mut Raw, id: u64, call: &CallId) {
 fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(CallId, Index)> {
     let (mut calls, mut answered, mut known) = (Vec::new(), 0, known);
     while answered < SESSIONS {
-        while calls.len() < SESSIONS && calls.len() < answered + UNDER_WAY {
+        while calls.len() < SESSIONS && calls.len() < answered + IN_FLIGHT {
             let call = CallId {
                 session: SessionId(random.u128(..)),
                 birth_index: known,
@@ -113,18 +113,18 @@ fn all_of_4_000_idle_connections_still_work_and_their_memory_is_released() {
     }
     let cluster = Cluster::start_calm(3);
     let leader = cluster.leader();
-    let mut crowd = IdleClients::at(&cluster, leader, 4_000);
+    let mut connections = IdleClients::at(&cluster, leader, 4_000);
     host::report(format!(
         "4000 connections: the node's resident memory grew by {} KiB",
-        crowd.grown_kib
+        connections.grown_kib
     ));
     // Longer than the time limit for a handshake. `cargo xtask soak` waits a minute.
     let_pass(Duration::from_secs(6));
     // Other clients are served at the same time.
     cluster.kvcli_at([leader], ["put", "other", "w"]).expect_code(0);
-    crowd.expect_answers();
-    let before = crowd.resident_before_kib;
-    drop(crowd);
+    connections.expect_answers();
+    let before = connections.resident_before_kib;
+    drop(connections);
     wait_for("the memory that they took is given back", WAIT_MAX, || {
         let more = memory_kib(cluster.pid(leader), "VmRSS:").saturating_sub(before);
         if more < 16 << 10 { Ok(()) } else { Err(format!("{more} KiB more than before they came")) }

@@ -7,14 +7,14 @@ use launcher::{Node, spawn};
 use serde_json::Value;
 use tests::load::Load;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, CommandOutput, place, programs};
+use tests::{Cluster, CommandOutput, programs, unique};
 
 /// Runs `kvcli member` with these arguments and a new member of this name, and then the two
 /// commands that it prints. Returns the number of the node.
 pub(crate) fn join(cluster: &mut Cluster, args: &[&str], name: &str) -> usize {
-    let address = place::loopback();
+    let address = unique::loopback();
     let [client_addr, peer_addr] =
-        [place::CLIENT_PORT, place::PEER_PORT].map(|port| format!("{address}:{port}"));
+        [unique::CLIENT_PORT, unique::PEER_PORT].map(|port| format!("{address}:{port}"));
     let member = format!("{name}={peer_addr}");
     let printed = cluster
         .kvcli(["member"].iter().chain(args).copied().chain([member.as_str()]))
@@ -179,7 +179,7 @@ fn the_last_member_cannot_be_removed() {
 fn an_invalid_change_or_one_that_loses_the_quorum_is_refused_with_a_reason() {
     let mut cluster = Cluster::start(3);
     let at = |number: usize| cluster.nodes[number].peer_addr.clone();
-    let (taken, free) = (at(0), format!("{}:7217", place::loopback()));
+    let (taken, free) = (at(0), format!("{}:7217", unique::loopback()));
     let refused = |cluster: &Cluster, args: &[&str], words: &str| {
         let ran = cluster.kvcli(["member"].iter().chain(args)).expect_code(1);
         assert!(ran.stderr.contains(words), "{args:?}\n{ran}");

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, CommandOutput, host, place, process, programs, wait_for};
+use tests::{Cluster, CommandOutput, host, process, programs, unique, wait_for};
 
 #[test]
 fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
@@ -16,7 +16,7 @@ fn prometheus_scrapes_all_nodes_and_evaluates_every_alert() {
     cluster.serve_http();
     cluster.start_all();
     cluster.wait_healthy();
-    let (dir, address) = (place::directory(), format!("{}:9090", place::loopback()));
+    let (dir, address) = (unique::directory(), format!("{}:9090", unique::loopback()));
     let targets: Vec<String> = (0..3).map(|number| cluster.http_addr(number)).collect();
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: \

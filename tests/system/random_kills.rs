@@ -66,7 +66,7 @@ impl Register {
 }
 
 /// Injects the faults; returns their number.
-fn storm(cluster: &mut Cluster, random: &mut fastrand::Rng) -> usize {
+fn inject_faults(cluster: &mut Cluster, random: &mut fastrand::Rng) -> usize {
     let (start, size, mut faults) = (Instant::now(), cluster.nodes.len(), 0);
     while start.elapsed().as_secs() < effort::share(LENGTH_S) || faults <= FAULTS_MIN {
         let_pass(Duration::from_millis(random.u64(100..700)));
@@ -108,7 +108,7 @@ fn kill_at_random(size: usize) {
         for endpoints in readers {
             scope.spawn(move || register.read(&endpoints));
         }
-        let faults = storm(&mut cluster, &mut random);
+        let faults = inject_faults(&mut cluster, &mut random);
         load.wait_progress(30); // it gets well again
         wait_until("enough has happened, on a slow machine too", 4 * WAIT_MAX, || {
             [&register.done, &register.reads]
@@ -119,12 +119,12 @@ fn kill_at_random(size: usize) {
         register.stop.store(true, Ordering::SeqCst);
         faults
     });
-    let account = load.stop();
+    let history = load.stop();
     cluster.wait_healthy();
-    account.check_all(&cluster.endpoints());
+    history.check_all(&cluster.endpoints());
     cluster.wait_equal();
     let (done, writes, reads) =
-        (account.done(), register.done.into_inner(), register.reads.into_inner());
+        (history.done(), register.done.into_inner(), register.reads.into_inner());
     host::report(format!(
         "{size} nodes, {faults} faults: {done} appends, {writes} register writes, {reads} reads"
     ));

@@ -5,10 +5,10 @@ use std::process::Stdio;
 
 use nix::sys::signal::Signal;
 use tests::cli::{CommandOutput, LONG_TIMEOUT, kvcli_command};
-use tests::{Cluster, host, place, process, programs, wait_for};
+use tests::{Cluster, host, process, programs, unique, wait_for};
 
 /// Everything below a directory.
-fn left_in(dir: &Path) -> Vec<PathBuf> {
+fn files_below(dir: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(dir)
         .expect("a directory")
         .map(|entry| entry.expect("an entry").path())
@@ -17,7 +17,7 @@ fn left_in(dir: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn a_demo_without_a_terminal_checks_its_result_and_leaves_nothing() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let mut command = kvcli_command(["demo"]);
     command.env("TMPDIR", dir.path());
     let ran = CommandOutput::run(command, b"").expect_code(0);
@@ -25,13 +25,13 @@ fn a_demo_without_a_terminal_checks_its_result_and_leaves_nothing() {
     for words in ["n1", "n2", "n3", "leads after", "0 lost, 0 doubled", "stopped; nothing left"] {
         assert!(text.contains(words), "no {words:?} in\n{text}");
     }
-    assert_eq!(left_in(dir.path()), Vec::<PathBuf>::new());
+    assert_eq!(files_below(dir.path()), Vec::<PathBuf>::new());
     assert!(!running_with(dir.path()), "a process of the demonstration still runs");
 }
 
 #[test]
 fn the_nodes_of_a_killed_demo_end_too() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let mut command = kvcli_command(["demo", "--keep"]);
     command
         .arg(dir.path().join("kept"))
@@ -63,8 +63,8 @@ fn running_with(dir: &Path) -> bool {
 
 #[test]
 fn kvnode_dev_starts_one_node_that_serves_at_once_and_stops_with_0() {
-    let dir = place::directory();
-    let address = format!("{}:{}", place::loopback(), place::CLIENT_PORT);
+    let dir = unique::directory();
+    let address = format!("{}:{}", unique::loopback(), unique::CLIENT_PORT);
     let mut command = programs::command(programs::kvnode());
     command.args(["dev", "--listen-client", &address]).env("TMPDIR", dir.path());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -76,7 +76,7 @@ fn kvnode_dev_starts_one_node_that_serves_at_once_and_stops_with_0() {
     );
     process::signal(&node, Signal::SIGTERM);
     assert_eq!(node.wait().expect("it ends").code(), Some(0));
-    assert_eq!(left_in(dir.path()), Vec::<PathBuf>::new(), "its directory was temporary");
+    assert_eq!(files_below(dir.path()), Vec::<PathBuf>::new(), "its directory was temporary");
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn the_commands_of_the_guide_for_three_nodes_work() {
 /// Runs the commands of a page in one shell; they must succeed and leave no process. They get a
 /// free address, because a real node may use that of the page.
 fn run_commands(commands: &str) -> CommandOutput {
-    let (address, dir) = (place::loopback(), place::directory());
+    let (address, dir) = (unique::loopback(), unique::directory());
     let commands = commands.replace("127.0.0.1", &address.to_string());
     let script = format!("set -eux\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
     let bin = programs::kvcli().parent().expect("a directory").to_owned();
@@ -174,7 +174,7 @@ fn run_commands(commands: &str) -> CommandOutput {
     command
         .env("PATH", path)
         .env("KVCLI_TIMEOUT", LONG_TIMEOUT)
-        .env("KVCLI_ENDPOINTS", format!("{address}:{}", place::CLIENT_PORT));
+        .env("KVCLI_ENDPOINTS", format!("{address}:{}", unique::CLIENT_PORT));
     let ran = CommandOutput::run(command, b"").expect_code(0);
     assert!(!running_with(dir.path()), "{ran}");
     ran
@@ -185,7 +185,7 @@ fn run_commands(commands: &str) -> CommandOutput {
 #[test]
 fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let dockerfile = include_str!("../../packaging/Dockerfile");
-    let (address, dir) = (place::loopback(), place::directory());
+    let (address, dir) = (unique::loopback(), unique::directory());
     let data = dir.path().join("data");
     let words = |start: &str| -> Vec<String> {
         let line = dockerfile
@@ -200,7 +200,7 @@ fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
         .find_map(|line| line.strip_prefix("ENV "))
         .expect("ENV")
         .replace("/data", data.to_str().expect("text"));
-    let member = format!("n1={address}:{}", place::PEER_PORT);
+    let member = format!("n1={address}:{}", unique::PEER_PORT);
     let certs = dir.path().join("certs");
     let mut make = programs::command(programs::kvnode());
     make.args(["certs", "init", "--cluster", &member, "--certs-dir"]).arg(&certs);
@@ -227,7 +227,7 @@ fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let is_healthy = || command(&words("HEALTHCHECK --start-period=5m CMD "));
     CommandOutput::run(is_healthy(), b"").expect_code(3);
     let check = [&node[..], &["config", "check"].map(str::to_owned)].concat();
-    let client_addr = format!("{address}:{}", place::CLIENT_PORT);
+    let client_addr = format!("{address}:{}", unique::CLIENT_PORT);
     let mut check = command(&check);
     check.env("KVNODE_ADVERTISE_CLIENT", &client_addr);
     CommandOutput::run(check, b"").expect_code(0);
@@ -253,7 +253,7 @@ fn systemd_accepts_the_unit_file() {
     let text = std::fs::read_to_string(&unit).expect("the unit file");
     // `verify` requires the program at the path in the unit, so the path is replaced by that of the
     // build.
-    let dir = place::directory();
+    let dir = unique::directory();
     let kvnode = programs::kvnode();
     let installed = text
         .split_whitespace()

@@ -1,7 +1,7 @@
 //! The scripts of docs/guide/recipes.md.
 
 use tests::cli::{CommandOutput, LONG_TIMEOUT};
-use tests::{Cluster, place, programs};
+use tests::{Cluster, programs, unique};
 
 /// Runs the script under this heading, and then some commands that wait for its effect; returns
 /// what it has written, which they find in `output`.
@@ -11,7 +11,7 @@ fn run(heading: &str, then: &str) -> String {
         page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section");
     let script = section.split("```").nth(1).expect("its script").trim_start_matches("sh\n");
     assert!(script.lines().count() <= 10, "a recipe is short");
-    let (cluster, dir) = (Cluster::start(1), place::directory());
+    let (cluster, dir) = (Cluster::start(1), unique::directory());
     let bin = programs::kvcli().parent().expect("a directory").to_owned();
     let mut command = programs::command("bash");
     command

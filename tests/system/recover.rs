@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use raft::Index;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, CommandOutput, place, programs};
+use tests::{Cluster, CommandOutput, programs, unique};
 use wire::{CallId, Frame, Hello, Op, RefusedReason, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
@@ -139,7 +139,7 @@ fn a_running_node_and_a_missing_or_damaged_directory_are_refused_with_the_reason
     cluster.signal(0, Signal::SIGTERM);
     assert_eq!(cluster.wait_end(0).code(), Some(0));
     for args in [&action[..], &[]] {
-        recover(&[&place::directory().path().join("n9")], args)
+        recover(&[&unique::directory().path().join("n9")], args)
             .expect_code(78)
             .expect_output(&["n9 was never initialised"]);
     }

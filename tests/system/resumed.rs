@@ -15,7 +15,7 @@ pub(crate) fn finish_line(ran: &CommandOutput) -> String {
 }
 
 /// Runs the printed line in a shell.
-pub(crate) fn paste(line: &str) -> CommandOutput {
+pub(crate) fn run_in_shell(line: &str) -> CommandOutput {
     let kvcli = programs::kvcli();
     let path = format!(
         "{}:{}",
@@ -38,7 +38,7 @@ enum Interruption {
 /// Runs the line twice, and checks the value each time.
 fn settle_twice(line: &str, value: impl Fn() -> Vec<u8>) {
     for _ in 0..2 {
-        paste(line).expect_code(0);
+        run_in_shell(line).expect_code(0);
         assert_eq!(String::from_utf8_lossy(&value()), "before,once,", "{line}");
     }
 }
@@ -122,8 +122,9 @@ fn done_unheard_then_settled(meanwhile: Interruption) {
     kvcli(&["wait", "--all"]).expect_code(0);
     kvcli(&["append", "k", "before,"]).expect_code(0);
 
-    let line =
-        finish_line(&proxies.unheard(|| kvcli(&["append", "k", "once,", "--timeout", "1s"])));
+    let line = finish_line(
+        &proxies.with_lost_reply(|| kvcli(&["append", "k", "once,", "--timeout", "1s"])),
+    );
     wait_until("it takes effect, or this test shows nothing", WAIT_MAX, || {
         value() == b"before,once,"
     });

@@ -18,8 +18,8 @@ const KEYS: usize = 96;
 /// `--max-log-bytes`: above it a snapshot is due.
 const MAX_LOG: usize = MIB;
 
-const NO_ROOM: &str = "disk full, cannot write a snapshot";
-const ROOM_AGAIN: &str = "a snapshot was written: the disk has free space again";
+const DISK_FULL: &str = "disk full, cannot write a snapshot";
+const DISK_FREE: &str = "a snapshot was written: the disk has free space again";
 
 fn prepare(size: usize) -> Cluster {
     let mut cluster = Cluster::prepare(size);
@@ -118,7 +118,7 @@ fn without_space_for_a_snapshot_only_deletes_are_accepted_and_nothing_is_lost() 
     let before = number_of(&cluster, 0, "snapshot_index");
 
     // Enough for the log, and too little for another snapshot.
-    disk.fill_but(3 * MIB as u64);
+    disk.fill_except(3 * MIB as u64);
     for start in 1..=2 {
         wait_until("it says so", WAIT_MAX, || {
             cluster.log(0).matches("the disk is full").count() == start
@@ -173,10 +173,10 @@ fn a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catche
     let disk = SmallDisk::mount(&cluster.nodes[number].data_dir, 32 * MIB);
     cluster.nodes[number].wrapper = disk.wrapper();
     // Half of the snapshot.
-    disk.fill_but((3 * MIB) as u64);
+    disk.fill_except((3 * MIB) as u64);
     cluster.start_node(number);
     let pid = cluster.pid(number);
-    wait_until("it says so", WAIT_MAX, || cluster.log(number).contains(NO_ROOM));
+    wait_until("it says so", WAIT_MAX, || cluster.log(number).contains(DISK_FULL));
     assert_eq!(acknowledged.put(&mut client, KEYS..2 * KEYS), None);
     // After its restart the node may not know yet that the last entries are committed.
     let still = number_of(&cluster, number, "applied_index");
@@ -185,7 +185,7 @@ fn a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catche
         "{name} holds {still} and had {applied}, without room for what lies between"
     );
     assert_eq!(
-        cluster.log(number).matches(NO_ROOM).count(),
+        cluster.log(number).matches(DISK_FULL).count(),
         1,
         "it is said once\n{}",
         cluster.log(number)
@@ -196,7 +196,7 @@ fn a_follower_without_space_for_a_snapshot_does_not_hinder_the_others_and_catche
     assert_eq!(cluster.pid(number), pid, "it never stopped");
     // A node writes its log lines at the end of a turn, after its replies.
     wait_until("it says so", WAIT_MAX, || {
-        [ROOM_AGAIN, "caught up"].iter().all(|line| cluster.log(number).contains(line))
+        [DISK_FREE, "caught up"].iter().all(|line| cluster.log(number).contains(line))
     });
     acknowledged.check(&mut client);
 }

@@ -48,7 +48,7 @@ fn snapshot_index(cluster: &Cluster, number: usize) -> u64 {
 
 /// Stops a node, writes until the logs of the others no longer contain the entries that it needs,
 /// and starts it again.
-fn away(
+fn fall_behind(
     cluster: &mut Cluster,
     number: usize,
     mut leave: impl FnMut(&mut Cluster),
@@ -76,9 +76,9 @@ fn away(
         load.wait_progress(20); // whatever is sent to it, the others serve
         if cluster.log(number).contains("caught up") { Ok(()) } else { Err(cluster.log(number)) }
     });
-    let account = load.stop();
+    let history = load.stop();
     cluster.wait_equal();
-    account.check_all(&cluster.endpoints_of([number]));
+    history.check_all(&cluster.endpoints_of([number]));
     check_all(cluster, 0..20, "first");
     check_all(cluster, 20..300, "second");
 }
@@ -87,7 +87,7 @@ fn away(
 fn a_node_that_was_down_catches_up_with_a_snapshot_while_the_others_serve() {
     let mut cluster = cluster(3, "16KiB");
     let victim = cluster.follower();
-    away(
+    fall_behind(
         &mut cluster,
         victim,
         |cluster| cluster.kill(victim),
@@ -107,7 +107,12 @@ fn a_leader_that_was_paused_catches_up_with_a_snapshot_while_the_others_serve() 
     let victim = cluster.leader();
     // A node that is only paused may find the missing entries in its sockets, because the leader
     // went on sending to it.
-    away(&mut cluster, victim, |cluster| cluster.cut_off(victim), |cluster| cluster.resume(victim));
+    fall_behind(
+        &mut cluster,
+        victim,
+        |cluster| cluster.cut_off(victim),
+        |cluster| cluster.resume(victim),
+    );
 }
 
 #[test]
@@ -131,7 +136,12 @@ fn a_scan_of_a_state_replaced_by_a_snapshot_is_lost_and_gets_no_page_of_another_
         other => panic!("{other:?} answers no scan"),
     };
     let before = page(asked(&scan));
-    away(&mut cluster, victim, |cluster| cluster.pause(victim), |cluster| cluster.resume(victim));
+    fall_behind(
+        &mut cluster,
+        victim,
+        |cluster| cluster.pause(victim),
+        |cluster| cluster.resume(victim),
+    );
     // If the new state numbered its scans from 1 again, a new scan would get the number of the old
     // one.
     let after = loop {
@@ -209,11 +219,11 @@ fn the_log_stays_short_under_load_and_the_term_does_not_change() {
             assert!(log_bytes <= 8 * MAX, "{} has a log of {log_bytes} bytes", node.name);
         }
     }
-    let account = load.stop();
+    let history = load.stop();
     host::report(format!(
         "the longest of 60 samples under load: {longest} bytes of log at --max-log-bytes {MAX}"
     ));
-    account.check_all(&cluster.endpoints());
+    history.check_all(&cluster.endpoints());
     cluster.wait_equal();
     let status = cluster.status();
     assert_eq!(status.term(), term, "the leader was never held up for an election timeout");
@@ -242,10 +252,10 @@ fn acknowledged_appends_survive_sigkill_while_snapshots_are_taken() {
             cluster.start_node(victim);
         }
     }
-    let account = load.stop();
+    let history = load.stop();
     cluster.wait_healthy();
     cluster.wait_equal();
-    account.check_all(&cluster.endpoints());
+    history.check_all(&cluster.endpoints());
     assert!(snapshot_index(&cluster, 0) > 100);
 }
 

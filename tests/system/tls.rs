@@ -151,7 +151,7 @@ fn a_cluster_with_tls_serves_only_those_with_a_certificate() {
     secure.kvcli(&["status"]).expect_code(0);
 
     // A new member joins with TLS.
-    let (address, dir) = (tests::place::loopback(), secure.cluster.path().join("n4"));
+    let (address, dir) = (tests::unique::loopback(), secure.cluster.path().join("n4"));
     secure.certs(["node", "n4", &address.to_string()]);
     secure.kvcli(&["member", "add", &format!("n4={address}:7217")]).expect_code(0);
     let join = |files: &[String]| {

@@ -10,7 +10,7 @@ use tests::Cluster;
 use tests::wait::WAIT_MAX;
 
 const ACCOUNTS: usize = 4;
-const TELLERS: usize = 6;
+const CLIENTS: usize = 6;
 const TRANSFERS: usize = 40;
 
 fn clerk(endpoints: &str) -> Clerk {
@@ -23,7 +23,7 @@ fn amount(value: Option<Vec<u8>>) -> i64 {
 }
 
 /// Moves money between accounts; returns how often there was not enough.
-fn teller(endpoints: &str, number: usize) -> usize {
+fn transfer_money(endpoints: &str, number: usize) -> usize {
     let clerk = clerk(endpoints);
     let transfer = |step: usize| {
         let (from, to) = ((number + step) % ACCOUNTS, (number + 2 * step + 1) % ACCOUNTS);
@@ -54,10 +54,10 @@ fn the_sum_of_all_accounts_never_changes() {
     for account in 0..ACCOUNTS {
         clerk.put(format!("account/{account}"), "100").expect("it serves");
     }
-    let tellers: Vec<_> = (0..TELLERS).map(|number| (endpoints.clone(), number)).collect();
+    let tellers: Vec<_> = (0..CLIENTS).map(|number| (endpoints.clone(), number)).collect();
     let tellers: Vec<_> = tellers
         .into_iter()
-        .map(|(endpoints, number)| thread::spawn(move || teller(&endpoints, number)))
+        .map(|(endpoints, number)| thread::spawn(move || transfer_money(&endpoints, number)))
         .collect();
     let mut has_crashed = false;
     while !tellers.iter().all(thread::JoinHandle::is_finished) {
@@ -76,9 +76,11 @@ fn the_sum_of_all_accounts_never_changes() {
         // sleeps because the tellers need the processor, too
         thread::sleep(Duration::from_millis(5));
     }
-    let poor: usize =
-        tellers.into_iter().map(|teller| teller.join().expect("no transfer fails")).sum();
-    assert!(poor < TELLERS * TRANSFERS, "no money was moved");
+    let poor: usize = tellers
+        .into_iter()
+        .map(|transfer_money| transfer_money.join().expect("no transfer fails"))
+        .sum();
+    assert!(poor < CLIENTS * TRANSFERS, "no money was moved");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tests::cli::CommandOutput;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, place};
+use tests::{Cluster, unique};
 use wire::{AccessToken, Hello, Kind, Refused, RefusedReason};
 
 /// Runs `kvcli` as the user with this token.
@@ -290,7 +290,7 @@ fn wrong_tokens_are_refused_logged_once_and_lock_out_no_neighbour() {
 
 #[test]
 fn a_token_is_not_sent_to_another_machine_without_tls() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let file = dir.path().join("token");
     std::fs::write(&file, "x".repeat(64)).expect("a file");
     // An address for documentation, which nobody has.

@@ -10,18 +10,18 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, process, wait_until};
 
 /// A `kvcli watch` that runs.
-struct Watching {
+struct WatchProcess {
     child: Child,
     output: BufReader<ChildStdout>,
 }
 
-impl Watching {
-    fn start(cluster: &Cluster, args: &[&str]) -> Watching {
+impl WatchProcess {
+    fn start(cluster: &Cluster, args: &[&str]) -> WatchProcess {
         let mut command = cluster.kvcli_command(&cluster.endpoints(), [&["watch"], args].concat());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = process::spawn(command).expect("it starts");
         let output = BufReader::new(child.stdout.take().expect("a pipe"));
-        Watching { child, output }
+        WatchProcess { child, output }
     }
 
     fn lines(&mut self, count: usize) -> Vec<String> {
@@ -59,7 +59,7 @@ fn resume(errors: &str) -> String {
 fn changes_are_printed_at_once_and_the_next_watch_resumes_behind_them() {
     let cluster = Cluster::start(1);
     cluster.kvcli(["put", "k/a", "old"]).expect_code(0);
-    let mut watching = Watching::start(&cluster, &["k/", "--with-state"]);
+    let mut watching = WatchProcess::start(&cluster, &["k/", "--with-state"]);
     assert_eq!(watching.lines(3), ["state", "exists\tk/a\told", "complete"]);
     for (args, line) in [
         (&["put", "k/a", "1\n"][..], "put\tk/a\t1\\n"),
@@ -106,7 +106,7 @@ fn changes_are_printed_at_once_and_the_next_watch_resumes_behind_them() {
 fn a_reader_that_does_not_read_stops_nobody_and_misses_nothing() {
     let cluster = Cluster::start(1);
     for (prefix, count, value_len) in [("long", 100, 10_000), ("short", 10_000, 100)] {
-        let mut watching = Watching::start(&cluster, &[prefix, "--with-state"]);
+        let mut watching = WatchProcess::start(&cluster, &[prefix, "--with-state"]);
         assert_eq!(watching.lines(2), ["state", "complete"]);
         let (keys, value) =
             ((0..count).map(|number| format!("{prefix}{number:05}")), "v".repeat(value_len));
@@ -140,9 +140,9 @@ fn a_reader_that_does_not_read_stops_nobody_and_misses_nothing() {
 #[test]
 fn a_watch_ends_when_its_reader_has_ended() {
     let cluster = Cluster::start(1);
-    let mut watching = Watching::start(&cluster, &["--with-state"]);
+    let mut watching = WatchProcess::start(&cluster, &["--with-state"]);
     assert_eq!(watching.lines(2), ["state", "complete"]);
-    let Watching { child, output } = watching;
+    let WatchProcess { child, output } = watching;
     drop(output);
     let ended = child.wait_with_output().expect("it ends");
     assert_eq!((ended.status.code(), ended.stderr.as_slice()), (Some(141), &b""[..]));
@@ -164,7 +164,7 @@ fn a_position_that_does_not_exist_or_is_no_longer_kept_has_its_own_code() {
     cluster.start_node(0);
     cluster.wait_healthy();
     cluster.kvcli(["watch", "--since", "1"]).expect_code(7).expect_output(&["no longer kept"]);
-    let mut watching = Watching::start(&cluster, &["--since=1", "--with-state"]);
+    let mut watching = WatchProcess::start(&cluster, &["--since=1", "--with-state"]);
     assert_eq!(watching.lines(3), ["state", "exists\tk\t1", "complete"]);
 }
 
@@ -196,7 +196,7 @@ fn a_command_can_end_the_watch_and_a_signal_ends_a_command_that_hangs() {
     assert_eq!(resume(&ran.stderr), position.to_string());
     assert_eq!(text(ran), "a\nb\n");
     for signal in [Signal::SIGINT, Signal::SIGTERM] {
-        let mut watching = Watching::start(
+        let mut watching = WatchProcess::start(
             &cluster,
             &["--since=1", "--exec", "sh -c 'echo $$; exec sleep 1000'; true"],
         );

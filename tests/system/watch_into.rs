@@ -11,7 +11,7 @@ use std::{fs, thread};
 use clerk::{Op, Range};
 use nix::sys::signal::Signal;
 use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, place, process, wait_for};
+use tests::{Cluster, process, unique, wait_for};
 
 /// The files below a directory, with their contents, without the list of kvcli.
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
@@ -35,7 +35,7 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
 #[test]
 fn a_directory_is_correct_after_a_kill_at_any_moment() {
     let cluster = Cluster::start(1);
-    let parent = place::directory();
+    let parent = unique::directory();
     let dir = parent.path().join("dir");
     let watch = |args: &[&str]| {
         let mut command = cluster.kvcli_command(&cluster.endpoints(), ["watch", "p/", "--into"]);
@@ -97,7 +97,7 @@ fn a_directory_is_correct_after_a_kill_at_any_moment() {
 #[test]
 fn a_command_runs_after_the_start_and_after_changes() {
     let cluster = Cluster::start(1);
-    let dir = place::directory();
+    let dir = unique::directory();
     let (config, seen) = (dir.path().join("config"), dir.path().join("seen"));
     cluster.kvcli_reading(b"put app/a 1\nput app/b/c 2\nput other 3\n", ["txn"]).expect_code(0);
     let copy = format!(
@@ -128,7 +128,7 @@ fn a_command_runs_after_the_start_and_after_changes() {
 #[test]
 fn keys_that_cannot_be_files_are_named_and_a_directory_of_others_is_refused() {
     let cluster = Cluster::start(1);
-    let dir = place::directory();
+    let dir = unique::directory();
     let documents = br#"{"key": "a\u0000b", "value": "1"}
 {"key": "../x", "value": "1"}
 {"key": "a//b", "value": "1"}

@@ -568,7 +568,7 @@ fn unfinished(ran: &CommandOutput) -> Option<String> {
 }
 
 /// The missing facility, if a test was skipped because of it.
-fn lacking(stdout: &str) -> Option<String> {
+fn missing_facility(stdout: &str) -> Option<String> {
     stdout.lines().find_map(|line| Some(line.split_once(host::SKIPPED)?.1.to_owned()))
 }
 
@@ -578,7 +578,7 @@ fn judge(ran: &CommandOutput) -> Verdict {
     if let Some(why) = unfinished(ran) {
         return Verdict::Wrong(why);
     }
-    if let (Some(0), Some(what)) = (ran.code, lacking(&ran.stdout)) {
+    if let (Some(0), Some(what)) = (ran.code, missing_facility(&ran.stdout)) {
         return Verdict::NotHere(what);
     }
     match (ran.code, failed.as_slice()) {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::traces::Traces;
+use crate::leftovers::Leftovers;
 use crate::{cargo, root, shell, target_dir, workspace};
 
 pub(crate) fn run(install: bool, full: bool, seed: u64, args: &[String]) -> Result<()> {
@@ -25,8 +25,9 @@ pub(crate) fn run(install: bool, full: bool, seed: u64, args: &[String]) -> Resu
     if !full {
         command.envs([("KVRAFT_QUICK", "1"), ("PROPTEST_CASES", "26")]);
     }
-    let traces = || Traces::take(&root(), &target_dir(), &temp, &format!("KVRAFT_RUN={name}"));
-    let before = traces();
+    let leftovers =
+        || Leftovers::take(&root(), &target_dir(), &temp, &format!("KVRAFT_RUN={name}"));
+    let before = leftovers();
     let tested = shell::run(&mut command);
 
     let notes = std::fs::read_to_string(&notes_file)?;
@@ -42,10 +43,10 @@ pub(crate) fn run(install: bool, full: bool, seed: u64, args: &[String]) -> Resu
     // Some processes look now and then whether their test still runs, and there is no notification
     // of their end.
     let start = Instant::now();
-    while !traces().new_since(&before).is_empty() && start.elapsed() < Duration::from_secs(30) {
+    while !leftovers().new_since(&before).is_empty() && start.elapsed() < Duration::from_secs(30) {
         std::thread::sleep(Duration::from_millis(100));
     }
-    let left = traces().new_since(&before);
+    let left = leftovers().new_since(&before);
     ensure!(left.is_empty(), "the tests have left behind:\n{}", left.join("\n"));
     std::fs::remove_dir_all(&temp)?;
     println!("{}", verdict(&notes, install)?);

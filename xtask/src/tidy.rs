@@ -13,7 +13,7 @@ pub(crate) fn run() -> Result<()> {
     for (path, text) in &sources {
         // This file contains the forbidden words.
         if path != "xtask/src/tidy.rs" {
-            look(path, text, &mut findings);
+            check_file(path, text, &mut findings);
         }
     }
     if !findings.is_empty() {
@@ -29,7 +29,7 @@ pub(crate) fn sources() -> Result<Vec<(String, String)>> {
     paths.map(|path| crate::read(&path).map(|text| (path, text))).collect()
 }
 
-fn look(path: &str, text: &str, findings: &mut Vec<String>) {
+fn check_file(path: &str, text: &str, findings: &mut Vec<String>) {
     let lines: Vec<&str> = text.lines().collect();
     let literals = lines_of_long_literals(text);
     let is_test = path.starts_with("tests/") || path.contains("/tests/");
@@ -80,7 +80,7 @@ mod tests {
 
     fn findings(path: &str, text: &str) -> usize {
         let mut findings = Vec::new();
-        look(path, text, &mut findings);
+        check_file(path, text, &mut findings);
         findings.len()
     }
 

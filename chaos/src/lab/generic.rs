@@ -90,7 +90,7 @@ impl Client {
     fn own_key(mut self) -> Result<usize, Failure> {
         let key = self.number.to_string();
         self.caller.put(&key, "", false)?;
-        while self.goes_on() {
+        while self.continues() {
             if self.random.bool() {
                 self.append(&key)?;
             } else {
@@ -103,7 +103,7 @@ impl Client {
     /// 50 % appends, 5 % puts, 45 % reads, of all clients' keys.
     /// Returns the number of appends.
     fn any_key(mut self) -> Result<usize, Failure> {
-        while self.goes_on() {
+        while self.continues() {
             let key = self.random.usize(..self.all).to_string();
             match self.random.u32(..100) {
                 0..50 => self.append(&key)?,
@@ -120,8 +120,8 @@ impl Client {
 
     /// A client goes on until the end of the load, and on a slow machine until it has made the
     /// minimum of writes.
-    fn goes_on(&self) -> bool {
-        !self.stop.came() || self.written < WRITES_MIN
+    fn continues(&self) -> bool {
+        !self.stop.is_set() || self.written < WRITES_MIN
     }
 
     fn append(&mut self, key: &str) -> Result<(), Failure> {

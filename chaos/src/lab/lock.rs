@@ -68,13 +68,13 @@ impl Holder {
 
     /// Clients go on until the end of the load; one of them goes on until it has held the lock,
     /// even on a slow machine.
-    fn goes_on(&self, stop: &Stop) -> bool {
-        !stop.came() || (self.number == 0 && self.entries == 0)
+    fn continues(&self, stop: &Stop) -> bool {
+        !stop.is_set() || (self.number == 0 && self.entries == 0)
     }
 
     /// Tries to take the lock until the end of the load; returns whether it was taken.
     fn take(&mut self, stop: &Stop) -> Result<bool, Failure> {
-        while self.goes_on(stop) {
+        while self.continues(stop) {
             let seen = self.caller.get(LOCK)?;
             let is_free = seen.as_ref().is_none_or(|(_, value)| value.starts_with(b"free"));
             if is_free {

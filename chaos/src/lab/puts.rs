@@ -35,13 +35,13 @@ pub(crate) fn run(parameters: &Parameters, length: Length, seed: u64) -> Result<
                 random,
                 stop: stop.clone(),
             };
-            clients.push(stage.spawn(["c1", "c2"][number % 2], move || client.fight())?);
+            clients.push(stage.spawn(["c1", "c2"][number % 2], move || client.contend())?);
         }
-        for told in stage.round(parameters, length.load, &stop, clients)? {
+        for counts in stage.round(parameters, length.load, &stop, clients)? {
             all = PutCounts {
-                done: all.done + told.done,
-                refused: all.refused + told.refused,
-                maybe: all.maybe + told.maybe,
+                done: all.done + counts.done,
+                refused: all.refused + counts.refused,
+                maybe: all.maybe + counts.maybe,
             };
         }
         let mut independent = stage.client(parameters.clients);
@@ -81,11 +81,11 @@ struct Client {
 }
 
 impl Client {
-    fn fight(mut self) -> Result<PutCounts, Failure> {
-        let mut told = PutCounts::default();
+    fn contend(mut self) -> Result<PutCounts, Failure> {
+        let mut counts = PutCounts::default();
         let mut writes = 0;
         // On a slow machine a client goes on until at least one put has succeeded.
-        while !self.stop.came() || told.done == 0 {
+        while !self.stop.is_set() || counts.done == 0 {
             let key = name(self.random.usize(..self.keys));
             let seen = self.caller.get(&key)?;
             let version = seen.as_ref().map_or(0, |(version, _)| *version);
@@ -94,7 +94,7 @@ impl Client {
             let ended = self.caller.put_at(&key, seen, mine.clone())?;
             match ended.outcome {
                 Outcome::Ok(Answer::Flag(true)) => {
-                    told.done += 1;
+                    counts.done += 1;
                     if ended.version != Some(version + 1) {
                         return Err(broken(format!(
                             "a put at version {version} made version {:?}",
@@ -111,8 +111,8 @@ impl Client {
                         )));
                     }
                 }
-                Outcome::Ok(Answer::Flag(false)) => told.refused += 1,
-                Outcome::Unknown => told.maybe += 1,
+                Outcome::Ok(Answer::Flag(false)) => counts.refused += 1,
+                Outcome::Unknown => counts.maybe += 1,
                 other => {
                     return Err(broken(format!(
                         "client {}: a put did not finish by retrying: {other:?}",
@@ -121,6 +121,6 @@ impl Client {
                 }
             }
         }
-        Ok(told)
+        Ok(counts)
     }
 }

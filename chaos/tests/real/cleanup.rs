@@ -13,7 +13,7 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tests::wait::{WAIT_MAX, let_pass, wait_until};
-use tests::{CommandOutput, host, place, process, programs};
+use tests::{CommandOutput, host, process, programs, unique};
 
 use crate::up::lacks;
 
@@ -176,7 +176,7 @@ fn killed_at_any_moment_chaos_leaves_nothing_and_the_host_network_is_unchanged()
     let before = outside.look();
     let [kvnode, with, seed] = up_words();
     for round in 0..effort::share(16).max(2) {
-        let dir = place::directory();
+        let dir = unique::directory();
         let dir = dir.path();
         let backend = if random.bool() { "--net=tun" } else { "--net=iptables" };
         let mut command =
@@ -272,7 +272,7 @@ fn a_cluster_ends_with_the_process_given_to_the_option_with() {
     if lacks("a_cluster_ends_with_the_process_given_to_the_option_with") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     let mut sleeper = process::spawn({
         let mut command = Command::new("sleep");
         command.arg("1000");
@@ -301,7 +301,7 @@ fn a_killed_run_leaves_no_processes_or_mounts() {
     let outside = IsolatedHost::new();
     let before = outside.look();
     for faults in ["kill,pause,partition", "crash-loop,wipe,disk-full"] {
-        let out = place::directory();
+        let out = unique::directory();
         let mut command = outside.command(programs::chaos());
         command
             .args([
@@ -345,7 +345,7 @@ fn a_killed_run_leaves_no_processes_or_mounts() {
 
 #[test]
 fn clean_removes_only_files_of_a_cluster() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let dir = dir.path();
     let clean = || {
         CommandOutput::run(crate::up::chaos(&["clean", "--dir", dir.to_str().expect("text")]), b"")
@@ -381,7 +381,7 @@ fn clean_removes_only_files_of_a_cluster() {
 
 #[test]
 fn clean_with_force_does_not_kill_the_process_named_by_a_stale_pid_file() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let dir = dir.path();
     std::fs::write(
         dir.join("undo.jsonl"),

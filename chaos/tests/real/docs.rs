@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use tests::{CommandOutput, place, programs};
+use tests::{CommandOutput, programs, unique};
 
 use crate::up::{lacks, with_us};
 
@@ -18,7 +18,7 @@ fn the_examples_of_the_documentation_work() {
         .map(|rest| rest.split("```").next().expect("a text"))
         .collect();
     assert!(blocks.len() >= 4, "{} blocks", blocks.len());
-    let dir = place::directory();
+    let dir = unique::directory();
     // `set -e` checks the exit code of a command only if no other command follows in the same line.
     let script = format!("set -eux\n{}", blocks.concat());
     let mut command = Command::new("sh");

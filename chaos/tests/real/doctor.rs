@@ -1,7 +1,7 @@
 //! `chaos doctor`.
 
 use serde_json::Value;
-use tests::{CommandOutput, host, place, programs};
+use tests::{CommandOutput, host, programs, unique};
 
 use crate::up::{chaos, lacks};
 
@@ -47,7 +47,7 @@ fn doctor_prints_every_feature_and_what_is_missing_without_it() {
 
 #[test]
 fn a_host_that_cannot_run_a_cluster_is_reported_as_unsupported() {
-    let dir = place::directory();
+    let dir = unique::directory();
     // A program that exists and does not run.
     let file = dir.path().join("kvnode");
     std::fs::write(&file, "").expect("a file");
@@ -80,7 +80,7 @@ fn without_namespaces_nothing_runs_and_no_run_passes() {
         text.lines().any(|line| line.starts_with("namespaces") && line.contains(" no ")),
         "{text}"
     );
-    let dir = place::directory();
+    let dir = unique::directory();
     let (out, dir) =
         (format!("--out={}", dir.path().display()), format!("--dir={}", dir.path().display()));
     inside(&["up", &dir, &kvnode]).expect_code(5);

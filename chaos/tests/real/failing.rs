@@ -9,7 +9,7 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
-use tests::{CommandOutput, place, programs};
+use tests::{CommandOutput, programs, unique};
 
 use crate::up::{Up, chaos, lacks};
 
@@ -160,7 +160,7 @@ fn a_paused_node_that_another_process_resumed_can_be_healed_and_paused_again() {
 
 #[test]
 fn a_cluster_that_cannot_start_is_refused_before_anything_is_created() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let file = dir.path().join("kvnode");
     std::fs::write(&file, "#!/bin/sh\n").expect("a file");
     let up = |dir: &Path, kvnode: &Path| {

@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{CommandOutput, host, place, process, programs};
+use tests::{CommandOutput, host, process, programs, unique};
 
 use crate::up::{chaos, lacks};
 
@@ -69,7 +69,7 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
     if lacks("a_run_injects_its_planned_faults_and_keeps_the_history") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     let out = dir.path().join("runs");
     // This plan kills a leader, so the next one is elected without a timeout.
     let flags = [
@@ -130,7 +130,7 @@ fn no_write_is_lost_while_one_machine_after_the_other_is_replaced() {
     if lacks("no_write_is_lost_while_one_machine_after_the_other_is_replaced") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     expect_pass(
         dir.path(),
         &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=replace", "--seed=4"],
@@ -147,7 +147,7 @@ fn nodes_find_each_other_after_any_number_of_them_has_moved() {
     if lacks("nodes_find_each_other_after_any_number_of_them_has_moved") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     expect_pass(
         dir.path(),
         &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=move", "--seed=4"],
@@ -166,7 +166,7 @@ fn a_new_cluster_of_the_leader_has_every_acknowledged_write() {
     if lacks("a_new_cluster_of_the_leader_has_every_acknowledged_write") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     expect_pass(
         dir.path(),
         &["--nodes=3", "--time=12s", "--clients=6", "--rate=300", "--faults=recover", "--seed=4"],
@@ -185,7 +185,7 @@ fn no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred
     if lacks("no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     let flags = [
         "--nodes=3",
         "--time=12s",
@@ -217,7 +217,7 @@ fn clients_notice_nothing_while_nodes_change_between_two_versions() {
     if lacks("clients_notice_nothing_while_nodes_change_between_two_versions") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     let next = format!("--other-kvnode={}", programs::kvnode_next().display());
     let flags = [
         "--nodes=3",
@@ -240,7 +240,7 @@ fn a_run_without_faults_and_contention_is_inconclusive() {
     if lacks("a_run_without_faults_and_contention_is_inconclusive") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     // With a single client no read is contended, unless its workload settles writes later.
     let flags = [
         "--nodes=1",
@@ -280,7 +280,7 @@ fn an_applied_write_without_a_reply_gets_its_position() {
     if lacks("an_applied_write_without_a_reply_gets_its_position") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     let scenario = lost_replies(dir.path());
     let flags =
         [&scenario, "--nodes=3", "--time=7s", "--clients=8", "--rate=200", "--workload=mixed"];
@@ -323,7 +323,7 @@ fn every_workload_is_checked() {
 }
 
 fn is_judged(workload: &str) {
-    let dir = place::directory();
+    let dir = unique::directory();
     let workload = format!("--workload={workload}");
     // First no node answers for longer than a call's timeout: some outcomes are unknown, and are
     // settled later, at the latest after the last fault. Then a leader is killed: the next one is
@@ -371,7 +371,7 @@ fn ctrl_c_heals_and_keeps_the_history() {
 
 /// Interrupts a run in which replies are lost, and checks its history.
 fn interrupted_history() -> Vec<Value> {
-    let dir = place::directory();
+    let dir = unique::directory();
     let (out, kvnode) = (
         format!("--out={}", dir.path().display()),
         format!("--kvnode={}", programs::kvnode().display()),
@@ -404,7 +404,7 @@ fn the_history_is_checked_even_if_another_process_killed_a_node() {
     if lacks("the_history_is_checked_even_if_another_process_killed_a_node") {
         return;
     }
-    let dir = place::directory();
+    let dir = unique::directory();
     let scenario = dir.path().join("scenario.toml");
     std::fs::write(&scenario, "faults = []\n").expect("a file");
     let (out, kvnode) = (
@@ -450,7 +450,7 @@ fn the_history_is_checked_even_if_another_process_killed_a_node() {
 
 #[test]
 fn a_missing_kvnode_leaves_no_directory_of_a_run() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let out = dir.path().join("runs");
     let words = ["run", &format!("--out={}", out.display()), "--kvnode=no/such/kvnode"];
     CommandOutput::run(chaos(&words), b"").expect_code(64).expect_output(&["no/such/kvnode"]);
@@ -459,7 +459,7 @@ fn a_missing_kvnode_leaves_no_directory_of_a_run() {
 
 #[test]
 fn invalid_scenarios_are_refused_before_anything_starts() {
-    let dir = place::directory();
+    let dir = unique::directory();
     let scenario = dir.path().join("scenario.toml");
     std::fs::write(&scenario, "nodes = 3\nnode = 3\n").expect("a file");
     let scenario = scenario.to_str().expect("text");

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 use tests::wait::{WAIT_MAX, wait_for};
-use tests::{CommandOutput, host, place, programs};
+use tests::{CommandOutput, host, programs, unique};
 
 /// A cluster that `chaos up` has started in its own directory.
 pub(crate) struct Up {
@@ -61,7 +61,7 @@ impl Up {
 
     /// A directory without a running cluster.
     pub(crate) fn nowhere() -> Up {
-        Up { dir: place::directory() }
+        Up { dir: unique::directory() }
     }
 
     /// `chaos up`.

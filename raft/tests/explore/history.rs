@@ -55,8 +55,8 @@ pub(crate) struct History {
 
 type Checked = Result<(), String>;
 
-fn ensure(holds: bool, breach: impl FnOnce() -> String) -> Checked {
-    if holds { Ok(()) } else { Err(breach()) }
+fn ensure(holds: bool, violation: impl FnOnce() -> String) -> Checked {
+    if holds { Ok(()) } else { Err(violation()) }
 }
 
 impl History {

@@ -314,7 +314,9 @@ fn explore(model: Model) {
                 model.sees
             );
         }
-        Err(breach) => panic!("{}: {}\n  {}", model.name, breach.why, breach.way.join("\n  ")),
+        Err(violation) => {
+            panic!("{}: {}\n  {}", model.name, violation.why, violation.path.join("\n  "))
+        }
     }
 }
 

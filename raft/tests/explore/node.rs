@@ -54,7 +54,7 @@ pub(crate) enum Event {
 /// The messages and effects of one step.
 #[derive(Default)]
 pub(crate) struct StepOutput {
-    pub(crate) mails: Vec<InTransit>,
+    pub(crate) in_transit: Vec<InTransit>,
     pub(crate) facts: Vec<Fact>,
     /// A save was begun and has not ended.
     pub(crate) save_is_late: bool,
@@ -171,11 +171,11 @@ impl Node {
             && !self.raft.has_outstanding_save()
     }
 
-    pub(crate) fn receive(&mut self, mail: &InTransit, saves_late: bool) -> StepOutput {
-        self.step(saves_late, |node, _| node.raft.step(mail.from, mail.message.clone()))
+    pub(crate) fn receive(&mut self, packet: &InTransit, saves_late: bool) -> StepOutput {
+        self.step(saves_late, |node, _| node.raft.step(packet.from, packet.message.clone()))
     }
 
-    pub(crate) fn happen(&mut self, event: &Event, saves_late: bool) -> StepOutput {
+    pub(crate) fn handle(&mut self, event: &Event, saves_late: bool) -> StepOutput {
         match event {
             Event::Crash { save_survives } => {
                 if let Some(save) = self.outstanding.take().filter(|_| *save_survives) {
@@ -332,7 +332,7 @@ impl Node {
             if let (Some(candidate), Some(term)) = (candidate, message.term()) {
                 said.facts.push(Fact::Voted { term, voter: from, candidate });
             }
-            said.mails.push(InTransit { from, to, message });
+            said.in_transit.push(InTransit { from, to, message });
         }
     }
 }

@@ -13,14 +13,14 @@ use crate::models::{KINDS, Kind, Model};
 use crate::node::{Event, InTransit, Node, StepOutput};
 
 /// Numbers values; equal ones get the same number.
-struct Numbered<T> {
+struct Interner<T> {
     values: Vec<T>,
     numbers: HashMap<T, u32>,
 }
 
-impl<T: Clone + Eq + Hash> Numbered<T> {
-    fn new() -> Numbered<T> {
-        Numbered { values: Vec::new(), numbers: HashMap::new() }
+impl<T: Clone + Eq + Hash> Interner<T> {
+    fn new() -> Interner<T> {
+        Interner { values: Vec::new(), numbers: HashMap::new() }
     }
 
     fn number(&mut self, value: T) -> u32 {
@@ -46,13 +46,13 @@ enum Input {
 struct Step {
     node: u32,
     /// Sorted.
-    mails: Vec<u32>,
+    in_transit: Vec<u32>,
     facts: Vec<Fact>,
     save_is_late: bool,
 }
 
 /// A state of a node, and its possible events.
-struct Known {
+struct NodeState {
     node: Node,
     events: Vec<u32>,
 }
@@ -63,12 +63,12 @@ struct Cluster {
     history: u32,
     left: [u8; KINDS],
     /// In flight, sorted.
-    mails: Box<[u32]>,
+    in_transit: Box<[u32]>,
 }
 
 /// One event in a cluster.
 #[derive(Clone, Copy)]
-struct Move {
+struct Transition {
     at: u8,
     input: Input,
     save_is_late: bool,
@@ -122,18 +122,18 @@ impl fmt::Display for Searched {
 }
 
 /// A violation, and the shortest sequence of events that leads to it.
-pub(crate) struct Breach {
+pub(crate) struct Violation {
     pub(crate) why: String,
-    pub(crate) way: Vec<String>,
+    pub(crate) path: Vec<String>,
 }
 
-struct Space {
+struct StateSpace {
     model: Model,
-    nodes: Vec<Known>,
+    nodes: Vec<NodeState>,
     node_numbers: HashMap<u128, u32>,
-    mails: Numbered<InTransit>,
-    events: Numbered<Event>,
-    histories: Numbered<History>,
+    in_transit: Interner<InTransit>,
+    events: Interner<Event>,
+    histories: Interner<History>,
     steps: HashMap<(u32, Input, bool), u32>,
     step_values: Vec<Step>,
     matching: HashSet<(u32, u32)>,
@@ -142,16 +142,16 @@ struct Space {
 }
 
 /// Searches until all states were visited, or up to `depth_max` events.
-pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Breach> {
+pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Violation> {
     let begun = Instant::now();
-    let mut space = Space::new(model);
-    let start = space.start().map_err(|why| Breach { why, way: Vec::new() })?;
+    let mut space = StateSpace::new(model);
+    let start = space.start().map_err(|why| Violation { why, path: Vec::new() })?;
     // Clusters are remembered by 64 bits: of 50 million, two share them with a chance of 1 in
     // 15,000, and one of those is then missed.
     let fingerprint =
         |cluster: &Cluster| BuildHasherDefault::<DefaultHasher>::default().hash_one(cluster);
     let mut visited = HashSet::from([fingerprint(&start)]);
-    let mut came_from: Vec<(u32, Option<Move>)> = vec![(0, None)];
+    let mut came_from: Vec<(u32, Option<Transition>)> = vec![(0, None)];
     let mut layer = vec![(0u32, start)];
     let mut searched = Searched { model: model.name, ..Searched::default() };
     while !layer.is_empty() && searched.depth < depth_max {
@@ -159,15 +159,17 @@ pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Breach>
         for (parent, cluster) in &layer {
             for step in space.moves(cluster) {
                 searched.transitions += 1;
-                let breach =
-                    |space: &Space, why| Breach { why, way: space.way(&came_from, *parent, step) };
+                let violation = |space: &StateSpace, why| Violation {
+                    why,
+                    path: space.path(&came_from, *parent, step),
+                };
                 let reached = match space.follow(cluster, step) {
                     Ok(Some(reached)) => reached,
                     Ok(None) => continue,
-                    Err(why) => return Err(breach(&space, why)),
+                    Err(why) => return Err(violation(&space, why)),
                 };
                 if visited.insert(fingerprint(&reached)) {
-                    space.check(&reached).map_err(|why| breach(&space, why))?;
+                    space.check(&reached).map_err(|why| violation(&space, why))?;
                     next.push((
                         u32::try_from(came_from.len()).expect("memory ends before"),
                         reached,
@@ -190,15 +192,15 @@ pub(crate) fn search(model: Model, depth_max: usize) -> Result<Searched, Breach>
     })
 }
 
-impl Space {
-    fn new(model: Model) -> Space {
-        Space {
+impl StateSpace {
+    fn new(model: Model) -> StateSpace {
+        StateSpace {
             model,
             nodes: Vec::new(),
             node_numbers: HashMap::new(),
-            mails: Numbered::new(),
-            events: Numbered::new(),
-            histories: Numbered::new(),
+            in_transit: Interner::new(),
+            events: Interner::new(),
+            histories: Interner::new(),
             steps: HashMap::new(),
             step_values: Vec::new(),
             matching: HashSet::new(),
@@ -210,16 +212,17 @@ impl Space {
     /// The start of the model: its nodes after their start and after the events before the search,
     /// without losses and delays.
     fn start(&mut self) -> Result<Cluster, String> {
-        let nodes = (self.model.nodes)().map(|node| self.know(node));
+        let nodes = (self.model.nodes)().map(|node| self.intern_node(node));
         let history = self.histories.number(History::default());
-        let mut cluster = Cluster { nodes, history, left: [u8::MAX; KINDS], mails: Box::default() };
+        let mut cluster =
+            Cluster { nodes, history, left: [u8::MAX; KINDS], in_transit: Box::default() };
         for (node, event) in self.model.before {
             let input = Input::Event(self.events.number(event.clone()));
             cluster = self.quiet(
                 cluster,
-                Move { at: node - 1, input, save_is_late: false, repeats: false },
+                Transition { at: node - 1, input, save_is_late: false, repeats: false },
             )?;
-            while let Some(first) = cluster.mails.first().copied() {
+            while let Some(first) = cluster.in_transit.first().copied() {
                 let step = self.delivery(first);
                 cluster = self.quiet(cluster, step)?;
             }
@@ -228,22 +231,22 @@ impl Space {
         Ok(Cluster { left: self.model.left.0, ..cluster })
     }
 
-    fn quiet(&mut self, cluster: Cluster, step: Move) -> Result<Cluster, String> {
+    fn quiet(&mut self, cluster: Cluster, step: Transition) -> Result<Cluster, String> {
         let mut without = cluster.clone();
-        if let Input::InTransit(mail) = step.input {
-            without.mails = removed(&cluster.mails, mail);
+        if let Input::InTransit(packet) = step.input {
+            without.in_transit = removed(&cluster.in_transit, packet);
         }
         Ok(self.follow(&cluster, step)?.unwrap_or(without))
     }
 
-    fn know(&mut self, node: Node) -> u32 {
+    fn intern_node(&mut self, node: Node) -> u32 {
         let hash = node.hash();
         if let Some(number) = self.node_numbers.get(&hash) {
             return *number;
         }
         let events = node.events().into_iter().map(|event| self.events.number(event)).collect();
         let number = u32::try_from(self.nodes.len()).expect("memory ends before");
-        self.nodes.push(Known { node, events });
+        self.nodes.push(NodeState { node, events });
         self.node_numbers.insert(hash, number);
         number
     }
@@ -252,26 +255,31 @@ impl Space {
         &self.nodes[number as usize].node
     }
 
-    fn delivery(&self, mail: u32) -> Move {
-        let to = self.mails.get(mail).to;
-        Move { at: place(to), input: Input::InTransit(mail), save_is_late: false, repeats: false }
+    fn delivery(&self, packet: u32) -> Transition {
+        let to = self.in_transit.get(packet).to;
+        Transition {
+            at: place(to),
+            input: Input::InTransit(packet),
+            save_is_late: false,
+            repeats: false,
+        }
     }
 
     /// All possible next events.
-    fn moves(&mut self, cluster: &Cluster) -> Vec<Move> {
+    fn moves(&mut self, cluster: &Cluster) -> Vec<Transition> {
         let left = |kind: Kind| cluster.left[kind as usize] > 0;
         let mut moves = Vec::new();
-        let mut push = |step: Move| {
+        let mut push = |step: Transition| {
             moves.push(step);
             if left(Kind::LateSave) {
-                moves.push(Move { save_is_late: true, ..step });
+                moves.push(Transition { save_is_late: true, ..step });
             }
         };
-        for (at, mail) in cluster.mails.iter().enumerate() {
-            if at == 0 || cluster.mails[at - 1] != *mail {
-                push(self.delivery(*mail));
+        for (at, packet) in cluster.in_transit.iter().enumerate() {
+            if at == 0 || cluster.in_transit[at - 1] != *packet {
+                push(self.delivery(*packet));
                 if left(Kind::Repeat) {
-                    push(Move { repeats: true, ..self.delivery(*mail) });
+                    push(Transition { repeats: true, ..self.delivery(*packet) });
                 }
             }
         }
@@ -290,7 +298,7 @@ impl Space {
                             - cluster.left[Kind::Read as usize];
                         number = self.events.number(Event::Read(ReadId(u64::from(asked) + 1)));
                     }
-                    push(Move {
+                    push(Transition {
                         at,
                         input: Input::Event(number),
                         save_is_late: false,
@@ -304,7 +312,12 @@ impl Space {
                 && wanted.index <= snapshot.last().index
             {
                 let number = self.events.number(Event::Fetch(snapshot.clone()));
-                push(Move { at, input: Input::Event(number), save_is_late: false, repeats: false });
+                push(Transition {
+                    at,
+                    input: Input::Event(number),
+                    save_is_late: false,
+                    repeats: false,
+                });
             }
         }
         moves
@@ -312,24 +325,25 @@ impl Space {
 
     /// The cluster after a move. `None`: it leads to no new state. If a message changes nothing,
     /// the cluster that still has it in transit can reach all states that the one without it can.
-    fn follow(&mut self, cluster: &Cluster, step: Move) -> Result<Option<Cluster>, String> {
-        let Move { at, input, save_is_late, repeats } = step;
+    fn follow(&mut self, cluster: &Cluster, step: Transition) -> Result<Option<Cluster>, String> {
+        let Transition { at, input, save_is_late, repeats } = step;
         let node = cluster.nodes[usize::from(at)];
         let number = self.step(node, input, save_is_late)?;
-        let Step { node: then, mails, facts, save_is_late: is_late } =
+        let Step { node: then, in_transit, facts, save_is_late: is_late } =
             &self.step_values[number as usize];
-        if (*then == node && mails.is_empty() && facts.is_empty()) || *is_late != save_is_late {
+        if (*then == node && in_transit.is_empty() && facts.is_empty()) || *is_late != save_is_late
+        {
             return Ok(None);
         }
         let mut reached = cluster.clone();
         reached.nodes[usize::from(at)] = *then;
         let mut in_flight = match input {
-            Input::InTransit(mail) if !repeats => removed(&cluster.mails, mail).into_vec(),
-            _ => cluster.mails.to_vec(),
+            Input::InTransit(packet) if !repeats => removed(&cluster.in_transit, packet).into_vec(),
+            _ => cluster.in_transit.to_vec(),
         };
-        in_flight.extend(mails);
+        in_flight.extend(in_transit);
         in_flight.sort_unstable();
-        reached.mails = in_flight.into_boxed_slice();
+        reached.in_transit = in_flight.into_boxed_slice();
         let kind = match input {
             Input::Event(event) => self.events.get(event).kind(),
             Input::InTransit(_) => repeats.then_some(Kind::Repeat),
@@ -364,18 +378,19 @@ impl Space {
         }
         let mut then = self.node(node).clone();
         let take = || match input {
-            Input::InTransit(mail) => then.receive(self.mails.get(mail), saves_late),
-            Input::Event(event) => then.happen(self.events.get(event), saves_late),
+            Input::InTransit(packet) => then.receive(self.in_transit.get(packet), saves_late),
+            Input::Event(event) => then.handle(self.events.get(event), saves_late),
         };
-        let StepOutput { mails, facts, save_is_late } = catch_unwind(AssertUnwindSafe(take))
+        let StepOutput { in_transit, facts, save_is_late } = catch_unwind(AssertUnwindSafe(take))
             .map_err(|panic| {
-                let text = panic.downcast_ref::<String>().cloned();
-                text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
-                    .unwrap_or_default()
-            })?;
-        let mut mails: Vec<u32> = mails.into_iter().map(|mail| self.mails.number(mail)).collect();
-        mails.sort_unstable();
-        let step = Step { node: self.know(then), mails, facts, save_is_late };
+            let text = panic.downcast_ref::<String>().cloned();
+            text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+                .unwrap_or_default()
+        })?;
+        let mut in_transit: Vec<u32> =
+            in_transit.into_iter().map(|packet| self.in_transit.number(packet)).collect();
+        in_transit.sort_unstable();
+        let step = Step { node: self.intern_node(then), in_transit, facts, save_is_late };
         let number = u32::try_from(self.step_values.len()).expect("memory ends before");
         self.step_values.push(step);
         self.steps.insert((node, input, saves_late), number);
@@ -404,22 +419,27 @@ impl Space {
     }
 
     /// The events from the start to the cluster at `last` and one move further, as text.
-    fn way(&self, came_from: &[(u32, Option<Move>)], last: u32, step: Move) -> Vec<String> {
-        let mut way = vec![self.notation(step)];
+    fn path(
+        &self,
+        came_from: &[(u32, Option<Transition>)],
+        last: u32,
+        step: Transition,
+    ) -> Vec<String> {
+        let mut path = vec![self.notation(step)];
         let mut at = last;
         while let (parent, Some(step)) = came_from[at as usize] {
-            way.push(self.notation(step));
+            path.push(self.notation(step));
             at = parent;
         }
-        way.reverse();
-        way
+        path.reverse();
+        path
     }
 
-    fn notation(&self, step: Move) -> String {
+    fn notation(&self, step: Transition) -> String {
         let node = NodeId(u64::from(step.at) + 1);
         let mut text = match step.input {
-            Input::InTransit(mail) => {
-                let InTransit { from, to, message } = self.mails.get(mail);
+            Input::InTransit(packet) => {
+                let InTransit { from, to, message } = self.in_transit.get(packet);
                 format!("{from} -> {to} {message}")
             }
             Input::Event(event) => format!("{node} {:?}", self.events.get(event)),
@@ -438,7 +458,7 @@ fn place(node: NodeId) -> u8 {
     u8::try_from(node.0 - 1).expect("three nodes")
 }
 
-fn removed(mails: &[u32], mail: u32) -> Box<[u32]> {
-    let at = mails.binary_search(&mail).expect("it is in flight");
-    [&mails[..at], &mails[at + 1..]].concat().into_boxed_slice()
+fn removed(in_transit: &[u32], packet: u32) -> Box<[u32]> {
+    let at = in_transit.binary_search(&packet).expect("it is in flight");
+    [&in_transit[..at], &in_transit[at + 1..]].concat().into_boxed_slice()
 }

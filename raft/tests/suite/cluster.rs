@@ -113,7 +113,7 @@ impl Cluster {
     }
 
     /// Node 1 of so many: the test sends the messages of the others.
-    pub(crate) fn lone(count: u64, start: Start) -> Cluster {
+    pub(crate) fn node_in_role(count: u64, start: Start) -> Cluster {
         Cluster::build(count, vec![(config(1, 1), start)])
     }
 

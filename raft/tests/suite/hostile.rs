@@ -4,13 +4,13 @@
 use proptest::prelude::*;
 use raft::*;
 
+use crate::builders::*;
 use crate::cluster::{Cluster, Start, meta, start};
 use crate::disk::Snapshot;
-use crate::words::*;
 
 /// Node 1 follows node 2 in term 4; of its log 1, 1, 3 two entries are committed.
 fn follower() -> Cluster {
-    let mut cluster = lone(RoleName::Follower, 3, start(4, &[1, 1, 3], 2));
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(4, &[1, 1, 3], 2));
     cluster.step(1, 2, heartbeat(4, 2));
     cluster.queue.clear();
     cluster
@@ -27,7 +27,7 @@ fn assert_ignores(mut cluster: Cluster, from: u64, message: Message) {
     let before = state(&cluster);
     cluster.step(1, from, message.clone());
     assert_eq!(state(&cluster), before, "{message}");
-    assert_eq!(said(&mut cluster), [], "{message}");
+    assert_eq!(sent_messages(&mut cluster), [], "{message}");
 }
 
 #[test]
@@ -59,9 +59,13 @@ fn an_append_that_conflicts_with_the_base_is_ignored() {
         (vec![3, 4], 3),
         "one that agrees with it is taken"
     );
-    assert_eq!(said(&mut cluster), [(2, accepted(4, 4))]);
+    assert_eq!(sent_messages(&mut cluster), [(2, accepted(4, 4))]);
     cluster.step(1, 2, append(4, (0, 0), &[1], 1));
-    assert_eq!(said(&mut cluster), [(2, accepted(4, 2))], "what is below the base is held");
+    assert_eq!(
+        sent_messages(&mut cluster),
+        [(2, accepted(4, 2))],
+        "what is below the base is held"
+    );
 }
 
 #[test]
@@ -73,7 +77,7 @@ fn an_append_that_would_overwrite_entries_of_the_current_term_is_ignored() {
         cluster.input(1, |raft| raft.step(NodeId(2), then));
         cluster.turn(1);
         assert_eq!(cluster.terms(1), [1, 1, 3, 4, 4]);
-        assert_eq!(said(&mut cluster), [(2, accepted(4, 5))]);
+        assert_eq!(sent_messages(&mut cluster), [(2, accepted(4, 5))]);
     };
     with_own_term(append(4, (3, 3), &[3], 2));
     // an entry of an older term, but those of this one would go with it
@@ -88,7 +92,7 @@ fn an_append_that_contradicts_an_earlier_one_of_its_term_is_ignored() {
     cluster.input(1, |raft| raft.step(NodeId(2), append(4, (2, 1), &[3], 2)));
     cluster.turn(1);
     assert_eq!(
-        (cluster.terms(1), said(&mut cluster)),
+        (cluster.terms(1), sent_messages(&mut cluster)),
         (vec![1, 1, 2, 2], vec![(2, accepted(4, 4))])
     );
     cluster.step(1, 3, append(5, (2, 1), &[3], 2));
@@ -97,7 +101,7 @@ fn an_append_that_contradicts_an_earlier_one_of_its_term_is_ignored() {
 
 #[test]
 fn votes_that_arrive_before_the_vote_request_is_sent_do_not_count() {
-    let mut cluster = lone(RoleName::PreCandidate, 3, start(3, &[1], 1));
+    let mut cluster = node_in_role(RoleName::PreCandidate, 3, start(3, &[1], 1));
     for message in [pre_vote_reply(4, true), vote_reply(4, true)] {
         // all before the save of the term and the vote
         cluster.input(1, |raft| raft.step(NodeId(2), message));
@@ -158,13 +162,21 @@ fn a_reply_to_a_message_that_was_never_sent_is_ignored() {
     assert_ignores(leader(), 2, rejected(1, 9, (8, 1)));
     assert_ignores(leader(), 2, vote_reply(1, false));
     assert_ignores(leader(), 2, pre_vote_reply(2, true));
-    assert_ignores(lone(RoleName::PreCandidate, 3, Start::default()), 2, vote_reply(0, true));
-    assert_ignores(lone(RoleName::PreCandidate, 3, start(3, &[], 0)), 2, pre_vote_reply(3, true));
+    assert_ignores(
+        node_in_role(RoleName::PreCandidate, 3, Start::default()),
+        2,
+        vote_reply(0, true),
+    );
+    assert_ignores(
+        node_in_role(RoleName::PreCandidate, 3, start(3, &[], 0)),
+        2,
+        pre_vote_reply(3, true),
+    );
 }
 
 #[test]
 fn nodes_outside_the_membership_do_not_count() {
-    let mut cluster = lone(RoleName::Candidate, 5, Start::default());
+    let mut cluster = node_in_role(RoleName::Candidate, 5, Start::default());
     [8, 9].into_iter().for_each(|non_member| cluster.step(1, non_member, vote_reply(1, true)));
     assert_eq!(cluster.raft(1).role(), RoleName::Candidate);
     assert_ignores(settled_leader(3, Start::default()), 9, accepted(1, 1));
@@ -199,7 +211,7 @@ fn a_read_is_not_confirmed_by_a_reply_to_another_message() {
         let mut cluster = settled_leader(3, Start::default());
         cluster.read(1, 5).unwrap();
         cluster.turn(1);
-        let asked = said(&mut cluster);
+        let asked = sent_messages(&mut cluster);
         assert!(
             matches!(
                 &asked[..],
@@ -325,7 +337,7 @@ proptest! {
         let role = [
             RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader
         ][role];
-        let mut cluster = lone(role, 3, start(2, &[1, 1, 2], 1));
+        let mut cluster = node_in_role(role, 3, start(2, &[1, 1, 2], 1));
         for (read, (from, message, ticks, doing, ends_turn)) in (0..).zip(messages) {
             let _shows_well = message.to_string();
             cluster.input(1, |raft| raft.step(NodeId(from), message));

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use raft::*;
 
+use crate::builders::*;
 use crate::cluster::{Cluster, Start, config, start};
-use crate::words::*;
 
 const ROLES: [RoleName; 4] =
     [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader];
@@ -19,21 +19,21 @@ fn is_follower_at(cluster: &Cluster, term: u64) -> bool {
 
 #[test]
 fn t01_follower_takes_the_term_of_a_newer_append() {
-    let mut cluster = lone(RoleName::Follower, 3, start(1, &[], 0));
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[], 0));
     cluster.step(1, 2, append(2, (0, 0), &[], 0));
     assert!(is_follower_at(&cluster, 2));
 }
 
 #[test]
 fn t02_candidate_takes_the_term_of_a_newer_append() {
-    let mut cluster = lone(RoleName::Candidate, 3, Start::default());
+    let mut cluster = node_in_role(RoleName::Candidate, 3, Start::default());
     cluster.step(1, 2, append(2, (0, 0), &[], 0));
     assert!(is_follower_at(&cluster, 2));
 }
 
 #[test]
 fn t03_leader_takes_the_term_of_a_newer_append() {
-    let mut cluster = lone(RoleName::Leader, 3, Start::default());
+    let mut cluster = node_in_role(RoleName::Leader, 3, Start::default());
     cluster.step(1, 2, append(2, (0, 0), &[], 0));
     assert!(is_follower_at(&cluster, 2));
 }
@@ -45,38 +45,38 @@ fn t04_a_fresh_node_is_a_follower() {
 
 #[test]
 fn t05_leader_bcast_beat_is_one_heartbeat_per_peer_and_tick() {
-    let mut cluster = lone(RoleName::Leader, 3, Start::default());
+    let mut cluster = node_in_role(RoleName::Leader, 3, Start::default());
     cluster.tick(1, 1);
     // Index, log term and entries: the variant has no such fields.
-    assert_eq!(said(&mut cluster), to_each([2, 3], &heartbeat(1, 0)));
+    assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &heartbeat(1, 0)));
 }
 
 #[test]
 fn t06_a_follower_without_a_leader_asks_for_pre_votes_and_then_campaigns_once() {
-    let mut cluster = lone(RoleName::Follower, 3, start(1, &[], 0));
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[], 0));
     (0..19).for_each(|_| cluster.tick(1, 1));
     // Ours: pre-vote first. The term stays until a majority would vote for it.
     assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::PreCandidate, Term(1)));
-    assert_eq!(said(&mut cluster), to_each([2, 3], &pre_vote(2, (0, 0))));
+    assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &pre_vote(2, (0, 0))));
     cluster.step(1, 2, pre_vote_reply(2, true));
     assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::Candidate, Term(2)));
     assert_eq!(cluster.raft(1).voted_for(), Some(NodeId(1)));
-    assert_eq!(said(&mut cluster), to_each([2, 3], &vote(2, (0, 0))));
+    assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &vote(2, (0, 0))));
     cluster.step(1, 3, vote_reply(2, true));
     assert!(cluster.raft(1).is_leader(), "its own vote and one more are a majority");
 }
 
 #[test]
 fn t07_a_candidate_without_a_majority_starts_another_election() {
-    let mut cluster = lone(RoleName::Candidate, 3, Start::default());
+    let mut cluster = node_in_role(RoleName::Candidate, 3, Start::default());
     (0..19).for_each(|_| cluster.tick(1, 1));
     // Ours: it falls back to pre-votes, so an isolated candidate does not raise its term again and
     // again.
     assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::PreCandidate, Term(1)));
-    assert_eq!(said(&mut cluster), to_each([2, 3], &pre_vote(2, (0, 0))));
+    assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &pre_vote(2, (0, 0))));
     cluster.step(1, 2, pre_vote_reply(2, true));
     assert_eq!((cluster.raft(1).role(), cluster.raft(1).term()), (RoleName::Candidate, Term(2)));
-    assert_eq!(said(&mut cluster), to_each([2, 3], &vote(2, (0, 0))));
+    assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &vote(2, (0, 0))));
 }
 
 #[test]
@@ -96,9 +96,9 @@ fn t08_leader_election_in_one_round() {
     for (count, votes, role) in cases {
         // Alone, it leads at once; otherwise the pre-votes are given and the votes decide.
         let mut cluster = if count == 1 {
-            lone(RoleName::Leader, 1, Start::default())
+            node_in_role(RoleName::Leader, 1, Start::default())
         } else {
-            lone(RoleName::Candidate, count, Start::default())
+            node_in_role(RoleName::Candidate, count, Start::default())
         };
         (2..).zip(votes).for_each(|(peer, granted)| cluster.step(1, peer, vote_reply(1, *granted)));
         assert_eq!(
@@ -119,10 +119,11 @@ fn t09_a_follower_votes_once_per_term() {
         (Some(2), 3, false),
         (Some(3), 2, false),
     ] {
-        let mut cluster = lone(RoleName::Follower, 3, Start { voted_for, ..start(1, &[], 0) });
+        let mut cluster =
+            node_in_role(RoleName::Follower, 3, Start { voted_for, ..start(1, &[], 0) });
         cluster.step(1, requester, vote(1, (0, 0)));
         assert_eq!(
-            said(&mut cluster),
+            sent_messages(&mut cluster),
             [(requester, vote_reply(1, granted))],
             "voted for {voted_for:?}, asked by {requester}"
         );
@@ -132,7 +133,7 @@ fn t09_a_follower_votes_once_per_term() {
 #[test]
 fn t10_a_candidate_follows_a_leader_of_its_term_or_a_newer_one() {
     for term in [1, 2] {
-        let mut cluster = lone(RoleName::Candidate, 3, Start::default());
+        let mut cluster = node_in_role(RoleName::Candidate, 3, Start::default());
         cluster.step(1, 2, append(term, (0, 0), &[], 0));
         assert!(is_follower_at(&cluster, term));
         assert_eq!(cluster.raft(1).leader(), Some(NodeId(2)));
@@ -252,18 +253,18 @@ fn t16_every_node_can_lead_in_turn() {
 #[test]
 fn t17_a_node_in_any_role_without_a_leader_votes_for_a_newer_log() {
     for role in ROLES {
-        let mut cluster = lone(role, 3, start(1, &[], 0));
+        let mut cluster = node_in_role(role, 3, start(1, &[], 0));
         let term = cluster.raft(1).term().0;
         cluster.step(1, 2, vote(term + 1, (42, term + 1)));
         if role == RoleName::Leader {
             // Ours: a leader with a live majority ignores the request, its term included.
             assert_eq!(
-                (cluster.raft(1).role(), cluster.raft(1).term(), said(&mut cluster)),
+                (cluster.raft(1).role(), cluster.raft(1).term(), sent_messages(&mut cluster)),
                 (role, Term(term), vec![])
             );
             continue;
         }
-        assert_eq!(said(&mut cluster), [(2, vote_reply(term + 1, true))], "as {role}");
+        assert_eq!(sent_messages(&mut cluster), [(2, vote_reply(term + 1, true))], "as {role}");
         assert!(is_follower_at(&cluster, term + 1));
         assert_eq!(cluster.raft(1).voted_for(), Some(NodeId(2)));
     }
@@ -345,9 +346,9 @@ fn t21_a_follower_that_hears_nothing_cannot_disrupt_its_leader() {
 #[test]
 fn t22_only_a_leader_sends_heartbeats() {
     for role in ROLES {
-        let mut cluster = lone(role, 3, Start::default());
+        let mut cluster = node_in_role(role, 3, Start::default());
         cluster.tick(1, 1);
-        let beats = said(&mut cluster)
+        let beats = sent_messages(&mut cluster)
             .into_iter()
             .filter(|(_, message)| matches!(message, Message::Heartbeat { .. }))
             .count();

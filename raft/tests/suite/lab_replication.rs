@@ -3,8 +3,8 @@
 
 use raft::*;
 
+use crate::builders::*;
 use crate::cluster::{Cluster, Start, config, start};
-use crate::words::*;
 
 #[test]
 fn t25_a_proposal_is_sent_at_once_and_neither_stable_nor_committed() {
@@ -14,7 +14,7 @@ fn t25_a_proposal_is_sent_at_once_and_neither_stable_nor_committed() {
     cluster.turn(1);
     assert_eq!((cluster.terms(1), cluster.commit(1)), (vec![1, 1], 1));
     assert_eq!(cluster.raft(1).log().stable_index(), Index(1));
-    assert_eq!(said(&mut cluster), to_each([2, 3], &append(1, (1, 1), &[1], 1)));
+    assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &append(1, (1, 1), &[1], 1)));
 }
 
 #[test]
@@ -27,13 +27,13 @@ fn t26_acknowledged_entries_are_committed_applied_and_announced() {
     assert_eq!(cluster.commit(1), 2);
     assert_eq!(cluster.member(1).applied.last().unwrap().index, Index(2));
     assert_eq!(
-        said(&mut cluster),
+        sent_messages(&mut cluster),
         [],
         "the news waits for the next append, or for a tick without one"
     );
     cluster.propose(1).unwrap();
     cluster.turn(1);
-    assert_eq!(said(&mut cluster), to_each([2, 3], &append(1, (2, 1), &[1], 2)));
+    assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &append(1, (2, 1), &[1], 2)));
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn t27_an_entry_is_committed_exactly_when_a_majority_has_it() {
 fn t28_inherited_entries_are_committed_with_the_first_own_one() {
     for log in [vec![], vec![2], vec![1, 2], vec![1]] {
         let old = log.len() as u64;
-        let mut cluster = lone(RoleName::Leader, 3, start(2, &log, 0));
+        let mut cluster = node_in_role(RoleName::Leader, 3, start(2, &log, 0));
         cluster.propose(1).unwrap();
         cluster.turn(1);
         cluster.step(1, 2, accepted(3, old + 2));
@@ -75,7 +75,7 @@ fn t28_inherited_entries_are_committed_with_the_first_own_one() {
 #[test]
 fn t29_a_follower_applies_exactly_the_committed_entries() {
     for (terms, commit) in [(&[1][..], 1), (&[1, 1], 2), (&[1, 1], 1), (&[1, 1, 1], 2)] {
-        let mut cluster = lone(RoleName::Follower, 3, start(1, &[], 0));
+        let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[], 0));
         cluster.step(1, 2, append(1, (0, 0), terms, commit));
         let applied: Vec<u64> =
             cluster.member(1).applied.iter().map(|entry| entry.index.0).collect();
@@ -94,9 +94,9 @@ fn t30_an_append_is_accepted_if_the_previous_entry_matches() {
         // 3
         ((3, 3), rejected(3, 3, (2, 2))),
     ] {
-        let mut cluster = lone(RoleName::Follower, 3, start(2, &[1, 2], 1));
+        let mut cluster = node_in_role(RoleName::Follower, 3, start(2, &[1, 2], 1));
         cluster.step(1, 2, append(2.max(prev.1), prev, &[], 1));
-        assert_eq!(said(&mut cluster), [(2, answer)], "after {prev:?}");
+        assert_eq!(sent_messages(&mut cluster), [(2, answer)], "after {prev:?}");
     }
 }
 
@@ -109,7 +109,7 @@ fn t31_an_append_replaces_only_conflicting_entries() {
         ((0, 0), &[1], &[1, 2], &[]), // shorter, and it matches: nothing is cut
         ((0, 0), &[3], &[3], &[1]),
     ] {
-        let mut cluster = lone(RoleName::Follower, 3, start(4, &[1, 2], 0));
+        let mut cluster = node_in_role(RoleName::Follower, 3, start(4, &[1, 2], 0));
         cluster.step(1, 2, append(4, prev, terms, 0));
         assert_eq!(cluster.terms(1), log, "after {prev:?}");
         let saved: Vec<u64> = cluster
@@ -149,15 +149,15 @@ fn t32_a_leader_repairs_any_follower_log() {
 fn t33_vote_requests_contain_the_last_entry() {
     for (log, last) in [(&[1][..], (1, 1)), (&[1, 2], (2, 2))] {
         let term = last.1;
-        let mut cluster = lone(RoleName::Follower, 3, start(term, log, 0));
+        let mut cluster = node_in_role(RoleName::Follower, 3, start(term, log, 0));
         (0..19).for_each(|_| cluster.tick(1, 1));
         assert_eq!(
-            said(&mut cluster),
+            sent_messages(&mut cluster),
             to_each([2, 3], &pre_vote(term + 1, last)),
             "ours: first the pre-vote, of the same form"
         );
         cluster.step(1, 2, pre_vote_reply(term + 1, true));
-        assert_eq!(said(&mut cluster), to_each([2, 3], &vote(term + 1, last)));
+        assert_eq!(sent_messages(&mut cluster), to_each([2, 3], &vote(term + 1, last)));
     }
 }
 
@@ -180,10 +180,10 @@ fn t34_a_voter_refuses_a_candidate_whose_log_is_behind() {
             .iter()
             .scan(0, |highest, term| (*highest = (*term).max(*highest), Some(*highest)).1)
             .collect();
-        let mut cluster = lone(RoleName::Follower, 3, start(2, &log, 0));
+        let mut cluster = node_in_role(RoleName::Follower, 3, start(2, &log, 0));
         cluster.step(1, 2, vote(3, (last_index, last_term)));
         assert_eq!(
-            said(&mut cluster),
+            sent_messages(&mut cluster),
             [(2, vote_reply(3, granted))],
             "own {log:?}, candidate i{last_index}/t{last_term}"
         );
@@ -192,7 +192,7 @@ fn t34_a_voter_refuses_a_candidate_whose_log_is_behind() {
 
 #[test]
 fn t35_a_leader_only_commits_by_counting_entries_of_its_term() {
-    let mut cluster = lone(RoleName::Leader, 2, start(2, &[1, 2], 0));
+    let mut cluster = node_in_role(RoleName::Leader, 2, start(2, &[1, 2], 0));
     for (ack, commit) in [(1, 0), (2, 0), (3, 3)] {
         cluster.step(1, 2, accepted(3, ack));
         assert_eq!(cluster.commit(1), commit, "after {ack} is acknowledged");
@@ -406,9 +406,9 @@ fn t46_a_follower_commits_only_entries_that_the_append_covers() {
         (2, (2, 2), &[], 3, 2, 2, true),
         (2, (2, 2), &[], 4, 2, 2, true),
     ] {
-        let mut cluster = lone(RoleName::Follower, 3, start(2, &[1, 2], 0));
+        let mut cluster = node_in_role(RoleName::Follower, 3, start(2, &[1, 2], 0));
         cluster.step(1, 2, append(term, prev, terms, leader_commit));
-        let answer = said(&mut cluster);
+        let answer = sent_messages(&mut cluster);
         let accepts = matches!(
             answer[..],
             [(2, Message::AppendReply { outcome: AppendOutcome::Accepted { .. }, .. })]
@@ -425,15 +425,19 @@ fn t46_a_follower_commits_only_entries_that_the_append_covers() {
 #[test]
 fn t47_a_vote_depends_on_the_log_an_earlier_vote_and_the_role() {
     let answer = |role, voted_for, term, last| {
-        let mut cluster = lone(role, 3, Start { voted_for, ..start(term, &[2, 2], 0) });
+        let mut cluster = node_in_role(role, 3, Start { voted_for, ..start(term, &[2, 2], 0) });
         cluster.step(1, 2, vote(3, last));
-        said(&mut cluster)
+        sent_messages(&mut cluster)
     };
     for last_index in 0..=3 {
         for last_term in 0..=3 {
             let granted = if last_index < 2 { last_term == 3 } else { last_term >= 2 };
-            let said = answer(RoleName::Follower, None, 3, (last_index, last_term));
-            assert_eq!(said, [(2, vote_reply(3, granted))], "candidate i{last_index}/t{last_term}");
+            let sent_messages = answer(RoleName::Follower, None, 3, (last_index, last_term));
+            assert_eq!(
+                sent_messages,
+                [(2, vote_reply(3, granted))],
+                "candidate i{last_index}/t{last_term}"
+            );
         }
     }
     assert_eq!(
@@ -458,7 +462,7 @@ fn t48_every_role_steps_down_on_a_newer_term() {
         for (message, leader) in
             [(vote(3, (5, 3)), None), (append(3, (0, 0), &[], 0), Some(NodeId(2)))]
         {
-            let mut cluster = lone(role, 3, start(start_term, &[], 0));
+            let mut cluster = node_in_role(role, 3, start(start_term, &[], 0));
             let log = cluster.terms(1);
             cluster.step(1, 2, message);
             assert_eq!(cluster.terms(1), log, "its log is untouched");

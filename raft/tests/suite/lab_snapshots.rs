@@ -3,8 +3,8 @@
 
 use raft::*;
 
+use crate::builders::*;
 use crate::cluster::{Cluster, config, meta};
-use crate::words::*;
 
 /// Node 1 after a restart: its log begins after `snapshot` with entries of these terms, and
 /// `commit` of all are known to be committed.
@@ -37,22 +37,22 @@ fn voters(ids: std::ops::RangeInclusive<u64>) -> Membership {
 
 /// Whole turns until nothing is ready: what it said.
 fn turn(raft: &mut Raft) -> Vec<(u64, Message)> {
-    let mut said = Vec::new();
+    let mut sent_messages = Vec::new();
     while raft.has_ready() {
         let before = raft.facts();
         let ready = raft.take_ready();
-        said.extend(ready.appends);
+        sent_messages.extend(ready.appends);
         if let Some(save) = ready.save {
             raft.saved(save.id);
         }
         let released = raft.take_released();
-        said.extend(released.promises);
+        sent_messages.extend(released.promises);
         if let Some((_, last)) = released.committed {
             raft.applied(last);
         }
         raft.check(&before);
     }
-    said.into_iter().map(|(to, message)| (to.0, message)).collect()
+    sent_messages.into_iter().map(|(to, message)| (to.0, message)).collect()
 }
 
 fn step(raft: &mut Raft, from: u64, message: Message) -> Vec<(u64, Message)> {

@@ -171,7 +171,7 @@ impl Service {
         self.away = Some(node);
     }
 
-    fn come_back(&mut self) {
+    fn reconnect(&mut self) {
         if let Some(node) = self.away.take() {
             self.cluster.heal();
             if !self.cluster.is_up(node) {
@@ -233,7 +233,7 @@ fn rounds(fault: Fault, seed: u64) -> usize {
         service.settle();
         service.agree(others);
         service.check_log_bytes();
-        service.come_back();
+        service.reconnect();
         service.agree(3);
         service.one_leader();
         service.check_log_bytes();

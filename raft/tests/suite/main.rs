@@ -1,5 +1,6 @@
 //! All tests of the public interface. One program, so that their common cluster is compiled once.
 
+mod builders;
 mod cluster;
 mod disk;
 mod hostile;
@@ -13,4 +14,3 @@ mod rules;
 mod scripts;
 mod snapshots;
 mod transfer;
-mod words;

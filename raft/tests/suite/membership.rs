@@ -3,8 +3,8 @@
 
 use raft::*;
 
+use crate::builders::*;
 use crate::cluster::{Cluster, start};
-use crate::words::*;
 
 fn membership(voters: &[u64], learners: &[u64]) -> Membership {
     let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
@@ -12,7 +12,7 @@ fn membership(voters: &[u64], learners: &[u64]) -> Membership {
 }
 
 /// `count` voters, n1 leads; these others have joined, and nobody has added them yet.
-fn led(count: u64, others: &[u64]) -> Cluster {
+fn with_leader(count: u64, others: &[u64]) -> Cluster {
     let mut cluster = Cluster::new(count);
     cluster.elect(1);
     others.iter().for_each(|node| cluster.join(*node));
@@ -32,7 +32,7 @@ fn change(cluster: &mut Cluster, leader: u64, voters: &[u64], learners: &[u64]) 
 
 #[test]
 fn learners_receive_the_log_and_do_not_count_towards_a_majority() {
-    let mut cluster = led(3, &[4, 5]);
+    let mut cluster = with_leader(3, &[4, 5]);
     change(&mut cluster, 1, &[1, 2, 3], &[4, 5]);
     assert_eq!(cluster.commit(4), cluster.commit(1));
     cluster.isolate(2);
@@ -57,7 +57,7 @@ fn learners_receive_the_log_and_do_not_count_towards_a_majority() {
 
 #[test]
 fn a_learner_without_a_leader_forgets_it_and_does_not_campaign() {
-    let mut cluster = led(3, &[4]);
+    let mut cluster = with_leader(3, &[4]);
     change(&mut cluster, 1, &[1, 2, 3], &[4]);
     assert_eq!(cluster.raft(4).leader(), Some(NodeId(1)));
     cluster.isolate(4);
@@ -70,7 +70,7 @@ fn a_learner_without_a_leader_forgets_it_and_does_not_campaign() {
 
 #[test]
 fn a_new_member_has_caught_up_once_a_round_fits_into_an_election_timeout() {
-    let mut cluster = led(3, &[4]);
+    let mut cluster = with_leader(3, &[4]);
     cluster.isolate(4);
     change(&mut cluster, 1, &[1, 2, 3], &[4]);
     for _ in 0..30 {
@@ -91,7 +91,7 @@ fn a_new_member_has_caught_up_once_a_round_fits_into_an_election_timeout() {
 
 #[test]
 fn a_second_change_waits_until_the_first_is_committed() {
-    let mut cluster = led(3, &[4, 5]);
+    let mut cluster = with_leader(3, &[4, 5]);
     cluster.propose_membership(1, membership(&[1, 2, 3, 4], &[])).expect("nothing is under way");
     assert_eq!(
         cluster.propose_membership(1, membership(&[1, 2, 3, 4, 5], &[])),
@@ -106,7 +106,7 @@ fn a_second_change_waits_until_the_first_is_committed() {
 /// older change.
 #[test]
 fn a_change_waits_for_an_entry_of_the_leaders_own_term() {
-    let mut cluster = lone(RoleName::Leader, 3, start(1, &[1, 1], 2));
+    let mut cluster = node_in_role(RoleName::Leader, 3, start(1, &[1, 1], 2));
     assert_eq!(
         cluster.propose_membership(1, membership(&[1, 2], &[])),
         Err(MembershipError::Unsettled)
@@ -117,7 +117,7 @@ fn a_change_waits_for_an_entry_of_the_leaders_own_term() {
 
 #[test]
 fn a_change_that_is_truncated_is_undone() {
-    let mut cluster = led(3, &[]);
+    let mut cluster = with_leader(3, &[]);
     cluster.isolate(1);
     cluster.propose_membership(1, membership(&[1, 2], &[])).expect("nothing is under way");
     cluster.turn(1);
@@ -133,7 +133,7 @@ fn a_change_that_is_truncated_is_undone() {
 
 #[test]
 fn removing_a_dead_voter_commits_an_entry_that_lacked_one_acknowledgement() {
-    let mut cluster = led(4, &[]);
+    let mut cluster = with_leader(4, &[]);
     cluster.isolate(3);
     cluster.isolate(4);
     let entry = cluster.propose(1).expect("it leads");
@@ -146,7 +146,7 @@ fn removing_a_dead_voter_commits_an_entry_that_lacked_one_acknowledgement() {
 #[test]
 fn a_leader_that_removes_itself_leads_until_that_is_committed() {
     for count in [2, 3] {
-        let mut cluster = led(count, &[]);
+        let mut cluster = with_leader(count, &[]);
         let rest: Vec<u64> = (2..=count).collect();
         cluster.propose_membership(1, membership(&rest, &[])).expect("nothing is under way");
         cluster.turn(1);
@@ -160,7 +160,7 @@ fn a_leader_that_removes_itself_leads_until_that_is_committed() {
 
 #[test]
 fn a_removed_node_that_missed_its_removal_does_not_disturb_the_cluster() {
-    let mut cluster = led(4, &[]);
+    let mut cluster = with_leader(4, &[]);
     cluster.isolate(4);
     change(&mut cluster, 1, &[1, 2, 3], &[]);
     (0..50).for_each(|_| cluster.tick_all());
@@ -172,7 +172,7 @@ fn a_removed_node_that_missed_its_removal_does_not_disturb_the_cluster() {
 
 #[test]
 fn a_removed_node_does_not_campaign_even_on_request() {
-    let mut cluster = led(3, &[]);
+    let mut cluster = with_leader(3, &[]);
     change(&mut cluster, 1, &[1, 2], &[3]);
     cluster.step(3, 1, Message::TimeoutNow { term: cluster.raft(1).term() });
     cluster.input(3, Raft::campaign);
@@ -182,7 +182,7 @@ fn a_removed_node_does_not_campaign_even_on_request() {
 
 #[test]
 fn a_node_that_is_no_member_stays_a_follower_even_with_votes() {
-    let mut cluster = led(3, &[4]);
+    let mut cluster = with_leader(3, &[4]);
     let term = cluster.raft(1).term();
     cluster.step(4, 1, heartbeat(term.0, 0));
     cluster.step(4, 1, Message::TimeoutNow { term });
@@ -195,7 +195,7 @@ fn a_node_that_is_no_member_stays_a_follower_even_with_votes() {
 
 #[test]
 fn the_membership_survives_restarts_and_is_part_of_snapshots() {
-    let mut cluster = led(3, &[4, 5]);
+    let mut cluster = with_leader(3, &[4, 5]);
     change(&mut cluster, 1, &[1, 2, 3, 4], &[]);
     cluster.crash(4, false);
     cluster.restart(4);
@@ -214,12 +214,12 @@ fn the_membership_survives_restarts_and_is_part_of_snapshots() {
 #[test]
 #[should_panic(expected = "2 voters would change at once")]
 fn only_one_voter_changes_at_a_time() {
-    let _never = led(3, &[]).propose_membership(1, membership(&[1, 2, 4], &[]));
+    let _never = with_leader(3, &[]).propose_membership(1, membership(&[1, 2, 4], &[]));
 }
 
 #[test]
 fn a_cluster_grows_from_one_node_to_three_and_shrinks_to_another_one() {
-    let mut cluster = led(1, &[2, 3]);
+    let mut cluster = with_leader(1, &[2, 3]);
     change(&mut cluster, 1, &[1], &[2]);
     change(&mut cluster, 1, &[1, 2], &[]);
     change(&mut cluster, 1, &[1, 2, 3], &[]);

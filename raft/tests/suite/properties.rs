@@ -165,7 +165,7 @@ impl Run {
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Tick { node, ticks } => {
                 self.up(node).into_iter().for_each(|node| self.cluster.tick(node, u32::from(ticks)))
@@ -305,8 +305,8 @@ impl Run {
                     self.cluster.isolate(node);
                     let _refused_if_deposed = self.cluster.propose(leader);
                     self.cluster.settle();
-                    self.happen(Event::TakeSnapshot { node: u8::try_from(leader - 1).unwrap() });
-                    self.happen(Event::Compact {
+                    self.handle(Event::TakeSnapshot { node: u8::try_from(leader - 1).unwrap() });
+                    self.handle(Event::Compact {
                         node: u8::try_from(leader - 1).unwrap(),
                         kept: 0,
                     });
@@ -414,7 +414,7 @@ impl Run {
 
 fn run(count: u64, events: &[Event]) {
     let mut run = Run { cluster: Cluster::new(count), count, reads: 0 };
-    events.iter().for_each(|event| run.happen(*event));
+    events.iter().for_each(|event| run.handle(*event));
     run.recover();
     let logs: Vec<_> = run
         .cluster
@@ -453,7 +453,7 @@ fn random_schedules_exercise_leaders_commits_reads_snapshots_and_membership_chan
         let events =
             proptest::collection::vec(event(), 600).new_tree(&mut runner).unwrap().current();
         let mut run = Run { cluster: Cluster::new(3), count: 3, reads: 0 };
-        events.iter().for_each(|event| run.happen(*event));
+        events.iter().for_each(|event| run.handle(*event));
         terms += run
             .cluster
             .ids()

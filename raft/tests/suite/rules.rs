@@ -3,8 +3,8 @@
 
 use raft::*;
 
+use crate::builders::*;
 use crate::cluster::{Cluster, Start, config, start};
-use crate::words::*;
 
 /// Node 1 of three follows node 2 in term 1, and has just received a message from it.
 fn follower(seed: u64) -> Cluster {
@@ -22,7 +22,7 @@ fn requests_to_vote_are_ignored_until_the_minimum_timeout_has_passed() {
             cluster.step(1, 3, message);
         }
         assert_eq!(
-            (cluster.raft(1).term(), said(&mut cluster)),
+            (cluster.raft(1).term(), sent_messages(&mut cluster)),
             (Term(1), vec![]),
             "the leader was heard"
         );
@@ -35,13 +35,13 @@ fn requests_to_vote_are_ignored_until_the_minimum_timeout_has_passed() {
     );
     cluster.step(1, 3, pre_vote(9, (9, 8)));
     assert_eq!(
-        (cluster.raft(1).term(), said(&mut cluster)),
+        (cluster.raft(1).term(), sent_messages(&mut cluster)),
         (Term(1), vec![(3, pre_vote_reply(9, true))]),
         "a pre-vote changes no term"
     );
     cluster.step(1, 3, vote(9, (9, 8)));
     assert_eq!(
-        (cluster.raft(1).term(), said(&mut cluster)),
+        (cluster.raft(1).term(), sent_messages(&mut cluster)),
         (Term(9), vec![(3, vote_reply(9, true))])
     );
 }
@@ -81,11 +81,11 @@ fn a_leadership_transfer_may_replace_a_live_leader() {
     };
     let mut cluster = follower(1);
     cluster.step(1, 3, transfer(2));
-    assert_eq!(said(&mut cluster), [(3, vote_reply(2, true))]);
+    assert_eq!(sent_messages(&mut cluster), [(3, vote_reply(2, true))]);
     let mut cluster = settled_leader(3, Start::default());
     cluster.step(1, 3, transfer(2));
     assert_eq!(
-        (cluster.raft(1).is_leader(), said(&mut cluster)),
+        (cluster.raft(1).is_leader(), sent_messages(&mut cluster)),
         (false, vec![(3, vote_reply(2, true))])
     );
 }
@@ -96,7 +96,10 @@ fn a_node_that_lost_its_leader_grants_votes_at_once() {
     cluster.input(1, |raft| raft.leader_lost(NodeId(2)));
     cluster.step(1, 3, pre_vote(2, (0, 0)));
     cluster.step(1, 3, vote(2, (0, 0)));
-    assert_eq!(said(&mut cluster), [(3, pre_vote_reply(2, true)), (3, vote_reply(2, true))]);
+    assert_eq!(
+        sent_messages(&mut cluster),
+        [(3, pre_vote_reply(2, true)), (3, vote_reply(2, true))]
+    );
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn only_a_refusal_with_a_higher_term_raises_the_term_of_a_pre_candidate() {
     for (refusal, term, role) in
         [(5, 5, RoleName::Follower), (1, 1, RoleName::PreCandidate), (0, 1, RoleName::PreCandidate)]
     {
-        let mut cluster = lone(RoleName::PreCandidate, 3, start(1, &[], 0));
+        let mut cluster = node_in_role(RoleName::PreCandidate, 3, start(1, &[], 0));
         cluster.step(1, 2, pre_vote_reply(refusal, false));
         assert_eq!(
             (cluster.raft(1).term(), cluster.raft(1).role()),
@@ -141,7 +144,7 @@ fn attempts(cluster: &mut Cluster, count: usize) -> Vec<u32> {
     let next = |cluster: &mut Cluster| {
         let ticks = (1..100).find(|_| {
             cluster.tick(1, 1);
-            !said(cluster).is_empty()
+            !sent_messages(cluster).is_empty()
         });
         ticks.expect("an attempt within 100 ticks")
     };
@@ -185,7 +188,7 @@ fn after_the_loss_of_a_leader_a_node_campaigns_later_than_the_one_it_voted_for()
 #[test]
 fn only_followers_react_to_the_loss_of_their_leader() {
     for role in [RoleName::PreCandidate, RoleName::Candidate, RoleName::Leader] {
-        let mut cluster = lone(role, 3, Start::default());
+        let mut cluster = node_in_role(role, 3, Start::default());
         (1..=3).for_each(|node| cluster.input(1, |raft| raft.leader_lost(NodeId(node))));
         assert_eq!(cluster.raft(1).role(), role);
     }
@@ -214,7 +217,7 @@ fn a_learner_never_campaigns() {
 
 #[test]
 fn a_save_started_before_a_vote_does_not_cover_it() {
-    let mut cluster = lone(RoleName::Follower, 3, start(1, &[], 0));
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[], 0));
     cluster.hold_saves(1);
     cluster.step(1, 2, append(1, (0, 0), &[1], 0)); // save 1 begins
     cluster.input(1, |raft| raft.leader_lost(NodeId(2)));
@@ -224,7 +227,7 @@ fn a_save_started_before_a_vote_does_not_cover_it() {
     cluster.queue.clear();
     cluster.finish_save(1);
     assert_eq!(
-        (cluster.raft(1).role(), said(&mut cluster)),
+        (cluster.raft(1).role(), sent_messages(&mut cluster)),
         (RoleName::Candidate, vec![]),
         "save 1 holds no vote"
     );
@@ -240,12 +243,12 @@ fn a_save_started_before_a_vote_does_not_cover_it() {
 
 #[test]
 fn messages_that_depend_on_no_save_do_not_wait_for_the_disk() {
-    let mut cluster = lone(RoleName::Follower, 3, start(1, &[], 0));
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[], 0));
     cluster.hold_saves(1);
     cluster.step(1, 2, vote(2, (0, 0)));
-    assert_eq!(said(&mut cluster), [], "a vote does");
+    assert_eq!(sent_messages(&mut cluster), [], "a vote does");
     cluster.step(1, 3, pre_vote(3, (0, 0)));
-    assert_eq!(said(&mut cluster), [(3, pre_vote_reply(3, true))]);
+    assert_eq!(sent_messages(&mut cluster), [(3, pre_vote_reply(3, true))]);
 }
 
 #[test]
@@ -253,11 +256,11 @@ fn a_heartbeat_reply_does_not_wait_for_the_disk() {
     let mut cluster = follower(1);
     cluster.hold_saves(1);
     cluster.step(1, 2, append(1, (0, 0), &[1], 0));
-    assert_eq!(said(&mut cluster), [], "an acknowledgement does");
+    assert_eq!(sent_messages(&mut cluster), [], "an acknowledgement does");
     cluster.step(1, 2, heartbeat(1, 0));
-    assert_eq!(said(&mut cluster), [(2, heartbeat_reply(1))]);
+    assert_eq!(sent_messages(&mut cluster), [(2, heartbeat_reply(1))]);
     cluster.step(1, 3, heartbeat(0, 0));
-    assert_eq!(said(&mut cluster), [(3, heartbeat_reply(1))], "of an older term");
+    assert_eq!(sent_messages(&mut cluster), [(3, heartbeat_reply(1))], "of an older term");
 }
 
 /// Ticks until a leader steps down whose last entry reaches no follower. Its followers answer
@@ -322,7 +325,7 @@ fn a_leader_sends_heartbeats_on_request_without_a_tick() {
     cluster.input(1, |raft| raft.send_heartbeats());
     cluster.turn(1);
     assert!(matches!(
-        said(&mut cluster)[..],
+        sent_messages(&mut cluster)[..],
         [(2, Message::Heartbeat { .. }), (3, Message::Heartbeat { .. })]
     ));
 }
@@ -333,13 +336,18 @@ fn a_leader_sends_heartbeats_on_request_without_a_tick() {
 fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
     let mut cluster = settled_leader(3, start(1, &[1, 1], 2));
     cluster.step(1, 2, rejected(2, 3, (2, 1)));
-    assert_eq!(said(&mut cluster), [], "a rejection from before the acknowledgement comes late");
+    assert_eq!(
+        sent_messages(&mut cluster),
+        [],
+        "a rejection from before the acknowledgement comes late"
+    );
     // It has restarted. The leader sends an append at once, although there are no new entries.
     cluster.input(1, |raft| raft.peer_unreachable(NodeId(2)));
     cluster.turn(1);
-    assert_eq!(said(&mut cluster), [(2, append(2, (3, 2), &[], 3))]);
+    assert_eq!(sent_messages(&mut cluster), [(2, append(2, (3, 2), &[], 3))]);
     cluster.step(1, 2, rejected(2, 3, (1, 1)));
-    let [(2, Message::Append { prev_log_index: Index(1), entries, .. })] = &said(&mut cluster)[..]
+    let [(2, Message::Append { prev_log_index: Index(1), entries, .. })] =
+        &sent_messages(&mut cluster)[..]
     else {
         panic!("it is not believed")
     };
@@ -356,7 +364,7 @@ fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
 
 #[test]
 fn a_heartbeat_commits_nothing_on_a_restarted_follower_before_an_append() {
-    let mut cluster = lone(RoleName::Follower, 3, start(2, &[1, 1, 1], 1));
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(2, &[1, 1, 1], 1));
     cluster.step(1, 2, heartbeat(2, 3));
     assert_eq!(cluster.commit(1), 1, "the leader may have other entries there");
     cluster.step(1, 2, append(2, (2, 1), &[], 3));
@@ -377,10 +385,14 @@ fn replies_that_wait_for_one_save_do_not_accumulate() {
         cluster.step(1, 2, append(1, (9, 1), &[], 0));
     }
     cluster.finish_save(1);
-    assert_eq!(said(&mut cluster), [(2, accepted(1, 1))], "the rest relies on the next save");
+    assert_eq!(
+        sent_messages(&mut cluster),
+        [(2, accepted(1, 1))],
+        "the rest relies on the next save"
+    );
     cluster.finish_save(1);
     assert_eq!(
-        said(&mut cluster),
+        sent_messages(&mut cluster),
         [(2, accepted(1, 3)), (2, rejected(1, 9, (3, 1)))],
         "the one that covers most, and the newest no"
     );
@@ -407,7 +419,7 @@ fn replies_with_nothing_to_save_are_sent_in_the_same_turn() {
     cluster.hold_saves(1);
     cluster.step(1, 2, heartbeat(1, 0));
     cluster.step(1, 2, append(1, (0, 0), &[], 0));
-    assert_eq!(said(&mut cluster), [(2, heartbeat_reply(1)), (2, accepted(1, 0))]);
+    assert_eq!(sent_messages(&mut cluster), [(2, heartbeat_reply(1)), (2, accepted(1, 0))]);
 }
 
 #[test]
@@ -493,7 +505,7 @@ fn traffic_stays_within_the_budget_of_the_lab() {
 
 #[test]
 fn while_every_vote_is_required_a_majority_is_not_enough() {
-    let mut cluster = lone(RoleName::Follower, 3, Start::default());
+    let mut cluster = node_in_role(RoleName::Follower, 3, Start::default());
     cluster.input(1, |raft| raft.require_every_vote(true));
     cluster.campaign(1);
     cluster.step(1, 2, pre_vote_reply(1, true));
@@ -514,7 +526,7 @@ fn while_every_vote_is_required_a_majority_is_not_enough() {
 
 #[test]
 fn a_node_with_a_full_disk_campaigns_later_than_the_others() {
-    let mut cluster = lone(RoleName::Follower, 3, Start::default());
+    let mut cluster = node_in_role(RoleName::Follower, 3, Start::default());
     cluster.input(1, |raft| raft.set_disk_full(true));
     for hears in [true, false] {
         cluster.step(1, 2, heartbeat(0, 0));
@@ -524,7 +536,10 @@ fn a_node_with_a_full_disk_campaigns_later_than_the_others() {
         // The longest timeout of the others is just below two of the shortest.
         cluster.queue.clear();
         (0..20).for_each(|_| cluster.tick(1, 1));
-        assert_eq!((cluster.raft(1).role(), said(&mut cluster)), (RoleName::Follower, vec![]));
+        assert_eq!(
+            (cluster.raft(1).role(), sent_messages(&mut cluster)),
+            (RoleName::Follower, vec![])
+        );
         (0..10).for_each(|_| cluster.tick(1, 1));
         assert_eq!(cluster.raft(1).role(), RoleName::PreCandidate, "but it does");
     }
@@ -570,14 +585,14 @@ fn an_update_announces_a_commit_that_is_not_applied_yet() {
     let mut cluster = just_committed();
     cluster.input(1, Raft::tell_commit_index);
     cluster.tick(1, 1);
-    assert_eq!(said(&mut cluster), [(2, heartbeat(1, 2))]);
+    assert_eq!(sent_messages(&mut cluster), [(2, heartbeat(1, 2))]);
 }
 
 #[test]
 fn a_tick_announces_a_commit_only_once_it_is_applied() {
     let mut cluster = just_committed();
     cluster.tick(1, 1);
-    assert_eq!((cluster.commit(1), said(&mut cluster)), (2, vec![]));
+    assert_eq!((cluster.commit(1), sent_messages(&mut cluster)), (2, vec![]));
     cluster.tick(1, 1);
-    assert_eq!(said(&mut cluster), [(2, heartbeat(1, 2))]);
+    assert_eq!(sent_messages(&mut cluster), [(2, heartbeat(1, 2))]);
 }

@@ -3,13 +3,13 @@
 
 use raft::*;
 
+use crate::builders::*;
 use crate::cluster::{Cluster, Start, start};
 use crate::disk::Snapshot;
-use crate::words::*;
 
 /// Node 1 of three follows node 2 in term 4, with this log and commit index.
 fn follower(log: &[u64], commit: u64) -> Cluster {
-    let mut cluster = lone(RoleName::Follower, 3, start(4, log, commit));
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(4, log, commit));
     cluster.step(1, 2, heartbeat(4, commit));
     cluster.queue.clear();
     cluster
@@ -25,9 +25,17 @@ fn an_offer_of_a_snapshot_that_ends_in_the_log_commits_its_entries() {
     let mut cluster = follower(&[1, 1, 3], 1);
     cluster.step(1, 2, offer(4, (2, 1)));
     assert_eq!((cluster.commit(1), cluster.raft(1).wanted_snapshot()), (2, None));
-    assert_eq!(said(&mut cluster), [(2, accepted(4, 2))], "what is behind it is not vouched for");
+    assert_eq!(
+        sent_messages(&mut cluster),
+        [(2, accepted(4, 2))],
+        "what is behind it is not vouched for"
+    );
     cluster.step(1, 2, offer(4, (1, 1)));
-    assert_eq!(said(&mut cluster), [(2, accepted(4, 2))], "an older one: what is committed is");
+    assert_eq!(
+        sent_messages(&mut cluster),
+        [(2, accepted(4, 2))],
+        "an older one: what is committed is"
+    );
 }
 
 #[test]
@@ -36,10 +44,10 @@ fn an_offer_that_covers_unsaved_entries_is_answered_after_their_save() {
     cluster.hold_saves(1);
     cluster.step(1, 2, append(4, (2, 1), &[4], 1));
     cluster.step(1, 2, offer(4, (3, 4)));
-    assert_eq!((cluster.commit(1), said(&mut cluster)), (3, vec![]));
+    assert_eq!((cluster.commit(1), sent_messages(&mut cluster)), (3, vec![]));
     cluster.finish_save(1);
     assert_eq!(
-        said(&mut cluster),
+        sent_messages(&mut cluster),
         [(2, accepted(4, 3))],
         "one answer to both the append and the offer"
     );
@@ -105,7 +113,7 @@ fn a_snapshot_offer_counts_as_a_heartbeat() {
         (cluster.raft(1).role(), cluster.raft(1).leader()),
         (RoleName::Follower, Some(NodeId(2)))
     );
-    let mut cluster = lone(RoleName::Candidate, 3, start(3, &[], 0));
+    let mut cluster = node_in_role(RoleName::Candidate, 3, start(3, &[], 0));
     cluster.step(1, 2, offer(4, (2, 4)));
     assert_eq!(
         (cluster.raft(1).role(), cluster.raft(1).leader()),
@@ -125,7 +133,11 @@ fn acknowledgements_that_wait_for_a_save_are_dropped_by_an_install() {
     // the install.
     cluster.finish_save_only(1);
     cluster.install_unchecked(1, snapshot((9, 4)));
-    assert_eq!(said(&mut cluster), [(2, accepted(4, 9))], "one promise, of all that is on disk");
+    assert_eq!(
+        sent_messages(&mut cluster),
+        [(2, accepted(4, 9))],
+        "one promise, of all that is on disk"
+    );
     assert!(!cluster.raft(1).has_ready(), "and nothing is left to save");
 }
 
@@ -136,9 +148,9 @@ fn a_vote_that_waits_for_its_save_is_sent_after_it_despite_an_install() {
     cluster.input(1, |raft| raft.step(NodeId(3), vote(5, (9, 4)))); // decided, and in no save yet
     cluster.hold_saves(1);
     cluster.install_unchecked(1, snapshot((9, 4)));
-    assert_eq!(said(&mut cluster), []);
+    assert_eq!(sent_messages(&mut cluster), []);
     cluster.finish_save(1);
-    assert_eq!(said(&mut cluster), [(3, vote_reply(5, true))]);
+    assert_eq!(sent_messages(&mut cluster), [(3, vote_reply(5, true))]);
     let saves = &cluster.member(1).saved;
     assert_eq!(
         saves.last().map(|save| save.hard_state),
@@ -153,7 +165,7 @@ fn replies_that_depended_on_log_entries_need_no_save_after_an_install() {
     cluster.input(1, |raft| raft.step(NodeId(2), append(4, (1, 1), &[4, 4], 1)));
     cluster.input(1, |raft| raft.step(NodeId(2), heartbeat(4, 1)));
     cluster.install_unchecked(1, snapshot((9, 4)));
-    assert_eq!(said(&mut cluster), [(2, heartbeat_reply(4)), (2, accepted(4, 9))]);
+    assert_eq!(sent_messages(&mut cluster), [(2, heartbeat_reply(4)), (2, accepted(4, 9))]);
     assert_eq!(cluster.member(1).saved, []);
 }
 
@@ -163,9 +175,9 @@ fn a_follower_accepts_appends_after_an_installed_snapshot() {
     cluster.install_unchecked(1, snapshot((3, 4)));
     cluster.queue.clear();
     cluster.step(1, 2, append(4, (5, 4), &[4], 4));
-    assert_eq!(said(&mut cluster), [(2, rejected(4, 5, (3, 4)))], "the hint is the base");
+    assert_eq!(sent_messages(&mut cluster), [(2, rejected(4, 5, (3, 4)))], "the hint is the base");
     cluster.step(1, 2, append(4, (3, 4), &[4, 4], 4));
-    assert_eq!((said(&mut cluster), cluster.commit(1)), (vec![(2, accepted(4, 5))], 4));
+    assert_eq!((sent_messages(&mut cluster), cluster.commit(1)), (vec![(2, accepted(4, 5))], 4));
     assert_eq!(
         cluster.member(1).applied,
         (1..=4).map(|index| entry_id(index, 4)).collect::<Vec<_>>()
@@ -200,7 +212,7 @@ fn a_leader_offers_its_newest_snapshot() {
     cluster.compact(1, Index(5));
     assert_eq!(cluster.raft(1).peers_in_snapshot().count(), 0, "what is in flight may yet arrive");
     cluster.step(1, 3, rejected(2, 5, (4, 2)));
-    assert_eq!(said(&mut cluster), [(3, offer(2, (5, 2)))]);
+    assert_eq!(sent_messages(&mut cluster), [(3, offer(2, (5, 2)))]);
     for _ in 0..3 {
         cluster.propose(1).unwrap();
         cluster.turn(1);
@@ -211,9 +223,10 @@ fn a_leader_offers_its_newest_snapshot() {
     cluster.tick(1, 1);
     cluster.queue.clear();
     cluster.step(1, 3, heartbeat_reply(2));
-    assert_eq!(said(&mut cluster), [(3, offer(2, (8, 2)))]);
+    assert_eq!(sent_messages(&mut cluster), [(3, offer(2, (8, 2)))]);
     cluster.step(1, 3, accepted(2, 5)); // it had finished with the first one
-    let [(3, Message::Append { prev_log_index: Index(5), .. })] = &said(&mut cluster)[..] else {
+    let [(3, Message::Append { prev_log_index: Index(5), .. })] = &sent_messages(&mut cluster)[..]
+    else {
         panic!("the base is enough to go on")
     };
 }
@@ -255,7 +268,7 @@ fn a_late_rejection_ends_the_snapshot_offer_only_for_an_index_in_the_log() {
         let mut cluster = waiting();
         cluster.step(1, 3, rejected(2, 7, hint));
         assert_eq!(
-            said(&mut cluster),
+            sent_messages(&mut cluster),
             [],
             "{hint:?} is no place in the log, and no new reason for an offer"
         );
@@ -263,7 +276,7 @@ fn a_late_rejection_ends_the_snapshot_offer_only_for_an_index_in_the_log() {
     for (hint, place) in [((6, 2), 6), ((7, 2), 6)] {
         let mut cluster = waiting();
         cluster.step(1, 3, rejected(2, 7, hint));
-        let [(3, Message::Append { prev_log_index, .. })] = &said(&mut cluster)[..] else {
+        let [(3, Message::Append { prev_log_index, .. })] = &sent_messages(&mut cluster)[..] else {
             panic!("{hint:?} is a place in the log")
         };
         assert_eq!(*prev_log_index, Index(place));

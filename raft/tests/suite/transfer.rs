@@ -2,11 +2,11 @@
 
 use raft::*;
 
+use crate::builders::*;
 use crate::cluster::{Cluster, start};
-use crate::words::*;
 
 /// Three nodes that have worked for a while; n1 leads.
-fn led() -> Cluster {
+fn with_leader() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     (0..3).for_each(|_| cluster.tick_all());
@@ -22,7 +22,7 @@ fn transfer(cluster: &mut Cluster, to: Option<u64>) -> Result<NodeId, TransferEr
 
 #[test]
 fn leadership_is_transferred_to_the_chosen_voter_at_once() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     for to in [2, 3, 1] {
         assert_eq!(transfer(&mut cluster, Some(to)), Ok(NodeId(to)));
         cluster.settle();
@@ -36,12 +36,12 @@ fn leadership_is_transferred_to_the_chosen_voter_at_once() {
 
 #[test]
 fn a_transfer_waits_until_the_voter_has_all_entries_and_they_are_committed() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     cluster.propose(1).expect("it leads");
     cluster.turn(1);
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
     assert!(
-        !said(&mut cluster)
+        !sent_messages(&mut cluster)
             .iter()
             .any(|(_, message)| matches!(message, Message::TimeoutNow { .. }))
     );
@@ -49,17 +49,17 @@ fn a_transfer_waits_until_the_voter_has_all_entries_and_they_are_committed() {
     let (term, last) = (cluster.raft(1).term().0, cluster.raft(1).log().last_index().0);
     cluster.step(1, 3, accepted(term, last));
     assert_eq!(
-        (cluster.commit(1), said(&mut cluster)),
+        (cluster.commit(1), sent_messages(&mut cluster)),
         (last, vec![]),
         "committed, but n2 does not have it"
     );
     cluster.step(1, 2, accepted(term, last));
-    assert!(said(&mut cluster).contains(&(2, Message::TimeoutNow { term: Term(term) })));
+    assert!(sent_messages(&mut cluster).contains(&(2, Message::TimeoutNow { term: Term(term) })));
 }
 
 #[test]
 fn a_transfer_waits_until_the_leader_has_saved_all_entries() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     cluster.hold_saves(1);
     cluster.propose(1).expect("it leads");
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
@@ -77,7 +77,7 @@ fn a_transfer_waits_until_the_leader_has_saved_all_entries() {
 
 #[test]
 fn leadership_is_not_transferred_to_a_learner_or_to_a_node_that_is_behind() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     assert_eq!(transfer(&mut cluster, Some(9)), Err(TransferError::NotAVoter));
     assert_eq!(
         cluster.input(2, |raft| raft.transfer_leadership(None)),
@@ -94,7 +94,7 @@ fn leadership_is_not_transferred_to_a_learner_or_to_a_node_that_is_behind() {
 
 #[test]
 fn a_transfer_that_does_not_succeed_is_abandoned_after_an_election_timeout() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     cluster.isolate(2);
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)), "it has not been silent for long");
     for _ in 0..9 {
@@ -107,7 +107,7 @@ fn a_transfer_that_does_not_succeed_is_abandoned_after_an_election_timeout() {
 
 #[test]
 fn a_lost_timeout_now_message_is_repeated() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     cluster.loses = Some(|message| matches!(message, Message::TimeoutNow { .. }));
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
     cluster.settle();
@@ -119,7 +119,7 @@ fn a_lost_timeout_now_message_is_repeated() {
 
 #[test]
 fn a_second_transfer_replaces_the_first_and_one_to_the_leader_itself_cancels_it() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     cluster.isolate(2);
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
     assert_eq!(transfer(&mut cluster, Some(1)), Ok(NodeId(1)));
@@ -133,7 +133,7 @@ fn a_second_transfer_replaces_the_first_and_one_to_the_leader_itself_cancels_it(
 
 #[test]
 fn a_voter_that_needs_a_snapshot_takes_over_only_after_installing_it() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     cluster.isolate(3);
     for _ in 0..15 {
         cluster.propose(1).expect("it leads");
@@ -152,7 +152,7 @@ fn a_voter_that_needs_a_snapshot_takes_over_only_after_installing_it() {
 
 #[test]
 fn a_transfer_to_the_leader_or_to_no_member_changes_nothing() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     for (to, result) in [(1, Ok(NodeId(1))), (9, Err(TransferError::NotAVoter))] {
         assert_eq!(transfer(&mut cluster, Some(to)), result);
         cluster.settle();
@@ -162,7 +162,7 @@ fn a_transfer_to_the_leader_or_to_no_member_changes_nothing() {
 
 #[test]
 fn a_higher_term_ends_a_transfer() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     cluster.isolate(3);
     assert_eq!(transfer(&mut cluster, Some(3)), Ok(NodeId(3)));
     cluster.step(2, 1, Message::TimeoutNow { term: cluster.raft(1).term() });
@@ -172,7 +172,7 @@ fn a_higher_term_ends_a_transfer() {
 
 #[test]
 fn the_target_of_a_transfer_is_removed_only_after_the_transfer_has_ended() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     let rest = || Membership::of_voters([1, 3].map(NodeId));
     cluster.isolate(2);
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
@@ -188,12 +188,15 @@ fn the_target_of_a_transfer_is_removed_only_after_the_transfer_has_ended() {
 
 #[test]
 fn a_timeout_now_message_is_accepted_only_from_the_present_leader() {
-    let mut cluster = lone(RoleName::Follower, 3, start(1, &[1], 1));
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[1], 1));
     cluster.step(1, 2, heartbeat(1, 1));
     cluster.queue.clear();
     for (from, term) in [(3, 1), (2, 0)] {
         cluster.step(1, from, Message::TimeoutNow { term: Term(term) });
-        assert_eq!((cluster.raft(1).role(), said(&mut cluster)), (RoleName::Follower, vec![]));
+        assert_eq!(
+            (cluster.raft(1).role(), sent_messages(&mut cluster)),
+            (RoleName::Follower, vec![])
+        );
     }
     cluster.step(1, 2, Message::TimeoutNow { term: Term(1) });
     let vote = Message::RequestVote {
@@ -203,7 +206,7 @@ fn a_timeout_now_message_is_accepted_only_from_the_present_leader() {
         transfer: true,
     };
     assert_eq!(
-        said(&mut cluster),
+        sent_messages(&mut cluster),
         to_each([2, 3], &vote),
         "the others still hear the leader, and vote all the same"
     );
@@ -211,7 +214,7 @@ fn a_timeout_now_message_is_accepted_only_from_the_present_leader() {
 
 #[test]
 fn a_node_below_its_floor_neither_takes_over_nor_campaigns() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     let term = cluster.raft(1).term();
     cluster.input(2, |raft| raft.set_floor(Some(EntryId::end_of(term))));
     cluster.step(2, 1, Message::TimeoutNow { term });
@@ -221,7 +224,7 @@ fn a_node_below_its_floor_neither_takes_over_nor_campaigns() {
 
 #[test]
 fn only_saved_entries_reach_a_floor() {
-    let mut cluster = led();
+    let mut cluster = with_leader();
     cluster.hold_saves(2);
     cluster.propose(1).expect("it leads");
     cluster.settle();

@@ -4,7 +4,7 @@ use clerk::{Answer, ClerkError, Op, Request};
 use sim::{CallId, Cluster};
 use wire::client::Reply;
 
-use crate::crowd::{conditions, get, limits, token, written};
+use crate::clients::{conditions, get, limits, token, written};
 use crate::under_seeds;
 
 fn cluster(seed: u64, max_log: Option<u64>) -> Cluster {
@@ -48,9 +48,9 @@ fn count_to_a_hundred(cluster: &mut Cluster) {
     wait_counter(cluster, 100, 3);
 }
 
-fn power_cut_of_all(cluster: &mut Cluster, dark_ms: u64) {
+fn power_cut_of_all(cluster: &mut Cluster, down_ms: u64) {
     (0..3).for_each(|node| cluster.crash(node));
-    cluster.run_for_ms(dark_ms);
+    cluster.run_for_ms(down_ms);
     (0..3).for_each(|node| cluster.start(node));
 }
 

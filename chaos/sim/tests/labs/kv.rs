@@ -3,7 +3,7 @@
 use clerk::{Answer, Op, Request};
 use sim::Cluster;
 
-use crate::crowd::{
+use crate::clients::{
     Behaviour, Clients, check_quiet, check_sizes, conditions, get, get_by, key, limits, put_by,
     token, written,
 };
@@ -53,11 +53,11 @@ impl Generic {
             } else {
                 let behaviours =
                     (0..self.clients).map(|client| FixedKey { client, expected: None, count: 0 });
-                let crowd = self.round(&mut cluster, behaviours);
+                let clients = self.round(&mut cluster, behaviours);
                 if !self.unreliable && !self.restarts && !self.partitions {
                     check_quiet(&cluster, term);
                 }
-                for member in crowd.members {
+                for member in clients.members {
                     get(&mut cluster, key(member.behaviour.client)).expect("the key exists");
                 }
             }
@@ -72,28 +72,28 @@ impl Generic {
         behaviours: impl IntoIterator<Item = B>,
     ) -> Clients<B> {
         // Pending calls are finished within the time limit of the whole case.
-        let mut crowd = Clients::new(cluster, 60_000, behaviours);
+        let mut clients = Clients::new(cluster, 60_000, behaviours);
         if self.partitions {
-            crowd.run_for_ms(cluster, 1_000);
+            clients.run_for_ms(cluster, 1_000);
             let end_ms = cluster.now_ms() + 5_000;
             while cluster.now_ms() < end_ms {
-                crowd.split_by_coin(cluster);
+                clients.partition_randomly(cluster);
                 let ms = 1_000 + cluster.draw(200);
-                crowd.run_for_ms(cluster, ms.min(end_ms - cluster.now_ms()));
+                clients.run_for_ms(cluster, ms.min(end_ms - cluster.now_ms()));
             }
-            crowd.heal(cluster);
-            crowd.rest_for_ms(cluster, 1_000);
+            clients.heal(cluster);
+            clients.rest_for_ms(cluster, 1_000);
         } else {
-            crowd.run_for_ms(cluster, 5_000);
+            clients.run_for_ms(cluster, 5_000);
         }
         if self.restarts {
-            crowd.outlive_a_power_cut(cluster, 1_000);
+            clients.outlive_a_power_cut(cluster, 1_000);
         }
-        crowd.finish(cluster);
-        crowd.check_waits(self.unreliable);
+        clients.finish(cluster);
+        clients.check_waits(self.unreliable);
         let least = if self.unreliable { 5 * self.clients } else { 200 * self.clients };
-        assert!(crowd.done >= least, "{} calls in a round: this exercised nothing", crowd.done);
-        crowd
+        assert!(clients.done >= least, "{} calls in a round: this exercised nothing", clients.done);
+        clients
     }
 }
 
@@ -223,9 +223,9 @@ fn k_a5_five_clients_append_to_one_key_with_loss() {
         let mut cluster = Cluster::new(seed, 3, conditions(true), limits(None));
         let clerk = cluster.clerk();
         put_by(&mut cluster, clerk, "one", "");
-        let mut crowd =
+        let mut clients =
             Clients::new(&mut cluster, 60_000, (0..5).map(|client| TenAppends(client, 0)));
-        crowd.run_to_the_end(&mut cluster);
+        clients.run_to_the_end(&mut cluster);
         let value = get(&mut cluster, "one").expect("the key exists").value;
         assert_eq!(value.iter().filter(|byte| **byte == b'y').count(), 50);
         cluster.judge();

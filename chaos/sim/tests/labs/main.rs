@@ -2,8 +2,8 @@
 //! the test of each case. A crash is a power cut here, and every check of a random run is made at
 //! every step.
 
+mod clients; // clients that do one call after the other
 mod counter; // M-R
-mod crowd; // clients that do one call after the other
 mod elections; // R-A
 mod kv; // K
 mod persistence; // R-C

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use clerk::{Answer, Expect, Op, Request, WriteOutcome};
 use sim::{ClerkId, Cluster};
 
-use crate::crowd::{
+use crate::clients::{
     Behaviour, Clients, check_quiet, check_sizes, conditions, get, get_by, limits, written,
 };
 use crate::under_seeds;
@@ -67,11 +67,11 @@ impl ContendedPuts {
         let (mut refused, term) = (0, cluster.term(0).expect("it is up").0);
         for round in 0..effort::share(3) {
             let fighters = (0..self.clients).map(|client| Contender::new(round, client, self.keys));
-            let crowd = self.round(&mut cluster, fighters);
+            let clients = self.round(&mut cluster, fighters);
             if !self.unreliable && !self.restarts && !self.partitions {
                 check_quiet(&cluster, term);
             }
-            for member in crowd.members {
+            for member in clients.members {
                 for (key, count) in member.behaviour.puts {
                     *puts.entry(key).or_default() += count;
                 }
@@ -96,24 +96,24 @@ impl ContendedPuts {
         cluster: &mut Cluster,
         fighters: impl Iterator<Item = Contender>,
     ) -> Clients<Contender> {
-        let mut crowd = Clients::new(cluster, 60_000, fighters);
+        let mut clients = Clients::new(cluster, 60_000, fighters);
         if self.partitions {
-            crowd.run_for_ms(cluster, 1_000);
-            crowd.split_by_coin(cluster);
+            clients.run_for_ms(cluster, 1_000);
+            clients.partition_randomly(cluster);
         }
-        crowd.run_for_ms(cluster, 1_000);
+        clients.run_for_ms(cluster, 1_000);
         if self.partitions {
-            crowd.heal(cluster);
-            crowd.rest_for_ms(cluster, 1_000);
+            clients.heal(cluster);
+            clients.rest_for_ms(cluster, 1_000);
         }
         if self.restarts {
-            crowd.outlive_a_power_cut(cluster, 1_000);
+            clients.outlive_a_power_cut(cluster, 1_000);
         }
-        crowd.finish(cluster);
-        crowd.check_waits(self.unreliable);
+        clients.finish(cluster);
+        clients.check_waits(self.unreliable);
         let least = if self.unreliable { 4 * self.clients } else { 50 * self.clients };
-        assert!(crowd.done >= least, "{} calls in a round: this exercised nothing", crowd.done);
-        crowd
+        assert!(clients.done >= least, "{} calls in a round: this exercised nothing", clients.done);
+        clients
     }
 }
 

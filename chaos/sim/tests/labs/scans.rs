@@ -4,7 +4,7 @@
 use clerk::{Answer, Op, Range, Request, WriteOutcome};
 use sim::{ClerkId, Cluster, Conditions, Limits};
 
-use crate::crowd::{Behaviour, Clients, check_quiet, conditions, get_by, put_by, token, written};
+use crate::clients::{Behaviour, Clients, check_quiet, conditions, get_by, put_by, token, written};
 use crate::under_seeds;
 
 /// A little more than the length of a put in the log.
@@ -46,13 +46,13 @@ impl PutAndScan {
         cluster.run_for_ms(1_000);
         let term = cluster.term(0).expect("it is up").0;
         for round in 0..effort::share(3) {
-            let crowd = self.round(&mut cluster, round);
+            let clients = self.round(&mut cluster, round);
             if !self.drops && !self.restarts && !self.partitions && !self.member_changes {
                 check_quiet(&cluster, term);
             }
             let reader = cluster.clerk();
-            let puts: usize = crowd.members.iter().map(|member| member.behaviour.count).sum();
-            for member in &crowd.members {
+            let puts: usize = clients.members.iter().map(|member| member.behaviour.count).sum();
+            for member in &clients.members {
                 let Scanner { client, count, .. } = member.behaviour;
                 assert_eq!(
                     scan(&mut cluster, reader, client),
@@ -60,7 +60,7 @@ impl PutAndScan {
                     "round {round}, client {client}"
                 );
             }
-            for member in crowd.members {
+            for member in clients.members {
                 let Scanner { client, count, .. } = member.behaviour;
                 for number in 0..count {
                     let written = written(
@@ -89,12 +89,12 @@ impl PutAndScan {
     fn round(&self, cluster: &mut Cluster, round: u64) -> Clients<Scanner> {
         let scanners =
             (0..self.clients).map(|client| Scanner { client, round, count: 0, is_put: false });
-        let mut crowd = Clients::new(cluster, REQUEST_MS, scanners);
-        crowd.run_for_ms(cluster, 300);
+        let mut clients = Clients::new(cluster, REQUEST_MS, scanners);
+        clients.run_for_ms(cluster, 300);
         let (end_ms, mut filters) = (cluster.now_ms() + 5_000 - 300, 0);
         while cluster.now_ms() < end_ms {
             if self.partitions {
-                crowd.split_by_coin(cluster);
+                clients.partition_randomly(cluster);
                 filters = 0;
             }
             if self.drops {
@@ -107,28 +107,28 @@ impl PutAndScan {
             while self.member_changes && cluster.now_ms() + 200 < until_ms {
                 let (node, ms) = (cluster.draw_node(), cluster.draw(200));
                 cluster.remove_and_add_member(node, ms);
-                crowd.run_for_ms(cluster, ms);
+                clients.run_for_ms(cluster, ms);
             }
-            crowd.run_for_ms(cluster, until_ms - cluster.now_ms());
+            clients.run_for_ms(cluster, until_ms - cluster.now_ms());
         }
-        crowd.heal(cluster);
+        clients.heal(cluster);
         cluster.set_conditions(slow(conditions(false)));
         if self.restarts {
-            crowd.rest_for_ms(cluster, 500);
-            crowd.outlive_a_power_cut(cluster, 500);
+            clients.rest_for_ms(cluster, 500);
+            clients.outlive_a_power_cut(cluster, 500);
         } else {
-            crowd.rest_for_ms(cluster, 500);
+            clients.rest_for_ms(cluster, 500);
         }
-        crowd.finish(cluster);
-        crowd.check_waits(self.drops || self.member_changes);
+        clients.finish(cluster);
+        clients.check_waits(self.drops || self.member_changes);
         if self.member_changes {
             let is_done = cluster.run_until(30_000, |cluster| !cluster.is_changing_members());
             let has_new_member = is_done && (0..5).any(|node| cluster.status(node).id.0 > 5);
             assert!(has_new_member, "{}", cluster.describe());
         }
-        let puts: usize = crowd.members.iter().map(|member| member.behaviour.count).sum();
+        let puts: usize = clients.members.iter().map(|member| member.behaviour.count).sum();
         assert!(puts > 5 * self.clients, "{puts} puts: this exercised nothing");
-        crowd
+        clients
     }
 }
 

@@ -1,6 +1,6 @@
 //! Bursts of more connections than a node accepts must not depose the leader.
 
-use tests::crowd;
+use tests::connections;
 
 /// More than a node accepts at a time.
 const CONNECTIONS: usize = 17_000;
@@ -11,7 +11,7 @@ pub(crate) fn run(rounds: u64) -> bool {
     let before = cluster.status().term();
     for _ in 0..rounds {
         let leader = cluster.leader();
-        crowd::burst(&cluster.nodes[leader].client_addr, CONNECTIONS);
+        connections::burst(&cluster.nodes[leader].client_addr, CONNECTIONS);
     }
     println!("{rounds} bursts of {CONNECTIONS} connections, opened and closed at once");
     crate::same_term(&cluster, before)

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tests::{Cluster, CommandOutput, place, process, programs};
+use tests::{Cluster, CommandOutput, process, programs, unique};
 
 /// The minimum share of the puts without a flood.
 const SHARE_MIN: f64 = 0.8;
@@ -65,7 +65,7 @@ pub(crate) fn run(rounds: u64) -> bool {
 
 /// The first bytes that a client with TLS sends.
 fn record_hello(cluster: &Cluster) -> Vec<u8> {
-    let listener = TcpListener::bind((place::loopback(), 0)).expect("a free port");
+    let listener = TcpListener::bind((unique::loopback(), 0)).expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
     let mut client = cluster.kvcli_command(&address, ["get", "k"]);
     client.stdout(Stdio::null()).stderr(Stdio::null());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tests::crowd::IdleClients;
+use tests::connections::IdleClients;
 use tests::wait::let_pass;
 
 const CONNECTIONS: usize = 4_000;
@@ -11,10 +11,10 @@ const CONNECTIONS: usize = 4_000;
 pub(crate) fn run(seconds: u64) -> bool {
     let cluster = crate::cluster();
     let leader = cluster.leader();
-    let mut crowd = IdleClients::at(&cluster, leader, CONNECTIONS);
+    let mut connections = IdleClients::at(&cluster, leader, CONNECTIONS);
     let_pass(Duration::from_secs(seconds));
-    crowd.expect_answers();
+    connections.expect_answers();
     println!("{CONNECTIONS} connections to one node, idle for {seconds} s: every one was answered");
-    println!("  its resident memory grew by {} KiB with them", crowd.grown_kib);
+    println!("  its resident memory grew by {} KiB with them", connections.grown_kib);
     true
 }

@@ -33,13 +33,13 @@ pub(crate) fn run(rounds: u64) -> bool {
         }
         load.wait_progress(20);
     }
-    let account = load.stop();
+    let history = load.stop();
     cluster.wait_healthy();
     cluster.wait_equal();
-    account.check_all(&cluster.endpoints());
+    history.check_all(&cluster.endpoints());
     let installs: usize =
         (0..3).map(|number| cluster.log(number).matches("caught up").count()).sum();
-    let (done, seconds) = (account.done(), start.elapsed().as_secs());
+    let (done, seconds) = (history.done(), start.elapsed().as_secs());
     println!(
         "SIGKILL while snapshots are taken, seed {seed}: {one} times one node, {all} times all \
          three, {seconds} s under load"

@@ -75,8 +75,8 @@ pub(crate) fn pre_vote_reply(term: u64, vote_granted: bool) -> Message {
 
 /// Node 1 of so many, without the others, in this role. Its messages so far are removed. A
 /// candidate or a leader is one term higher.
-pub(crate) fn lone(role: RoleName, count: u64, start: Start) -> Cluster {
-    let mut cluster = Cluster::lone(count, start);
+pub(crate) fn node_in_role(role: RoleName, count: u64, start: Start) -> Cluster {
+    let mut cluster = Cluster::node_in_role(count, start);
     let term = cluster.raft(1).term().0 + 1;
     if role != RoleName::Follower {
         cluster.campaign(1);
@@ -95,7 +95,7 @@ pub(crate) fn lone(role: RoleName, count: u64, start: Start) -> Cluster {
 /// A leader of term `start.term + 1` whose no-op, and everything before it, every follower has
 /// acknowledged.
 pub(crate) fn settled_leader(count: u64, start: Start) -> Cluster {
-    let mut cluster = lone(RoleName::Leader, count, start);
+    let mut cluster = node_in_role(RoleName::Leader, count, start);
     let (term, last) = (cluster.raft(1).term().0, cluster.raft(1).log().last_index().0);
     (2..=count).for_each(|peer| cluster.step(1, peer, accepted(term, last)));
     assert_eq!(cluster.commit(1), last);
@@ -104,7 +104,7 @@ pub(crate) fn settled_leader(count: u64, start: Start) -> Cluster {
 }
 
 /// The messages of node 1, as (receiver, message).
-pub(crate) fn said(cluster: &mut Cluster) -> Vec<(u64, Message)> {
+pub(crate) fn sent_messages(cluster: &mut Cluster) -> Vec<(u64, Message)> {
     cluster.take_sent().into_iter().map(|Envelope { to, message, .. }| (to.0, message)).collect()
 }
 

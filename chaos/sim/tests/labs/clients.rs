@@ -26,7 +26,7 @@ pub(crate) struct Clients<B> {
     /// The number of partitions and power cuts so far, the beginning of the first and the end of
     /// the last.
     faults: usize,
-    trouble_ms: Option<(u64, u64)>,
+    faults_ms: Option<(u64, u64)>,
 }
 
 pub(crate) struct Member<B> {
@@ -52,7 +52,7 @@ impl<B: Behaviour> Clients<B> {
             waits_ms: Vec::new(),
             done: 0,
             faults: 0,
-            trouble_ms: None,
+            faults_ms: None,
         }
     }
 
@@ -126,41 +126,41 @@ impl<B: Behaviour> Clients<B> {
     }
 
     /// Partitions the nodes: each is put on a random side.
-    pub(crate) fn split_by_coin(&mut self, cluster: &mut Cluster) {
+    pub(crate) fn partition_randomly(&mut self, cluster: &mut Cluster) {
         let side: Vec<usize> = (0..cluster.size()).filter(|_| cluster.draw(2) == 0).collect();
         cluster.partition(&side);
         self.faults += 1;
-        self.trouble_until_now(cluster);
+        self.extend_fault_period(cluster);
     }
 
     /// Ends the partitions.
     pub(crate) fn heal(&mut self, cluster: &mut Cluster) {
         cluster.heal();
-        self.trouble_until_now(cluster);
+        self.extend_fault_period(cluster);
     }
 
     /// Cuts the power of all nodes for a time, while all clients have pending calls, which must be
     /// sent again. The labs let the clients finish first.
     #[track_caller]
-    pub(crate) fn outlive_a_power_cut(&mut self, cluster: &mut Cluster, dark_ms: u64) {
+    pub(crate) fn outlive_a_power_cut(&mut self, cluster: &mut Cluster, down_ms: u64) {
         self.finish(cluster);
         self.step(cluster, false);
         let us = cluster.draw(2_000);
         cluster.run_for_us(us);
         self.faults += 1;
-        self.trouble_until_now(cluster);
+        self.extend_fault_period(cluster);
         let nodes =
             Vec::from_iter((0..cluster.size()).filter(|node| cluster.is_up(*node))).into_iter();
         nodes.clone().for_each(|node| cluster.crash(node));
-        self.rest_for_ms(cluster, dark_ms);
+        self.rest_for_ms(cluster, down_ms);
         assert!(self.are_calling(), "nobody waits while all nodes are down");
         nodes.for_each(|node| cluster.start(node));
-        self.trouble_until_now(cluster);
+        self.extend_fault_period(cluster);
     }
 
-    fn trouble_until_now(&mut self, cluster: &Cluster) {
+    fn extend_fault_period(&mut self, cluster: &Cluster) {
         let now_ms = cluster.now_ms();
-        self.trouble_ms = Some((self.trouble_ms.map_or(now_ms, |(began_ms, _)| began_ms), now_ms));
+        self.faults_ms = Some((self.faults_ms.map_or(now_ms, |(began_ms, _)| began_ms), now_ms));
     }
 
     /// Stricter than the labs, which limit only the mean. If no message is lost, only calls that
@@ -168,20 +168,20 @@ impl<B: Behaviour> Clients<B> {
     /// leader is elected. If messages are lost, a few retries are added.
     #[track_caller]
     pub(crate) fn check_waits(&mut self, is_lossy: bool) {
-        let trouble_ms = self.trouble_ms.map_or(0, |(began_ms, ended_ms)| ended_ms - began_ms);
+        let faults_ms = self.faults_ms.map_or(0, |(began_ms, ended_ms)| ended_ms - began_ms);
         let waits_ms = &mut self.waits_ms;
         waits_ms.sort_unstable();
         let percentile_99_ms = waits_ms[(waits_ms.len() - 1) * 99 / 100];
         let longest_ms = waits_ms[waits_ms.len() - 1];
         if is_lossy {
             assert!(
-                percentile_99_ms <= trouble_ms + 4_000,
-                "of 100 calls one took {percentile_99_ms} ms; faults were there for {trouble_ms} \
+                percentile_99_ms <= faults_ms + 4_000,
+                "of 100 calls one took {percentile_99_ms} ms; faults were there for {faults_ms} \
                  ms"
             );
             assert!(
-                longest_ms <= trouble_ms + 6_000,
-                "a call took {longest_ms} ms; faults were there for {trouble_ms} ms"
+                longest_ms <= faults_ms + 6_000,
+                "a call took {longest_ms} ms; faults were there for {faults_ms} ms"
             );
         } else {
             let slow = waits_ms.iter().rev().take_while(|ms| **ms > 100).count();
@@ -191,8 +191,8 @@ impl<B: Behaviour> Clients<B> {
                 self.faults
             );
             assert!(
-                longest_ms <= trouble_ms + 3_000,
-                "a call took {longest_ms} ms; faults were there for {trouble_ms} ms"
+                longest_ms <= faults_ms + 3_000,
+                "a call took {longest_ms} ms; faults were there for {faults_ms} ms"
             );
         }
     }

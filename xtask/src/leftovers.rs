@@ -7,11 +7,11 @@ use std::path::Path;
 use crate::shell;
 
 /// The state that must be unchanged afterwards, one line per item.
-pub(crate) struct Traces(BTreeSet<String>);
+pub(crate) struct Leftovers(BTreeSet<String>);
 
-impl Traces {
+impl Leftovers {
     /// `marker` is in the environment of every process of this run, so that orphans are found too.
-    pub(crate) fn take(root: &Path, target: &Path, temp: &Path, marker: &str) -> Traces {
+    pub(crate) fn take(root: &Path, target: &Path, temp: &Path, marker: &str) -> Leftovers {
         let mut all = BTreeSet::new();
         all.extend(
             processes(target, marker).into_iter().map(|process| format!("process {process}")),
@@ -33,11 +33,11 @@ impl Traces {
                 .flatten()
                 .map(|entry| format!("file {}", entry.path().display())),
         );
-        Traces(all)
+        Leftovers(all)
     }
 
     /// The items that did not exist before.
-    pub(crate) fn new_since(&self, before: &Traces) -> Vec<String> {
+    pub(crate) fn new_since(&self, before: &Leftovers) -> Vec<String> {
         self.0.difference(&before.0).cloned().collect()
     }
 }
