@@ -77,6 +77,23 @@ encoded! {
     }
 }
 
+impl At {
+    /// Reads what a person has written: a position, `now`, or a time that `parse_age` knows. The
+    /// error says what is expected.
+    pub fn parse(
+        text: &str,
+        parse_age: impl FnOnce(&str) -> Option<std::time::Duration>,
+    ) -> Result<At, &'static str> {
+        match text.parse() {
+            Ok(position) => Ok(At::Position(position)),
+            Err(_) if text == "now" => Ok(At::Now),
+            Err(_) => parse_age(text)
+                .map(At::from)
+                .ok_or("expected a position such as 4711, an age such as 10m, or `now`"),
+        }
+    }
+}
+
 impl From<Index> for At {
     fn from(position: Index) -> At {
         At::Position(position.0)

@@ -216,6 +216,20 @@ impl Field<'_> for Box<NodeStatus> {
     }
 }
 
+impl HistoryStatus {
+    /// What a change takes of the budget, in bytes. It is about its memory, and part of the format:
+    /// all nodes must drop the same changes.
+    pub fn change_bytes(key: &[u8], replaced: &[u8]) -> u64 {
+        (256 + 2 * key.len() + replaced.len()) as u64
+    }
+
+    /// This many of the latest bytes of a budget are kept, whoever has written them. A larger
+    /// delete cannot be undone.
+    pub fn spared_bytes(budget: u64) -> u64 {
+        budget - budget / 4
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -107,6 +107,18 @@ encoded! {
     }
 }
 
+impl ChangeKind {
+    /// As in the output for people and scripts.
+    pub fn name(self) -> &'static str {
+        match self {
+            ChangeKind::Put => "put",
+            ChangeKind::Append => "append",
+            ChangeKind::Delete => "delete",
+            ChangeKind::Expire => "expire",
+        }
+    }
+}
+
 impl EventsRead {
     /// The read that continues this one after its page.
     pub fn after(self, page: &EventsPage) -> EventsRead {

@@ -119,7 +119,7 @@ impl History {
 
     /// This many of the latest bytes are kept, whoever has written them.
     pub(crate) fn spared_bytes(&self) -> u64 {
-        self.budget() - self.budget() / 4
+        wire::HistoryStatus::spared_bytes(self.budget())
     }
 
     /// 0 unless it is replicated.

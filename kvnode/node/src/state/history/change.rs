@@ -8,10 +8,6 @@ use crate::state::hash::mix;
 use crate::state::map::key::Key;
 use crate::state::map::slot::Slot;
 
-/// Memory of a change besides its key and value. It decides what is dropped, so it is part of the
-/// format.
-const CHANGE_BYTES: usize = 256;
-
 /// A log entry's index and cluster time.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Moment {
@@ -71,7 +67,7 @@ impl Change {
 
     /// What a change counts towards the budget. The index has its key, too.
     pub(crate) fn bytes_for(key: &[u8], replaced: &[u8]) -> u64 {
-        (CHANGE_BYTES + 2 * key.len() + replaced.len()) as u64
+        wire::HistoryStatus::change_bytes(key, replaced)
     }
 
     pub(super) fn bytes(&self) -> u64 {
