@@ -19,12 +19,12 @@ fn dump(cluster: &Cluster) -> Vec<u8> {
 #[test]
 fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
     let cluster = Cluster::start(3);
-    let long = [b"key\t".as_slice(), &vec![b'v'; (1 << 20) + 1]].concat();
+    let long = [b"key\t".as_slice(), &vec![b'v'; wire::limits::VALUE_LEN_MAX + 1]].concat();
     let bad: [(&[u8], &str); 8] = [
         (b"no pair at all", "no tab between key and value"),
         (b"", "no tab between key and value"),
         (b"\tvalue", "the key is empty"),
-        (&long, "the value is longer than 1048576 bytes"),
+        (&long, "the value is longer than 1572864 bytes"),
         (b"{\"key\":\"k\",\"value\":\"v\",\"ttl\":60}", "unknown field `ttl`"),
         (b"{\"key\":\"k\",\"value\":\"v\"", "EOF"),
         (b"{\"key\":\"k\",\"key_b64\":\"aw==\",\"value\":\"v\"}", "both key and key_b64"),

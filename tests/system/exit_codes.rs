@@ -89,11 +89,13 @@ fn kvcli_exits_0_to_6_with_a_healthy_cluster() {
     expect(6, kvcli(&["get", &long]), &["key", "65536"]);
     expect(
         6,
-        cluster.kvcli_reading(&vec![b'v'; (1 << 20) + 1], ["put", "k", "-"]),
-        &["value", "1048576"],
+        cluster.kvcli_reading(&vec![b'v'; wire::limits::VALUE_LEN_MAX + 1], ["put", "k", "-"]),
+        &["value", "1572864"],
     );
-    cluster.kvcli_reading(&vec![b'v'; 1 << 20], ["put", "full", "-"]).expect_code(0);
-    expect(6, kvcli(&["append", "full", "x"]), &["value", "1048576"]);
+    cluster
+        .kvcli_reading(&vec![b'v'; wire::limits::VALUE_LEN_MAX], ["put", "full", "-"])
+        .expect_code(0);
+    expect(6, kvcli(&["append", "full", "x"]), &["value", "1572864"]);
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn a_key_has_1_to_65536_bytes() {
 }
 
 #[test]
-fn a_value_has_at_most_1_mib_after_a_put_or_an_append() {
+fn a_value_has_at_most_1536_kib_after_a_put_or_an_append() {
     let cluster = Cluster::start(1);
     for (len, code) in [(VALUE_LEN_MAX - 1, 0), (VALUE_LEN_MAX, 0), (VALUE_LEN_MAX + 1, 6)] {
         let value = vec![b'v'; len];

@@ -160,9 +160,11 @@ fn a_position_that_does_not_exist_or_is_no_longer_kept_has_its_own_code() {
     wait_until("there is a snapshot", WAIT_MAX, || {
         cluster.status().number("n1", "snapshot_index") > Some(0)
     });
-    cluster.kill(0); // a node keeps only what has changed since the snapshot that it has loaded
+    cluster.kill(0);
     cluster.start_node(0);
     cluster.wait_healthy();
+    cluster.kvcli(["watch", "--since", "1", "--limit", "2"]).expect_code(0);
+    cluster.kvcli(["compact", "now"]).expect_code(0);
     cluster.kvcli(["watch", "--since", "1"]).expect_code(7).expect_output(&["no longer kept"]);
     let mut watching = WatchProcess::start(&cluster, &["--since=1", "--with-state"]);
     assert_eq!(watching.lines(3), ["state", "exists\tk\t1", "complete"]);

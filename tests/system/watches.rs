@@ -162,6 +162,7 @@ fn a_position_that_no_node_can_continue_from_is_an_error_or_begins_with_the_stat
     cluster.wait_healthy();
 
     let clerk = clerk(&cluster.endpoints());
+    clerk.compact(Index(30)).expect("a compaction");
     match clerk.watch(watched(Some(9), false)).next() {
         Some(Err(ClerkError::PositionGone { oldest })) => assert!(Index(20) < oldest, "{oldest}"),
         other => panic!("{other:?}"),

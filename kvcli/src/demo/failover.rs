@@ -16,7 +16,7 @@ const CLIENTS: usize = 4;
 const APPENDS_EACH_MIN: usize = 25;
 /// Minimal time of writing before the leader is killed.
 const WRITING_MIN: Duration = Duration::from_millis(250);
-/// Appends of a client at most: all together must fit into the longest value, 1 MiB.
+/// Appends of a client at most: all together must fit into the longest value.
 const APPENDS_EACH_MAX: usize = 16_000;
 /// If clients make no more progress than this, the demo fails instead of waiting.
 const STUCK_AFTER: Duration = Duration::from_secs(60);

@@ -155,7 +155,7 @@ fn a_refusal_by_another_cluster_is_final_and_its_text_is_escaped() {
 #[test]
 fn a_rejection_by_a_node_is_final() {
     for (reason, words) in
-        [(RejectedReason::ValueTooLong, "1048576"), (RejectedReason::Version, "version")]
+        [(RejectedReason::ValueTooLong, "1572864"), (RejectedReason::Version, "version")]
     {
         let node = Fake::new(Behaviour::Answers(Reply::Rejected { reason }));
         let ran = run_at(&[&node], ["append", "k", "v"]).expect(6);

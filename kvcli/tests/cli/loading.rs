@@ -148,10 +148,13 @@ fn a_bad_line_is_named_and_everything_before_it_is_done() {
             && message.ends_with("0 lines done, resume with --from-line 1"),
         "{error}"
     );
-    let ran =
-        run_reading(&[&node], &[b"k\t".as_slice(), &vec![b'v'; (1 << 20) + 1]].concat(), ["load"])
-            .expect(2);
-    assert!(ran.stderr.contains("line 1: the value is longer than 1048576 bytes"), "{ran:?}");
+    let ran = run_reading(
+        &[&node],
+        &[b"k\t".as_slice(), &vec![b'v'; wire::limits::VALUE_LEN_MAX + 1]].concat(),
+        ["load"],
+    )
+    .expect(2);
+    assert!(ran.stderr.contains("line 1: the value is longer than 1572864 bytes"), "{ran:?}");
 }
 
 #[test]

@@ -116,7 +116,7 @@ fn limits_are_exact_to_the_byte() {
     let node = Fake::new(Behaviour::Serves);
     for (len, code) in [(VALUE_LEN_MAX - 1, 0), (VALUE_LEN_MAX, 0), (VALUE_LEN_MAX + 1, 6)] {
         let ran = run_reading(&[&node], &vec![b'x'; len], ["put", "k", "-"]).expect(code);
-        assert_eq!(ran.stderr.contains("1048576"), code == 6, "the limit is named: {ran:?}");
+        assert_eq!(ran.stderr.contains("1572864"), code == 6, "the limit is named: {ran:?}");
     }
     assert_eq!(node.value(b"k").map(|value| value.len()), Some(VALUE_LEN_MAX));
     for (len, code) in [(KEY_LEN_MAX - 1, 0), (KEY_LEN_MAX, 0), (KEY_LEN_MAX + 1, 6)] {

@@ -123,7 +123,7 @@ mod tests {
             [parse_size("0"), parse_size("256"), parse_size("64KiB"), parse_size("1MiB")],
             [Ok(0), Ok(256), Ok(65_536), Ok(1 << 20)]
         );
-        assert!(parse_size("2MiB").unwrap_err().contains("1048576"));
+        assert!(parse_size("2MiB").unwrap_err().contains("1572864"));
         assert!(parse_size("many").unwrap_err().contains("\"many\""));
     }
 }
