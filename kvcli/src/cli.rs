@@ -14,11 +14,13 @@ use address::{Address, parse_member};
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clerk::ResumeToken;
 use tls_files::TlsArgs;
-use wire::limits::{TTL_MS_MAX, TTL_MS_MIN};
-use wire::{LeaseId, NewLease};
+use wire::limits::{HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, TTL_MS_MAX, TTL_MS_MIN};
+use wire::{At, LeaseId, NewLease};
 
 use crate::commands::backups::BackupArgs;
 use crate::commands::bench::BenchArgs;
+use crate::commands::history::diff::DiffArgs;
+use crate::commands::history::revert::RevertArgs;
 use crate::commands::load::LoadArgs;
 use crate::commands::users::UserArgs;
 
@@ -43,13 +45,19 @@ Data:
   load [FILE]          write many keys and values
   backup FILE          save everything in a file, for `kvnode restore`
 
+History:
+  history KEY          print the changes of a key
+  diff [PREFIX]        compare keys with an earlier state
+  revert KEY           undo the changes of a key, or of a prefix
+  compact POSITION     drop the history before a position
+
 Cluster:
   status               show the state of the cluster and its members
   doctor               find present and upcoming problems, and suggest fixes
   wait                 wait until the cluster serves requests
   member ...           list, add, promote, remove and replace members
   transfer-leader      make another member the leader
-  cluster ...          show or pin the level of the cluster, for upgrades
+  cluster ...          show or set the level of the cluster and the size of its history
   user ...             manage users and their roles
 
 Tools:
@@ -151,6 +159,7 @@ pub(crate) fn uses(command: &str, option: &str) -> bool {
         }
         "namespace" => ![
             "backup",
+            "compact",
             "lease",
             "status",
             "doctor",
@@ -212,6 +221,9 @@ pub(crate) enum Command {
         /// printed on standard error.
         #[arg(long)]
         stale: bool,
+        /// Read the past: a position, or an age such as 10m. Exits 7 if it is no longer kept.
+        #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at)]
+        at: Option<At>,
     },
     /// Remove KEY, or all keys that begin with PREFIX, and wait until a majority has that on disk.
     #[command(visible_aliases = ["del", "rm"], after_help = "Examples:\n  kvcli delete --must-exist greeting || echo 'it was not there'\n  kvcli delete --prefix session/ --dry-run")]
@@ -299,6 +311,9 @@ pub(crate) enum Command {
         /// printed on standard error.
         #[arg(long)]
         stale: bool,
+        /// Read the past: a position, or an age such as 10m. Exits 7 if it is no longer kept.
+        #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at)]
+        at: Option<At>,
     },
     /// Write a key and its value for each line of FILE, up to 64 at a time, and wait until a
     /// majority has them all on disk.
@@ -319,6 +334,42 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  kvcli backup \"kvraft-$(date +%F).backup\"\n  kvcli \
                             backup verify kvraft-2027-01-31.backup")]
     Backup(BackupArgs),
+    /// Print the changes of KEY that are kept, the oldest first. Exits 1 if it did not exist in
+    /// that time.
+    ///
+    /// A line is the position, the age, the event, the version, and the new value or what was
+    /// appended. `exists` is the key at the beginning of the history.
+    #[command(after_help = "Examples:\n  kvcli history app/port\n  kvcli history app/port -o json")]
+    History {
+        /// Any bytes, at most 64 KiB.
+        key: OsString,
+    },
+    /// Print the keys whose value or lease differs from an earlier state. Exits 7 if that is no
+    /// longer kept.
+    #[command(
+        after_help = "Examples:\n  kvcli diff app/ --at 10m\n  kvcli diff --at 4710 --until 4711"
+    )]
+    Diff(DiffArgs),
+    /// Make KEY, or all keys that begin with PREFIX, as they were earlier. Shows the changes, and
+    /// asks first.
+    ///
+    /// A revert is a new write. It overwrites no key that has changed since it looked, and exits 1
+    /// instead. Up to 1024 keys and 1.5 MiB are reverted atomically. A larger revert says so first,
+    /// and can be continued after an interruption.
+    #[command(after_help = "Examples:\n  kvcli revert app/port --to 10m\n  kvcli revert --prefix \
+                            app/ --to 4710 --dry-run")]
+    Revert(RevertArgs),
+    /// Drop the history before a position, so that no client can read older values. This cannot be
+    /// undone.
+    ///
+    /// The history limits its own size. Use this command to hide a value, such as a leaked secret.
+    #[command(after_help = "Examples:\n  kvcli compact 4711\n  kvcli delete app/password && \
+                            kvcli compact now")]
+    Compact {
+        /// The oldest state that stays readable: a position, an age such as 1h, or `now`.
+        #[arg(value_name = "POSITION", value_parser = parse_at)]
+        oldest: At,
+    },
     /// Show the status of every member. Exits 0 if the cluster is healthy, 1 if it is not, and 3 if
     /// no node answers.
     #[command(
@@ -358,8 +409,9 @@ pub(crate) enum Command {
         name: Option<String>,
     },
     /// Show and pin the level of the cluster: which operations and formats its members may use.
+    /// Show and set the size of its history.
     #[command(
-        after_help = "Examples:\n  kvcli cluster level\n  kvcli cluster pin-level 1",
+        after_help = "Examples:\n  kvcli cluster level\n  kvcli cluster history 256MiB",
         subcommand_required = true
     )]
     Cluster {
@@ -493,6 +545,12 @@ pub(crate) enum LeaseCommand {
         #[arg(value_name = "ID", value_parser = parse_lease)]
         lease: LeaseId,
     },
+    /// Print the keys of a lease. Exits 1 if it has ended.
+    Keys {
+        /// As printed by `grant`.
+        #[arg(value_name = "ID", value_parser = parse_lease)]
+        lease: LeaseId,
+    },
     /// List all leases with their remaining time.
     List,
 }
@@ -508,6 +566,13 @@ pub(crate) enum ClusterCommand {
         #[arg(value_name = "N|none", value_parser = parse_pin)]
         level: Pin,
     },
+    /// Print how far back the history of the keys reaches, or set its size.
+    History {
+        /// The memory that it may take on each node, from 4MiB to 1GiB. A smaller size drops the
+        /// oldest changes at once.
+        #[arg(value_parser = parse_budget)]
+        bytes: Option<u64>,
+    },
 }
 
 /// Where a level is pinned.
@@ -515,6 +580,21 @@ pub(crate) enum ClusterCommand {
 pub(crate) enum Pin {
     Nowhere,
     At(u16),
+}
+
+fn parse_budget(text: &str) -> Result<u64, String> {
+    let bytes = text.parse().ok().map(|size: bytesize::ByteSize| size.as_u64());
+    bytes.filter(|bytes| (HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(bytes)).ok_or_else(|| {
+        format!(
+            "expected a size from {}MiB to {}GiB",
+            HISTORY_BYTES_MIN >> 20,
+            HISTORY_BYTES_MAX >> 30
+        )
+    })
+}
+
+pub(crate) fn parse_at(text: &str) -> Result<At, &'static str> {
+    At::parse(text, |age| humantime::parse_duration(age).ok())
 }
 
 fn parse_pin(text: &str) -> Result<Pin, String> {
@@ -540,7 +620,7 @@ pub(crate) struct DemoArgs {
 pub(crate) struct Write {
     /// Any bytes, at most 64 KiB.
     pub(crate) key: OsString,
-    /// Any bytes, at most 1 MiB; required unless --file is given. `-`: all of standard input,
+    /// Any bytes, at most 1.5 MiB; required unless --file is given. `-`: all of standard input,
     /// nothing added or removed.
     #[arg(allow_hyphen_values = true, conflicts_with = "file")]
     pub(crate) value: Option<OsString>,
@@ -653,6 +733,15 @@ pub(crate) struct ScanArgs {
     /// on standard error.
     #[arg(long)]
     pub(crate) stale: bool,
+    /// Read the past: a position, or an age such as 10m. Exits 7 if it is no longer kept.
+    #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at)]
+    pub(crate) at: Option<At>,
+    /// Begin with the last key.
+    #[arg(long, conflicts_with = "stale")]
+    pub(crate) reverse: bool,
+    /// Print only the number of keys.
+    #[arg(long, conflicts_with_all = ["limit", "reverse", "stale"])]
+    pub(crate) count: bool,
 }
 
 #[derive(Args, Debug)]
@@ -718,6 +807,10 @@ impl Command {
             Command::Dump { .. } => "dump",
             Command::Load(_) => "load",
             Command::Backup(_) => "backup",
+            Command::History { .. } => "history",
+            Command::Diff(_) => "diff",
+            Command::Revert(_) => "revert",
+            Command::Compact { .. } => "compact",
             Command::Status { .. } => "status",
             Command::Doctor => "doctor",
             Command::Wait { .. } => "wait",

@@ -3,6 +3,7 @@
 pub(crate) mod backups; // `kvcli backup`
 pub(crate) mod bench; // measures a cluster under load
 pub(crate) mod doctor; // `kvcli doctor`
+pub(crate) mod history; // reads of the past, and `revert`
 pub(crate) mod leases; // `kvcli lease`
 pub(crate) mod levels; // `kvcli cluster`
 pub(crate) mod load; // `kvcli load`
@@ -32,7 +33,7 @@ use wire::{MemberRole, Op};
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::cli::settings::{Settings, clerk};
-use crate::cli::{Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
+use crate::cli::{ClusterCommand, Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
 use crate::failure::{Failure, plainly};
 use crate::input::value::Source;
 use crate::output::escape::escape;
@@ -48,7 +49,10 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
     match command {
         Command::Put { lease, write } => put(write, lease, settings, "put"),
         Command::Append(write) => put(write, LeaseArgs::default(), settings, "append"),
-        Command::Get { keys, stale } => match <[OsString; 1]>::try_from(keys) {
+        Command::Get { keys, stale, at: Some(at) } => {
+            history::reads::get(&keys, at, stale, settings)
+        }
+        Command::Get { keys, stale, at: None } => match <[OsString; 1]>::try_from(keys) {
             Ok([key]) => get(key, stale, settings),
             Err(keys) => get_many(&keys, stale, settings),
         },
@@ -63,7 +67,11 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Txn { file } => transactions::run(file.as_deref(), settings),
         Command::Scan(args) => scans::scan(args, settings),
         Command::Watch(args) => watch::run(args, settings),
-        Command::Dump { stale } => scans::dump(stale, settings),
+        Command::Dump { stale, at } => scans::dump(stale, at, settings),
+        Command::History { key } => history::of_key(&key, settings),
+        Command::Diff(args) => history::diff::run(args, settings),
+        Command::Revert(args) => history::revert::run(&args, settings),
+        Command::Compact { oldest } => history::compact(oldest, settings),
         Command::Load(args) => load::load(&args, settings),
         Command::Backup(args) => backups::run(args, settings),
         Command::Status { watch: false } => status(settings),
@@ -71,6 +79,9 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Doctor => doctor::run(settings),
         Command::Wait { all } => wait(all, settings),
         Command::Member { command } => members::run(command, settings),
+        Command::Cluster { command: ClusterCommand::History { bytes } } => {
+            history::budget(bytes, settings)
+        }
         Command::Cluster { command } => levels::run(&command, settings),
         Command::User(args) => users::run(args.command, settings),
         Command::TransferLeader { name } => members::transfer(name, settings),
@@ -208,7 +219,12 @@ fn get_many(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), F
     }
     settings.namespace.strip(&mut page.items);
     say(|out| output::Items::new(settings.mode, false).write(out, &page.items))?;
-    let is_missing = |key: &&OsString| page.items.iter().all(|item| item.key != key.as_bytes());
+    all_found(keys, |key| page.items.iter().any(|item| item.key == key))
+}
+
+/// Fails with the names of the missing keys.
+fn all_found(keys: &[OsString], exists: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
+    let is_missing = |key: &&OsString| !exists(key.as_bytes());
     let missing: Vec<String> =
         keys.iter().filter(is_missing).map(|key| escape(key.as_bytes())).collect();
     if missing.is_empty() {

@@ -52,7 +52,7 @@ fn exit_code(failure: &Failure) -> u8 {
             ClerkError::Local { .. } => 74,
             _ => 1, // the cluster has said no
         },
-        Failure::Lines { why, .. } => exit_code(why),
+        Failure::Lines { why, .. } | Failure::Unfinished { why, .. } => exit_code(why),
         Failure::Exited(code) => *code,
         Failure::Interrupted { signal, .. } | Failure::Stopped(signal) => 128 + *signal as u8,
         Failure::Output(error) if error.kind() == ErrorKind::BrokenPipe => 141,

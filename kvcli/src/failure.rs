@@ -44,6 +44,12 @@ pub(crate) enum Failure {
         unsettled: Option<Unsettled>,
         why: Box<Failure>,
     },
+    /// A revert has ended early.
+    Unfinished {
+        why: Box<Failure>,
+        /// How far it has come, and the command to run now.
+        next: String,
+    },
     /// The input of a continued load differs from that of the first one, at this line.
     OtherInput(u64),
     /// A file or standard input could not be read, or another system call has failed.
@@ -85,6 +91,9 @@ impl Failure {
             };
             return format!("{}\n{outcomes}", why.text());
         }
+        if let Failure::Unfinished { why, next } = self {
+            return format!("{}\n{next}", why.text());
+        }
         let mut text = format!("kvcli: {}", self.message());
         let (error, finish, hint) = match self {
             Failure::NotHealthy(_) | Failure::Stopped(_) | Failure::Exited(_) => {
@@ -95,6 +104,7 @@ impl Failure {
             Failure::No(_)
             | Failure::Usage(_)
             | Failure::Lines { .. }
+            | Failure::Unfinished { .. }
             | Failure::OtherInput(_)
             | Failure::Local(_)
             | Failure::Output(_) => {
@@ -139,6 +149,14 @@ impl Failure {
                 ..error
             };
         }
+        if let Failure::Unfinished { why, next } = self {
+            let error = why.json(code);
+            return json::Error {
+                message: format!("{}; {next}", error.message),
+                resume: None,
+                ..error
+            };
+        }
         let (error, hint) = match self {
             Failure::Clerk { error, hint, .. } => (Some(error), hint.as_deref()),
             Failure::Interrupted { error, .. } => (Some(error), None),
@@ -165,7 +183,7 @@ impl Failure {
             Failure::No(message) | Failure::NotHealthy(message) | Failure::Usage(message) => {
                 message.clone()
             }
-            Failure::Lines { why, .. } => why.message(),
+            Failure::Lines { why, .. } | Failure::Unfinished { why, .. } => why.message(),
             Failure::OtherInput(number) => {
                 format!(
                     "--resume: line {number} is not the one that the token was made for: other \
@@ -186,7 +204,7 @@ impl Failure {
         match self {
             Failure::No(_) | Failure::NotHealthy(_) => Some("no"),
             Failure::Usage(_) | Failure::OtherInput(_) | Failure::Local(_) => Some("not_done"),
-            Failure::Lines { why, .. } => why.outcome(),
+            Failure::Lines { why, .. } | Failure::Unfinished { why, .. } => why.outcome(),
             // the request is done, only its result could not be printed
             Failure::Output(_) | Failure::Stopped(_) | Failure::Exited(_) => None,
             Failure::Clerk { error, .. } | Failure::Interrupted { error, .. } => match error {

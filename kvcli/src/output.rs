@@ -11,12 +11,12 @@ use std::io::{
 use std::time::Duration;
 
 use clap::builder::styling::AnsiColor;
-use clerk::{Item, Overview, Reading, Verdict, WriteOutcome, Written};
+use clerk::{Item, KeyRecord, Overview, Reading, Verdict, WriteOutcome, Written};
 use escape::escape;
 use raft::Index;
 use serde::Serialize;
 use terminal::Terminal;
-use wire::NodeStatus;
+use wire::{HistoryStatus, NodeStatus};
 
 use crate::cli::Mode;
 use crate::commands::bench::{BenchArgs, BenchOp, Report};
@@ -173,10 +173,20 @@ impl Items {
 
     /// Cuts long values in a table, if the output is a terminal.
     pub(crate) fn fitted(self) -> Items {
-        if io::IsTerminal::is_terminal(&io::stdout()) {
-            Items { line_width: Terminal::now().width, ..self }
-        } else {
-            self
+        Items { line_width: line_width(), ..self }
+    }
+
+    /// Like `write`. JSON has more fields.
+    pub(crate) fn write_records(
+        &mut self,
+        out: &mut impl Write,
+        records: Vec<KeyRecord>,
+    ) -> io::Result<()> {
+        match self.mode {
+            Mode::Json | Mode::Jsonl => records.iter().try_for_each(|record| {
+                document(out, &json::Record::new(record, self.keys_only, None))
+            }),
+            _ => self.write(out, &Vec::from_iter(records.into_iter().map(item))),
         }
     }
 
@@ -226,8 +236,31 @@ impl Items {
     }
 }
 
+/// It has no lease, since a record does not tell the remaining time.
+pub(crate) fn item(KeyRecord { key, value, version, modified, .. }: KeyRecord) -> Item {
+    Item { key, value, version, modified, lease: None }
+}
+
+/// The characters that fit into a line of standard output. Only a terminal has a limit.
+pub(crate) fn line_width() -> usize {
+    if io::IsTerminal::is_terminal(&io::stdout()) { Terminal::now().width } else { usize::MAX }
+}
+
+/// For example "1 key".
+pub(crate) fn key_count(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "key" } else { "keys" })
+}
+
+/// How far back the history reaches.
+pub(crate) fn history(
+    HistoryStatus { oldest, age_ms, bytes, budget_bytes }: HistoryStatus,
+) -> String {
+    let (age, used, budget) = (rough_time(age_ms), size(bytes), size(budget_bytes));
+    format!("history: back to position {} ({age} ago), {used} of {budget}", oldest.0)
+}
+
 /// The escaped value, or its start and its length if it has more than `width` characters.
-fn cut(value: &[u8], width: usize) -> String {
+pub(crate) fn cut(value: &[u8], width: usize) -> String {
     let (text, end) = (escape(value), format!("... ({} bytes)", value.len()));
     if text.chars().count() <= width.max(end.len()) {
         text
@@ -331,7 +364,13 @@ pub(crate) fn overview(
     match mode {
         Mode::Json | Mode::Jsonl => document(out, &json::Status::new(overview)),
         Mode::Plain | Mode::Raw => {
-            writeln!(out, "{}", escape(overview.headline().as_bytes()))?;
+            let history = overview.history().map(|kept| format!("; {}", history(kept)));
+            writeln!(
+                out,
+                "{}{}",
+                escape(overview.headline().as_bytes()),
+                history.unwrap_or_default()
+            )?;
             cells(overview).iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
         }
         // The error names all servers.
@@ -357,7 +396,8 @@ pub(crate) fn overview(
             writeln!(out)?;
             let mut rows = vec![COLUMNS.map(String::from)];
             rows.extend(cells(overview));
-            table(out, terminal.width, &rows)
+            table(out, terminal.width, &rows)?;
+            overview.history().map_or(Ok(()), |kept| writeln!(out, "\n{}", history(kept)))
         }
     }
 }
@@ -403,7 +443,7 @@ fn cells(overview: &Overview) -> Vec<[String; COLUMNS.len()]> {
             number(|status| status.keys),
             text(data),
             text(|status| milliseconds(status.fsync_us_p99)),
-            text(|status| uptime(status.uptime_ms)),
+            text(|status| rough_time(status.uptime_ms)),
             text(|status| status.version.clone()),
             row.problem.as_ref().map(ToString::to_string).unwrap_or_default(),
         ]
@@ -440,7 +480,7 @@ fn milliseconds(us: u64) -> String {
     format!("{}.{}ms", us / 1000, us % 1000 / 100)
 }
 
-fn uptime(ms: u64) -> String {
+pub(crate) fn rough_time(ms: u64) -> String {
     match ms / 1000 {
         seconds @ 0..=119 => format!("{seconds}s"),
         seconds @ 120..=7_199 => format!("{}m", seconds / 60),

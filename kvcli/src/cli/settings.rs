@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -163,6 +164,20 @@ fn default_mode(command: &Command, on_terminal: bool) -> Mode {
 /// The command that continues with this token, quoted for a shell.
 pub(crate) fn finish_line(settings: &Settings, token: &ResumeToken, command: &str) -> String {
     format!("kvcli --resume {token}{}{} {command}", same_key(settings), settings.tls.flags)
+}
+
+/// A command for the same cluster, user and namespace, quoted for a shell.
+pub(crate) fn command_line(settings: &Settings, command: &str) -> String {
+    format!("kvcli{}{} {command}", same_key(settings), settings.tls.flags)
+}
+
+/// `$XDG_STATE_HOME/kvcli`, which is created if it is missing.
+pub(crate) fn state_dir() -> Option<PathBuf> {
+    let absolute =
+        |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let state =
+        absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
+    Some(state.join("kvcli")).filter(|dir| std::fs::create_dir_all(dir).is_ok())
 }
 
 /// The options that determine which key is meant.

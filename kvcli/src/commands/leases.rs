@@ -12,7 +12,9 @@ use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::cli::settings::{Settings, clerk};
 use crate::cli::{LeaseCommand, Mode, one_word};
+use crate::commands::history::reads::ask;
 use crate::failure::{Failure, plainly};
+use crate::output::escape::escape;
 use crate::output::holder::Holder;
 use crate::output::{
     document, say, {self},
@@ -38,6 +40,12 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
         LeaseCommand::Revoke { lease } => {
             change(lease, LeaseOp::Revoke { lease }, "lease revoke", settings)
         }
+        LeaseCommand::List | LeaseCommand::Keys { .. } if settings.resume.is_some() => {
+            Err(Failure::Usage(
+                "--resume is not an option of lease list or keys, which write nothing".to_owned(),
+            ))
+        }
+        LeaseCommand::Keys { lease } => keys(lease, settings),
         LeaseCommand::List => list(settings),
     }
 }
@@ -111,12 +119,25 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
     Err(ended)
 }
 
-fn list(settings: &Settings) -> Result<(), Failure> {
-    if settings.resume.is_some() {
-        return Err(Failure::Usage(
-            "--resume is not an option of lease list, which writes nothing".to_owned(),
-        ));
+fn keys(lease: LeaseId, settings: &Settings) -> Result<(), Failure> {
+    let mut from = Some(Vec::new());
+    while from.is_some() {
+        let Answer::LeaseKeys(page) = ask(Request::LeaseKeys { lease, from }, settings)? else {
+            unreachable!("the core answers what was asked")
+        };
+        page.status.ok_or_else(|| not_found(lease))?;
+        say(|out| {
+            page.keys.iter().try_for_each(|key| match settings.mode {
+                Mode::Json | Mode::Jsonl => document(out, &output::json::Pair::new(key, None)),
+                _ => writeln!(out, "{}", escape(key)),
+            })
+        })?;
+        from = page.rest;
     }
+    Ok(())
+}
+
+fn list(settings: &Settings) -> Result<(), Failure> {
     let leases = clerk(settings)?.leases().map_err(plainly)?;
     let shown: Vec<Listed> = leases.iter().map(Listed::new).collect();
     say(|out| match settings.mode {

@@ -10,12 +10,13 @@ use text::words::quote;
 use crate::calls;
 use crate::cli::settings::Settings;
 use crate::cli::{DeleteArgs, Mode};
+use crate::commands::history;
 use crate::commands::scans::{
     Streamed, {self},
 };
 use crate::failure::Failure;
 use crate::output::escape::escape;
-use crate::output::{document, say};
+use crate::output::{document, key_count, say, warn};
 
 #[derive(Serialize)]
 struct Deleted {
@@ -23,27 +24,21 @@ struct Deleted {
     /// With `--dry-run`: how many would be deleted.
     keys: u64,
     position: u64,
+    /// Whether the history has the deleted keys. Missing if that is not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revertible: Option<bool>,
 }
 
 pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failure> {
     let prefix = args.prefix.as_deref().unwrap_or_default();
-    if prefix.is_empty() && !args.all {
-        return Err(Failure::Usage(
-            "the prefix is empty: that would delete every key. If you want that: kvcli delete \
-             --all"
-                .to_owned(),
-        ));
-    }
+    let named = option(prefix.as_bytes(), args.all, "delete")?;
     let ((keys, position), done) = if args.dry_run {
         let range = Range { keys_only: true, ..Range::prefix(prefix.as_bytes()) };
         let Streamed { count, position } = scans::stream(range, settings, |_, _| Ok(()))?;
+        history::before_delete(prefix.as_bytes(), settings)?;
         ((count, position), "would be deleted")
     } else {
-        let mut arguments = if args.all {
-            "--all".to_owned()
-        } else {
-            format!("--prefix={}", quote(prefix.as_bytes()))
-        };
+        let mut arguments = named.clone();
         if args.must_exist {
             arguments += " --must-exist";
         }
@@ -58,12 +53,42 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
     if args.must_exist && keys == 0 {
         return Err(Failure::No(format!("no such keys: {}", escape(prefix.as_bytes()))));
     }
+    let deleted = if args.dry_run { 0 } else { keys };
+    let revertible =
+        (deleted > 0).then(|| history::can_undo(prefix.as_bytes(), position, settings)).flatten();
     say(|out| match settings.mode {
-        Mode::Json | Mode::Jsonl => document(
-            out,
-            &Deleted { deleted: if args.dry_run { 0 } else { keys }, keys, position: position.0 },
-        ),
-        Mode::Table => writeln!(out, "{keys} {} {done}", if keys == 1 { "key" } else { "keys" }),
+        Mode::Json | Mode::Jsonl => {
+            document(out, &Deleted { deleted, keys, position: position.0, revertible })
+        }
+        Mode::Table => writeln!(out, "{} {done}", key_count(keys)),
         Mode::Plain | Mode::Raw => writeln!(out, "{keys}"),
-    })
+    })?;
+    match revertible {
+        Some(true) => history::offer_undo(&named, position.prev(), settings),
+        Some(false) => {
+            let why = if settings.resume.is_some() { "too large or too old" } else { "too large" };
+            warn(
+                settings.mode,
+                &format!(
+                    "this delete is {why} to be undone. Only a backup brings the keys back: kvcli \
+                     load BACKUP --prefix PREFIX"
+                ),
+            );
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+/// The option of `command` that names these keys. An empty prefix needs `--all`: it may come from
+/// an unset variable.
+pub(crate) fn option(prefix: &[u8], all: bool, command: &str) -> Result<String, Failure> {
+    match prefix {
+        _ if all => Ok("--all".to_owned()),
+        [] => Err(Failure::Usage(format!(
+            "the prefix is empty: that would {command} every key. If you want that: kvcli \
+             {command} --all"
+        ))),
+        _ => Ok(format!("--prefix={}", quote(prefix))),
+    }
 }

@@ -6,13 +6,14 @@ mod pages; // fetches the pages
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 
-use clerk::{Answer, ClerkError, Item, Range, Request};
+use clerk::{Answer, At, ClerkError, Item, Range, RangeRead, Request};
 
 use self::pages::Scan;
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::cli::settings::{Settings, clerk};
 use crate::cli::{Mode, RangeArgs, ScanArgs};
+use crate::commands::history::reads;
 use crate::failure::{Failure, plainly};
 use crate::input::lines;
 use crate::output::escape::escape;
@@ -23,28 +24,45 @@ use crate::output::{
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, args.range.keys_only).fitted();
     let range = Range { limit: args.limit, stale: args.stale, ..range(args.range) };
+    if args.at.is_some() || args.reverse || args.count {
+        let Range { from, to, limit, keys_only, stale } = settings.namespace.range(range);
+        let (at, descending, count) = (args.at.unwrap_or_default(), args.reverse, args.count);
+        return reads::scan(
+            RangeRead { from, to, at, limit, keys_only, descending, count },
+            stale,
+            settings,
+        );
+    }
     stream(range, settings, |out, page| items.write(out, page)).map(|_| ())
 }
 
 /// `kvcli dump`. The last line on standard error proves that it is complete.
-pub(crate) fn dump(stale: bool, settings: &Settings) -> Result<(), Failure> {
+pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, false);
+    let is_plain = matches!(settings.mode, Mode::Plain | Mode::Raw);
+    let mut write = |out: &mut Vec<u8>, page: &[Item]| match is_plain {
+        true => page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None)),
+        false => items.write(out, page),
+    };
     let mut leased = 0;
-    let dumped =
-        stream(Range { stale, ..Range::default() }, settings, |out, page| match settings.mode {
-            Mode::Plain | Mode::Raw => {
-                leased += page.iter().filter(|item| item.lease.is_some()).count();
-                page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
-            }
-            Mode::Table | Mode::Json | Mode::Jsonl => items.write(out, page),
-        })?;
+    let dumped = match at {
+        None => stream(Range { stale, ..Range::default() }, settings, |out, page| {
+            leased += page.iter().filter(|item| is_plain && item.lease.is_some()).count();
+            write(out, page)
+        })?,
+        Some(at) => {
+            let all = RangeRead::prefix(settings.namespace.prefix()).at(at);
+            reads::stream(all, stale, settings, |out, page| {
+                leased += page.iter().filter(|record| record.lease.is_some()).count();
+                write(out, &Vec::from_iter(page.into_iter().map(output::item)))
+            })?
+        }
+    };
     if leased > 0 {
+        let advice = if at.is_none() { ". To load them with it: kvcli dump -o jsonl" } else { "" };
         output::warn(
             settings.mode,
-            &format!(
-                "{leased} keys have a lease, which these lines omit. To load them with it: kvcli \
-                 dump -o jsonl"
-            ),
+            &format!("{leased} keys have a lease, which these lines omit{advice}"),
         );
     }
     Ok(output::dumped(&mut io::stderr(), settings.mode, dumped.position, dumped.count)?)
@@ -133,7 +151,7 @@ fn print(
 }
 
 /// The printed part is correct but incomplete, which the exit code must tell.
-fn cut_short(error: ClerkError, count: usize, last_key: &[u8]) -> Failure {
+pub(crate) fn cut_short(error: ClerkError, count: usize, last_key: &[u8]) -> Failure {
     let hint = format!("the output ends early: {count} keys, the last is {}", escape(last_key));
     Failure::Clerk { error, finish: None, hint: Some(hint) }
 }

@@ -28,7 +28,7 @@ use crate::output::{
 };
 
 /// JSON may write each byte of a transaction as `\u0000`.
-const INPUT_LEN_MAX: u64 = 8 << 20;
+const INPUT_LEN_MAX: u64 = 12 << 20;
 /// Bytes of a key in a message.
 const KEY_SHOWN_MAX: usize = 80;
 

@@ -114,6 +114,10 @@ struct Document {
     _version: Option<u64>,
     #[serde(rename = "modified")]
     _modified: Option<u64>,
+    #[serde(rename = "created")]
+    _created: Option<u64>,
+    #[serde(rename = "writes")]
+    _writes: Option<u64>,
 }
 
 fn parse_document(line: &[u8]) -> Result<Pair, String> {
@@ -187,7 +191,7 @@ mod tests {
             assert!(said.contains(why), "{}: {said}", String::from_utf8_lossy(line));
         }
         let too_long = [b"k\t".as_slice(), &vec![b'v'; VALUE_LEN_MAX + 1]].concat();
-        assert!(parse(&too_long).unwrap_err().contains("1048576"));
+        assert!(parse(&too_long).unwrap_err().contains("1572864"));
         assert!(parse(&too_long[..too_long.len() - 1]).is_ok());
         let too_long = [&vec![b'k'; KEY_LEN_MAX + 1][..], b"\tv"].concat();
         assert!(parse(&too_long).unwrap_err().contains("65536"));

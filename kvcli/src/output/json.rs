@@ -6,7 +6,7 @@ use clerk::{Overview, Tried, WriteOutcome};
 use data_encoding::BASE64_NOPAD;
 use serde::Serialize;
 use text::text_or_base64;
-use wire::{MemberRole, NodeStatus};
+use wire::{HistoryStatus, MemberRole, NodeStatus};
 
 /// The result of a write. Which fields exist depends on the command.
 #[derive(Default, Serialize)]
@@ -129,6 +129,60 @@ impl<'a> Item<'a> {
     }
 }
 
+/// A key at any position.
+#[derive(Serialize)]
+pub(crate) struct Record<'a> {
+    #[serde(flatten)]
+    pair: Pair<'a>,
+    version: u64,
+    modified: u64,
+    created: u64,
+    writes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<u64>,
+}
+
+impl<'a> Record<'a> {
+    pub(crate) fn new(
+        record: &'a wire::KeyRecord,
+        keys_only: bool,
+        position: Option<raft::Index>,
+    ) -> Record<'a> {
+        Record {
+            pair: Pair::new(&record.key, (!keys_only).then_some(&record.value)),
+            version: record.version,
+            modified: record.modified.0,
+            created: record.created.0,
+            writes: record.writes,
+            position: position.map(|position| position.0),
+            lease: record.lease.map(|lease| lease.0.get()),
+        }
+    }
+}
+
+/// How far back the history reaches.
+#[derive(Serialize)]
+pub(crate) struct History {
+    oldest: u64,
+    age_ms: u64,
+    bytes: u64,
+    budget_bytes: u64,
+}
+
+impl From<HistoryStatus> for History {
+    fn from(HistoryStatus { oldest, age_ms, bytes, budget_bytes }: HistoryStatus) -> History {
+        History { oldest: oldest.0, age_ms, bytes, budget_bytes }
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Compacted {
+    pub(crate) compacted: u64,
+    pub(crate) position: u64,
+}
+
 /// A key, and its value unless only keys are shown. A dump has nothing else, since the rest would
 /// differ in another cluster.
 #[derive(Serialize)]
@@ -160,11 +214,17 @@ pub(crate) struct Event<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
     position: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    age_ms: Option<u64>,
 }
 
 impl<'a> Event<'a> {
     pub(crate) fn new(event: &'static str, position: raft::Index) -> Event<'a> {
-        Event { event, pair: None, version: None, position: position.0 }
+        Event { event, pair: None, version: None, position: position.0, age_ms: None }
+    }
+
+    pub(crate) fn aged(self, age_ms: Option<u64>) -> Event<'a> {
+        Event { age_ms, ..self }
     }
 
     pub(crate) fn of_key(self, key: &'a [u8], version: u64, value: Option<&'a [u8]>) -> Event<'a> {
@@ -242,6 +302,8 @@ pub(crate) struct Status<'a> {
     cluster_id: Option<String>,
     verdict: &'static str,
     nodes: Vec<Node<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<History>,
 }
 
 /// The status of a member. If it does not answer, what the others know.
@@ -295,6 +357,7 @@ impl<'a> Status<'a> {
             cluster_id: overview.cluster_id.map(|id| id.to_string()),
             verdict: overview.verdict.name(),
             nodes: overview.rows.iter().map(Node::new).collect(),
+            history: overview.history().map(History::from),
         }
     }
 }

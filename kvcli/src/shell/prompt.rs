@@ -33,7 +33,7 @@ impl Prompt {
             .build();
         let mut editor = Editor::with_config(config)?;
         editor.set_helper(Some(completion));
-        let history = history_file();
+        let history = crate::cli::settings::state_dir().map(|dir| dir.join("history"));
         if let Some(file) = &history {
             let _ = editor.load_history(file); // the file may not exist yet
         }
@@ -77,15 +77,4 @@ impl Prompt {
             Err(error) => Err(error.into()),
         }
     }
-}
-
-/// `$XDG_STATE_HOME/kvcli/history`. Creates the directory.
-fn history_file() -> Option<PathBuf> {
-    let absolute =
-        |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let state =
-        absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
-    let dir = state.join("kvcli");
-    std::fs::create_dir_all(&dir).ok()?;
-    Some(dir.join("history"))
 }

@@ -36,12 +36,8 @@ impl<'a> Event<'a> {
     }
 
     pub(super) fn change(change: &'a Change, keys_only: bool) -> Event<'a> {
-        let (name, has_value) = match change.kind {
-            ChangeKind::Put => ("put", true),
-            ChangeKind::Append => ("append", true),
-            ChangeKind::Delete => ("delete", false),
-            ChangeKind::Expire => ("expire", false),
-        };
+        let (name, has_value) =
+            (change.kind.name(), matches!(change.kind, ChangeKind::Put | ChangeKind::Append));
         let value = (has_value && !keys_only).then_some(change.value.as_slice());
         Event {
             name,

@@ -1,0 +1,202 @@
+//! `kvcli diff`: compares the keys at two positions, with one page of each in memory.
+
+use std::cmp::Ordering;
+use std::ffi::OsString;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::ffi::OsStrExt as _;
+
+use clap::Args;
+use clap::builder::styling::AnsiColor;
+use clerk::{At, Index, KeyRecord, RangeRead};
+use serde::Serialize;
+use text::text_or_base64;
+
+use super::reads::Records;
+use crate::cli::settings::Settings;
+use crate::cli::{Mode, parse_at};
+use crate::failure::Failure;
+use crate::output::escape::escape;
+use crate::output::terminal::Terminal;
+use crate::output::{self, document, json};
+
+#[derive(Args, Debug)]
+pub(crate) struct DiffArgs {
+    /// Only keys with this prefix.
+    prefix: Option<OsString>,
+    /// The earlier state: a position, or an age such as 10m.
+    #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at)]
+    at: At,
+    /// The later state.
+    #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at, default_value = "now")]
+    until: At,
+}
+
+pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
+    let keys =
+        RangeRead::prefix(settings.namespace.key(args.prefix.unwrap_or_default().as_bytes()));
+    let mut differences = Differences::open(keys, [args.at, args.until], settings)?;
+    let (mut out, printer) = (BufWriter::new(io::stdout().lock()), Printer::new(settings.mode));
+    let mut counts = Counts::default();
+    while let Some(difference) = differences.next()? {
+        counts.add(&difference);
+        printer.write(&mut out, &difference)?;
+    }
+    out.flush()?;
+    let ([Index(from), Index(to)], Counts { added, changed, removed }) =
+        (differences.positions(), counts);
+    let summary = format!(
+        "from position {from} to {to}: {added} added, {changed} changed, {removed} removed"
+    );
+    Ok(output::summary(&mut io::stderr(), settings.mode, &summary)?)
+}
+
+/// A key whose value or lease differs. At least one record is present.
+pub(super) struct Difference {
+    pub(super) before: Option<KeyRecord>,
+    pub(super) after: Option<KeyRecord>,
+}
+
+impl Difference {
+    pub(super) fn key(&self) -> &[u8] {
+        self.before.as_ref().or(self.after.as_ref()).map_or(&[], |record| &record.key)
+    }
+
+    pub(super) fn values(&self) -> [Option<&[u8]>; 2] {
+        [&self.before, &self.after].map(|record| record.as_ref().map(|record| &record.value[..]))
+    }
+
+    fn leases(&self) -> [Option<u64>; 2] {
+        [&self.before, &self.after].map(|record| Some(record.as_ref()?.lease?.0.get()))
+    }
+
+    fn name(&self) -> &'static str {
+        match self.values() {
+            [None, _] => "added",
+            [_, None] => "removed",
+            _ => "changed",
+        }
+    }
+}
+
+/// The differences between two states, in the order of the keys.
+pub(super) struct Differences<'a> {
+    before: Records<'a>,
+    after: Records<'a>,
+}
+
+impl<'a> Differences<'a> {
+    pub(super) fn open(
+        keys: RangeRead,
+        [before, after]: [At; 2],
+        settings: &'a Settings,
+    ) -> Result<Differences<'a>, Failure> {
+        let open = |at| Records::open(keys.clone().at(at), false, settings);
+        Ok(Differences { before: open(before)?, after: open(after)? })
+    }
+
+    pub(super) fn positions(&self) -> [Index; 2] {
+        [self.before.position, self.after.position]
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Difference>, Failure> {
+        loop {
+            let order = match (self.before.fill()?.first(), self.after.fill()?.first()) {
+                (None, None) => return Ok(None),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (Some(before), Some(after)) => before.key.cmp(&after.key),
+            };
+            let pair = Difference {
+                before: if order.is_le() { self.before.next()? } else { None },
+                after: if order.is_ge() { self.after.next()? } else { None },
+            };
+            let (values, leases) = (pair.values(), pair.leases());
+            if values[0] != values[1] || leases[0] != leases[1] {
+                return Ok(Some(pair));
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    pub(super) added: u64,
+    pub(super) changed: u64,
+    pub(super) removed: u64,
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, difference: &Difference) {
+        match difference.values() {
+            [None, _] => self.added += 1,
+            [_, None] => self.removed += 1,
+            _ => self.changed += 1,
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Line<'a> {
+    change: &'static str,
+    #[serde(flatten)]
+    pair: json::Pair<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous_b64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous_lease: Option<u64>,
+}
+
+pub(super) struct Printer {
+    mode: Mode,
+    terminal: Terminal,
+}
+
+impl Printer {
+    pub(super) fn new(mode: Mode) -> Printer {
+        Printer { mode, terminal: Terminal { width: output::line_width(), ..Terminal::now() } }
+    }
+
+    /// For people. It cuts long values even without a terminal.
+    pub(super) fn brief() -> Printer {
+        Printer { mode: Mode::Table, terminal: Terminal::now() }
+    }
+
+    pub(super) fn write(&self, out: &mut impl Write, difference: &Difference) -> io::Result<()> {
+        let (change, key, values) = (difference.name(), difference.key(), difference.values());
+        match self.mode {
+            Mode::Json | Mode::Jsonl => {
+                let (previous, previous_b64) = values[0].map_or((None, None), text_or_base64);
+                let (pair, [previous_lease, lease]) =
+                    (json::Pair::new(key, values[1]), difference.leases());
+                document(out, &Line { change, pair, previous, previous_b64, lease, previous_lease })
+            }
+            Mode::Plain | Mode::Raw => {
+                let [before, after] = values.map(|value| escape(value.unwrap_or_default()));
+                writeln!(out, "{change}\t{}\t{before}\t{after}", escape(key))
+            }
+            Mode::Table => {
+                self.side(out, '-', AnsiColor::Red, difference.before.as_ref())?;
+                self.side(out, '+', AnsiColor::Green, difference.after.as_ref())
+            }
+        }
+    }
+
+    fn side(
+        &self,
+        out: &mut impl Write,
+        sign: char,
+        colour: AnsiColor,
+        record: Option<&KeyRecord>,
+    ) -> io::Result<()> {
+        let Some(record) = record else { return Ok(()) };
+        let lease = record.lease.map(|lease| format!(" (lease {lease})")).unwrap_or_default();
+        let start = format!("{sign} {}{lease}  ", escape(&record.key));
+        let value =
+            output::cut(&record.value, self.terminal.width.saturating_sub(start.chars().count()));
+        writeln!(out, "{}", self.terminal.paint(colour, &(start + &value)))
+    }
+}

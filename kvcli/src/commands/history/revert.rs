@@ -1,0 +1,263 @@
+//! `kvcli revert`: writes the values that keys had at an earlier position.
+//!
+//! The whole plan is read before the first write, because the writes may push that position out of
+//! the history. Each write checks that its key is still as the plan has seen it.
+
+mod apply; // writes the steps
+mod plan; // the steps, and their file
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io::{self, BufWriter, IsTerminal as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clap::{ArgGroup, Args};
+use clerk::{At, ClerkError, Index, LeaseId, RangeRead, Request};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use text::words::quote;
+
+use self::apply::Outcome;
+use self::plan::{PlanFile, Step};
+use super::diff::{Counts, Difference, Differences, Printer};
+use crate::calls::interrupts::Interrupts;
+use crate::cli::settings::{Settings, clerk, command_line};
+use crate::cli::{Mode, parse_at, parse_ttl};
+use crate::commands::{operand, prefixes, stored_key};
+use crate::failure::{Failure, plainly};
+use crate::output::escape::escape;
+use crate::output::{self, document, key_count, say};
+
+/// Keys that are shown before a revert. `--dry-run` prints all.
+const SHOWN_MAX: usize = 10;
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("which").required(true).args(["key", "prefix", "all", "plan"])))]
+pub(crate) struct RevertArgs {
+    /// Any bytes, at most 64 KiB.
+    key: Option<OsString>,
+    /// Revert all keys with this prefix. Those that did not exist then are deleted.
+    #[arg(long, value_name = "PREFIX", allow_hyphen_values = true)]
+    prefix: Option<OsString>,
+    /// Revert all keys, or all keys of the namespace.
+    #[arg(long)]
+    all: bool,
+    /// The state to return to: a position, or an age such as 10m.
+    #[arg(long = "to", value_name = "POSITION|AGE", value_parser = parse_at)]
+    #[arg(required_unless_present = "plan")]
+    target: Option<At>,
+    /// Print every change, and make none.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask. It is required without a terminal.
+    #[arg(short, long)]
+    yes: bool,
+    /// Also revert keys whose lease has ended, and let them expire after this time. By default they
+    /// are left as they are.
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    ttl: Option<Duration>,
+    /// Finish the interrupted revert that has printed this option.
+    #[arg(long = "continue", value_name = "FILE")]
+    #[arg(conflicts_with_all = ["target", "dry_run", "ttl"])]
+    plan: Option<PathBuf>,
+}
+
+pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure> {
+    if let Some(path) = &args.plan {
+        return resume(path, settings);
+    }
+    let (keys, named) = keys(args, settings)?;
+    if !(args.yes || args.dry_run || io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        return Err(Failure::Usage(
+            "there is no terminal to ask on: see the changes with --dry-run, and make them with \
+             --yes"
+                .into(),
+        ));
+    }
+    let differences =
+        Differences::open(keys, [At::Now, args.target.unwrap_or_default()], settings)?;
+    let [seen, Index(target)] = differences.positions();
+    let (steps, expired) = make_plan(differences, args, settings)?;
+    let mut outcome = Outcome { expired, ..Outcome::default() };
+    let transactions = plan::batches(&steps).count();
+    if transactions > 1 {
+        let warning = format!(
+            "not atomic: this takes {transactions} transactions, and other clients see the states \
+             between them"
+        );
+        output::warn(settings.mode, &warning);
+    }
+    if args.dry_run {
+        return Ok(());
+    }
+    if !args.yes && !steps.is_empty() {
+        confirm(steps.len())?;
+    }
+    if transactions > 1 {
+        let file = PlanFile::create(&cluster_id(settings)?, &steps).map_err(Failure::Local)?;
+        let warning = format!("if it is interrupted, finish it with: {}", file.command(settings));
+        output::warn(settings.mode, &warning);
+        apply::in_batches(&steps, file, &mut outcome, settings)?;
+    } else {
+        let look = command_line(settings, &format!("revert --to {target} --dry-run {named}"));
+        apply::at_once(&steps, &mut outcome, settings).map_err(|why| match why {
+            Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
+            | Failure::Interrupted { .. } => Failure::Unfinished {
+                why: why.into(),
+                next: format!("all keys are reverted, or none. To see which: {look}"),
+            },
+            why => why,
+        })?;
+    }
+    report(&outcome, settings)?;
+    // A larger revert may not fit into the history.
+    if transactions == 1 {
+        super::offer_undo(&named, seen, settings);
+    }
+    Ok(())
+}
+
+/// The keys to revert, and the arguments that name them.
+fn keys(args: &RevertArgs, settings: &Settings) -> Result<(RangeRead, String), Failure> {
+    if let Some(key) = &args.key {
+        return Ok((RangeRead::key(stored_key(settings, key)?), operand(key)));
+    }
+    let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
+    let option = prefixes::option(prefix, args.all, "revert")?;
+    Ok((RangeRead::prefix(settings.namespace.key(prefix)), option))
+}
+
+/// Reads and shows the steps. Also returns the number of keys that are left out because their lease
+/// has ended.
+fn make_plan(
+    mut differences: Differences<'_>,
+    args: &RevertArgs,
+    settings: &Settings,
+) -> Result<(Vec<Step>, usize), Failure> {
+    let (mut out, printer, shown_max): (Box<dyn io::Write>, _, _) = match settings.mode {
+        mode if args.dry_run => {
+            (Box::new(BufWriter::new(io::stdout())), Printer::new(mode), usize::MAX)
+        }
+        Mode::Json | Mode::Jsonl if args.yes => (Box::new(io::sink()), Printer::brief(), 0),
+        _ => (Box::new(io::stderr()), Printer::brief(), SHOWN_MAX),
+    };
+    let (mut steps, mut counts, mut expired) = (Vec::new(), Counts::default(), Vec::new());
+    let mut leases = None;
+    while let Some(mut difference) = differences.next()? {
+        let has_ended = drop_ended_lease(&mut difference, &mut leases, settings)?;
+        let [present, earlier] = difference.values();
+        if has_ended && present == earlier {
+            continue;
+        }
+        if has_ended && args.ttl.is_none() {
+            expired.push(difference.key().to_vec());
+            continue;
+        }
+        if steps.len() < shown_max {
+            printer.write(&mut out, &difference)?;
+        }
+        counts.add(&difference);
+        steps.push(Step::new(difference, args.ttl.filter(|_| has_ended), &settings.namespace));
+    }
+    if steps.len() > shown_max {
+        writeln!(out, "and {} more; --dry-run prints all", steps.len() - shown_max)?;
+    }
+    out.flush()?;
+    let ([_, Index(target)], Counts { added, changed, removed }) =
+        (differences.positions(), counts);
+    let summary = format!(
+        "back to position {target}: {added} to add, {changed} to change, {removed} to remove"
+    );
+    output::summary(&mut io::stderr(), settings.mode, &summary)?;
+    if let Some(first) = expired.first() {
+        let (count, first) = (key_count(expired.len() as u64), escape(first));
+        let warning = format!(
+            "left out: {count} whose lease has ended or is of another user, such as {first}. To \
+             revert them with a new lease, add: --ttl TIME"
+        );
+        output::warn(settings.mode, &warning);
+    }
+    Ok((steps, expired.len()))
+}
+
+/// Returns whether the record to write had a lease that is no longer there. The list of `leases` is
+/// read when it is first needed.
+fn drop_ended_lease(
+    difference: &mut Difference,
+    leases: &mut Option<BTreeSet<LeaseId>>,
+    settings: &Settings,
+) -> Result<bool, Failure> {
+    let Some(record) = difference.after.as_mut().filter(|record| record.lease.is_some()) else {
+        return Ok(false);
+    };
+    let leases = match leases {
+        Some(leases) => leases,
+        None => {
+            let listed = clerk(settings)?.leases().map_err(plainly)?;
+            leases.insert(listed.iter().map(|listed| listed.lease).collect())
+        }
+    };
+    Ok(record.lease.take_if(|lease| !leases.contains(lease)).is_some())
+}
+
+/// Asks on the terminal. Ctrl-C ends only this command, not a shell that runs it.
+fn confirm(count: usize) -> Result<(), Failure> {
+    let (interrupts, stdin) = (Interrupts::catch()?, io::stdin());
+    write!(io::stderr(), "revert {}? [y/N] ", key_count(count as u64))?;
+    let mut inputs =
+        [interrupts.as_fd(), stdin.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+    while poll(&mut inputs, PollTimeout::NONE) == Err(Errno::EINTR) {}
+    if interrupts.came() {
+        return Err(Failure::Stopped(interrupts.last()));
+    }
+    let mut answer = String::new();
+    stdin.read_line(&mut answer).context("cannot read the answer").map_err(Failure::Local)?;
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::No("not confirmed: nothing was changed".into())),
+    }
+}
+
+fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
+    let (file, cluster, steps) = PlanFile::open(path).map_err(Failure::Local)?;
+    if cluster != cluster_id(settings)? {
+        let message = format!(
+            "{} is for another cluster, {cluster}: check --endpoints",
+            quote(path.as_os_str().as_bytes())
+        );
+        return Err(plainly(ClerkError::Refused { message, resume: None, endpoints: Vec::new() }));
+    }
+    let mut outcome = Outcome::default();
+    apply::in_batches(&steps, file, &mut outcome, settings)?;
+    report(&outcome, settings)
+}
+
+fn cluster_id(settings: &Settings) -> Result<String, Failure> {
+    let mut clerk = clerk(settings)?;
+    let no_keys = Request::GetMany { keys: Vec::new(), stale: false };
+    crate::calls::run(&mut clerk, no_keys, settings, |_| String::new())?;
+    Ok(clerk.cluster_id().expect("a node has answered").to_string())
+}
+
+fn report(outcome: &Outcome, settings: &Settings) -> Result<(), Failure> {
+    say(|out| match settings.mode {
+        Mode::Json | Mode::Jsonl => document(out, outcome),
+        Mode::Table => writeln!(out, "{} reverted", key_count(outcome.reverted as u64)),
+        Mode::Plain | Mode::Raw => writeln!(out, "{}", outcome.reverted),
+    })?;
+    match outcome {
+        Outcome { conflicts: count @ 1.., .. } => Err(Failure::No(format!(
+            "not reverted: {} that changed meanwhile",
+            key_count(*count as u64)
+        ))),
+        Outcome { reverted: 0, expired: count @ 1.., .. } => Err(Failure::No(format!(
+            "not reverted: {} whose lease has ended",
+            key_count(*count as u64)
+        ))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,173 @@
+//! Writes the steps of a revert. A repeated step fails its own check, so no session must be kept
+//! for a resume.
+
+use std::collections::BTreeMap;
+
+use clerk::{Answer, ClerkError, Item, KeyWrite, Op, RejectedReason, Request, WriteOutcome};
+use serde::Serialize;
+use text::Progress;
+use wire::OwnedTransaction;
+
+use super::plan::{self, PlanFile, Step};
+use crate::cli::settings::Settings;
+use crate::commands::history::reads::ask;
+use crate::failure::Failure;
+use crate::output;
+use crate::output::escape::escape;
+
+/// What has become of the keys.
+#[derive(Default, Serialize)]
+pub(super) struct Outcome {
+    pub(super) reverted: usize,
+    /// Left as they are, because they have changed since the plan was made.
+    pub(super) conflicts: usize,
+    /// Left as they are, because their lease has ended.
+    pub(super) expired: usize,
+    /// Of the last write; null if there was none.
+    pub(super) position: Option<u64>,
+}
+
+/// Why a write has changed nothing.
+enum Obstacle<'a> {
+    Changed(&'a Step),
+    LeaseEnded(&'a Step),
+}
+
+impl Obstacle<'_> {
+    fn text(&self, settings: &Settings) -> String {
+        let name = |step: &Step| {
+            escape(step.key.strip_prefix(settings.namespace.prefix()).unwrap_or(&step.key))
+        };
+        match self {
+            Obstacle::Changed(step) => format!("{} has changed meanwhile", name(step)),
+            Obstacle::LeaseEnded(step) => format!("the lease of {} has ended", name(step)),
+        }
+    }
+}
+
+/// Takes all steps or none.
+pub(super) fn at_once(
+    steps: &[Step],
+    outcome: &mut Outcome,
+    settings: &Settings,
+) -> Result<(), Failure> {
+    match write(&Vec::from_iter(steps), outcome, settings)? {
+        None => Ok(()),
+        Some(obstacle) => Err(Failure::No(format!(
+            "nothing was reverted: {}. Run the command again for a new plan",
+            obstacle.text(settings)
+        ))),
+    }
+}
+
+/// Takes all steps that are still possible, and names the others.
+pub(super) fn in_batches(
+    steps: &[Step],
+    mut file: PlanFile,
+    outcome: &mut Outcome,
+    settings: &Settings,
+) -> Result<(), Failure> {
+    let mut progress = Progress::begin();
+    let so_far =
+        |outcome: &Outcome| format!("{} of {} keys reverted", outcome.reverted, steps.len());
+    let done = plan::batches(steps).try_for_each(|batch| {
+        let mut left = Vec::from_iter(batch);
+        while let Some(obstacle) = write(&left, outcome, settings)? {
+            progress.clear();
+            keep_possible(&mut left, &obstacle, outcome, settings)?;
+        }
+        progress.show(|_| so_far(outcome));
+        file.advance(batch.len()).map_err(Failure::Local)
+    });
+    progress.clear();
+    done.map_err(|why| Failure::Unfinished {
+        why: why.into(),
+        next: format!("{}; finish safely with: {}", so_far(outcome), file.command(settings)),
+    })?;
+    file.remove();
+    Ok(())
+}
+
+fn write<'a>(
+    steps: &[&'a Step],
+    outcome: &mut Outcome,
+    settings: &Settings,
+) -> Result<Option<Obstacle<'a>>, Failure> {
+    let Some(&first) = steps.first() else { return Ok(None) };
+    let mut transaction = OwnedTransaction::default();
+    for step in steps {
+        transaction.check(&step.key, step.expect().into());
+        transaction.write(step.write());
+    }
+    // The longest key with the longest value fits into a cas, but into no transaction.
+    let op = match (steps.len(), first.write(), first.expect()) {
+        (1, KeyWrite::Put { key, value }, expect) => Op::Cas { key, expect, value },
+        (1, KeyWrite::PutLeased { key, lease, value }, expect) => {
+            Op::PutLeased { key, expect: Some(expect), lease, value }
+        }
+        _ => Op::Transaction(transaction.borrow()),
+    };
+    let Answer::Written(written) = ask(op.into(), settings)? else {
+        unreachable!("the core answers what was asked")
+    };
+    let step = |number: u16| steps.get(usize::from(number)).copied().unwrap_or(first);
+    Ok(match written.outcome {
+        WriteOutcome::NotSwapped => Some(Obstacle::Changed(first)),
+        WriteOutcome::CheckFailed(check) => Some(Obstacle::Changed(step(check))),
+        WriteOutcome::LeaseNotFound => Some(Obstacle::LeaseEnded(first)),
+        // Nothing else can make a valid put or delete impossible.
+        WriteOutcome::WriteFailed { write, .. } => Some(Obstacle::LeaseEnded(step(write))),
+        _ => {
+            outcome.reverted += steps.len();
+            outcome.position = Some(written.position.0);
+            None
+        }
+    })
+}
+
+/// Removes the step that has failed, and all others that would. A transaction names only the first.
+fn keep_possible(
+    steps: &mut Vec<&Step>,
+    obstacle: &Obstacle<'_>,
+    outcome: &mut Outcome,
+    settings: &Settings,
+) -> Result<(), Failure> {
+    let items = read(steps, settings)?;
+    let present: BTreeMap<_, _> = items.iter().map(|item| (&item.key, item)).collect();
+    let skip = |obstacle: Obstacle<'_>, count: &mut usize| {
+        output::warn(settings.mode, &format!("skipped: {}", obstacle.text(settings)));
+        *count += 1;
+    };
+    steps.retain(|step| {
+        let item = present.get(&step.key).copied();
+        let has_changed = step.seen != item.map(|item| item.version)
+            || matches!(obstacle, Obstacle::Changed(failed) if failed.key == step.key);
+        match obstacle {
+            _ if step.is_done(item) => outcome.reverted += 1, // as by an interrupted run
+            _ if has_changed => skip(Obstacle::Changed(step), &mut outcome.conflicts),
+            Obstacle::LeaseEnded(failed) if failed.lease() == step.lease() => {
+                skip(Obstacle::LeaseEnded(step), &mut outcome.expired)
+            }
+            _ => return true,
+        }
+        false
+    });
+    Ok(())
+}
+
+/// The keys of these steps that exist.
+fn read(steps: &[&Step], settings: &Settings) -> Result<Vec<Item>, Failure> {
+    let keys = steps.iter().map(|step| step.key.clone()).collect();
+    match ask(Request::GetMany { keys, stale: false }, settings) {
+        Ok(Answer::Page { page, .. }) => Ok(page.items),
+        Ok(_) => unreachable!("the core answers what was asked"),
+        Err(Failure::Clerk {
+            error: ClerkError::Rejected { reason: RejectedReason::TooLarge },
+            ..
+        }) if steps.len() > 1 => {
+            let (first, second) = steps.split_at(steps.len() / 2);
+            Ok([read(first, settings)?, read(second, settings)?].concat())
+        }
+        Err(failure) => Err(failure),
+    }
+}

@@ -1,0 +1,250 @@
+//! The steps of a revert, and the file that keeps those that are not done yet.
+//!
+//! The file has a line with the cluster's id, and then a JSON line for each step, **the last step
+//! first**. So it is only truncated as the revert proceeds, and is valid whenever the process is
+//! killed.
+
+use std::fs::File;
+use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
+use std::num::NonZeroU64;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use clerk::{Expect, Item, KeyWrite, LeaseId, Namespace, NewLease};
+use serde::{Deserialize, Serialize};
+use text::words::quote;
+use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
+
+use crate::cli::settings::{Settings, command_line, state_dir};
+use crate::commands::history::diff::Difference;
+
+/// The first line, up to the id of the cluster.
+const HEADER: &str = "kvcli revert, format 1, cluster ";
+/// An upper bound of an encoded check and write, besides the keys and the value, in bytes.
+const STEP_OVERHEAD: usize = 32;
+
+/// The write of one key.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Step {
+    /// With its namespace.
+    #[serde(with = "base64")]
+    pub(super) key: Vec<u8>,
+    /// The version that the key must still have. `None`: it must not exist.
+    pub(super) seen: Option<u64>,
+    /// `None`: the key is deleted.
+    put: Option<Put>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Put {
+    #[serde(with = "base64")]
+    value: Vec<u8>,
+    lease: Option<NonZeroU64>,
+    /// For a new lease.
+    ttl: Option<Duration>,
+}
+
+impl Step {
+    pub(super) fn new(
+        difference: Difference,
+        ttl: Option<Duration>,
+        namespace: &Namespace,
+    ) -> Step {
+        Step {
+            key: namespace.key(difference.key()),
+            seen: difference.before.map(|record| record.version),
+            put: difference.after.map(|record| Put {
+                value: record.value,
+                lease: record.lease.map(|lease| lease.0),
+                ttl,
+            }),
+        }
+    }
+
+    pub(super) fn expect(&self) -> Expect<'static> {
+        self.seen.map_or(Expect::Absent, Expect::Version)
+    }
+
+    /// The existing lease that the key gets.
+    pub(super) fn lease(&self) -> Option<LeaseId> {
+        self.put.as_ref()?.lease.map(LeaseId)
+    }
+
+    pub(super) fn write(&self) -> KeyWrite<'_> {
+        let key = &self.key;
+        let Some(Put { value, ttl, .. }) = &self.put else { return KeyWrite::Delete { key } };
+        match self.lease().map(NewLease::from).or(ttl.map(NewLease::from)) {
+            Some(lease) => KeyWrite::PutLeased { key, lease, value },
+            None => KeyWrite::Put { key, value },
+        }
+    }
+
+    /// Whether the key is as this step would leave it.
+    pub(super) fn is_done(&self, present: Option<&Item>) -> bool {
+        match (&self.put, present) {
+            (Some(put), Some(item)) => {
+                let lease = item.lease.map(|lease| lease.lease);
+                put.value == item.value
+                    && if put.ttl.is_some() { lease.is_some() } else { lease == self.lease() }
+            }
+            (put, item) => put.is_none() && item.is_none(),
+        }
+    }
+
+    fn encoded_len(&self) -> usize {
+        STEP_OVERHEAD + 2 * self.key.len() + self.put.as_ref().map_or(0, |put| put.value.len())
+    }
+}
+
+/// Divides the steps into transactions. A step that fits into none is alone.
+pub(super) fn batches(mut steps: &[Step]) -> impl Iterator<Item = &[Step]> {
+    std::iter::from_fn(move || {
+        let mut len = 0;
+        let fitting = steps.iter().take(KEYS_MAX).take_while(|step| {
+            len += step.encoded_len();
+            len <= TRANSACTION_LEN_MAX
+        });
+        steps.split_off(..fitting.count().max(1))
+    })
+}
+
+/// It is locked while a revert uses it. Only its owner can read it.
+pub(super) struct PlanFile {
+    path: PathBuf,
+    file: File,
+    /// The offset after each line.
+    ends: Vec<u64>,
+}
+
+impl PlanFile {
+    pub(super) fn create(cluster: &str, steps: &[Step]) -> Result<PlanFile> {
+        let dir = state_dir().unwrap_or_else(std::env::temp_dir);
+        PlanFile::write(&dir, cluster, steps).with_context(|| {
+            format!(
+                "nothing was changed: cannot save the plan in {} (XDG_STATE_HOME sets another \
+                 place)",
+                dir.display()
+            )
+        })
+    }
+
+    fn write(dir: &Path, cluster: &str, steps: &[Step]) -> Result<PlanFile> {
+        let mut out = BufWriter::new(tempfile::NamedTempFile::with_prefix_in("revert-", dir)?);
+        let (mut ends, mut end) = (Vec::new(), 0);
+        let lines = steps.iter().rev().map(serde_json::to_string);
+        for line in std::iter::once(Ok(format!("{HEADER}{cluster}"))).chain(lines) {
+            let line = line? + "\n";
+            out.write_all(line.as_bytes())?;
+            end += line.len() as u64;
+            ends.push(end);
+        }
+        let written = out.into_inner()?;
+        written.as_file().lock()?;
+        // It may soon have the only copy of the old values.
+        written.as_file().sync_all()?;
+        File::open(dir)?.sync_all()?;
+        let (file, path) = written.keep()?;
+        Ok(PlanFile { path, file, ends })
+    }
+
+    /// Also returns the id of the cluster, and the steps.
+    pub(super) fn open(path: &Path) -> Result<(PlanFile, String, Vec<Step>)> {
+        PlanFile::read(path).with_context(|| format!("cannot continue with {}", path.display()))
+    }
+
+    fn read(path: &Path) -> Result<(PlanFile, String, Vec<Step>)> {
+        let file = File::options().read(true).write(true).open(path)?;
+        file.try_lock().context("another revert is using it")?;
+        let mut lines = BufReader::new(&file).lines();
+        let header = lines.next().transpose()?.unwrap_or_default();
+        let cluster = header.strip_prefix(HEADER).context("it is not the plan of a revert")?;
+        let (mut ends, mut steps) = (vec![header.len() as u64 + 1], Vec::new());
+        for line in lines {
+            let line = line?;
+            ends.push(ends[steps.len()] + line.len() as u64 + 1);
+            steps.push(
+                serde_json::from_str(&line)
+                    .with_context(|| format!("line {} is damaged", ends.len()))?,
+            );
+        }
+        steps.reverse();
+        Ok((PlanFile { path: path.into(), file, ends }, cluster.into(), steps))
+    }
+
+    /// Drops the next `count` steps.
+    pub(super) fn advance(&mut self, count: usize) -> Result<()> {
+        self.ends.truncate(self.ends.len() - count);
+        let shortened =
+            self.file.set_len(self.ends[self.ends.len() - 1]).and_then(|()| self.file.sync_data());
+        shortened.with_context(|| format!("cannot write {}", self.path.display()))
+    }
+
+    pub(super) fn remove(self) {
+        let _ = std::fs::remove_file(self.path); // it has no more steps, so it can do no harm
+    }
+
+    /// The command that takes the remaining steps.
+    pub(super) fn command(&self, settings: &Settings) -> String {
+        command_line(
+            settings,
+            &format!("revert --continue {}", quote(self.path.as_os_str().as_bytes())),
+        )
+    }
+}
+
+mod base64 {
+    use data_encoding::BASE64;
+    use serde::de::Error as _;
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], out: S) -> Result<S::Ok, S::Error> {
+        out.serialize_str(&BASE64.encode(bytes))
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(input: D) -> Result<Vec<u8>, D::Error> {
+        BASE64.decode(String::deserialize(input)?.as_bytes()).map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn step(key: u8, value_len: usize) -> Step {
+        let put = Put { value: vec![0xff; value_len], lease: Some(NonZeroU64::MAX), ttl: None };
+        Step { key: vec![key], seen: Some(u64::MAX), put: Some(put) }
+    }
+
+    #[test]
+    fn batches_stay_within_the_limits_of_a_transaction() {
+        let (mut transaction, one) = (wire::OwnedTransaction::default(), step(0, 9));
+        transaction.check(&one.key, one.expect().into());
+        transaction.write(one.write());
+        assert!(transaction.borrow().encoded_len() <= one.encoded_len());
+        let lens = |count, value_len| {
+            let steps: Vec<Step> = (0..count).map(|_| step(0, value_len)).collect();
+            batches(&steps).map(<[Step]>::len).collect::<Vec<_>>()
+        };
+        assert_eq!(lens(KEYS_MAX + 1, 0), [KEYS_MAX, 1]);
+        assert_eq!(lens(3, TRANSACTION_LEN_MAX / 3), [2, 1]);
+        assert_eq!(lens(2, TRANSACTION_LEN_MAX), [1, 1]);
+    }
+
+    #[test]
+    fn a_plan_file_has_only_the_steps_that_are_left_and_one_user() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut file =
+            PlanFile::write(dir.path(), "c", &[step(1, 0), step(2, 5), step(3, 9)]).unwrap();
+        for left in [&[2, 3][..], &[3], &[]] {
+            file.advance(1).unwrap();
+            assert!(PlanFile::open(&file.path).is_err());
+            file.file.unlock().unwrap();
+            let (reopened, cluster, steps) = PlanFile::open(&file.path).unwrap();
+            let keys: Vec<u8> = steps.iter().map(|step| step.key[0]).collect();
+            assert_eq!((&*cluster, &*keys), ("c", left));
+            file = reopened;
+        }
+    }
+}
