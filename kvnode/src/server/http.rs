@@ -8,6 +8,7 @@ pub(crate) mod exchange; // one request and its response
 mod head; // request line and header fields
 mod keys; // requests for keys
 mod lines; // keys and changes as JSON
+mod lists; // the past, leases and locks
 mod page; // the status page
 mod refusal; // error responses
 pub(crate) mod response; // writing responses

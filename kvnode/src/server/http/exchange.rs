@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 
 use raft::Index;
 use wire::{
-    BusyReason, Change, Page, Reply, Request, Scan, Value, Watch, WriteOutcome, Written, prefix_end,
+    BusyReason, Change, EventsPage, EventsRead, Page, RangeRead, Reply, Request, Scan, Value,
+    Watch, WriteOutcome, Written, prefix_end,
 };
 
 use super::body::Framing;
 use super::head::Head;
 use super::keys::Write;
 use super::lines;
+use super::lists::List;
 use super::refusal::{refusal, too_long, unavailable, unknown};
 use super::response::{
     Response, {self},
@@ -67,20 +69,37 @@ pub(crate) enum HttpRequestKind {
     Version {
         key: Vec<u8>,
     },
+    /// The user of this client, and its roles.
+    Caller,
+    /// Like `Get`, at any position.
+    GetAt {
+        read: RangeRead,
+        known: String,
+        stale: bool,
+    },
+    /// Here and below, values are cut after `cut` bytes.
+    Lines {
+        list: List,
+        cut: usize,
+    },
     List {
         keys: Keys,
+        cut: usize,
         limit: Option<u64>,
         stale: bool,
     },
     /// The next page of a list.
     Page {
         scan: u64,
+        cut: usize,
     },
     Watch {
         keys: Keys,
         since: Index,
         wait_ms: u32,
     },
+    /// A watch within a position whose changes take several replies.
+    WatchInParts(EventsRead),
 }
 
 /// All keys with a prefix, and where they end.
@@ -93,29 +112,40 @@ impl Keys {
         Keys(prefix, end)
     }
 
-    /// Only those after this key.
-    pub(crate) fn after(self, key: Option<Vec<u8>>) -> Keys {
-        Keys(key.map_or(Vec::new(), |key| [&key[..], &[0]].concat()).max(self.0), self.1)
+    /// Only those from this key on.
+    pub(crate) fn starting_at(self, key: Option<Vec<u8>>) -> Keys {
+        Keys(key.unwrap_or_default().max(self.0), self.1)
+    }
+
+    pub(crate) fn into_read(self) -> RangeRead {
+        RangeRead { from: self.0, to: self.1, ..RangeRead::default() }
     }
 }
 
 impl HttpRequestKind {
     pub(crate) fn request(&self) -> Request<'_> {
         match self {
-            HttpRequestKind::IsReady => Request::WhoAmI,
+            HttpRequestKind::IsReady | HttpRequestKind::Caller => Request::WhoAmI,
+            HttpRequestKind::GetAt { read, stale, .. } => {
+                Request::Range { stale: *stale, read: read.clone() }
+            }
+            HttpRequestKind::Lines { list, .. } => list.request(),
+            HttpRequestKind::WatchInParts(read) => Request::Events(read.clone()),
             HttpRequestKind::Get { key, stale: true, .. } => Request::GetStale { key },
             HttpRequestKind::Get { key, .. } | HttpRequestKind::Version { key } => {
                 Request::Get { key }
             }
             HttpRequestKind::Write { command, .. } => Request::Write { command },
-            HttpRequestKind::List { keys: Keys(from, to), limit, stale } => Request::Scan(Scan {
-                stale: *stale,
-                keys_only: false,
-                from,
-                to: to.as_deref(),
-                limit: *limit,
-            }),
-            HttpRequestKind::Page { scan } => Request::ScanNext { scan: *scan },
+            HttpRequestKind::List { keys: Keys(from, to), limit, stale, .. } => {
+                Request::Scan(Scan {
+                    stale: *stale,
+                    keys_only: false,
+                    from,
+                    to: to.as_deref(),
+                    limit: *limit,
+                })
+            }
+            HttpRequestKind::Page { scan, .. } => Request::ScanNext { scan: *scan },
             HttpRequestKind::Watch { keys: Keys(from, to), since, wait_ms } => {
                 Request::Watch(Watch {
                     from,
@@ -198,6 +228,7 @@ impl Exchange {
         if let HttpRequestKind::Write { command, .. } = &mut self.ask {
             *command = Vec::new();
         }
+        let mut body = Vec::new();
         let response = match (&self.ask, reply) {
             (HttpRequestKind::IsReady, Reply::Caller { .. }) => Response::text("200 OK", "ready"),
             (HttpRequestKind::Get { known, .. }, Reply::Value { position, value }) => {
@@ -222,8 +253,45 @@ impl Exchange {
             (HttpRequestKind::Version { .. }, Reply::Value { value, .. }) => {
                 precondition_failed(value.as_ref().map_or(0, |value| value.version))
             }
-            (HttpRequestKind::List { .. } | HttpRequestKind::Page { .. }, Reply::Page(page)) => {
-                return self.page(page, out);
+            (HttpRequestKind::GetAt { known, .. }, Reply::Range(page)) => {
+                let value = page.records.first().map(|record| Value {
+                    version: record.version,
+                    modified: record.modified,
+                    value: record.value.clone(),
+                    lease: None,
+                });
+                return self.respond(&found(value.as_ref(), page.position, known), out);
+            }
+            (HttpRequestKind::Caller, Reply::Caller { user, enforced }) => {
+                lines::caller(user.as_ref(), *enforced, &mut body);
+                Response { status: "200 OK", fields: String::new(), body: body.into() }
+                    .with(&format!("Content-Type: {JSON_LINES}"))
+            }
+            (&HttpRequestKind::Lines { ref list, cut }, _)
+                if let Some((position, rest)) = list.write(reply, cut, &mut body) =>
+            {
+                self.begin(JSON_LINES, position, out);
+                response::part(self.is_chunked, out, |out| out.append(&mut body));
+                return self
+                    .continue_with(rest.map(|list| HttpRequestKind::Lines { list, cut }), out);
+            }
+            (
+                HttpRequestKind::List { cut, .. } | HttpRequestKind::Page { cut, .. },
+                Reply::Page(page),
+            ) => {
+                return self.page(page, *cut, out);
+            }
+            // The changes of the next position may only be too many for one reply.
+            (
+                HttpRequestKind::Watch { keys: Keys(from, to), since, .. },
+                Reply::PositionGone { everywhere: true, .. },
+            ) => {
+                let (from, to, since) = (from.clone(), to.clone(), Some(*since));
+                let read = EventsRead { from, to, since, ..EventsRead::default() };
+                return self.continue_with(Some(HttpRequestKind::WatchInParts(read)), out);
+            }
+            (HttpRequestKind::WatchInParts(read), Reply::Events(page)) => {
+                return self.events(read.clone().after(page), page, out);
             }
             (HttpRequestKind::Watch { .. }, Reply::Changes { position, changes }) => {
                 return self.changes(*position, changes, out);
@@ -252,19 +320,40 @@ impl Exchange {
         }
     }
 
-    fn page(&mut self, page: &Page, out: &mut Vec<u8>) {
+    fn page(&mut self, page: &Page, cut: usize, out: &mut Vec<u8>) {
         let age = page.age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"));
-        self.begin(&format!("application/x-ndjson{age}"), page.position, out);
+        self.begin(&format!("{JSON_LINES}{age}"), page.position, out);
         response::part(self.is_chunked, out, |out| {
-            page.items.iter().for_each(|item| lines::item(item, out))
+            page.items.iter().for_each(|item| lines::item(item, cut, out))
         });
-        if page.last {
-            if self.is_chunked {
-                response::end(out);
-            }
-        } else {
-            (self.ask, self.goes_on) = (HttpRequestKind::Page { scan: page.scan }, true);
+        self.continue_with(
+            (!page.last).then_some(HttpRequestKind::Page { scan: page.scan, cut }),
+            out,
+        );
+    }
+
+    /// Asks the node again when everything is sent, or ends the response.
+    fn continue_with(&mut self, next: Option<HttpRequestKind>, out: &mut Vec<u8>) {
+        match next {
+            Some(next) => (self.ask, self.goes_on) = (next, true),
+            None if self.is_chunked => response::end(out),
+            None => {}
         }
+    }
+
+    /// When the position is complete, the watch continues as usual.
+    fn events(&mut self, next: EventsRead, page: &EventsPage, out: &mut Vec<u8>) {
+        let next = match page.cursor {
+            Some(_) => HttpRequestKind::WatchInParts(next),
+            None => HttpRequestKind::Watch {
+                keys: Keys(next.from, next.to),
+                since: page.position,
+                wait_ms: 0,
+            },
+        };
+        self.continue_with(Some(next), out);
+        let changes: Vec<Change> = page.events.iter().cloned().map(Change::from).collect();
+        self.changes(page.position, &changes, out);
     }
 
     /// Each change is an event. The id of an event is the position from which the client can
@@ -277,7 +366,8 @@ impl Exchange {
             for (place, change) in changes.iter().enumerate() {
                 out.extend_from_slice(b"data: ");
                 lines::change(change, out);
-                if changes.get(place + 1).is_none_or(|next| next.position != change.position) {
+                let next = changes.get(place + 1).map_or(reached.next(), |next| next.position);
+                if change.position < next {
                     told = Some(change.position);
                     out.extend_from_slice(format!("id: {}\n", change.position.0).as_bytes());
                 }
@@ -295,7 +385,7 @@ impl Exchange {
 
     /// Whether only the client can end the response.
     pub(crate) fn is_endless(&self) -> bool {
-        matches!(self.ask, HttpRequestKind::Watch { .. })
+        matches!(self.ask, HttpRequestKind::Watch { .. } | HttpRequestKind::WatchInParts(_))
     }
 
     /// Whether the node should have replied by now.
@@ -316,6 +406,7 @@ impl Exchange {
     }
 }
 
+const JSON_LINES: &str = "application/x-ndjson";
 /// The log index at which a write took effect, or whose state a response shows.
 const POSITION: &str = "Kvraft-Position";
 /// How old the state of a stale read may be, in milliseconds.
@@ -430,6 +521,7 @@ mod tests {
         exchange.ask = HttpRequestKind::List {
             keys: Keys::with_prefix(Vec::new()),
             limit: None,
+            cut: usize::MAX,
             stale: false,
         };
         let page =

@@ -2,11 +2,15 @@
 
 use percent_encoding::percent_decode_str;
 use raft::Index;
-use wire::{CallId, Condition, Expect, KeyWrite, NewLease, Op, OwnedTransaction, encode_write};
+use wire::{
+    At, CallId, Condition, EventsRead, Expect, KeyWrite, LeaseId, NewLease, Op, OwnedTransaction,
+    RangeRead, encode_write,
+};
 
 use super::Task;
 use super::exchange::{HttpRequestKind, Keys};
 use super::head::Head;
+use super::lists::List;
 use super::response::Response;
 
 /// A write without its value.
@@ -28,27 +32,85 @@ enum Verb {
 /// `now` is the present position. `Err`: the response.
 pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static>> {
     match head.path {
-        "/kv" | "/kv/" | "/watch" if head.method != "GET" => Err(Response::not_allowed("GET")),
-        "/kv" | "/kv/" => list(head.query).map(Task::Request),
+        "/kv" | "/kv/" | "/watch" | "/history" | "/leases" | "/locks" | "/whoami"
+            if head.method != "GET" =>
+        {
+            Err(Response::not_allowed("GET"))
+        }
+        "/kv" | "/kv/" => list(head.query),
         "/watch" => watch(head, now).map(Task::Request),
+        "/history" => history(head.query),
+        "/leases" => leases(head.query),
+        "/locks" | "/whoami" if !head.query.is_empty() => Err(bad("there are no parameters here")),
+        "/locks" => lines(List::Locks { from: Vec::new(), after: Index(0) }, None),
+        "/whoami" => Ok(Task::Request(HttpRequestKind::Caller)),
         path if let Some(key) = path.strip_prefix("/kv/") => {
             of_key(head, percent_decode_str(key).collect())
         }
-        _ => Err(Response::text("404 Not Found", "try /kv/KEY, /kv/?prefix=P or /watch?prefix=P")),
+        _ => Err(Response::text(
+            "404 Not Found",
+            "try /kv/KEY, /kv/?prefix=P, /history?key=KEY or /watch?prefix=P",
+        )),
     }
 }
 
-/// `GET /kv/?prefix=P&after=KEY&limit=N&stale`.
-fn list(query: &str) -> Result<HttpRequestKind, Response<'static>> {
-    let [prefix, after, limit, stale] = parameters(query, ["prefix", "after", "limit", "stale"])?;
+/// `GET /kv/?prefix=P`.
+fn list(query: &str) -> Result<Task, Response<'static>> {
+    let [prefix, after, limit, stale, from, at, cut] =
+        parameters(query, ["prefix", "after", "limit", "stale", "from", "at", "cut"])?;
     let limit = limit
         .map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys")))
         .transpose()?;
-    Ok(HttpRequestKind::List {
-        keys: Keys::with_prefix(prefix.unwrap_or_default()).after(after),
-        limit,
-        stale: is_stale(stale)?,
-    })
+    let from = from.max(after.map(|key| [&key[..], &[0]].concat()));
+    let (keys, stale) =
+        (Keys::with_prefix(prefix.unwrap_or_default()).starting_at(from), is_stale(stale)?);
+    match at {
+        None => Ok(Task::Request(HttpRequestKind::List {
+            keys,
+            cut: value_len_max(cut)?,
+            limit,
+            stale,
+        })),
+        Some(at) => lines(
+            List::Records {
+                read: RangeRead { limit, at: moment(&at)?, ..keys.into_read() },
+                stale,
+            },
+            cut,
+        ),
+    }
+}
+
+/// `GET /history?key=KEY`.
+fn history(query: &str) -> Result<Task, Response<'static>> {
+    let [key, cut] = parameters(query, ["key", "cut"])?;
+    let key =
+        key.filter(|key| !key.is_empty()).ok_or_else(|| bad("name a key: /history?key=KEY"))?;
+    let RangeRead { from, to, .. } = RangeRead::key(key);
+    let read = EventsRead { from, to, previous_values: true, ..EventsRead::default() };
+    lines(List::History { read, end: None }, cut)
+}
+
+/// `GET /leases`, or `GET /leases?id=ID` for the keys of one.
+fn leases(query: &str) -> Result<Task, Response<'static>> {
+    let [Some(id)] = parameters(query, ["id"])? else {
+        return lines(List::Leases { after: 0 }, None);
+    };
+    let lease = number(&id).map(LeaseId).ok_or_else(|| bad("id is the number of a lease"))?;
+    lines(List::LeaseKeys { lease, from: Vec::new() }, None)
+}
+
+fn lines(list: List, cut: Option<Vec<u8>>) -> Result<Task, Response<'static>> {
+    Ok(Task::Request(HttpRequestKind::Lines { list, cut: value_len_max(cut)? }))
+}
+
+fn value_len_max(cut: Option<Vec<u8>>) -> Result<usize, Response<'static>> {
+    cut.map_or(Some(usize::MAX), |cut| number(&cut)).ok_or_else(|| bad("cut is a number of bytes"))
+}
+
+fn moment(at: &[u8]) -> Result<At, Response<'static>> {
+    At::parse(&String::from_utf8_lossy(at), |age| humantime::parse_duration(age).ok())
+        .map_err(|expected| bad(&format!("at: {expected}")))
 }
 
 /// `GET /watch?prefix=P&since=N`. Without N it begins at `now`.
@@ -66,11 +128,17 @@ fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'stati
 fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
     let verb = match head.method {
         "GET" | "HEAD" => {
-            let ([stale], known) = (
-                parameters(head.query, ["stale"])?,
-                head.if_none_match.unwrap_or_default().to_owned(),
-            );
-            return Ok(Task::Request(HttpRequestKind::Get { key, known, stale: is_stale(stale)? }));
+            let [stale, at] = parameters(head.query, ["stale", "at"])?;
+            let (stale, known) =
+                (is_stale(stale)?, head.if_none_match.unwrap_or_default().to_owned());
+            return Ok(Task::Request(match at {
+                None => HttpRequestKind::Get { key, known, stale },
+                Some(at) => HttpRequestKind::GetAt {
+                    read: RangeRead::key(key).at(moment(&at)?),
+                    known,
+                    stale,
+                },
+            }));
         }
         "PUT" => {
             let [ttl] = parameters(head.query, ["ttl"])?;

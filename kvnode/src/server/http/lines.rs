@@ -1,76 +1,136 @@
-//! Keys and changes as JSON, with the fields that `kvcli -o jsonl` prints.
+//! Keys, changes, leases and locks as JSON, with the fields that `kvcli -o jsonl` prints.
 
+use raft::Index;
 use serde::Serialize;
 use text::text_or_base64;
-use wire::{Change, ChangeKind, Item};
+use wire::{Change, ChangeKind, Holder, Item, KeyEvent, KeyRecord, LeaseStatus, LockClaim, User};
 
-#[derive(Serialize)]
+/// A JSON object that is being written. Its fields keep their order.
 struct Line<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    event: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_b64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_b64: Option<String>,
-    version: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    modified: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    position: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lease: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    remaining_ms: Option<u64>,
+    out: &'a mut Vec<u8>,
+    separator: u8,
 }
 
-pub(crate) fn item(item: &Item, out: &mut Vec<u8>) {
-    let lease = item.lease.as_ref();
-    let (lease, remaining_ms) =
-        (lease.map(|lease| lease.lease.0.get()), lease.map(|lease| lease.remaining_ms));
-    write(
-        Line {
-            modified: Some(item.modified.0),
-            lease,
-            remaining_ms,
-            ..line(&item.key, Some(&item.value), item.version)
-        },
-        out,
-    );
-}
+impl<'a> Line<'a> {
+    fn new(out: &'a mut Vec<u8>) -> Line<'a> {
+        Line { out, separator: b'{' }
+    }
 
-pub(crate) fn change(change: &Change, out: &mut Vec<u8>) {
-    let (event, has_value) = match change.kind {
-        ChangeKind::Put => ("put", true),
-        ChangeKind::Append => ("append", true),
-        ChangeKind::Delete => ("delete", false),
-        ChangeKind::Expire => ("expire", false),
-    };
-    let line = line(&change.key, has_value.then_some(&change.value), change.version);
-    write(Line { event: Some(event), position: Some(change.position.0), ..line }, out);
-}
+    fn field(self, name: &str, value: impl Serialize) -> Self {
+        self.out.push(self.separator);
+        serde_json::to_writer(&mut *self.out, name).expect("memory does not fail");
+        self.out.push(b':');
+        serde_json::to_writer(&mut *self.out, &value).expect("memory does not fail");
+        Line { separator: b',', ..self }
+    }
 
-fn line<'a>(key: &'a [u8], value: Option<&'a Vec<u8>>, version: u64) -> Line<'a> {
-    let ((key, key_b64), (value, value_b64)) =
-        (text_or_base64(key), value.map_or((None, None), |value| text_or_base64(value)));
-    Line {
-        event: None,
-        key,
-        key_b64,
-        value,
-        value_b64,
-        version,
-        modified: None,
-        position: None,
-        lease: None,
-        remaining_ms: None,
+    fn optional(self, name: &str, value: Option<impl Serialize>) -> Self {
+        value.into_iter().fold(self, |line, value| line.field(name, value))
+    }
+
+    fn bytes(self, name: &str, bytes: &[u8]) -> Self {
+        match text_or_base64(bytes) {
+            (Some(text), _) => self.field(name, text),
+            (_, base64) => self.field(&format!("{name}_b64"), base64),
+        }
+    }
+
+    /// A value of more than `cut` bytes is cut, and comes with its length.
+    fn pair(self, key: &[u8], value: Option<&[u8]>, version: u64, cut: usize) -> Self {
+        let with_value = |line: Self, value: &[u8]| {
+            line.bytes("value", &value[..value.len().min(cut)])
+                .optional("length", (cut < value.len()).then_some(value.len()))
+        };
+        value.into_iter().fold(self.bytes("key", key), with_value).field("version", version)
+    }
+
+    fn change(self, change: &Change, cut: usize) -> Self {
+        let has_value = matches!(change.kind, ChangeKind::Put | ChangeKind::Append);
+        self.field("event", change.kind.name())
+            .pair(&change.key, has_value.then_some(&change.value), change.version, cut)
+            .field("position", change.position.0)
+    }
+
+    /// Below level 4 nothing is known of a holder. `now_ms` is the cluster time.
+    fn holder(self, holder: &Holder, now_ms: u64) -> Self {
+        let [user, host] =
+            [&holder.user, &holder.host].map(|text| (!text.is_empty()).then_some(text));
+        let age_ms = (*holder != Holder::default()).then(|| now_ms.saturating_sub(holder.since_ms));
+        self.field("user", user).field("host", host).field("age_ms", age_ms)
+    }
+
+    fn end(self) {
+        self.out.extend_from_slice(b"}\n");
     }
 }
 
-fn write(line: Line<'_>, out: &mut Vec<u8>) {
-    serde_json::to_writer(&mut *out, &line).expect("memory does not fail");
-    out.push(b'\n');
+pub(crate) fn key(key: &[u8], out: &mut Vec<u8>) {
+    Line::new(out).bytes("key", key).end();
+}
+
+pub(crate) fn item(item: &Item, cut: usize, out: &mut Vec<u8>) {
+    Line::new(out)
+        .pair(&item.key, Some(&item.value), item.version, cut)
+        .field("modified", item.modified.0)
+        .optional("lease", item.lease.map(|lease| lease.lease.0))
+        .optional("remaining_ms", item.lease.map(|lease| lease.remaining_ms))
+        .end();
+}
+
+pub(crate) fn record(record: &KeyRecord, cut: usize, out: &mut Vec<u8>) {
+    Line::new(out)
+        .pair(&record.key, Some(&record.value), record.version, cut)
+        .field("modified", record.modified.0)
+        .field("created", record.created.0)
+        .field("writes", record.writes)
+        .optional("lease", record.lease.map(|lease| lease.0))
+        .end();
+}
+
+pub(crate) fn change(change: &Change, out: &mut Vec<u8>) {
+    Line::new(out).change(change, usize::MAX).end();
+}
+
+pub(crate) fn event(event: &KeyEvent, cut: usize, out: &mut Vec<u8>) {
+    Line::new(out).change(&event.clone().into(), cut).field("age_ms", event.age_ms).end();
+}
+
+/// A key at the `oldest` position of its history.
+pub(crate) fn exists(record: &KeyRecord, oldest: Index, cut: usize, out: &mut Vec<u8>) {
+    Line::new(out)
+        .field("event", "exists")
+        .pair(&record.key, Some(&record.value), record.version, cut)
+        .field("position", oldest.0)
+        .end();
+}
+
+pub(crate) fn lease(lease: &LeaseStatus, holder: &Holder, now_ms: u64, out: &mut Vec<u8>) {
+    Line::new(out)
+        .field("lease", lease.lease.0)
+        .field("ttl_ms", lease.ttl_ms)
+        .field("remaining_ms", lease.remaining_ms)
+        .field("keys", lease.key_count)
+        .holder(holder, now_ms)
+        .end();
+}
+
+pub(crate) fn claim(claim: &LockClaim, holder: &Holder, now_ms: u64, out: &mut Vec<u8>) {
+    Line::new(out)
+        .bytes("key", &claim.name)
+        .field("token", claim.token.0)
+        .field("held", claim.held)
+        .field("shared", claim.shared)
+        .field("cache", claim.cache)
+        .field("remaining_ms", claim.lease.remaining_ms)
+        .field("lease", claim.lease.lease.0)
+        .holder(holder, now_ms)
+        .end();
+}
+
+/// A line for the user, and one for each of its roles.
+pub(crate) fn caller(user: Option<&User>, enforced: bool, out: &mut Vec<u8>) {
+    Line::new(out).field("name", user.map(|user| &user.name)).field("enforced", enforced).end();
+    for grant in user.iter().flat_map(|user| &user.grants) {
+        Line::new(out).field("role", grant.role.name()).bytes("prefix", &grant.prefix).end();
+    }
 }

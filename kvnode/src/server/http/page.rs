@@ -1,5 +1,5 @@
 //! The status page: one file without resources from elsewhere. Its script reads `/members` of this
-//! node, and `/metrics` of all.
+//! node, and `/metrics` of all. Its key browser is an ordinary client.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,9 @@ use serde::Serialize;
 use super::response::Response;
 use crate::server::Server;
 
-const PAGE: &[u8] = include_bytes!("page.html");
+const PAGE: &[u8] =
+    concat!(include_str!("page.html"), "<script>\n", include_str!("key_browser.js"), "</script>\n")
+        .as_bytes();
 
 #[derive(Serialize)]
 struct Member<'a> {
@@ -25,9 +27,9 @@ struct Member<'a> {
 
 pub(crate) fn page() -> Response<'static> {
     let response = Response { status: "200 OK", fields: String::new(), body: Cow::Borrowed(PAGE) };
-    // Only the page's own inline script may run.
+    // Only the page's own inline script may run, and it cannot turn a string into markup.
     let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
-                  img-src data:; connect-src http: https:";
+                  img-src data:; connect-src http: https:; form-action 'none'; require-trusted-types-for 'script'";
     response
         .with("Content-Type: text/html; charset=utf-8")
         .with(&format!("Content-Security-Policy: {policy}"))

@@ -26,11 +26,10 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
         Reply::Busy { .. } => too_many(),
         Reply::PositionGone { oldest, .. } => Response::text(
             "410 Gone",
-            format!(
-                "this node has only the changes after position {}: read the keys again",
-                oldest.0
-            ),
-        ),
+            format!("the history goes back only to position {}", oldest.0),
+        )
+        .with(&format!("Kvraft-Oldest: {}", oldest.0)),
+        Reply::LeaseKeys(_) => Response::text("404 Not Found", "no such lease, or it has ended"),
         Reply::Rejected { reason } => rejected(*reason),
         Reply::Refused { message, .. } => Response::text("403 Forbidden", message.clone()),
         _ => unavailable("not done: try again"),

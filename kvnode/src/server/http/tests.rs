@@ -297,7 +297,7 @@ fn a_foreign_page_is_refused_whatever_it_asks_for() {
     let mut status = |path, field| {
         host.say(format!("GET {path} HTTP/1.1\r\n{field}\r\n\r\n").as_bytes())[9..12].to_owned()
     };
-    for path in ["/kv/", "/metrics", "/members"] {
+    for path in ["/kv/", "/metrics", "/members", "/history?key=k", "/leases", "/locks", "/whoami"] {
         for field in [
             "Origin: http://h",
             "Sec-Fetch-Site: cross-site",
@@ -452,4 +452,43 @@ fn part() -> impl Strategy<Value = Vec<u8>> {
         5 => proptest::sample::select(words.to_vec()).prop_map(|word| word.as_bytes().to_vec()),
         1 => vec(any::<u8>(), 0..30),
     ]
+}
+
+#[test]
+fn the_past_is_read_across_several_replies() {
+    let mut host = Host::start();
+    let mut put = |key: &str, letter: &str| {
+        let value = letter.repeat(300_000);
+        let text = host.say(
+            format!("PUT /kv/{key} HTTP/1.0\r\nContent-Length: 300000\r\n\r\n{value}").as_bytes(),
+        );
+        text.lines().find_map(|line| line.strip_prefix("Kvraft-Position: ")).unwrap().to_owned()
+    };
+    let [.., then, _] = [put("a", "w"), put("b", "x"), put("c", "y"), put("b", "z")];
+    let mut get = |target: &str| host.say(format!("GET {target} HTTP/1.0\r\n\r\n").as_bytes());
+    assert!(get(&format!("/kv/b?at={then}")).ends_with("xxx"));
+    for (target, expected) in [
+        (format!("/kv/?at={then}"), "wxy"),
+        (format!("/kv/?at={then}&limit=2"), "wx"),
+        ("/kv/?from=b".into(), "zy"),
+        ("/history?key=b".into(), "xz"),
+    ] {
+        let text = get(&format!("{target}&cut=1"));
+        let values: String = text
+            .split("\"value\":\"")
+            .filter_map(|rest| Some(rest.split_once("\",\"length\":300000")?.0))
+            .collect();
+        assert_eq!(values, expected, "{text}");
+    }
+    for (target, expected) in [
+        ("/kv/b?at=1d", "Kvraft-Oldest: "),
+        ("/kv/?at=1d", " 410 "),
+        ("/kv/b?at=999999", "has not reached"),
+        ("/kv/b?at=soon", " 400 "),
+        ("/kv/d?at=now", " 404 "),
+        ("/history", " 400 "),
+        ("/leases?id=1", " 404 "),
+    ] {
+        assert!(get(target).contains(expected), "{target}");
+    }
 }
