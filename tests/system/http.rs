@@ -8,7 +8,7 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, process, programs, unique, wait_for};
 
 /// A cluster of this size that serves HTTP.
-fn start(size: usize) -> Cluster {
+pub(crate) fn start(size: usize) -> Cluster {
     let mut cluster = Cluster::prepare(size);
     cluster.serve_http();
     cluster.start_all();
@@ -192,6 +192,10 @@ fn lines_are_those_of_kvcli() {
     cluster.kvcli(["append", "a", "more"]).expect_code(0);
     cluster.kvcli(["delete", "b"]).expect_code(0);
     assert_eq!(get(&cluster, 0, "/kv/").1, text(cluster.kvcli(["-o", "jsonl", "scan"])));
+    assert_eq!(
+        get(&cluster, 0, "/kv/?at=now").1,
+        text(cluster.kvcli(["-ojsonl", "scan", "--at=now"]))
+    );
     let events = text(cluster.kvcli(["-o", "jsonl", "watch", "--since", "1", "--limit", "5"]));
     let mut command = programs::command("curl");
     command

@@ -22,9 +22,11 @@ mod doctor; // `kvcli doctor`
 mod endpoints; // a client finds the cluster through any node
 mod exit_codes; // every exit code
 mod first_start; // one start command, whatever has happened
+mod history; // reads of the past, and `kvcli revert`
 mod http; // `--listen-http`, with curl
 mod invalid_bytes; // connections with invalid bytes
 mod ipv6; // all features with IPv6 addresses
+mod key_browser; // the keys on the status page, in a real browser
 mod leases;
 mod limits; // writes above a limit are refused, and accepted again when there is space
 mod load_resumed; // a load is resumed while its earlier writes may still arrive

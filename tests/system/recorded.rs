@@ -119,7 +119,7 @@ fn record(dir: &Path) {
 }
 
 /// A node with a copy of the recorded directory. It does not run yet.
-fn recorded_node(version: &Path) -> Cluster {
+pub(crate) fn recorded_node(version: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(1);
     let node = &mut cluster.nodes[0];
     std::fs::remove_dir_all(&node.data_dir).expect("its directory");

@@ -1,0 +1,423 @@
+//! Reads of the past, and `kvcli revert`.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use clerk::{Clerk, Index, KeyWrite, Options, Range, Step, Txn, Update, Watch, WatchOptions};
+use serde_json::{Value, json};
+use tests::cli::LONG_TIMEOUT;
+use tests::wait::WAIT_MAX;
+use tests::{Cluster, CommandOutput, host, process, programs, wait_until};
+use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
+
+use crate::members::{join, start_load, wait_for_voters};
+use crate::recorded::recorded_node;
+
+/// Runs `kvcli` with the words of this line, and expects the exit code.
+#[track_caller]
+fn run(cluster: &Cluster, code: i32, line: &str) -> CommandOutput {
+    let mut command = cluster.kvcli_command(&cluster.endpoints(), line.split(' '));
+    command.env("XDG_STATE_HOME", cluster.path());
+    CommandOutput::run(command, b"").expect_code(code)
+}
+
+#[track_caller]
+pub(crate) fn text(cluster: &Cluster, line: &str) -> String {
+    String::from_utf8(run(cluster, 0, line).stdout).expect("text")
+}
+
+#[track_caller]
+fn document(cluster: &Cluster, line: &str) -> Value {
+    serde_json::from_str(&text(cluster, &format!("-ojson {line}"))).expect("JSON")
+}
+
+/// Runs these commands, and returns the position after them.
+pub(crate) fn after(cluster: &Cluster, lines: &[&str]) -> u64 {
+    lines.iter().for_each(|line| drop(text(cluster, line)));
+    document(cluster, "scan --count")["position"].as_u64().expect("a position")
+}
+
+/// Writes the keys `PREFIX000000` and so on.
+pub(crate) fn fill(cluster: &Cluster, prefix: &str, count: usize, value_len: usize) -> u64 {
+    let clerk = cluster.clerk();
+    let pairs: Vec<_> = (0..count)
+        .map(|n| [format!("{prefix}{n:06}"), format!("{n:value_len$}")].map(String::into_bytes))
+        .collect();
+    for some in pairs.chunks(1000) {
+        let then =
+            some.iter().map(|[key, value]| Step::Write(KeyWrite::Put { key, value })).collect();
+        clerk.txn(&Txn { then, ..Txn::default() }).expect("a transaction");
+    }
+    after(cluster, &[])
+}
+
+/// Makes `kvcli` an admin, and adds the user `app`. Returns the file with its token.
+pub(crate) fn add_users(cluster: &mut Cluster) -> String {
+    let [admin, app] = ["admin", "app"].map(|name| {
+        let file = cluster.path().join(name).display().to_string();
+        after(cluster, &[&format!("user add {name}"), &format!("user token {name} {file}")]);
+        file
+    });
+    text(cluster, "user grant admin admin --all");
+    cluster.kvcli_args = vec![format!("--token-file={admin}")];
+    app
+}
+
+#[test]
+fn a_large_delete_is_reverted_after_all_nodes_were_killed() {
+    let mut cluster = Cluster::start_with_log(3, 16 << 20);
+    let before = fill(&cluster, "app/", 100_000, 100);
+    let dump = text(&cluster, "dump");
+    assert_eq!(document(&cluster, "delete --prefix app/")["revertible"], true);
+    cluster.kill_all();
+    cluster.start_all();
+    assert_eq!(text(&cluster, "dump"), "");
+    let ran = run(&cluster, 0, &format!("revert --prefix app/ --to {before} --yes"));
+    println!("{ran}");
+    assert_eq!(ran.expect_output(&["not atomic", "100000 to add"]).stdout, b"100000\n");
+    assert!(text(&cluster, "dump") == dump);
+    cluster.wait_equal();
+}
+
+#[test]
+fn the_past_is_read_in_every_mode_and_namespace() {
+    let cluster = Cluster::start(1);
+    let then = after(&cluster, &["put n/a 0", "put n/a 1", "put n/b 2", "put n/same 3", "put o 4"]);
+    after(&cluster, &["append n/a +", "delete n/b", "put n/c \t", "put n/same 3", "put o 5"]);
+    for (line, expected) in [
+        ("get a", "1"),
+        ("get a --stale -oplain", "1\n"),
+        ("get b a", "b\t2\na\t1\n"),
+        ("dump", "a\t1\nb\t2\nsame\t3\n"),
+        ("ls --reverse --limit 2 --keys-only", "same\nb\n"),
+        ("scan --count --from b", "2\n"),
+        ("scan a -otable", "KEY  VERSION  VALUE\na          2  1\n"),
+        ("diff", "changed\ta\t1\t1+\nremoved\tb\t2\t\nadded\tc\t\t\\t\n"),
+        ("diff a -otable", "- a  1\n+ a  1+\n"),
+        ("diff b -ojson", "{\"change\":\"removed\",\"key\":\"b\",\"previous\":\"2\"}\n"),
+    ] {
+        assert_eq!(
+            text(&cluster, &format!("--namespace n {line} --at {then}")),
+            expected,
+            "{line}"
+        );
+    }
+    let old = document(&cluster, &format!("get n/a --at {then}"));
+    assert!(old["writes"] == 2 && old["created"].as_u64() < old["modified"].as_u64(), "{old}");
+    assert_eq!(text(&cluster, "get o --at 0s"), "5");
+    run(&cluster, 1, &format!("get n/c --at {then}"));
+    run(&cluster, 1, "history never");
+    run(&cluster, 2, &format!("revert o --to {then}")).expect_output(&["--yes"]);
+    run(&cluster, 2, &format!("revert --prefix= --to {then} --yes")).expect_output(&["--all"]);
+    let script = format!("revert --all --to {then} --dry-run\nrevert --all --to {then} --yes\n");
+    let ran = cluster.kvcli_reading(script.as_bytes(), ["--namespace=n", "shell"]).expect_code(0);
+    assert_eq!(ran.stdout, b"changed\ta\t1+\t1\nadded\tb\t\t2\nremoved\tc\t\\t\t\n3\n");
+    assert_eq!(text(&cluster, "dump"), "n/a\t1\nn/b\t2\nn/same\t3\no\t5\n");
+}
+
+#[test]
+fn a_position_that_is_gone_or_in_the_future_is_refused() {
+    let cluster = Cluster::start(1);
+    let oldest = after(&cluster, &["put k secret", "put k public"]);
+    after(&cluster, &[&*format!("compact {oldest}"); 2]);
+    let named = format!("position {oldest}");
+    for line in ["get k --at", "scan --at", "dump --at", "diff --at", "revert k -y --to", "compact"]
+    {
+        run(&cluster, 7, &format!("{line} {}", oldest - 1)).expect_output(&[&named]);
+        run(&cluster, 7, &format!("{line} 1d")).expect_output(&[&named]);
+        run(&cluster, 6, &format!("{line} {}", u64::MAX));
+        run(&cluster, 2, &format!("{line} yesterday"));
+    }
+    assert_eq!(text(&cluster, "history k"), format!("{oldest}\t-\texists\t2\tpublic\n"));
+    assert_eq!(document(&cluster, "status")["history"]["oldest"], oldest);
+    assert!(["status", "status -otable"].iter().all(|line| text(&cluster, line).contains(&named)));
+}
+
+#[test]
+fn a_delete_says_whether_it_can_be_undone() {
+    let cluster = Cluster::start(1);
+    run(&cluster, 2, "cluster history 1MiB");
+    assert_eq!(document(&cluster, "cluster history 4MiB")["budget_bytes"], 4 << 20);
+    // Each key takes 1 KiB of the 3 MiB that a delete may have.
+    let before = fill(&cluster, "k/", 3072, 752);
+    assert_eq!(run(&cluster, 0, "delete --prefix k/ --dry-run").stderr, "");
+    let offer = run(&cluster, 0, "delete --prefix k/ -otable").stderr;
+    // With these, the revert pushes its own target out of the history.
+    fill(&cluster, "other/", 3000, 0);
+    let revert = offer[offer.find("revert").expect("a command")..].trim_end();
+    assert_eq!(text(&cluster, &format!("{revert} --yes")), "3072\n");
+    run(&cluster, 7, &format!("scan k/ --at {before}"));
+    text(&cluster, "append k/000000 +");
+    for line in ["delete --prefix k/ --dry-run", "delete --prefix k/"] {
+        run(&cluster, 0, line).expect_output(&["too large to be undone"]);
+    }
+}
+
+/// Reverts all keys on a terminal, and runs other commands while it asks. It must exit with 1.
+fn revert_during(cluster: &Cluster, to: u64, lines: &[&str], answer: &str) -> String {
+    let line = format!(
+        "'{}' --endpoints {} revert --all --to {to}",
+        programs::kvcli().display(),
+        cluster.endpoints()
+    );
+    let mut script = programs::command("script");
+    script.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    script.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("XDG_STATE_HOME", cluster.path());
+    let mut script = process::spawn(script).expect("it starts");
+    let (mut screen, mut rest) =
+        (BufReader::new(script.stdout.take().expect("a pipe")), String::new());
+    screen.skip_until(b'?').expect("the question");
+    after(cluster, lines);
+    writeln!(script.stdin.as_ref().expect("a pipe"), "{answer}").expect("it reads");
+    screen.read_to_string(&mut rest).expect("text");
+    assert_eq!(script.wait().expect("it ends").code(), Some(1), "{rest}");
+    rest
+}
+
+#[test]
+fn a_revert_overwrites_no_change_since_it_looked() {
+    if host::lacks("terminal", "a_revert_overwrites_no_change_since_it_looked") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let then = after(&cluster, &["put a old", "put b old"]);
+    after(&cluster, &["put a bad", "delete b", "put c bad"]);
+    assert!(revert_during(&cluster, then, &[], "").contains("not confirmed"));
+    for key in ["a", "b", "c"] {
+        let screen = revert_during(&cluster, then, &[&format!("put {key} new")], "y");
+        assert!(screen.contains(&format!("nothing was reverted: {key} has changed")), "{screen}");
+    }
+    assert_eq!(text(&cluster, "dump"), "a\tnew\nb\tnew\nc\tnew\n");
+
+    let lease = document(&cluster, "lease grant 1h")["lease"].take();
+    text(&cluster, &format!("put --lease {lease} leased old"));
+    let then = fill(&cluster, "k/", 1100, 0);
+    text(&cluster, "delete --all");
+    let others = ["put a newer", "put b newer", "put c new", &format!("lease revoke {lease}")];
+    let screen = revert_during(&cluster, then, &others, "y");
+    for part in ["skipped: a has", "skipped: b has", "lease of leased", "1101 keys reverted"] {
+        assert!(screen.contains(part), "{screen}");
+    }
+    assert_eq!(text(&cluster, "get a b k/001099"), "a\tnewer\nb\tnewer\nk/001099\t1099\n");
+}
+
+#[test]
+fn a_revert_that_has_ended_early_is_continued_without_the_history() {
+    let mut cluster = Cluster::start(1);
+    fill(&cluster, "a/", 1024, 0);
+    let then = fill(&cluster, "b/", 10, 0);
+    let app = add_users(&mut cluster);
+    after(&cluster, &["delete --all", "user grant app read --all", "user grant app write a/"]);
+    let ran = run(&cluster, 5, &format!("revert --all --to {then} --yes --token-file {app}"));
+    let said = ran.expect_output(&["1024 of 1034 keys reverted"]).stderr;
+    let finish = said[said.rfind("revert --continue").expect("a command")..].trim_end();
+    after(&cluster, &["delete a/000007", "compact now"]);
+    run(&Cluster::start(1), 5, finish).expect_output(&["another cluster"]);
+    assert_eq!(text(&cluster, finish), "10\n");
+    assert_eq!(text(&cluster, "scan --count"), "1033\n", "the later delete stays");
+    run(&cluster, 74, finish).expect_output(&["no such file"]);
+}
+
+#[test]
+fn a_revert_makes_no_leased_key_permanent() {
+    let cluster = Cluster::start(1);
+    let lease = document(&cluster, "lease grant 1h")["lease"].take();
+    let then = after(&cluster, &[&format!("put --lease {lease} alive 1"), "put --ttl 1h ended 2"]);
+    after(&cluster, &["put alive 1", "delete ended"]);
+    let revert = format!("revert --all --to {then} --yes");
+    let outcome = document(&cluster, &revert);
+    assert_eq!(json!([outcome["reverted"], outcome["expired"]]), json!([1, 1]));
+    assert_eq!(text(&cluster, &format!("lease keys {lease}")), "alive\n");
+    run(&cluster, 1, &revert).expect_output(&["--ttl"]);
+    assert_eq!(text(&cluster, &format!("{revert} --ttl 1h")), "1\n");
+    assert!(document(&cluster, "get ended")["remaining_ms"].is_u64());
+    assert_eq!(text(&cluster, &revert), "0\n");
+}
+
+#[test]
+fn the_longest_key_with_the_longest_value_is_reverted() {
+    let (cluster, key) = (Cluster::start(1), "k".repeat(KEY_LEN_MAX));
+    let Index(then) = cluster.clerk().put(&key, vec![b'v'; VALUE_LEN_MAX]).expect("a put").position;
+    after(&cluster, &["delete --all", &format!("revert {key} --to {then} --yes")]);
+    assert_eq!(text(&cluster, &format!("get {key}")).len(), VALUE_LEN_MAX);
+}
+
+#[test]
+fn the_roles_of_today_apply_to_old_values() {
+    let mut cluster = Cluster::start(1);
+    let app = add_users(&mut cluster);
+    let then = after(&cluster, &["user grant app write lost", "put lost old", "put won old"]);
+    after(&cluster, &["delete --all", "user revoke app write lost", "user grant app read won"]);
+    let as_app =
+        |code, line: &str| run(&cluster, code, &format!("{line} --token-file {app}")).stdout;
+    for line in ["get --at @", "scan --at @", "diff --at @", "revert --dry-run --to @", "history"] {
+        let line = line.replace('@', &then.to_string());
+        assert!(String::from_utf8_lossy(&as_app(0, &format!("{line} won"))).contains("old"));
+        assert_eq!(as_app(5, &format!("{line} lost")), b"");
+    }
+    for line in
+        [&format!("revert won -y --to {then}"), &format!("compact {then}"), "cluster history 4MiB"]
+    {
+        as_app(5, line);
+    }
+}
+
+fn disk_bytes(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| disk_bytes(&entry.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
+
+#[test]
+fn memory_and_disk_stay_bounded_under_overwrites_and_appends() {
+    let cluster = Cluster::start(1);
+    text(&cluster, "cluster history 4MiB");
+    let (clerk, value) = (cluster.clerk(), vec![b'v'; 256 << 10]);
+    let memory = || process::memory_kib(cluster.pid(0), "VmRSS:") << 10;
+    let before = memory();
+    // 256 MiB in all.
+    for _ in 0..256 {
+        clerk.put("k", &value).expect("a put");
+        for _ in 0..3 {
+            clerk.append("k", &value).expect("an append");
+        }
+    }
+    assert!(memory() < before + (128 << 20), "from {before} to {} bytes", memory());
+    wait_until("old files are freed", WAIT_MAX, || {
+        disk_bytes(&cluster.nodes[0].data_dir) < 64 << 20
+    });
+    // With a copy of the value for each append, this position would be gone.
+    let then = after(&cluster, &[]);
+    for _ in 0..100 {
+        clerk.append("k", "+").expect("an append");
+    }
+    assert_eq!(text(&cluster, &format!("get k --at {then}")).len(), 1 << 20);
+    assert!(document(&cluster, "cluster history")["bytes"].as_u64().expect("a size") <= 4 << 20);
+}
+
+/// A watch of the key `n` that begins at this node.
+fn watch_at(cluster: &Cluster, node: usize, since: Index) -> Watch {
+    let options = Options { timeout: WAIT_MAX, ..Options::default() };
+    let clerk = Clerk::new([cluster.endpoints_of([node])], options).expect("an endpoint");
+    clerk.watch(WatchOptions { range: Range::prefix("n"), since: Some(since), with_state: false })
+}
+
+fn expect_sums(watch: &mut Watch, sums: std::ops::RangeInclusive<i64>) {
+    let (expected, mut seen) =
+        (Vec::from_iter(sums.map(|sum| sum.to_string().into_bytes())), Vec::new());
+    while seen.len() < expected.len() {
+        match watch.next_within(WAIT_MAX) {
+            Ok(Some(Update::Changes { changes, .. })) => {
+                seen.extend(changes.into_iter().map(|change| change.value))
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+    assert_eq!(seen, expected);
+}
+
+#[test]
+fn a_watch_resumes_at_a_node_that_has_the_changes_only_from_a_snapshot() {
+    let mut cluster = Cluster::prepare(3);
+    cluster.run_args = vec!["--max-log-bytes=1000".into()];
+    cluster.start_all();
+    after(&cluster, &["incr n"]);
+    cluster.kill(2);
+    let clerk = cluster.clerk();
+    let incr = || clerk.incr("n", 1).expect("an incr").position;
+    let mut watch = watch_at(&cluster, 0, incr());
+    incr();
+    expect_sums(&mut watch, 3..=3);
+    let since = watch.position().expect("it has begun");
+    wait_until("no log has the next changes", WAIT_MAX, || {
+        for _ in 0..20 {
+            incr();
+        }
+        let status = cluster.status();
+        ["n1", "n2"].iter().all(|name| status.number(name, "first_log_index") > Some(since.0 + 10))
+    });
+    let sum = clerk.incr("n", 1).expect("an incr").value;
+    cluster.start_node(2);
+    cluster.wait_equal();
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_healthy();
+    cluster.wait_equal();
+    cluster.kill(0);
+    cluster.kill(1);
+    expect_sums(&mut watch_at(&cluster, 2, since), 4..=sum);
+}
+
+#[test]
+fn a_watch_over_http_gets_a_position_that_fills_many_replies_with_one_id() {
+    let cluster = crate::http::start(1);
+    let since = fill(&cluster, &"k".repeat(1000), 3000, 0);
+    let deleted = document(&cluster, "delete --all")["position"].as_u64().expect("a position");
+    let mut socket = std::net::TcpStream::connect(cluster.http_addr(0)).expect("it listens");
+    write!(socket, "GET /watch?since={since} HTTP/1.0\r\n\r\n").expect("it reads");
+    let mut lines = BufReader::new(socket).lines().map(|line| line.expect("text"));
+    let id = |line: &String| line.strip_prefix("id: ")?.parse().ok();
+    let is_event = |line: &String| line.starts_with("data: ");
+    assert_eq!(
+        lines.by_ref().take_while(|line| id(line) < Some(deleted)).filter(is_event).count(),
+        3000
+    );
+    text(&cluster, "put later 1");
+    assert!(lines.find(is_event).expect("it continues").contains("later"));
+}
+
+#[test]
+fn a_cluster_of_level_4_gets_a_history_while_it_serves() {
+    let mut cluster = recorded_node(&Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/0.3.0"));
+    cluster.start_node(0);
+    text(&cluster, "cluster pin-level 4");
+    let level = |cluster: &Cluster| document(cluster, "cluster level")["level"].take();
+    wait_until("it has level 4", WAIT_MAX, || level(&cluster) == 4);
+    for voters in [&["n1", "n3"][..], &["n1", "n3", "n4"]] {
+        join(&mut cluster, &["add"], voters[voters.len() - 1]);
+        wait_for_voters(&cluster, voters);
+    }
+    for line in ["get a --at now", "history a", "cluster history"] {
+        run(&cluster, 5, line).expect_output(&["cluster level"]);
+    }
+    assert_eq!(run(&cluster, 0, "delete --prefix b -otable").stderr, "");
+    let (load, clerk) = (start_load(&cluster, None), cluster.clerk());
+    let incr = || clerk.incr("n", 1).expect("an incr");
+    let first = incr().position;
+    let mut watch = watch_at(&cluster, 1, first);
+    incr();
+    expect_sums(&mut watch, 2..=2);
+    watch.next_within(Duration::ZERO).expect("it waits at the node");
+    text(&cluster, "cluster pin-level none");
+    wait_until("it has level 5", WAIT_MAX, || incr().value > 5 && level(&cluster) == 5);
+    let then = incr();
+    expect_sums(&mut watch, 3..=incr().value);
+    load.finish_without_errors(&cluster.endpoints());
+    assert_eq!(text(&cluster, &format!("get n --at {}", then.position.0)), then.value.to_string());
+    run(&cluster, 7, &format!("get n --at {}", first.0));
+    cluster.wait_equal();
+}
+
+#[test]
+fn the_examples_of_the_guide_work() {
+    let cluster = Cluster::start(1);
+    // A script, and the block after it with its output.
+    let blocks: Vec<&str> =
+        include_str!("../../docs/guide/history.md").split("```").skip(1).step_by(2).collect();
+    let script: String = blocks.iter().filter_map(|block| block.strip_prefix("sh\n")).collect();
+    let expected: String = blocks.iter().filter_map(|block| block.strip_prefix('\n')).collect();
+    let mut bash = programs::command("bash");
+    bash.args(["-euc", &format!("exec 2>&1; PATH=${{0%/*}}:$PATH\n{script}")])
+        .arg(programs::kvcli());
+    bash.env("KVCLI_ENDPOINTS", cluster.endpoints())
+        .env("KVCLI_TIMEOUT", LONG_TIMEOUT)
+        .env("KVCLI_OUTPUT", "table");
+    let printed =
+        String::from_utf8(CommandOutput::run(bash, b"").expect_code(0).stdout).expect("text");
+    // Positions and ages vary.
+    let letters = |text: &str| text.replace(|c: char| c.is_ascii_digit() || c == ' ', "");
+    assert_eq!(letters(&printed), letters(&expected), "{printed}");
+}
