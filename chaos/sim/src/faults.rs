@@ -7,6 +7,7 @@ pub(crate) mod inject; // applies faults
 pub(crate) mod kind; // the kinds of faults
 pub(crate) mod lost_majority; // a new cluster after the loss of a majority
 pub(crate) mod moves; // machines that come back on other addresses
+pub mod names; // the names of faults, also of real ones
 pub(crate) mod recovery; // ends the faults: for a majority, then for all
 mod words; // faults as text
 
@@ -188,6 +189,40 @@ pub enum Cut {
 }
 
 impl Fault {
+    /// How long it is planned to last, in microseconds; 0: it happens at one instant.
+    pub fn duration_us(&self) -> u64 {
+        match self {
+            Fault::Kill { down_us: us, .. }
+            | Fault::KillAfterReadRequest { down_us: us, .. }
+            | Fault::PowerCutInInstall { down_us: us, .. }
+            | Fault::PowerCutInTruncation { down_us: us }
+            | Fault::SyncError { down_us: us, .. }
+            | Fault::WriteError { down_us: us, .. }
+            | Fault::Wipe { down_us: us, .. }
+            | Fault::Stop { down_us: us, .. }
+            | Fault::LoseMachine { down_us: us, .. }
+            | Fault::LoseMajority { down_us: us, .. }
+            | Fault::RemoveMember { away_us: us, .. }
+            | Fault::Pause { for_us: us, .. }
+            | Fault::LateTicks { for_us: us, .. }
+            | Fault::Cut { for_us: us, .. }
+            | Fault::RefuseDials { for_us: us, .. }
+            | Fault::DegradedLink { for_us: us, .. }
+            | Fault::FullDisk { for_us: us, .. } => *us,
+            Fault::PowerCut { down_us, .. } | Fault::Move { down_us, .. } => {
+                down_us.iter().copied().max().unwrap_or(0)
+            }
+            Fault::CrashLoop { steps, down_us, .. } => (steps.len() as u64 + 1) * down_us,
+            Fault::SlowSyncs { sync_us, count, .. } => sync_us * u64::from(*count),
+            Fault::Install { order, every_us, .. } => order.len() as u64 * every_us,
+            Fault::Damage { down_us, .. } => down_us.unwrap_or(0),
+            Fault::Reset { .. }
+            | Fault::Replay { .. }
+            | Fault::TransferLeader { .. }
+            | Fault::PinLevel { .. } => 0,
+        }
+    }
+
     pub fn kind(&self) -> FaultKind {
         match self {
             Fault::Kill { .. } | Fault::KillAfterReadRequest { .. } => FaultKind::Kills,

@@ -28,7 +28,7 @@ pub use cluster::{
 };
 pub use faults::effects::{Effect, Effects};
 pub use faults::kind::FaultKind;
-pub use faults::{Cut, Fault, Moment, Planned, Target};
+pub use faults::{Cut, Fault, Moment, Planned, Target, names};
 pub use machine::view::NodeView;
 pub use network::Traffic;
 pub use plan::network::{LinkQuality, NetworkPlan};

@@ -143,6 +143,18 @@ impl Run {
             .collect()
     }
 
+    /// The node that leads in the highest term, counted from 0, and that term.
+    pub fn leader(&self) -> Option<(usize, u64)> {
+        let node = crate::faults::inject::leader(&self.world)?;
+        Some((node, self.world.hosts[node].process.as_ref()?.raft().term().0))
+    }
+
+    /// The calls of the clients so far, as the checker gets them.
+    pub fn history(&self) -> checker::History {
+        let clerks = &self.world.clerks;
+        crate::checks::history::history(&clerks.calls, Some(&clerks.ledger))
+    }
+
     /// The counters so far.
     pub fn report(&self) -> Report {
         let lost_writes = self.world.hosts.iter().map(|host| host.disk.lost_sectors()).sum();

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::names;
+
 /// A seed draws which kinds it has; a reduced plan leaves some out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum FaultKind {
@@ -95,37 +97,37 @@ impl FaultKind {
         FaultKind::Damage,
     ];
 
-    /// The name in reports and options: `kills`, `power-cuts`.
+    /// The name in reports and options: `kill`, `power-cut`.
     pub fn name(self) -> &'static str {
         match self {
-            FaultKind::Kills => "kills",
-            FaultKind::PowerCuts => "power-cuts",
-            FaultKind::CrashLoops => "crash-loops",
-            FaultKind::Pauses => "pauses",
-            FaultKind::LateTicks => "late-ticks",
-            FaultKind::Cuts => "cuts",
-            FaultKind::Resets => "resets",
-            FaultKind::RefusedDials => "refused-dials",
-            FaultKind::DegradedLinks => "degraded-links",
-            FaultKind::Replays => "replays",
-            FaultKind::SlowSyncs => "slow-syncs",
-            FaultKind::SyncErrors => "sync-errors",
-            FaultKind::WriteErrors => "write-errors",
-            FaultKind::FullDisks => "full-disks",
-            FaultKind::Wipes => "wipes",
-            FaultKind::Loss => "loss",
-            FaultKind::Reordering => "reordering",
-            FaultKind::Delays => "delays",
-            FaultKind::Clocks => "clocks",
-            FaultKind::Queues => "queues",
-            FaultKind::LateStarts => "late-starts",
-            FaultKind::Transfers => "transfers",
-            FaultKind::Replacements => "replacements",
-            FaultKind::Removals => "removals",
-            FaultKind::Moves => "moves",
-            FaultKind::Upgrades => "upgrades",
-            FaultKind::Recoveries => "recoveries",
-            FaultKind::Damage => "damage",
+            FaultKind::Kills => names::KILL,
+            FaultKind::PowerCuts => names::POWER_CUT,
+            FaultKind::CrashLoops => names::CRASH_LOOP,
+            FaultKind::Pauses => names::PAUSE,
+            FaultKind::LateTicks => names::LATE_TICK,
+            FaultKind::Cuts => names::PARTITION,
+            FaultKind::Resets => names::RESET,
+            FaultKind::RefusedDials => names::REFUSE,
+            FaultKind::DegradedLinks => names::DEGRADED_LINK,
+            FaultKind::Replays => names::REPLAY,
+            FaultKind::SlowSyncs => names::SLOW_DISK,
+            FaultKind::SyncErrors => names::SYNC_ERROR,
+            FaultKind::WriteErrors => names::WRITE_ERROR,
+            FaultKind::FullDisks => names::DISK_FULL,
+            FaultKind::Wipes => names::WIPE,
+            FaultKind::Loss => names::LOSS,
+            FaultKind::Reordering => names::REORDER,
+            FaultKind::Delays => names::DELAY,
+            FaultKind::Clocks => names::CLOCK_SKEW,
+            FaultKind::Queues => names::RATE,
+            FaultKind::LateStarts => names::LATE_START,
+            FaultKind::Transfers => names::TRANSFER,
+            FaultKind::Replacements => names::REPLACE,
+            FaultKind::Removals => names::REMOVE,
+            FaultKind::Moves => names::MOVE,
+            FaultKind::Upgrades => names::UPGRADE,
+            FaultKind::Recoveries => names::RECOVER,
+            FaultKind::Damage => names::DAMAGE,
         }
     }
 }

@@ -355,15 +355,20 @@ impl Watch {
                 watch.pending.back().map_or(watch.hard_state, |batch| batch.hard_state);
             (watch.log.last(), hard_state) == (last, recovered.hard_state)
         };
-        let newest = (self.log.last(), self.pending.len());
+        let newest = self.log.last();
         while !found(self) {
             let Some(batch) = self.pending.pop_back() else {
-                let known = (self.log.last(), self.hard_state, newest);
+                let vote = |HardState { term, voted_for }| match voted_for {
+                    Some(candidate) => format!("a vote for {candidate} in {term}"),
+                    None => format!("no vote in {term}"),
+                };
                 must!(
                     false,
                     "durable data is found after a restart",
-                    "{node} has found {last} and {:?}, not {known:?}",
-                    recovered.hard_state
+                    "{node} has found {last} and {}, but had synced {} and {}, and written {newest}",
+                    vote(recovered.hard_state),
+                    self.log.last(),
+                    vote(self.hard_state)
                 );
                 return;
             };

@@ -58,9 +58,12 @@ pub(crate) fn draw(seed: u64, kinds: &BTreeSet<FaultKind>, scope: &Scope) -> Vec
     for (kind, weight) in
         favours.into_iter().filter(|(kind, weight)| kinds.contains(kind) && *weight > 0)
     {
-        // The stream of this kind has another name. With the name of the kind, every seed would get
-        // other faults.
-        let purpose = if kind == FaultKind::DegradedLinks { "weather" } else { kind.name() };
+        // With other names for these streams, every seed would get other faults.
+        let purpose = if kind == FaultKind::DegradedLinks {
+            "weather"
+        } else {
+            crate::names::alias(kind.name())
+        };
         let mut rng = stream(seed, purpose);
         let mean_us = scope.every_us * weight_sum / weight;
         // Wipes before the cluster is formed are tested too: other rules apply then.
