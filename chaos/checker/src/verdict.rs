@@ -150,6 +150,10 @@ pub struct Violation {
     pub key: Option<Vec<u8>>,
     /// The indexes of the operations that prove it, in order of their calls, at most [`OPS_MAX`].
     pub ops: Vec<usize>,
+    /// The one of `ops` whose answer contradicts the others.
+    pub culprit: usize,
+    /// The call and the answer of each of `ops`, as short text.
+    pub summaries: Vec<String>,
     /// The proof as text: the operations, then the reasons why they contradict each other.
     pub sentences: Vec<String>,
     /// The intervals of the operations, one line each.
@@ -188,7 +192,7 @@ pub(crate) enum Explanation {
 }
 
 impl Violation {
-    /// `ops`: the operations that prove it, the most important first.
+    /// `ops`: the operations that prove it, the one with the wrong answer first.
     pub(crate) fn new(
         history: &History,
         anomaly: Anomaly,
@@ -225,7 +229,16 @@ impl Violation {
             Explanation::Text(what) => format!("{what}."),
         }));
         let drawing = draw(history, &chosen, &about);
-        Box::new(Violation { anomaly, key: key.map(Into::into), ops: chosen, sentences, drawing })
+        let summaries = chosen.iter().map(|op| summary(&history.ops()[*op], &about)).collect();
+        Box::new(Violation {
+            anomaly,
+            key: key.map(Into::into),
+            culprit: ops[0],
+            summaries,
+            ops: chosen,
+            sentences,
+            drawing,
+        })
     }
 }
 
@@ -424,6 +437,13 @@ fn summary(op: &Op, about: &Subject<'_>) -> String {
         Outcome::Ok(Answer::CheckFailed(check)) => format!(" -> check {} did not hold", check + 1),
     };
     asks(&op.call, about) + &answer
+}
+
+/// The call and its answer: `get "x" -> "old"`. Long values are shortened.
+impl fmt::Display for Op {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&summary(self, &Subject { key: None, values: &[] }))
+    }
 }
 
 fn describe(op: &Op, about: &Subject<'_>) -> String {
