@@ -1,28 +1,64 @@
-//! `chaos check`: a history, judged.
+//! `chaos check` and `chaos report`: judge a history that was recorded earlier.
+
+mod edn; // Jepsen's histories
 
 use std::fs::File;
-use std::io::{
-    BufRead, BufReader, Write, {self},
-};
+use std::io::{self, BufRead, BufReader, Write};
 use std::path::Path;
 
-use checker::{Limits, Outcome, Verdict};
+use checker::{History, Limits, Outcome, Verdict};
 
 use crate::cli::CheckArgs;
 use crate::exit::{Exit, Failure};
+use crate::report::{
+    self,
+    records::{Conclusion, Records},
+};
+use crate::run::artifacts::HISTORY;
+
+/// `chaos report`: the verdict is that of the run, which has checked more than the history.
+pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
+    if !dir.join("run.json").is_file() {
+        return Err(Exit::Usage.with_message(format!(
+            "{} has no run.json: for a history alone, use `chaos check FILE --report PAGE`",
+            dir.display()
+        )));
+    }
+    let ((history, records), page) = (read(dir)?, dir.join(report::FILE));
+    let verdict = checker::check(&history, &Limits::default());
+    let table = report::write(&records, history.ops(), Some(&verdict), &page)?;
+    writeln!(io::stdout(), "{table}report: {}", page.display())?;
+    Ok(Exit::Passed)
+}
+
+/// Reads a file, standard input, or the directory of a run, also one of Jepsen.
+fn read(path: &Path) -> Result<(History, Records), Failure> {
+    let (file, mut records) = if path.is_dir() {
+        let jepsen = path.join("history.edn");
+        (if jepsen.is_file() { jepsen } else { path.join(HISTORY) }, Records::read(path)?)
+    } else {
+        (path.to_owned(), Records::default())
+    };
+    let name = file.display();
+    records.run.title.get_or_insert_with(|| name.to_string());
+    let wrong = |why: String| Exit::Usage.with_message(format!("{name}: {why}"));
+    let mut input: Box<dyn BufRead> = if path == Path::new("-") {
+        Box::new(io::stdin().lock())
+    } else {
+        let cannot = |error| Exit::Usage.with_message(format!("cannot open {name}: {error}"));
+        Box::new(BufReader::new(File::open(&file).map_err(cannot)?))
+    };
+    let history = if input.fill_buf().is_ok_and(edn::is_edn) {
+        let text = io::read_to_string(input).map_err(|error| wrong(error.to_string()))?;
+        edn::read(&text, &mut records.faults).map_err(wrong)?
+    } else {
+        checker::read(input).map_err(|error| wrong(error.to_string()))?
+    };
+    Ok((history, records))
+}
 
 pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
-    let name = args.history.display();
-    let input: Box<dyn BufRead> =
-        if args.history == Path::new("-") {
-            Box::new(io::stdin().lock())
-        } else {
-            Box::new(BufReader::new(File::open(&args.history).map_err(|error| {
-                Exit::Usage.with_message(format!("cannot open {name}: {error}"))
-            })?))
-        };
-    let history = checker::read(input)
-        .map_err(|error| Exit::Usage.with_message(format!("{name}: {error}")))?;
+    let (history, mut records) = read(&args.history)?;
     let count = history.ops().len();
     let answered = history.ops().iter().any(|op| matches!(op.outcome, Outcome::Ok(_)));
     let mut out = io::stdout().lock();
@@ -46,5 +82,26 @@ pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
             Exit::Unknown
         }
     };
+    // A run checks more than its history.
+    let failed_run = records
+        .conclusion
+        .take()
+        .filter(|run| exit == Exit::Passed && run.verdict != exit.verdict());
+    if let Some(run) = &failed_run {
+        writeln!(
+            out,
+            "but the verdict of the run was {}: {}",
+            run.verdict,
+            run.reasons.join("; ")
+        )?;
+    }
+    if let Some(page) = &args.report {
+        let reasons =
+            if let Verdict::Unknown(why) = &verdict { vec![why.to_string()] } else { Vec::new() };
+        records.conclusion =
+            failed_run.or(Some(Conclusion { verdict: exit.verdict().into(), reasons }));
+        let table = report::write(&records, history.ops(), Some(&verdict), page)?;
+        writeln!(out, "{table}report: {}", page.display())?;
+    }
     Ok(exit)
 }

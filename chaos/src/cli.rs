@@ -11,7 +11,8 @@ use sim::{FaultKind, Omissions, Profile};
 
 use crate::sim::seeds::Seeds;
 
-/// Injects faults into a kvraft cluster, real or simulated, and checks the history of its clients.
+/// Injects faults into kvraft, real or simulated, or into another system, and checks the history of
+/// its clients.
 ///
 /// Exit codes: 0 passed, 1 violation, 2 the checker gave up, 3 the cluster did not recover in time,
 /// 4 inconclusive (the run has tested nothing), 5 not supported by this host, 64 wrong command
@@ -31,8 +32,9 @@ pub(crate) enum Command {
     /// result, position, ...}. It may come from any system; `position` and `version` may be absent.
     /// A transaction is {op: "txn", checks: [{key, value}, ...], writes: [{op, key, value}, ...],
     /// ...}; if it wrote nothing, `failed_check` is the number of the check that did not hold,
-    /// from 0.
-    #[command(after_help = "Example:\n  chaos check runs/latest/history.jsonl")]
+    /// from 0. Jepsen's EDN histories of registers are read, too.
+    #[command(after_help = "Examples:\n  chaos check runs/latest\n  chaos check history.edn \
+                            --report a.html")]
     Check(CheckArgs),
     /// Run a test case of the teaching labs with real processes.
     #[command(after_help = "Examples:\n  chaos lab list\n  chaos lab K-A4\n  chaos lab K-B8 \
@@ -41,12 +43,27 @@ pub(crate) enum Command {
     /// Inject faults into a cluster of real nodes while clients use it, and check their history.
     ///
     /// The seed determines the plan: the faults, their times, and the calls of the clients. The
-    /// records are in the directory of the run: run.json, plan.jsonl, faults.jsonl, leaders.jsonl,
-    /// history.jsonl, result.json, and the log of every node. If the run has not passed, the apply
-    /// traces of the nodes are kept, too: n1.applied.jsonl and so on.
+    /// records are in the directory of the run: report.html, run.json, plan.jsonl, faults.jsonl,
+    /// leaders.jsonl, history.jsonl, result.json, and the log of every node. If the run has not
+    /// passed, the apply traces of the nodes are kept, too: n1.applied.jsonl and so on.
     #[command(after_help = "Examples:\n  chaos run\n  chaos run --time 20s --nodes 3 --faults \
                             pause,partition --workload mixed --seed 7")]
     Run(crate::run::RunArgs),
+    /// List the built-in scenarios of `chaos run`, and what each would expose.
+    Scenarios {
+        /// Print the file of this one, as a start for your own.
+        name: Option<PathBuf>,
+    },
+    /// Repeat the faults of a run as they happened: at the same times, on the same nodes.
+    ///
+    /// Another node may lead this time. To aim at the same roles instead, repeat `chaos run` with
+    /// the same seed.
+    Replay(crate::run::ReplayArgs),
+    /// Write report.html of a run again, and print its table of faults.
+    Report {
+        /// The directory of the run.
+        run: PathBuf,
+    },
     /// Simulate whole clusters, each from a seed. Without options: new seeds for half a minute.
     ///
     /// Every seed has its own mix of faults. A range of seeds prints its progress and a summary. It
@@ -69,8 +86,11 @@ pub(crate) enum Command {
 
 #[derive(Args)]
 pub(crate) struct CheckArgs {
-    /// The history; `-` is standard input.
+    /// The history, or the directory of a run; `-` is standard input.
     pub(crate) history: PathBuf,
+    /// Write a page with plots and, for a violation, its proof.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) report: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -84,6 +104,9 @@ pub(crate) struct SimArgs {
     /// Print every event of that seed, with its virtual time
     #[arg(long, requires = "seed", conflicts_with = "seeds")]
     pub(crate) trace: bool,
+    /// Write report.html and the records of that seed into this directory
+    #[arg(long, value_name = "DIR", requires = "seed", conflicts_with = "seeds")]
+    pub(crate) out: Option<PathBuf>,
     /// Nodes of a cluster: 3, 5 or 7
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = node_count)]
     pub(crate) nodes: usize,
@@ -182,7 +205,7 @@ fn fault_kind(text: &str) -> Result<FaultKind, String> {
     let names = || FaultKind::ALL.map(FaultKind::name).join(", ");
     FaultKind::ALL
         .into_iter()
-        .find(|kind| kind.name() == text)
+        .find(|kind| kind.name() == sim::names::canonical(text))
         .ok_or_else(|| format!("there are {}", names()))
 }
 

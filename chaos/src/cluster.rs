@@ -14,6 +14,7 @@
 mod damage; // damage that can be undone
 pub(crate) mod files; // damage to a node's files
 mod force; // faults in force
+pub(crate) mod health; // readiness and the leader, for every system
 pub(crate) mod lock; // the lock on the directory
 pub(crate) mod node; // one process
 mod operator; // transfers of leadership, and members that leave and return
@@ -22,6 +23,7 @@ mod recover; // a new cluster of one node
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clerk::{Driver, Options as ClerkOptions, Overview, Verdict};
@@ -29,6 +31,7 @@ use fastrand::Rng;
 use force::ActiveFault;
 use text::words::quote;
 
+use self::health::{HEALTHY, Health, Monitor, Runner};
 use self::lock::Lock;
 use self::node::Node;
 use self::record::Record;
@@ -38,6 +41,7 @@ use crate::host::network::{Backend, Network};
 use crate::host::processes::Processes;
 use crate::host::{programs, tun, world};
 use crate::journal::{Journal, Undo, open_ends};
+use crate::system::{Deployment, System};
 
 /// The timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
@@ -49,6 +53,8 @@ const LOCK_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const PID: &str = "pid";
 /// The polling interval for events without a notification.
 const LOOK: Duration = Duration::from_millis(10);
+/// The same if each poll starts processes.
+pub(crate) const COMMAND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Nodes, their network, and the active faults. All of it ends with this process.
 pub(crate) struct Cluster {
@@ -57,6 +63,7 @@ pub(crate) struct Cluster {
     nodes: Vec<Node>,
     /// As `kvnode init --cluster` takes them.
     members: String,
+    monitor: Monitor,
     in_force: Vec<ActiveFault>,
     last_id: u64,
     journal: Journal,
@@ -93,8 +100,21 @@ impl Cluster {
     /// be electing when this returns.
     ///
     /// It must be called while the process has one thread.
-    pub(crate) fn start(mut options: Options) -> Result<Cluster, Failure> {
-        let kvnode = programs::given_or_ours(options.kvnode.as_deref(), "kvnode")?;
+    pub(crate) fn start(options: Options) -> Result<Cluster, Failure> {
+        Cluster::start_system(options, None, false)
+    }
+
+    /// The same for any system; `None`: kvraft. With `adjustable_clocks`, clocks can jump without a
+    /// restart.
+    pub(crate) fn start_system(
+        mut options: Options,
+        system: Option<System>,
+        adjustable_clocks: bool,
+    ) -> Result<Cluster, Failure> {
+        let kvnode = match system {
+            None => programs::given_or_ours(options.kvnode.as_deref(), "kvnode")?,
+            Some(_) => PathBuf::new(),
+        };
         options.dir = programs::absolute(&options.dir)?;
         programs::text(&options.dir)?;
         let io = |doing: &'static str| {
@@ -131,13 +151,32 @@ impl Cluster {
         let hosts = &network.hosts()[..options.nodes];
         let launcher::Cluster { nodes, members, .. } =
             launcher::Cluster::new(&kvnode, &options.dir, hosts.iter().map(Node::addresses));
-        let nodes = nodes.into_iter().map(|node| Node::new(node, &options, &mark)).collect();
+        let mut nodes: Vec<Node> = nodes
+            .into_iter()
+            .zip(hosts)
+            .map(|(node, host)| Node::new(node, host, &options, &mark))
+            .collect();
+        if adjustable_clocks {
+            nodes.iter_mut().try_for_each(|node| node.set_clock_offset(0))?;
+        }
+        let monitor = if let Some(system) = system {
+            let addresses = hosts.iter().map(|host| (host.name.clone(), host.address)).collect();
+            let deployment =
+                Arc::new(Deployment { system, nodes: addresses, dir: options.dir.clone(), mark });
+            nodes.iter_mut().enumerate().for_each(|(at, node)| node.deploy(&deployment, at));
+            Monitor::Other(Runner { deployment, processes: processes.clone() })
+        } else {
+            Monitor::Kvraft {
+                endpoints: nodes.iter().map(|node| node.client_addr.clone()).collect(),
+            }
+        };
         let random = Rng::with_seed(options.seed);
         let mut cluster = Cluster {
             network,
             processes,
             nodes,
             members,
+            monitor,
             in_force: Vec::new(),
             last_id: 0,
             journal,
@@ -184,9 +223,13 @@ impl Cluster {
         self.clerk()?.overview().map_err(cannot_ask)
     }
 
-    /// The same, but nodes that only lag behind get a second to catch up.
-    pub(crate) fn health(&self) -> Result<Overview, Failure> {
-        self.clerk()?.health().map_err(cannot_ask)
+    pub(crate) fn monitor(&self) -> &Monitor {
+        &self.monitor
+    }
+
+    /// What starts the commands of the system file; `None`: the system is kvraft.
+    pub(crate) fn runner(&self) -> Option<&Runner> {
+        if let Monitor::Other(runner) = &self.monitor { Some(runner) } else { None }
     }
 
     /// Keeps the cluster at its present level, so that the older one of two versions can take part
@@ -219,17 +262,17 @@ impl Cluster {
         Driver::new(endpoints, options).map_err(cannot_ask)
     }
 
-    /// Waits until all nodes follow one leader. An error quotes a node that ended by itself.
-    pub(crate) fn wait_healthy(&mut self, limit: Duration) -> Result<Overview, Failure> {
+    /// Waits until all nodes are ready. An error quotes a node that ended by itself.
+    pub(crate) fn wait_healthy(&mut self, limit: Duration) -> Result<Health, Failure> {
         self.await_for(limit, |cluster| {
             cluster.turn()?;
             cluster.check_running()?;
-            let overview = cluster.overview()?;
-            if overview.verdict == Verdict::Healthy {
-                return Ok(Ok(overview));
+            let health = cluster.monitor.health()?;
+            if health.verdict == HEALTHY {
+                return Ok(Ok(health));
             }
             Ok(Err(Exit::Late
-                .with_message(format!("not healthy after {limit:?}: {}", overview.headline()))))
+                .with_message(format!("not healthy after {limit:?}: {}", health.headline))))
         })
     }
 
@@ -237,12 +280,13 @@ impl Cluster {
     /// error: they have not converged in time.
     pub(crate) fn converge(&mut self, limit: Duration) -> Result<Converged, Failure> {
         self.await_for(limit, |cluster| {
-            let overview = cluster.wait_healthy(limit)?;
+            cluster.wait_healthy(limit)?;
+            let overview = cluster.overview()?;
             let statuses = overview.rows.iter().filter_map(|row| row.status());
             let states: BTreeSet<(u64, u64)> =
                 statuses.map(|status| (status.applied_index.0, status.state_digest)).collect();
             let positions: BTreeSet<u64> = states.iter().map(|(position, _)| *position).collect();
-            if positions.len() == 1 {
+            if positions.len() == 1 && overview.verdict == Verdict::Healthy {
                 let digests = states
                     .iter()
                     .map(|(_, digest)| format!("{digest:016x}"))
@@ -279,7 +323,7 @@ impl Cluster {
             }
             // sleeps because there is no notification when a leader is elected, or a node has
             // caught up
-            std::thread::sleep(LOOK);
+            std::thread::sleep(if self.runner().is_some() { COMMAND_INTERVAL } else { LOOK });
         }
     }
 
@@ -331,17 +375,21 @@ impl Cluster {
         self.nodes[at].start(&self.processes, &self.network.hosts()[at])
     }
 
-    /// The number of the node that a majority follows; waits a little for one.
+    /// The number of the node that leads; waits a little for one.
     fn leader(&mut self) -> Result<usize, Failure> {
         self.await_for(LEADER_WAIT, |cluster| {
-            let overview = cluster.overview()?;
-            let name = overview.leader.map(|id| overview.name_of(id));
-            let at = name.and_then(|name| cluster.nodes.iter().position(|node| node.name == name));
-            Ok(at.ok_or_else(|| {
-                Exit::Inconclusive
-                    .with_message(format!("there is no leader: {}", overview.headline()))
-            }))
+            Ok(cluster
+                .leader_now()
+                .ok_or_else(|| Exit::Inconclusive.with_message("there is no leader")))
         })
+    }
+
+    fn leader_now(&self) -> Option<usize> {
+        self.network.find(&self.monitor.leader()?.0)
+    }
+
+    fn names(&self, hosts: &[usize]) -> Vec<String> {
+        hosts.iter().map(|at| self.network.hosts()[*at].name.clone()).collect()
     }
 
     /// The hosts that a target stands for at this moment.

@@ -44,6 +44,17 @@ pub(crate) struct Failure {
 }
 
 impl Exit {
+    /// The word for the result of a run.
+    pub(crate) fn verdict(self) -> &'static str {
+        match self {
+            Exit::Passed => "passed",
+            Exit::Violation => "violation",
+            Exit::Unknown => "unknown",
+            Exit::Late => "late",
+            _ => "inconclusive",
+        }
+    }
+
     /// A failure with this exit code.
     pub(crate) fn with_message(self, message: impl fmt::Display) -> Failure {
         Failure { exit: self, error: anyhow::anyhow!("{message}") }

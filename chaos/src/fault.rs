@@ -3,6 +3,7 @@
 
 pub(crate) mod effect; // the measured effect of a fault
 pub(crate) mod shape; // which links a partition cuts
+pub(crate) mod skew; // how a clock is wrong
 pub(crate) mod target; // the affected nodes and hosts
 
 use std::fmt;
@@ -10,8 +11,10 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use fastrand::Rng;
+use sim::names;
 
 use self::shape::Shape;
+use self::skew::Skew;
 use self::target::{Target, Topology};
 
 /// A fault. Its text form is parsed and printed here.
@@ -32,7 +35,7 @@ pub(crate) enum Fault {
 }
 
 /// Faults of a process or of its files.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum ProcessFault {
     /// SIGKILL; the node stays down.
     Kill,
@@ -58,6 +61,10 @@ pub(crate) enum ProcessFault {
     Remove,
     /// All other nodes are lost for good, and a new cluster is made of this one.
     Recover,
+    /// Every sync takes this much longer.
+    SlowDisk(Duration),
+    /// The clock is wrong.
+    ClockSkew(Skew),
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -84,35 +91,41 @@ pub(crate) enum LinkFault {
 pub(crate) struct ParseFaultError(String);
 
 /// All faults: name and syntax.
-pub(crate) const ALL: [(&str, &str); 22] = [
-    ("kill", "kill WHO"),
-    ("restart", "restart WHO"),
-    ("crash-loop", "crash-loop WHO"),
-    ("pause", "pause WHO"),
-    ("partition", "partition WHO | halves | ring | bridge | clients [WHO]"),
-    ("one-way", "one-way FROM TO"),
-    ("loss", "loss 10% [WHO | FROM TO]"),
-    ("reset", "reset [WHO | FROM TO]"),
-    ("delay", "delay 50ms [WHO | FROM TO]"),
-    ("jitter", "jitter 20ms [WHO | FROM TO]"),
-    ("reorder", "reorder 10% [WHO | FROM TO]"),
-    ("duplicate", "duplicate 10% [WHO | FROM TO]"),
-    ("rate", "rate 64KiB [WHO | FROM TO]"),
-    ("truncate", "truncate WHO [BYTES]"),
-    ("flip", "flip WHO"),
-    ("disk-full", "disk-full WHO"),
-    ("wipe", "wipe WHO"),
-    ("move", "move WHO"),
-    ("replace", "replace WHO"),
-    ("remove", "remove WHO"),
-    ("recover", "recover WHO"),
-    ("transfer", "transfer [WHO]"),
+pub(crate) const ALL: [(&str, &str); 24] = [
+    (names::KILL, "kill WHO"),
+    (names::RESTART, "restart WHO"),
+    (names::CRASH_LOOP, "crash-loop WHO"),
+    (names::PAUSE, "pause WHO"),
+    (names::PARTITION, "partition WHO | halves | ring [ORDER] | bridge [ORDER] | clients [WHO]"),
+    (names::ONE_WAY, "one-way FROM TO"),
+    (names::LOSS, "loss 10% [WHO | FROM TO]"),
+    (names::RESET, "reset [WHO | FROM TO]"),
+    (names::DELAY, "delay 50ms [WHO | FROM TO]"),
+    (names::JITTER, "jitter 20ms [WHO | FROM TO]"),
+    (names::REORDER, "reorder 10% [WHO | FROM TO]"),
+    (names::DUPLICATE, "duplicate 10% [WHO | FROM TO]"),
+    (names::RATE, "rate 64KiB [WHO | FROM TO]"),
+    (names::TRUNCATE, "truncate WHO [BYTES]"),
+    (names::FLIP, "flip WHO"),
+    (names::DISK_FULL, "disk-full WHO"),
+    (names::WIPE, "wipe WHO"),
+    (names::MOVE, "move WHO"),
+    (names::REPLACE, "replace WHO"),
+    (names::REMOVE, "remove WHO"),
+    (names::RECOVER, "recover WHO"),
+    (names::TRANSFER, "transfer [WHO]"),
+    (names::SLOW_DISK, "slow-disk WHO [200ms]"),
+    (names::CLOCK_SKEW, "clock-skew WHO [+1h | -1h | x2]"),
 ];
 
 /// The longest delay of a packet.
 const TIME_MAX: Duration = Duration::from_secs(3600);
 /// The number of bytes that `truncate` cuts off by default.
 const TRUNCATE_BYTES: u64 = 512;
+/// The default delay of a sync on a slow disk.
+const SYNC_DELAY: Duration = Duration::from_millis(200);
+/// By default a wrong clock is an hour ahead.
+const SKEW: Skew = Skew::Offset { ms: 3_600_000 };
 
 /// The number of random draws, enough to find two different nodes if there are two.
 const DRAWS: u64 = 16;
@@ -123,7 +136,8 @@ impl Fault {
         let Some((name, rest)) = words.split_first() else {
             return Err(ParseFaultError("no fault is given, for example `kill leader`".into()));
         };
-        let Some((_, usage)) = ALL.iter().find(|(known, _)| known == name) else {
+        let name = names::canonical(name);
+        let Some((_, usage)) = ALL.iter().find(|(known, _)| *known == name) else {
             let known: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
             return Err(ParseFaultError(format!(
                 "no fault {name}: there are {}",
@@ -152,40 +166,52 @@ impl Fault {
             [figure, targets @ ..] => link(make(figure)?, targets),
         };
         match name {
-            "kill" => process(ProcessFault::Kill),
-            "restart" => process(ProcessFault::Restart),
-            "crash-loop" => process(ProcessFault::CrashLoop),
-            "pause" => process(ProcessFault::Pause),
-            "flip" => process(ProcessFault::Flip),
-            "disk-full" => process(ProcessFault::DiskFull),
-            "wipe" => process(ProcessFault::Wipe),
-            "move" => process(ProcessFault::Move),
-            "replace" => process(ProcessFault::Replace),
-            "remove" => process(ProcessFault::Remove),
-            "recover" => process(ProcessFault::Recover),
-            "truncate" => match rest {
+            names::KILL => process(ProcessFault::Kill),
+            names::RESTART => process(ProcessFault::Restart),
+            names::CRASH_LOOP => process(ProcessFault::CrashLoop),
+            names::PAUSE => process(ProcessFault::Pause),
+            names::FLIP => process(ProcessFault::Flip),
+            names::DISK_FULL => process(ProcessFault::DiskFull),
+            names::WIPE => process(ProcessFault::Wipe),
+            names::MOVE => process(ProcessFault::Move),
+            names::REPLACE => process(ProcessFault::Replace),
+            names::REMOVE => process(ProcessFault::Remove),
+            names::RECOVER => process(ProcessFault::Recover),
+            names::TRUNCATE => match rest {
                 [who, bytes] => {
                     Ok(Fault::Process(ProcessFault::Truncate(size(bytes)?), who.parse()?))
                 }
                 _ => process(ProcessFault::Truncate(TRUNCATE_BYTES)),
             },
-            "transfer" => match rest {
+            names::SLOW_DISK => match rest {
+                [who, delay] => {
+                    Ok(Fault::Process(ProcessFault::SlowDisk(time(delay)?), who.parse()?))
+                }
+                _ => process(ProcessFault::SlowDisk(SYNC_DELAY)),
+            },
+            names::CLOCK_SKEW => match rest {
+                [who, skew] => {
+                    Ok(Fault::Process(ProcessFault::ClockSkew(skew.parse()?), who.parse()?))
+                }
+                _ => process(ProcessFault::ClockSkew(SKEW)),
+            },
+            names::TRANSFER => match rest {
                 [] => Ok(Fault::Transfer(None)),
                 [who] => Ok(Fault::Transfer(Some(who.parse()?))),
                 [_, extra, ..] => Err(format!("unexpected {extra}")),
             },
-            "partition" => Ok(Fault::Partition(Shape::parse(rest)?)),
-            "one-way" => match rest {
+            names::PARTITION => Ok(Fault::Partition(Shape::parse(rest)?)),
+            names::ONE_WAY => match rest {
                 [from, to] => Ok(Fault::OneWay(from.parse()?, to.parse()?)),
                 _ => Err("it needs two targets".to_owned()),
             },
-            "reset" => link(LinkFault::Reset, rest),
-            "loss" => figured(&|figure| Ok(LinkFault::Loss(part(figure)?))),
-            "reorder" => figured(&|figure| Ok(LinkFault::Reorder(part(figure)?))),
-            "duplicate" => figured(&|figure| Ok(LinkFault::Duplicate(part(figure)?))),
-            "delay" => figured(&|figure| Ok(LinkFault::Delay(time(figure)?))),
-            "jitter" => figured(&|figure| Ok(LinkFault::Jitter(time(figure)?))),
-            "rate" => figured(&|figure| Ok(LinkFault::Rate(size(figure)?))),
+            names::RESET => link(LinkFault::Reset, rest),
+            names::LOSS => figured(&|figure| Ok(LinkFault::Loss(part(figure)?))),
+            names::REORDER => figured(&|figure| Ok(LinkFault::Reorder(part(figure)?))),
+            names::DUPLICATE => figured(&|figure| Ok(LinkFault::Duplicate(part(figure)?))),
+            names::DELAY => figured(&|figure| Ok(LinkFault::Delay(time(figure)?))),
+            names::JITTER => figured(&|figure| Ok(LinkFault::Jitter(time(figure)?))),
+            names::RATE => figured(&|figure| Ok(LinkFault::Rate(size(figure)?))),
             _ => Err("it is not implemented".to_owned()),
         }
     }
@@ -196,10 +222,10 @@ impl Fault {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Fault::Process(fault, _) => fault.name(),
-            Fault::Partition(_) => "partition",
-            Fault::OneWay(..) => "one-way",
+            Fault::Partition(_) => names::PARTITION,
+            Fault::OneWay(..) => names::ONE_WAY,
             Fault::Links(fault, _) | Fault::Link(fault, ..) => fault.name(),
-            Fault::Transfer(_) => "transfer",
+            Fault::Transfer(_) => names::TRANSFER,
         }
     }
 
@@ -248,11 +274,6 @@ impl Fault {
             },
             Fault::Partition(Shape::Apart(who)) => {
                 let group = resolve(who)?;
-                if group.iter().any(is_client) {
-                    return Err("a partition is between nodes; `partition clients n1` cuts \
-                                clients off"
-                        .into());
-                }
                 if scene.nodes.iter().all(|node| group.contains(node)) {
                     Err("no node is on the other side".into())
                 } else {
@@ -264,8 +285,12 @@ impl Fault {
                 _ => Err("leadership is transferred to one node".into()),
             },
             Fault::Transfer(None) | Fault::Partition(Shape::Halves) => needs(2),
-            Fault::Partition(Shape::Bridge) => needs(3),
-            Fault::Partition(Shape::Ring) => needs(4),
+            Fault::Partition(Shape::Bridge(order)) => {
+                needs(3).and(shape::order(order, scene.nodes, random).map(drop))
+            }
+            Fault::Partition(Shape::Ring(order)) => {
+                needs(4).and(shape::order(order, scene.nodes, random).map(drop))
+            }
             Fault::Partition(Shape::Clients(who)) | Fault::Links(_, who) => resolve(who).map(drop),
             Fault::OneWay(from, to) | Fault::Link(_, from, to) => {
                 let (from, to) = (resolve(from)?, resolve(to)?);
@@ -273,6 +298,25 @@ impl Fault {
                 if is_link { Ok(()) } else { Err("that affects no link".into()) }
             }
         }
+    }
+
+    /// The same fault with other targets.
+    pub(crate) fn map_targets(&self, mut map: impl FnMut(&Target) -> Target) -> Fault {
+        match self {
+            Fault::Process(fault, who) => Fault::Process(*fault, map(who)),
+            Fault::Partition(Shape::Apart(who)) => Fault::Partition(Shape::Apart(map(who))),
+            Fault::Partition(Shape::Clients(who)) => Fault::Partition(Shape::Clients(map(who))),
+            Fault::Partition(_) => self.clone(),
+            Fault::OneWay(from, to) => Fault::OneWay(map(from), map(to)),
+            Fault::Links(fault, who) => Fault::Links(*fault, map(who)),
+            Fault::Link(fault, from, to) => Fault::Link(*fault, map(from), map(to)),
+            Fault::Transfer(to) => Fault::Transfer(to.as_ref().map(map)),
+        }
+    }
+
+    /// The same fault for a system without a leader: any node stands for a role.
+    pub(crate) fn without_roles(&self) -> Fault {
+        self.map_targets(|who| if who.needs_leader() { Target::One } else { who.clone() })
     }
 
     /// Whether the fault certainly affects the leader, so that another one is elected if it lasts.
@@ -288,6 +332,11 @@ impl Fault {
             _ => false,
         }
     }
+}
+
+/// A duration without blanks: `1s500ms`.
+fn one_word(time: Duration) -> String {
+    humantime::format_duration(time).to_string().replace(' ', "")
 }
 
 fn part(text: &str) -> Result<f64, String> {
@@ -325,12 +374,18 @@ impl fmt::Display for Fault {
             Fault::Process(ProcessFault::Truncate(bytes), who) => {
                 write!(f, "truncate {who} {bytes}")
             }
+            Fault::Process(fault @ ProcessFault::SlowDisk(delay), who) => {
+                write!(f, "{} {who} {}", fault.name(), one_word(*delay))
+            }
+            Fault::Process(fault @ ProcessFault::ClockSkew(skew), who) => {
+                write!(f, "{} {who} {skew}", fault.name())
+            }
             Fault::Process(fault, who) => write!(f, "{} {who}", fault.name()),
             Fault::Partition(shape) => write!(f, "partition {shape}"),
             Fault::OneWay(from, to) => write!(f, "one-way {from} {to}"),
             Fault::Links(fault, who) => write!(f, "{fault} {who}"),
             Fault::Link(fault, from, to) => write!(f, "{fault} {from} {to}"),
-            Fault::Transfer(None) => f.write_str("transfer"),
+            Fault::Transfer(None) => f.write_str(names::TRANSFER),
             Fault::Transfer(Some(to)) => write!(f, "transfer {to}"),
         }
     }
@@ -340,13 +395,13 @@ impl LinkFault {
     /// As it is written.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            LinkFault::Loss(_) => "loss",
-            LinkFault::Reset => "reset",
-            LinkFault::Delay(_) => "delay",
-            LinkFault::Jitter(_) => "jitter",
-            LinkFault::Reorder(_) => "reorder",
-            LinkFault::Duplicate(_) => "duplicate",
-            LinkFault::Rate(_) => "rate",
+            LinkFault::Loss(_) => names::LOSS,
+            LinkFault::Reset => names::RESET,
+            LinkFault::Delay(_) => names::DELAY,
+            LinkFault::Jitter(_) => names::JITTER,
+            LinkFault::Reorder(_) => names::REORDER,
+            LinkFault::Duplicate(_) => names::DUPLICATE,
+            LinkFault::Rate(_) => names::RATE,
         }
     }
 }
@@ -355,18 +410,20 @@ impl ProcessFault {
     /// As it is written.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            ProcessFault::Kill => "kill",
-            ProcessFault::Restart => "restart",
-            ProcessFault::CrashLoop => "crash-loop",
-            ProcessFault::Pause => "pause",
-            ProcessFault::Truncate(_) => "truncate",
-            ProcessFault::Flip => "flip",
-            ProcessFault::DiskFull => "disk-full",
-            ProcessFault::Wipe => "wipe",
-            ProcessFault::Move => "move",
-            ProcessFault::Replace => "replace",
-            ProcessFault::Remove => "remove",
-            ProcessFault::Recover => "recover",
+            ProcessFault::Kill => names::KILL,
+            ProcessFault::Restart => names::RESTART,
+            ProcessFault::CrashLoop => names::CRASH_LOOP,
+            ProcessFault::Pause => names::PAUSE,
+            ProcessFault::Truncate(_) => names::TRUNCATE,
+            ProcessFault::Flip => names::FLIP,
+            ProcessFault::DiskFull => names::DISK_FULL,
+            ProcessFault::Wipe => names::WIPE,
+            ProcessFault::Move => names::MOVE,
+            ProcessFault::Replace => names::REPLACE,
+            ProcessFault::Remove => names::REMOVE,
+            ProcessFault::Recover => names::RECOVER,
+            ProcessFault::SlowDisk(_) => names::SLOW_DISK,
+            ProcessFault::ClockSkew(_) => names::CLOCK_SKEW,
         }
     }
 }
@@ -379,7 +436,7 @@ impl fmt::Display for LinkFault {
                 write!(f, " {}%", part * 100.0)
             }
             LinkFault::Delay(time) | LinkFault::Jitter(time) => {
-                write!(f, " {}", humantime::format_duration(*time).to_string().replace(' ', ""))
+                write!(f, " {}", one_word(*time))
             }
             LinkFault::Rate(bytes) => write!(f, " {bytes}"),
             LinkFault::Reset => Ok(()),
@@ -429,12 +486,18 @@ mod tests {
             "flip n2",
             "disk-full leader",
             "wipe n5",
+            "partition bridge n2,n1,n3",
+            "slow-disk n1 1s500ms",
+            "clock-skew leader -1h",
+            "clock-skew n1 +250ms",
+            "clock-skew n1 x1.5",
         ] {
             assert_eq!(parse(line).unwrap().to_string(), line);
             assert_eq!(parse(line).unwrap().kind(), line.split(' ').next().unwrap());
         }
         assert_eq!(parse("rate 64KiB").unwrap().to_string(), "rate 65536 all");
         assert_eq!(parse("truncate n2").unwrap().to_string(), "truncate n2 512");
+        assert_eq!(parse("cuts n2"), parse("partition n2"));
         for (name, usage) in ALL {
             assert!(usage.starts_with(name), "{usage}");
         }
@@ -500,7 +563,7 @@ mod tests {
         }
         for line in [
             "kill c1",
-            "partition c1",
+            "partition ring n1,n2",
             "kill c2",
             "one-way leader leader",
             "partition all",
@@ -529,6 +592,9 @@ mod tests {
             with_message(line, "not above 0 and up to 1h");
         }
         assert_eq!(parse("delay 1h").unwrap().to_string(), "delay 1h all");
+        for skew in ["1h", "+0s", "x0", "x1", "xNaN", "x1e9", "+900y"] {
+            with_message(&format!("clock-skew n1 {skew}"), "is neither");
+        }
         with_message("rate 0", "0 bytes");
         with_message("one-way n1", "two targets");
         with_message("partition", "usage: partition WHO");

@@ -12,8 +12,10 @@ mod interrupt; // Ctrl-C
 mod journal; // the undo journal
 mod lab; // `chaos lab`
 mod manual; // `chaos up`, `inject`, `heal` and the like
+mod report; // report.html, and the table of faults
 mod run; // `chaos run`
 mod sim; // `chaos sim`
+mod system; // other systems than kvraft
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -42,6 +44,9 @@ pub fn main() -> ExitCode {
         Command::Check(args) => check::check(&args),
         Command::Lab(args) => lab::lab(&args),
         Command::Run(args) => run::run(&args),
+        Command::Replay(args) => run::replay(args),
+        Command::Report { run } => check::report(&run),
+        Command::Scenarios { name } => run::scenarios(name.as_deref()),
         Command::Sim(args) => sim::sim(&args),
         Command::ByHand(command) => manual::run(command),
     };

@@ -6,7 +6,7 @@
 
 mod applied; // the nodes' traces of applied writes
 mod args; // the flags
-mod artifacts; // the files of a run
+pub(crate) mod artifacts; // the files of a run
 mod clients; // a thread and a Clerk each
 mod events; // what clients did and saw besides the history
 mod findings; // problems outside the history
@@ -18,6 +18,7 @@ mod memory; // reads from the memory of clients
 mod observer; // records the leaders
 pub(crate) mod perform; // one call
 mod plan; // the schedule of faults
+mod program; // the client program of a system file
 mod scenario; // the settings of a run
 mod verdict; // the result of a run
 mod workload; // the calls of the clients
@@ -30,15 +31,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use checker::{History, Op};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use self::applied::Applied;
-pub(crate) use self::args::RunArgs;
+pub(crate) use self::args::{ReplayArgs, RunArgs};
 use self::artifacts::Artifacts;
 use self::clients::{ClientOptions, Clients};
 use self::findings::{Findings, bugs};
 use self::observer::Observer;
 use self::plan::Step;
+use self::program::Programs;
+pub(crate) use self::scenario::scenarios;
 use self::scenario::{CLIENT_HOSTS_MAX, Scenario};
 use self::verdict::{Broken, Outcome, Result as RunResult};
 use self::workload::Workload;
@@ -46,6 +49,8 @@ use crate::cluster::{Cluster, Options};
 use crate::exit::{Exit, Failure};
 use crate::host::programs;
 use crate::interrupt::Interrupt;
+use crate::report::{self, records::Records};
+use crate::system::SystemArgs;
 
 /// How long nodes may take to form a cluster, and to converge after the last fault.
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
@@ -53,27 +58,68 @@ const CONVERGE_MAX: Duration = Duration::from_secs(30);
 const TURN: Duration = Duration::from_millis(5);
 /// The interval between two updates of the live line.
 const LIVE_EVERY: Duration = Duration::from_millis(250);
+/// The scenario file with the faults of a run as they happened.
+const REPLAY: &str = "replay.toml";
+
 /// The content of `run.json`: enough to repeat the same plan.
 #[derive(Serialize)]
 struct RunJson<'a> {
     version: &'static str,
-    seed: u64,
+    /// What was tested, for people.
+    title: String,
+    #[serde(flatten)]
+    inputs: Inputs,
     replay: String,
     scenario: &'a Scenario,
     /// The wall-clock time at which the history's monotonic clock was 0.
     began: String,
 }
 
+/// What a replay needs besides the scenario. Paths are absolute.
+#[derive(Serialize, Deserialize)]
+struct Inputs {
+    seed: u64,
+    #[serde(flatten)]
+    system: SystemArgs,
+    kvnode: Option<PathBuf>,
+    other_kvnode: Option<PathBuf>,
+}
+
+/// `chaos replay`.
+pub(crate) fn replay(args: ReplayArgs) -> Result<Exit, Failure> {
+    // Absolute, because `latest` is about to lead to the new run.
+    let dir = programs::absolute(&args.run)?;
+    if !dir.join(REPLAY).is_file() {
+        return Err(Exit::Usage.with_message(format!(
+            "{} has no {REPLAY}: name a directory that `chaos run` has written",
+            args.run.display()
+        )));
+    }
+    let inputs = report::records::read_values(&dir.join("run.json"))?.pop();
+    let Inputs { seed, system, kvnode, other_kvnode } = inputs.ok_or_else(|| {
+        Exit::Usage.with_message(format!("{} has no run.json", args.run.display()))
+    })?;
+    run(&RunArgs {
+        scenario: Some(dir.join(REPLAY)),
+        seed: Some(seed),
+        system,
+        kvnode: args.kvnode.or(kvnode),
+        other_kvnode,
+        out: args.out,
+        ..RunArgs::default()
+    })
+}
+
 pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
-    let scenario = Scenario::new(args)?;
+    let system = args.system.load()?;
+    let scenario = Scenario::new(args, system.as_ref())?;
     let seed = args.seed.unwrap_or_else(|| fastrand::Rng::new().u64(..1_000_000_000));
-    let steps = if scenario.fault.is_empty() {
-        plan::draw(&scenario.faults, scenario.nodes, scenario.time, seed)
-    } else {
-        scenario.fault.clone()
-    };
+    let steps = scenario.plan(seed);
     // checked first: otherwise `latest` would lead to an empty run
-    let kvnode = programs::given_or_ours(args.kvnode.as_deref(), "kvnode")?;
+    let kvnode = system
+        .is_none()
+        .then(|| programs::given_or_ours(args.kvnode.as_deref(), "kvnode"))
+        .transpose()?;
     let other_kvnode = args.other_kvnode.as_deref().map(programs::given).transpose()?;
     let are_mixed = other_kvnode.is_some();
     let mut out = io::stdout();
@@ -89,10 +135,21 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         scenario.workload.name(),
         artifacts.dir().display()
     )?;
+    let mut title = vec![system.as_ref().map_or("kvraft", |system| &system.name)];
+    title.extend(args.system.set.iter().map(String::as_str));
     let run = RunJson {
         version: env!("CARGO_PKG_VERSION"),
-        seed,
-        replay: replay(args, seed),
+        title: title.join(", "),
+        inputs: Inputs {
+            seed,
+            system: SystemArgs {
+                system: system.as_ref().map(|system| system.file.clone()),
+                set: args.system.set.clone(),
+            },
+            kvnode: args.kvnode.as_ref().and(kvnode.clone()),
+            other_kvnode: other_kvnode.clone(),
+        },
+        replay: command_line(args, seed),
         scenario: &scenario,
         began: humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string(),
     };
@@ -100,8 +157,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     artifacts.lines("plan.jsonl", &steps).map_err(cannot)?;
 
     let start = Instant::now();
-    let mut cluster = Cluster::start(Options {
-        kvnode: Some(kvnode),
+    let options = Options {
+        kvnode,
         other_kvnode,
         dir: artifacts.dir().into(),
         nodes: scenario.nodes,
@@ -112,7 +169,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         backend: None,
         seed,
         epoch: start,
-    })?;
+    };
+    let skews_clocks = steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
+    let mut cluster = Cluster::start_system(options, system, skews_clocks)?;
     if let Err(failure) = cluster.wait_healthy(CONVERGE_MAX) {
         return Err(bugs(cluster.nodes())
             .first()
@@ -123,9 +182,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     }
     let endpoints: Vec<String> =
         cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
-    let observer = Observer::start(endpoints.clone(), start)?;
-    let clients =
-        Clients::start(&client_options(&scenario, &cluster, endpoints.clone(), seed, start))?;
+    let observer = Observer::start(cluster.monitor().clone(), start)?;
+    let options = client_options(&scenario, &cluster, endpoints.clone(), seed, start);
+    let clients = Clients::start(&options)?;
 
     let interrupt = Interrupt::catch()?;
     let outcomes = vec![Outcome::NotBegun; steps.len()];
@@ -133,6 +192,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         cluster,
         steps,
         outcomes,
+        start,
+        happened: Vec::new(),
         in_force: Vec::new(),
         workload: scenario.workload,
         ops: Vec::new(),
@@ -145,12 +206,22 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let (rest, settled, events) = clients.stop().map_err(|why| Exit::Io.with_message(why))?;
     stage.keep(rest, &mut artifacts)?;
     artifacts.flush()?;
+    std::fs::write(artifacts.dir().join(REPLAY), scenario.to_file(&stage.happened))
+        .map_err(cannot)?;
     if faulty.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted) {
         // Without the positions of unknown writes, `chaos check` may give up on this history.
         stage.cluster.stop()?;
         if let Some(violation) = stage.place(&mut artifacts)?.first() {
             return Err(Exit::Violation.with_message(violation));
         }
+        artifacts.lines("leaders.jsonl", &observer.stop()).map_err(cannot)?;
+        report::write(
+            &Records::read(artifacts.dir())?,
+            &stage.ops,
+            None,
+            &artifacts.dir().join(report::FILE),
+        )?;
+        return faulty.map(|()| Exit::Interrupted);
     }
     let mut found = Findings::default();
     found.late(faulty)?;
@@ -166,19 +237,25 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         }
         _ => {}
     }
-    if is_healthy {
+    if is_healthy && options.programs.is_none() {
         found.late(finish::wait_for_leases(&endpoints, CONVERGE_MAX))?;
         let write = finish::kill_behind_a_write(&mut stage.cluster, &endpoints, start)?;
         stage.keep(vec![write], &mut artifacts)?;
     }
-    let reads = finish::finish(
-        &mut stage.cluster,
-        &stage.ops,
-        &endpoints,
-        start,
-        is_healthy.then_some(CONVERGE_MAX),
-        &mut found,
-    )?;
+    let reads = if let Some(programs) = &options.programs {
+        let reads = programs.read_all(&stage.ops, CONVERGE_MAX, &mut found);
+        found.0.extend(programs.problem().map(|why| (Exit::Inconclusive, why)));
+        reads
+    } else {
+        finish::finish(
+            &mut stage.cluster,
+            &stage.ops,
+            &endpoints,
+            start,
+            is_healthy.then_some(CONVERGE_MAX),
+            &mut found,
+        )?
+    };
     stage.keep(reads, &mut artifacts)?;
     artifacts.flush()?;
     let leaders = observer.stop();
@@ -198,6 +275,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
             )]);
         }
     }
+    found
+        .0
+        .extend(verdict::too_few(scenario.workload, &history).map(|why| (Exit::Inconclusive, why)));
     let broken = Broken { steps: &stage.steps, outcomes: &stage.outcomes };
     let result = RunResult::of(&scenario, seed, &history, &broken, leaders.len(), settled, found);
     artifacts.json("result.json", &result).map_err(cannot)?;
@@ -208,16 +288,25 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
             let _ = std::fs::remove_file(trace); // a leftover file is harmless
         }
     }
-    write!(stage.out, "{result}")?;
+    let page = artifacts.dir().join(report::FILE);
+    let table = report::write(
+        &Records::read(artifacts.dir())?,
+        history.ops(),
+        Some(&result.judged),
+        &page,
+    )?;
+    writeln!(stage.out, "\n{table}\n{result}report: {}", page.display())?;
     writeln!(stage.out, "{}", artifacts.dir().display())?;
     Ok(result.exit())
 }
 
 /// The command that repeats the same plan.
-fn replay(args: &RunArgs, seed: u64) -> String {
+fn command_line(args: &RunArgs, seed: u64) -> String {
     let mut words = vec!["chaos".to_owned(), "run".to_owned()];
     words.extend(args.scenario.iter().map(|path| path.display().to_string()));
     let flags = [
+        ("--system", args.system.system.as_ref().map(|path| path.display().to_string())),
+        ("--kvnode", args.kvnode.as_ref().map(|path| path.display().to_string())),
         ("--nodes", args.nodes.map(|nodes| nodes.to_string())),
         ("--time", args.time.map(|time| time.to_string().replace(' ', ""))),
         ("--faults", args.faults.as_ref().map(|faults| faults.join(","))),
@@ -227,9 +316,10 @@ fn replay(args: &RunArgs, seed: u64) -> String {
         ("--other-kvnode", args.other_kvnode.as_ref().map(|path| path.display().to_string())),
         ("--seed", Some(seed.to_string())),
     ];
-    words.extend(
-        flags.into_iter().filter_map(|(flag, value)| value.map(|value| format!("{flag} {value}"))),
-    );
+    let settings = args.system.set.iter().map(|setting| ("--set", Some(setting.clone())));
+    words.extend(flags.into_iter().chain(settings).filter_map(|(flag, value)| {
+        Some(format!("{flag} {}", text::words::quote(value?.as_bytes())))
+    }));
     words.join(" ")
 }
 
@@ -248,6 +338,12 @@ fn client_options(
         .take(scenario.clients.min(CLIENT_HOSTS_MAX));
     let networks: Vec<_> = hosts.map(|host| host.network.try_clone()).collect();
     ClientOptions {
+        programs: cluster.runner().map(|runner| Programs {
+            runner: runner.clone(),
+            timeout: scenario.timeout,
+            start,
+            errors: Arc::default(),
+        }),
         workload: scenario.workload,
         endpoints,
         clients: scenario.clients,
@@ -265,9 +361,13 @@ fn client_options(
 /// The state of a run in progress.
 struct Stage {
     cluster: Cluster,
+    /// The origin of the times in the output and in the records.
+    start: Instant,
     steps: Vec<Step>,
     /// One for each step.
     outcomes: Vec<Outcome>,
+    /// The faults that were injected, with their real times and the names of their targets.
+    happened: Vec<Step>,
     in_force: Vec<Held>,
     workload: Workload,
     ops: Vec<Op>,
@@ -315,7 +415,7 @@ impl Stage {
                 ));
             }
             self.cluster.turn()?;
-            self.heal_due(began)?;
+            self.heal_due()?;
             while let Some((number, step)) = due.next_if(|(_, step)| {
                 step.at <= began.elapsed() && !comes_too_early(step, &self.in_force)
             }) {
@@ -324,14 +424,14 @@ impl Stage {
             }
             let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
             self.keep(ops, artifacts)?;
-            live.show(began.elapsed(), self.done, &self.cluster, observer);
+            live.show(self.start.elapsed(), self.done, &self.cluster, observer);
         }
         live.clear();
         Ok(())
     }
 
     fn inject(&mut self, number: usize, step: &Step, began: Instant) -> Result<(), Failure> {
-        let at = began.elapsed().as_secs_f64();
+        let at = self.start.elapsed().as_secs_f64();
         let injected = match self.cluster.inject(&step.fault, None) {
             Ok(injected) => injected,
             // A partition may have left no leader as a target, and the two random nodes of
@@ -343,10 +443,22 @@ impl Stage {
             }
             Err(failure) => return Err(failure),
         };
-        writeln!(self.out, "{at:7.1} s  {} ({})", injected.fault, injected.targets.join(", "))?;
+        self.happened.push(Step {
+            at: injected.begun - began,
+            hold: step.hold,
+            fault: injected.exact,
+        });
+        let at = (injected.begun - self.start).as_secs_f64();
+        let cut = injected.cut.map_or(String::new(), |cut| format!(": {cut}"));
+        writeln!(
+            self.out,
+            "{at:7.1} s  {} ({}){cut}",
+            injected.fault,
+            injected.targets.join(", ")
+        )?;
         self.outcomes[number] = Outcome::Did(injected.over.unwrap_or_default());
         match injected.over {
-            Some(effect) => writeln!(self.out, "           {}", verdict::in_words(&effect))?,
+            Some(effect) => writeln!(self.out, "           {effect}")?,
             None => {
                 let (until, end) = (Instant::now() + step.hold, step.at + step.hold);
                 self.in_force.push(Held { until, id: injected.id, step: number, end });
@@ -355,18 +467,13 @@ impl Stage {
         Ok(())
     }
 
-    fn heal_due(&mut self, began: Instant) -> Result<(), Failure> {
+    fn heal_due(&mut self) -> Result<(), Failure> {
         let now = Instant::now();
         while let Some(place) = self.in_force.iter().position(|held| held.until <= now) {
             let Held { id, step, .. } = self.in_force.remove(place);
             let healed = self.cluster.heal(id)?;
-            let at = began.elapsed().as_secs_f64();
-            writeln!(
-                self.out,
-                "{at:7.1} s  healed: {}: {}",
-                healed.fault,
-                verdict::in_words(&healed.effect)
-            )?;
+            let at = self.start.elapsed().as_secs_f64();
+            writeln!(self.out, "{at:7.1} s  healed: {}: {}", healed.fault, healed.effect)?;
             self.outcomes[step] = Outcome::Did(healed.effect);
         }
         Ok(())

@@ -5,6 +5,7 @@ mod many; // a range of seeds, on all cores
 mod one; // a single seed, second by second
 mod pool; // threads, and results in order
 mod recipe; // the options of a run
+mod records; // `--out`
 pub(crate) mod seeds; // the notation of seed ranges
 mod smaller; // `--shrink`
 mod totals; // the totals of a range
@@ -26,7 +27,13 @@ pub(crate) fn sim(args: &SimArgs) -> Result<Exit, Failure> {
     };
     let mut out = io::stdout().lock();
     match args.seed {
-        Some(seed) => one::run(&recipe, seed, args, &interrupt, &mut out),
+        Some(seed) => {
+            let exit = one::run(&recipe, seed, args, &interrupt, &mut out)?;
+            if let Some(dir) = args.out.as_ref().filter(|_| exit != Exit::Interrupted) {
+                records::write(&recipe, seed, exit, dir, &mut out)?;
+            }
+            Ok(exit)
+        }
         None => many::run(&recipe, args, &interrupt, &mut out),
     }
 }

@@ -97,3 +97,72 @@ fn a_missing_file_is_named_and_exits_64() {
     assert_eq!(output.status.code(), Some(64));
     assert!(text(&output.stderr).contains("cannot open no/such/file"), "{}", text(&output.stderr));
 }
+
+#[test]
+fn jepsens_registers_are_judged_with_and_without_keys() {
+    let history = |wrap: fn(&str) -> String, cas: &str, read: &str| {
+        let events = [
+            ("invoke", "write", "1"),
+            ("ok", "write", "1"),
+            ("invoke", "cas", "[1 2]"),
+            (cas, "cas", "[1 2]"),
+            ("invoke", "read", "nil"),
+            ("ok", "read", read),
+        ];
+        let line = |(kind, f, value)| {
+            format!("{{:process 0, :type :{kind}, :f :{f}, :value {}}}", wrap(value))
+        };
+        format!("; a test\n[{{:process :nemesis :f :start}}\n{}]", events.map(line).join("\n"))
+    };
+    for wrap in [str::to_owned, |value: &str| format!("[7 {value}]")] {
+        for (cas, read, code) in [
+            ("ok", "2", 0),
+            ("ok", "1", 1),
+            ("fail", "1", 0),
+            ("fail", "2", 1),
+            ("info", "1", 0),
+            ("info", "2", 0),
+            ("info", "nil", 1),
+        ] {
+            let history = history(wrap, cas, read);
+            assert_eq!(check(&history).status.code(), Some(code), "{history}");
+        }
+        assert!(
+            text(&check(&history(wrap, "maybe", "1")).stderr).contains("line 6: :type must be")
+        );
+    }
+}
+
+#[test]
+fn the_violation_in_the_documentation_is_explained_as_shown() {
+    let page = include_str!("../../docs/testing/histories.md");
+    let block =
+        |start| page.split(start).nth(1).and_then(|it| it.split("```").next()).expect(start);
+    assert_eq!(text(&check(block("```json\n")).stdout), block("```text\n"));
+}
+
+#[test]
+fn a_browser_shows_the_wrong_answer_and_takes_no_value_for_markup() {
+    let name = "a_browser_shows_the_wrong_answer_and_takes_no_value_for_markup";
+    if tests::host::lacks("browser", name) {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let history = format!("{PUT_OLD}\n{PUT_NEW}\n{}\n", get("old"))
+        .replace("old", "<img src=a>")
+        .replace("\"x\"", "\"<script>\"")
+        .replace(":2,", r#":"\"><img src=b>","#);
+    std::fs::write(dir.path().join("history.jsonl"), history).expect("a file");
+    let run = |program: &str, args: &str| {
+        let mut command = Command::new(program);
+        command.args(args.split(' ')).current_dir(&dir);
+        tests::CommandOutput::run(command, b"")
+    };
+    run(env!("CARGO_BIN_EXE_chaos"), "check . --report page.html").expect_code(1);
+    let page = std::fs::read_to_string(dir.path().join("page.html")).expect("a page");
+    assert!(["<img", "<script", "<link", "url("].iter().all(|markup| !page.contains(markup)));
+    let args = "--headless --no-sandbox --disable-gpu --user-data-dir=profile --dump-dom page.html";
+    let dom = text(&run("chromium", args).expect_code(0).stdout);
+    assert!(dom.contains(r#"id="wrong">get "&lt;script&gt;" -&gt; "&lt;img src=a&gt;"<"#), "{dom}");
+    assert_eq!((dom.matches("class=\"wrong\"").count(), dom.matches("<svg").count()), (1, 2));
+}

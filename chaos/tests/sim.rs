@@ -100,7 +100,7 @@ fn one_seed_shows_a_line_per_second_with_a_column_per_node() {
     assert_eq!(lines[0], "seed=7 nodes=5 profile=default");
     assert_eq!(
         lines[2].split_whitespace().collect::<Vec<_>>(),
-        ["s", "n1", "n2", "n3", "n4", "n5"]
+        ["s", "n1", "n2", "n3", "n4", "n5", "faults"]
     );
     let rows: Vec<&str> =
         lines[3..].iter().copied().take_while(|line| !line.starts_with("operations ")).collect();
@@ -234,7 +234,7 @@ fn bad_input_is_named_and_exits_64() {
             "there is no profile stormy; there are default, calm, network, disk, crash, \
              snapshots, clients, sizes, bank, registry, caches, storm, damage, large",
         ),
-        (&["--seed", "1", "--without", "rain"], "there are kills, power-cuts, "),
+        (&["--seed", "1", "--without", "rain"], "there are kill, power-cut, "),
         (&["--seed", "1", "--faults", "1,two"], "\"two\" is not the number of a fault"),
         (&["--clerks", "1"], "--seed <N>"),
         (&["--jobs", "0"], "invalid value '0' for '--jobs <COUNT>'"),
@@ -341,4 +341,27 @@ fn options_reduce_a_run_to_a_part() {
     assert_eq!(code, Some(0), "{out}");
     assert!(out.contains("\noperations "), "{out}");
     assert!(!out.contains("killed ") && !out.contains("power-lost "), "{out}");
+}
+
+#[test]
+fn a_fault_is_left_out_by_its_name_or_by_its_alias() {
+    let without = |kinds| timeless(&run(&["--seed", "7", "--without", kinds]).1);
+    let out = without("partition,kill");
+    assert!(out.ends_with("two equal runs") && !out.contains("partition"), "{out}");
+    assert_eq!(out, without("cuts,kills"));
+}
+
+#[test]
+fn a_seed_leaves_a_report_with_its_faults_its_leaders_and_the_violated_rule() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let out = format!("--out={}", dir.path().display());
+    for (args, code, words) in [
+        (&["--seed=7", &out][..], 0, ">Passed<"),
+        (&["--seed=2", "--sabotage", &out], 1, ">Violation<"),
+    ] {
+        let (ended, printed, _) = run(args);
+        assert!(ended == Some(code) && !printed.contains("HardState"), "{printed}");
+        let page = std::fs::read_to_string(dir.path().join("report.html")).expect("a page");
+        assert!([words, "id=\"fault-1\"", " leads in term "].iter().all(|it| page.contains(it)));
+    }
 }

@@ -91,6 +91,11 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
     ] {
         copy(&root().join(from), to, 0o644)?;
     }
+    for file in crate::workspace::files()? {
+        if let Some(name) = file.strip_prefix("chaos/systems/") {
+            copy(&root().join(&file), &format!("share/kvraft/systems/{name}"), 0o644)?;
+        }
+    }
     for page in crate::workspace::files()?.iter().filter(|path| path.starts_with("docs/")) {
         copy(&root().join(page), &format!("share/doc/kvraft/{page}"), 0o644)?;
     }

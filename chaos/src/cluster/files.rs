@@ -141,6 +141,8 @@ impl Cluster {
             | ProcessFault::Remove
             | ProcessFault::Recover
             | ProcessFault::CrashLoop
+            | ProcessFault::SlowDisk(_)
+            | ProcessFault::ClockSkew(_)
             | ProcessFault::Pause => {}
         }
         Ok(())

@@ -2,9 +2,11 @@
 //!
 //! One fault at a time can affect a node. Several can affect a link; their policies add up.
 
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use launcher::ProcessState;
+use nix::sys::signal::Signal;
 use serde::Serialize;
 
 use super::damage::Damage;
@@ -15,9 +17,13 @@ use crate::fault::effect::Effect;
 use crate::fault::shape::{
     Shape, {self},
 };
+use crate::fault::skew::Skew;
 use crate::fault::target::Target;
 use crate::fault::{Fault, LinkFault, ProcessFault};
+use crate::host::clock::{self, Clock, Gauge};
 use crate::host::link::{Counters, Policy};
+use crate::host::processes::HostProcesses;
+use crate::host::slow_disk::SlowDisk;
 
 /// A crash loop leaves a node up, and down, for a time between these.
 const LOOP_MS: std::ops::Range<u64> = 20..600;
@@ -30,6 +36,14 @@ pub(crate) struct Injected {
     pub(crate) fault: String,
     /// The affected nodes and hosts.
     pub(crate) targets: Vec<String>,
+    /// Who is cut off from whom.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cut: Option<String>,
+    /// The same fault with names in place of roles and random choices.
+    #[serde(skip)]
+    pub(crate) exact: Fault,
+    #[serde(skip)]
+    pub(crate) begun: Instant,
     /// The effect of a fault that has already ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) over: Option<Effect>,
@@ -75,13 +89,24 @@ impl Cluster {
         fault: &Fault,
         lasts: Option<Duration>,
     ) -> Result<Injected, Failure> {
+        if let Some(runner) = self.runner() {
+            runner.deployment.system.check(fault)?;
+        }
+        let mut exact = self.pin(fault)?;
         let begun = Instant::now();
         self.last_id += 1;
         let id = self.last_id;
         // A deadline beyond the range of the clock means never.
         let until = lasts.and_then(|time| begun.checked_add(time));
         let mut done = Effect::default();
-        let (hosts, affected) = match fault {
+        let (hosts, affected) = match &exact.clone() {
+            Fault::Process(fault, target)
+                if self.resolve(target)?.iter().any(|at| *at >= self.nodes.len()) =>
+            {
+                let hosts = self.resolve(target)?;
+                let affected = self.break_clients(*fault, &hosts, &mut done)?;
+                (hosts, affected)
+            }
             Fault::Process(fault, target) => {
                 let hosts = self.resolve_running(target)?;
                 let affected = affected_by(*fault, &hosts);
@@ -115,11 +140,11 @@ impl Cluster {
             Fault::Transfer(to) => {
                 let (leader, is_new) = self.transfer(to.as_ref())?;
                 done.transferred = is_new.into();
+                exact = Fault::Transfer(Some(Target::Named(self.names(&[leader]))));
                 (vec![leader], Affected::Down { nodes: Vec::new() })
             }
         };
-        let targets: Vec<String> =
-            hosts.iter().map(|at| self.network.hosts()[*at].name.clone()).collect();
+        let (targets, cut) = (self.names(&hosts), self.describe_cut(&affected));
         let mut force = ActiveFault {
             id,
             fault: fault.clone(),
@@ -141,7 +166,109 @@ impl Cluster {
         let is_over = force.affected.is_empty();
         self.in_force.push(force);
         let over = if is_over { Some(self.heal(id)?.effect) } else { None };
-        Ok(Injected { id, fault: fault.to_string(), targets, over })
+        Ok(Injected { id, fault: fault.to_string(), targets, cut, exact, begun, over })
+    }
+
+    /// Replaces roles and random choices by the names that they stand for now.
+    fn pin(&mut self, fault: &Fault) -> Result<Fault, Failure> {
+        let mut order: Vec<usize> = (0..self.nodes.len()).collect();
+        if matches!(fault, Fault::Partition(_)) {
+            self.random.shuffle(&mut order);
+        }
+        let shape = match fault {
+            Fault::Partition(Shape::Halves) if order.len() > 1 => {
+                Shape::Apart(Target::Named(self.names(&order[..order.len() / 2])))
+            }
+            Fault::Partition(Shape::Ring(given)) if given.is_empty() => {
+                Shape::Ring(self.names(&order))
+            }
+            Fault::Partition(Shape::Bridge(given)) if given.is_empty() => {
+                shape::off_the_bridge(&mut order, self.leader_now());
+                Shape::Bridge(self.names(&order))
+            }
+            _ => {
+                let mut failure = None;
+                let pinned = fault.map_targets(|who| {
+                    let hosts = self.resolve(who).map_err(|why| failure = Some(why));
+                    Target::Named(self.names(&hosts.unwrap_or_default()))
+                });
+                return failure.map_or(Ok(pinned), Err);
+            }
+        };
+        Ok(Fault::Partition(shape))
+    }
+
+    fn describe_cut(&self, affected: &Affected) -> Option<String> {
+        let Affected::Links { links, policy, .. } = affected else { return None };
+        policy.cut.then(|| shape::describe(links, |hosts| self.names(hosts).join(", ")))
+    }
+
+    /// Whether a fault keeps the processes of this host down or paused.
+    pub(crate) fn is_held(&self, host: usize) -> bool {
+        self.in_force.iter().any(|force| force.affected.holds(host))
+    }
+
+    fn processes_on(&self, host: usize) -> HostProcesses {
+        HostProcesses::of(&self.network.hosts()[host].network)
+    }
+
+    /// Kills or pauses the commands on the hosts of clients.
+    fn break_clients(
+        &self,
+        fault: ProcessFault,
+        hosts: &[usize],
+        done: &mut Effect,
+    ) -> Result<Affected, Failure> {
+        use ProcessFault::{Kill, Pause, Restart};
+        if !matches!(fault, Kill | Restart | Pause) || hosts[0] < self.nodes.len() {
+            return Err(Exit::Usage.with_message(
+                "a client's host runs no node: use kill, restart or pause, and name only clients",
+            ));
+        }
+        for (at, name) in hosts.iter().zip(self.names(hosts)) {
+            self.check_unaffected(*at)?;
+            if self.processes_on(*at).pids().is_empty() {
+                return Err(Exit::Inconclusive.with_message(format!(
+                    "nothing runs on {name}: start it with `chaos exec --as {name} -- COMMAND`"
+                )));
+            }
+        }
+        for processes in hosts.iter().map(|at| self.processes_on(*at)) {
+            // Also before a kill, so that no process sees another one end.
+            processes.signal(Signal::SIGSTOP);
+            if fault != Pause {
+                done.killed += processes.kill();
+            }
+        }
+        let hosts = if fault == Restart { Vec::new() } else { hosts.to_vec() };
+        Ok(Affected::Clients { hosts, is_paused: fault == Pause })
+    }
+
+    fn check_unaffected(&self, host: usize) -> Result<(), Failure> {
+        let Some(holder) = self.in_force.iter().find(|force| force.affected.holds(host)) else {
+            return Ok(());
+        };
+        Err(Exit::Inconclusive.with_message(format!(
+            "{} is already affected by fault {}: {}",
+            self.network.hosts()[host].name,
+            holder.id,
+            holder.fault
+        )))
+    }
+
+    /// Sets the clock of a node, and restarts the node if it needs another kind of clock for that.
+    fn set_clock(&mut self, at: usize, skew: Skew, done: &mut Effect) -> Result<(), Failure> {
+        let node = &mut self.nodes[at];
+        let before = node.clock.clone();
+        match skew {
+            Skew::Offset { ms } => node.set_clock_offset(ms)?,
+            Skew::Rate(rate) => node.clock = Clock::Rate(rate),
+        }
+        if node.clock != before {
+            done.killed += u64::from(node.kill()?);
+        }
+        done.down_ms += self.start_after(at)?;
+        Ok(())
     }
 
     fn record_begin(&mut self, force: &ActiveFault) -> Result<(), Failure> {
@@ -152,7 +279,16 @@ impl Cluster {
         };
         let backend = links.map(|_| self.network.backend());
         let (id, fault, targets) = (force.id, force.fault.to_string(), &force.targets);
-        let line = Line { event: Event::Begin, id, fault, targets, links, backend, effect: None };
+        let line = Line {
+            event: Event::Begin,
+            id,
+            fault,
+            targets,
+            links,
+            cut: self.describe_cut(&force.affected),
+            backend,
+            effect: None,
+        };
         self.record.write(force.begun, &line).map_err(unrecorded)
     }
 
@@ -187,6 +323,7 @@ impl Cluster {
             fault: fault.clone(),
             targets: &force.targets,
             links: None,
+            cut: None,
             backend: None,
             effect: Some(effect),
         };
@@ -238,6 +375,22 @@ impl Cluster {
         };
         let mut effect = force.done;
         match &force.affected {
+            Affected::Clients { hosts, is_paused: true } => {
+                let is_stopped = |at: &&usize| {
+                    self.processes_on(**at).pids().into_iter().any(crate::external::is_stopped)
+                };
+                effect.stopped_ms += ms(force.begun.elapsed()).max(1)
+                    * hosts.iter().filter(is_stopped).count() as u64;
+            }
+            Affected::Clients { hosts, is_paused: false } => {
+                effect.down_ms += ms(force.begun.elapsed()) * hosts.len() as u64
+            }
+            Affected::SlowDisks { nodes, .. } => {
+                effect.syncs_delayed = nodes.iter().map(|(_, disk)| disk.delayed()).sum()
+            }
+            Affected::Clocks { gauges, .. } => {
+                effect.skewed_ms = gauges.borrow_mut().iter_mut().filter_map(Gauge::error_ms).sum()
+            }
             Affected::Links { links, policy, before } => {
                 for ((from, to), before) in links.iter().zip(before) {
                     effect.add_packets(self.network.counters(*from, *to)?.since(*before), policy);
@@ -304,17 +457,8 @@ impl Cluster {
     fn resolve_running(&mut self, target: &Target) -> Result<Vec<usize>, Failure> {
         let hosts = self.resolve(target)?;
         for at in &hosts {
-            let name = &self.network.hosts()[*at].name;
-            let node = self.nodes.get_mut(*at).ok_or_else(|| {
-                Exit::Usage.with_message(format!("{name} is a client's host and runs no node"))
-            })?;
-            node.notice_end();
-            if let Some(holder) = self.in_force.iter().find(|force| force.affected.holds(*at)) {
-                return Err(Exit::Inconclusive.with_message(format!(
-                    "{name} is already affected by fault {}: {}",
-                    holder.id, holder.fault
-                )));
-            }
+            self.nodes[*at].notice_end();
+            self.check_unaffected(*at)?;
             if self.nodes[*at].state() != ProcessState::Running {
                 return Err(Exit::Inconclusive
                     .with_message(format!("not running: {}", self.nodes[*at].last_words())));
@@ -333,7 +477,33 @@ impl Cluster {
     ) -> Result<(), Failure> {
         let ActiveFault { id, affected, done, .. } = force;
         match affected {
-            Affected::Links { .. } | Affected::Loop { .. } => {}
+            Affected::Links { .. } | Affected::Loop { .. } | Affected::Clients { .. } => {}
+            Affected::SlowDisks { nodes, delay } => {
+                for at in hosts {
+                    let disk = SlowDisk::attach(
+                        &self.nodes[*at].processes.pids(),
+                        *delay,
+                        &self.options.dir,
+                    );
+                    nodes.push((*at, disk.map_err(unsupported)?));
+                }
+            }
+            Affected::Clocks { nodes, skew, gauges } => {
+                clock::library().map_err(unsupported)?;
+                for at in hosts {
+                    self.nodes[*at]
+                        .processes
+                        .pids()
+                        .into_iter()
+                        .try_for_each(clock::check_reachable)
+                        .map_err(unsupported)?;
+                    nodes.push(*at);
+                    self.set_clock(*at, *skew, done)?;
+                    gauges
+                        .get_mut()
+                        .push(Gauge::start(&self.nodes[*at].clock).map_err(unsupported)?);
+                }
+            }
             Affected::Down { nodes } if fault == ProcessFault::Recover => {
                 self.resolve_running(&Target::All)?;
                 self.recover(hosts[0], nodes, done)?;
@@ -457,33 +627,23 @@ impl Cluster {
 
     fn shape_links(&mut self, shape: &Shape) -> Result<(Vec<usize>, Vec<Link>), Failure> {
         let all: Vec<usize> = (0..self.options.nodes).collect();
-        let mut order = all.clone();
-        self.random.shuffle(&mut order);
         let (hosts, pairs) = match shape {
             Shape::Apart(target) => {
                 let group = self.resolve(target)?;
-                if group.iter().any(|at| *at >= self.options.nodes) {
-                    return Err(Exit::Usage.with_message(
-                        "a partition is between nodes; `partition clients n1` cuts clients off",
-                    ));
-                }
                 let pairs = shape::apart(&group, &all);
                 (group, pairs)
             }
-            Shape::Halves => {
-                let group = order[..all.len() / 2].to_vec();
-                let pairs = shape::apart(&group, &all);
-                (group, pairs)
-            }
-            Shape::Ring => (order.clone(), shape::ring(&order)),
-            Shape::Bridge => {
-                let overview = self.overview()?;
-                let leader = overview.leader.map(|id| overview.name_of(id));
-                shape::off_the_bridge(
-                    &mut order,
-                    self.nodes.iter().position(|node| Some(&node.name) == leader.as_ref()),
-                );
-                (order.clone(), shape::bridge(&order))
+            // `pin` has replaced it, unless there is only one node.
+            Shape::Halves => (Vec::new(), Vec::new()),
+            Shape::Ring(given) | Shape::Bridge(given) => {
+                let order = shape::order(given, &self.names(&all), &mut self.random)
+                    .map_err(|why| Exit::Usage.with_message(why))?;
+                let pairs = if let Shape::Ring(_) = shape {
+                    shape::ring(&order)
+                } else {
+                    shape::bridge(&order)
+                };
+                (order, pairs)
             }
             Shape::Clients(target) => {
                 let hosts = self.resolve(target)?;
@@ -509,9 +669,26 @@ impl Cluster {
             force.done = effect;
             return Ok(());
         }
+        if let Affected::Clients { .. } | Affected::SlowDisks { .. } | Affected::Clocks { .. } =
+            force.affected
+        {
+            force.done = self.effect_until_now(force)?;
+        }
         let ActiveFault { fault, affected, done, .. } = force;
         match affected {
             Affected::Links { .. } => {}
+            Affected::Clients { hosts, .. } => {
+                for at in hosts.drain(..) {
+                    self.processes_on(at).signal(Signal::SIGCONT);
+                }
+            }
+            Affected::SlowDisks { nodes, .. } => nodes.clear(),
+            Affected::Clocks { nodes, .. } => {
+                while let Some(at) = nodes.last() {
+                    self.set_clock(*at, Skew::Offset { ms: 0 }, done)?;
+                    nodes.pop();
+                }
+            }
             Affected::Down { nodes } => self.start_all(nodes, done)?,
             Affected::Stopped { nodes } => {
                 while let Some((at, since)) = nodes.first().copied() {
@@ -568,6 +745,10 @@ fn affected_by(fault: ProcessFault, hosts: &[usize]) -> Affected {
         ProcessFault::CrashLoop => {
             Affected::Loop { nodes: hosts.iter().map(|at| (*at, now)).collect() }
         }
+        ProcessFault::SlowDisk(delay) => Affected::SlowDisks { nodes: Vec::new(), delay },
+        ProcessFault::ClockSkew(skew) => {
+            Affected::Clocks { nodes: Vec::new(), skew, gauges: RefCell::default() }
+        }
         ProcessFault::Pause => Affected::Stopped { nodes: Vec::new() },
         ProcessFault::Truncate(_)
         | ProcessFault::Flip
@@ -588,6 +769,10 @@ fn policy(fault: LinkFault) -> Policy {
         LinkFault::Duplicate(duplicate) => Policy { duplicate, ..good },
         LinkFault::Rate(rate) => Policy { rate: Some(rate), ..good },
     }
+}
+
+fn unsupported(error: std::io::Error) -> Failure {
+    Exit::Unsupported.with_message(error)
 }
 
 fn unrecorded(error: std::io::Error) -> Failure {
@@ -627,6 +812,20 @@ pub(crate) enum Affected {
     Loop {
         nodes: Vec<(usize, Instant)>,
     },
+    /// The commands on these hosts are paused, or were killed.
+    Clients {
+        hosts: Vec<usize>,
+        is_paused: bool,
+    },
+    SlowDisks {
+        nodes: Vec<(usize, SlowDisk)>,
+        delay: Duration,
+    },
+    Clocks {
+        nodes: Vec<usize>,
+        skew: Skew,
+        gauges: RefCell<Vec<Gauge>>,
+    },
     /// Nodes in `down` are stopped and not damaged yet.
     Damaged {
         damages: Vec<Damage>,
@@ -638,7 +837,10 @@ impl Affected {
     pub(crate) fn holds(&self, node: usize) -> bool {
         match self {
             Affected::Links { .. } => false,
-            Affected::Down { nodes } => nodes.contains(&node),
+            Affected::Down { nodes }
+            | Affected::Clocks { nodes, .. }
+            | Affected::Clients { hosts: nodes, .. } => nodes.contains(&node),
+            Affected::SlowDisks { nodes, .. } => nodes.iter().any(|(at, _)| *at == node),
             Affected::Stopped { nodes } | Affected::Loop { nodes } => {
                 nodes.iter().any(|(at, _)| *at == node)
             }
@@ -651,7 +853,10 @@ impl Affected {
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Affected::Links { links, .. } => links.is_empty(),
-            Affected::Down { nodes } => nodes.is_empty(),
+            Affected::Down { nodes }
+            | Affected::Clocks { nodes, .. }
+            | Affected::Clients { hosts: nodes, .. } => nodes.is_empty(),
+            Affected::SlowDisks { nodes, .. } => nodes.is_empty(),
             Affected::Stopped { nodes } | Affected::Loop { nodes } => nodes.is_empty(),
             Affected::Damaged { damages, down } => damages.is_empty() && down.is_empty(),
         }

@@ -4,20 +4,28 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use launcher::{ProcessState, describe_exit};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 
+use super::health::Job;
 use crate::cluster::Options;
 use crate::exit::{Exit, Failure};
 use crate::external::is_stopped;
-use crate::host::processes::Processes;
+use crate::host::clock::{self, Clock};
+use crate::host::processes::{HostProcesses, Processes};
 use crate::host::world::Host;
 use crate::journal::MARK;
+use crate::system::Deployment;
 
 const CLIENT_PORT: u16 = 7117;
 const PEER_PORT: u16 = 7217;
+const HTTP_PORT: u16 = 7317;
+/// The time limit of the command `prepare`.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node asked to end gets before it is killed.
 const END_WAIT: Duration = Duration::from_secs(5);
 /// How long the kernel may take to stop or to resume a process.
@@ -46,6 +54,14 @@ pub(crate) struct Node {
     down_since: Option<Instant>,
     /// More arguments of `kvnode run`, after a move to another address.
     peer_args: Vec<String>,
+    /// `HOST:PORT` of a kvnode for HTTP.
+    pub(crate) http_addr: Option<String>,
+    /// Its system and its number there; `None`: it is a kvnode.
+    deployment: Option<(Arc<Deployment>, usize)>,
+    /// Kills and pauses hit all processes on its host.
+    pub(super) processes: HostProcesses,
+    /// The clock for its next start.
+    pub(super) clock: Clock,
 }
 
 impl Deref for Node {
@@ -62,14 +78,26 @@ impl Node {
         [CLIENT_PORT, PEER_PORT].map(|port| format!("{}:{port}", host.address))
     }
 
-    pub(super) fn new(mut node: launcher::Node, options: &Options, mark: &str) -> Node {
+    pub(super) fn new(
+        mut node: launcher::Node,
+        host: &Host,
+        options: &Options,
+        mark: &str,
+    ) -> Node {
         let has_short_log = options.short_logs && node.name.ends_with(['1', '3', '5', '7', '9']);
         node.run_args = match options.run_args.as_slice() {
             [] if has_short_log => SHORT_LOG.map(String::from).into(),
             [] => RUN_ARGS.map(String::from).into(),
             given => given.to_vec(),
         };
+        let mut words = options.run_args.iter().flat_map(|arg| arg.split('='));
+        let listen_http = words.find(|word| *word == "--listen-http").and_then(|_| words.next());
+        let http_port = listen_http.and_then(|listen| listen.rsplit(':').next()?.parse().ok());
         Node {
+            http_addr: Some(format!("{}:{}", host.address, http_port.unwrap_or(HTTP_PORT))),
+            deployment: None,
+            processes: HostProcesses::of(&host.network),
+            clock: Clock::Real,
             peer_args: Vec::new(),
             other_kvnode: options.other_kvnode.clone(),
             apply_trace: options
@@ -80,6 +108,28 @@ impl Node {
             down_since: None,
             node,
         }
+    }
+
+    /// Makes it a node of another system.
+    pub(super) fn deploy(&mut self, deployment: &Arc<Deployment>, number: usize) {
+        self.node.client_addr =
+            format!("{}:{}", deployment.nodes[number].1, deployment.system.port);
+        self.node.peer_addr.clear();
+        (self.http_addr, self.apply_trace) = (None, None);
+        self.deployment = Some((Arc::clone(deployment), number));
+    }
+
+    /// Sets its wall clock: at once if that is adjustable, otherwise from the next start on.
+    pub(super) fn set_clock_offset(&mut self, ms: i64) -> Result<(), Failure> {
+        clock::library().map_err(|error| Exit::Unsupported.with_message(error))?;
+        let file = self.pid_file.with_extension("clock");
+        clock::set_offset(&file, ms).map_err(self.cannot("set its clock"))?;
+        self.clock = Clock::Adjustable(file);
+        Ok(())
+    }
+
+    pub(crate) fn is_kvnode(&self) -> bool {
+        self.deployment.is_none()
     }
 
     pub(super) fn down_since(&self) -> Option<Instant> {
@@ -107,14 +157,25 @@ impl Node {
         self.node.peer_addr = address;
     }
 
-    /// `kvnode init`.
+    /// Creates its data directory.
     pub(super) fn init(
         &self,
         processes: &Processes,
         host: &Host,
         members: &str,
     ) -> Result<(), Failure> {
-        self.run_to_end(processes, host, self.init_command(members))
+        let Some((deployment, number)) = &self.deployment else {
+            return self.run_to_end(processes, host, self.init_command(members));
+        };
+        std::fs::create_dir(&self.data_dir).map_err(self.cannot("create its directory"))?;
+        let Some(prepare) = &deployment.system.prepare else { return Ok(()) };
+        let job = Job::start(processes, &host.network, deployment.command(prepare, *number))
+            .map_err(self.cannot("prepare it"))?;
+        job.finish(Instant::now() + PREPARE_TIMEOUT).map(drop).map_err(|why| {
+            // Otherwise the next start would take it for prepared.
+            let _ = std::fs::remove_dir_all(&self.data_dir);
+            Exit::Io.with_message(format!("{}: the command `prepare` {why}", self.name))
+        })
     }
 
     /// `kvnode init --join`, with the address of any member.
@@ -158,8 +219,10 @@ impl Node {
         )))
     }
 
-    /// `kvnode run`. Appends to the existing log file.
-    pub(super) fn start(&mut self, processes: &Processes, host: &Host) -> Result<(), Failure> {
+    fn start_command(&self) -> Command {
+        if let Some((deployment, number)) = &self.deployment {
+            return deployment.start(*number);
+        }
         let mut command = self.run_command();
         // Nobody else is in this network. Older versions have no such option, and ignore the
         // variable.
@@ -167,9 +230,19 @@ impl Node {
         if let Some(trace) = &self.apply_trace {
             command.arg("--apply-trace").arg(trace);
         }
-        self.node
-            .start(command, |command| processes.spawn(&host.network, command))
-            .map_err(self.cannot("run kvnode"))?;
+        if let Some(http) = &self.http_addr {
+            command.env("KVNODE_LISTEN_HTTP", http).env("KVNODE_ADVERTISE_HTTP", http);
+        }
+        command
+    }
+
+    /// Starts its processes. They append to the existing log file.
+    pub(super) fn start(&mut self, processes: &Processes, host: &Host) -> Result<(), Failure> {
+        let mut command = self.start_command();
+        self.clock.apply(&mut command).map_err(self.cannot("set its clock"))?;
+        self.node.start(command, |command| processes.spawn(&host.network, command)).map_err(
+            self.cannot(if self.deployment.is_some() { "start it" } else { "run kvnode" }),
+        )?;
         if let Some(other) = &mut self.other_kvnode {
             std::mem::swap(other, &mut self.node.kvnode);
         }
@@ -184,13 +257,23 @@ impl Node {
         Ok(())
     }
 
-    /// SIGKILL without waiting for the end, so that several nodes end at one instant.
+    /// The first half of a kill, which does not wait, so that several nodes end at one instant.
     pub(super) fn strike(&self) -> Result<(), Failure> {
-        self.signal(Signal::SIGKILL).map_err(self.cannot("kill it"))
+        if let Some(pid) = self.pid() {
+            let signal = if self.deployment.is_some() { Signal::SIGSTOP } else { Signal::SIGKILL };
+            killpg(Pid::from_raw(pid.cast_signed()), signal)
+                .map_err(|errno| self.cannot("kill it")(errno.into()))?;
+        }
+        Ok(())
     }
 
     /// SIGKILL. Returns false if the process had already ended by itself.
     pub(super) fn kill(&mut self) -> Result<bool, Failure> {
+        if self.deployment.is_some() {
+            // Stopped first: the shell must not see its children end.
+            self.strike()?;
+            self.processes.kill();
+        }
         let was_killed = self.node.kill().map_err(self.cannot("kill it"))?;
         self.notice_down();
         Ok(was_killed)
@@ -199,6 +282,7 @@ impl Node {
     /// Sends SIGSTOP and waits until the process has stopped.
     pub(super) fn pause(&mut self) -> Result<(), Failure> {
         self.node.pause().map_err(self.cannot("signal it"))?;
+        self.processes.signal(Signal::SIGSTOP);
         self.wait_for_stopped(true)
     }
 
@@ -206,6 +290,7 @@ impl Node {
     /// has ended.
     pub(super) fn resume(&mut self) -> Result<(), Failure> {
         self.node.resume().map_err(self.cannot("signal it"))?;
+        self.processes.signal(Signal::SIGCONT);
         self.wait_for_stopped(false)
     }
 
@@ -251,6 +336,7 @@ impl Node {
     fn notice_down(&mut self) {
         if self.state() == ProcessState::Down && self.down_since.is_none() {
             self.down_since = Some(Instant::now());
+            self.processes.kill();
             // it says where a process is, and there is none
             let _ = std::fs::remove_file(&self.pid_file);
         }

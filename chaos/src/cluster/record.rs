@@ -39,6 +39,9 @@ pub(super) struct Line<'a> {
     /// The affected directed links.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) links: Option<usize>,
+    /// Who is cut off from whom.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) cut: Option<String>,
     /// The network backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backend: Option<Backend>,

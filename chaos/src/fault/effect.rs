@@ -1,12 +1,15 @@
 //! The measured effect of a fault: packets, milliseconds, bytes. An exit status of 0 is no proof
 //! that a fault had an effect.
 
-use serde::Serialize;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 use crate::host::link::{Counters, Policy};
 
 /// Fields that are 0 are not written.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Effect {
     /// Packets dropped at cut links.
     #[serde(skip_serializing_if = "is_zero")]
@@ -50,6 +53,12 @@ pub(crate) struct Effect {
     /// Leaders that handed leadership to another node.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) transferred: u64,
+    /// Syncs that were delayed, according to strace.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) syncs_delayed: u64,
+    /// The sum of the errors of the clocks at the end, without their signs.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) skewed_ms: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
@@ -94,6 +103,18 @@ impl Effect {
             bytes_lost: self.bytes_lost + other.bytes_lost,
             bytes_filled: self.bytes_filled + other.bytes_filled,
             transferred: self.transferred + other.transferred,
+            syncs_delayed: self.syncs_delayed + other.syncs_delayed,
+            skewed_ms: self.skewed_ms + other.skewed_ms,
         }
+    }
+}
+
+/// `killed 1, stopped_ms 2900`
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fields = serde_json::json!(self);
+        let fields = fields.as_object().into_iter().flatten();
+        let words: Vec<String> = fields.map(|(name, value)| format!("{name} {value}")).collect();
+        if words.is_empty() { f.write_str("no effect") } else { f.write_str(&words.join(", ")) }
     }
 }

@@ -1,6 +1,9 @@
 //! The shapes of partitions: which links are cut.
 
+use std::collections::BTreeMap;
 use std::fmt;
+
+use fastrand::Rng;
 
 use super::target::Target;
 
@@ -12,10 +15,11 @@ pub(crate) enum Shape {
     /// A random majority is separated from the minority.
     Halves,
     /// Every node reaches a majority, and no two nodes the same one: each reaches only its
-    /// neighbours in a ring.
-    Ring,
-    /// Two groups, and one node that reaches both. The leader, if there is one, is never that node.
-    Bridge,
+    /// neighbours in a ring. The names give the order; without them it is random.
+    Ring(Vec<String>),
+    /// Two groups, and one node that reaches both. It is the middle one of the names; without them,
+    /// a follower.
+    Bridge(Vec<String>),
     /// Clients cannot reach these nodes; the nodes reach each other.
     Clients(Target),
 }
@@ -26,8 +30,10 @@ impl Shape {
         match words {
             [] => Err("the target is missing".to_owned()),
             ["halves"] => Ok(Shape::Halves),
-            ["ring"] => Ok(Shape::Ring),
-            ["bridge"] => Ok(Shape::Bridge),
+            ["ring"] => Ok(Shape::Ring(Vec::new())),
+            ["ring", order] => Ok(Shape::Ring(order.split(',').map(String::from).collect())),
+            ["bridge"] => Ok(Shape::Bridge(Vec::new())),
+            ["bridge", order] => Ok(Shape::Bridge(order.split(',').map(String::from).collect())),
             ["clients"] => Ok(Shape::Clients(Target::All)),
             ["clients", who] => Ok(Shape::Clients(who.parse()?)),
             [who] => Ok(Shape::Apart(who.parse()?)),
@@ -41,12 +47,45 @@ impl fmt::Display for Shape {
         match self {
             Shape::Apart(who) => write!(f, "{who}"),
             Shape::Halves => f.write_str("halves"),
-            Shape::Ring => f.write_str("ring"),
-            Shape::Bridge => f.write_str("bridge"),
+            Shape::Ring(order) => f.write_str(format!("ring {}", order.join(",")).trim_end()),
+            Shape::Bridge(order) => f.write_str(format!("bridge {}", order.join(",")).trim_end()),
             Shape::Clients(Target::All) => f.write_str("clients"),
             Shape::Clients(who) => write!(f, "clients {who}"),
         }
     }
+}
+
+/// The numbers of all nodes in the order of `given`, or in a random one if that is empty.
+pub(crate) fn order(
+    given: &[String],
+    nodes: &[String],
+    random: &mut Rng,
+) -> Result<Vec<usize>, String> {
+    let mut order: Vec<usize> = (0..nodes.len()).collect();
+    if given.is_empty() {
+        random.shuffle(&mut order);
+    } else if given.len() == nodes.len() && nodes.iter().all(|node| given.contains(node)) {
+        order.sort_by_key(|at| given.iter().position(|name| *name == nodes[*at]));
+    } else {
+        return Err(format!("the order must name each node once, such as {}", nodes.join(",")));
+    }
+    Ok(order)
+}
+
+/// Says who is cut off from whom. `links` are sorted and directed.
+pub(crate) fn describe(links: &[(usize, usize)], names: impl Fn(&[usize]) -> String) -> String {
+    let mut senders: BTreeMap<Vec<usize>, Vec<usize>> = BTreeMap::new();
+    for links in links.chunk_by(|a, b| a.0 == b.0) {
+        senders.entry(links.iter().map(|link| link.1).collect()).or_default().push(links[0].0);
+    }
+    let sentence = |(to, from): (&Vec<usize>, &Vec<usize>)| {
+        if senders.get(from) != Some(to) {
+            return Some(format!("{} cannot reach {}", names(from), names(to)));
+        }
+        ((from.len(), from) < (to.len(), to))
+            .then(|| format!("{} cut off from {}", names(from), names(to)))
+    };
+    senders.iter().filter_map(sentence).collect::<Vec<_>>().join("; ")
 }
 
 /// The pairs that are cut, smaller number first, if each node reaches only its nearest neighbours
@@ -141,6 +180,13 @@ mod tests {
                 "it is cut off from somebody"
             );
         }
+    }
+
+    #[test]
+    fn a_cut_is_described_by_its_sides() {
+        let said = |links| describe(links, |hosts| format!("{hosts:?}"));
+        assert_eq!(said(&[(0, 1), (1, 0), (1, 2), (2, 1)]), "[1] cut off from [0, 2]");
+        assert_eq!(said(&[(2, 0)]), "[2] cannot reach [0]");
     }
 
     #[test]

@@ -9,19 +9,25 @@ use std::io::{
     Read as _, {self},
 };
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitStatus, waitpid};
+use nix::unistd::Pid;
 
 use super::world::NetNs;
 use crate::exit::{Exit, Failure};
 use crate::journal::MARK;
+
+/// How long killed processes may take to end.
+const KILL_WAIT: Duration = Duration::from_secs(10);
 
 /// A command, its network namespace, and the channel for the child.
 type Order = (NetNs, Command, Sender<io::Result<Child>>);
@@ -83,6 +89,62 @@ impl Processes {
     /// The first process of the pid namespace.
     pub(crate) fn holder(&self) -> u32 {
         self.holder
+    }
+}
+
+/// All processes on one host, in whatever way they were started: also children and daemons.
+#[derive(Clone, Debug)]
+pub(crate) struct HostProcesses {
+    /// The identity of the host's network namespace.
+    network: PathBuf,
+}
+
+impl HostProcesses {
+    pub(crate) fn of(network: &NetNs) -> HostProcesses {
+        HostProcesses { network: std::fs::read_link(network.path()).unwrap_or_default() }
+    }
+
+    /// Their ids. `chaos exec` itself is not among them: it stays outside the pid namespace.
+    pub(crate) fn pids(&self) -> Vec<i32> {
+        let ours = std::fs::read_link("/proc/self/ns/pid").ok();
+        let namespace = |pid: i32, kind| std::fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
+        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        entries
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+            .filter(|pid| namespace(*pid, "net").as_ref() == Some(&self.network))
+            .filter(|pid| namespace(*pid, "pid") != ours)
+            .collect()
+    }
+
+    /// Sends the signal to all, also to those that are forked meanwhile. Returns their ids.
+    pub(crate) fn signal(&self, signal: Signal) -> Vec<i32> {
+        let mut sent = Vec::new();
+        loop {
+            let new: Vec<i32> = self.pids().into_iter().filter(|pid| !sent.contains(pid)).collect();
+            for pid in &new {
+                let _ = kill(Pid::from_raw(*pid), signal); // it may have ended
+            }
+            sent.extend(&new);
+            // After other signals they may go on forking for ever.
+            if new.is_empty() || !matches!(signal, Signal::SIGKILL | Signal::SIGSTOP) {
+                return sent;
+            }
+        }
+    }
+
+    /// Kills all, and waits until they have released their ports and files. Returns their number.
+    pub(crate) fn kill(&self) -> u64 {
+        let (pids, deadline) = (self.signal(Signal::SIGKILL), Instant::now() + KILL_WAIT);
+        let lives = |pid: &i32| {
+            std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| {
+                !status.contains("State:\tZ") || !status.contains("Threads:\t1\n")
+            })
+        };
+        while pids.iter().any(lives) && Instant::now() < deadline {
+            // sleeps because only a parent can wait for a process
+            thread::sleep(Duration::from_millis(1));
+        }
+        pids.len() as u64
     }
 }
 

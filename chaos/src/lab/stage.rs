@@ -101,8 +101,7 @@ impl Stage {
     }
 
     pub(crate) fn leader(&mut self) -> Result<String, Failure> {
-        let overview = self.cluster.wait_healthy(CONVERGE_MAX)?;
-        Ok(overview.leader.map(|id| overview.name_of(id)).expect("a healthy cluster has one"))
+        Ok(self.cluster.wait_healthy(CONVERGE_MAX)?.leader.expect("a healthy cluster has one"))
     }
 
     /// Lets time pass, and checks the size of the logs meanwhile. The labs check it only when there

@@ -1,12 +1,14 @@
 //! The flags of the commands by hand.
 
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
 use crate::host::network::{Backend, HOSTS_MAX};
+use crate::system::SystemArgs;
 
 /// A year.
 const WHILE_UP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -31,8 +33,9 @@ pub(crate) enum Command {
     Shell(ShellArgs),
     /// Inject a fault, which lasts until it is healed.
     ///
-    /// WHO is leader, follower, one, minority, majority, all, n1, or n1,n2. Exits 4 if there is no
-    /// target at the moment, 5 if this host does not support the fault.
+    /// WHO is leader, follower, one, minority, majority, all, n1, or n1,n2. With a client host such
+    /// as c1, kill, restart, pause and partition hit the commands of `chaos exec`. Exits 4 if there
+    /// is no target at the moment, 5 if this host does not support the fault.
     #[command(after_help = inject_help())]
     Inject(InjectArgs),
     /// Undo faults: all of them, or one by its number. Prints what each has done.
@@ -79,6 +82,11 @@ pub(crate) struct UpArgs {
     /// The kvnode program [default: the one in the directory of chaos, or in PATH]
     #[arg(long, value_name = "FILE")]
     pub(crate) kvnode: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) system: SystemArgs,
+    /// Where to serve the status page [default: a free port of 127.0.0.1]
+    #[arg(long, value_name = "IP:PORT")]
+    pub(crate) page: Option<SocketAddr>,
     /// How faults of links are made [default: the best method that this host supports]
     #[arg(long, value_enum)]
     pub(crate) net: Option<Backend>,
@@ -92,7 +100,7 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "PID", env = "CHAOS_WITH")]
     pub(crate) with: Option<u32>,
     /// More arguments for `kvnode run`.
-    #[arg(last = true, value_name = "ARGS")]
+    #[arg(last = true, value_name = "ARGS", conflicts_with = "system")]
     pub(crate) run_args: Vec<String>,
 }
 
@@ -103,6 +111,9 @@ pub(crate) struct ExecArgs {
     /// The host: c1, c2, or that of a node.
     #[arg(long = "as", value_name = "HOST", default_value = "c1")]
     pub(crate) host: String,
+    /// If the command is killed, start it again when the fault is healed.
+    #[arg(long)]
+    pub(crate) restart: bool,
     /// The command and its arguments.
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
@@ -201,7 +212,7 @@ fn inject_help() -> String {
         crate::fault::ALL.iter().map(|(_, usage)| format!("  {usage}")).collect();
     format!(
         "Faults:\n{}\n\nExamples:\n  chaos inject partition n1,n2\n  chaos inject loss 10% n2 \
-         --for 30s",
+         --for 30s\n  chaos inject -- clock-skew n1 -1h",
         lines.join("\n")
     )
 }

@@ -15,8 +15,10 @@ use serde::Serialize;
 use super::args::DoctorArgs;
 use crate::exit::{Exit, Failure};
 use crate::host::bridge::Bridge;
+use crate::host::clock::{self, Clock, Gauge};
 use crate::host::processes::Processes;
 use crate::host::programs;
+use crate::host::slow_disk::SlowDisk;
 use crate::host::tun::Tun;
 use crate::host::world::{
     NetNs, Rights, {self},
@@ -31,7 +33,7 @@ struct Probe {
     try_it: fn() -> Result<String, String>,
 }
 
-const PROBES: [Probe; 9] = [
+const PROBES: [Probe; 11] = [
     Probe { name: "namespaces", lost: "everything: no cluster can be started", try_it: namespaces },
     Probe { name: "processes", lost: "everything: no cluster can be started", try_it: processes },
     Probe { name: "tun", lost: "delay, jitter, reorder, duplicate, rate", try_it: tun },
@@ -45,6 +47,8 @@ const PROBES: [Probe; 9] = [
     Probe { name: "netem", lost: "nothing: packets are delayed with TUN devices", try_it: netem },
     Probe { name: "tbf", lost: "nothing: links are slowed down with TUN devices", try_it: tbf },
     Probe { name: "tmpfs", lost: "disk-full", try_it: tmpfs },
+    Probe { name: "strace", lost: "slow-disk", try_it: strace },
+    Probe { name: "libfaketime", lost: "clock-skew", try_it: libfaketime },
 ];
 
 /// The result of a test.
@@ -228,4 +232,25 @@ fn tmpfs() -> Result<String, String> {
     mount(Some("chaos"), "/tmp", Some("tmpfs"), MsFlags::empty(), Some("size=64k"))
         .map_err(text)?;
     Ok("small disks in memory, in a new mount namespace".to_owned())
+}
+
+fn strace() -> Result<String, String> {
+    enter()?;
+    let mut command = Command::new("cat");
+    command.stdin(Stdio::piped()).stdout(Stdio::null());
+    let child = launcher::spawn(command).map_err(text)?;
+    let delay = std::time::Duration::from_millis(1);
+    SlowDisk::attach(&[child.id().cast_signed()], delay, &std::env::temp_dir()).map_err(text)?;
+    Ok("delays the syncs of running processes".to_owned())
+}
+
+fn libfaketime() -> Result<String, String> {
+    enter()?;
+    let dir = tempfile::tempdir_in("/tmp").map_err(text)?;
+    let file = dir.path().join("clock");
+    clock::set_offset(&file, 3_600_000).map_err(text)?;
+    match Gauge::start(&Clock::Adjustable(file)).map_err(text)?.error_ms() {
+        Some(1..) => Ok("changes clocks, except those of Go and static programs".to_owned()),
+        _ => Err("it does not change the time that `date` shows".to_owned()),
+    }
 }

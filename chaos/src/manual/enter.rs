@@ -6,6 +6,7 @@ use std::fs::File;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 use serde_json::Value;
@@ -16,17 +17,18 @@ use crate::exit::{Exit, Failure};
 use crate::journal::MARK;
 
 pub(super) fn exec(args: &ExecArgs) -> Result<Exit, Failure> {
-    run(&args.dir.dir, &args.host, &args.command)
+    run(&args.dir.dir, &args.host, &args.command, args.restart)
 }
 
 pub(super) fn shell(args: &ShellArgs) -> Result<Exit, Failure> {
     let shell = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
-    run(&args.dir.dir, &args.host, &[shell])
+    run(&args.dir.dir, &args.host, &[shell], false)
 }
 
 /// Runs it to its end, and ends as it does.
-fn run(dir: &Path, host: &str, command: &[OsString]) -> Result<Exit, Failure> {
-    let way = Connection::to(dir)?.ask(&Request::Host { name: host.to_owned() })?;
+fn run(dir: &Path, host: &str, command: &[OsString], restart: bool) -> Result<Exit, Failure> {
+    let ask = || Connection::to(dir)?.ask(&Request::Host { name: host.to_owned() });
+    let way = ask()?;
     let field = |name: &str| way[name].as_str().unwrap_or_default().to_owned();
     let here = std::env::current_dir().ok();
     join(&way)?;
@@ -41,11 +43,26 @@ fn run(dir: &Path, host: &str, command: &[OsString]) -> Result<Exit, Failure> {
     child
         .args(arguments)
         .env("KVCLI_ENDPOINTS", field("endpoints"))
+        .env("CHAOS_ENDPOINTS", field("endpoints"))
+        .env("CHAOS_HTTP", field("http"))
         .env("CHAOS_HOST", host)
         .env(MARK, field("mark"));
-    let status = child.status().map_err(|error| {
-        Exit::Usage.with_message(format!("{}: {error}", OsStr::display(program)))
-    })?;
+    // False if the cluster has ended.
+    let wait_until_healed = || loop {
+        match ask() {
+            // sleeps because the supervisor answers one request at a time, and cannot hold one
+            Ok(way) if way["is_held"] == true => std::thread::sleep(Duration::from_millis(50)),
+            answer => return answer.is_ok(),
+        }
+    };
+    let status = loop {
+        let status = child.status().map_err(|error| {
+            Exit::Usage.with_message(format!("{}: {error}", OsStr::display(program)))
+        })?;
+        if !(restart && status.signal() == Some(libc::SIGKILL) && wait_until_healed()) {
+            break status;
+        }
+    };
     // As a shell would say it.
     std::process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
 }

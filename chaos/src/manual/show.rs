@@ -44,6 +44,9 @@ pub(super) fn status(status: &Value) -> String {
             names(fault)
         );
     }
+    if let Some(page) = status["page"].as_str() {
+        let _ = writeln!(text, "status page: {page}");
+    }
     text
 }
 
@@ -54,7 +57,8 @@ pub(super) fn injected(fault: &Value) -> String {
     } else {
         String::new()
     };
-    format!("fault {}: {} ({}){over}", word(&fault["id"]), word(&fault["fault"]), names(fault))
+    let cut = fault["cut"].as_str().map_or(String::new(), |cut| format!(": {cut}"));
+    format!("fault {}: {} ({}){cut}{over}", word(&fault["id"]), word(&fault["fault"]), names(fault))
 }
 
 /// A fault that is over.

@@ -29,6 +29,8 @@ struct Supervisor {
     cluster: Cluster,
     backend: &'static str,
     seed: u64,
+    /// The URL of the status page.
+    page: Option<String>,
     /// The supervisor ends when this process does.
     with: Option<Process>,
 }
@@ -90,7 +92,9 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
     };
     let with = args.with.map(Process::of).transpose()?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
-    let mut cluster = Cluster::start(Options {
+    // Before this process leaves the network of the machine.
+    let page = super::page::bind(args.page)?;
+    let options = Options {
         kvnode: args.kvnode,
         other_kvnode: None,
         dir: args.dir.clone(),
@@ -102,11 +106,16 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
         backend: args.net,
         seed,
         epoch: Instant::now(),
-    })?;
+    };
+    let mut cluster = Cluster::start_system(options, args.system.load()?, false)?;
     cluster.wait_healthy(args.wait)?;
     let backend = super::show::backend(cluster.network().backend());
     let listener = listen(&args.dir).map_err(cannot("listen to commands"))?;
-    Ok((Supervisor { cluster, backend, seed, with }, listener))
+    let page = page
+        .map(|page| super::page::serve(page, args.dir))
+        .transpose()
+        .map_err(cannot("serve the status page"))?;
+    Ok((Supervisor { cluster, backend, seed, page, with }, listener))
 }
 
 fn listen(dir: &Path) -> io::Result<UnixListener> {
@@ -196,32 +205,30 @@ impl Supervisor {
 
     fn status(&mut self) -> Result<Value, Failure> {
         self.cluster.turn()?;
-        let overview = self.cluster.health()?;
+        let health = self.cluster.monitor().health()?;
         let faults = self.cluster.faults_with_effects()?;
-        let hosts = self.cluster.network().hosts();
-        let node = |(node, host): (&crate::cluster::node::Node, &crate::host::world::Host)| {
-            let row = overview.rows.iter().find(|row| row.address == node.client_addr);
-            let status = row.and_then(|row| row.status());
+        let (hosts, mut nodes) = (self.cluster.network().hosts(), Vec::new());
+        for ((node, host), health) in self.cluster.nodes().iter().zip(hosts).zip(&health.nodes) {
             let ended = node.failed().map(describe_exit);
             let process =
                 if ended.is_some() { "ended".to_owned() } else { node.state().to_string() };
-            json!({
+            nodes.push(json!({
                 "name": node.name, "process": process, "ended": ended, "pid": node.pid(),
-                    "address": host.address,
-                "client_addr": node.client_addr, "peer_addr": node.peer_addr,
-                    "log": node.log_file, "data": node.data_dir,
-                "role": row.map(|row| row.role()), "term": status.map(|status| status.term.0),
-                "applied_index": status.map(|status| status.applied_index.0),
-            })
-        };
-        let nodes: Vec<Value> = self.cluster.nodes().iter().zip(hosts).map(node).collect();
+                "address": host.address, "client_addr": node.client_addr,
+                "peer_addr": node.peer_addr, "http_addr": node.http_addr,
+                "log": node.log_file, "data": node.data_dir,
+                "role": health.role, "term": health.term, "applied_index": health.applied_index,
+            }));
+        }
+        let clients: Vec<_> =
+            hosts[nodes.len()..hosts.len() - 1].iter().map(|host| &host.name).collect();
+        let system =
+            self.cluster.runner().map_or("kvraft", |runner| &runner.deployment.system.name);
         Ok(json!({
-            "nodes": nodes, "headline": overview.headline(), "verdict": overview.verdict.name(),
-            "leader": overview.leader.map(|id| overview.name_of(id)), "faults": faults,
-            "endpoints": self.cluster.endpoints(), "backend": self.backend, "seed": self.seed,
-                "pid": std::process::id(),
-            "clients": hosts.iter().map(|host| &host.name)
-                .filter(|name| name.starts_with('c') && *name != "chaos").collect::<Vec<_>>(),
+            "nodes": nodes, "headline": health.headline, "verdict": health.verdict,
+            "leader": health.leader, "faults": faults, "endpoints": self.cluster.endpoints(),
+            "backend": self.backend, "seed": self.seed, "pid": std::process::id(),
+            "clients": clients, "system": system, "page": self.page,
         }))
     }
 
@@ -231,13 +238,16 @@ impl Supervisor {
             let known: Vec<&str> = network.hosts().iter().map(|host| host.name.as_str()).collect();
             Exit::Usage.with_message(format!("no host {name}: there are {}", known.join(", ")))
         })?;
+        let http: Vec<_> =
+            self.cluster.nodes().iter().filter_map(|node| node.http_addr.as_deref()).collect();
         let us = std::process::id();
         Ok(json!({
             "user": format!("/proc/{us}/ns/user"), "mount": format!("/proc/{us}/ns/mnt"),
                 "network": network.hosts()[found].network.path(),
             "processes": format!("/proc/{}/ns/pid", self.cluster.holder()),
                 "endpoints": self.cluster.endpoints(),
-            "mark": self.cluster.mark(),
+            "mark": self.cluster.mark(), "http": http.join(","),
+            "is_held": self.cluster.is_held(found),
         }))
     }
 }

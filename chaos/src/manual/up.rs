@@ -20,6 +20,7 @@ pub(super) fn up(args: &UpArgs) -> Result<Exit, Failure> {
     let cannot = |what: &'static str| {
         move |error: std::io::Error| Exit::Io.with_message(format!("cannot {what}: {error}"))
     };
+    args.system.load()?;
     // Before it is made.
     programs::text(&std::path::absolute(&args.dir).map_err(cannot("find the directory"))?)?;
     std::fs::create_dir_all(&args.dir).map_err(cannot("make the directory"))?;
@@ -73,6 +74,9 @@ impl UpArgs {
         words.extend(self.net.map(|net| flag("net", show::backend(net).as_ref())));
         words.extend(self.seed.map(|seed| number("seed", seed)));
         words.extend(self.with.map(|pid| number("with", u64::from(pid))));
+        words.extend(self.system.system.iter().map(|path| flag("system", path.as_os_str())));
+        words.extend(self.system.set.iter().map(|setting| flag("set", setting.as_ref())));
+        words.extend(self.page.map(|page| flag("page", page.to_string().as_ref())));
         words.push("--".into());
         words.extend(self.run_args.iter().map(OsString::from));
         words

@@ -5,11 +5,15 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::workload::Workload;
+use crate::system::SystemArgs;
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct RunArgs {
-    /// A scenario file; options override it [default: the default scenario]
+    /// A name that `chaos scenarios` lists, or a file; options override it [default: the default
+    /// scenario]
     pub(crate) scenario: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) system: SystemArgs,
     /// Nodes of the cluster [default: 5]
     #[arg(long)]
     pub(crate) nodes: Option<usize>,
@@ -20,7 +24,7 @@ pub(crate) struct RunArgs {
     /// kill,restart,crash-loop,pause,partition,one-way,loss,reset]
     #[arg(long, value_delimiter = ',')]
     pub(crate) faults: Option<Vec<String>>,
-    /// The operations of the clients [default: mixed]
+    /// The operations of the clients [default: mixed; with --system, register]
     #[arg(long)]
     pub(crate) workload: Option<Workload>,
     /// Number of clients [default: 16]
@@ -40,6 +44,18 @@ pub(crate) struct RunArgs {
     pub(crate) kvnode: Option<PathBuf>,
     /// Another version of kvnode: each node switches between the two at every restart, and the
     /// level is pinned
-    #[arg(long, value_name = "KVNODE")]
+    #[arg(long, value_name = "KVNODE", conflicts_with = "system")]
     pub(crate) other_kvnode: Option<PathBuf>,
+}
+
+#[derive(Args)]
+pub(crate) struct ReplayArgs {
+    /// The directory of the run.
+    pub(crate) run: PathBuf,
+    /// The directory for the records of runs.
+    #[arg(long, default_value = "runs")]
+    pub(crate) out: PathBuf,
+    /// The kvnode program [default: the one of that run]
+    #[arg(long)]
+    pub(crate) kvnode: Option<PathBuf>,
 }

@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::exit::{Exit, Failure};
 
 /// The file with the history of the clients.
-const HISTORY: &str = "history.jsonl";
+pub(crate) const HISTORY: &str = "history.jsonl";
 
 /// The error for a failed write.
 pub(crate) fn cannot_write(place: &Path, error: &io::Error) -> Failure {
@@ -58,6 +58,12 @@ impl Artifacts {
         let fresh = out.join(format!(".latest-{name}"));
         std::os::unix::fs::symlink(&name, &fresh)?;
         fs::rename(&fresh, out.join("latest"))?;
+        Artifacts::create_in(dir)
+    }
+
+    /// Uses this directory itself.
+    pub(crate) fn create_in(dir: PathBuf) -> io::Result<Artifacts> {
+        fs::create_dir_all(&dir)?;
         let history = BufWriter::new(File::create(dir.join(HISTORY))?);
         Ok(Artifacts { dir, history })
     }

@@ -1,5 +1,5 @@
-//! The clients of a run. Each has its own thread and a real Clerk. They share one clock, and their
-//! calls go into one history.
+//! The clients of a run. Each has its own thread and a real Clerk, or a client program. They share
+//! one clock, and their calls go into one history.
 
 mod cached; // clients that read from memory
 mod locks; // clients that take locks
@@ -7,11 +7,11 @@ mod registry; // services that keep leases
 mod watcher; // a client that watches keys
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{
     Receiver, Sender, {self},
 };
+use std::sync::{Arc, Barrier};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -22,12 +22,15 @@ use fastrand::Rng;
 use super::events::{Event, EventKind};
 use super::history_stats::STALE_SINCE_NS;
 use super::perform::{Ended, now_ns, perform_ask, settle};
+use super::program::{Program, Programs};
 use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};
 
 /// The options of all clients of a run.
 #[derive(Clone)]
 pub(crate) struct ClientOptions {
     pub(crate) workload: Workload,
+    /// The clients of a system file; `None`: clerks.
+    pub(crate) programs: Option<Programs>,
     /// `HOST:PORT` of every node.
     pub(crate) endpoints: Vec<String>,
     pub(crate) clients: usize,
@@ -59,12 +62,14 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Starts a thread for each.
+    /// Starts a thread for each. Client programs may be slow to start, so it waits until each has
+    /// finished a first read.
     pub(crate) fn start(options: &ClientOptions) -> io::Result<Clients> {
         let (sender, ops) = mpsc::channel();
         let (event_sender, events) = mpsc::channel();
         let (stop, settled) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let rotation = Arc::new(Rotation::default());
+        let started = Arc::new(Barrier::new(options.clients + 1));
         let mut threads = Vec::new();
         for number in 0..options.clients {
             let client = Client {
@@ -80,9 +85,11 @@ impl Clients {
                 due: None,
                 unsettled: Vec::new(),
             };
-            let name = format!("client {number}");
-            threads.push(std::thread::Builder::new().name(name).spawn(move || client.work())?);
+            let (name, started) = (format!("client {number}"), Arc::clone(&started));
+            threads
+                .push(std::thread::Builder::new().name(name).spawn(move || client.work(&started))?);
         }
+        started.wait();
         Ok(Clients { threads, stop, settled, ops, events })
     }
 
@@ -150,16 +157,30 @@ fn leader_among(endpoints: &[String]) -> Option<String> {
 }
 
 impl Client {
-    fn work(mut self) {
-        if let Err(error) = self.try_work() {
+    fn work(mut self, started: &Barrier) {
+        let program = self.prepare();
+        started.wait();
+        let outcome = program.and_then(|program| match program {
+            Some(program) => self.drive(program),
+            None => self.try_work(),
+        });
+        if let Err(error) = outcome {
             // an error means that the run is over
             let _ = self.ops.send(Err(format!("client {}: {error}", self.number)));
         }
     }
 
-    fn try_work(&mut self) -> Result<(), String> {
+    /// Moves this thread to its host, and starts its program, if it has one.
+    fn prepare(&self) -> Result<Option<Program>, String> {
         (self.options.enter)(self.number)
             .map_err(|error| format!("cannot enter the clients' network namespace: {error}"))?;
+        let Some(programs) = &self.options.programs else { return Ok(None) };
+        let mut program = programs.client(self.number);
+        self.send(program.perform("first", checker::Call::Get { key: b"first".into() }))?;
+        Ok(Some(program))
+    }
+
+    fn try_work(&mut self) -> Result<(), String> {
         // With leases and locks every fourth client watches, two use them, and one reads and writes
         // other keys.
         match (self.options.workload, self.number % 4) {
@@ -201,6 +222,20 @@ impl Client {
             } else {
                 self.send(unsettled.op)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Makes the calls through the client program of a system file.
+    fn drive(&mut self, mut program: Program) -> Result<(), String> {
+        while self.wait_until_due() {
+            let op = program.perform(&self.name(), self.script.next().call);
+            match &op.outcome {
+                Outcome::Ok(answer) => self.script.learn(&op.call, answer, &[]),
+                Outcome::Unknown => self.incarnation += 1,
+                Outcome::Fail => {}
+            }
+            self.send(op)?;
         }
         Ok(())
     }

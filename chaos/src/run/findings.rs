@@ -36,5 +36,5 @@ pub(crate) fn bugs(nodes: &[Node]) -> Vec<String> {
             .find(|line| line.contains("this is a bug"))
             .map(|line| format!("{}: {line}", node.name))
     };
-    nodes.iter().filter_map(bug).collect()
+    nodes.iter().filter(|node| node.is_kvnode()).filter_map(bug).collect()
 }

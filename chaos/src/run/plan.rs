@@ -6,6 +6,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use serde::Serialize;
 use serde::ser::SerializeStruct as _;
+use sim::names;
 
 use crate::fault::{Fault, ProcessFault};
 use crate::host::network::Backend;
@@ -48,25 +49,25 @@ pub(crate) struct Kind {
 }
 
 /// In the order of the help.
-pub(crate) const KINDS: [Kind; 22] = [
+pub(crate) const KINDS: [Kind; 24] = [
     Kind {
-        name: "kill",
+        name: names::KILL,
         forms: &["kill leader", "kill leader", "kill follower", "kill minority", "kill all"],
         alone: true,
     },
     Kind {
-        name: "restart",
+        name: names::RESTART,
         forms: &["restart leader", "restart one", "restart all", "restart all"],
         alone: true,
     },
-    Kind { name: "crash-loop", forms: &["crash-loop one", "crash-loop leader"], alone: true },
+    Kind { name: names::CRASH_LOOP, forms: &["crash-loop one", "crash-loop leader"], alone: true },
     Kind {
-        name: "pause",
+        name: names::PAUSE,
         forms: &["pause leader", "pause leader", "pause follower", "pause minority"],
         alone: false,
     },
     Kind {
-        name: "partition",
+        name: names::PARTITION,
         forms: &[
             "partition leader",
             "partition halves",
@@ -78,48 +79,72 @@ pub(crate) const KINDS: [Kind; 22] = [
         alone: false,
     },
     Kind {
-        name: "one-way",
+        name: names::ONE_WAY,
         forms: &["one-way leader follower", "one-way follower leader"],
         alone: false,
     },
-    Kind { name: "loss", forms: &["loss 5% all", "loss 30% one", "loss 100% c1"], alone: false },
-    Kind { name: "reset", forms: &["reset one", "reset leader"], alone: false },
-    Kind { name: "delay", forms: &["delay 20ms all", "delay 100ms one"], alone: false },
-    Kind { name: "jitter", forms: &["jitter 30ms all"], alone: false },
-    Kind { name: "reorder", forms: &["reorder 10% all"], alone: false },
-    Kind { name: "duplicate", forms: &["duplicate 10% all"], alone: false },
-    Kind { name: "rate", forms: &["rate 128KiB one"], alone: false },
     Kind {
-        name: "truncate",
+        name: names::LOSS,
+        forms: &["loss 5% all", "loss 30% one", "loss 100% c1"],
+        alone: false,
+    },
+    Kind { name: names::RESET, forms: &["reset one", "reset leader"], alone: false },
+    Kind { name: names::DELAY, forms: &["delay 20ms all", "delay 100ms one"], alone: false },
+    Kind { name: names::JITTER, forms: &["jitter 30ms all"], alone: false },
+    Kind { name: names::REORDER, forms: &["reorder 10% all"], alone: false },
+    Kind { name: names::DUPLICATE, forms: &["duplicate 10% all"], alone: false },
+    Kind { name: names::RATE, forms: &["rate 128KiB one"], alone: false },
+    Kind {
+        name: names::TRUNCATE,
         forms: &["truncate follower", "truncate leader", "truncate one 20000"],
         alone: true,
     },
-    Kind { name: "flip", forms: &["flip follower", "flip leader"], alone: true },
-    Kind { name: "disk-full", forms: &["disk-full one", "disk-full leader"], alone: true },
-    Kind { name: "wipe", forms: &["wipe follower"], alone: true },
-    Kind { name: "move", forms: &["move leader", "move minority", "move all"], alone: true },
+    Kind { name: names::FLIP, forms: &["flip follower", "flip leader"], alone: true },
+    Kind { name: names::DISK_FULL, forms: &["disk-full one", "disk-full leader"], alone: true },
+    Kind { name: names::WIPE, forms: &["wipe follower"], alone: true },
+    Kind { name: names::MOVE, forms: &["move leader", "move minority", "move all"], alone: true },
     Kind {
-        name: "replace",
+        name: names::REPLACE,
         forms: &["replace leader", "replace follower", "replace minority"],
         alone: true,
     },
     Kind {
-        name: "remove",
+        name: names::REMOVE,
         forms: &["remove leader", "remove follower", "remove minority"],
         alone: true,
     },
     // Any other node may lack acknowledged writes.
-    Kind { name: "recover", forms: &["recover leader"], alone: true },
-    Kind { name: "transfer", forms: &["transfer"], alone: false },
+    Kind { name: names::RECOVER, forms: &["recover leader"], alone: true },
+    Kind { name: names::TRANSFER, forms: &[names::TRANSFER], alone: false },
+    Kind {
+        name: names::SLOW_DISK,
+        forms: &["slow-disk leader", "slow-disk majority 50ms"],
+        alone: true,
+    },
+    // No other rates: with them leases may rightly end early.
+    Kind {
+        name: names::CLOCK_SKEW,
+        forms: &["clock-skew leader +1h", "clock-skew one -1h"],
+        alone: true,
+    },
 ];
 
 /// The default kinds: faults of processes and connections that every host supports.
-pub(crate) const DEFAULT_KINDS: [&str; 8] =
-    ["kill", "restart", "crash-loop", "pause", "partition", "one-way", "loss", "reset"];
+pub(crate) const DEFAULT_KINDS: [&str; 8] = [
+    names::KILL,
+    names::RESTART,
+    names::CRASH_LOOP,
+    names::PAUSE,
+    names::PARTITION,
+    names::ONE_WAY,
+    names::LOSS,
+    names::RESET,
+];
 /// Stands for every kind that is possible in this cluster and on this host.
 pub(crate) const ALL: &str = "all";
 /// The kinds that a bridge and iptables do not support.
-const ONLY_WITH_TUN: [&str; 5] = ["delay", "jitter", "reorder", "duplicate", "rate"];
+const ONLY_WITH_TUN: [&str; 5] =
+    [names::DELAY, names::JITTER, names::REORDER, names::DUPLICATE, names::RATE];
 
 /// Replaces `all` by every kind that is possible in this cluster and on this host.
 pub(crate) fn named(names: Vec<String>, nodes: usize, backend: Backend) -> Vec<String> {

@@ -1,9 +1,11 @@
 //! The settings of a run: the defaults, overridden by a scenario file, overridden by options.
 
+use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use sim::names;
 
 use super::args::RunArgs;
 use super::plan::{
@@ -13,11 +15,40 @@ use super::workload::Workload;
 use crate::cluster::best_backend;
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
+use crate::host::{clock, programs};
+use crate::system::System;
+
+macro_rules! named {
+    ($($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!("../../scenarios/", $name, ".toml")))),*]
+    };
+}
+
+/// The name and the file of each built-in scenario.
+const NAMED: &[(&str, &str)] = named![
+    "partitions",
+    "stale-reads",
+    "lost-writes",
+    "failover",
+    "paused-leader",
+    "total-crash",
+    "partial-partitions",
+    "flaky-network",
+    "slow-disk",
+    "clock-jumps",
+    "bad-disks",
+    "membership"
+];
 
 /// All settings, complete before anything is started. Written to `run.json`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Scenario {
     pub(crate) name: String,
+    /// What it would expose.
+    pub(crate) about: String,
+    /// Whether the system can name its leader.
+    #[serde(skip)]
+    pub(crate) has_leader: bool,
     pub(crate) nodes: usize,
     /// How long clients make calls while faults are injected.
     #[serde(serialize_with = "as_words")]
@@ -38,10 +69,11 @@ pub(crate) struct Scenario {
 }
 
 /// A scenario file. Missing settings have their defaults.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
     name: Option<String>,
+    about: Option<String>,
     nodes: Option<usize>,
     time: Option<String>,
     workload: Option<Workload>,
@@ -54,7 +86,7 @@ struct File {
     node_args: Option<Vec<String>>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FileStep {
     at: String,
@@ -75,7 +107,7 @@ const TIME_MIN: Duration = Duration::from_secs(5);
 const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 impl Scenario {
-    pub(crate) fn new(args: &RunArgs) -> Result<Scenario, Failure> {
+    pub(crate) fn new(args: &RunArgs, system: Option<&System>) -> Result<Scenario, Failure> {
         let file = match &args.scenario {
             Some(path) => read(path)?,
             None => File::default(),
@@ -88,9 +120,12 @@ impl Scenario {
         } else {
             Vec::new()
         };
-        let workload = args.workload.or(file.workload).unwrap_or(Workload::Mixed);
+        let usual = if system.is_some() { Workload::Register } else { Workload::Mixed };
+        let workload = args.workload.or(file.workload).unwrap_or(usual);
         let named = args.faults.clone().or(file.faults).unwrap_or(drawn);
+        let named: Vec<String> = named.iter().map(|name| names::canonical(name).into()).collect();
         let mut faults = plan::named(named.clone(), nodes, best_backend());
+        faults.retain(|kind| named.contains(kind) || is_in_all(kind, system));
         if matches!(workload, Workload::Registry | Workload::Locks | Workload::Cached) {
             if named.iter().any(|name| name == "recover") || steps.iter().any(Step::recovers) {
                 let why = "it ends locks and caches, and renumbers keys";
@@ -103,6 +138,8 @@ impl Scenario {
         }
         let scenario = Scenario {
             name: file.name.unwrap_or_else(|| "default".into()),
+            about: file.about.unwrap_or_default(),
+            has_leader: system.is_none_or(|system| system.leader.is_some()),
             nodes,
             time: args.time.map_or_else(
                 || given(&file.time, Duration::from_secs(60)),
@@ -117,7 +154,63 @@ impl Scenario {
             node_args: file.node_args.unwrap_or_default(),
         };
         scenario.check()?;
+        system.map_or(Ok(()), |system| scenario.check_for(system))?;
         Ok(scenario)
+    }
+
+    /// The faults of a run with this seed.
+    pub(crate) fn plan(&self, seed: u64) -> Vec<Step> {
+        let mut steps = plan::draw(&self.faults, self.nodes, self.time, seed);
+        if !self.has_leader {
+            steps.iter_mut().for_each(|step| step.fault = step.fault.without_roles());
+        }
+        steps.extend(self.fault.clone());
+        steps.sort_by_key(|step| step.at);
+        steps
+    }
+
+    /// A scenario file with the same settings and these faults.
+    pub(crate) fn to_file(&self, steps: &[Step]) -> String {
+        let ms = |time: Duration| format!("{}ms", time.as_millis());
+        let step = |step: &Step| FileStep {
+            at: ms(step.at),
+            hold: ms(step.hold),
+            inject: step.fault.to_string(),
+        };
+        // A fault may have begun late.
+        let time = steps
+            .iter()
+            .map(|step| step.at + Duration::from_millis(100))
+            .fold(self.time, Duration::max);
+        let file = File {
+            name: Some(self.name.clone()),
+            about: Some(self.about.clone()),
+            nodes: Some(self.nodes),
+            time: Some(ms(time)),
+            workload: Some(self.workload),
+            clients: Some(self.clients),
+            rate: Some(self.rate),
+            timeout: Some(ms(self.timeout)),
+            faults: Some(Vec::new()),
+            fault: steps.iter().map(step).collect(),
+            node_args: Some(self.node_args.clone()),
+        };
+        toml::to_string(&file).expect("TOML can hold strings and small numbers")
+    }
+
+    fn check_for(&self, system: &System) -> Result<(), Failure> {
+        use Workload::{Append, Cas, Insert, Register};
+        if !matches!(self.workload, Register | Insert | Cas | Append) {
+            return Err(Exit::Usage.with_message(format!(
+                "the workload {} works only with kvraft: use register, insert, cas or append",
+                self.workload.name()
+            )));
+        }
+        if !self.node_args.is_empty() {
+            return Err(Exit::Usage.with_message("node_args are for kvnode: use --set instead"));
+        }
+        self.faults.iter().try_for_each(|kind| system.check_kind(kind))?;
+        self.fault.iter().try_for_each(|step| system.check(&step.fault))
     }
 
     fn check(&self) -> Result<(), Failure> {
@@ -180,11 +273,46 @@ impl Scenario {
     }
 }
 
+/// Whether `all` includes this kind: its tool must be installed, and be known to work for the
+/// system.
+fn is_in_all(kind: &str, system: Option<&System>) -> bool {
+    match kind {
+        names::SLOW_DISK => programs::tool("strace").is_some(),
+        names::CLOCK_SKEW => system.is_none() && clock::library().is_ok(),
+        _ => system.is_none_or(|system| system.check_kind(kind).is_ok()),
+    }
+}
+
+/// `chaos scenarios`: lists the built-in scenarios, or prints the file of one.
+pub(crate) fn scenarios(name: Option<&Path>) -> Result<Exit, Failure> {
+    let row = |(name, text): &(&str, &str)| {
+        let file: File = toml::from_str(text).expect("a test parses each");
+        [(*name).to_owned(), file.about.unwrap_or_default()]
+    };
+    let text = match name {
+        Some(name) => text_of(name)?,
+        None => text::table(&NAMED.iter().map(row).collect::<Vec<_>>()),
+    };
+    write!(std::io::stdout(), "{text}")?;
+    Ok(Exit::Passed)
+}
+
+/// The file at `path`, otherwise the built-in scenario of that name.
+fn text_of(path: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(path).or_else(|error| {
+        let named = NAMED.iter().find(|(name, _)| Path::new(name) == path);
+        named.map(|(_, text)| (*text).to_owned()).ok_or_else(|| {
+            Exit::Usage.with_message(format!(
+                "cannot read {}: {error}; `chaos scenarios` lists the built-in ones",
+                path.display()
+            ))
+        })
+    })
+}
+
 fn read(path: &Path) -> Result<File, Failure> {
-    let name = path.display();
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| Exit::Usage.with_message(format!("cannot read {name}: {error}")))?;
-    toml::from_str(&text).map_err(|error| Exit::Usage.with_message(format!("{name}: {error}")))
+    toml::from_str(&text_of(path)?)
+        .map_err(|error| Exit::Usage.with_message(format!("{}: {error}", path.display())))
 }
 
 fn step(step: &FileStep) -> Result<Step, Failure> {
@@ -218,7 +346,7 @@ mod tests {
             args: RunArgs,
         }
         let line: Line = clap::Parser::try_parse_from(line).map_err(|error| error.to_string())?;
-        Scenario::new(&line.args).map_err(|failure| failure.to_string())
+        Scenario::new(&line.args, None).map_err(|failure| failure.to_string())
     }
 
     #[test]
@@ -236,6 +364,18 @@ mod tests {
             (scenario.faults, scenario.workload, scenario.rate),
             (vec!["pause".to_owned()], Workload::Mixed, 2000)
         );
+    }
+
+    #[test]
+    fn every_named_scenario_is_valid_and_can_be_written_for_a_replay() {
+        for (name, text) in NAMED {
+            let named = scenario(text, &[]).expect(name);
+            assert!(named.name == *name && !named.about.is_empty());
+            let faults =
+                |steps: Vec<Step>| Vec::from_iter(steps.into_iter().map(|step| step.fault));
+            let again = scenario(&named.to_file(&named.plan(1)), &[]).expect(name);
+            assert_eq!(faults(again.plan(2)), faults(named.plan(1)));
+        }
     }
 
     #[test]
@@ -276,7 +416,7 @@ mod tests {
         with_message(
             "time = \"9s\"",
             &["--faults", &all],
-            "too short for 22 kinds of faults: use at least 12.9s",
+            "too short for 24 kinds of faults: use at least 13.8s",
         );
         with_message("nodes = 0", &[], "0 nodes");
         with_message("", &["--clients", "0"], "0 clients");

@@ -93,6 +93,8 @@ pub(crate) struct Result {
     reasons: Vec<String>,
     #[serde(skip)]
     exit: Exit,
+    #[serde(skip)]
+    pub(crate) judged: Verdict,
 }
 
 impl Result {
@@ -111,7 +113,7 @@ impl Result {
         let checked_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         let stats = HistoryStats::of(history);
         let Findings(mut reasons) = found;
-        match judged {
+        match &judged {
             Verdict::Linearizable => {}
             Verdict::Violation(violation) => {
                 reasons.insert(0, (Exit::Violation, violation.to_string()))
@@ -130,13 +132,7 @@ impl Result {
         reasons.sort_by_key(|(exit, _)| *exit as u8);
         let exit = reasons.first().map_or(Exit::Passed, |(exit, _)| *exit);
         Result {
-            verdict: match exit {
-                Exit::Passed => "passed",
-                Exit::Violation => "violation",
-                Exit::Unknown => "unknown",
-                Exit::Late => "late",
-                _ => "inconclusive",
-            },
+            verdict: exit.verdict(),
             exit_code: exit as u8,
             seed,
             operations: history.ops().len(),
@@ -147,6 +143,7 @@ impl Result {
             checked_ms,
             reasons: reasons.into_iter().map(|(_, why)| why).collect(),
             exit,
+            judged,
         }
     }
 
@@ -169,6 +166,20 @@ fn wrong_total(history: &History) -> Option<String> {
     })
 }
 
+/// Says so if too few reads or writes have succeeded for a verdict.
+pub(crate) fn too_few(workload: Workload, history: &History) -> Option<String> {
+    // Few calls of these workloads write.
+    let needed = if matches!(workload, Workload::Cached | Workload::Bank) { 1 } else { 10 };
+    let ok = history.ops().iter().filter(|op| matches!(op.outcome, checker::Outcome::Ok(_)));
+    let reads = ok.clone().filter(|op| op.call.is_read()).count();
+    let writes = ok.count() - reads;
+    (reads.min(writes) < needed).then(|| {
+        format!(
+            "only {reads} reads and {writes} writes succeeded: a verdict needs {needed} of each"
+        )
+    })
+}
+
 /// The reasons why the run has proved nothing, if there are any.
 fn vacuous(
     scenario: &Scenario,
@@ -181,10 +192,10 @@ fn vacuous(
     if stats.ok == 0 {
         why.push("no call succeeded".to_owned());
     }
-    if stats.contended_reads == 0 {
+    if stats.contended_reads == 0 && scenario.workload != Workload::Insert {
         why.push("no read was concurrent with a write of its key".to_owned());
     }
-    if plan::deposes(broken.steps) && leaders < 2 {
+    if scenario.has_leader && plan::deposes(broken.steps) && leaders < 2 {
         why.push("faults affected leaders, but no other leader was seen".to_owned());
     }
     if scenario.workload == Workload::Bank && stats.committed == 0 {
@@ -226,25 +237,13 @@ fn vacuous(
     why
 }
 
-/// An effect as text: `stopped_ms 2900, killed 1`.
-pub(crate) fn in_words(effect: &Effect) -> String {
-    let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(effect) else {
-        return String::new();
-    };
-    let words: Vec<String> = fields.iter().map(|(name, value)| format!("{name} {value}")).collect();
-    if words.is_empty() { "no effect".into() } else { words.join(", ") }
-}
-
 impl fmt::Display for Result {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for line in &self.faults {
             write!(
                 f,
                 "  {:<28} {:>3} x, {:>3} with effect: {}",
-                line.fault,
-                line.injected,
-                line.had_effect,
-                in_words(&line.effect)
+                line.fault, line.injected, line.had_effect, line.effect
             )?;
             match line.not_possible + line.not_begun {
                 0 => writeln!(f)?,
@@ -311,6 +310,8 @@ mod tests {
     fn scenario(faults: &[&str], steps: &[Step], workload: Workload) -> Scenario {
         Scenario {
             name: "test".into(),
+            about: String::new(),
+            has_leader: true,
             nodes: 3,
             time: Duration::from_secs(60),
             workload,

@@ -25,6 +25,8 @@ pub(crate) enum Workload {
     Append,
     /// Puts and reads.
     Register,
+    /// Puts of new keys, which are read only at the end: no acknowledged one may be missing.
+    Insert,
     /// Compare-and-swap against what was last seen, and reads.
     Cas,
     /// Every operation, on short and long keys and values.
@@ -53,6 +55,7 @@ impl Workload {
             Workload::Session => Duration::from_millis(400),
             Workload::Append
             | Workload::Register
+            | Workload::Insert
             | Workload::Cas
             | Workload::Mixed
             | Workload::Bank
@@ -74,6 +77,7 @@ impl Workload {
             Workload::Mixed | Workload::Bank => rng.bool(),
             Workload::Append
             | Workload::Register
+            | Workload::Insert
             | Workload::Cas
             | Workload::Registry
             | Workload::Locks
@@ -148,6 +152,8 @@ impl Script {
         rotation: Arc<Rotation>,
     ) -> Script {
         let rng = Rng::with_seed(seed ^ (client as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        // The first word computes a table, which must not look like a gap in the history.
+        word("", 100);
         Script { workload, client, rng, rotation, writes: 0, seen: BTreeMap::new() }
     }
 
@@ -244,6 +250,10 @@ impl Script {
             Workload::Register | Workload::Registry | Workload::Locks => {
                 let key = format!("r{slot}").into_bytes();
                 if is_write { Call::Put { key, value: self.value() } } else { Call::Get { key } }
+            }
+            Workload::Insert => {
+                let key = format!("k{}-{}", self.client, self.writes).into_bytes();
+                Call::Put { key, value: self.value() }
             }
             Workload::Cas => {
                 let key = format!("x{slot}").into_bytes();

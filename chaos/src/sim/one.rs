@@ -1,9 +1,10 @@
 //! Runs a single seed and prints a line per simulated second with a column per node, or every
 //! event. Then the run is repeated without output, and must be equal.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 
-use sim::{Keep, NodeView, Report, Run};
+use sim::{Keep, NodeView, Plan, Report, Run};
 
 use crate::cli::SimArgs;
 use crate::exit::{Exit, Failure};
@@ -28,10 +29,14 @@ pub(crate) fn run(
         run.keep_events(Keep::All);
     } else {
         writeln!(out, "{}", NodeView::LEGEND)?;
-        let names: Vec<String> = (1..=recipe.node_count).map(|node| format!("n{node}")).collect();
+        let names: Vec<String> = (1..=recipe.node_count)
+            .map(|node| format!("n{node}"))
+            .chain(["faults".into()])
+            .collect();
         writeln!(out, "{}", columns("s", &names))?;
     }
     let ended = loop {
+        let from_us = run.now_us();
         let advanced = run.advance(SECOND_US);
         if trace {
             run.take_events().iter().try_for_each(|event| writeln!(out, "{event}"))?;
@@ -40,6 +45,7 @@ pub(crate) fn run(
                 .nodes()
                 .iter()
                 .map(|node| node.map_or("-".into(), |node| node.to_string()))
+                .chain([faults_between(&plan, from_us, run.now_us())])
                 .collect();
             writeln!(out, "{}", columns(&format!("{:.1}", run.now_us() as f64 / 1e6), &nodes))?;
         }
@@ -71,6 +77,14 @@ pub(crate) fn run(
         }
         Err(failure) => tell(&failure, recipe, args.shrink, interrupt, out),
     }
+}
+
+/// The kinds of the faults that the plan has in this time.
+fn faults_between(plan: &Plan, from_us: u64, to_us: u64) -> String {
+    let active =
+        super::records::spans(plan).filter(|(_, span)| span.start <= to_us && from_us < span.end);
+    let kinds: BTreeSet<&str> = active.map(|(fault, _)| fault.kind().name()).collect();
+    Vec::from_iter(kinds).join(",")
 }
 
 fn summary(

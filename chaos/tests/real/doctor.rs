@@ -28,6 +28,8 @@ fn doctor_prints_every_feature_and_what_is_missing_without_it() {
         "netem",
         "tbf",
         "tmpfs",
+        "strace",
+        "libfaketime",
         "kvnode",
     ];
     assert_eq!(names, expected);

@@ -1,6 +1,7 @@
 //! Tests of `chaos` with real processes: every fault has the effect of its name on the nodes and
 //! clients, and nothing is left behind. One program, so that it is linked once.
 
+mod applications; // faults of commands on client hosts, and the status page
 mod cleanup; // nothing is left after a kill at any moment
 mod damage; // faults of processes and their files
 mod docs; // the examples of the documentation
@@ -13,4 +14,6 @@ mod manual; // `chaos up`, `exec`, `status` and `down`
 mod ordinary; // without root
 mod run; // `chaos run`
 mod services; // nodes that are systemd services
+mod systems; // other systems than kvraft
+mod time; // slow disks and wrong clocks
 mod up; // a cluster for a test

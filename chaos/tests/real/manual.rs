@@ -75,7 +75,8 @@ fn invalid_commands_are_refused_and_inject_no_fault() {
     let up = Up::start(3);
     up.chaos(&["inject", "explode", "n1"]).expect_code(64).expect_output(&["no fault explode"]);
     up.chaos(&["inject", "kill", "n9"]).expect_code(64).expect_output(&["no host n9"]);
-    up.chaos(&["inject", "kill", "c1"]).expect_code(64).expect_output(&["runs no node"]);
+    up.chaos(&["inject", "wipe", "c1"]).expect_code(64).expect_output(&["runs no node"]);
+    up.chaos(&["inject", "kill", "c1"]).expect_code(4).expect_output(&["nothing runs on c1"]);
     // of three, each has two neighbours
     up.chaos(&["inject", "partition", "ring"]).expect_code(64).expect_output(&["affects no link"]);
     up.chaos(&["heal", "7"]).expect_code(64).expect_output(&["no fault 7"]);

@@ -23,7 +23,7 @@ fn run(out: &Path, flags: &[&str]) -> CommandOutput {
 
 /// A machine that stalls can use up the few seconds of a run. So an attempt that lacks evidence
 /// says what is missing, and is repeated twice at most.
-fn with_evidence<T>(attempt: impl Fn() -> Result<T, String>) -> T {
+pub(crate) fn with_evidence<T>(attempt: impl Fn() -> Result<T, String>) -> T {
     let found = (0..2).find_map(|_| attempt().inspect_err(|missing| host::repeated(missing)).ok());
     found.unwrap_or_else(|| {
         attempt()
@@ -54,12 +54,12 @@ fn faults_of(result: &Value) -> impl Iterator<Item = &Value> {
     result["faults"].as_array().expect("a list").iter()
 }
 
-fn result(out: &Path) -> Value {
+pub(crate) fn result(out: &Path) -> Value {
     let text = std::fs::read_to_string(out.join("latest/result.json")).expect("result.json");
     serde_json::from_str(&text).expect("JSON")
 }
 
-fn lines(out: &Path, name: &str) -> Vec<Value> {
+pub(crate) fn lines(out: &Path, name: &str) -> Vec<Value> {
     let text = std::fs::read_to_string(out.join("latest").join(name)).expect(name);
     text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
@@ -123,6 +123,26 @@ fn a_run_injects_its_planned_faults_and_keeps_the_history() {
     );
     let log = std::fs::read_to_string(out.join("latest/n1.log")).expect("the log of n1");
     assert!(!log.is_empty());
+    // The page has a row for each fault, and can be made again from the records.
+    let latest = out.join("latest");
+    let page = || std::fs::read_to_string(latest.join("report.html")).expect("a page");
+    let first = page();
+    assert!(first.contains(">Passed<") && first.matches("id=\"fault-").count() == plan.len() + 1);
+    std::fs::remove_file(latest.join("report.html")).expect("it exists");
+    for (command, words) in [("report", "NO WRITE"), ("check", "linearizable")] {
+        let ran = CommandOutput::run(chaos(&[command, latest.to_str().expect("text")]), b"")
+            .expect_code(0);
+        assert!(String::from_utf8_lossy(&ran.stdout).contains(words), "{ran}");
+    }
+    assert!(page() == first);
+}
+
+#[test]
+fn no_read_is_stale_while_the_leader_is_cut_off() {
+    if lacks("no_read_is_stale_while_the_leader_is_cut_off") {
+        return;
+    }
+    expect_pass(unique::directory().path(), &["stale-reads", "--time=5s"]);
 }
 
 #[test]

@@ -8,9 +8,11 @@ use std::sync::Mutex;
 use crate::succeeds;
 
 /// Each program that a probe needs, and its Debian package.
-const PACKAGES: [(&str, &str); 15] = [
+const PACKAGES: [(&str, &str); 18] = [
     ("chromium", "chromium"),
     ("curl", "curl"),
+    ("etcd", "etcd-server"),
+    ("faketime", "faketime"),
     ("haproxy", "haproxy"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
@@ -18,6 +20,7 @@ const PACKAGES: [(&str, &str); 15] = [
     ("node", "nodejs"),
     ("openssl", "openssl"),
     ("prometheus", "prometheus"),
+    ("redis-server", "redis-server"),
     ("script", "bsdutils"),
     ("setpriv", "util-linux"),
     ("strace", "strace"),
@@ -53,6 +56,8 @@ fn probe(facility: &str) -> Option<&'static str> {
             succeeds(CONTAINERS),
         ),
         "curl" => ("curl", succeeds("curl --version")),
+        "etcd" => ("etcd, curl and python3", succeeds("etcd --version; curl -V; python3 -V")),
+        "faketime" => ("faketime", succeeds("faketime -f +1 date")),
         "files" => ("a limit of 5,000 open files (ulimit -Hn)", succeeds("ulimit -Sn 5000")),
         "iptables" => ("root and iptables", succeeds("iptables -w -S")),
         "ipv6" => ("IPv6 on loopback", TcpListener::bind("[::1]:0").is_ok()),
@@ -71,6 +76,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         ),
         "promtool" => ("promtool", succeeds("promtool --version")),
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
+        "redis" => ("Redis and python3", succeeds("redis-server -v; redis-cli -v; python3 -V")),
         "systemd" => (
             "root, systemd, dpkg, iproute2, overlayfs and writable control groups",
             succeeds(SYSTEMD),

@@ -1,0 +1,186 @@
+//! Jepsen's histories of registers: maps with `:process`, `:type`, `:f`, `:value` and, optionally,
+//! `:time`, one after the other or in a vector.
+
+use std::collections::BTreeMap;
+
+use checker::{Answer, Call, History, Op};
+use clojure_reader::edn::{self, Edn};
+
+use crate::report::records::FaultSpan;
+
+/// The time between two events without `:time`.
+const STEP_NS: u64 = 1_000_000;
+
+/// Whether a text that begins like this is EDN rather than JSON.
+pub(super) fn is_edn(start: &[u8]) -> bool {
+    let mut marks =
+        start.iter().filter(|byte| !byte.is_ascii_whitespace() && !b"[({".contains(byte));
+    matches!(marks.next(), Some(b':' | b'#' | b';'))
+}
+
+/// Reads a history, and adds what its nemesis did to `faults`. An error names its line.
+pub(super) fn read(text: &str, faults: &mut Vec<FaultSpan>) -> Result<History, String> {
+    let at = |rest: &str, why: String| {
+        format!("line {}: {why}", text[..text.len() - rest.len()].matches('\n').count() + 1)
+    };
+    let (mut rest, mut events) = (skip(text), Vec::new());
+    while !rest.is_empty() {
+        let (event, after) =
+            edn::read(rest).map_err(|error| at(rest, format!("not EDN: {:?}", error.code)))?;
+        events.push((rest, event));
+        rest = skip(after);
+    }
+    // With independent keys every value is `[key value]`, also that of a read that has not
+    // returned.
+    let has_keys = events.iter().any(|(_, event)| {
+        match (word(event, "type"), word(event, "f"), pair(field(event, "value"))) {
+            ("invoke", "read", Ok((_, value))) => *value == Edn::Nil,
+            _ => false,
+        }
+    }) || events.iter().any(|(_, event)| {
+        word(event, "f") == "cas"
+            && pair(field(event, "value")).is_ok_and(|(key, swap)| {
+                *key != Edn::Nil && pair(key).is_err() && pair(swap).is_ok()
+            })
+    });
+    let mut reader = Reader { has_keys, ..Reader::default() };
+    for (place, event) in &events {
+        reader.add(event, faults).map_err(|why| at(place, why))?;
+    }
+    for op in reader.pending.into_values() {
+        reader.history.push(op).map_err(|error| error.to_string())?;
+    }
+    Ok(reader.history)
+}
+
+/// Skips blanks, comments, and the brackets around all events.
+fn skip(mut text: &str) -> &str {
+    loop {
+        text = text.trim_start_matches(|it: char| it.is_whitespace() || ",[]()".contains(it));
+        if !text.starts_with(';') {
+            return text;
+        }
+        text = text.split_once('\n').map_or("", |(_, rest)| rest);
+    }
+}
+
+#[derive(Default)]
+struct Reader {
+    has_keys: bool,
+    now_ns: u64,
+    /// The call that each process waits for.
+    pending: BTreeMap<String, Op>,
+    history: History,
+}
+
+impl Reader {
+    fn add(&mut self, event: &Edn<'_>, faults: &mut Vec<FaultSpan>) -> Result<(), String> {
+        // The order of the events counts, as in Jepsen, even where their times disagree.
+        self.now_ns = match field(event, "time") {
+            Edn::Int(time) => u64::try_from(*time).unwrap_or(0).max(self.now_ns + 1),
+            _ => self.now_ns + STEP_NS,
+        };
+        if word(event, "process") == "nemesis" {
+            self.nemesis(word(event, "f"), faults);
+            return Ok(());
+        }
+        let process =
+            text(field(event, "process")).ok_or("an event must be a map with :process")?;
+        let kind = word(event, "type");
+        if kind == "invoke" {
+            let op = Op::new(process.as_str(), self.call(event)?, self.now_ns);
+            let earlier = self.pending.insert(process, op);
+            return earlier
+                .map_or(Ok(()), |op| Err(format!("process {} has a call open", op.client)));
+        }
+        let op = self
+            .pending
+            .remove(&process)
+            .ok_or_else(|| format!("process {process} has no :invoke before this"))?;
+        let op = match (kind, &op.call) {
+            ("ok", Call::Get { .. }) => {
+                op.ok(self.now_ns, Answer::Value(bytes(self.operand(event)?.1)))
+            }
+            ("ok", Call::Cas { .. }) => op.ok(self.now_ns, Answer::Flag(true)),
+            ("ok", _) => op.ok(self.now_ns, Answer::Done),
+            ("fail", _) => op.fail(self.now_ns),
+            ("info", _) => op,
+            _ => return Err(":type must be :invoke, :ok, :fail or :info".into()),
+        };
+        self.history.push(op).map_err(|error| error.to_string())
+    }
+
+    /// The key and the value of an event.
+    fn operand<'a>(&self, event: &'a Edn<'a>) -> Result<(Vec<u8>, &'a Edn<'a>), String> {
+        let value = field(event, "value");
+        if !self.has_keys {
+            return Ok((b"register".into(), value));
+        }
+        pair(value).map(|(key, value)| (key.to_string().into(), value))
+    }
+
+    fn call(&self, event: &Edn<'_>) -> Result<Call, String> {
+        let (key, value) = self.operand(event)?;
+        Ok(match (word(event, "f"), bytes(value)) {
+            ("read", _) => Call::Get { key },
+            ("write", Some(value)) => Call::Put { key, value },
+            ("write", None) => Call::Delete { key },
+            ("cas", _) => {
+                let (old, new) = pair(value)?;
+                Call::Cas {
+                    key,
+                    expect: bytes(old),
+                    value: bytes(new).ok_or("a :cas cannot write nil")?,
+                }
+            }
+            _ => {
+                return Err(format!(
+                    ":f is {}, but a register has only :read, :write and :cas",
+                    field(event, "f")
+                ));
+            }
+        })
+    }
+
+    /// A nemesis logs each action twice. By convention its name tells whether it ends faults.
+    fn nemesis(&self, action: &str, faults: &mut Vec<FaultSpan>) {
+        let mut active = faults.iter_mut().filter(|fault| fault.to_ns == u64::MAX);
+        if ["stop", "heal", "resume"].iter().any(|word| action.starts_with(word)) {
+            active.for_each(|fault| fault.to_ns = self.now_ns);
+        } else if !active.any(|fault| fault.name == action) {
+            faults.push(FaultSpan {
+                name: action.into(),
+                from_ns: self.now_ns,
+                to_ns: u64::MAX,
+                ..FaultSpan::default()
+            });
+        }
+    }
+}
+
+fn field<'a>(event: &'a Edn<'a>, name: &'static str) -> &'a Edn<'a> {
+    static NIL: Edn<'static> = Edn::Nil;
+    let event = if let Edn::Tagged(_, record) = event { record } else { event };
+    let Edn::Map(fields) = event else { return &NIL };
+    fields.get(&Edn::Key(name.into())).unwrap_or(&NIL)
+}
+
+/// The keyword in a field, without its colon; empty if there is none.
+fn word<'a>(event: &'a Edn<'a>, name: &'static str) -> &'a str {
+    if let Edn::Key(word) = field(event, name) { word } else { "" }
+}
+
+fn pair<'a>(value: &'a Edn<'a>) -> Result<(&'a Edn<'a>, &'a Edn<'a>), String> {
+    match value {
+        Edn::Vector(items) | Edn::List(items) if items.len() == 2 => Ok((&items[0], &items[1])),
+        _ => Err(format!("expected a pair such as [1 2], found {value}")),
+    }
+}
+
+fn text(value: &Edn<'_>) -> Option<String> {
+    (*value != Edn::Nil).then(|| value.to_string())
+}
+
+fn bytes(value: &Edn<'_>) -> Option<Vec<u8>> {
+    text(value).map(String::into_bytes)
+}

@@ -1,0 +1,214 @@
+//! The health of a cluster and its leader, in the same terms for every system.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clerk::{Driver, Options, Overview};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+
+use super::{LOOK, cannot_ask};
+use crate::exit::Failure;
+use crate::host::processes::Processes;
+use crate::host::world::NetNs;
+use crate::system::{Deployment, Script};
+
+/// The time limit of the commands `probe` and `leader`.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// When one node has said whether it leads, the others get as long again, and this. Otherwise a
+/// paused node would hide a new leader for seconds.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
+/// The part of a command's output that is read.
+const OUTPUT_LEN_MAX: u64 = 1000;
+pub(crate) const HEALTHY: &str = "healthy";
+
+pub(crate) struct Health {
+    /// [`HEALTHY`], or a word for what is wrong.
+    pub(crate) verdict: &'static str,
+    pub(crate) headline: String,
+    pub(crate) leader: Option<String>,
+    pub(crate) nodes: Vec<NodeHealth>,
+}
+
+pub(crate) struct NodeHealth {
+    pub(crate) role: Option<String>,
+    pub(crate) term: Option<u64>,
+    pub(crate) applied_index: Option<u64>,
+}
+
+/// Asks the nodes from our own host, whose links have no faults.
+#[derive(Clone)]
+pub(crate) enum Monitor {
+    Kvraft { endpoints: Vec<String> },
+    Other(Runner),
+}
+
+/// Starts the commands of a system file.
+#[derive(Clone)]
+pub(crate) struct Runner {
+    pub(crate) deployment: Arc<Deployment>,
+    pub(crate) processes: Processes,
+}
+
+impl Monitor {
+    /// The name of the leader and its term, which is 0 in a system without terms.
+    pub(crate) fn leader(&self) -> Option<(String, u64)> {
+        match self {
+            Monitor::Kvraft { endpoints } => {
+                let overview = driver(endpoints).ok()?.overview().ok()?;
+                Some((overview.name_of(overview.leader?), overview.term()?.0))
+            }
+            Monitor::Other(runner) => {
+                let Deployment { system, nodes, .. } = &*runner.deployment;
+                let answers = runner.ask_all(system.leader.as_ref()?, STRAGGLER_WAIT);
+                let claims = nodes.iter().zip(answers).filter_map(|((name, _), answer)| {
+                    Some((name.clone(), answer.ok()?.parse().unwrap_or(0)))
+                });
+                claims.max_by_key(|(_, term)| *term)
+            }
+        }
+    }
+
+    pub(crate) fn health(&self) -> Result<Health, Failure> {
+        match self {
+            Monitor::Kvraft { endpoints } => {
+                Ok(Health::of_kvraft(&driver(endpoints)?.health().map_err(cannot_ask)?, endpoints))
+            }
+            Monitor::Other(runner) => {
+                let probes = runner.ask_all(&runner.deployment.system.probe, TIMEOUT);
+                Ok(Health::of_other(&runner.deployment, &probes, self.leader()))
+            }
+        }
+    }
+}
+
+/// Always a new one: `recover` may have made another cluster, which refuses an old clerk.
+fn driver(endpoints: &[String]) -> Result<Driver, Failure> {
+    Driver::new(endpoints, Options { timeout: super::STATUS_TIMEOUT, ..Options::default() })
+        .map_err(cannot_ask)
+}
+
+impl Health {
+    fn of_kvraft(overview: &Overview, endpoints: &[String]) -> Health {
+        let node = |address: &String| {
+            let row = overview.rows.iter().find(|row| row.address == *address);
+            let status = row.and_then(|row| row.status());
+            NodeHealth {
+                role: row.map(|row| row.role().to_string()),
+                term: status.map(|status| status.term.0),
+                applied_index: status.map(|status| status.applied_index.0),
+            }
+        };
+        Health {
+            verdict: overview.verdict.name(),
+            headline: overview.headline(),
+            leader: overview.leader.map(|id| overview.name_of(id)),
+            nodes: endpoints.iter().map(node).collect(),
+        }
+    }
+
+    fn of_other(
+        deployment: &Deployment,
+        probes: &[Result<String, String>],
+        leader: Option<(String, u64)>,
+    ) -> Health {
+        let (mut problem, mut nodes) = (None, Vec::new());
+        for ((name, _), probe) in deployment.nodes.iter().zip(probes) {
+            let term = leader.as_ref().filter(|leader| leader.0 == *name).map(|leader| leader.1);
+            if let Err(why) = probe {
+                problem.get_or_insert(format!("; the probe of {name} {why}"));
+            }
+            let role = match (term, probe) {
+                (Some(_), _) => "leader",
+                (_, Ok(_)) => "ready",
+                (_, Err(_)) => "not ready",
+            };
+            nodes.push(NodeHealth { role: Some(role.into()), term, applied_index: None });
+        }
+        if deployment.system.leader.is_some() && leader.is_none() {
+            problem.get_or_insert("; the command `leader` succeeds for none".into());
+        }
+        let verdict = if problem.is_none() { HEALTHY } else { "degraded" };
+        let (ready, problem) = (probes.iter().flatten().count(), problem.unwrap_or_default());
+        let headline = format!("{verdict}: {ready}/{} nodes are ready{problem}", nodes.len());
+        Health { verdict, headline, leader: leader.map(|leader| leader.0), nodes }
+    }
+}
+
+impl Runner {
+    /// Runs a script for all nodes at once, on the host of this thread.
+    fn ask_all(&self, script: &Script, straggler_wait: Duration) -> Vec<Result<String, String>> {
+        let start = |node| {
+            Job::start(&self.processes, &NetNs::current()?, self.deployment.command(script, node))
+        };
+        let began = Instant::now();
+        let mut jobs: Vec<_> = (0..self.deployment.nodes.len()).map(start).collect();
+        let runs = |job: &mut Job| matches!(job.group.0.try_wait(), Ok(None));
+        while began.elapsed() < TIMEOUT && jobs.iter_mut().flatten().all(runs) {
+            // sleeps because the system has no wait for a child with a deadline
+            std::thread::sleep(LOOK);
+        }
+        let deadline = began + TIMEOUT.min(2 * began.elapsed() + straggler_wait);
+        jobs.into_iter()
+            .map(|job| job.map_err(|error| format!("cannot start: {error}"))?.finish(deadline))
+            .collect()
+    }
+}
+
+/// The leader of a process group. Dropping it kills the group.
+pub(crate) struct ProcessGroup(pub(crate) Child);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // it may be empty
+        let _ = killpg(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGKILL);
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// A command that must end soon.
+pub(super) struct Job {
+    group: ProcessGroup,
+    stdout: File,
+    stderr: File,
+}
+
+impl Job {
+    pub(super) fn start(
+        processes: &Processes,
+        network: &NetNs,
+        mut command: Command,
+    ) -> io::Result<Job> {
+        let (stdout, stderr) = (tempfile::tempfile()?, tempfile::tempfile()?);
+        command.stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
+        Ok(Job { group: ProcessGroup(processes.spawn(network, command)?), stdout, stderr })
+    }
+
+    /// Returns its output, or says how it failed.
+    pub(super) fn finish(mut self, deadline: Instant) -> Result<String, String> {
+        let read = |mut file: &File| {
+            let mut bytes = Vec::new();
+            let _ = file.rewind().and_then(|()| file.take(OUTPUT_LEN_MAX).read_to_end(&mut bytes));
+            String::from_utf8_lossy(&bytes).trim().to_owned()
+        };
+        loop {
+            match self.group.0.try_wait().map_err(|error| error.to_string())? {
+                Some(status) if status.success() => return Ok(read(&self.stdout)),
+                Some(status) => {
+                    let why = format!(
+                        "ended with {}: {}",
+                        launcher::describe_exit(status),
+                        read(&self.stderr)
+                    );
+                    return Err(why.trim_end_matches(": ").into());
+                }
+                None if Instant::now() > deadline => return Err("did not end in time".into()),
+                // sleeps because the system has no wait for a child with a deadline
+                None => std::thread::sleep(LOOK),
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Wrong clocks for processes, with libfaketime. A process must load it when it starts.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::UNIX_EPOCH;
+
+use nix::mount::{MsFlags, mount};
+
+const LIBRARY: &str = "libfaketimeMT.so.1";
+const SHARED_MEMORY: &str = "/dev/shm";
+
+/// The clock with which a process starts.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Clock {
+    Real,
+    /// The wall clock is off by the offset in this file: see [`set_offset`].
+    Adjustable(PathBuf),
+    /// All clocks run at this multiple of their speed.
+    Rate(f64),
+}
+
+impl Clock {
+    /// Gives this clock to a command. The caller must be in a mount namespace of its own.
+    pub(crate) fn apply(&self, command: &mut Command) -> io::Result<()> {
+        match self {
+            Clock::Real => return Ok(()),
+            Clock::Adjustable(file) => command
+                .env("FAKETIME_TIMESTAMP_FILE", file)
+                .envs([("FAKETIME_NO_CACHE", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]),
+            Clock::Rate(rate) => command
+                .env("FAKETIME", format!("+0 x{rate}"))
+                .env("FAKETIME_DONT_FAKE_MONOTONIC", "0"),
+        };
+        command.env("LD_PRELOAD", library()?).env("NO_FAKE_STAT", "1");
+        isolate_shared_memory()
+    }
+}
+
+/// Sets an adjustable clock, at once.
+pub(crate) fn set_offset(file: &Path, ms: i64) -> io::Result<()> {
+    let new = file.with_extension("new");
+    fs::write(&new, format!("{:+.3}\n", ms as f64 / 1e3))?;
+    fs::rename(new, file)
+}
+
+/// The path of libfaketime.
+pub(crate) fn library() -> io::Result<PathBuf> {
+    let debian = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    [&debian, "/usr/lib64", "/usr/lib", "/usr/local/lib"]
+        .into_iter()
+        .map(|dir| Path::new(dir).join("faketime").join(LIBRARY))
+        .find(|path| path.is_file())
+        .ok_or_else(|| io::Error::other("libfaketime is missing: install the package libfaketime"))
+}
+
+/// Fails if the process reads its clocks without the shared C library.
+pub(crate) fn check_reachable(pid: i32) -> io::Result<()> {
+    /// The type and the owner of the ELF note with the id of a Go build.
+    const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
+    let (mut head, program) = (Vec::new(), format!("/proc/{pid}/exe"));
+    let Ok(file) = File::open(&program) else { return Ok(()) }; // it has ended
+    file.take(8192).read_to_end(&mut head)?;
+    let has = |bytes: &[u8]| head.windows(bytes.len()).any(|window| window == bytes);
+    let why = match (has(GO_NOTE), has(b"/ld")) {
+        (true, _) => "written in Go",
+        (_, false) => "linked statically",
+        _ => return Ok(()),
+    };
+    let name = fs::read_link(program)?;
+    Err(io::Error::other(format!("{} is {why}, so libfaketime cannot reach it", name.display())))
+}
+
+/// A killed process leaves the files of libfaketime in /dev/shm. So the run gets a /dev/shm of its
+/// own, which shows the directories of the real one.
+fn isolate_shared_memory() -> io::Result<()> {
+    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    if IS_DONE.swap(true, Ordering::Relaxed) {
+        return Ok(());
+    }
+    let real = File::open(SHARED_MEMORY)?;
+    mount(Some("chaos"), SHARED_MEMORY, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
+    for entry in fs::read_dir(format!("/proc/self/fd/{}", real.as_raw_fd()))?.flatten() {
+        if entry.path().is_dir() {
+            let place = Path::new(SHARED_MEMORY).join(entry.file_name());
+            fs::create_dir(&place)?;
+            // That of another program may be gone by now.
+            let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
+            let _ = mount(Some(&entry.path()), &place, None::<&str>, flags, None::<&str>);
+        }
+    }
+    Ok(())
+}
+
+/// Measures a clock: a `date` that has this clock, and tells its time on request.
+#[derive(Debug)]
+pub(crate) struct Gauge(Child);
+
+impl Gauge {
+    pub(crate) fn start(clock: &Clock) -> io::Result<Gauge> {
+        let mut command = Command::new("stdbuf");
+        command.args(["-oL", "date", "-f", "-", "+%s%6N"]);
+        clock.apply(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        launcher::spawn(command).map(Gauge)
+    }
+
+    /// By how much the clock is wrong at least, in milliseconds; `None`: no answer.
+    pub(crate) fn error_ms(&mut self) -> Option<u64> {
+        let now_us = || UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+        let (before, mut line) = (now_us(), String::new());
+        writeln!(self.0.stdin.as_mut()?, "now").ok()?;
+        BufReader::new(self.0.stdout.as_mut()?).read_line(&mut line).ok()?;
+        let shown: u128 = line.trim().parse().ok()?;
+        u64::try_from(before.saturating_sub(shown).max(shown.saturating_sub(now_us())) / 1000).ok()
+    }
+}
+
+impl Drop for Gauge {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}

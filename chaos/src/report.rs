@@ -1,0 +1,79 @@
+//! `report.html`: one page without scripts or outside resources. Its size does not depend on the
+//! number of operations.
+
+pub(crate) mod html; // templates, and what they have in common
+mod impact; // what clients saw during each fault
+mod plots; // latency and rate
+mod proof; // the picture of a violation
+pub(crate) mod records; // what is known of a run besides its history
+mod timeline; // calls in the order of time
+
+use std::path::Path;
+
+use checker::{Op, Verdict};
+use serde_json::json;
+
+use self::html::{Bar, duration, lanes};
+use self::records::{Conclusion, Leadership, Records};
+use self::timeline::{End, Timeline};
+use crate::exit::{Exit, Failure};
+use crate::run::artifacts::cannot_write;
+
+/// Its name in the directory of a run.
+pub(crate) const FILE: &str = "report.html";
+
+/// Writes the page. Returns the table of faults as text.
+pub(crate) fn write(
+    records: &Records,
+    ops: &[Op],
+    verdict: Option<&Verdict>,
+    path: &Path,
+) -> Result<String, Failure> {
+    let timeline = Timeline::new(ops, records);
+    let impacts = impact::of(&timeline, records);
+    let mut conclusion = records.conclusion.clone().unwrap_or_else(|| Conclusion {
+        verdict: Exit::Inconclusive.verdict().into(),
+        reasons: vec!["The run did not reach its end. `chaos check` judges its history.".into()],
+    });
+    let mut proof = None;
+    if let Some(Verdict::Violation(violation)) = verdict {
+        conclusion.verdict = Exit::Violation.verdict().into();
+        conclusion.reasons.retain(|reason| *reason != violation.to_string());
+        proof = Some(proof::of(violation, ops, &timeline, records));
+    }
+    let faults = records.faults.iter().zip(1..).map(|(fault, number)| Bar {
+        number,
+        label: fault.name.clone(),
+        title: format!("{number}. {fault}"),
+        ..timeline.bar(fault.from_ns, fault.to_ns)
+    });
+    let leader = |seen: &Leadership| Bar {
+        number: seen.leader.bytes().last().map_or(0, |digit| usize::from(digit % 5)),
+        label: seen.leader.clone(),
+        title: format!("{} leads in term {}", seen.leader, seen.term),
+        ..timeline.bar(seen.at_ns(), seen.until_ms.saturating_mul(1_000_000))
+    };
+    let (all, latencies) = (&timeline.calls, timeline::latencies(&timeline.calls));
+    let quantile = |percent| timeline::percentile(&latencies, percent).map(duration);
+    let cannot_draw = |error| Exit::Internal.with_message(format!("cannot draw a plot: {error}"));
+    let page = json!({
+        "run": records.run,
+        "conclusion": conclusion,
+        "proof": proof,
+        "ok": End::Ok.count(all),
+        "failed": End::Failed.count(all),
+        "unknown": End::Unknown.count(all),
+        "median": quantile(50),
+        "p99": quantile(99),
+        "gap": timeline.longest_gap(false, 0, u64::MAX).map(duration),
+        "impacts": impacts,
+        "fault_lanes": lanes(faults.collect()),
+        "leaders": records.leaders.iter().map(leader).collect::<Vec<_>>(),
+        "errors": plots::errors(&timeline),
+        "latency": plots::latency(&timeline).map_err(cannot_draw)?,
+        "rate": plots::rate(&timeline).map_err(cannot_draw)?,
+    });
+    let page = html::render(include_str!("report/report.html"), &page)?;
+    std::fs::write(path, page).map_err(|error| cannot_write(path, &error))?;
+    Ok(impact::table(&impacts))
+}

@@ -1,0 +1,60 @@
+//! What the pages of chaos have in common.
+
+use minijinja::Environment;
+use minijinja::value::Serde;
+use serde::Serialize;
+
+use crate::exit::{Exit, Failure};
+
+/// A whole page. Values are escaped unless the template marks them as safe.
+pub(crate) fn render(template: &str, values: &serde_json::Value) -> Result<String, Failure> {
+    // The extension turns escaping on.
+    let body = Environment::new().render_named_str("page.html", template, Serde(values));
+    let body = body.map_err(|error| Exit::Internal.with_message(error))?;
+    Ok(include_str!("head.html").to_owned() + &body)
+}
+
+/// An interval on a horizontal axis, in percent of its width.
+#[derive(Default, Serialize)]
+pub(super) struct Bar {
+    pub(super) left: f64,
+    pub(super) width: f64,
+    pub(super) label: String,
+    /// The tooltip.
+    pub(super) title: String,
+    pub(super) class: &'static str,
+    pub(super) number: usize,
+}
+
+/// Spreads bars over as few lanes as possible, so that none covers another.
+pub(super) fn lanes(mut bars: Vec<Bar>) -> Vec<Vec<Bar>> {
+    bars.sort_by(|a, b| a.left.total_cmp(&b.left));
+    let mut lanes: Vec<Vec<Bar>> = Vec::new();
+    for bar in bars {
+        let is_free = |lane: &&mut Vec<Bar>| {
+            lane.last().is_some_and(|last| last.left + last.width <= bar.left)
+        };
+        match lanes.iter_mut().find(is_free) {
+            Some(lane) => lane.push(bar),
+            None => lanes.push(vec![bar]),
+        }
+    }
+    lanes
+}
+
+/// The unit that suits this time, and its nanoseconds.
+pub(super) fn unit(ns: f64) -> (&'static str, f64) {
+    [("s", 1e9), ("ms", 1e6), ("µs", 1e3)]
+        .into_iter()
+        .find(|unit| ns >= unit.1)
+        .unwrap_or(("ns", 1.0))
+}
+
+/// `1.25 s`, `40.1 ms`, `512 ms`
+pub(super) fn duration(ns: u64) -> String {
+    let (name, unit_ns) = unit(ns as f64);
+    let value = ns as f64 / unit_ns;
+    let decimals =
+        if ns < 1000 { 0 } else { usize::from(value < 10.0) + usize::from(value < 100.0) };
+    format!("{value:.decimals$} {name}")
+}

@@ -1,0 +1,120 @@
+//! What clients saw during each fault, and while the cluster recovered from it.
+
+use serde::Serialize;
+
+use super::html::duration;
+use super::records::{FaultSpan, Records};
+use super::timeline::{End, Timeline, latencies, percentile};
+
+/// How long after its end a fault is held responsible, unless the next one begins sooner.
+const RECOVERY_NS: u64 = 5_000_000_000;
+
+#[derive(Serialize)]
+pub(super) struct Impact {
+    name: String,
+    detail: String,
+    #[serde(skip)]
+    in_full: String,
+    effect: Option<String>,
+    at: String,
+    lasted: String,
+    ok: usize,
+    failed: usize,
+    unknown: usize,
+    slowest: String,
+    write_gap: String,
+    write_gap_ns: u64,
+    read_gap: String,
+    /// The leader before the fault, and those after it.
+    leaders: Vec<String>,
+}
+
+pub(super) fn of(timeline: &Timeline, records: &Records) -> Vec<Impact> {
+    let Records { faults, leaders, .. } = records;
+    let time = |ns: Option<u64>| ns.map_or("-".into(), duration);
+    let impact = |fault: &FaultSpan| {
+        let next = faults.get(faults.partition_point(|other| other.from_ns <= fault.to_ns));
+        let from_ns = fault.from_ns;
+        let to_ns =
+            fault.to_ns.saturating_add(RECOVERY_NS).min(next.map_or(u64::MAX, |next| next.from_ns));
+        let (calls, write_gap) =
+            (timeline.between(from_ns, to_ns), timeline.longest_gap(false, from_ns, to_ns));
+        let before = leaders.partition_point(|seen| seen.at_ns() <= from_ns).saturating_sub(1);
+        let leaders = leaders[before..].iter().take_while(|seen| seen.at_ns() < to_ns);
+        Impact {
+            name: fault.name.clone(),
+            detail: fault.detail.clone(),
+            in_full: fault.to_string(),
+            effect: fault.effect.map(|effect| effect.to_string()),
+            at: timeline.moment(from_ns, 1),
+            lasted: time(
+                (from_ns < fault.to_ns && fault.to_ns < u64::MAX).then(|| fault.to_ns - from_ns),
+            ),
+            ok: End::Ok.count(calls),
+            failed: End::Failed.count(calls),
+            unknown: End::Unknown.count(calls),
+            slowest: time(percentile(&latencies(calls), 100)),
+            write_gap: time(write_gap),
+            write_gap_ns: write_gap.unwrap_or(0),
+            read_gap: time(timeline.longest_gap(true, from_ns, to_ns)),
+            leaders: leaders.map(|seen| seen.leader.clone()).collect(),
+        }
+    };
+    faults.iter().map(impact).collect()
+}
+
+/// The table for a terminal; empty if there were no faults.
+pub(super) fn table(impacts: &[Impact]) -> String {
+    if impacts.is_empty() {
+        return String::new();
+    }
+    let head = [
+        "AT", "FOR", "OK", "FAILED", "UNKNOWN", "SLOWEST", "NO WRITE", "NO READ", "LEADER", "FAULT",
+    ];
+    let mut rows = vec![head.map(String::from)];
+    for it in impacts {
+        let [ok, failed, unknown] = [it.ok, it.failed, it.unknown].map(|count| count.to_string());
+        let leaders = it.leaders.join(" > ");
+        rows.push(
+            [
+                &it.at,
+                &it.lasted,
+                &ok,
+                &failed,
+                &unknown,
+                &it.slowest,
+                &it.write_gap,
+                &it.read_gap,
+                &leaders,
+                &it.in_full,
+            ]
+            .map(String::clone),
+        );
+    }
+    text::table(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::{Answer, Call, Op};
+
+    use super::*;
+
+    #[test]
+    fn a_gap_is_charged_to_the_fault_that_caused_it_also_after_its_end() {
+        const MS: u64 = 1_000_000;
+        let put =
+            |ms: u64| Op::new(1, Call::Put { key: b"k".into(), value: b"v".into() }, ms * MS - 1);
+        let times = (10..=500).chain(900..=1000).filter(|ms| ms % 10 == 0);
+        let mut ops: Vec<Op> = times.map(|ms| put(ms).ok(ms * MS, Answer::Done)).collect();
+        ops.extend([put(600), put(700).fail(710 * MS)]);
+        let fault =
+            |ms| FaultSpan { from_ns: ms * MS, to_ns: (ms + 50) * MS, ..FaultSpan::default() };
+        let records =
+            Records { faults: vec![fault(100), fault(505), fault(2000)], ..Records::default() };
+        let impacts = of(&Timeline::new(&ops, &records), &records);
+        let seen: Vec<_> =
+            impacts.iter().map(|it| (&*it.write_gap, it.failed, it.unknown)).collect();
+        assert_eq!(seen, [("10.0 ms", 0, 0), ("395 ms", 1, 1), ("-", 0, 0)]);
+    }
+}

@@ -1,0 +1,133 @@
+//! What is known of a run besides its history. Each part may be missing.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::{fmt, io};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::exit::{Exit, Failure};
+use crate::fault::effect::Effect;
+
+#[derive(Default)]
+pub(crate) struct Records {
+    pub(crate) run: Description,
+    pub(crate) conclusion: Option<Conclusion>,
+    /// In the order of their beginnings.
+    pub(crate) faults: Vec<FaultSpan>,
+    pub(crate) leaders: Vec<Leadership>,
+}
+
+/// The part of `run.json` that the page shows.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) title: Option<String>,
+    replay: Option<String>,
+    began: Option<String>,
+    /// Only a run with real processes has one.
+    pub(super) scenario: Option<serde_json::Map<String, serde_json::Value>>,
+}
+
+/// The part of `result.json` that the page shows.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Conclusion {
+    pub(crate) verdict: String,
+    pub(crate) reasons: Vec<String>,
+}
+
+/// A fault, on the clock of the history.
+#[derive(Default)]
+pub(crate) struct FaultSpan {
+    pub(crate) name: String,
+    /// Its targets, or who is cut off from whom.
+    pub(crate) detail: String,
+    pub(crate) from_ns: u64,
+    /// `u64::MAX`: it has not ended.
+    pub(crate) to_ns: u64,
+    pub(crate) effect: Option<Effect>,
+}
+
+impl fmt::Display for FaultSpan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        if self.detail.is_empty() { Ok(()) } else { write!(f, " ({})", self.detail) }
+    }
+}
+
+/// A line of `leaders.jsonl`: when a leader was seen first and last.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Leadership {
+    at_ms: u64,
+    #[serde(default)]
+    pub(super) until_ms: u64,
+    pub(crate) leader: String,
+    pub(crate) term: u64,
+}
+
+impl Leadership {
+    /// Adds to `all` that this node leads now.
+    pub(crate) fn note(all: &mut Vec<Leadership>, leader: String, term: u64, now_ms: u64) {
+        match all.last_mut() {
+            Some(last) if last.term == term && last.leader == leader => last.until_ms = now_ms,
+            // A former leader that is cut off may still claim to lead.
+            Some(last) if last.term > term => {}
+            _ => all.push(Leadership { at_ms: now_ms, until_ms: now_ms, leader, term }),
+        }
+    }
+
+    pub(super) fn at_ns(&self) -> u64 {
+        self.at_ms.saturating_mul(1_000_000)
+    }
+}
+
+/// A line of `faults.jsonl`.
+#[derive(Deserialize)]
+struct FaultLine {
+    at_ns: u64,
+    event: String,
+    id: u64,
+    fault: String,
+    #[serde(default)]
+    targets: Vec<String>,
+    #[serde(alias = "cut")]
+    detail: Option<String>,
+    effect: Option<Effect>,
+}
+
+impl Records {
+    pub(crate) fn read(dir: &Path) -> Result<Records, Failure> {
+        let mut faults = BTreeMap::new();
+        for line in read_values::<FaultLine>(&dir.join("faults.jsonl"))? {
+            let fault = faults.entry(line.id).or_insert(FaultSpan {
+                name: line.fault,
+                detail: line.detail.unwrap_or_else(|| line.targets.join(", ")),
+                from_ns: line.at_ns,
+                to_ns: u64::MAX,
+                effect: None,
+            });
+            if line.event == "end" {
+                (fault.to_ns, fault.effect) = (line.at_ns.max(fault.from_ns), line.effect);
+            }
+        }
+        let mut faults: Vec<FaultSpan> = faults.into_values().collect();
+        faults.sort_by_key(|fault| fault.from_ns);
+        Ok(Records {
+            run: read_values(&dir.join("run.json"))?.pop().unwrap_or_default(),
+            conclusion: read_values(&dir.join("result.json"))?.pop(),
+            faults,
+            leaders: read_values(&dir.join("leaders.jsonl"))?,
+        })
+    }
+}
+
+/// The JSON values in a file; none if there is no such file.
+pub(crate) fn read_values<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Failure> {
+    let values = std::fs::read(path).and_then(|bytes| {
+        Ok(serde_json::Deserializer::from_slice(&bytes).into_iter().collect::<Result<_, _>>()?)
+    });
+    values.or_else(|error| match error.kind() {
+        io::ErrorKind::NotFound => Ok(Vec::new()),
+        _ => Err(Exit::Usage.with_message(format!("{}: {error}", path.display()))),
+    })
+}

@@ -1,0 +1,130 @@
+//! The calls of a history in the order of time, reduced to what plots and tables need.
+
+use checker::{Op, Outcome};
+
+use super::html::{Bar, unit};
+use super::records::Records;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Ok,
+    Failed,
+    Unknown,
+}
+
+impl End {
+    pub(super) fn count(self, calls: &[Sample]) -> usize {
+        calls.iter().filter(|call| call.end == self).count()
+    }
+}
+
+pub(super) struct Sample {
+    /// The time of the answer; that of the call if there was none.
+    at_ns: u64,
+    /// `None`: no success, or the history does not tell how long the client waited.
+    latency_ns: Option<u64>,
+    end: End,
+    is_read: bool,
+    /// False for the checks at the start and the end of a run.
+    pub(super) is_load: bool,
+}
+
+pub(super) struct Timeline {
+    pub(super) calls: Vec<Sample>,
+    /// The left end of the axis: 0, unless the clock of the history began long before.
+    from_ns: u64,
+    /// The length of the axis, at least 1.
+    pub(super) len_ns: u64,
+}
+
+impl Timeline {
+    pub(super) fn new(ops: &[Op], records: &Records) -> Timeline {
+        let (is_run, checks) =
+            (records.run.scenario.is_some(), ["first", "last", "final"].map(Into::into));
+        let sample = |op: &Op| {
+            let (at_ns, is_read) = (op.return_ns.unwrap_or(op.call_ns), op.call.is_read());
+            let end = match op.outcome {
+                Outcome::Ok(_) => End::Ok,
+                Outcome::Fail => End::Failed,
+                Outcome::Unknown => End::Unknown,
+            };
+            // `chaos run` dates stale reads back to 0, and settles unknown writes seconds later.
+            let is_stretched = is_read && op.call_ns == 0 || is_run && op.session.is_some();
+            let is_load = !(is_run && checks.contains(&op.client));
+            let latency_ns =
+                (end == End::Ok && is_load && !is_stretched).then(|| at_ns - op.call_ns);
+            Sample { at_ns, latency_ns, end, is_read, is_load }
+        };
+        let mut calls: Vec<Sample> = ops.iter().map(sample).collect();
+        calls.sort_by_key(|call| call.at_ns);
+        let first = ops.iter().map(|op| op.call_ns).min().unwrap_or(0);
+        let times = calls
+            .last()
+            .map(|call| call.at_ns)
+            .into_iter()
+            .chain(records.faults.last().map(|fault| fault.from_ns));
+        let last = times.max().unwrap_or(0);
+        let from_ns = if records.faults.is_empty() && first > last / 2 { first } else { 0 };
+        Timeline { calls, from_ns, len_ns: (last - from_ns).saturating_add(1) }
+    }
+
+    /// The calls from `from_ns` until before `to_ns`.
+    pub(super) fn between(&self, from_ns: u64, to_ns: u64) -> &[Sample] {
+        let rest = &self.calls[self.calls.partition_point(|call| call.at_ns < from_ns)..];
+        &rest[..rest.partition_point(|call| call.at_ns < to_ns)]
+    }
+
+    /// The calls in each of `count` equal parts of the axis.
+    pub(super) fn buckets(&self, count: u64) -> impl Iterator<Item = &[Sample]> {
+        let edge = move |part: u64| {
+            self.from_ns + self.len_ns / count * part + self.len_ns % count * part / count
+        };
+        (0..count).map(move |part| self.between(edge(part), edge(part + 1)))
+    }
+
+    /// The longest time in this interval in which no read, or no write, succeeded. `None`: clients
+    /// made no such calls then.
+    pub(super) fn longest_gap(&self, of_reads: bool, from_ns: u64, to_ns: u64) -> Option<u64> {
+        let counts = |call: &&Sample| call.is_load && call.is_read == of_reads;
+        let from_ns = from_ns.max(self.calls.iter().find(counts)?.at_ns);
+        let to_ns = to_ns.min(self.calls.iter().rfind(counts)?.at_ns);
+        let successes = self
+            .between(from_ns, to_ns)
+            .iter()
+            .filter(counts)
+            .filter(|call| call.latency_ns.is_some());
+        let times = successes.map(|call| call.at_ns);
+        let pairs = [from_ns].into_iter().chain(times.clone()).zip(times.chain([to_ns]));
+        pairs.filter_map(|(before, after)| after.checked_sub(before)).max().filter(|gap| *gap > 0)
+    }
+
+    /// An interval on the axis.
+    pub(super) fn bar(&self, from_ns: u64, to_ns: u64) -> Bar {
+        let percent = |ns: u64| {
+            (100.0 * ns.saturating_sub(self.from_ns) as f64 / self.len_ns as f64).min(100.0)
+        };
+        Bar {
+            left: percent(from_ns),
+            width: (percent(to_ns) - percent(from_ns)).max(0.0),
+            ..Bar::default()
+        }
+    }
+
+    /// A moment, in the unit of the axis.
+    pub(super) fn moment(&self, ns: u64, decimals: usize) -> String {
+        let (name, unit_ns) = unit(self.len_ns as f64);
+        let decimals = if self.len_ns < 1000 { 0 } else { decimals };
+        format!("{:.decimals$} {name}", ns.saturating_sub(self.from_ns) as f64 / unit_ns)
+    }
+}
+
+/// The latencies of the successful calls, sorted.
+pub(super) fn latencies(calls: &[Sample]) -> Vec<u64> {
+    let mut latencies: Vec<u64> = calls.iter().filter_map(|call| call.latency_ns).collect();
+    latencies.sort_unstable();
+    latencies
+}
+
+pub(super) fn percentile(sorted: &[u64], percent: usize) -> Option<u64> {
+    sorted.get((sorted.len() * percent).div_ceil(100).checked_sub(1)?).copied()
+}

@@ -1,0 +1,247 @@
+//! The client program of a system file: one JSON request per line in, one reply per line out.
+//!
+//! A program that breaks the protocol is killed. Its call has an unknown outcome, and the run
+//! cannot pass.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use checker::{Answer, Call, Op, Outcome};
+use serde_json::{Value, json};
+
+use super::findings::Findings;
+use super::perform::{Ended, now_ns};
+use crate::cluster::health::{ProcessGroup, Runner};
+use crate::exit::Exit;
+use crate::host::world::NetNs;
+
+/// How much longer than its timeout a program may take before it counts as hung.
+const GRACE: Duration = Duration::from_secs(5);
+/// The same for the first call of a client, when all programs start at once.
+const FIRST_GRACE: Duration = Duration::from_secs(30);
+/// The pause before a broken program is started again, or a final read is repeated.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+const REPLY_LEN_MAX: usize = 1 << 20;
+/// The part of a wrong reply that a message quotes.
+const QUOTED_LEN_MAX: usize = 100;
+
+/// What all client programs of a run have in common.
+#[derive(Clone)]
+pub(crate) struct Programs {
+    pub(crate) runner: Runner,
+    pub(crate) timeout: Duration,
+    /// The origin of the history's clock.
+    pub(crate) start: Instant,
+    /// A message for each time that a program broke the protocol.
+    pub(crate) errors: Arc<Mutex<Vec<String>>>,
+}
+
+/// One client. Its process starts with its first call, on the host of the calling thread.
+pub(crate) struct Program {
+    common: Programs,
+    /// The node that it is told to use.
+    node: usize,
+    last_id: u64,
+    process: Option<(ProcessGroup, BufReader<UnixStream>)>,
+}
+
+impl Programs {
+    /// Clients are spread evenly over the nodes.
+    pub(crate) fn client(&self, number: usize) -> Program {
+        let node = number % self.runner.deployment.nodes.len();
+        Program { common: self.clone(), node, last_id: 0, process: None }
+    }
+
+    /// Reads every key of the history once more, at the nodes in turn. Gives up on a key after
+    /// `limit`.
+    pub(crate) fn read_all(&self, ops: &[Op], limit: Duration, found: &mut Findings) -> Vec<Op> {
+        let count = self.runner.deployment.nodes.len();
+        let mut clients: Vec<Program> = (0..count).map(|node| self.client(node)).collect();
+        let is_ok = |op: &Op| matches!(op.outcome, Outcome::Ok(_));
+        let keys: BTreeSet<&[u8]> =
+            ops.iter().filter(|op| is_ok(op)).flat_map(|op| op.call.keys()).collect();
+        let mut reads = Vec::new();
+        for (number, key) in keys.into_iter().enumerate() {
+            let (client, deadline) = (&mut clients[number % count], Instant::now() + limit);
+            loop {
+                reads.push(client.perform("final", Call::Get { key: key.into() }));
+                if reads.last().is_some_and(is_ok) {
+                    break;
+                } else if client.process.is_none() {
+                    return reads;
+                } else if Instant::now() > deadline {
+                    let (key, node) = (key.escape_ascii(), client.node + 1);
+                    found.0.push((
+                        Exit::Late,
+                        format!("all faults are healed, but key {key} cannot be read at n{node}"),
+                    ));
+                    return reads;
+                }
+                // sleeps because nothing tells when the node serves again
+                std::thread::sleep(RETRY_AFTER);
+            }
+        }
+        reads
+    }
+
+    /// The message for programs that broke the protocol, if any did.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let errors = self.errors.lock().expect("nobody panics with it");
+        Some(format!(
+            "the client program {}. Calls that are unknown for such a reason: {}. See {}",
+            errors.first()?,
+            errors.len(),
+            self.log().display()
+        ))
+    }
+
+    fn log(&self) -> PathBuf {
+        self.runner.deployment.dir.join("clients.log")
+    }
+}
+
+impl Program {
+    /// Makes a call, and returns it for the history.
+    pub(crate) fn perform(&mut self, client: &str, call: Call) -> Op {
+        self.last_id += 1;
+        let mut op = Op::new(client, call, now_ns(self.common.start));
+        op.node = Some(self.common.runner.deployment.nodes[self.node].0.as_str().into());
+        let request = request(self.last_id, &op.call);
+        let outcome = match self.exchange(&request) {
+            Ok(reply) => outcome(self.last_id, &op.call, &reply).map_err(|why| {
+                let quoted = String::from_utf8_lossy(&reply[..reply.len().min(QUOTED_LEN_MAX)]);
+                format!(
+                    "answered {request} with `{}`: {why}",
+                    quoted.trim().replace(char::is_control, "?")
+                )
+            }),
+            Err(error) => Err(match error.kind() {
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+                    format!("did not answer {request} within {:?}", self.limit())
+                }
+                ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe | ErrorKind::ConnectionReset => {
+                    format!("ended before it answered {request}")
+                }
+                _ => format!("failed at {request}: {error}"),
+            }),
+        };
+        match outcome {
+            Ok(outcome) => Ended::of(outcome).close(&mut op, now_ns(self.common.start)),
+            Err(why) => {
+                self.process = None;
+                self.common.errors.lock().expect("nobody panics with it").push(why);
+                // sleeps because a program that ends at once must not be started in a tight loop
+                std::thread::sleep(RETRY_AFTER);
+            }
+        }
+        op
+    }
+
+    fn limit(&self) -> Duration {
+        self.common.timeout + if self.last_id == 1 { FIRST_GRACE } else { GRACE }
+    }
+
+    fn spawn(&self) -> io::Result<(ProcessGroup, BufReader<UnixStream>)> {
+        let Runner { deployment, processes } = &self.common.runner;
+        // Unlike a pipe, a socket has timeouts.
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_write_timeout(Some(GRACE))?;
+        let mut command = deployment.command(&deployment.system.client, self.node);
+        command
+            .env("CHAOS_TIMEOUT_MS", self.common.timeout.as_millis().to_string())
+            .stdin(OwnedFd::from(theirs.try_clone()?))
+            .stdout(OwnedFd::from(theirs))
+            .stderr(File::options().create(true).append(true).open(self.common.log())?);
+        Ok((ProcessGroup(processes.spawn(&NetNs::current()?, command)?), BufReader::new(ours)))
+    }
+
+    /// Sends a line and receives one.
+    fn exchange(&mut self, request: &Value) -> io::Result<Vec<u8>> {
+        let limit = self.limit();
+        let process = self.process.take().map_or_else(|| self.spawn(), Ok)?;
+        let (_, stream) = self.process.insert(process);
+        let (deadline, mut line) = (Instant::now() + limit, Vec::new());
+        stream.get_mut().write_all(format!("{request}\n").as_bytes())?;
+        while !line.ends_with(b"\n") && line.len() < REPLY_LEN_MAX {
+            let left =
+                deadline.checked_duration_since(Instant::now()).ok_or(ErrorKind::TimedOut)?;
+            stream.get_ref().set_read_timeout(Some(left))?;
+            let len = match stream.fill_buf() {
+                Ok([]) => return Err(ErrorKind::UnexpectedEof.into()),
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                bytes => bytes?.read_until(b'\n', &mut line)?,
+            };
+            stream.consume(len);
+        }
+        Ok(line)
+    }
+}
+
+fn request(id: u64, call: &Call) -> Value {
+    let text = String::from_utf8_lossy;
+    let mut request = match call {
+        Call::Get { .. } => json!({"op": "get"}),
+        Call::Put { value, .. } => json!({"op": "put", "value": text(value)}),
+        Call::Append { value, .. } => json!({"op": "append", "value": text(value)}),
+        Call::Cas { expect, value, .. } => {
+            json!({"op": "cas", "expect": expect.as_deref().map(text), "value": text(value)})
+        }
+        _ => unreachable!("workloads with other calls are refused for a system file"),
+    };
+    (request["id"], request["key"]) = (json!(id), json!(call.key().map(text)));
+    request
+}
+
+fn outcome(id: u64, call: &Call, reply: &[u8]) -> Result<Outcome, &'static str> {
+    let reply: Value = serde_json::from_slice(reply).map_err(|_| "that is not JSON")?;
+    if reply["id"] != id {
+        return Err("`id` must be that of the request");
+    }
+    match reply["outcome"].as_str() {
+        Some("ok") => {}
+        Some("fail") => return Ok(Outcome::Fail),
+        Some("unknown") => return Ok(Outcome::Unknown),
+        _ => return Err("`outcome` must be ok, fail or unknown"),
+    }
+    Ok(Outcome::Ok(match (call, reply.get("result")) {
+        (Call::Get { .. }, Some(Value::Null)) => Answer::Value(None),
+        (Call::Get { .. }, Some(Value::String(value))) => Answer::Value(Some(value.clone().into())),
+        (Call::Get { .. }, _) => return Err("`result` must be a string or null"),
+        (Call::Cas { .. }, Some(Value::Bool(swapped))) => Answer::Flag(*swapped),
+        (Call::Cas { .. }, _) => return Err("`result` must be true or false"),
+        _ => Answer::Done,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_reply_to_this_request_counts() {
+        let get = |reply: &str| outcome(7, &Call::Get { key: b"k".into() }, reply.as_bytes());
+        assert_eq!(
+            get(r#"{"id":7,"outcome":"ok","result":null}"#),
+            Ok(Outcome::Ok(Answer::Value(None)))
+        );
+        assert_eq!(get(r#"{"id":7,"outcome":"fail"}"#), Ok(Outcome::Fail));
+        assert_eq!(get(r#"{"id":7,"outcome":"unknown"}"#), Ok(Outcome::Unknown));
+        for wrong in [
+            "",
+            "ok",
+            "[7]",
+            r#"{"id":6,"outcome":"ok","result":null}"#,
+            r#"{"id":7,"outcome":"ok"}"#,
+            r#"{"id":7,"outcome":"ok","result":1}"#,
+            r#"{"id":7,"outcome":"OK","result":null}"#,
+        ] {
+            assert!(get(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! `chaos sim --out`: the records and the report of a seed, as `chaos run` writes them.
+
+use std::io::Write;
+use std::ops::Range;
+use std::path::Path;
+
+use checker::Limits;
+use serde_json::json;
+use sim::{Fault, Plan, Run};
+
+use super::recipe::Recipe;
+use crate::exit::{Exit, Failure};
+use crate::report::{
+    self,
+    records::{Conclusion, Leadership, Records},
+};
+use crate::run::artifacts::{Artifacts, cannot_write};
+
+/// The virtual time between two looks at the leader.
+const SAMPLE_US: u64 = 5_000;
+
+/// The faults of a plan with their planned times, in microseconds.
+pub(super) fn spans(plan: &Plan) -> impl Iterator<Item = (&Fault, Range<u64>)> {
+    plan.faults.iter().filter(|planned| planned.at_us <= plan.faulty_us).map(|planned| {
+        let end_us = planned.at_us.saturating_add(planned.fault.duration_us());
+        (&planned.fault, planned.at_us..end_us.min(plan.faulty_us))
+    })
+}
+
+/// Repeats the run of a seed, which has ended with `exit`, and records it in `dir`.
+pub(super) fn write(
+    recipe: &Recipe,
+    seed: u64,
+    exit: Exit,
+    dir: &Path,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let plan = recipe.plan(seed);
+    let (mut run, mut leaders, mut faults) = (Run::new(&plan), Vec::new(), Vec::new());
+    let reasons = loop {
+        match run.advance(SAMPLE_US) {
+            Ok(None) => {}
+            Ok(Some(_)) => break Vec::new(),
+            Err(failure) => break vec![failure.to_string()],
+        }
+        if let Some((node, term)) = run.leader() {
+            Leadership::note(&mut leaders, format!("n{}", node + 1), term, run.now_us() / 1000);
+        }
+    };
+    for (id, (fault, span)) in
+        spans(&plan).enumerate().filter(|(_, (_, span))| span.start <= run.now_us())
+    {
+        for (event, at_us) in [("begin", span.start), ("end", span.end.min(run.now_us()))] {
+            faults.push(json!({
+                "at_ns": at_us * 1000, "event": event, "id": id,
+                "fault": fault.kind().name(), "detail": fault.to_string(),
+            }));
+        }
+    }
+    let cannot = |error| cannot_write(dir, &error);
+    let (mut files, history) = (Artifacts::create_in(dir.into()).map_err(cannot)?, run.history());
+    files.record(history.ops())?;
+    files.flush()?;
+    let about = json!({"title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed)});
+    files.json("run.json", &about).map_err(cannot)?;
+    files
+        .json("result.json", &Conclusion { verdict: exit.verdict().into(), reasons })
+        .map_err(cannot)?;
+    files.lines("faults.jsonl", &faults).map_err(cannot)?;
+    files.lines("leaders.jsonl", &leaders).map_err(cannot)?;
+    let verdict = (exit == Exit::Violation).then(|| checker::check(&history, &Limits::default()));
+    let page = dir.join(report::FILE);
+    let table = report::write(&Records::read(dir)?, history.ops(), verdict.as_ref(), &page)?;
+    Ok(writeln!(out, "{table}report: {}", page.display())?)
+}

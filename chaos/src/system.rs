@@ -1,0 +1,196 @@
+//! A system under test other than kvraft, as its file describes it: shell commands that prepare,
+//! start and probe a node, and one for a client. docs/testing/systems.md has the contract.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::num::NonZeroU16;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use serde::{Deserialize, Serialize};
+use sim::names;
+
+use crate::exit::{Exit, Failure};
+use crate::fault::Fault;
+use crate::host::programs;
+
+/// Faults that need to know the files or the commands of kvnode.
+const ONLY_KVRAFT: [&str; 9] = [
+    names::TRUNCATE,
+    names::FLIP,
+    names::DISK_FULL,
+    names::WIPE,
+    names::MOVE,
+    names::REPLACE,
+    names::REMOVE,
+    names::RECOVER,
+    names::TRANSFER,
+];
+
+/// Runs each argument as a command. The first one that ends takes the node down.
+const START_ALL: &str = r#"exec >&2; trap 'exit 1' USR1
+for command; do
+  { sh -ec "$command"; echo "a start command has ended with exit code $?"; kill -USR1 $$; } &
+done; wait"#;
+
+/// The options that choose a system.
+#[derive(clap::Args, Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SystemArgs {
+    /// Test the system that this file describes, instead of kvraft
+    #[arg(long, value_name = "FILE", conflicts_with = "kvnode")]
+    pub(crate) system: Option<PathBuf>,
+    /// Change a variable of the table `env` in that file. May be repeated
+    #[arg(long, value_name = "NAME=VALUE", requires = "system")]
+    pub(crate) set: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct System {
+    pub(crate) name: String,
+    /// The port for clients, on every node.
+    pub(crate) port: NonZeroU16,
+    /// Runs once for a node with a new, empty data directory.
+    pub(crate) prepare: Option<Script>,
+    /// The processes of a node.
+    #[serde(deserialize_with = "not_empty")]
+    start: Vec<Script>,
+    /// Succeeds if the node is ready.
+    pub(crate) probe: Script,
+    /// Succeeds if the node claims to lead, and may print its term.
+    pub(crate) leader: Option<Script>,
+    pub(crate) client: Script,
+    #[serde(default)]
+    env: BTreeMap<String, String>,
+    /// The absolute path of the file.
+    #[serde(skip)]
+    pub(crate) file: PathBuf,
+}
+
+/// A command that the shell can parse.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Script(String);
+
+impl TryFrom<String> for Script {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Script, String> {
+        if text.trim().is_empty() {
+            return Err("the command is empty".into());
+        }
+        programs::run("sh", ["-nc", &text], "").map_err(|error| error.to_string())?;
+        Ok(Script(text))
+    }
+}
+
+fn not_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Script>, D::Error> {
+    let scripts = Vec::deserialize(from)?;
+    if scripts.is_empty() {
+        Err(serde::de::Error::custom("a node needs at least one command"))
+    } else {
+        Ok(scripts)
+    }
+}
+
+impl SystemArgs {
+    /// Reads the file. `None`: the system is kvraft.
+    pub(crate) fn load(&self) -> Result<Option<System>, Failure> {
+        let Some(path) = &self.system else { return Ok(None) };
+        let wrong = |why: String| {
+            Exit::Usage.with_message(format!("{}: {}", path.display(), why.trim_end()))
+        };
+        let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+        let mut system: System = toml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+        system.file = programs::absolute(path)?;
+        for setting in &self.set {
+            let known = setting.split_once('=').filter(|(name, _)| system.env.contains_key(*name));
+            let (name, value) = known.ok_or_else(|| {
+                wrong(format!(
+                    "--set {setting}: expected NAME=VALUE with a name of [env]: {:?}",
+                    system.env.keys()
+                ))
+            })?;
+            system.env.insert(name.into(), value.into());
+        }
+        Ok(Some(system))
+    }
+}
+
+impl System {
+    /// Fails if this kind of fault is not possible here.
+    pub(crate) fn check_kind(&self, kind: &str) -> Result<(), Failure> {
+        if ONLY_KVRAFT.contains(&kind) {
+            return Err(Exit::Usage
+                .with_message(format!("{kind} works only with kvraft, not with {}", self.name)));
+        }
+        Ok(())
+    }
+
+    /// The same for a fault with its targets.
+    pub(crate) fn check(&self, fault: &Fault) -> Result<(), Failure> {
+        if self.leader.is_none() && fault.without_roles() != *fault {
+            return Err(Exit::Usage.with_message(format!(
+                "`{fault}`: {} has no command `leader`: add one, or name a node",
+                self.file.display()
+            )));
+        }
+        self.check_kind(fault.kind())
+    }
+}
+
+/// A system on the hosts of a cluster. It makes the commands for its nodes, counted from 0.
+#[derive(Debug)]
+pub(crate) struct Deployment {
+    pub(crate) system: System,
+    /// The name and the address of each node.
+    pub(crate) nodes: Vec<(String, Ipv4Addr)>,
+    pub(crate) dir: PathBuf,
+    pub(crate) mark: String,
+}
+
+impl Deployment {
+    /// The command that runs all processes of a node.
+    pub(crate) fn start(&self, node: usize) -> Command {
+        let mut command = self.shell(node);
+        command.args(["-c", START_ALL, "sh"]).args(self.system.start.iter().map(|it| &it.0));
+        command
+    }
+
+    pub(crate) fn command(&self, script: &Script, node: usize) -> Command {
+        let mut command = self.shell(node);
+        command.args(["-ec", &script.0]);
+        command
+    }
+
+    fn shell(&self, node: usize) -> Command {
+        let ((name, address), port) = (&self.nodes[node], self.system.port);
+        let list = |item: &dyn Fn(&(String, Ipv4Addr)) -> String| {
+            self.nodes.iter().map(item).collect::<Vec<_>>().join(",")
+        };
+        // Programs beside this one come first, as for the built-in system.
+        let mut path =
+            std::env::current_exe().unwrap_or_default().with_file_name("").into_os_string();
+        path.push(":");
+        path.push(std::env::var_os("PATH").unwrap_or_default());
+        let mut command = launcher::command("sh");
+        command
+            .env("PATH", path)
+            .env("no_proxy", "*") // no proxy can be reached from these hosts
+            .env("NO_PROXY", "*")
+            .envs(&self.system.env)
+            .env(crate::journal::MARK, &self.mark)
+            .env("CHAOS_NODE", name)
+            .env("CHAOS_ADDRESS", address.to_string())
+            .env("CHAOS_ENDPOINT", format!("{address}:{port}"))
+            .env("CHAOS_DATA", self.dir.join(name))
+            .env("CHAOS_NODES", list(&|(name, address)| format!("{name}={address}")))
+            .env("CHAOS_ENDPOINTS", list(&|(_, address)| format!("{address}:{port}")))
+            .current_dir(self.system.file.parent().unwrap_or(Path::new("/")))
+            .stdin(Stdio::null())
+            .process_group(0);
+        command
+    }
+}
