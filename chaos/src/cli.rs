@@ -81,7 +81,7 @@ pub(crate) enum Command {
                             1..1000 --profile storm --shrink")]
     Sim(SimArgs),
     #[command(flatten)]
-    ByHand(crate::manual::Command),
+    Manual(crate::manual::Command),
 }
 
 #[derive(Args)]

@@ -11,9 +11,9 @@
 //! A client's thread calls `cluster.network().hosts()[i].network.enter()` first: its sockets are
 //! then those of that host.
 
+mod active; // active faults
 mod damage; // damage that can be undone
 pub(crate) mod files; // damage to a node's files
-mod force; // faults in force
 pub(crate) mod health; // readiness and the leader, for every system
 pub(crate) mod lock; // the lock on the directory
 pub(crate) mod node; // one process
@@ -26,9 +26,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use active::ActiveFault;
 use clerk::{Driver, Options as ClerkOptions, Overview, Verdict};
 use fastrand::Rng;
-use force::ActiveFault;
 use text::words::quote;
 
 use self::health::{HEALTHY, Health, Monitor, Runner};
@@ -39,8 +39,8 @@ use crate::exit::{Exit, Failure};
 use crate::fault::target::Topology;
 use crate::host::network::{Backend, Network};
 use crate::host::processes::Processes;
-use crate::host::{programs, tun, world};
-use crate::journal::{Journal, Undo, open_ends};
+use crate::host::{namespaces, programs, tun};
+use crate::journal::{Journal, Undo, pending_steps};
 use crate::system::{Deployment, System};
 
 /// The timeout of a status request.
@@ -52,7 +52,7 @@ const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// The name of the file with our process id.
 pub(crate) const PID: &str = "pid";
 /// The polling interval for events without a notification.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The same if each poll starts processes.
 pub(crate) const COMMAND_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -64,7 +64,7 @@ pub(crate) struct Cluster {
     /// As `kvnode init --cluster` takes them.
     members: String,
     monitor: Monitor,
-    in_force: Vec<ActiveFault>,
+    active: Vec<ActiveFault>,
     last_id: u64,
     journal: Journal,
     record: Record,
@@ -128,7 +128,7 @@ impl Cluster {
         };
         let lock =
             lock::take(&options.dir, LOCK_WAIT).map_err(io("take the lock"))?.ok_or_else(in_use)?;
-        if !open_ends(&options.dir).map_err(io("read the undo journal"))?.is_empty() {
+        if !pending_steps(&options.dir).map_err(io("read the undo journal"))?.is_empty() {
             return Err(Exit::Usage.with_message(format!(
                 "a cluster in {shown} was killed: first `chaos clean --dir {shown}`"
             )));
@@ -145,7 +145,7 @@ impl Cluster {
         let record = Record::open(&options.dir, options.epoch).map_err(io("write faults.jsonl"))?;
 
         let backend = options.backend.unwrap_or_else(best_backend);
-        world::enter()?;
+        namespaces::enter()?;
         let processes = Processes::begin(&mark)?;
         let network = Network::make(options.nodes, options.clients, backend, options.seed)?;
         let hosts = &network.hosts()[..options.nodes];
@@ -177,7 +177,7 @@ impl Cluster {
             nodes,
             members,
             monitor,
-            in_force: Vec::new(),
+            active: Vec::new(),
             last_id: 0,
             journal,
             record,
@@ -323,14 +323,18 @@ impl Cluster {
             }
             // sleeps because there is no notification when a leader is elected, or a node has
             // caught up
-            std::thread::sleep(if self.runner().is_some() { COMMAND_INTERVAL } else { LOOK });
+            std::thread::sleep(if self.runner().is_some() {
+                COMMAND_INTERVAL
+            } else {
+                POLL_INTERVAL
+            });
         }
     }
 
     /// An error that quotes the log of a node that ended without being asked to.
     pub(crate) fn check_running(&self) -> Result<(), Failure> {
         match self.nodes.iter().find(|node| node.failed().is_some()) {
-            Some(node) => Err(Exit::Late.with_message(node.last_words())),
+            Some(node) => Err(Exit::Late.with_message(node.describe_state())),
             None => Ok(()),
         }
     }
@@ -339,7 +343,7 @@ impl Cluster {
     /// crash loops.
     pub(crate) fn turn(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
-            node.notice_end();
+            node.poll_exit();
         }
         self.turn_faults()
     }
@@ -348,7 +352,7 @@ impl Cluster {
     pub(crate) fn stop(&mut self) -> Result<(), Failure> {
         self.heal_all()?;
         for node in &mut self.nodes {
-            node.ask_to_end();
+            node.terminate();
         }
         for node in &mut self.nodes {
             node.wait_end();
@@ -398,9 +402,9 @@ impl Cluster {
         let names: Vec<String> =
             self.network.hosts().iter().map(|host| host.name.clone()).collect();
         let (nodes, rest) = names.split_at(self.options.nodes);
-        let scene = Topology { nodes, clients: &rest[..self.options.clients], leader };
+        let topology = Topology { nodes, clients: &rest[..self.options.clients], leader };
         let found = target
-            .resolve(&scene, &mut self.random)
+            .resolve(&topology, &mut self.random)
             .map_err(|why| Exit::Usage.with_message(why))?;
         Ok(found.iter().filter_map(|name| self.network.find(name)).collect())
     }

@@ -87,9 +87,10 @@ pub(crate) fn inject(
 pub(crate) fn heal(dir: &Path, only: Option<&[u64]>) -> Result<Effect, Failure> {
     let mut journal = Journal::open(dir).map_err(unwritten)?;
     let (mut effect, mut failures) = (Effect::default(), Vec::new());
-    let open = journal::open_ends(dir).map_err(unwritten)?;
-    for (id, step) in
-        open.iter().filter(|(id, step)| step.is_here() && only.is_none_or(|only| only.contains(id)))
+    let open = journal::pending_steps(dir).map_err(unwritten)?;
+    for (id, step) in open
+        .iter()
+        .filter(|(id, step)| step.is_external() && only.is_none_or(|only| only.contains(id)))
     {
         match undo(step) {
             Ok(done) => {
@@ -112,7 +113,7 @@ pub(crate) fn note_end(dir: &Path, effect: &Effect) {
 pub(crate) fn undo(step: &Undo) -> Result<Effect, Failure> {
     let mut effect = Effect::default();
     match step {
-        Undo::GoOn { pid, begun, since_ms } => {
+        Undo::Resume { pid, begun, since_ms } => {
             // The start time tells it from a later process with the same number.
             if nodes::begun(*pid).as_ref() == Some(begun) {
                 if is_stopped(*pid) {
@@ -169,7 +170,7 @@ impl ExternalCluster {
                 let hosts = self.resolve(target)?;
                 self.process(*fault, &hosts)
             }
-            Fault::Partition(Shape::Apart(target)) => {
+            Fault::Partition(Shape::Isolate(target)) => {
                 let group = self.resolve(target)?;
                 let all: Vec<usize> = (0..self.nodes.all.len()).collect();
                 let pairs = crate::fault::shape::apart(&group, &all);
@@ -247,7 +248,7 @@ impl ExternalCluster {
             let (mut step, what) = match fault {
                 ProcessFault::Pause => {
                     let begun = nodes::begun(pid).ok_or_else(has_ended)?;
-                    (Undo::GoOn { pid, begun, since_ms: None }, Signal::SIGSTOP)
+                    (Undo::Resume { pid, begun, since_ms: None }, Signal::SIGSTOP)
                 }
                 _ => (node.how_to_start()?, Signal::SIGKILL),
             };
@@ -263,7 +264,7 @@ impl ExternalCluster {
                 node.wait_stopped(pid)?; // else an immediate heal could find it still running
             }
             // The time counts from here, because syncing the journal may have taken long.
-            if let Undo::GoOn { since_ms, .. } | Undo::Start { since_ms, .. } = &mut step {
+            if let Undo::Resume { since_ms, .. } | Undo::Start { since_ms, .. } = &mut step {
                 *since_ms = Some(uptime_ms());
             }
             self.journal.done(id, step.clone()).map_err(unwritten)?;
@@ -297,7 +298,7 @@ impl ExternalCluster {
                 )));
             }
             // Packets are dropped where they arrive, or else where they leave.
-            let chain = match (to.is_here(), from.is_here()) {
+            let chain = match (to.is_external(), from.is_external()) {
                 (true, _) => "INPUT",
                 (_, true) => "OUTPUT",
                 _ => {
@@ -437,7 +438,7 @@ mod tests {
         let node = Lookalike::start("n1");
         let over = node.inject(&["restart", "n1"]).outcome.ok().unwrap().over.expect("it is over");
         assert!(over.killed == 1 && over.down_ms > 0, "{over:?}");
-        assert_eq!(journal::open_ends(node.dir.path()).unwrap(), []);
+        assert_eq!(journal::pending_steps(node.dir.path()).unwrap(), []);
         let record = node.lines("faults.jsonl");
         assert_eq!((&record[0]["event"], &record[1]["event"]), (&json!("begin"), &json!("end")));
         assert_eq!(record[1]["effect"]["killed"], 1);
@@ -466,8 +467,11 @@ mod tests {
             "{failure}"
         );
         assert!(!is_stopped(pid), "it goes on");
-        let open: Vec<u64> =
-            journal::open_ends(node.dir.path()).unwrap().into_iter().map(|(id, _)| id).collect();
+        let open: Vec<u64> = journal::pending_steps(node.dir.path())
+            .unwrap()
+            .into_iter()
+            .map(|(id, _)| id)
+            .collect();
         assert_eq!(open, [lost[1], lost[0]], "to be tried again");
     }
 
@@ -482,8 +486,8 @@ mod tests {
             since.len() == 2 && since[0].is_null() && since[1].is_u64(),
             "written before it is done, timed when it was: {since:?}"
         );
-        let [(id, Undo::GoOn { since_ms: Some(_), .. })] =
-            &journal::open_ends(node.dir.path()).unwrap()[..]
+        let [(id, Undo::Resume { since_ms: Some(_), .. })] =
+            &journal::pending_steps(node.dir.path()).unwrap()[..]
         else {
             panic!("{lines:?}")
         };

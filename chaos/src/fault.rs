@@ -161,7 +161,7 @@ impl Fault {
             [_, _, extra, ..] => Err(format!("unexpected {extra}")),
         };
         // A number, then the targets.
-        let figured = |make: &dyn Fn(&str) -> Result<LinkFault, String>| match rest {
+        let with_amount = |make: &dyn Fn(&str) -> Result<LinkFault, String>| match rest {
             [] => Err("the amount is missing".to_owned()),
             [figure, targets @ ..] => link(make(figure)?, targets),
         };
@@ -206,12 +206,12 @@ impl Fault {
                 _ => Err("it needs two targets".to_owned()),
             },
             names::RESET => link(LinkFault::Reset, rest),
-            names::LOSS => figured(&|figure| Ok(LinkFault::Loss(part(figure)?))),
-            names::REORDER => figured(&|figure| Ok(LinkFault::Reorder(part(figure)?))),
-            names::DUPLICATE => figured(&|figure| Ok(LinkFault::Duplicate(part(figure)?))),
-            names::DELAY => figured(&|figure| Ok(LinkFault::Delay(time(figure)?))),
-            names::JITTER => figured(&|figure| Ok(LinkFault::Jitter(time(figure)?))),
-            names::RATE => figured(&|figure| Ok(LinkFault::Rate(size(figure)?))),
+            names::LOSS => with_amount(&|figure| Ok(LinkFault::Loss(part(figure)?))),
+            names::REORDER => with_amount(&|figure| Ok(LinkFault::Reorder(part(figure)?))),
+            names::DUPLICATE => with_amount(&|figure| Ok(LinkFault::Duplicate(part(figure)?))),
+            names::DELAY => with_amount(&|figure| Ok(LinkFault::Delay(time(figure)?))),
+            names::JITTER => with_amount(&|figure| Ok(LinkFault::Jitter(time(figure)?))),
+            names::RATE => with_amount(&|figure| Ok(LinkFault::Rate(size(figure)?))),
             _ => Err("it is not implemented".to_owned()),
         }
     }
@@ -240,8 +240,8 @@ impl Fault {
         for (leader, seed) in
             (0..nodes.len()).flat_map(|leader| (0..DRAWS).map(move |seed| (leader, seed)))
         {
-            let scene = Topology { nodes: &nodes, clients: &clients, leader: Some(leader) };
-            match self.check_in(&scene, &mut Rng::with_seed(seed)) {
+            let topology = Topology { nodes: &nodes, clients: &clients, leader: Some(leader) };
+            match self.check_in(&topology, &mut Rng::with_seed(seed)) {
                 Ok(()) => return Ok(()),
                 Err(reason) => why = reason,
             }
@@ -249,32 +249,36 @@ impl Fault {
         Err(why)
     }
 
-    fn check_in(&self, scene: &Topology<'_>, random: &mut Rng) -> Result<(), String> {
+    fn check_in(&self, topology: &Topology<'_>, random: &mut Rng) -> Result<(), String> {
         let needs = |count: usize| {
-            if scene.nodes.len() < count { Err(format!("it needs {count} nodes")) } else { Ok(()) }
+            if topology.nodes.len() < count {
+                Err(format!("it needs {count} nodes"))
+            } else {
+                Ok(())
+            }
         };
-        let mut resolve = |who: &Target| who.resolve(scene, random);
-        let is_client = |name: &String| scene.clients.contains(name);
+        let mut resolve = |who: &Target| who.resolve(topology, random);
+        let is_client = |name: &String| topology.clients.contains(name);
         match self {
             Fault::Process(fault, who) => match resolve(who)?.as_slice() {
                 found if found.iter().any(is_client) => Err("a client's host runs no node".into()),
                 found
                     if matches!(fault, ProcessFault::Replace | ProcessFault::Remove)
-                        && 2 * found.len() >= scene.nodes.len() =>
+                        && 2 * found.len() >= topology.nodes.len() =>
                 {
                     Err("a majority must be left to accept new members".into())
                 }
                 found
                     if *fault == ProcessFault::Recover
-                        && (found.len() != 1 || scene.nodes.len() < 3) =>
+                        && (found.len() != 1 || topology.nodes.len() < 3) =>
                 {
                     Err("one node must be left, of three or more".into())
                 }
                 _ => Ok(()),
             },
-            Fault::Partition(Shape::Apart(who)) => {
+            Fault::Partition(Shape::Isolate(who)) => {
                 let group = resolve(who)?;
-                if scene.nodes.iter().all(|node| group.contains(node)) {
+                if topology.nodes.iter().all(|node| group.contains(node)) {
                     Err("no node is on the other side".into())
                 } else {
                     Ok(())
@@ -286,10 +290,10 @@ impl Fault {
             },
             Fault::Transfer(None) | Fault::Partition(Shape::Halves) => needs(2),
             Fault::Partition(Shape::Bridge(order)) => {
-                needs(3).and(shape::order(order, scene.nodes, random).map(drop))
+                needs(3).and(shape::order(order, topology.nodes, random).map(drop))
             }
             Fault::Partition(Shape::Ring(order)) => {
-                needs(4).and(shape::order(order, scene.nodes, random).map(drop))
+                needs(4).and(shape::order(order, topology.nodes, random).map(drop))
             }
             Fault::Partition(Shape::Clients(who)) | Fault::Links(_, who) => resolve(who).map(drop),
             Fault::OneWay(from, to) | Fault::Link(_, from, to) => {
@@ -304,7 +308,7 @@ impl Fault {
     pub(crate) fn map_targets(&self, mut map: impl FnMut(&Target) -> Target) -> Fault {
         match self {
             Fault::Process(fault, who) => Fault::Process(*fault, map(who)),
-            Fault::Partition(Shape::Apart(who)) => Fault::Partition(Shape::Apart(map(who))),
+            Fault::Partition(Shape::Isolate(who)) => Fault::Partition(Shape::Isolate(map(who))),
             Fault::Partition(Shape::Clients(who)) => Fault::Partition(Shape::Clients(map(who))),
             Fault::Partition(_) => self.clone(),
             Fault::OneWay(from, to) => Fault::OneWay(map(from), map(to)),
@@ -325,7 +329,7 @@ impl Fault {
         match self {
             // The leader may be in the larger half, or no follower.
             Fault::Process(Kill | Restart | CrashLoop | Pause, who)
-            | Fault::Partition(Shape::Apart(who)) => {
+            | Fault::Partition(Shape::Isolate(who)) => {
                 matches!(who, Target::Leader | Target::All)
             }
             Fault::Transfer(None) => true,

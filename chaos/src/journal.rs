@@ -29,7 +29,8 @@ pub(crate) enum Undo {
     /// Restore these bytes.
     PutBack { file: PathBuf, offset: u64, bytes: Vec<u8> },
     /// Resume a process that chaos did not start.
-    GoOn {
+    #[serde(rename = "go_on")]
+    Resume {
         pid: i32,
         /// Its start time, which tells it from a later process with the same number.
         begun: String,
@@ -136,7 +137,7 @@ pub(crate) fn had_cluster(dir: &Path) -> io::Result<bool> {
 }
 
 /// The steps that are still to be undone in this directory, the last first.
-pub(crate) fn open_ends(dir: &Path) -> io::Result<Vec<(u64, Undo)>> {
+pub(crate) fn pending_steps(dir: &Path) -> io::Result<Vec<(u64, Undo)>> {
     let mut open: Vec<(u64, Undo)> = Vec::new();
     for line in lines(&dir.join(FILE))? {
         match line {
@@ -164,16 +165,17 @@ fn lines(path: &Path) -> io::Result<Vec<Line>> {
 
 impl Undo {
     /// Whether the change was made on this host itself, not on the hosts of a run.
-    pub(crate) fn is_here(&self) -> bool {
-        matches!(self, Undo::GoOn { .. } | Undo::Start { .. } | Undo::DropRule { .. })
+    pub(crate) fn is_external(&self) -> bool {
+        matches!(self, Undo::Resume { .. } | Undo::Start { .. } | Undo::DropRule { .. })
     }
 
     /// Undoes changes of files; ignores other steps.
     pub(crate) fn files(&self) -> io::Result<()> {
         match self {
-            Undo::EndMarked(_) | Undo::GoOn { .. } | Undo::Start { .. } | Undo::DropRule { .. } => {
-                Ok(())
-            }
+            Undo::EndMarked(_)
+            | Undo::Resume { .. }
+            | Undo::Start { .. }
+            | Undo::DropRule { .. } => Ok(()),
             Undo::MoveBack { from, to } => {
                 if !from.exists() {
                     return Ok(());
@@ -208,13 +210,13 @@ mod tests {
             }
             journal.end(2).unwrap();
         }
-        assert_eq!(open_ends(dir.path()).unwrap(), [(3, undo("c")), (1, undo("a"))]);
+        assert_eq!(pending_steps(dir.path()).unwrap(), [(3, undo("c")), (1, undo("a"))]);
         // Another run in the same place goes on counting.
         assert_eq!(Journal::open(dir.path()).unwrap().begin(undo("d")).unwrap(), 4);
         // A torn line is one that was never acted on.
         let mut file = OpenOptions::new().append(true).open(dir.path().join(FILE)).unwrap();
         file.write_all(b"{\"begin\":{\"id\":5,").unwrap();
-        assert_eq!(open_ends(dir.path()).unwrap().len(), 3);
+        assert_eq!(pending_steps(dir.path()).unwrap().len(), 3);
     }
 
     #[test]

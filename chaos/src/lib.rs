@@ -48,7 +48,7 @@ pub fn main() -> ExitCode {
         Command::Report { run } => check::report(&run),
         Command::Scenarios { name } => run::scenarios(name.as_deref()),
         Command::Sim(args) => sim::sim(&args),
-        Command::ByHand(command) => manual::run(command),
+        Command::Manual(command) => manual::run(command),
     };
     outcome.unwrap_or_else(|failure| complain(&failure)).into()
 }

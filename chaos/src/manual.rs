@@ -40,7 +40,7 @@ pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
         Command::Status(args) => status(&args),
         Command::Down(args) => down(&args),
         Command::Clean(args) => clean::clean(&args),
-        Command::Internal(Internal::Hold) => processes::hold_until_alone(),
+        Command::Internal(Internal::Hold) => processes::reap_orphans(),
         Command::Internal(Internal::Probe { name }) => doctor::probe(&name),
         Command::Internal(Internal::Supervise(args)) => supervise::supervise(args),
     }
@@ -50,7 +50,7 @@ fn inject(args: &InjectArgs) -> Result<Exit, Failure> {
     // Usage errors are reported here, whether a cluster is up or not.
     let fault = Fault::parse(&args.words).map_err(|why| Exit::Usage.with_message(why))?;
     if let Some(nodes) = &args.nodes {
-        return inject_here(args, nodes, &fault);
+        return inject_external(args, nodes, &fault);
     }
     let lasts_ms = args.lasts.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let reply = Connection::to(&args.dir.dir)?
@@ -66,7 +66,7 @@ fn inject(args: &InjectArgs) -> Result<Exit, Failure> {
 
 /// Injects a fault into nodes that were not started by chaos. There is no supervisor, so with
 /// `--for` this process itself waits.
-fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, Failure> {
+fn inject_external(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, Failure> {
     if !args.yes_on_this_host {
         return Err(Exit::Usage.with_message(
             "this stops processes and changes the firewall of this host: add --yes-on-this-host \
@@ -74,7 +74,7 @@ fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, F
         ));
     }
     let dir = &args.dir.dir;
-    let _lock = lock_for_here(dir)?;
+    let _lock = lock_external(dir)?;
     // Before the fault begins: after an interrupt it must be healed first.
     let interrupt = Interrupt::catch()?;
     let begun = external::inject(dir, nodes, fault)?;
@@ -91,9 +91,9 @@ fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, F
     let mut line = json!({"fault": fault.to_string(), "targets": injected.targets});
     if let Some(over) = injected.over {
         line["over"] = json!(over);
-        return print_here(args.json, &line);
+        return print_external(args.json, &line);
     }
-    let Some(lasts) = args.lasts else { return print_here(args.json, &line) };
+    let Some(lasts) = args.lasts else { return print_external(args.json, &line) };
     let end = begun.at + lasts;
     while Instant::now() < end && !interrupt.came() {
         // sleeps because the passing of time is what was asked for
@@ -102,10 +102,10 @@ fn inject_here(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exit, F
         );
     }
     line["effect"] = json!(external::heal(dir, Some(&begun.steps))?);
-    print_here(args.json, &line)
+    print_external(args.json, &line)
 }
 
-fn lock_for_here(dir: &Path) -> Result<lock::Lock, Failure> {
+fn lock_external(dir: &Path) -> Result<lock::Lock, Failure> {
     let cannot =
         |error: std::io::Error| Exit::Io.with_message(format!("{}: {error}", dir.display()));
     std::fs::create_dir_all(dir).map_err(cannot)?;
@@ -114,24 +114,24 @@ fn lock_for_here(dir: &Path) -> Result<lock::Lock, Failure> {
     lock::take(dir, Duration::ZERO).map_err(cannot)?.ok_or_else(in_use)
 }
 
-fn print_here(as_json: bool, line: &serde_json::Value) -> Result<Exit, Failure> {
+fn print_external(as_json: bool, line: &serde_json::Value) -> Result<Exit, Failure> {
     let mut out = std::io::stdout().lock();
     if as_json {
         writeln!(out, "{line}")?
     } else {
-        writeln!(out, "{}", show::here(line))?
+        writeln!(out, "{}", show::external(line))?
     }
     Ok(Exit::Passed)
 }
 
 fn heal(args: &HealArgs) -> Result<Exit, Failure> {
     // Without a supervisor there may still be faults to undo on this host itself.
-    let is_here = journal::open_ends(&args.dir.dir)
-        .is_ok_and(|open| open.iter().any(|(_, undo)| undo.is_here()));
-    if is_here && args.id.is_none() {
-        let _lock = lock_for_here(&args.dir.dir)?;
+    let is_external = journal::pending_steps(&args.dir.dir)
+        .is_ok_and(|open| open.iter().any(|(_, undo)| undo.is_external()));
+    if is_external && args.id.is_none() {
+        let _lock = lock_external(&args.dir.dir)?;
         let effect = external::heal(&args.dir.dir, None)?;
-        return print_here(
+        return print_external(
             args.json,
             &json!({"fault": "everything", "targets": [], "effect": effect}),
         );

@@ -43,7 +43,7 @@ use self::plan::Step;
 use self::program::Programs;
 pub(crate) use self::scenario::scenarios;
 use self::scenario::{CLIENT_HOSTS_MAX, Scenario};
-use self::verdict::{Broken, Outcome, Result as RunResult};
+use self::verdict::{Outcome, PlanOutcomes, Result as RunResult};
 use self::workload::Workload;
 use crate::cluster::{Cluster, Options};
 use crate::exit::{Exit, Failure};
@@ -188,36 +188,36 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
 
     let interrupt = Interrupt::catch()?;
     let outcomes = vec![Outcome::NotBegun; steps.len()];
-    let mut stage = Stage {
+    let mut execution = Execution {
         cluster,
         steps,
         outcomes,
         start,
         happened: Vec::new(),
-        in_force: Vec::new(),
+        active: Vec::new(),
         workload: scenario.workload,
         ops: Vec::new(),
         done: 0,
         out,
     };
-    let faulty = stage.play(&scenario, &clients, &observer, &interrupt, &mut artifacts);
+    let faulty = execution.inject_plan(&scenario, &clients, &observer, &interrupt, &mut artifacts);
     // Also after an error the faults are healed and the records are kept.
-    let healed = stage.heal_all().and_then(|()| stage.settle(&clients, &mut artifacts));
+    let healed = execution.heal_all().and_then(|()| execution.settle(&clients, &mut artifacts));
     let (rest, settled, events) = clients.stop().map_err(|why| Exit::Io.with_message(why))?;
-    stage.keep(rest, &mut artifacts)?;
+    execution.keep(rest, &mut artifacts)?;
     artifacts.flush()?;
-    std::fs::write(artifacts.dir().join(REPLAY), scenario.to_file(&stage.happened))
+    std::fs::write(artifacts.dir().join(REPLAY), scenario.to_file(&execution.happened))
         .map_err(cannot)?;
     if faulty.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted) {
         // Without the positions of unknown writes, `chaos check` may give up on this history.
-        stage.cluster.stop()?;
-        if let Some(violation) = stage.place(&mut artifacts)?.first() {
+        execution.cluster.stop()?;
+        if let Some(violation) = execution.place(&mut artifacts)?.first() {
             return Err(Exit::Violation.with_message(violation));
         }
         artifacts.lines("leaders.jsonl", &observer.stop()).map_err(cannot)?;
         report::write(
             &Records::read(artifacts.dir())?,
-            &stage.ops,
+            &execution.ops,
             None,
             &artifacts.dir().join(report::FILE),
         )?;
@@ -229,43 +229,43 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     match scenario.workload {
         Workload::Registry => {
             artifacts.lines("registry.jsonl", &events).map_err(cannot)?;
-            writeln!(stage.out, "{}", leases::judge(&events, &mut found))?;
+            writeln!(execution.out, "{}", leases::judge(&events, &mut found))?;
         }
         Workload::Locks => {
             artifacts.lines("locks.jsonl", &events).map_err(cannot)?;
-            writeln!(stage.out, "{}", locks::judge(&events, &mut found))?;
+            writeln!(execution.out, "{}", locks::judge(&events, &mut found))?;
         }
         _ => {}
     }
     if is_healthy && options.programs.is_none() {
         found.late(finish::wait_for_leases(&endpoints, CONVERGE_MAX))?;
-        let write = finish::kill_behind_a_write(&mut stage.cluster, &endpoints, start)?;
-        stage.keep(vec![write], &mut artifacts)?;
+        let write = finish::kill_after_a_write(&mut execution.cluster, &endpoints, start)?;
+        execution.keep(vec![write], &mut artifacts)?;
     }
     let reads = if let Some(programs) = &options.programs {
-        let reads = programs.read_all(&stage.ops, CONVERGE_MAX, &mut found);
+        let reads = programs.read_all(&execution.ops, CONVERGE_MAX, &mut found);
         found.0.extend(programs.problem().map(|why| (Exit::Inconclusive, why)));
         reads
     } else {
         finish::finish(
-            &mut stage.cluster,
-            &stage.ops,
+            &mut execution.cluster,
+            &execution.ops,
             &endpoints,
             start,
             is_healthy.then_some(CONVERGE_MAX),
             &mut found,
         )?
     };
-    stage.keep(reads, &mut artifacts)?;
+    execution.keep(reads, &mut artifacts)?;
     artifacts.flush()?;
     let leaders = observer.stop();
     artifacts.lines("leaders.jsonl", &leaders).map_err(cannot)?;
-    stage.cluster.stop()?;
-    found.wrong(bugs(stage.cluster.nodes()));
+    execution.cluster.stop()?;
+    found.wrong(bugs(execution.cluster.nodes()));
 
-    found.wrong(stage.place(&mut artifacts)?);
+    found.wrong(execution.place(&mut artifacts)?);
     let mut history = History::new();
-    for op in std::mem::take(&mut stage.ops) {
+    for op in std::mem::take(&mut execution.ops) {
         let asked = (op.client.clone(), op.call_ns);
         if let Err(error) = history.push(op) {
             found.wrong([format!(
@@ -278,13 +278,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     found
         .0
         .extend(verdict::too_few(scenario.workload, &history).map(|why| (Exit::Inconclusive, why)));
-    let broken = Broken { steps: &stage.steps, outcomes: &stage.outcomes };
-    let result = RunResult::of(&scenario, seed, &history, &broken, leaders.len(), settled, found);
+    let plan = PlanOutcomes { steps: &execution.steps, outcomes: &execution.outcomes };
+    let result = RunResult::of(&scenario, seed, &history, &plan, leaders.len(), settled, found);
     artifacts.json("result.json", &result).map_err(cannot)?;
     if result.exit() == Exit::Passed {
         // After a passed run the traces hold nothing new. After others they may help to find the
         // bug.
-        for trace in stage.traces() {
+        for trace in execution.traces() {
             let _ = std::fs::remove_file(trace); // a leftover file is harmless
         }
     }
@@ -295,8 +295,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         Some(&result.judged),
         &page,
     )?;
-    writeln!(stage.out, "\n{table}\n{result}report: {}", page.display())?;
-    writeln!(stage.out, "{}", artifacts.dir().display())?;
+    writeln!(execution.out, "\n{table}\n{result}report: {}", page.display())?;
+    writeln!(execution.out, "{}", artifacts.dir().display())?;
     Ok(result.exit())
 }
 
@@ -359,7 +359,7 @@ fn client_options(
 }
 
 /// The state of a run in progress.
-struct Stage {
+struct Execution {
     cluster: Cluster,
     /// The origin of the times in the output and in the records.
     start: Instant,
@@ -368,7 +368,7 @@ struct Stage {
     outcomes: Vec<Outcome>,
     /// The faults that were injected, with their real times and the names of their targets.
     happened: Vec<Step>,
-    in_force: Vec<Held>,
+    active: Vec<ActiveStep>,
     workload: Workload,
     ops: Vec<Op>,
     /// The number of finished calls, for the live line.
@@ -379,12 +379,12 @@ struct Stage {
 /// Whether a fault is still active that ends before this step according to the plan. On a machine
 /// that stalls, a fault begins late and ends as much later. Without this check a fault of the
 /// leader would wait in vain for one while all nodes are still paused.
-fn comes_too_early(step: &Step, in_force: &[Held]) -> bool {
-    in_force.iter().any(|held| held.end <= step.at)
+fn comes_too_early(step: &Step, active: &[ActiveStep]) -> bool {
+    active.iter().any(|running| running.end <= step.at)
 }
 
 /// An active fault.
-struct Held {
+struct ActiveStep {
     until: Instant,
     id: u64,
     /// The number of its step.
@@ -393,9 +393,9 @@ struct Held {
     end: Duration,
 }
 
-impl Stage {
+impl Execution {
     /// Injects and heals faults by the plan while clients make calls.
-    fn play(
+    fn inject_plan(
         &mut self,
         scenario: &Scenario,
         clients: &Clients,
@@ -417,7 +417,7 @@ impl Stage {
             self.cluster.turn()?;
             self.heal_due()?;
             while let Some((number, step)) = due.next_if(|(_, step)| {
-                step.at <= began.elapsed() && !comes_too_early(step, &self.in_force)
+                step.at <= began.elapsed() && !comes_too_early(step, &self.active)
             }) {
                 live.clear();
                 self.inject(number, &step, began)?;
@@ -461,7 +461,7 @@ impl Stage {
             Some(effect) => writeln!(self.out, "           {effect}")?,
             None => {
                 let (until, end) = (Instant::now() + step.hold, step.at + step.hold);
-                self.in_force.push(Held { until, id: injected.id, step: number, end });
+                self.active.push(ActiveStep { until, id: injected.id, step: number, end });
             }
         }
         Ok(())
@@ -469,8 +469,8 @@ impl Stage {
 
     fn heal_due(&mut self) -> Result<(), Failure> {
         let now = Instant::now();
-        while let Some(place) = self.in_force.iter().position(|held| held.until <= now) {
-            let Held { id, step, .. } = self.in_force.remove(place);
+        while let Some(place) = self.active.iter().position(|running| running.until <= now) {
+            let ActiveStep { id, step, .. } = self.active.remove(place);
             let healed = self.cluster.heal(id)?;
             let at = self.start.elapsed().as_secs_f64();
             writeln!(self.out, "{at:7.1} s  healed: {}: {}", healed.fault, healed.effect)?;
@@ -481,11 +481,11 @@ impl Stage {
 
     fn heal_all(&mut self) -> Result<(), Failure> {
         for healed in self.cluster.heal_all()? {
-            if let Some(held) = self.in_force.iter().find(|held| held.id == healed.id) {
-                self.outcomes[held.step] = Outcome::Did(healed.effect);
+            if let Some(running) = self.active.iter().find(|running| running.id == healed.id) {
+                self.outcomes[running.step] = Outcome::Did(healed.effect);
             }
         }
-        self.in_force.clear();
+        self.active.clear();
         Ok(())
     }
 
@@ -598,12 +598,13 @@ mod tests {
             fault: Fault::parse(&["kill", "leader"]).expect("a fault"),
         };
         // Begun late, it ends late.
-        let held = |end: Duration| Held { until: Instant::now() + second, id: 1, step: 0, end };
+        let running =
+            |end: Duration| ActiveStep { until: Instant::now() + second, id: 1, step: 0, end };
         assert!(
-            comes_too_early(&step, &[held(4 * second), held(2 * second)])
-                && comes_too_early(&step, &[held(3 * second)])
+            comes_too_early(&step, &[running(4 * second), running(2 * second)])
+                && comes_too_early(&step, &[running(3 * second)])
         );
-        assert!(!comes_too_early(&step, &[held(4 * second)]), "the plan has them together");
+        assert!(!comes_too_early(&step, &[running(4 * second)]), "the plan has them together");
         assert!(!comes_too_early(&step, &[]));
     }
 

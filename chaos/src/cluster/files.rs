@@ -17,7 +17,7 @@ use launcher::ProcessState;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::damage::{Damage, DamageKind};
-use super::{Cluster, LOOK};
+use super::{Cluster, POLL_INTERVAL};
 use crate::exit::{Exit, Failure};
 use crate::fault::ProcessFault;
 use crate::fault::effect::Effect;
@@ -153,7 +153,7 @@ impl Cluster {
         let (name, peer_addr) = (self.nodes[at].name.clone(), self.nodes[at].peer_addr.clone());
         let member = self.running()?;
         // `force`: a node that was killed just now seems to be alive for some milliseconds.
-        self.begin_anew(
+        self.rejoin(
             at,
             MemberChange::Replace { old: name.clone(), name, peer_addr, force: true },
             member,
@@ -169,7 +169,7 @@ impl Cluster {
 
     /// Deletes the directory of a node that is down, and makes one for the new member that this
     /// change announces. `member` runs, and invites it.
-    pub(super) fn begin_anew(
+    pub(super) fn rejoin(
         &mut self,
         at: usize,
         change: MemberChange,
@@ -242,7 +242,7 @@ impl Cluster {
     fn accepts_its_disk(&mut self, at: usize) -> Result<bool, Failure> {
         let deadline = Instant::now() + START_WAIT;
         loop {
-            self.nodes[at].notice_end();
+            self.nodes[at].poll_exit();
             if self.nodes[at].failed().is_some() {
                 return Ok(false);
             }
@@ -252,11 +252,11 @@ impl Cluster {
             if Instant::now() > deadline {
                 return Err(Exit::Late.with_message(format!(
                     "it neither answers nor exits: {}",
-                    self.nodes[at].last_words()
+                    self.nodes[at].describe_state()
                 )));
             }
             // sleeps because a refused connection comes back at once
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -274,7 +274,7 @@ impl Cluster {
                 return Ok(!status.refused.is_empty());
             }
             // sleeps because nothing tells when a node is greeted
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(false)
     }

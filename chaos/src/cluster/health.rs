@@ -10,10 +10,10 @@ use clerk::{Driver, Options, Overview};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-use super::{LOOK, cannot_ask};
+use super::{POLL_INTERVAL, cannot_ask};
 use crate::exit::Failure;
+use crate::host::namespaces::NetNs;
 use crate::host::processes::Processes;
-use crate::host::world::NetNs;
 use crate::system::{Deployment, Script};
 
 /// The time limit of the commands `probe` and `leader`.
@@ -149,7 +149,7 @@ impl Runner {
         let runs = |job: &mut Job| matches!(job.group.0.try_wait(), Ok(None));
         while began.elapsed() < TIMEOUT && jobs.iter_mut().flatten().all(runs) {
             // sleeps because the system has no wait for a child with a deadline
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let deadline = began + TIMEOUT.min(2 * began.elapsed() + straggler_wait);
         jobs.into_iter()
@@ -207,7 +207,7 @@ impl Job {
                 }
                 None if Instant::now() > deadline => return Err("did not end in time".into()),
                 // sleeps because the system has no wait for a child with a deadline
-                None => std::thread::sleep(LOOK),
+                None => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }

@@ -11,7 +11,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 const LOCK: &str = "lock";
 /// The interval between two attempts.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Holds the lock until it is dropped.
 pub(crate) struct Lock(#[expect(dead_code, reason = "held, not used")] Flock<File>);
@@ -29,7 +29,7 @@ pub(crate) fn take(dir: &Path, wait: Duration) -> io::Result<Option<Lock>> {
             Err((_, errno)) => return Err(errno.into()),
         };
         // sleeps because a wait for a lock has no deadline
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -16,8 +16,8 @@ use crate::cluster::Options;
 use crate::exit::{Exit, Failure};
 use crate::external::is_stopped;
 use crate::host::clock::{self, Clock};
+use crate::host::namespaces::Host;
 use crate::host::processes::{HostProcesses, Processes};
-use crate::host::world::Host;
 use crate::journal::MARK;
 use crate::system::Deployment;
 
@@ -137,7 +137,7 @@ impl Node {
     }
 
     /// How the process ended, and the end of its log.
-    pub(crate) fn last_words(&self) -> String {
+    pub(crate) fn describe_state(&self) -> String {
         let ended = self.failed().map_or_else(
             || "runs".to_owned(),
             |status| format!("ended with {}", describe_exit(status)),
@@ -189,7 +189,11 @@ impl Node {
     }
 
     /// `kvnode recover`.
-    pub(super) fn found_cluster(&self, processes: &Processes, host: &Host) -> Result<(), Failure> {
+    pub(super) fn recover_cluster(
+        &self,
+        processes: &Processes,
+        host: &Host,
+    ) -> Result<(), Failure> {
         let mut command = self.recover_command();
         // Older versions have no such option, and ignore the variable.
         command.envs(self.apply_trace.iter().map(|trace| ("KVNODE_APPLY_TRACE", trace)));
@@ -258,7 +262,7 @@ impl Node {
     }
 
     /// The first half of a kill, which does not wait, so that several nodes end at one instant.
-    pub(super) fn strike(&self) -> Result<(), Failure> {
+    pub(super) fn begin_kill(&self) -> Result<(), Failure> {
         if let Some(pid) = self.pid() {
             let signal = if self.deployment.is_some() { Signal::SIGSTOP } else { Signal::SIGKILL };
             killpg(Pid::from_raw(pid.cast_signed()), signal)
@@ -271,7 +275,7 @@ impl Node {
     pub(super) fn kill(&mut self) -> Result<bool, Failure> {
         if self.deployment.is_some() {
             // Stopped first: the shell must not see its children end.
-            self.strike()?;
+            self.begin_kill()?;
             self.processes.kill();
         }
         let was_killed = self.node.kill().map_err(self.cannot("kill it"))?;
@@ -315,7 +319,7 @@ impl Node {
     }
 
     /// Sends SIGTERM, also to a stopped process.
-    pub(super) fn ask_to_end(&mut self) {
+    pub(super) fn terminate(&mut self) {
         // it fails only if the process has ended, which is what we want
         let _ = self.node.terminate();
     }
@@ -328,7 +332,7 @@ impl Node {
     }
 
     /// Notices an unexpected end of the process, for example by a SIGKILL from outside.
-    pub(super) fn notice_end(&mut self) {
+    pub(super) fn poll_exit(&mut self) {
         let _ = self.node.try_wait(); // looked at again soon
         self.notice_down();
     }

@@ -77,7 +77,7 @@ impl Cluster {
             learner: false,
         };
         let member = self.running()?;
-        self.begin_anew(at, change, member, &mut Effect::default())
+        self.rejoin(at, change, member, &mut Effect::default())
     }
 
     /// Waits until all nodes have a vote.

@@ -23,7 +23,7 @@ impl Cluster {
         // The survivor ends last: otherwise the others could elect another leader, and acknowledge
         // writes that it does not have.
         effect.killed += self.kill_all(&others)? + self.kill_all(&[survivor])?;
-        self.nodes[survivor].found_cluster(&self.processes, &self.network.hosts()[survivor])?;
+        self.nodes[survivor].recover_cluster(&self.processes, &self.network.hosts()[survivor])?;
         effect.down_ms += self.start_after(survivor)?;
         down.retain(|at| *at != survivor);
         for at in others {
@@ -33,7 +33,7 @@ impl Cluster {
                 peer_addr: node.peer_addr.clone(),
                 learner: false,
             };
-            self.begin_anew(at, change, survivor, effect)?;
+            self.rejoin(at, change, survivor, effect)?;
             effect.down_ms += self.start_after(at)?;
             down.retain(|other| *other != at);
         }

@@ -76,7 +76,7 @@ impl Nodes {
 
 impl Node {
     /// Whether this host has its address.
-    pub(super) fn is_here(&self) -> bool {
+    pub(super) fn is_external(&self) -> bool {
         UdpSocket::bind((self.address, 0)).is_ok()
     }
 

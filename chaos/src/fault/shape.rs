@@ -11,7 +11,7 @@ use super::target::Target;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Shape {
     /// These nodes are separated from all others.
-    Apart(Target),
+    Isolate(Target),
     /// A random majority is separated from the minority.
     Halves,
     /// Every node reaches a majority, and no two nodes the same one: each reaches only its
@@ -36,7 +36,7 @@ impl Shape {
             ["bridge", order] => Ok(Shape::Bridge(order.split(',').map(String::from).collect())),
             ["clients"] => Ok(Shape::Clients(Target::All)),
             ["clients", who] => Ok(Shape::Clients(who.parse()?)),
-            [who] => Ok(Shape::Apart(who.parse()?)),
+            [who] => Ok(Shape::Isolate(who.parse()?)),
             [_, extra, ..] => Err(format!("unexpected {extra}")),
         }
     }
@@ -45,7 +45,7 @@ impl Shape {
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Shape::Apart(who) => write!(f, "{who}"),
+            Shape::Isolate(who) => write!(f, "{who}"),
             Shape::Halves => f.write_str("halves"),
             Shape::Ring(order) => f.write_str(format!("ring {}", order.join(",")).trim_end()),
             Shape::Bridge(order) => f.write_str(format!("bridge {}", order.join(",")).trim_end()),
@@ -113,7 +113,7 @@ pub(crate) fn bridge(order: &[usize]) -> Vec<(usize, usize)> {
 
 /// Moves the leader, if there is one, away from the middle. A leader in the middle would reach all
 /// nodes, and since followers send little to each other, the partition would have no effect.
-pub(crate) fn off_the_bridge(order: &mut [usize], leader: Option<usize>) {
+pub(crate) fn move_leader_aside(order: &mut [usize], leader: Option<usize>) {
     let middle = order.len() / 2;
     if leader.is_some() && order.get(middle).copied() == leader {
         order.swap(0, middle);
@@ -172,7 +172,7 @@ mod tests {
     fn the_bridge_node_is_a_follower() {
         for leader in [None, Some(0), Some(3), Some(4)] {
             let mut order = [4, 2, 3, 1, 0];
-            off_the_bridge(&mut order, leader);
+            move_leader_aside(&mut order, leader);
             assert_eq!(order, if leader == Some(3) { [3, 2, 4, 1, 0] } else { [4, 2, 3, 1, 0] });
             let cut = bridge(&order);
             assert!(

@@ -46,10 +46,10 @@ impl Target {
     /// The names of the hosts, in order; an error if there is none.
     pub(crate) fn resolve(
         &self,
-        scene: &Topology<'_>,
+        topology: &Topology<'_>,
         random: &mut Rng,
     ) -> Result<Vec<String>, String> {
-        let nodes = scene.nodes;
+        let nodes = topology.nodes;
         let mut drawn = |count: usize| {
             let mut numbers: Vec<usize> = (0..nodes.len()).collect();
             random.shuffle(&mut numbers);
@@ -57,7 +57,7 @@ impl Target {
             numbers.sort_unstable();
             numbers.into_iter().map(|number| nodes[number].clone()).collect::<Vec<_>>()
         };
-        let leader = || scene.leader.ok_or_else(|| "there is no leader".to_owned());
+        let leader = || topology.leader.ok_or_else(|| "there is no leader".to_owned());
         let found = match self {
             Target::Leader => vec![nodes[leader()?].clone()],
             Target::Follower => {
@@ -74,12 +74,13 @@ impl Target {
             Target::Minority => drawn((nodes.len() - 1) / 2),
             Target::Majority => drawn(nodes.len() / 2 + 1),
             Target::All => nodes.to_vec(),
-            Target::Clients => scene.clients.to_vec(),
+            Target::Clients => topology.clients.to_vec(),
             Target::Named(names) => {
-                let known = |name: &&String| !nodes.contains(name) && !scene.clients.contains(name);
+                let known =
+                    |name: &&String| !nodes.contains(name) && !topology.clients.contains(name);
                 if let Some(unknown) = names.iter().find(known) {
                     let known: Vec<&str> =
-                        nodes.iter().chain(scene.clients).map(String::as_str).collect();
+                        nodes.iter().chain(topology.clients).map(String::as_str).collect();
                     return Err(format!(
                         "no host {unknown}: there are {}; or {WORDS}",
                         known.join(", ")
@@ -88,7 +89,7 @@ impl Target {
                 // In the order of the cluster, and each host only once, even if it is named twice.
                 nodes
                     .iter()
-                    .chain(scene.clients)
+                    .chain(topology.clients)
                     .filter(|name| names.contains(name))
                     .cloned()
                     .collect()

@@ -11,8 +11,8 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 
 use super::link::{Counters, Policy};
+use super::namespaces::{Host, NetNs};
 use super::programs;
-use super::world::{Host, NetNs};
 use crate::exit::{Exit, Failure};
 
 const BRIDGE: &str = "kvbr";

@@ -11,9 +11,9 @@ use serde::Serialize;
 use super::bridge::Bridge;
 use super::fabric::Fabric;
 use super::link::{Counters, Policy};
+use super::namespaces::{Host, NetNs};
 use super::programs;
 use super::tun::Tun;
-use super::world::{Host, NetNs};
 use crate::exit::{Exit, Failure};
 
 /// The maximum number of nodes, and of clients.
@@ -74,11 +74,12 @@ impl Network {
             Backend::Tun => {
                 let mut ports = Vec::new();
                 for (name, address) in named {
-                    let (network, tun) = NetNs::make(move || plug_in(address)).map_err(cannot)?;
+                    let (network, tun) =
+                        NetNs::make(move || create_interface(address)).map_err(cannot)?;
                     ports.push((address, tun));
                     hosts.push(Host { name, address, network });
                 }
-                ports.push((us.1, plug_in(us.1).map_err(cannot)?));
+                ports.push((us.1, create_interface(us.1).map_err(cannot)?));
                 hosts.push(Host {
                     name: us.0,
                     address: us.1,
@@ -142,7 +143,7 @@ impl Network {
 }
 
 /// Creates the interface of the host that the calling thread is in.
-fn plug_in(address: Ipv4Addr) -> io::Result<Tun> {
+fn create_interface(address: Ipv4Addr) -> io::Result<Tun> {
     let tun = Tun::create(INTERFACE)?;
     // The queue holds some thousand packets: a busy machine must not look like a lossy network.
     programs::ip(&format!(

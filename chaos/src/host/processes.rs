@@ -22,7 +22,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use super::world::NetNs;
+use super::namespaces::NetNs;
 use crate::exit::{Exit, Failure};
 use crate::journal::MARK;
 
@@ -167,7 +167,7 @@ fn no_processes(error: &dyn std::fmt::Display) -> Failure {
 }
 
 /// The work of the holder: it reaps orphans until its parent has ended.
-pub(crate) fn hold_until_alone() -> Result<Exit, Failure> {
+pub(crate) fn reap_orphans() -> Result<Exit, Failure> {
     // the end of stdin has the same effect, unless another process has inherited the other end
     let _ = set_pdeathsig(Signal::SIGKILL);
     thread::spawn(|| {

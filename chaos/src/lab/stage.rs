@@ -14,7 +14,7 @@ use super::parameters::{MaxLog, Parameters};
 use crate::cluster::{Cluster, Options};
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
-use crate::run::perform::{Ended, now_ns, perform, perform_ask};
+use crate::run::perform::{Ended, now_ns, perform, perform_request};
 
 /// How long the nodes may take to form a cluster, or to converge.
 const CONVERGE_MAX: Duration = Duration::from_secs(60);
@@ -358,7 +358,7 @@ impl Caller {
         };
         let request = Request::from(wire::Op::Cas { key: key.as_bytes(), expect, value: &value });
         self.record(Call::Cas { key: key.into(), expect: old, value }, |clerk, _| {
-            perform_ask(clerk, request, timeout)
+            perform_request(clerk, request, timeout)
         })
     }
 

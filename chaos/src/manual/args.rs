@@ -94,7 +94,7 @@ pub(crate) struct UpArgs {
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// The maximum time until all nodes follow one leader.
-    #[arg(long, default_value = "60s", value_parser = while_up)]
+    #[arg(long, default_value = "60s", value_parser = bounded_duration)]
     pub(crate) wait: Duration,
     /// Stop the cluster when this process has ended.
     #[arg(long, value_name = "PID", env = "CHAOS_WITH")]
@@ -136,7 +136,7 @@ pub(crate) struct InjectArgs {
     #[arg(required = true, value_name = "FAULT")]
     pub(crate) words: Vec<String>,
     /// Heal it after this time.
-    #[arg(long = "for", value_name = "TIME", value_parser = while_up)]
+    #[arg(long = "for", value_name = "TIME", value_parser = bounded_duration)]
     pub(crate) lasts: Option<Duration>,
     /// Print JSON.
     #[arg(long)]
@@ -198,7 +198,7 @@ fn count(text: &str) -> Result<usize, String> {
 
 /// Parses a duration in a running cluster. It is bounded, so that adding it to a clock cannot
 /// overflow.
-fn while_up(text: &str) -> Result<Duration, String> {
+fn bounded_duration(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if !time.is_zero() && time <= WHILE_UP_MAX {
         Ok(time)
@@ -219,15 +219,15 @@ fn inject_help() -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::while_up;
+    use super::bounded_duration;
 
     #[test]
     fn durations_have_a_minimum_and_a_maximum() {
         for bad in ["0s", "366d", "10000000000000000000s", "soon"] {
-            assert!(while_up(bad).is_err(), "{bad}");
+            assert!(bounded_duration(bad).is_err(), "{bad}");
         }
         for good in ["1ms", "1h", "365d"] {
-            assert!(while_up(good).is_ok(), "{good}");
+            assert!(bounded_duration(good).is_ok(), "{good}");
         }
     }
 }

@@ -57,7 +57,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     }
     let deadline = Instant::now() + END_WAIT;
     let _lock = lock::take(dir, LOCK_WAIT).map_err(cannot("take the lock"))?.ok_or_else(is_up)?;
-    let open = journal::open_ends(dir).map_err(cannot("read the undo journal"))?;
+    let open = journal::pending_steps(dir).map_err(cannot("read the undo journal"))?;
     let had_cluster = journal::had_cluster(dir).map_err(cannot("read the undo journal"))?;
     let mut journal = Journal::open(dir).map_err(cannot("write the undo journal"))?;
     let mut out = io::stdout().lock();
@@ -73,7 +73,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     let (mut effect, mut failures) = (Effect::default(), Vec::new());
     for (id, undo) in &open {
         // Files are restored in order, because a name may have been used for another file since.
-        if !failures.is_empty() && !undo.is_here() {
+        if !failures.is_empty() && !undo.is_external() {
             continue;
         }
         match undo.files().map_err(cannot("put files back")).and_then(|()| external::undo(undo)) {
@@ -90,7 +90,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
             Undo::PutBack { file, .. } => {
                 writeln!(out, "restored the content of {}", file.display())?
             }
-            Undo::GoOn { pid, .. } => writeln!(out, "resumed process {pid}")?,
+            Undo::Resume { pid, .. } => writeln!(out, "resumed process {pid}")?,
             Undo::Start { unit, command, .. } => writeln!(
                 out,
                 "started {}",

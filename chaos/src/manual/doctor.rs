@@ -16,13 +16,13 @@ use super::args::DoctorArgs;
 use crate::exit::{Exit, Failure};
 use crate::host::bridge::Bridge;
 use crate::host::clock::{self, Clock, Gauge};
+use crate::host::namespaces::{
+    NetNs, Rights, {self},
+};
 use crate::host::processes::Processes;
 use crate::host::programs;
 use crate::host::slow_disk::SlowDisk;
 use crate::host::tun::Tun;
-use crate::host::world::{
-    NetNs, Rights, {self},
-};
 
 /// A facility to test.
 struct Probe {
@@ -149,7 +149,7 @@ pub(super) fn probe(name: &str) -> Result<Exit, Failure> {
 }
 
 fn enter() -> Result<Rights, String> {
-    world::enter().map_err(|failure| failure.to_string())
+    namespaces::enter().map_err(|failure| failure.to_string())
 }
 
 fn text(error: impl std::fmt::Display) -> String {

@@ -28,10 +28,10 @@ pub(super) fn shell(args: &ShellArgs) -> Result<Exit, Failure> {
 /// Runs it to its end, and ends as it does.
 fn run(dir: &Path, host: &str, command: &[OsString], restart: bool) -> Result<Exit, Failure> {
     let ask = || Connection::to(dir)?.ask(&Request::Host { name: host.to_owned() });
-    let way = ask()?;
-    let field = |name: &str| way[name].as_str().unwrap_or_default().to_owned();
+    let host_info = ask()?;
+    let field = |name: &str| host_info[name].as_str().unwrap_or_default().to_owned();
     let here = std::env::current_dir().ok();
-    join(&way)?;
+    join(&host_info)?;
     // Another mount namespace begins at its root.
     if let Some(here) = here {
         // where we were may have been removed; then the root will do
@@ -51,7 +51,9 @@ fn run(dir: &Path, host: &str, command: &[OsString], restart: bool) -> Result<Ex
     let wait_until_healed = || loop {
         match ask() {
             // sleeps because the supervisor answers one request at a time, and cannot hold one
-            Ok(way) if way["is_held"] == true => std::thread::sleep(Duration::from_millis(50)),
+            Ok(host_info) if host_info["is_held"] == true => {
+                std::thread::sleep(Duration::from_millis(50))
+            }
             answer => return answer.is_ok(),
         }
     };
@@ -69,7 +71,7 @@ fn run(dir: &Path, host: &str, command: &[OsString], restart: bool) -> Result<Ex
 
 /// Moves this process, which has one thread, to where the host is. Its children will be in the
 /// cluster's pid namespace.
-fn join(way: &Value) -> Result<(), Failure> {
+fn join(host_info: &Value) -> Result<(), Failure> {
     // All are opened first: in another user namespace we might not be allowed to any more.
     let kinds = [
         ("user", CloneFlags::CLONE_NEWUSER),
@@ -82,7 +84,7 @@ fn join(way: &Value) -> Result<(), Failure> {
     };
     let mut opened = Vec::new();
     for (kind, flag) in kinds {
-        let path = way[kind].as_str().unwrap_or_default();
+        let path = host_info[kind].as_str().unwrap_or_default();
         let is_ours = kind == "user"
             && std::fs::read_link(path).ok() == std::fs::read_link("/proc/self/ns/user").ok();
         if !is_ours {

@@ -73,7 +73,7 @@ pub(super) fn healed(fault: &Value) -> String {
 }
 
 /// A fault on nodes of this very host: in force, healed, or over by itself.
-pub(super) fn here(line: &Value) -> String {
+pub(super) fn external(line: &Value) -> String {
     let whom = if list(&line["targets"]).is_empty() {
         String::new()
     } else {
@@ -172,7 +172,7 @@ mod tests {
         let shown = |more: &str, effect: Value| {
             let mut line = json!({"fault": "restart n1", "targets": ["n1"]});
             line[more] = effect;
-            here(&line)
+            external(&line)
         };
         assert_eq!(shown("x", Value::Null), "in force: restart n1 (n1); `chaos heal` undoes it");
         assert_eq!(shown("effect", json!({"killed": 1})), "healed: restart n1 (n1): killed 1");

@@ -82,7 +82,7 @@ pub(super) fn supervise(args: UpArgs) -> Result<Exit, Failure> {
     if !tell(&Reply::of(status)) {
         return Ok(Exit::Passed); // the process that asked for it has ended
     }
-    be_quiet();
+    close_stdout();
     supervisor.serve(&listener, &dir)
 }
 
@@ -137,7 +137,7 @@ fn tell(reply: &Reply) -> bool {
 }
 
 /// Redirects the output, which no process reads any more.
-fn be_quiet() {
+fn close_stdout() {
     if let Ok(null) = OpenOptions::new().write(true).open("/dev/null") {
         let _ = nix::unistd::dup2_stdout(&null);
     }
@@ -198,7 +198,7 @@ impl Supervisor {
                 serde_json::to_value(self.cluster.heal_all()?).map_err(internal)
             }
             Request::Status => self.status(),
-            Request::Host { name } => self.way_to(&name),
+            Request::Host { name } => self.namespaces_of(&name),
             Request::Down => self.cluster.stop().map(|()| Value::Null),
         }
     }
@@ -232,7 +232,7 @@ impl Supervisor {
         }))
     }
 
-    fn way_to(&self, name: &str) -> Result<Value, Failure> {
+    fn namespaces_of(&self, name: &str) -> Result<Value, Failure> {
         let network = self.cluster.network();
         let found = network.find(name).ok_or_else(|| {
             let known: Vec<&str> = network.hosts().iter().map(|host| host.name.as_str()).collect();

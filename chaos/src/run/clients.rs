@@ -21,7 +21,7 @@ use fastrand::Rng;
 
 use super::events::{Event, EventKind};
 use super::history_stats::STALE_SINCE_NS;
-use super::perform::{Ended, now_ns, perform_ask, settle};
+use super::perform::{Ended, now_ns, perform_request, settle};
 use super::program::{Program, Programs};
 use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};
 
@@ -203,7 +203,7 @@ impl Client {
             // A stale read may show the state of any earlier moment.
             let begun =
                 if is_stale(&request) { STALE_SINCE_NS } else { now_ns(self.options.start) };
-            let ended = perform_ask(&clerk, request.clone(), self.options.timeout);
+            let ended = perform_request(&clerk, request.clone(), self.options.timeout);
             let needs_new_clerk = ended.outcome == Outcome::Unknown || ended.is_refused;
             knows_cluster =
                 !needs_new_clerk && (knows_cluster || matches!(ended.outcome, Outcome::Ok(_)));

@@ -181,7 +181,7 @@ impl<'e> Known<'e> {
 }
 
 /// A call must not be answered with an older position than one that any client knew when it began.
-pub(crate) fn against_the_clock(events: &[Event]) -> Option<String> {
+pub(crate) fn real_time_violation(events: &[Event]) -> Option<String> {
     let mut by_return: Vec<&Event> =
         events.iter().filter(|event| event.position.is_some()).collect();
     by_return.sort_by_key(|event| event.return_ns);

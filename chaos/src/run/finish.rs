@@ -42,7 +42,7 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
 
 /// Makes one more write, and kills all nodes as soon as it is acknowledged: they must still hold
 /// every acknowledged write. The final reads check that.
-pub(crate) fn kill_behind_a_write(
+pub(crate) fn kill_after_a_write(
     cluster: &mut Cluster,
     endpoints: &[String],
     start: Instant,

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::events::{Event, EventKind, KeyState, Known, WRONG_MAX, against_the_clock};
+use super::events::{Event, EventKind, KeyState, Known, WRONG_MAX, real_time_violation};
 use super::findings::Findings;
 use crate::exit::Exit;
 
@@ -36,7 +36,7 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     let judge = Judge::new(events);
     let mut tested =
         Tested { renewals: judge.renewals.values().map(Vec::len).sum(), ..Tested::default() };
-    let mut wrong: Vec<String> = against_the_clock(events).into_iter().collect();
+    let mut wrong: Vec<String> = real_time_violation(events).into_iter().collect();
     wrong.extend(judge.changes(&mut tested));
     wrong.extend(judge.states());
     wrong.extend(judge.ends(&mut tested));

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::events::{Event, EventKind, Known, LockStep, WRONG_MAX, against_the_clock};
+use super::events::{Event, EventKind, Known, LockStep, WRONG_MAX, real_time_violation};
 use super::findings::Findings;
 use crate::exit::Exit;
 
@@ -36,7 +36,7 @@ impl fmt::Display for Tested {
 
 pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     let judge = Judge::new(events);
-    let mut wrong: Vec<String> = against_the_clock(events).into_iter().collect();
+    let mut wrong: Vec<String> = real_time_violation(events).into_iter().collect();
     wrong.extend(judge.order());
     wrong.extend(judge.uses_after_the_end());
     wrong.extend(judge.early_ends());

@@ -10,7 +10,7 @@ use crate::cluster::health::Monitor;
 use crate::report::records::Leadership;
 
 /// The polling interval; a leader that leads for a shorter time may be missed.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The polling thread.
 pub(crate) struct Observer {
@@ -24,7 +24,8 @@ impl Observer {
         let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
         let (stops, sees) = (Arc::clone(&stop), Arc::clone(&seen));
         let thread = std::thread::Builder::new().name("observer".into()).spawn(move || {
-            let interval = if let Monitor::Other(_) = monitor { COMMAND_INTERVAL } else { LOOK };
+            let interval =
+                if let Monitor::Other(_) = monitor { COMMAND_INTERVAL } else { POLL_INTERVAL };
             while !stops.load(Ordering::Relaxed) {
                 if let Some((leader, term)) = monitor.leader() {
                     let now_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);

@@ -136,11 +136,11 @@ pub(crate) fn now_ns(start: Instant) -> u64 {
 
 /// Makes a call and waits for its end.
 pub(crate) fn perform(clerk: &Clerk, call: &Call, timeout: Duration) -> Ended {
-    perform_ask(clerk, request_for(call), timeout)
+    perform_request(clerk, request_for(call), timeout)
 }
 
 /// The same for a request of the Clerk, which can also expect a version.
-pub(crate) fn perform_ask(clerk: &Clerk, request: Request, timeout: Duration) -> Ended {
+pub(crate) fn perform_request(clerk: &Clerk, request: Request, timeout: Duration) -> Ended {
     if let Request::Scan(range) = request {
         return match scan(clerk, range) {
             Ok((position, items)) => {

@@ -19,7 +19,7 @@ use super::findings::Findings;
 use super::perform::{Ended, now_ns};
 use crate::cluster::health::{ProcessGroup, Runner};
 use crate::exit::Exit;
-use crate::host::world::NetNs;
+use crate::host::namespaces::NetNs;
 
 /// How much longer than its timeout a program may take before it counts as hung.
 const GRACE: Duration = Duration::from_secs(5);

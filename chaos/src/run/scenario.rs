@@ -245,8 +245,11 @@ impl Scenario {
             ));
         }
         let fits = |name: &&String| plan::kind(name).is_some_and(|kind| kind.fits(self.nodes));
-        if let Some(vain) = self.faults.iter().find(|name| !fits(name)) {
-            return wrong(format!("{vain}: it has no target in a cluster of {} nodes", self.nodes));
+        if let Some(impossible) = self.faults.iter().find(|name| !fits(name)) {
+            return wrong(format!(
+                "{impossible}: it has no target in a cluster of {} nodes",
+                self.nodes
+            ));
         }
         let time_min = plan::time_min(self.faults.len());
         if self.time < time_min {

@@ -29,13 +29,13 @@ pub(crate) enum Outcome {
 }
 
 /// The plan with its outcomes.
-pub(crate) struct Broken<'a> {
+pub(crate) struct PlanOutcomes<'a> {
     pub(crate) steps: &'a [Step],
     /// One for each step.
     pub(crate) outcomes: &'a [Outcome],
 }
 
-impl Broken<'_> {
+impl PlanOutcomes<'_> {
     fn each(&self) -> impl Iterator<Item = (&Step, &Outcome)> {
         self.steps.iter().zip(self.outcomes)
     }
@@ -103,7 +103,7 @@ impl Result {
         scenario: &Scenario,
         seed: u64,
         history: &History,
-        broken: &Broken<'_>,
+        plan: &PlanOutcomes<'_>,
         leaders: usize,
         settled: u64,
         found: Findings,
@@ -124,7 +124,7 @@ impl Result {
             reasons.extend(wrong_total(history).map(|why| (Exit::Violation, why)));
         }
         reasons.extend(
-            vacuous(scenario, broken, leaders, settled, &stats)
+            vacuous(scenario, plan, leaders, settled, &stats)
                 .into_iter()
                 .map(|why| (Exit::Inconclusive, why)),
         );
@@ -139,7 +139,7 @@ impl Result {
             stats,
             settled,
             leaders,
-            faults: broken.lines(),
+            faults: plan.lines(),
             checked_ms,
             reasons: reasons.into_iter().map(|(_, why)| why).collect(),
             exit,
@@ -183,7 +183,7 @@ pub(crate) fn too_few(workload: Workload, history: &History) -> Option<String> {
 /// The reasons why the run has proved nothing, if there are any.
 fn vacuous(
     scenario: &Scenario,
-    broken: &Broken<'_>,
+    plan: &PlanOutcomes<'_>,
     leaders: usize,
     settled: u64,
     stats: &HistoryStats,
@@ -195,7 +195,7 @@ fn vacuous(
     if stats.contended_reads == 0 && scenario.workload != Workload::Insert {
         why.push("no read was concurrent with a write of its key".to_owned());
     }
-    if scenario.has_leader && plan::deposes(broken.steps) && leaders < 2 {
+    if scenario.has_leader && plan::deposes(plan.steps) && leaders < 2 {
         why.push("faults affected leaders, but no other leader was seen".to_owned());
     }
     if scenario.workload == Workload::Bank && stats.committed == 0 {
@@ -212,7 +212,7 @@ fn vacuous(
     // Of drawn faults each kind must have had an effect; of faults in a scenario file each single
     // one.
     let had_kind = |name: &String| {
-        broken.each().any(|(step, outcome)| step.fault.kind() == name && had_effect(outcome))
+        plan.each().any(|(step, outcome)| step.fault.kind() == name && had_effect(outcome))
     };
     why.extend(
         scenario
@@ -223,7 +223,7 @@ fn vacuous(
     );
     if scenario.faults.is_empty() {
         for (Step { at, fault, .. }, outcome) in
-            broken.each().filter(|(_, outcome)| !had_effect(outcome))
+            plan.each().filter(|(_, outcome)| !had_effect(outcome))
         {
             why.push(match outcome {
                 Outcome::Did(_) => format!("`{fault}` at {at:?} had no effect"),
@@ -247,7 +247,7 @@ impl fmt::Display for Result {
             )?;
             match line.not_possible + line.not_begun {
                 0 => writeln!(f)?,
-                vain => writeln!(f, "; {vain} were not possible")?,
+                impossible => writeln!(f, "; {impossible} were not possible")?,
             }
         }
         let HistoryStats {
@@ -332,15 +332,15 @@ mod tests {
     fn judged(
         scenario: &Scenario,
         value: &[u8],
-        broken: &Broken<'_>,
+        plan: &PlanOutcomes<'_>,
         settled: u64,
         found: Findings,
     ) -> (Exit, String) {
-        let result = Result::of(scenario, 7, &history(value), broken, 1, settled, found);
+        let result = Result::of(scenario, 7, &history(value), plan, 1, settled, found);
         (result.exit(), result.reasons.join("; "))
     }
 
-    const NOTHING: Broken<'_> = Broken { steps: &[], outcomes: &[] };
+    const NOTHING: PlanOutcomes<'_> = PlanOutcomes { steps: &[], outcomes: &[] };
 
     #[test]
     fn the_worst_finding_decides_and_a_timeout_hides_no_violation() {
@@ -369,16 +369,16 @@ mod tests {
         let scenario = scenario(&["kill", "loss"], &[], Workload::Register);
         let steps = [step("kill leader"), step("kill follower")];
         let did = Outcome::Did(Effect { killed: 1, ..Effect::default() });
-        let broken = Broken {
+        let plan = PlanOutcomes {
             steps: &steps,
             outcomes: &[did, Outcome::NotPossible("no leader to aim at".into())],
         };
         assert_eq!(
-            judged(&scenario, b"v", &broken, 0, Findings::default()),
+            judged(&scenario, b"v", &plan, 0, Findings::default()),
             (Exit::Inconclusive, "no loss had any effect".into())
         );
         let table: Vec<(usize, usize)> =
-            broken.lines().iter().map(|line| (line.had_effect, line.not_possible)).collect();
+            plan.lines().iter().map(|line| (line.had_effect, line.not_possible)).collect();
         assert_eq!(table, [(0, 1), (1, 0)]);
     }
 
@@ -392,7 +392,7 @@ mod tests {
         let (exit, reasons) = judged(
             &scenario,
             b"v",
-            &Broken { steps: &steps, outcomes: &outcomes },
+            &PlanOutcomes { steps: &steps, outcomes: &outcomes },
             0,
             Findings::default(),
         );

@@ -145,7 +145,7 @@ impl Cluster {
             }
         };
         let (targets, cut) = (self.names(&hosts), self.describe_cut(&affected));
-        let mut force = ActiveFault {
+        let mut active = ActiveFault {
             id,
             fault: fault.clone(),
             targets: targets.clone(),
@@ -155,16 +155,16 @@ impl Cluster {
             done,
         };
         let outcome = match fault {
-            Fault::Process(fault, _) => self.break_nodes(&mut force, *fault, &hosts),
+            Fault::Process(fault, _) => self.break_nodes(&mut active, *fault, &hosts),
             _ => Ok(()),
         };
-        // Whatever fails now, `force` knows what has to be undone.
-        if let Err(failure) = outcome.and_then(|()| self.record_begin(&force)) {
-            return Err(self.take_back(force, failure));
+        // Whatever fails now, `active` knows what has to be undone.
+        if let Err(failure) = outcome.and_then(|()| self.record_begin(&active)) {
+            return Err(self.roll_back(active, failure));
         }
         // Nothing is left to heal: the fault has ended.
-        let is_over = force.affected.is_empty();
-        self.in_force.push(force);
+        let is_over = active.affected.is_empty();
+        self.active.push(active);
         let over = if is_over { Some(self.heal(id)?.effect) } else { None };
         Ok(Injected { id, fault: fault.to_string(), targets, cut, exact, begun, over })
     }
@@ -177,13 +177,13 @@ impl Cluster {
         }
         let shape = match fault {
             Fault::Partition(Shape::Halves) if order.len() > 1 => {
-                Shape::Apart(Target::Named(self.names(&order[..order.len() / 2])))
+                Shape::Isolate(Target::Named(self.names(&order[..order.len() / 2])))
             }
             Fault::Partition(Shape::Ring(given)) if given.is_empty() => {
                 Shape::Ring(self.names(&order))
             }
             Fault::Partition(Shape::Bridge(given)) if given.is_empty() => {
-                shape::off_the_bridge(&mut order, self.leader_now());
+                shape::move_leader_aside(&mut order, self.leader_now());
                 Shape::Bridge(self.names(&order))
             }
             _ => {
@@ -205,7 +205,7 @@ impl Cluster {
 
     /// Whether a fault keeps the processes of this host down or paused.
     pub(crate) fn is_held(&self, host: usize) -> bool {
-        self.in_force.iter().any(|force| force.affected.holds(host))
+        self.active.iter().any(|active| active.affected.holds(host))
     }
 
     fn processes_on(&self, host: usize) -> HostProcesses {
@@ -245,7 +245,7 @@ impl Cluster {
     }
 
     fn check_unaffected(&self, host: usize) -> Result<(), Failure> {
-        let Some(holder) = self.in_force.iter().find(|force| force.affected.holds(host)) else {
+        let Some(holder) = self.active.iter().find(|active| active.affected.holds(host)) else {
             return Ok(());
         };
         Err(Exit::Inconclusive.with_message(format!(
@@ -271,34 +271,34 @@ impl Cluster {
         Ok(())
     }
 
-    fn record_begin(&mut self, force: &ActiveFault) -> Result<(), Failure> {
-        let links = if let Affected::Links { links, .. } = &force.affected {
+    fn record_begin(&mut self, active: &ActiveFault) -> Result<(), Failure> {
+        let links = if let Affected::Links { links, .. } = &active.affected {
             Some(links.len())
         } else {
             None
         };
         let backend = links.map(|_| self.network.backend());
-        let (id, fault, targets) = (force.id, force.fault.to_string(), &force.targets);
+        let (id, fault, targets) = (active.id, active.fault.to_string(), &active.targets);
         let line = Line {
             event: Event::Begin,
             id,
             fault,
             targets,
             links,
-            cut: self.describe_cut(&force.affected),
+            cut: self.describe_cut(&active.affected),
             backend,
             effect: None,
         };
-        self.record.write(force.begun, &line).map_err(unrecorded)
+        self.record.write(active.begun, &line).map_err(unrecorded)
     }
 
     /// Undoes a fault that has failed halfway. If that fails too, the fault stays active, so that
     /// it can be healed later.
-    fn take_back(&mut self, mut force: ActiveFault, failure: Failure) -> Failure {
-        let Err(second) = self.release(&mut force) else { return failure };
-        let id = force.id;
-        force.until = None;
-        self.in_force.push(force);
+    fn roll_back(&mut self, mut active: ActiveFault, failure: Failure) -> Failure {
+        let Err(second) = self.release(&mut active) else { return failure };
+        let id = active.id;
+        active.until = None;
+        self.active.push(active);
         failure.exit.with_message(format!(
             "{failure}; undoing it failed, too, so it stays in force as fault {id}: {second}"
         ))
@@ -306,35 +306,35 @@ impl Cluster {
 
     /// Undoes one fault. If that fails, the fault stays active.
     pub(crate) fn heal(&mut self, id: u64) -> Result<Healed, Failure> {
-        let at = self.in_force.iter().position(|force| force.id == id);
+        let at = self.active.iter().position(|active| active.id == id);
         let at =
             at.ok_or_else(|| Exit::Usage.with_message(format!("no fault {id} is in force")))?;
         // Removed from the list first, so that the policies of its links are computed from the
         // remaining faults.
-        let mut force = self.in_force.remove(at);
-        if let Err(failure) = self.release(&mut force) {
-            self.in_force.insert(at, force);
+        let mut active = self.active.remove(at);
+        if let Err(failure) = self.release(&mut active) {
+            self.active.insert(at, active);
             return Err(failure);
         }
-        let (fault, effect) = (force.fault.to_string(), force.done);
+        let (fault, effect) = (active.fault.to_string(), active.done);
         let line = Line {
             event: Event::End,
             id,
             fault: fault.clone(),
-            targets: &force.targets,
+            targets: &active.targets,
             links: None,
             cut: None,
             backend: None,
             effect: Some(effect),
         };
         self.record.write(Instant::now(), &line).map_err(unrecorded)?;
-        Ok(Healed { id, fault, targets: force.targets, effect })
+        Ok(Healed { id, fault, targets: active.targets, effect })
     }
 
     /// Undoes all faults, the last first. An error does not prevent the others; the first one is
     /// reported.
     pub(crate) fn heal_all(&mut self) -> Result<Vec<Healed>, Failure> {
-        let ids: Vec<u64> = self.in_force.iter().rev().map(|force| force.id).collect();
+        let ids: Vec<u64> = self.active.iter().rev().map(|active| active.id).collect();
         let outcomes: Vec<Result<Healed, Failure>> =
             ids.into_iter().map(|id| self.heal(id)).collect();
         outcomes.into_iter().collect()
@@ -344,46 +344,46 @@ impl Cluster {
     pub(crate) fn faults(&self) -> Vec<FaultStatus> {
         let now = Instant::now();
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let describe = |force: &ActiveFault| FaultStatus {
-            id: force.id,
-            fault: force.fault.to_string(),
-            targets: force.targets.clone(),
-            for_ms: ms(now - force.begun),
-            ends_in_ms: force.until.map(|until| ms(until.saturating_duration_since(now))),
+        let describe = |active: &ActiveFault| FaultStatus {
+            id: active.id,
+            fault: active.fault.to_string(),
+            targets: active.targets.clone(),
+            for_ms: ms(now - active.begun),
+            ends_in_ms: active.until.map(|until| ms(until.saturating_duration_since(now))),
             effect: None,
         };
-        self.in_force.iter().map(describe).collect()
+        self.active.iter().map(describe).collect()
     }
 
     /// The same with their effects so far. This may query the firewall of every host.
     pub(crate) fn faults_with_effects(&mut self) -> Result<Vec<FaultStatus>, Failure> {
         let mut faults = self.faults();
-        let forces = std::mem::take(&mut self.in_force);
+        let all_active = std::mem::take(&mut self.active);
         let effects: Result<Vec<Effect>, Failure> =
-            forces.iter().map(|force| self.effect_until_now(force)).collect();
-        self.in_force = forces;
+            all_active.iter().map(|active| self.effect_until_now(active)).collect();
+        self.active = all_active;
         for (fault, effect) in faults.iter_mut().zip(effects?) {
             fault.effect = Some(effect);
         }
         Ok(faults)
     }
 
-    fn effect_until_now(&mut self, force: &ActiveFault) -> Result<Effect, Failure> {
+    fn effect_until_now(&mut self, active: &ActiveFault) -> Result<Effect, Failure> {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let down = |nodes: &[Node], at: usize| {
             nodes[at].down_since().map_or(0, |since| ms(since.elapsed()))
         };
-        let mut effect = force.done;
-        match &force.affected {
+        let mut effect = active.done;
+        match &active.affected {
             Affected::Clients { hosts, is_paused: true } => {
                 let is_stopped = |at: &&usize| {
                     self.processes_on(**at).pids().into_iter().any(crate::external::is_stopped)
                 };
-                effect.stopped_ms += ms(force.begun.elapsed()).max(1)
+                effect.stopped_ms += ms(active.begun.elapsed()).max(1)
                     * hosts.iter().filter(is_stopped).count() as u64;
             }
             Affected::Clients { hosts, is_paused: false } => {
-                effect.down_ms += ms(force.begun.elapsed()) * hosts.len() as u64
+                effect.down_ms += ms(active.begun.elapsed()) * hosts.len() as u64
             }
             Affected::SlowDisks { nodes, .. } => {
                 effect.syncs_delayed = nodes.iter().map(|(_, disk)| disk.delayed()).sum()
@@ -417,35 +417,35 @@ impl Cluster {
     /// Deadlines and crash loops.
     pub(super) fn turn_faults(&mut self) -> Result<(), Failure> {
         let now = Instant::now();
-        let is_due = |force: &&ActiveFault| force.until.is_some_and(|until| until <= now);
-        let due: Vec<u64> = self.in_force.iter().filter(is_due).map(|force| force.id).collect();
+        let is_due = |active: &&ActiveFault| active.until.is_some_and(|until| until <= now);
+        let due: Vec<u64> = self.active.iter().filter(is_due).map(|active| active.id).collect();
         let mut outcome = Ok(());
         for id in due {
             if let Err(failure) = self.heal(id) {
                 // Reported once. From now on the fault stays active until it is healed by a
                 // command.
-                self.in_force
+                self.active
                     .iter_mut()
-                    .filter(|force| force.id == id)
-                    .for_each(|force| force.until = None);
+                    .filter(|active| active.id == id)
+                    .for_each(|active| active.until = None);
                 outcome = outcome.and(Err(failure));
             }
         }
-        for number in 0..self.in_force.len() {
-            let Affected::Loop { nodes } = &self.in_force[number].affected else { continue };
+        for number in 0..self.active.len() {
+            let Affected::Loop { nodes } = &self.active[number].affected else { continue };
             for (place, (at, next)) in nodes.clone().into_iter().enumerate() {
                 if next > now {
                     continue;
                 }
                 // Set before the attempt, so that a failed one is not repeated at once.
                 let pause = Duration::from_millis(self.random.u64(LOOP_MS));
-                if let Affected::Loop { nodes } = &mut self.in_force[number].affected {
+                if let Affected::Loop { nodes } = &mut self.active[number].affected {
                     nodes[place].1 = now + pause;
                 }
                 if self.nodes[at].down_since().is_none() {
-                    self.in_force[number].done.killed += u64::from(self.nodes[at].kill()?);
+                    self.active[number].done.killed += u64::from(self.nodes[at].kill()?);
                 } else {
-                    self.in_force[number].done.down_ms += self.start_after(at)?;
+                    self.active[number].done.down_ms += self.start_after(at)?;
                 }
             }
         }
@@ -457,11 +457,11 @@ impl Cluster {
     fn resolve_running(&mut self, target: &Target) -> Result<Vec<usize>, Failure> {
         let hosts = self.resolve(target)?;
         for at in &hosts {
-            self.nodes[*at].notice_end();
+            self.nodes[*at].poll_exit();
             self.check_unaffected(*at)?;
             if self.nodes[*at].state() != ProcessState::Running {
                 return Err(Exit::Inconclusive
-                    .with_message(format!("not running: {}", self.nodes[*at].last_words())));
+                    .with_message(format!("not running: {}", self.nodes[*at].describe_state())));
             }
         }
         Ok(hosts)
@@ -471,11 +471,11 @@ impl Cluster {
     /// after an error, too.
     fn break_nodes(
         &mut self,
-        force: &mut ActiveFault,
+        active: &mut ActiveFault,
         fault: ProcessFault,
         hosts: &[usize],
     ) -> Result<(), Failure> {
-        let ActiveFault { id, affected, done, .. } = force;
+        let ActiveFault { id, affected, done, .. } = active;
         match affected {
             Affected::Links { .. } | Affected::Loop { .. } | Affected::Clients { .. } => {}
             Affected::SlowDisks { nodes, delay } => {
@@ -520,7 +520,7 @@ impl Cluster {
                     self.start_all(nodes, done)?;
                 }
                 // As after a removal: otherwise the next fault could affect the last voters.
-                if fault == ProcessFault::Replace && self.in_force.is_empty() {
+                if fault == ProcessFault::Replace && self.active.is_empty() {
                     self.await_voters()?;
                 }
             }
@@ -564,7 +564,7 @@ impl Cluster {
     /// Kills all nodes before it waits for the first, so that they end at one instant.
     pub(super) fn kill_all(&mut self, hosts: &[usize]) -> Result<u64, Failure> {
         for at in hosts {
-            self.nodes[*at].strike()?;
+            self.nodes[*at].begin_kill()?;
         }
         let mut killed = 0;
         for at in hosts {
@@ -608,11 +608,11 @@ impl Cluster {
 
     /// The combined policy of all active faults on a link.
     fn policy_of(&self, from: usize, to: usize) -> Policy {
-        let on_it = |force: &ActiveFault| match &force.affected {
+        let on_it = |active: &ActiveFault| match &active.affected {
             Affected::Links { links, policy, .. } if links.contains(&(from, to)) => Some(*policy),
             _ => None,
         };
-        self.in_force.iter().filter_map(on_it).fold(Policy::default(), Policy::and)
+        self.active.iter().filter_map(on_it).fold(Policy::default(), Policy::and)
     }
 
     fn between(&mut self, from: &Target, to: &Target) -> Result<(Vec<usize>, Vec<Link>), Failure> {
@@ -628,7 +628,7 @@ impl Cluster {
     fn shape_links(&mut self, shape: &Shape) -> Result<(Vec<usize>, Vec<Link>), Failure> {
         let all: Vec<usize> = (0..self.options.nodes).collect();
         let (hosts, pairs) = match shape {
-            Shape::Apart(target) => {
+            Shape::Isolate(target) => {
                 let group = self.resolve(target)?;
                 let pairs = shape::apart(&group, &all);
                 (group, pairs)
@@ -660,21 +660,21 @@ impl Cluster {
     }
 
     /// Undoes the rest of a fault. After an error it can be called again, and continues.
-    fn release(&mut self, force: &mut ActiveFault) -> Result<(), Failure> {
-        if let Affected::Links { links, .. } = &force.affected {
-            let effect = self.effect_until_now(force)?;
+    fn release(&mut self, active: &mut ActiveFault) -> Result<(), Failure> {
+        if let Affected::Links { links, .. } = &active.affected {
+            let effect = self.effect_until_now(active)?;
             let changes: Vec<_> =
                 links.iter().map(|(from, to)| (*from, *to, self.policy_of(*from, *to))).collect();
             self.network.set(&changes)?;
-            force.done = effect;
+            active.done = effect;
             return Ok(());
         }
         if let Affected::Clients { .. } | Affected::SlowDisks { .. } | Affected::Clocks { .. } =
-            force.affected
+            active.affected
         {
-            force.done = self.effect_until_now(force)?;
+            active.done = self.effect_until_now(active)?;
         }
-        let ActiveFault { fault, affected, done, .. } = force;
+        let ActiveFault { fault, affected, done, .. } = active;
         match affected {
             Affected::Links { .. } => {}
             Affected::Clients { hosts, .. } => {
@@ -723,7 +723,7 @@ impl Cluster {
                 // Otherwise the next fault could affect the last voters. During another fault new
                 // members may be unable to catch up.
                 if matches!(fault, Fault::Process(ProcessFault::Remove, _))
-                    && self.in_force.is_empty()
+                    && self.active.is_empty()
                 {
                     self.await_voters()?;
                 }

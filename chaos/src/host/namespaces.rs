@@ -30,15 +30,15 @@ pub(crate) fn enter() -> Result<Rights, Failure> {
         Ok(()) => Rights::Root,
         Err(Errno::EPERM) => {
             let (user, group) = (getuid(), getgid());
-            unshare(ours | CloneFlags::CLONE_NEWUSER).map_err(|errno| no_world(&errno))?;
-            become_root(user.as_raw(), group.as_raw()).map_err(|error| no_world(&error))?;
+            unshare(ours | CloneFlags::CLONE_NEWUSER).map_err(|errno| no_namespaces(&errno))?;
+            become_root(user.as_raw(), group.as_raw()).map_err(|error| no_namespaces(&error))?;
             Rights::UserNamespace
         }
-        Err(errno) => return Err(no_world(&errno)),
+        Err(errno) => return Err(no_namespaces(&errno)),
     };
     // Otherwise our mounts would appear outside as well.
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
-        .map_err(|errno| no_world(&errno))?;
+        .map_err(|errno| no_namespaces(&errno))?;
     Ok(rights)
 }
 
@@ -49,7 +49,7 @@ fn become_root(user: u32, group: u32) -> io::Result<()> {
     std::fs::write("/proc/self/gid_map", format!("0 {group} 1"))
 }
 
-fn no_world(error: &dyn std::fmt::Display) -> Failure {
+fn no_namespaces(error: &dyn std::fmt::Display) -> Failure {
     Exit::Unsupported.with_message(format!(
         "cannot create namespaces ({error}): this needs root, or a kernel that lets users create \
          them"
