@@ -170,7 +170,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         seed,
         epoch: start,
     };
-    let skews_clocks = steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
+    // Other systems are first checked, at the fault, for whether they can run with libfaketime.
+    let skews_clocks =
+        system.is_none() && steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
     let mut cluster = Cluster::start_system(options, system, skews_clocks)?;
     if let Err(failure) = cluster.wait_healthy(CONVERGE_MAX) {
         return Err(bugs(cluster.nodes())

@@ -57,7 +57,7 @@ pub(crate) fn library() -> io::Result<PathBuf> {
         .ok_or_else(|| io::Error::other("libfaketime is missing: install the package libfaketime"))
 }
 
-/// Fails if the process reads its clocks without the shared C library.
+/// Fails if libfaketime is known not to work for the program of this process.
 pub(crate) fn check_reachable(pid: i32) -> io::Result<()> {
     /// The type and the owner of the ELF note with the id of a Go build.
     const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
@@ -65,9 +65,12 @@ pub(crate) fn check_reachable(pid: i32) -> io::Result<()> {
     let Ok(file) = File::open(&program) else { return Ok(()) }; // it has ended
     file.take(8192).read_to_end(&mut head)?;
     let has = |bytes: &[u8]| head.windows(bytes.len()).any(|window| window == bytes);
+    let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
     let why = match (has(GO_NOTE), has(b"/ld")) {
         (true, _) => "written in Go",
         (_, false) => "linked statically",
+        // The two call each other at the start, and the program hangs.
+        _ if maps.contains("/libjemalloc") => "linked with jemalloc",
         _ => return Ok(()),
     };
     let name = fs::read_link(program)?;

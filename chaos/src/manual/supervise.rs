@@ -7,6 +7,7 @@ use std::io::{
 use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use launcher::describe_exit;
@@ -205,7 +206,16 @@ impl Supervisor {
 
     fn status(&mut self) -> Result<Value, Failure> {
         self.cluster.turn()?;
-        let health = self.cluster.monitor().health()?;
+        // Nodes may take seconds to answer, and an open status page must not prolong faults.
+        let monitor = self.cluster.monitor().clone();
+        let (sender, answer) = mpsc::channel();
+        std::thread::spawn(move || sender.send(monitor.health()));
+        let health = loop {
+            match answer.recv_timeout(Duration::from_millis(TURN_MS.into())) {
+                Ok(health) => break health?,
+                Err(_) => self.cluster.turn()?,
+            }
+        };
         let faults = self.cluster.faults_with_effects()?;
         let (hosts, mut nodes) = (self.cluster.network().hosts(), Vec::new());
         for ((node, host), health) in self.cluster.nodes().iter().zip(hosts).zip(&health.nodes) {

@@ -31,7 +31,7 @@ fn a_key_outlives_a_jump_of_the_clock_but_not_a_fast_clock() {
     let log = || std::fs::read_to_string(up.file("n1.log")).expect("a log");
     let year = |line: Option<&str>| line.and_then(|line| line.get(..4)?.parse::<u32>().ok());
     // The first fault restarts the node, which logs that with the wrong date.
-    up.inject("clock-skew n1 -5y");
+    up.inject("-- clock-skew n1 -5y");
     up.kvcli(&["put", "--ttl=150s", "a", "1"]).expect_code(0);
     wait_until("the log goes back in time", WAIT_MAX, || {
         year(log().lines().last()) < year(log().lines().next())
