@@ -1,7 +1,7 @@
 //! The hosts of a run: its own network namespaces, connected so that any link between two of them
 //! can have faults.
 //!
-//! `namespaces` creates the namespaces, `processes` is the one thread that starts processes in them, and
+//! `namespaces` creates them, `processes` is the one thread that starts processes in them, and
 //! `network` connects the hosts with one of two backends: `fabric` switches packets itself (TUN
 //! devices), `bridge` uses the kernel and its firewall. Everything ends with this process, in
 //! whatever way it ends: namespaces are held by descriptors and processes, devices by descriptors,

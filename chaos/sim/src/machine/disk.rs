@@ -365,7 +365,8 @@ impl Watch {
                 must!(
                     false,
                     "durable data is found after a restart",
-                    "{node} has found {last} and {}, but had synced {} and {}, and written {newest}",
+                    "{node} has found {last} and {}, but had synced {} and {}, and written \
+                     {newest}",
                     vote(recovered.hard_state),
                     self.log.last(),
                     vote(self.hard_state)
