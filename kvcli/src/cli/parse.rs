@@ -195,6 +195,7 @@ mod tests {
                 "lease" => "lease list",
                 "user" => "user list",
                 "backup" => "backup file",
+                "compact" => "compact now",
                 command => command,
             };
             let is_write = ["put", "append", "delete", "cas", "incr", "txn", "lease list", "load"]

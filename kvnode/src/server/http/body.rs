@@ -98,7 +98,7 @@ mod tests {
             ("1\n", "400"),
             ("1\r\nab\r\n", "400"),
             (&long, "400"),
-            ("1\r\na\r\n100000\r\n", "413"),
+            ("1\r\na\r\n180000\r\n", "413"),
         ] {
             assert_eq!(
                 &Framing::ChunkSize.read(input.as_bytes(), &mut Vec::new()).unwrap_err().status
