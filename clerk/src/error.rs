@@ -247,7 +247,7 @@ fn rejected(reason: RejectedReason) -> String {
         }
         RejectedReason::LeaseId => "rejected: the chosen id of a lease must be 2^56 or more".into(),
         RejectedReason::Budget => format!(
-            "rejected: the history takes from {} MiB to {} MiB",
+            "rejected: the history takes from {} MiB to {} MiB, or 0",
             HISTORY_BYTES_MIN >> 20,
             HISTORY_BYTES_MAX >> 20
         ),

@@ -907,7 +907,10 @@ mod tests {
                 ),
             );
         }
-        pinned(Reply::PositionGone { everywhere: false, oldest: position }, "14 0400000000000000");
+        pinned(
+            Reply::PositionGone { everywhere: false, oldest: position },
+            "14 0400000000000000 00",
+        );
     }
 
     #[test]

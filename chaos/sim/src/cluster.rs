@@ -110,7 +110,7 @@ impl Cluster {
         conditions: Conditions,
         limits: Limits,
     ) -> Cluster {
-        let plan = Plan {
+        let mut plan = Plan {
             starts_us: vec![NEVER_US; node_count],
             // Scripts check how long calls take, so their clerks have the real timeouts.
             workload: Workload {
@@ -134,6 +134,9 @@ impl Cluster {
             max_log_entries: limits.max_log_entries,
             ..Plan::calm(seed, node_count)
         };
+        if limits.max_log_bytes.is_some() {
+            plan.workload.bounds.history_bytes_max = 0; // the labs limit the size of snapshots
+        }
         let mut world = World::new(plan);
         world.conditions = Some(conditions);
         world.calm = false;

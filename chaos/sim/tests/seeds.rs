@@ -224,6 +224,20 @@ fn followers_of_keys_with_leases_see_every_change_under_random_faults() {
     run_profile(Profile::Registry, &[(|r| r.followed, share(1_000))]);
 }
 
+#[test]
+fn old_reads_and_full_transactions_agree_with_the_model_under_random_faults() {
+    let report = |seed| {
+        let mut plan = Plan::draw(seed, 3, Profile::Registry);
+        plan.workload.weights.past = 50;
+        run(&plan)
+    };
+    let reports: Vec<_> = (1..=20).map(report).collect();
+    let counts: [fn(&Report) -> u64; 4] =
+        [|r| r.old_reads, |r| r.full_transactions, |r| r.positions_gone, |r| r.retries];
+    let sums = counts.map(|count| reports.iter().map(count).sum::<u64>());
+    assert!(sums.iter().all(|sum| *sum > 10), "inconclusive: {sums:?}");
+}
+
 /// After every entry of the log, what each client has in its memory is compared with the state.
 #[test]
 fn reads_from_memory_are_never_out_of_date_under_random_faults() {

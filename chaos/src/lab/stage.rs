@@ -65,6 +65,16 @@ impl Stage {
             epoch: start,
         })?;
         cluster.wait_healthy(CONVERGE_MAX)?;
+        if max_log.is_some() {
+            // The labs limit the size of snapshots, which would otherwise have the history.
+            let off = wire::Op::History(wire::HistoryOp::SetBudget { bytes: 0 });
+            Clerk::new(
+                cluster.nodes().iter().map(|node| &node.client_addr),
+                clerk::Options::default(),
+            )
+            .and_then(|clerk| clerk.submit(off.into(), CALL_MAX).wait())
+            .map_err(|error| Exit::Internal.with_message(error))?;
+        }
         let mut stage = Stage {
             cluster,
             random: Rng::with_seed(seed),

@@ -75,9 +75,10 @@ impl Core {
             (read, Reply::PositionGone { oldest, everywhere: true }) if !read.is_write() => {
                 self.finish(number, Err(ClerkError::PositionGone { oldest }));
             }
-            (Request::Watch { .. }, Reply::PositionGone { oldest, .. }) => {
-                self.go_on(number, request, id, Reason::PositionGone(oldest))
-            }
+            (
+                Request::Watch { .. } | Request::Events(_) | Request::Range { .. },
+                Reply::PositionGone { oldest, .. },
+            ) => self.go_on(number, request, id, Reason::PositionGone(oldest)),
             (Request::WaitLock { .. }, Reply::Claim { position, state }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Claim(state)));

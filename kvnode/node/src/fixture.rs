@@ -97,12 +97,7 @@ impl Member {
     /// The leader of a formed cluster.
     pub(crate) fn leader() -> Member {
         let mut member = Member::elected();
-        let (term, match_index) =
-            (member.node.raft().term(), member.node.raft().log().last_index());
-        member.both_send(&Message::AppendReply {
-            term,
-            outcome: AppendOutcome::Accepted { match_index },
-        });
+        member.both_accept();
         assert!(member.node.raft().is_leader() && member.node.status().formed);
         member
     }
@@ -125,6 +120,14 @@ impl Member {
             self.node.peer_message(NodeId(peer), message.clone(), &[]).expect("no entries");
         }
         self.drive();
+    }
+
+    pub(crate) fn both_accept(&mut self) {
+        let (term, match_index) = (self.node.raft().term(), self.node.raft().log().last_index());
+        self.both_send(&Message::AppendReply {
+            term,
+            outcome: AppendOutcome::Accepted { match_index },
+        });
     }
 
     pub(crate) fn tick(&mut self, ticks: u32) {

@@ -119,9 +119,8 @@ impl State {
         // later.
         self.sessions = Sessions::with_horizon(position.prev());
         self.position.last.index = position;
-        if self.keyspace.history.is_replicated() {
+        if self.keyspace.history.has_level() {
             self.keyspace.history = self.keyspace.history.restarted(self.moment());
-            self.keyspace.history.divide(self.users.grants());
         }
     }
 
@@ -211,9 +210,8 @@ impl State {
                     if level.level <= self.level.level || self.members.support(level.level) {
                         self.level.apply(level);
                     }
-                    if HISTORY_LEVEL <= self.level.level && !self.keyspace.history.is_replicated() {
+                    if HISTORY_LEVEL <= self.level.level && !self.keyspace.history.has_level() {
                         self.keyspace.replicate_history();
-                        self.keyspace.history.divide(self.users.grants());
                     }
                     Change::Level
                 }

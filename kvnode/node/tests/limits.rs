@@ -11,7 +11,7 @@ use node::limits::{
 };
 use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{Index, Message, NodeId};
-use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
+use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, LEN_MAX_BELOW_LEVEL_5};
 use wire::{BusyReason, CallId, Op, PeerFrame, Reply, Request, Scan, SessionId};
 
 /// The replies, and the maximum length of the reply to a read.
@@ -131,12 +131,12 @@ fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_seal() {
 fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
     let disk = FakeDisk::new();
     let mut node = SingleNode::new(&disk);
-    let value = vec![b'v'; VALUE_LEN_MAX];
+    let value = vec![b'v'; LEN_MAX_BELOW_LEVEL_5];
     disk.hold_syncs(true);
     node.put(1000, &value);
     node.drive();
     assert!(disk.sync_is_held(), "a save is under way");
-    let offered = (UNCOMMITTED_BYTES_MAX / VALUE_LEN_MAX) as u64 - 2;
+    let offered = (UNCOMMITTED_BYTES_MAX / LEN_MAX_BELOW_LEVEL_5) as u64 - 2;
     for number in 1001..1001 + offered {
         node.put(number, &value);
         node.drive();
@@ -183,7 +183,7 @@ fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
 fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values() {
     let disk = FakeDisk::new();
     let mut node = SingleNode::with(&disk, |config| config.max_data_bytes = Some(4 << 20));
-    let value = vec![b'v'; VALUE_LEN_MAX];
+    let value = vec![b'v'; LEN_MAX_BELOW_LEVEL_5];
     disk.hold_syncs(true);
     (1000..1008).for_each(|number| node.put(number, &value));
     node.drive();
@@ -210,6 +210,7 @@ fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
             log_bytes_default: 10_000,
             slice_bytes: 1_000,
             view_bytes_max: 1_000,
+            history_bytes_max: 20_000,
             ..config.bounds
         };
     });
@@ -293,7 +294,7 @@ fn each_of_many_gets_has_the_value_of_its_own_key() {
 #[test]
 fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
     let mut node = SingleNode::new(&FakeDisk::new());
-    node.put(1000, &vec![b'v'; VALUE_LEN_MAX]);
+    node.put(1000, &vec![b'v'; LEN_MAX_BELOW_LEVEL_5]);
     node.put(1001, b"small");
     assert_eq!(node.answered(), [1000, 1001]);
     node.replies.1 = 1 << 10;

@@ -316,8 +316,8 @@ mod tests {
                 0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
                 01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 \
                  1b00000000000000 # setup
-                00 0200000000000000 0100 78 01 00 0100 0100 79 # scrub, repairs, damage, \
-                 refilling, audit, settings"
+                00 0200000000000000 0100 78 01 00 0100 0100 79 00 # scrub, repairs, damage, \
+                 refilling, audit, settings, history"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -336,9 +336,9 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 64; // without the setup
+        let earlier = bytes.len() - 65; // without the setup
         for len in (0..bytes.len()).filter(|len| {
-            ![0, 34, 35, 45, 46, 54, 57, 58, 59].map(|known| earlier + known).contains(len)
+            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64].map(|known| earlier + known).contains(len)
         }) {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }

@@ -18,7 +18,8 @@ encoded! {
         } = 1,
         /// Sets the size of the history.
         SetBudget {
-            /// From `HISTORY_BYTES_MIN` to `HISTORY_BYTES_MAX`.
+            /// From `HISTORY_BYTES_MIN` to `HISTORY_BYTES_MAX`. With 0, snapshots have no history,
+            /// and each node keeps only recent changes in memory.
             bytes: u64,
         } = 2,
     }
@@ -28,7 +29,7 @@ impl HistoryOp {
     pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
         match self {
             HistoryOp::SetBudget { bytes }
-                if !(HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(bytes) =>
+                if *bytes != 0 && !(HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(bytes) =>
             {
                 Err(RejectedReason::Budget)
             }

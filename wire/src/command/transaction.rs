@@ -336,9 +336,10 @@ mod tests {
             Err(RejectedReason::KeyWrittenTwice)
         );
         assert_eq!(verdict(with(&[put(b"", b"")])), Err(RejectedReason::KeyEmpty));
-        let value = vec![0; TRANSACTION_LEN_MAX - 10];
-        assert_eq!(verdict(with(&[put(b"a", &value)])), Ok(()));
-        assert_eq!(verdict(with(&[put(b"ab", &value)])), Err(RejectedReason::TooLarge));
+        let value = vec![0; crate::limits::VALUE_LEN_MAX];
+        let key = vec![0; TRANSACTION_LEN_MAX - value.len() - 8];
+        assert_eq!(verdict(with(&[put(&key[1..], &value)])), Ok(()));
+        assert_eq!(verdict(with(&[put(&key, &value)])), Err(RejectedReason::TooLarge));
         let keys: Vec<Vec<u8>> = (0..=KEYS_MAX).map(|key| key.to_string().into_bytes()).collect();
         let writes: Vec<KeyWrite<'_>> = keys.iter().map(|key| put(key, b"")).collect();
         assert_eq!(verdict(with(&writes[1..])), Ok(()));

@@ -42,9 +42,10 @@ fn with_filler(mut head: Vec<u8>, len: usize) -> Vec<u8> {
     head
 }
 
-/// A length from 2 KiB up to `longest`. Half of them are powers of two, the usual sizes of buffers.
+/// A length from 2 KiB up to `longest`. Half of them are that divided by a power of two, as the
+/// sizes of buffers are.
 pub fn long_len(longest: usize, rng: &mut Rng) -> usize {
-    let power = 1 << rng.u32(12..=longest.ilog2());
+    let power = longest >> rng.u32(..=longest.ilog2() - 12);
     if rng.bool() { power } else { rng.usize(power / 2..power) }
 }
 

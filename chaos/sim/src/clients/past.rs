@@ -18,10 +18,15 @@ pub(crate) fn chosen_lease(rng: &mut Rng) -> LeaseId {
     LeaseId(NonZeroU64::new(u64::MAX - rng.u64(..2)).expect("far above 0"))
 }
 
-/// `last` is the last position that any node has applied.
-pub(crate) fn draw(range: Range, last: Index, rng: &mut Rng) -> Request {
+/// `last` is the last position that any node has applied. Requests that need an admin are drawn
+/// only if calls `may_be_denied`.
+pub(crate) fn draw(range: Range, last: Index, may_be_denied: bool, rng: &mut Rng) -> Request {
     let (Range { from, to, limit, keys_only, .. }, position) = (range, recent(last, rng));
-    match rng.u32(..40) {
+    match rng.u32(u32::from(!may_be_denied)..40) {
+        0 if rng.u32(..4) == 0 => Op::History(HistoryOp::SetBudget {
+            bytes: rng.u64(..2) * wire::limits::HISTORY_BYTES_MIN,
+        })
+        .into(),
         0 => Op::History(HistoryOp::Compact { position, keep_changes: rng.bool() }).into(),
         1..4 => {
             Op::Lease(LeaseOp::GrantAs { lease: chosen_lease(rng), ttl_ms: rng.u64(300..3_000) })

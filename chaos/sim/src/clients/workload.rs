@@ -478,7 +478,12 @@ impl RequestGenerator {
                 wait_ms: rng.u32(0..3_000),
             }
         } else if is(past) {
-            super::past::draw(range(workload, rng), self.position, rng)
+            super::past::draw(
+                range(workload, rng),
+                self.position,
+                workload.write_us_max.is_none(),
+                rng,
+            )
         } else if is(lease) {
             self.lease(rng)
         } else if is(status) {

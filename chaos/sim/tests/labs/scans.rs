@@ -300,7 +300,7 @@ fn t_b11_restarts_and_partitions_and_drops_and_five_clients() {
 
 #[test]
 fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
-    const ENTRIES: u64 = 11; // a new cluster logs its members and levels
+    const ENTRIES: u64 = 12; // a new cluster logs its members and levels
     under_seeds(10, |seed| {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(Some(ENTRIES)));
         let clerk = cluster.clerk();

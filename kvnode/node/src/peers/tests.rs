@@ -70,6 +70,9 @@ fn a_leader_waits_for_more_writes_only_if_the_last_batch_had_more() {
 #[test]
 fn an_idle_leader_tells_the_others_what_is_committed_before_the_next_tick() {
     let mut leader = Member::leader();
+    while leader.node.raft().commit_index() < leader.node.raft().log().last_index() {
+        leader.both_accept(); // it raises the level
+    }
     let at_us = leader.node.next_turn_us().expect("the others have not heard of the last commit");
     assert!(at_us < leader.now_us + 10_000 && !leader.node.has_work());
     leader.node.pass_time(at_us - 1);

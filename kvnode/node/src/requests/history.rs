@@ -35,7 +35,7 @@ impl Node {
             read.at, At::Position(position) if self.state.last_applied().index.0 < position
         );
         let wanted = ReadQuery::Range(read.into());
-        match stale && !is_ahead && self.state.keyspace.history.is_replicated() {
+        match stale && !is_ahead && self.state.keyspace.history.has_level() {
             true => self.wait_for_room(request, wanted),
             false => self.read(request, wanted),
         }
@@ -44,7 +44,7 @@ impl Node {
     pub(super) fn start_events(&mut self, request: RequestId, read: EventsRead) -> Option<Reply> {
         let (wait_ms, is_within) = (read.wait_ms, read.cursor.is_some());
         let wanted = ReadQuery::Events(read.into());
-        match wait_ms > 0 && !is_within && self.state.keyspace.history.is_replicated() {
+        match wait_ms > 0 && !is_within && self.state.keyspace.history.has_level() {
             true => self.watch(request, wanted, wait_ms),
             false => self.read(request, wanted),
         }
@@ -197,7 +197,7 @@ impl Node {
 
     pub(crate) fn history_status(&self) -> Option<HistoryStatus> {
         let history = &self.state.keyspace.history;
-        history.is_replicated().then(|| HistoryStatus {
+        history.has_level().then(|| HistoryStatus {
             oldest: history.oldest_readable(KeyRange::ALL),
             age_ms: self
                 .replica
@@ -205,13 +205,13 @@ impl Node {
                 .now_ms()
                 .saturating_sub(history.oldest(KeyRange::ALL).time_ms),
             bytes: history.bytes(),
-            budget_bytes: history.budget(),
+            budget_bytes: if history.is_replicated() { history.budget() } else { 0 },
         })
     }
 
     /// The reply below level 5.
     fn without_history(&self) -> Option<Reply> {
-        (!self.state.keyspace.history.is_replicated()).then(|| {
+        (!self.state.keyspace.history.has_level()).then(|| {
             match self.replica.may_raise_level(&self.state) {
                 true => Reply::Busy { reason: BusyReason::Uncommitted },
                 false => Reply::Rejected { reason: RejectedReason::Level },

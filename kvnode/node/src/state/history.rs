@@ -6,7 +6,8 @@
 //! one is the beginning of the next.
 //!
 //! **It is replicated** from level 5 on: in snapshots and in the digest, and cut at the same change
-//! on every node. Below that level each node has its own, for watches.
+//! on every node. Below that level, and with a budget of 0, each node has its own in memory, since
+//! watches need one.
 //!
 //! **Users share one budget.** The keys are divided into parts by the prefixes that users may
 //! write, and the largest part gives way. So a user who changes many keys pushes out only the
@@ -35,7 +36,8 @@ use crate::state::map::slot::Slot;
 #[derive(Debug)]
 pub(crate) struct History {
     head: HistoryImage,
-    is_replicated: bool,
+    /// Whether the head is replicated: from level 5 on.
+    has_head: bool,
     pub(super) default_budget: u64,
     /// By prefix. The empty prefix is always there.
     parts: BTreeMap<Box<[u8]>, Part>,
@@ -77,7 +79,7 @@ impl History {
         let all = Part { oldest, is_granted: true, ..Part::default() };
         History {
             head: HistoryImage::default(),
-            is_replicated: false,
+            has_head: false,
             default_budget,
             parts: BTreeMap::from([(Box::default(), all)]),
             puts: ByKey::new(),
@@ -88,19 +90,30 @@ impl History {
         }
     }
 
-    /// An empty, replicated one with the same budget.
+    /// An empty one of level 5, with the same budget and grants.
     pub(crate) fn restarted(&self, oldest: Moment) -> History {
         // Clients may watch from the revision on, including its own changes.
         let head = HistoryImage {
-            budget: self.head.budget,
             revision: oldest.position.next(),
-            ..HistoryImage::default()
+            ..if self.has_head { self.head } else { HistoryImage::default() }
         };
-        History { head, is_replicated: true, ..History::new(oldest, self.default_budget) }
+        let granted = self.parts.iter().filter(|(_, part)| part.is_granted);
+        let parts = granted
+            .map(|(prefix, _)| {
+                (prefix.clone(), Part { oldest, is_granted: true, ..Part::default() })
+            })
+            .collect();
+        History { head, has_head: true, parts, ..History::new(oldest, self.default_budget) }
     }
 
+    /// Whether the cluster has level 5.
+    pub(crate) fn has_level(&self) -> bool {
+        self.has_head
+    }
+
+    /// Whether all nodes keep the same changes.
     pub(crate) fn is_replicated(&self) -> bool {
-        self.is_replicated
+        self.has_head && self.head.budget != Some(0)
     }
 
     /// The position of the last change.
@@ -114,7 +127,10 @@ impl History {
     }
 
     pub(crate) fn budget(&self) -> u64 {
-        self.head.budget.unwrap_or(self.default_budget)
+        match self.head.budget {
+            Some(0) => self.default_budget / 2,
+            set => set.unwrap_or(self.default_budget),
+        }
     }
 
     /// This many of the latest bytes are kept, whoever has written them.
@@ -122,17 +138,16 @@ impl History {
         wire::HistoryStatus::spared_bytes(self.budget())
     }
 
-    /// 0 unless it is replicated.
+    /// Covers what is replicated.
     pub(crate) fn digest(&self) -> u64 {
         let HistoryImage { budget, revision, compacted, added_bytes } = self.head;
-        let parts = self.parts.values().map(|part| part.oldest.position.0);
-        let numbers =
-            [budget.unwrap_or(0), revision.0, compacted.0, added_bytes].into_iter().chain(parts);
-        if self.is_replicated {
-            numbers.fold(self.changes_digest, |digest, number| mix(digest ^ number))
-        } else {
-            0
-        }
+        let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes]
+            .into_iter()
+            .filter(|_| self.has_head);
+        let changes =
+            self.parts.values().map(|part| part.oldest.position.0).chain([self.changes_digest]);
+        head.chain(changes.filter(|_| self.is_replicated()))
+            .fold(0, |digest, number| mix(digest ^ number))
     }
 
     // Adding changes.
@@ -146,11 +161,12 @@ impl History {
         old: Option<Slot<&[u8]>>,
     ) {
         self.head.revision = at.position;
+        let change = Rc::new(Change::new(self.head.added_bytes, at, kind, key, old));
+        self.head.added_bytes = change.offset;
         if at.position <= self.part_mut(key, false).oldest.position {
             return; // others of this position are missing already
         }
-        let change = Rc::new(Change::new(self.head.added_bytes, at, kind, key, old));
-        self.head.added_bytes = change.offset;
+
         self.index(&change);
         self.part_mut(key, true).push(change);
         self.trim(self.budget(), usize::MAX);

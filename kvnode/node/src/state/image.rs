@@ -52,7 +52,7 @@ impl ImageEncoder {
     /// cluster, and it may hold deleted secrets.
     pub(crate) fn begin_backup(state: &mut State) -> ImageEncoder {
         let history = &state.keyspace.history;
-        let empty = history.is_replicated().then(|| history.restarted(state.moment()));
+        let empty = history.has_level().then(|| history.restarted(state.moment()));
         ImageEncoder::with_history(state, empty.as_ref())
     }
 

@@ -42,7 +42,7 @@ pub(crate) struct Keyspace {
     map: Map,
     views: Views<Key, Slot<Vec<u8>>>,
     pub(crate) history: History,
-    /// This node's own history up to the rise to level 5, so that watches continue across it.
+    /// This node's own history up to the beginning of the replicated one, so that watches continue.
     earlier: Option<(Moment, History)>,
     /// The entry that is being applied, the keys that its command has deleted, and what it has
     /// still to remove.
@@ -147,7 +147,7 @@ impl Keyspace {
     }
 
     fn value_len_max(&self) -> usize {
-        if self.history.is_replicated() { VALUE_LEN_MAX } else { LEN_MAX_BELOW_LEVEL_5 }
+        if self.history.has_level() { VALUE_LEN_MAX } else { LEN_MAX_BELOW_LEVEL_5 }
     }
 
     /// Whether a read has found that a key or a value differs from what was written.
@@ -357,7 +357,7 @@ impl Keyspace {
             for key in &keys {
                 let new = self.map.write(key, |old| {
                     let old = old.expect("the key was just listed");
-                    let life = if self.history.is_replicated() {
+                    let life = if self.history.has_level() {
                         old.life
                     } else {
                         Life { created: position, writes: 1 }
@@ -386,7 +386,7 @@ impl Keyspace {
     pub(crate) fn bounded(mut self, now: Moment, bounds: Bounds) -> Keyspace {
         self.views.set_saved_bytes_max(bounds.view_bytes_max);
         if !self.history.is_replicated() {
-            self.history = History::new(now, 0);
+            self.history.give_up(b"", now);
         }
         self.history.default_budget = bounds.history_bytes_max as u64;
         self
@@ -397,7 +397,7 @@ impl Keyspace {
         self.key_count() == 0 && self.deleted_version_max == 0
     }
 
-    /// The present entry raises the level to 5.
+    /// The present entry raises the level to 5, or the budget from 0.
     pub(crate) fn replicate_history(&mut self) {
         let oldest = match self.now.position {
             _ if self.is_new() => Moment { position: Index(0), ..self.now },
@@ -596,7 +596,7 @@ impl Keyspace {
                 .filter(|_| kind == ChangeKind::Append)
                 .map_or((0, 0), |old| (old.value.len(), old.checksum));
             let version = old.map_or(self.deleted_version_max, |old| old.version) + 1;
-            let life = match old.filter(|_| self.history.is_replicated()) {
+            let life = match old.filter(|_| self.history.has_level()) {
                 Some(Slot { life, .. }) => Life { writes: life.writes + 1, ..life },
                 None => Life { created: index, writes: 1 },
             };
@@ -833,7 +833,7 @@ mod tests {
 
     #[test]
     fn an_append_past_the_limit_is_refused_and_changes_nothing() {
-        let full = vec![b'v'; VALUE_LEN_MAX];
+        let full = vec![b'v'; LEN_MAX_BELOW_LEVEL_5];
         let (mut keyspace, _) = run(&[put(b"k", &full[1..])]);
         assert_eq!(keyspace.apply(Index(2), 0, &append(b"k", b"x")).outcome, WriteOutcome::Done);
         let digest = keyspace.digest();
@@ -842,7 +842,7 @@ mod tests {
         assert_eq!(keyspace.apply(Index(3), 0, &append(b"k", b"x")), refused);
         assert_eq!(
             (keyspace.digest(), keyspace.get(b"k", 0).unwrap().value.len()),
-            (digest, VALUE_LEN_MAX)
+            (digest, LEN_MAX_BELOW_LEVEL_5)
         );
     }
 

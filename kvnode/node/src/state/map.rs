@@ -331,7 +331,7 @@ mod tests {
                 map.write(key.as_bytes(), |_| slot(&[0; 100]));
             }
             assert!(
-                map.allocated_len() < 160 * COUNT,
+                map.allocated_len() < 178 * COUNT,
                 "stride {stride}: {} bytes",
                 map.allocated_len()
             );

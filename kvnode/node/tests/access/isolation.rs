@@ -1,6 +1,6 @@
 //! `USER` may write `a`, and tries to harm `OTHER`, who may write `a` and `b`.
 
-use wire::limits::{KEY_LEN_MAX, TOKENS_MAX, VALUE_LEN_MAX};
+use wire::limits::{KEY_LEN_MAX, LEN_MAX_BELOW_LEVEL_5, TOKENS_MAX};
 use wire::{
     BusyReason, ClaimState, Compare, EventsRead, HistoryOp, Operand, OwnedOp, RangeRead,
     RejectedReason, Relation, Step, TokenHash, Txn, UserError, WriteOutcome, Written,
@@ -203,9 +203,9 @@ fn a_user_gets_only_its_share_of_watches_and_scans() {
 
 #[test]
 fn a_user_who_fills_the_memory_leaves_room_for_others_and_can_be_removed() {
-    let (mut world, value) = (World::of_two_users(), vec![0; VALUE_LEN_MAX]);
+    let (mut world, value) = (World::of_two_users(), vec![0; LEN_MAX_BELOW_LEVEL_5]);
     let fill = |world: &mut World, client: ClientId| {
-        for len in [VALUE_LEN_MAX, 20_000, 0] {
+        for len in [LEN_MAX_BELOW_LEVEL_5, 20_000, 0] {
             let mut puts = (0..1_000).map(|number| {
                 world.answer(
                     client,
@@ -286,7 +286,7 @@ fn many_scans_do_not_multiply_the_work_of_a_delete() {
 
 #[test]
 fn long_fields_and_requests_that_cause_much_work_are_rejected() {
-    let (mut world, long) = (World::of_two_users(), vec![b'a'; VALUE_LEN_MAX]);
+    let (mut world, long) = (World::of_two_users(), vec![b'a'; LEN_MAX_BELOW_LEVEL_5]);
     for request in [
         Request::Scan(Scan {
             stale: false,

@@ -334,7 +334,7 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
             );
         }
         _ => {
-            let lease = LeaseId(NonZeroU64::MAX);
+            let lease = LeaseId(NonZeroU64::new(1 << 50).unwrap());
             op(world, vec![(Role::Admin, Vec::new())], Op::Lease(LeaseOp::Keep { lease }));
         }
     }

@@ -23,10 +23,11 @@ pub(crate) struct HistoryEncoder {
 
 impl HistoryEncoder {
     pub(crate) fn begin(history: &History) -> HistoryEncoder {
-        if !history.is_replicated {
-            return HistoryEncoder::default();
+        let head = history.has_head.then_some(history.head);
+        if !history.is_replicated() {
+            return HistoryEncoder { head, ..HistoryEncoder::default() };
         }
-        let (head, parts) = (Some(history.head), history.parts.clone());
+        let parts = history.parts.clone();
         HistoryEncoder {
             head,
             parts,
@@ -70,7 +71,7 @@ fn image_of(change: &Change) -> ChangeImage<'_> {
 impl History {
     pub(crate) fn restore(&mut self, head: HistoryImage) -> bool {
         self.head = head;
-        !std::mem::replace(&mut self.is_replicated, true)
+        !std::mem::replace(&mut self.has_head, true)
     }
 
     pub(crate) fn restore_part(&mut self, image: &PartImage<'_>) -> bool {
@@ -82,7 +83,7 @@ impl History {
             image.prefix.into(),
             Part { oldest, is_granted: image.is_granted, ..Part::default() },
         );
-        self.is_replicated && is_next
+        self.is_replicated() && is_next
     }
 
     pub(crate) fn restore_change(&mut self, image: &ChangeImage<'_>) -> bool {
@@ -102,6 +103,6 @@ impl History {
         let is_valid =
             change.is_intact() && part.changes.back().is_none_or(|last| last.offset < offset);
         part.push(change);
-        self.is_replicated && is_valid
+        self.is_replicated() && is_valid
     }
 }

@@ -329,6 +329,27 @@ fn watches_continue_across_the_rise_to_level_5_and_nodes_agree_whatever_they_had
 }
 
 #[test]
+fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
+    let (mut log, budget) =
+        (Log::new(1 << 20), |bytes| Op::History(HistoryOp::SetBudget { bytes }));
+    let since = log.write(budget(0)).position;
+    (0..100).for_each(|_| assert!(since < log.put("k", [0; 100])));
+    let content = log.image(ImageEncoder::begin);
+    let mut restarted = log.loaded(&content);
+    assert!(content.len() < 1_000 && restarted.changes(since, PLENTY).is_err());
+    for log in [&mut log, &mut restarted] {
+        log.txn(&steps(vec![
+            Step::Read(RangeRead::default().at(since)),
+            Step::DeleteRange { from: b"", to: None },
+        ]));
+        log.write(budget(4 << 20));
+        log.put("k", "last");
+    }
+    assert_eq!(log.image(ImageEncoder::begin), restarted.image(ImageEncoder::begin));
+    assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 101);
+}
+
+#[test]
 fn a_transaction_has_its_first_reads_until_they_are_gone() {
     let mut log = Log::new(10_000);
     log.put("a", "1");

@@ -46,7 +46,7 @@ impl Keyspace {
 
     /// From level 5 on, all keys of a lease end at one position.
     pub(super) fn finish_lease(&mut self, lease: LeaseId) {
-        if self.history.is_replicated() {
+        if self.history.has_level() {
             self.removals.push_back(Removal::KeysOf(lease));
         }
     }
@@ -82,8 +82,11 @@ impl Keyspace {
                 self.removals.push_back(Removal::ChangesUpTo(last));
             }
             HistoryOp::SetBudget { bytes } => {
+                if bytes > 0 && !self.history.is_replicated() {
+                    self.replicate_history();
+                }
                 self.history.set_budget(bytes);
-                self.trim_history(bytes);
+                self.trim_history(self.history.budget());
             }
         }
         (WriteOutcome::Done, 0)

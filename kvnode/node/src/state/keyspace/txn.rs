@@ -173,6 +173,10 @@ impl Keyspace {
             At::Position(position) if index.0 <= position => {
                 return Err(WriteError::NoSuchPosition.into());
             }
+            // What one node alone still has must not decide.
+            At::Position(_) if !self.history.is_replicated() => {
+                return Err(Impossible(WriteError::PositionGone, index.prev().0));
+            }
             At::Position(position) => Index(position),
             At::Now | At::AgeMs(_) => index,
         };
