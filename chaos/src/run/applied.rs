@@ -67,6 +67,8 @@ enum TracedOutcome {
     Waiting,
     ClaimNotFound,
     Cached,
+    Then,
+    Else,
 }
 
 /// The parts of an entry that must be equal on all nodes.
@@ -123,7 +125,10 @@ impl Applied {
             | TracedOutcome::NotSwapped
             | TracedOutcome::Incremented
             | TracedOutcome::Committed => {}
-            TracedOutcome::DeletedMany | TracedOutcome::Waiting => {}
+            TracedOutcome::DeletedMany
+            | TracedOutcome::Waiting
+            | TracedOutcome::Then
+            | TracedOutcome::Else => {}
             // The first seven ran and had no effect on any node; the others did not run.
             TracedOutcome::ValueTooLong
             | TracedOutcome::NotANumber

@@ -107,6 +107,24 @@ impl Ended {
                     ..Ended::of(Outcome::Ok(Answer::List(items)))
                 }
             }
+            Ok(clerk::Answer::Transacted(done)) => {
+                let read = done.reads.iter().flatten().next();
+                let version =
+                    read.map(|page| page.records.first().map_or(0, |record| record.version));
+                Ended { version, ..Ended::written(&done.written()) }
+            }
+            Ok(clerk::Answer::Range(mut page)) => {
+                page.records.sort_by(|one, other| one.key.cmp(&other.key));
+                let items = page
+                    .records
+                    .iter()
+                    .map(|record| (shorten(&record.key), as_read(&record.key, &record.value)))
+                    .collect();
+                Ended {
+                    position: Some(page.position.0),
+                    ..Ended::of(Outcome::Ok(Answer::List(items)))
+                }
+            }
             Ok(other) => unreachable!("nobody asked for {other:?}"),
             Err(error) => Ended::failed(&error),
         }
@@ -148,6 +166,9 @@ pub(crate) fn perform_request(clerk: &Clerk, request: Request, timeout: Duration
             }
             Err(error) => Ended::failed(&error),
         };
+    }
+    if let Request::Range { read, .. } = request {
+        return Ended::answered(clerk.range(read).map(clerk::Answer::Range), b"");
     }
     let read = if let Request::Get { key } | Request::GetStale { key } = &request {
         key.clone()

@@ -125,7 +125,25 @@ pub(crate) struct NextCall {
 
 /// Whether the answer may show an older state.
 pub(crate) fn is_stale(request: &Request) -> bool {
-    matches!(request, Request::GetStale { .. } | Request::Scan(Range { stale: true, .. }))
+    matches!(
+        request,
+        Request::GetStale { .. } | Request::Range { .. } | Request::Scan(Range { stale: true, .. })
+    )
+}
+
+/// A compare-and-swap that reads its key in both lists. The checker judges the version that it has
+/// read, also after a retry.
+fn as_full_transaction(request: &Request) -> Option<Request> {
+    use wire::{Compare, KeyWrite, OwnedOp, RangeRead, Step, Txn};
+    let Op::Cas { key, expect, value } = request.op()? else { return None };
+    let read = Step::Read(RangeRead { keys_only: true, ..RangeRead::key(key) });
+    let check = wire::command::transaction::Check { key, condition: expect.into() };
+    let op = OwnedOp::from(&Txn {
+        compares: vec![Compare::Key(check)],
+        then: vec![Step::Write(KeyWrite::Put { key, value }), read.clone()],
+        otherwise: vec![read],
+    });
+    op.validate().is_ok().then_some(Request::Write(op))
 }
 
 /// Generates the calls of one client.
@@ -169,16 +187,27 @@ impl Script {
             (Request::Scan(range), _) if self.rng.u32(..4) == 0 => {
                 Request::Scan(Range { stale: true, ..range })
             }
+            (Request::Scan(Range { from, to, limit, .. }), _)
+                if self.is_mixed() && self.rng.bool() =>
+            {
+                // The reply names the position, at which the checker compares it with its model.
+                let at = wire::At::AgeMs(self.rng.u64(..=self.writes.min(4_000) / 4));
+                let descending = limit.is_none() && self.rng.bool();
+                Request::Range {
+                    read: wire::RangeRead { from, to, limit, at, descending, ..Default::default() },
+                    stale: false,
+                }
+            }
+            (request, Call::Cas { .. }) if self.is_mixed() && self.rng.u32(..3) == 0 => {
+                as_full_transaction(&request).unwrap_or(request)
+            }
             // No value and no version occurs twice, so expecting a value is equivalent to expecting
             // its version.
             (request, Call::Cas { key: short, expect: Some(_), .. })
-                if self.is_mixed() && self.rng.bool() =>
+                if self.is_mixed()
+                    && self.rng.bool()
+                    && let Some(version) = self.seen.get(short).and_then(|seen| seen.version) =>
             {
-                let version = self
-                    .seen
-                    .get(short)
-                    .and_then(|seen| seen.version)
-                    .expect("it comes with the value");
                 let Some(Op::Cas { key, value, .. }) = request.op() else {
                     unreachable!("no compare-and-swap: {request:?}")
                 };
