@@ -568,8 +568,8 @@ pub(crate) enum ClusterCommand {
     },
     /// Print how far back the history of the keys reaches, or set its size.
     History {
-        /// The memory that it may take on each node, from 4MiB to 1GiB. A smaller size drops the
-        /// oldest changes at once.
+        /// The memory that it may take on each node, from 4MiB to 1GiB; 0 keeps it out of
+        /// snapshots. A smaller size drops the oldest changes at once.
         #[arg(value_parser = parse_budget)]
         bytes: Option<u64>,
     },
@@ -584,13 +584,15 @@ pub(crate) enum Pin {
 
 fn parse_budget(text: &str) -> Result<u64, String> {
     let bytes = text.parse().ok().map(|size: bytesize::ByteSize| size.as_u64());
-    bytes.filter(|bytes| (HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(bytes)).ok_or_else(|| {
-        format!(
-            "expected a size from {}MiB to {}GiB",
-            HISTORY_BYTES_MIN >> 20,
-            HISTORY_BYTES_MAX >> 30
-        )
-    })
+    bytes
+        .filter(|bytes| *bytes == 0 || (HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(bytes))
+        .ok_or_else(|| {
+            format!(
+                "expected a size from {}MiB to {}GiB, or 0",
+                HISTORY_BYTES_MIN >> 20,
+                HISTORY_BYTES_MAX >> 30
+            )
+        })
 }
 
 pub(crate) fn parse_at(text: &str) -> Result<At, &'static str> {

@@ -255,7 +255,8 @@ pub(crate) fn key_count(count: u64) -> String {
 pub(crate) fn history(
     HistoryStatus { oldest, age_ms, bytes, budget_bytes }: HistoryStatus,
 ) -> String {
-    let (age, used, budget) = (rough_time(age_ms), size(bytes), size(budget_bytes));
+    let budget = if budget_bytes == 0 { "memory only".to_owned() } else { size(budget_bytes) };
+    let (age, used) = (rough_time(age_ms), size(bytes));
     format!("history: back to position {} ({age} ago), {used} of {budget}", oldest.0)
 }
 

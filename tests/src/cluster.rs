@@ -257,6 +257,11 @@ impl Cluster {
         command
     }
 
+    /// Keeps the history out of snapshots, for tests of their size.
+    pub fn save_no_history(&self) {
+        self.kvcli(["cluster", "history", "0"]).expect_code(0);
+    }
+
     /// A client that is patient with a busy machine.
     pub fn clerk(&self) -> Clerk {
         Clerk::new(self.endpoints().split(','), Options { timeout: WAIT_MAX, ..Options::default() })

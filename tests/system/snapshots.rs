@@ -207,6 +207,7 @@ fn the_log_stays_short_under_load_and_the_term_does_not_change() {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args = ["--max-log-bytes", &MAX.to_string()].map(String::from).into();
     cluster.start_all_calm(CALM_TICKS);
+    cluster.save_no_history();
     let term = cluster.status().term();
     let load = Load::start(&cluster.endpoints(), 3);
     let mut longest = 0;

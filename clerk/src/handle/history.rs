@@ -54,15 +54,17 @@ operations! {
         }
     }
 
-    /// All changes of `key` that are kept, the oldest first.
+    /// All changes of `key` that are kept, the oldest first. Each has its whole values, so for a
+    /// long value with many appends use [`events`](Self::events).
     async fn history(&self, key: impl AsRef<[u8]>) -> Vec<KeyEvent> {
         let RangeRead { from, to, .. } = RangeRead::key(key);
         let first = EventsRead { from, to, previous_values: true, ..EventsRead::default() };
         let (mut read, mut events, mut end) = (first.clone(), Vec::new(), None);
+        let mut restarts = 0..10;
         loop {
             match self.events(read.clone()).await {
                 // The oldest changes were dropped meanwhile.
-                Err(ClerkError::PositionGone { .. }) => {
+                Err(ClerkError::PositionGone { .. }) if restarts.next().is_some() => {
                     (read, events) = (first.clone(), Vec::new());
                 }
                 Err(error) => return Err(error),

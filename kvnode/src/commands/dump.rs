@@ -509,6 +509,7 @@ fn role(role: Role, prefix: &[u8]) -> String {
 fn condition(condition: Condition<'_>) -> String {
     match condition {
         Condition::Absent => "absent".to_owned(),
+        Condition::AbsentSince(position) => format!("absent since {position}"),
         Condition::Present => "present".to_owned(),
         Condition::Value(value) => format!("value({})", value.len()),
         Condition::Version(version) => format!("version {version}"),

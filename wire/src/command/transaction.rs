@@ -46,6 +46,8 @@ encoded! {
         UnchangedSince(Index) = 4,
         /// The key is the name of a lock, which the claim with this token holds.
         Locked(Index) = 5,
+        /// It does not exist, and the history has no delete of it after this log index.
+        AbsentSince(Index) = 6,
     }
 
     /// A write of a transaction. It does what the `Op` of this name does.
@@ -128,6 +130,7 @@ impl<'a> Transaction<'a> {
         let checks = self.checks().map(|check| match check.condition {
             Absent | Value(_) | Version(_) | Present | UnchangedSince(_) => 1,
             Locked(_) => 2,
+            AbsentSince(_) => crate::HISTORY_LEVEL,
         });
         let writes = self.writes().map(|write| match write {
             Put { .. } | Append { .. } | Delete { .. } | Incr { .. } => 1,
@@ -174,6 +177,7 @@ impl OwnedTransaction {
         let highest = Index(TERM_AND_INDEX_LIMIT - 1);
         let condition = match condition {
             Condition::UnchangedSince(index) => Condition::UnchangedSince(index.min(highest)),
+            Condition::AbsentSince(index) => Condition::AbsentSince(index.min(highest)),
             Condition::Locked(token) => Condition::Locked(token.min(highest)),
             other => other,
         };

@@ -11,8 +11,16 @@ pub fn table<C: AsRef<str>>(rows: &[impl AsRef<[C]>]) -> String {
     };
     let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
     let line = |row: &[C]| {
-        let cells =
-            row.iter().zip(&widths).map(|(cell, width)| format!("{:width$}", cell.as_ref()));
+        // `format!` panics at widths above 65,535. The last column needs no padding.
+        let padded = |(column, cell): (usize, &C)| {
+            let blanks = if column + 1 < row.len() {
+                widths[column] - cell.as_ref().chars().count()
+            } else {
+                0
+            };
+            cell.as_ref().to_owned() + &" ".repeat(blanks)
+        };
+        let cells = row.iter().enumerate().map(padded);
         format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
     };
     rows.iter().map(|row| line(row.as_ref())).collect()
@@ -21,6 +29,12 @@ pub fn table<C: AsRef<str>>(rows: &[impl AsRef<[C]>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cell_may_have_any_width() {
+        let long = "x".repeat(70_000);
+        assert_eq!(table(&[[&*long, &*long], ["a", "b"]]).len(), 3 * 70_000 + 7);
+    }
 
     #[test]
     fn columns_are_aligned_and_lines_have_no_trailing_blanks() {

@@ -668,7 +668,10 @@ fn transaction_asked(
         Condition::Version(version) => {
             ledger?.with_version(key, version).map(|value| Some(as_read(key, value)))
         }
-        Condition::Present | Condition::UnchangedSince(_) | Condition::Locked(_) => None,
+        Condition::AbsentSince(_)
+        | Condition::Present
+        | Condition::UnchangedSince(_)
+        | Condition::Locked(_) => None,
     };
     let mut checks = Vec::new();
     for (number, check) in

@@ -557,6 +557,7 @@ fn ended_caches(entry: &[u8]) -> Vec<Index> {
 fn holds(condition: Condition<'_>, is_now: Option<&Value>) -> bool {
     match condition {
         Condition::Absent => is_now.is_none(),
+        Condition::AbsentSince(_) => unreachable!("no workload has it"),
         Condition::Present => is_now.is_some(),
         Condition::Value(value) => is_now.is_some_and(|is_now| is_now.value == value),
         Condition::Version(version) => is_now.is_some_and(|is_now| is_now.version == version),

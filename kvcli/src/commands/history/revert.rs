@@ -161,7 +161,13 @@ fn make_plan(
             printer.write(&mut out, &difference)?;
         }
         counts.add(&difference);
-        steps.push(Step::new(difference, args.ttl.filter(|_| has_ended), &settings.namespace));
+        let [seen_at, _] = differences.positions();
+        steps.push(Step::new(
+            difference,
+            seen_at,
+            args.ttl.filter(|_| has_ended),
+            &settings.namespace,
+        ));
     }
     if steps.len() > shown_max {
         writeln!(out, "and {} more; --dry-run prints all", steps.len() - shown_max)?;

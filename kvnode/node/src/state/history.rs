@@ -32,6 +32,7 @@ use crate::limits::{FORMER_HISTORY_PARTS_MAX, HISTORY_BYTES_DEFAULT};
 use crate::state::hash::mix;
 use crate::state::map::key::{Key, KeyRange};
 use crate::state::map::slot::Slot;
+use crate::state::map::sorted_keys::common_len;
 
 #[derive(Debug)]
 pub(crate) struct History {
@@ -273,16 +274,35 @@ impl History {
         self.parts.entry(prefix.into()).or_insert(Part { oldest, ..Part::default() })
     }
 
-    /// Limits the number of parts without a grant. Those that were changed longest ago go first.
+    /// Limits the number of parts without a grant. A wider part gets their changes, and lacks what
+    /// they lacked. So those that lack least go first.
     fn merge_former_parts(&mut self) {
-        let last =
-            |part: &Part| part.changes.back().map_or(part.oldest, |last| last.at.max(part.oldest));
         let former = self.parts.iter().filter(|(_, part)| !part.is_granted);
-        let newest_first = former.map(|(prefix, part)| (last(part), prefix.clone())).sorted().rev();
-        for (_, prefix) in newest_first.skip(FORMER_HISTORY_PARTS_MAX) {
+        let ranked =
+            former.map(|(prefix, part)| (part.oldest, part.bytes, prefix.clone())).sorted().rev();
+        for (.., prefix) in ranked.skip(FORMER_HISTORY_PARTS_MAX) {
             let part = self.parts.remove(&prefix).expect("it was just listed");
-            part.changes.iter().for_each(|change| self.forget(change));
             self.part_mut(&prefix, false).lose(part.oldest);
+            let Some(first) = part.changes.front() else { continue };
+            let wider = self.part_mut(&prefix, true);
+            let later = wider
+                .changes
+                .split_off(wider.changes.partition_point(|change| change.offset < first.offset));
+            wider.changes.extend(
+                later.into_iter().merge_by(part.changes, |one, other| one.offset < other.offset),
+            );
+            wider.bytes += part.bytes;
+        }
+    }
+
+    /// The keys from `first` to `last` are about to be deleted, and would not fit. Their common
+    /// prefix gives up its past, unless that is wider than a grant for them.
+    pub(crate) fn skip(&mut self, first: &[u8], last: &[u8], at: Moment) {
+        let common = &first[..common_len(first, last)];
+        let is_narrower =
+            |(prefix, part): (&[u8], &Part)| part.is_granted && common.len() < prefix.len();
+        if !self.parts_of(first).chain(self.parts_of(last)).any(is_narrower) {
+            self.give_up(common, at);
         }
     }
 
@@ -380,6 +400,15 @@ impl History {
         let first = |key: &[u8]| (Key::from(key), Stamp::before(Index(0)));
         let end = range.to.map_or(Unbounded, |to| Excluded(first(to.max(range.from))));
         self.deletes.range((Included(first(range.from)), end)).map(|(_, change)| &**change)
+    }
+
+    /// Whether every node knows that the key was deleted after `position`.
+    pub(crate) fn was_deleted_since(&self, key: &[u8], position: Index) -> bool {
+        let next = self
+            .deletes
+            .range((Excluded((Key::from(key), Stamp::after(position))), Unbounded))
+            .next();
+        self.is_replicated() && next.is_some_and(|((of, _), _)| **of == *key)
     }
 
     /// The record of a key at `then`, given the `present` one.

@@ -547,6 +547,9 @@ impl Keyspace {
         let slot = self.map.get(key);
         match condition {
             Condition::Absent => slot.is_none(),
+            Condition::AbsentSince(position) => {
+                slot.is_none() && !self.history.was_deleted_since(key, position)
+            }
             Condition::Present => slot.is_some(),
             Condition::Value(value) => {
                 self.value_len(key) == value.len()

@@ -96,13 +96,14 @@ fn write<'a>(
     let Some(&first) = steps.first() else { return Ok(None) };
     let mut transaction = OwnedTransaction::default();
     for step in steps {
-        transaction.check(&step.key, step.expect().into());
+        transaction.check(&step.key, step.condition());
         transaction.write(step.write());
     }
     // The longest key with the longest value fits into a cas, but into no transaction.
-    let op = match (steps.len(), first.write(), first.expect()) {
-        (1, KeyWrite::Put { key, value }, expect) => Op::Cas { key, expect, value },
-        (1, KeyWrite::PutLeased { key, lease, value }, expect) => {
+    let fits = transaction.borrow().encoded_len() <= wire::limits::TRANSACTION_LEN_MAX;
+    let op = match (fits, first.write(), first.expect()) {
+        (false, KeyWrite::Put { key, value }, expect) => Op::Cas { key, expect, value },
+        (false, KeyWrite::PutLeased { key, lease, value }, expect) => {
             Op::PutLeased { key, expect: Some(expect), lease, value }
         }
         _ => Op::Transaction(transaction.borrow()),

@@ -33,6 +33,8 @@ pub(super) struct Step {
     pub(super) key: Vec<u8>,
     /// The version that the key must still have. `None`: it must not exist.
     pub(super) seen: Option<u64>,
+    /// The position at which it was seen.
+    seen_at: u64,
     /// `None`: the key is deleted.
     put: Option<Put>,
 }
@@ -49,18 +51,28 @@ struct Put {
 impl Step {
     pub(super) fn new(
         difference: Difference,
+        seen_at: clerk::Index,
         ttl: Option<Duration>,
         namespace: &Namespace,
     ) -> Step {
         Step {
             key: namespace.key(difference.key()),
             seen: difference.before.map(|record| record.version),
+            seen_at: seen_at.0,
             put: difference.after.map(|record| Put {
                 value: record.value,
                 lease: record.lease.map(|lease| lease.0),
                 ttl,
             }),
         }
+    }
+
+    /// Unlike `expect`, it notices a key that was created and deleted again.
+    pub(super) fn condition(&self) -> wire::Condition<'static> {
+        self.seen.map_or(
+            wire::Condition::AbsentSince(clerk::Index(self.seen_at)),
+            wire::Condition::Version,
+        )
     }
 
     pub(super) fn expect(&self) -> Expect<'static> {
@@ -214,7 +226,7 @@ mod tests {
 
     fn step(key: u8, value_len: usize) -> Step {
         let put = Put { value: vec![0xff; value_len], lease: Some(NonZeroU64::MAX), ttl: None };
-        Step { key: vec![key], seen: Some(u64::MAX), put: Some(put) }
+        Step { key: vec![key], seen: Some(u64::MAX), seen_at: 1, put: Some(put) }
     }
 
     #[test]

@@ -219,6 +219,39 @@ fn a_delete_that_is_too_large_to_undo_pushes_out_no_other_changes() {
 }
 
 #[test]
+fn neither_a_large_lease_nor_many_revoked_roles_take_the_past_of_other_keys() {
+    let mut log = Log::new(100_000);
+    let before = log.put("other", "1");
+    log.write(Op::User(UserOp::Add { name: "ann" }));
+    for number in 0..2 * FORMER_HISTORY_PARTS_MAX {
+        let (name, role, prefix) = ("ann", Role::Write, &number.to_be_bytes()[..]);
+        log.write(Op::User(UserOp::Grant { name, role, prefix }));
+        log.write(Op::Put { key: prefix, value: b"" });
+        log.write(Op::User(UserOp::Revoke { name, role, prefix }));
+    }
+    let lease =
+        LeaseId::granted_at(log.write(Op::Lease(LeaseOp::Grant { ttl_ms: 1_000 })).position);
+    for key in [b"leased1", b"leased2"] {
+        log.write(Op::PutLeased { key, expect: None, lease: lease.into(), value: &[0; 60_000] });
+    }
+    log.write(Op::Lease(LeaseOp::Revoke { lease }));
+    let content = log.image(ImageEncoder::begin);
+    assert_eq!(log.loaded(&content).count("other", before), Ok(1));
+}
+
+#[test]
+fn a_key_that_was_created_and_deleted_meanwhile_is_not_absent_since_then() {
+    let mut log = Log::new(1 << 20);
+    let positions = [log.put("k", "v").prev(), log.write(Op::Delete { key: b"k" }).position];
+    let outcomes = positions.map(|since| {
+        let mut transaction = wire::OwnedTransaction::default();
+        transaction.check(b"k", wire::Condition::AbsentSince(since));
+        log.write(Op::Transaction(transaction.borrow())).outcome
+    });
+    assert_eq!(outcomes, [WriteOutcome::CheckFailed(0), WriteOutcome::Committed]);
+}
+
+#[test]
 fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_values() {
     let mut log = Log::new(1 << 20);
     let has_secret = |content: Vec<u8>| content.windows(6).any(|bytes| bytes == b"secret");

@@ -72,14 +72,21 @@ impl Keyspace {
         let mut page = RangePage { revision: self.history.revision(), ..RangePage::default() };
         let rest_from =
             |key: &[u8]| Some(if read.descending { [key, &[0]].concat() } else { key.to_vec() });
-        let mut last = None;
+        let (mut last, mut time) = (None, None);
         for (key, slot, deleted) in self.lives(read, earliest) {
-            if last.replace(key).is_some_and(|last| allowance.is_spent() && last != key) {
-                return RangePage { rest: rest_from(key), ..page };
+            if last.replace(key).is_some_and(|last| last != key) {
+                if allowance.is_spent() {
+                    return RangePage { rest: rest_from(key), ..page };
+                }
+                time = None;
             }
             allowance.examine(key);
             let has_changed = earliest < deleted.unwrap_or(Stamp::after(slot.modified));
-            let then = if has_changed { time_of(key, allowance) } else { earliest };
+            let then = if has_changed {
+                *time.get_or_insert_with(|| time_of(key, allowance))
+            } else {
+                earliest
+            };
             if then < Stamp::after(slot.life.created)
                 || deleted.is_some_and(|deleted| deleted <= then)
             {

@@ -4,14 +4,13 @@
 use raft::Index;
 use wire::client::WriteError;
 use wire::limits::ENDED_PER_ENTRY_MAX;
-use wire::{ChangeKind, HistoryOp, LeaseId, WriteOutcome, Written};
+use wire::{ChangeKind, HistoryOp, HistoryStatus, LeaseId, WriteOutcome, Written};
 
 use super::Keyspace;
 use crate::state::history::Gone;
-use crate::state::history::change::{Change, Moment};
+use crate::state::history::change::Moment;
 use crate::state::leases::Ended;
 use crate::state::map::key::{Key, KeyRange};
-use crate::state::map::sorted_keys::common_len;
 
 /// What the present entry has still to remove.
 #[derive(Debug)]
@@ -32,8 +31,10 @@ impl Keyspace {
             match self.leases.next_ended(time_ms) {
                 None => return,
                 Some(Ended::Key(lease, key)) => {
+                    if begun.replace(lease) != Some(lease) && self.history.has_level() {
+                        self.skip_history_if_lease_is_large(lease);
+                    }
                     self.remove(&key, ChangeKind::Expire);
-                    begun = Some(lease);
                 }
                 Some(Ended::Lease(lease)) => match self.locks.first_of(lease) {
                     Some(claim) => drop(self.release(&claim)),
@@ -56,6 +57,7 @@ impl Keyspace {
     pub(super) fn delete_range(&mut self, range: KeyRange<'_>, at_once: &mut usize) {
         *at_once -= self.map.ascending(range).take(*at_once).count();
         if *at_once > 0 {
+            self.skip_history_if_large(range);
             self.delete_some(range, usize::MAX);
         } else {
             self.removals.push_back(Removal::Keys {
@@ -153,16 +155,31 @@ impl Keyspace {
     }
 
     /// A delete that does not fit into the history would push out all other changes for nothing.
-    /// Instead, only the common prefix of its keys loses its past.
     fn skip_history_if_large(&mut self, range: KeyRange<'_>) {
-        let fits = |left: u64, (key, slot): (_, super::Slot<_>)| {
-            left.checked_sub(Change::bytes_for(key, slot.value))
-        };
-        if self.map.ascending(range).try_fold(self.history.spared_bytes(), fits).is_none()
+        if self.is_large(self.map.ascending(range))
             && let Some(((first, _), (last, _))) =
                 self.map.ascending(range).zip(self.map.descending(range)).next()
         {
-            self.history.give_up(&first[..common_len(first, last)], self.now);
+            self.history.skip(first, last, self.now);
         }
+    }
+
+    fn skip_history_if_lease_is_large(&mut self, lease: LeaseId) {
+        let keys = || self.leases.keys_from(lease, b"");
+        if self.is_large(keys().filter_map(|key| Some((key, self.map.get(key)?))))
+            && let Some((first, last)) = keys().next().zip(keys().last())
+        {
+            self.history.skip(first, last, self.now);
+        }
+    }
+
+    fn is_large<'a>(
+        &self,
+        mut keys: impl Iterator<Item = (&'a [u8], super::Slot<&'a [u8]>)>,
+    ) -> bool {
+        keys.try_fold(self.history.spared_bytes(), |left, (key, slot)| {
+            left.checked_sub(HistoryStatus::change_bytes(key, slot.value))
+        })
+        .is_none()
     }
 }
