@@ -28,9 +28,7 @@ use crate::fault::effect::Effect;
 use crate::fault::shape::Shape;
 use crate::fault::target::{Target, Topology};
 use crate::fault::{Fault, LinkFault, ProcessFault};
-use crate::journal::{
-    Journal, Undo, {self},
-};
+use crate::journal::{self, Journal, Undo};
 
 /// The timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);

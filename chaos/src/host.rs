@@ -20,4 +20,4 @@ pub(crate) mod programs; // the programs that chaos runs, and where they are
 pub(crate) mod slow_disk; // slow syncs, with strace
 mod switch; // the thread that forwards packets
 mod transit; // packets in transit, and the faults of their links
-pub(crate) mod tun; // a network interface whose other end is a descriptor // namespaces
+pub(crate) mod tun; // a network interface whose other end is a descriptor

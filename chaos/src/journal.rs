@@ -6,9 +6,7 @@
 //! of their run), and for faults of nodes that chaos did not start, which do not end by themselves.
 
 use std::fs::{File, OpenOptions};
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};

@@ -14,9 +14,7 @@ mod puts; // M-K: conditional puts of one key
 mod single_client; // speed and snapshots
 mod stage; // a cluster, its network and the history of all calls
 
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
 use clap::Args;

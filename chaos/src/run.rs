@@ -23,9 +23,7 @@ mod scenario; // the settings of a run
 mod verdict; // the result of a run
 mod workload; // the calls of the clients
 
-use std::io::{
-    IsTerminal as _, Write, {self},
-};
+use std::io::{self, IsTerminal as _, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

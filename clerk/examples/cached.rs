@@ -3,9 +3,7 @@
 
 use std::collections::HashMap;
 use std::hint::black_box;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};

@@ -15,6 +15,8 @@ mod lists; // lists that come in several replies
 pub mod namespace; // prefixes that separate users of a cluster
 pub mod overview; // the status of a whole cluster
 pub mod reason; // why a server did not help
+pub mod request; // calls and their limits
+pub mod resume_token; // settles a write of unknown outcome
 
 // Sockets and threads.
 mod driver; // a core on the caller's thread
@@ -24,8 +26,6 @@ pub mod transport; // the sockets of cores
 // For applications.
 pub mod cache; // reads from memory
 mod handle; // the blocking and the async client
-pub mod request; // calls and their limits
-pub mod resume_token; // settles a write of unknown outcome
 
 pub use core::{CallNumber, Timeouts};
 

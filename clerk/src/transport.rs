@@ -3,9 +3,7 @@
 pub(crate) mod resolve; // name lookups without blocking
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{
-    ErrorKind, Read, Write, {self},
-};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;

@@ -7,7 +7,7 @@
 //! real systems: they stay visible until the next crash, and a later sync does not save them. All
 //! randomness comes from the seed passed to `crash`.
 
-mod damage; // what a bad disk does to synced data // what a crash leaves of unsynced data
+mod damage; // what a bad disk does to synced data
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};

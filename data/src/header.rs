@@ -8,9 +8,7 @@
 //! |     28 |   32 | numbers        | four, 8 bytes each: `segment` and `snapshot` give the meaning |
 //! |     60 |    4 | header_crc     | CRC-32C of bytes 0 to 60                                      |
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 
 use byteorder::{ByteOrder, LE, ReadBytesExt, WriteBytesExt};
 use crc32c::crc32c;

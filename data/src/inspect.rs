@@ -9,9 +9,7 @@ use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, nonzero_len, salvage};
 use crate::error::{BatchDamage, Damage, IdentityError, Inconsistency, OpenError};
 use crate::limits::SEGMENT_LEN_MAX;
-use crate::log::batch::{
-    BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from, {self},
-};
+use crate::log::batch::{self, BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from};
 use crate::log::segment::{HeaderError, LOG_DIR, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 use crate::snapshot::files::{DAMAGED, load};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotMeta, parse_snapshot_name};

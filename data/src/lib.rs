@@ -62,6 +62,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod directory; // the small files of a data directory, and how it is made, locked and replaced
+mod log; // the files of the log, and their formats
 mod recovery; // opening a log after a crash
 mod store; // the log of a running node
 
@@ -70,13 +72,11 @@ mod snapshot; // the format of a snapshot
 mod inspect; // reading all files for people
 
 mod checksum;
-mod directory; // the small files of a data directory, and how it is made, locked and replaced
 mod disk; // the file operations that all of this needs
 mod error;
 pub mod fake;
 mod header; // the header of segments and snapshots
 pub mod limits;
-mod log; // the files of the log, and their formats
 
 pub use directory::identity::{
     Identity, InitialMember, cluster_id, read_identity, replace_identity,

@@ -56,7 +56,7 @@ use crate::disk::{Disk, File, is_zero_from, read_all, write_zeros};
 use crate::error::{Damage, Inconsistency, OpenError};
 use crate::limits::{SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
 use crate::log::batch::{
-    BadTail, BatchFields, BatchHeader, BatchKind, LogEnd, SegmentBatches, read_batches, {self},
+    self, BadTail, BatchFields, BatchHeader, BatchKind, LogEnd, SegmentBatches, read_batches,
 };
 use crate::log::free_segments::{FreeSegments, without_suffix};
 use crate::log::salt::Salt;
@@ -65,9 +65,7 @@ use crate::log::segment::{
     next_segment_len,
 };
 use crate::log::spare::Spare;
-use crate::snapshot::files::{
-    SnapshotFiles, Snapshots, {self},
-};
+use crate::snapshot::files::{self, SnapshotFiles, Snapshots};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 use crate::store::{Notice, Repairs};
 

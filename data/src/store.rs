@@ -27,9 +27,7 @@ use crate::limits::{
     BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT,
     PROTECTED_SEGMENT_LEN_MIN, READ_AHEAD_LEN_MAX, READ_LEN_MAX,
 };
-use crate::log::batch::{
-    BatchFields, BatchKind, LogEnd, {self},
-};
+use crate::log::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::log::cache::Cache;
 use crate::log::free_segments::{FreeSegments, Recycling};
 use crate::log::segment::{

@@ -3,9 +3,7 @@
 pub(crate) mod interrupts; // Ctrl-C and other signals
 pub(crate) mod shared_clerk; // one clerk for many commands
 
-use std::io::{
-    IsTerminal, {self},
-};
+use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use clerk::{

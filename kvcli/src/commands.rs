@@ -17,9 +17,7 @@ pub(crate) mod watch; // `kvcli watch`
 pub(crate) mod watch_status; // `status --watch`
 
 use std::ffi::{OsStr, OsString};
-use std::io::{
-    IsTerminal as _, {self},
-};
+use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
@@ -38,9 +36,7 @@ use crate::failure::{Failure, plainly};
 use crate::input::value::Source;
 use crate::output::escape::escape;
 use crate::output::terminal::Terminal;
-use crate::output::{
-    say, {self},
-};
+use crate::output::{self, say};
 
 /// Interval of status requests while the cluster is not ready.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);

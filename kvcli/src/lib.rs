@@ -7,11 +7,10 @@ mod commands; // implements the commands
 mod demo; // three nodes to try, with a killed leader
 mod exit; // exit codes
 mod failure; // errors and their texts
-mod input;
+mod input; // reads values and lines from arguments, files and pipes
 mod output; // results in every output mode
 mod program; // the main function
 mod shell; // `kvcli shell`
-// controls the processes of a command // reads values and lines from arguments, files and pipes
-mod supervisor;
+mod supervisor; // controls the processes of a command
 
 pub use program::{definition, main};

@@ -5,9 +5,7 @@ pub(crate) mod holder; // who holds a lease or a claim
 pub(crate) mod json; // the JSON output for scripts
 pub(crate) mod terminal; // size and colours of the terminal
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::builder::styling::AnsiColor;

@@ -1,15 +1,11 @@
 //! The main function. `commands` implements the commands, `exit` defines the exit codes.
 
 use std::ffi::OsString;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::process::ExitCode;
 
 use crate::calls::shared_clerk::SharedClerk;
-use crate::cli::{
-    Cli, Command, parse, {self},
-};
+use crate::cli::{self, Cli, Command, parse};
 use crate::{commands, demo, exit, shell, supervisor};
 
 /// The command line, for manual pages and completions.

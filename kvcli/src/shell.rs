@@ -10,9 +10,7 @@ mod completion; // completion of commands, options and keys
 mod prompt; // reads lines from a terminal
 
 use std::ffi::OsString;
-use std::io::{
-    BufRead as _, IsTerminal as _, Write as _, {self},
-};
+use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
 use anyhow::Context as _;
 use clerk::{Namespace, Options};
@@ -22,14 +20,10 @@ use self::completion::Completion;
 use self::prompt::Prompt;
 use crate::calls::shared_clerk::SharedClerk;
 use crate::cli::settings::Settings;
-use crate::cli::{
-    Cli, Command, Global, {self},
-};
+use crate::cli::{self, Cli, Command, Global};
 use crate::commands;
 use crate::demo::Controls;
-use crate::exit::{
-    report, {self},
-};
+use crate::exit::{self, report};
 use crate::failure::Failure;
 use crate::input::byte_order_mark;
 use crate::output::say;

@@ -13,9 +13,7 @@ mod descendants; // finds and signals processes
 mod process; // the supervisor itself
 
 use std::ffi::OsStr;
-use std::io::{
-    PipeReader, PipeWriter, Write as _, {self},
-};
+use std::io::{self, PipeReader, PipeWriter, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command};

@@ -3,9 +3,8 @@
 mod commands; // the subcommands
 mod config; // flags, the configuration file, and their defaults
 mod exit; // exit codes
-mod logs;
+mod logs; // what a node writes for operators: log lines, the audit log and the apply trace
 mod program; // subcommands and exit codes
-// the event loop // what a node writes for operators: log lines, the audit log and the apply trace
-mod server;
+mod server; // the event loop
 
 pub use program::{definition, main};

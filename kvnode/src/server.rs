@@ -15,7 +15,7 @@ mod network; // all connections and their output
 pub(crate) mod notify; // messages to the service manager
 mod rate_limited_log; // log lines about closed connections
 mod reporting; // what the node has noticed, in the log
-pub(crate) mod signals; // signals as events // the command line
+pub(crate) mod signals; // signals as events
 mod slow_turns; // where the slowest turns spent their time
 mod stream; // a socket with its buffers
 #[cfg(test)]

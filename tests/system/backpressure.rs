@@ -4,9 +4,7 @@
 use tests::client::Client;
 use tests::cluster::CALM_TICKS;
 use tests::process::memory_kib;
-use tests::raw::{
-    Raw, {self},
-};
+use tests::raw::{self, Raw};
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, host, wait_until};
 use wire::{Kind, RejectedReason, Reply, Request, Scan};

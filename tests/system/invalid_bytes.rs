@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use data::Identity;
 use raft::{DiskId, NodeId};
-use tests::raw::{
-    Raw, {self},
-};
+use tests::raw::{self, Raw};
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, host, process, wait_until};
 use wire::{Hello, Kind, RefusedReason};

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::broken::{
-    Broken, {self},
-};
+use crate::broken::{self, Broken};
 use crate::explain::explain;
 use crate::history::History;
 use crate::model::{Action, Event, Key, Prepared};

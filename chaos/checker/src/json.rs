@@ -21,9 +21,7 @@
 //! Fields that are not named here are ignored.
 
 use std::borrow::Cow;
-use std::io::{
-    BufRead, Read, Write, {self},
-};
+use std::io::{self, BufRead, Read, Write};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as STANDARD;

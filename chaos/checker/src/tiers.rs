@@ -2,11 +2,10 @@
 
 pub(crate) mod append; // keys that are only appended to
 pub(crate) mod mixed; // keys that are put and appended to
-pub(crate) mod order;
+pub(crate) mod order; // compares an order with the clock
 pub(crate) mod place; // inserts writes of unknown outcome into a given order
 pub(crate) mod register; // keys that are only put
 pub(crate) mod search; // the search for an order
 pub(crate) mod torn; // reads that show a part of a transaction
 pub(crate) mod versions; // checks versions
-// checks the order given by the positions // compares an order with the clock
-pub(crate) mod witness;
+pub(crate) mod witness; // checks the order given by the positions

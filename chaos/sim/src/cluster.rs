@@ -44,9 +44,7 @@ use crate::network::{Traffic, peers};
 use crate::plan::network::NetworkPlan;
 use crate::plan::{DiskPlan, Plan};
 use crate::report::Report;
-use crate::report::failure::{
-    Broken, {self},
-};
+use crate::report::failure::{self, Broken};
 use crate::world::World;
 use crate::world::event::{Death, Event};
 

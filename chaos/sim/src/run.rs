@@ -7,9 +7,7 @@ use crate::faults::recovery::bound_us;
 use crate::machine::view::NodeView;
 use crate::plan::Plan;
 use crate::report::Report;
-use crate::report::failure::{
-    Broken, Failure, FailureKind, {self},
-};
+use crate::report::failure::{self, Broken, Failure, FailureKind};
 use crate::report::trace::Keep;
 use crate::world::World;
 

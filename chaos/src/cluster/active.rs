@@ -14,9 +14,7 @@ use super::record::{Event, Line};
 use super::{Cluster, Node};
 use crate::exit::{Exit, Failure};
 use crate::fault::effect::Effect;
-use crate::fault::shape::{
-    Shape, {self},
-};
+use crate::fault::shape::{self, Shape};
 use crate::fault::skew::Skew;
 use crate::fault::target::Target;
 use crate::fault::{Fault, LinkFault, ProcessFault};

@@ -5,9 +5,7 @@
 //! since would be a second, worse fault.
 
 use std::fs::{File, OpenOptions};
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

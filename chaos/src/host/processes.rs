@@ -5,9 +5,7 @@
 //! which a parent-death signal would not reach. From outside they are ordinary processes with
 //! ordinary pids.
 
-use std::io::{
-    Read as _, {self},
-};
+use std::io::{self, Read as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};

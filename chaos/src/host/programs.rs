@@ -5,9 +5,7 @@
 //! administrator can read, and iptables has no stable interface but its command.
 
 use std::ffi::OsStr;
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 

@@ -2,9 +2,7 @@
 //! it, packets written to it reach the host.
 
 use std::fs::{File, OpenOptions};
-use std::io::{
-    Read as _, Write as _, {self},
-};
+use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 

@@ -3,9 +3,7 @@
 //! Namespaces, interfaces, rules and mounts end with the processes in them. So processes are killed
 //! first, then files are restored.
 
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -20,9 +18,7 @@ use crate::cluster::{PID, lock};
 use crate::exit::{Exit, Failure};
 use crate::external;
 use crate::fault::effect::Effect;
-use crate::journal::{
-    Journal, MARK, Undo, {self},
-};
+use crate::journal::{self, Journal, MARK, Undo};
 
 /// How long a killed `chaos` may take to end: the kernel has to remove its interfaces.
 const LOCK_WAIT: Duration = Duration::from_secs(10);

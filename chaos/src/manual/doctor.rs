@@ -1,9 +1,7 @@
 //! `chaos doctor`: checks what this host supports by trying it. Each test runs in its own process,
 //! which takes everything with it when it ends.
 
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -16,9 +14,7 @@ use super::args::DoctorArgs;
 use crate::exit::{Exit, Failure};
 use crate::host::bridge::Bridge;
 use crate::host::clock::{self, Clock, Gauge};
-use crate::host::namespaces::{
-    NetNs, Rights, {self},
-};
+use crate::host::namespaces::{self, NetNs, Rights};
 use crate::host::processes::Processes;
 use crate::host::programs;
 use crate::host::slow_disk::SlowDisk;

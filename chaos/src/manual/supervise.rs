@@ -1,9 +1,7 @@
 //! The supervisor: owns the cluster, and handles requests on its socket.
 
 use std::fs::{File, OpenOptions};
-use std::io::{
-    BufRead as _, BufReader, Write as _, {self},
-};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;

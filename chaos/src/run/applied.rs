@@ -12,9 +12,7 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io::{
-    BufRead as _, BufReader, {self},
-};
+use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
 
 use checker::{Name, Op, Outcome};

@@ -1,11 +1,7 @@
 //! The files of a run: its own directory, and a link `latest` to it.
 
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    BufWriter, Write as _, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 

@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 use sim::names;
 
 use super::args::RunArgs;
-use super::plan::{
-    Step, {self},
-};
+use super::plan::{self, Step};
 use super::workload::Workload;
 use crate::cluster::best_backend;
 use crate::exit::{Exit, Failure};

@@ -9,9 +9,7 @@ use serde::Serialize;
 
 use super::findings::Findings;
 use super::history_stats::HistoryStats;
-use super::plan::{
-    Step, {self},
-};
+use super::plan::{self, Step};
 use super::scenario::Scenario;
 use super::workload::Workload;
 use crate::exit::Exit;

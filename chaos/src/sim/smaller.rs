@@ -1,8 +1,6 @@
 //! `--shrink`: finds a smaller run with the same failure.
 
-use std::io::{
-    IsTerminal, Write, {self},
-};
+use std::io::{self, IsTerminal, Write};
 
 use crate::exit::Failure;
 use crate::interrupt::Interrupt;

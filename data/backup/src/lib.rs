@@ -14,9 +14,7 @@
 //! The backup of a node that does not know `Request::Backup` has *keys only*: a record of type 3
 //! for each, in byte order, and nothing else.
 
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 
 use data::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotMeta};
 use raft::{ClusterId, EntryId, Index, Term};

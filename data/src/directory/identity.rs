@@ -16,9 +16,7 @@
 //! crash leaves the whole file or none, and perhaps `identity.tmp`. A protected directory has the
 //! same bytes in `identity.copy`, and either file is enough.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 
 use byteorder::{ByteOrder, LE, ReadBytesExt, WriteBytesExt};
 use crc32c::crc32c;

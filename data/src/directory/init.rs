@@ -12,9 +12,7 @@ use crate::directory::starts;
 use crate::disk::{Disk, exists, read_all, write_zeros};
 use crate::error::InitError;
 use crate::limits::FIRST_SEGMENT_LEN;
-use crate::log::batch::{
-    BatchFields, BatchKind, read_batches, {self},
-};
+use crate::log::batch::{self, BatchFields, BatchKind, read_batches};
 use crate::log::salt::Salt;
 use crate::log::segment::{LOG_DIR, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 use crate::snapshot::SNAPSHOT_DIR;

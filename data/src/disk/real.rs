@@ -1,9 +1,7 @@
 //! A real directory. It measures the duration of syncs.
 
 use std::cell::{Cell, RefCell};
-use std::fs::{
-    DirBuilder, OpenOptions, Permissions, {self},
-};
+use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
@@ -21,9 +19,7 @@ use crate::directory::identity::{IDENTITY, IDENTITY_COPY};
 use crate::directory::lock::LOCK;
 use crate::directory::promised::PROMISED;
 use crate::directory::starts::STARTS;
-use crate::disk::direct::{
-    DirectWriter, {self},
-};
+use crate::disk::direct::{self, DirectWriter};
 use crate::disk::write_buffer::WriteBuffer;
 use crate::disk::{Disk, File, write_zeros};
 use crate::log::segment::LOG_DIR;

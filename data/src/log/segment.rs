@@ -49,9 +49,7 @@ use crate::disk::{File, nonzero_len};
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
 use crate::limits::{SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN, SEQUENCE_MAX};
-use crate::log::batch::{
-    BatchFields, {self},
-};
+use crate::log::batch::{self, BatchFields};
 use crate::log::salt::Salt;
 
 pub const SEGMENT_HEADER_LEN: usize = FILE_HEADER_LEN;

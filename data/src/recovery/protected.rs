@@ -34,9 +34,7 @@ use crate::log::segment::{
     HeaderError, LOG_DIR, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName, next_segment_len,
 };
 use crate::log::spare::Spare;
-use crate::snapshot::files::{
-    DAMAGED, SnapshotFiles, Snapshots, open_error, {self},
-};
+use crate::snapshot::files::{self, DAMAGED, SnapshotFiles, Snapshots, open_error};
 use crate::snapshot::{SNAPSHOT_DIR, snapshot_path};
 use crate::store::{Notice, Repairs};
 

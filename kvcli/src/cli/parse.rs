@@ -12,9 +12,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use text::words::quote;
 
-use crate::cli::{
-    Cli, PLAIN, habits, {self},
-};
+use crate::cli::{self, Cli, PLAIN, habits};
 
 /// The first word is the name of the program.
 pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {

@@ -16,9 +16,7 @@ use crate::commands::history::reads::ask;
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::holder::Holder;
-use crate::output::{
-    document, say, {self},
-};
+use crate::output::{self, document, say};
 
 const COLUMNS: [&str; 7] = ["LEASE", "TIME", "LEFT", "KEYS", "USER", "HOST", "SINCE"];
 

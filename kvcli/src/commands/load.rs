@@ -26,9 +26,7 @@ use crate::input::byte_order_mark;
 use crate::input::line_reader::{Line, LineReader, ReaderMessage};
 use crate::input::lines::Pair;
 use crate::output::escape::escape;
-use crate::output::{
-    say, {self},
-};
+use crate::output::{self, say};
 
 /// Lines in flight: the window of a session.
 const IN_FLIGHT_MAX: u64 = SESSION_WINDOW;

@@ -16,9 +16,7 @@ use crate::cli::settings::{Settings, clerk};
 use crate::cli::{LockArgs, Mode, one_word};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
-use crate::output::{
-    document, holder, json, say, {self},
-};
+use crate::output::{self, document, holder, json, say};
 use crate::supervisor::{Order, Supervised, caught_signals};
 
 const COLUMNS: [&str; 9] =

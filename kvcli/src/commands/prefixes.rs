@@ -11,9 +11,7 @@ use crate::calls;
 use crate::cli::settings::Settings;
 use crate::cli::{DeleteArgs, Mode};
 use crate::commands::history;
-use crate::commands::scans::{
-    Streamed, {self},
-};
+use crate::commands::scans::{self, Streamed};
 use crate::failure::Failure;
 use crate::output::escape::escape;
 use crate::output::{document, key_count, say, warn};

@@ -17,9 +17,7 @@ use crate::commands::history::reads;
 use crate::failure::{Failure, plainly};
 use crate::input::lines;
 use crate::output::escape::escape;
-use crate::output::{
-    Items, say, {self},
-};
+use crate::output::{self, Items, say};
 
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, args.range.keys_only).fitted();

@@ -2,9 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{
-    IsTerminal as _, Read, {self},
-};
+use std::io::{self, IsTerminal as _, Read};
 use std::num::NonZeroU64;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
@@ -23,9 +21,7 @@ use crate::cli::{parse_lease, parse_ttl};
 use crate::failure::Failure;
 use crate::input::byte_order_mark;
 use crate::output::escape::escape;
-use crate::output::{
-    json, say, {self},
-};
+use crate::output::{self, json, say};
 
 /// JSON may write each byte of a transaction as `\u0000`.
 const INPUT_LEN_MAX: u64 = 12 << 20;

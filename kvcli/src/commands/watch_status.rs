@@ -1,8 +1,6 @@
 //! `status --watch`: prints the status every second.
 
-use std::io::{
-    IsTerminal as _, Write as _, {self},
-};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use clerk::{Overview, Verdict};

@@ -1,8 +1,6 @@
 //! What the steps of the demo share: the nodes, their status, the terminal, and the signals.
 
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};

@@ -1,9 +1,7 @@
 //! The directory of a demo: a temporary one, locked while the demo runs, or one that the user
 //! keeps.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 

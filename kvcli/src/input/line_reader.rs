@@ -1,20 +1,14 @@
 //! Reads and parses lines on a thread of its own, so that waiting for input never delays the
 //! handling of replies.
 
-use std::io::{
-    ErrorKind, Read, {self},
-};
+use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
-use crate::input::byte_order_mark::{
-    MARK_LEN_MAX, {self},
-};
-use crate::input::lines::{
-    LINE_LEN_MAX, Pair, {self},
-};
+use crate::input::byte_order_mark::{self, MARK_LEN_MAX};
+use crate::input::lines::{self, LINE_LEN_MAX, Pair};
 
 const READ_LEN: usize = 256 << 10;
 /// Batches that are read ahead.

@@ -7,9 +7,7 @@
 //! `scan -o json`, which is ignored. With `remaining_ms` the key gets a lease of its own for that
 //! time.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 
 use serde::{Deserialize, Serialize};
 use wire::limits::{KEY_LEN_MAX, TTL_MS_MAX, TTL_MS_MIN, VALUE_LEN_MAX};

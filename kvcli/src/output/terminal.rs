@@ -1,9 +1,7 @@
 //! The size of the terminal on standard output, and whether to use colours.
 
 use std::ffi::OsString;
-use std::io::{
-    IsTerminal as _, {self},
-};
+use std::io::{self, IsTerminal as _};
 
 use clap::builder::styling::AnsiColor;
 use terminal_size::{Height, Width};

@@ -11,9 +11,7 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use text::words;
 
-use crate::cli::{
-    PLAIN, {self},
-};
+use crate::cli::{self, PLAIN};
 
 /// Keys offered at once.
 const KEYS_MAX: usize = 100;

@@ -1,8 +1,6 @@
 //! Reads lines from a terminal, with history and completion.
 
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::PathBuf;
 

@@ -2,9 +2,7 @@
 //! from another tool.
 
 use std::fs::{File, OpenOptions};
-use std::io::{
-    ErrorKind, Write as _, {self},
-};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 

@@ -2,15 +2,11 @@
 //! of the logs: `i7/t3` is entry 7 of term 3. If files are damaged, it prints all that is intact,
 //! then the errors, and exits with 65.
 
-use std::io::{
-    BufWriter, Write, {self},
-};
+use std::io::{self, BufWriter, Write};
 
 use data::{Bad, BatchKind, Identity, IdentityError, RealDisk, Record, SnapshotState, inspect};
 use raft::{EntryHeader, EntryKind, Index};
-use wire::image::{
-    decode_record, {self},
-};
+use wire::image::{self, decode_record};
 use wire::{
     ClusterLevel, Command, Compare, Condition, HistoryOp, LeaseOp, LockOp, Member, MemberRole,
     NewLease, Op, Operand, Role, Step, Txn, UserOp, decode_membership,

@@ -2,9 +2,7 @@
 //! users and leases of a backup. Offline.
 
 use std::fs::File;
-use std::io::{
-    IsTerminal as _, {self},
-};
+use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::time::Duration;

@@ -25,9 +25,7 @@
 //! tracing and continues. The lines in the file stay valid, and a restart continues after them.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 

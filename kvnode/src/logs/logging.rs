@@ -8,13 +8,9 @@
 //! | systemd's journal   | `<6>n2 follower t3: elected`: the journal takes the number as the priority, and has the time. As long as it takes them, lines go there by another way: `journal` |
 //! | `--log-format json` | `{"time":"2026-...","level":"INFO","node":"n2","role":"follower","term":3,"message":"elected"}`, in the journal after `<6>` |
 
-use std::fmt::{
-    Write as _, {self},
-};
+use std::fmt::{self, Write as _};
 use std::fs::{File, Metadata, OpenOptions};
-use std::io::{
-    IsTerminal as _, Write as _, {self},
-};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

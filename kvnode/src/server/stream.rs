@@ -1,8 +1,6 @@
 //! A socket with its input and output buffers.
 
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::time::Instant;
 
 use mio::net::TcpStream;

@@ -1,8 +1,6 @@
 //! Shows the progress of a long command on a terminal.
 
-use std::io::{
-    IsTerminal as _, Write as _, {self},
-};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 /// Interval of progress messages.

@@ -18,9 +18,7 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
-use crate::pem::{
-    FileError, Trust, {self},
-};
+use crate::pem::{self, FileError, Trust};
 use crate::refusal::Refusal;
 use crate::socket::{Socket, server_name};
 

@@ -8,9 +8,7 @@ use crate::history::{Answer, Call, History, Op, Outcome};
 use crate::model::Prepared;
 use crate::tiers::search::{Search, search};
 use crate::tiers::witness::{Witness, witness};
-use crate::verdict::Anomaly::{
-    *, {self},
-};
+use crate::verdict::Anomaly::{self, *};
 use crate::{Limits, OPS_MAX, Verdict, check};
 
 /// Changes an execution on a key of its choice; returns the anomalies that are correct names for

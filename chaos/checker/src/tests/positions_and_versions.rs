@@ -6,9 +6,7 @@ use super::good::executions;
 use crate::history::{Answer, Call, History, Op};
 use crate::model::Prepared;
 use crate::tiers::witness::{Witness, witness};
-use crate::verdict::Anomaly::{
-    *, {self},
-};
+use crate::verdict::Anomaly::{self, *};
 use crate::verdict::show_against;
 use crate::{Limits, Verdict, check};
 

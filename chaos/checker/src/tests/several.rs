@@ -1,9 +1,7 @@
 //! Transactions and reads of several keys, on accounts between which money is moved.
 
 use crate::history::{Answer, Call, History, Op};
-use crate::verdict::Anomaly::{
-    *, {self},
-};
+use crate::verdict::Anomaly::{self, *};
 use crate::{Limits, Verdict, Violation, check};
 
 fn pairs(values: &[(&str, &str)]) -> Vec<(Vec<u8>, Vec<u8>)> {

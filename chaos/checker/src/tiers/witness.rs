@@ -11,9 +11,7 @@ use crate::limits::Limits;
 use crate::model::{Action, Event, Key, Model, Prepared};
 use crate::tiers::order;
 use crate::tiers::place::{Next, Placed, place};
-use crate::tiers::versions::{
-    Ceiling, Known, Unplaced, {self},
-};
+use crate::tiers::versions::{self, Ceiling, Known, Unplaced};
 use crate::verdict::{Anomaly, Explanation, Violation, show_against, show_value};
 
 pub(crate) enum Witness {

@@ -11,9 +11,7 @@ use raft::Index;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 use wire::{Condition, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedTransaction};
 
-use crate::clients::bank::{
-    Account, {self},
-};
+use crate::clients::bank::{self, Account};
 use crate::clients::contents::{COUNTER, long_len, word};
 use crate::network::addresses::Address;
 

@@ -1,8 +1,6 @@
 //! Faults in words, for people.
 
-use std::fmt::{
-    Display, Formatter, {self},
-};
+use std::fmt::{self, Display, Formatter};
 
 use super::{Cut, Fault, Moment, Target};
 

@@ -2,18 +2,14 @@
 //! the same for all.
 
 use std::collections::BTreeMap;
-use std::io::{
-    ErrorKind, Read, {self},
-};
+use std::io::{self, ErrorKind, Read};
 use std::iter;
 
 use wire::image::Record;
 
 use super::redis::Strings;
 use crate::input::line_reader::UNTERMINATED;
-use crate::input::lines::{
-    Pair, {self},
-};
+use crate::input::lines::{self, Pair};
 
 /// Reads as one line per record. An error of the kind `InvalidData` means that the input does not
 /// have the format.

@@ -1,9 +1,7 @@
 //! The JSON documents that etcd and Consul export. Each is read and checked as a whole, before the
 //! first write.
 
-use std::io::{
-    BufReader, Read, {self},
-};
+use std::io::{self, BufReader, Read};
 
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};

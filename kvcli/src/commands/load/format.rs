@@ -2,9 +2,7 @@
 //! marker are verified to their end.
 
 use std::fs::File;
-use std::io::{
-    BufRead as _, BufReader, Cursor, Read, Seek as _, SeekFrom, {self},
-};
+use std::io::{self, BufRead as _, BufReader, Cursor, Read, Seek as _, SeekFrom};
 
 use super::converted::{Converted, invalid};
 use super::{LoadArgs, exports};

@@ -1,9 +1,7 @@
 //! The output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are not
 //! printable have escapes as in C.
 
-use std::io::{
-    BufRead, Bytes, ErrorKind, {self},
-};
+use std::io::{self, BufRead, Bytes, ErrorKind};
 
 use crate::input::line_reader::UNTERMINATED;
 

@@ -2,9 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{
-    Seek as _, Write as _, {self},
-};
+use std::io::{self, Seek as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 use std::time::Duration;

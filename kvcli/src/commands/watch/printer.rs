@@ -1,8 +1,6 @@
 //! Prints events, each as soon as it comes.
 
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 
 use nix::errno::Errno;
 use nix::unistd::write;

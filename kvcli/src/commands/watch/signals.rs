@@ -1,9 +1,7 @@
 //! The events that end a watch: signals, and a closed output pipe. Every wait of a watch ends then,
 //! so that it can say where to resume.
 
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::time::Duration;
 

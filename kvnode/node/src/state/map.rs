@@ -9,9 +9,7 @@ pub(crate) mod separators; // finds the leaf of a key
 pub(crate) mod slot; // the value, version and lease of a key
 pub(crate) mod sorted_keys; // a list of keys that is quick to search
 
-use std::ops::Bound::{
-    Excluded, Included, {self},
-};
+use std::ops::Bound::{self, Excluded, Included};
 
 use key::{Key, KeyRange};
 use leaf::Leaf;

@@ -30,9 +30,7 @@ use crate::config::flags::{FirstStartArgs, RunArgs};
 use crate::exit::{Exit, Failure, OrExit};
 use crate::logs::logging::Log;
 use crate::server::Certificates;
-use crate::server::notify::{
-    Watchdog, {self},
-};
+use crate::server::notify::{self, Watchdog};
 use crate::server::signals::{OnHangup, Signals};
 
 /// The pause between two questions to a member grows from the first to the second.

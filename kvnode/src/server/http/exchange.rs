@@ -16,9 +16,7 @@ use super::keys::Write;
 use super::lines;
 use super::lists::List;
 use super::refusal::{refusal, too_long, unavailable, unknown};
-use super::response::{
-    Response, {self},
-};
+use super::response::{self, Response};
 use crate::server::limits::{HTTP_ANSWER_MAX, HTTP_RETRY_MAX, HTTP_WATCH_MS, HTTP_WATCH_RETRY_MAX};
 
 /// The HTTP part of a client's connection: the request that is being answered, or was answered
