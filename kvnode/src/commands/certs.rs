@@ -21,6 +21,10 @@ const VALID: Duration = Duration::days(365);
 /// The clocks of other machines may be behind.
 const BEGINS_BEFORE: Duration = Duration::hours(1);
 
+/// To the nodes that it dials, a node is a client.
+const NODE_PURPOSES: [ExtendedKeyUsagePurpose; 2] =
+    [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+
 /// The hosts in the certificate of a node if none are given.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -34,6 +38,7 @@ pub(crate) fn certs(command: &CertsCommand) -> Result<(), Failure> {
             client(args, "admin")
         }
         CertsCommand::Node { name, host, args } => node(args, name, host),
+        CertsCommand::Server { name, host, args } => server(args, name, host),
         CertsCommand::Client { name, args } => client(args, name),
     }
 }
@@ -50,13 +55,16 @@ fn node(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
     let is_here = hosts.iter().all(|host| LOOPBACK.contains(&host.as_str()));
     let hosts = if is_here { LOOPBACK.map(str::to_owned).to_vec() } else { hosts.to_vec() };
     let names = [vec![name.to_owned()], hosts].concat();
-    for name in &names {
-        tls::check_name(name).map_err(|error| Exit::Usage.with_message(error))?;
-    }
-    // To the nodes that it dials, a node is a client.
-    let purposes = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let file = sign(args, &format!("node-{name}"), name, names, purposes)?;
+    let file = sign(args, &format!("node-{name}"), name, names, NODE_PURPOSES.to_vec())?;
     say(format_args!("  kvnode run --tls {file} ..."));
+    Ok(())
+}
+
+/// Its certificate is not for dialling, so it opens no port of a node.
+fn server(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
+    let purposes = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let file = sign(args, &format!("server-{name}"), name, hosts.to_vec(), purposes)?;
+    say(format_args!("  kvetcd --tls {file} ..."));
     Ok(())
 }
 
@@ -109,6 +117,9 @@ fn sign(
     names: Vec<String>,
     purposes: Vec<ExtendedKeyUsagePurpose>,
 ) -> Result<String, Failure> {
+    for name in &names {
+        tls::check_name(name).map_err(|error| Exit::Usage.with_message(error))?;
+    }
     let dir = &args.certs_dir;
     let ca_key = dir.join("ca.key");
     let ca_key = match std::fs::read_to_string(&ca_key) {
@@ -124,7 +135,7 @@ fn sign(
     let mut params = CertificateParams::new(names)
         .or_exit(Exit::Usage, || format!("no certificate can name {hosts}"))?;
     params.distinguished_name.push(DnType::CommonName, name);
-    if purposes.contains(&ExtendedKeyUsagePurpose::ServerAuth) {
+    if purposes == NODE_PURPOSES {
         params.distinguished_name.push(DnType::OrganizationalUnitName, tls::NODE_UNIT);
     }
     // By default the serial number is derived from the key, and browsers refuse two certificates

@@ -113,6 +113,17 @@ pub(crate) enum CertsCommand {
         #[command(flatten)]
         args: CertsArgs,
     },
+    /// Create the certificate with which kvetcd serves its clients, or renew it with the same key
+    Server {
+        /// A name for its files
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Where clients reach it, without port: all names and addresses that they may use
+        #[arg(required = true)]
+        host: Vec<String>,
+        #[command(flatten)]
+        args: CertsArgs,
+    },
     /// Create the certificate of a client, or renew it with the same key
     Client {
         /// A name for the client
