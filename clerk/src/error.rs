@@ -157,7 +157,7 @@ pub fn local(doing: &'static str) -> impl FnOnce(std::io::Error) -> ClerkError {
 }
 
 /// Fails if the write has changed nothing.
-pub(crate) fn effective(written: Written) -> Result<Written, ClerkError> {
+pub fn effective(written: Written) -> Result<Written, ClerkError> {
     use WriteOutcome as W;
     Err(match written.outcome {
         W::Done

@@ -36,12 +36,12 @@ fn is_executable(path: &Path) -> bool {
     path.is_file() && access(path, AccessFlags::X_OK).is_ok()
 }
 
-/// A command that does not inherit our `KVNODE_` and `KVCLI_` variables, which are settings for
-/// other nodes and clients.
+/// A command that does not inherit our `KVNODE_`, `KVCLI_` and `KVETCD_` variables, which are
+/// settings for other nodes and clients.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if ["KVNODE_", "KVCLI_"]
+        if ["KVNODE_", "KVCLI_", "KVETCD_"]
             .iter()
             .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
         {

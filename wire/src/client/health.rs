@@ -175,7 +175,8 @@ const BAD_DISK: Rule = Rule {
     summary: "its disk keeps damaging files",
     next: &["stop it, and give it a new disk: kvcli member replace NAME NAME=HOST:PORT"],
 };
-const DISK_FULL: Rule =
+/// The node accepts no writes until its disk has space.
+pub const DISK_FULL: Rule =
     Rule { severity: Severity::Unfit, summary: "its disk is full", next: FREE_DISK };
 const BEHIND: Rule = Rule {
     severity: Severity::Unfit,
@@ -184,7 +185,8 @@ const BEHIND: Rule = Rule {
 };
 const CUT_OFF: Rule =
     Rule { severity: Severity::Unfit, summary: "it cannot reach another voter", next: CHECK_LINKS };
-const MEMORY_FULL: Rule =
+/// The node refuses writes that would exceed its `--max-data-bytes`.
+pub const MEMORY_FULL: Rule =
     Rule { severity: Severity::Refusing, summary: "its memory is full", next: FREE_MEMORY };
 const AUDIT_STALLED: Rule = Rule {
     severity: Severity::Refusing,

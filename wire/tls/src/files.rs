@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
@@ -235,7 +235,23 @@ impl Node {
 
     /// Whether the other side of an older connection has a certificate that is revoked now.
     pub fn is_revoked<S>(&self, socket: &Socket<S>) -> bool {
-        socket.chain().iter().any(|der| self.loaded.trust.is_revoked(der))
+        self.revokes(socket.chain())
+    }
+
+    /// Whether a revocation list names one of these certificates.
+    pub fn revokes(&self, chain: &[CertificateDer<'_>]) -> bool {
+        chain.iter().any(|der| self.loaded.trust.is_revoked(der))
+    }
+
+    /// When its own certificate expires, in seconds since 1970, whoever accepts it.
+    pub fn expiry_s(&self) -> u64 {
+        let own = self.loaded.own.as_ref().expect("a node has a certificate");
+        u64::try_from(pem::parsed(&own.cert[0]).0.validity().not_after.timestamp()).unwrap_or(0)
+    }
+
+    /// The configuration of `accept_http`, for a server with other sockets.
+    pub fn http_config(&self) -> ServerConfig {
+        ServerConfig::clone(&self.for_http)
     }
 
     /// The other side must have a certificate of the CA. It is checked while the socket is read.

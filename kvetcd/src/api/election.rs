@@ -1,0 +1,229 @@
+//! Locks and elections. Each candidate has the key `NAME/LEASE`, and the oldest key wins. etcd's
+//! clients build the same from transactions, so both kinds exclude each other. The locks of
+//! `kvcli lock` are separate.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+use clerk::RangeRead;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::{mpsc, oneshot};
+use tonic::Code;
+
+use super::{Messages, lease, range, txn};
+use crate::errors::{Error, Result};
+use crate::feed::{Watcher, patiently};
+use crate::messages::{
+    CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, HeaderResponse,
+    LeaderKey, LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse,
+    ProclaimRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResignRequest,
+    ResponseHeader, SortTarget, TxnRequest, TxnResponse, UnlockRequest,
+};
+use crate::users::User;
+
+/// A candidate without a lease gets one of this many seconds. Nobody renews it.
+const DEFAULT_TTL: i64 = 60;
+
+pub(crate) async fn lock(user: &Arc<User>, request: LockRequest) -> Result<LockResponse> {
+    let LockRequest { name, lease } = request;
+    let won = campaign(user, CampaignRequest { name, lease, value: Vec::new() }).await?;
+    Ok(LockResponse { header: won.header, key: won.leader.unwrap_or_default().key })
+}
+
+pub(crate) async fn unlock(user: &User, request: UnlockRequest) -> Result<HeaderResponse> {
+    Ok(HeaderResponse { header: txn::delete(user, deletion(request.key)).await?.header })
+}
+
+pub(crate) async fn campaign(
+    user: &Arc<User>,
+    request: CampaignRequest,
+) -> Result<CampaignResponse> {
+    let (user, (mut caller, result)) = (user.clone(), oneshot::channel());
+    // A task of its own, since it must withdraw if the call is dropped.
+    tokio::spawn(async move {
+        let result = stand(&user, request, caller.closed()).await;
+        drop(caller.send(result));
+    });
+    result.await.unwrap_or(Err(Error::TimedOut))
+}
+
+async fn stand(
+    user: &Arc<User>,
+    CampaignRequest { name, mut lease, value }: CampaignRequest,
+    hangup: impl Future<Output = ()>,
+) -> Result<CampaignResponse> {
+    if lease == 0 {
+        lease = lease::grant(user, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+    }
+    let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
+    let key = [&name, suffix.as_bytes()].concat();
+    let put = PutRequest { key: key.clone(), value, lease, prev_kv: true, ..Default::default() };
+    let put = txn::put(user, put).await?;
+    let mod_revision = revision_of(&put.header);
+    let rev = put.prev_kv.map_or(mod_revision, |earlier| earlier.create_revision);
+    let own = LeaderKey { name, key: key.clone(), rev, lease };
+    // A key from an earlier call may hold the lock. Then it stays, whatever happens to this call.
+    let mut may_hold = rev < mod_revision;
+    let result = tokio::select! {
+        result = wait_for_turn(user, &own, &mut may_hold) => result,
+        () = hangup => Err(Error::TimedOut),
+    };
+    if result.is_err() && !may_hold {
+        // It also stays if a later call has written it again.
+        let target = CompareTarget::Mod as i32;
+        let unchanged = Compare { target, key: key.clone(), mod_revision, ..Compare::default() };
+        only_if(user, unchanged, deletion(key).into()).await.map_err(|_| Error::TimedOut)?;
+    }
+    Ok(CampaignResponse { header: result?, leader: Some(own) })
+}
+
+async fn wait_for_turn(
+    user: &Arc<User>,
+    own: &LeaderKey,
+    may_hold: &mut bool,
+) -> Result<Option<ResponseHeader>> {
+    let up_to_own =
+        || RangeRequest { max_create_revision: own.rev, keys_only: true, ..candidates(&own.name) };
+    loop {
+        let RangeResponse { header, kvs, .. } =
+            patiently(|| range::range(user, up_to_own())).await?;
+        let ahead = match kvs.iter().position(|kv| kv.key == own.key) {
+            None => return Err(failure("mutex: session is expired")),
+            Some(0) => return Ok(header),
+            Some(place) => RangeRead::key(&kvs[place - 1].key),
+        };
+        drop(kvs);
+        *may_hold = false;
+        match Changes::new(user, ahead, revision_of(&header))?.next().await {
+            Ok(_) | Err(Error::Compacted(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+pub(crate) async fn proclaim(user: &User, request: ProclaimRequest) -> Result<HeaderResponse> {
+    let (stands, LeaderKey { key, lease, .. }) = still_stands(request.leader)?;
+    let put = PutRequest { key, value: request.value, lease, ..PutRequest::default() };
+    let TxnResponse { header, succeeded, .. } = only_if(user, stands, put.into()).await?;
+    if succeeded { Ok(HeaderResponse { header }) } else { Err(failure("election: not leader")) }
+}
+
+pub(crate) async fn resign(user: &User, request: ResignRequest) -> Result<HeaderResponse> {
+    let (stands, LeaderKey { key, .. }) = still_stands(request.leader)?;
+    Ok(HeaderResponse { header: only_if(user, stands, deletion(key).into()).await?.header })
+}
+
+pub(crate) async fn leader(user: &User, request: LeaderRequest) -> Result<LeaderResponse> {
+    let response = leader_at(user, &request.name, 0).await?;
+    if response.kv.is_some() { Ok(response) } else { Err(failure("election: no leader")) }
+}
+
+/// The present leader, then each new one and each new value.
+pub(crate) fn observe(
+    user: Arc<User>,
+    requests: Messages<LeaderRequest>,
+) -> Messages<LeaderResponse> {
+    let leaders = move |LeaderRequest { name }| {
+        let observer = Observer { user: user.clone(), name, changes: None, told: 0 };
+        stream::try_unfold(observer, |mut observer| async {
+            Ok::<_, Error>(Some((observer.next().await?, observer)))
+        })
+    };
+    requests.take(1).map_ok(leaders).try_flatten().boxed()
+}
+
+struct Observer {
+    user: Arc<User>,
+    name: Vec<u8>,
+    /// `None`: it begins with the present.
+    changes: Option<Changes>,
+    /// The revision of the last value that the client was told.
+    told: i64,
+}
+
+impl Observer {
+    async fn next(&mut self) -> Result<LeaderResponse> {
+        loop {
+            match self.after_change().await {
+                Ok(LeaderResponse { header, kv: Some(kv) }) if kv.mod_revision != self.told => {
+                    self.told = kv.mod_revision;
+                    return Ok(LeaderResponse { header, kv: Some(kv) });
+                }
+                Ok(_) => {}
+                Err(Error::Compacted(_)) => self.changes = None,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn after_change(&mut self) -> Result<LeaderResponse> {
+        let revision =
+            if let Some(changes) = &mut self.changes { changes.next().await? } else { 0 };
+        let response = patiently(|| leader_at(&self.user, &self.name, revision)).await?;
+        if self.changes.is_none() {
+            let keys = RangeRead::prefix(candidates(&self.name).key);
+            self.changes = Some(Changes::new(&self.user, keys, revision_of(&response.header))?);
+        }
+        Ok(response)
+    }
+}
+
+/// The revisions at which some keys change.
+struct Changes {
+    watcher: Arc<Watcher>,
+    woken: mpsc::UnboundedReceiver<Weak<Watcher>>,
+    revisions: VecDeque<i64>,
+}
+
+impl Changes {
+    fn new(user: &Arc<User>, keys: RangeRead, since: i64) -> Result<Changes> {
+        let (due, woken) = mpsc::unbounded_channel();
+        let watcher = Watcher::new(user, 0, keys, since.cast_unsigned(), due)?;
+        Ok(Changes { watcher, woken, revisions: VecDeque::new() })
+    }
+
+    async fn next(&mut self) -> Result<i64> {
+        loop {
+            if let Some(revision) = self.revisions.pop_front() {
+                return Ok(revision);
+            }
+            self.woken.recv().await;
+            let events = self.watcher.step().await?;
+            self.revisions.extend(events.iter().map(|event| event.position.0.cast_signed()));
+        }
+    }
+}
+
+async fn leader_at(user: &User, name: &[u8], revision: i64) -> Result<LeaderResponse> {
+    let mut first =
+        range::range(user, RangeRequest { limit: 1, revision, ..candidates(name) }).await?;
+    Ok(LeaderResponse { header: first.header, kv: first.kvs.pop() })
+}
+
+/// The oldest comes first.
+fn candidates(name: &[u8]) -> RangeRequest {
+    let [key, range_end] = [b'/', b'/' + 1].map(|last| [name, &[last]].concat());
+    RangeRequest { key, range_end, sort_target: SortTarget::Create as i32, ..Default::default() }
+}
+
+fn still_stands(leader: Option<LeaderKey>) -> Result<(Compare, LeaderKey)> {
+    let leader = leader.ok_or_else(|| failure("\"leader\" field must be provided"))?;
+    let (target, key) = (CompareTarget::Create as i32, leader.key.clone());
+    Ok((Compare { target, key, create_revision: leader.rev, ..Compare::default() }, leader))
+}
+
+async fn only_if(user: &User, compare: Compare, op: RequestOp) -> Result<TxnResponse> {
+    txn::txn(user, TxnRequest { compare: vec![compare], success: vec![op], failure: vec![] }).await
+}
+
+fn deletion(key: Vec<u8>) -> DeleteRangeRequest {
+    DeleteRangeRequest { key, ..DeleteRangeRequest::default() }
+}
+
+fn revision_of(header: &Option<ResponseHeader>) -> i64 {
+    header.as_ref().map_or(0, |header| header.revision)
+}
+
+fn failure(message: &str) -> Error {
+    Error::Other(Code::Unknown, message.to_owned())
+}

@@ -1,0 +1,105 @@
+//! Leases. Their times are whole seconds.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use clerk::{LeaseId, Op};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use wire::LeaseOp;
+use wire::limits::TTL_MS_MAX;
+
+use super::{Messages, etcd_lease, native_lease};
+use crate::errors::{Error, Result};
+use crate::messages::{
+    HeaderResponse, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+use crate::users::User;
+
+/// etcd raises a shorter time to this, in seconds.
+const TTL_MIN: i64 = 2;
+/// etcd refuses a longer time, in seconds.
+const TTL_MAX: i64 = 9_000_000_000;
+/// Renewals of one stream in flight. A client renews all its leases on one.
+const RENEWALS_MAX: usize = 64;
+
+pub(crate) async fn grant(user: &User, request: LeaseGrantRequest) -> Result<LeaseResponse> {
+    if request.ttl > TTL_MAX {
+        return Err(Error::TtlTooLarge);
+    }
+    let ttl_ms = TTL_MS_MAX.min(1000 * request.ttl.max(TTL_MIN).cast_unsigned());
+    let header = user.gateway.header(user.revision().await?);
+    loop {
+        let next = || (user.gateway.last_lease.fetch_add(1, Relaxed) + 1).cast_signed();
+        let id = if request.id == 0 { next() } else { request.id };
+        match user.apply(Op::Lease(LeaseOp::GrantAs { lease: existing(id)?, ttl_ms })).await {
+            Err(Error::LeaseExists) if request.id == 0 => {}
+            result => return result.map(|_| LeaseResponse { header, id, ttl: seconds(ttl_ms) }),
+        }
+    }
+}
+
+pub(crate) async fn revoke(user: &User, Lease { id }: Lease) -> Result<HeaderResponse> {
+    user.apply(Op::Lease(LeaseOp::Revoke { lease: existing(id)? })).await?;
+    let revision = user.revision().await.map_err(|_| Error::TimedOut)?; // it has taken effect
+    Ok(HeaderResponse { header: user.gateway.header(revision) })
+}
+
+pub(crate) fn keep_alive(user: Arc<User>, requests: Messages<Lease>) -> Messages<LeaseResponse> {
+    requests.map_ok(move |lease| renew(user.clone(), lease.id)).try_buffered(RENEWALS_MAX).boxed()
+}
+
+/// A lease that has ended gets the time 0.
+async fn renew(user: Arc<User>, id: i64) -> Result<LeaseResponse> {
+    let LeaseTimeToLiveResponse { header, granted_ttl, .. } =
+        time_to_live(&user, LeaseTimeToLiveRequest { id, keys: false }).await?;
+    let Some(lease) = native_lease(id).filter(|_| granted_ttl > 0) else {
+        return Ok(LeaseResponse { header, id, ttl: 0 });
+    };
+    match user.apply(Op::Lease(LeaseOp::Keep { lease })).await {
+        Ok(_) => Ok(LeaseResponse { header, id, ttl: granted_ttl }),
+        Err(Error::LeaseNotFound) => Ok(LeaseResponse { header, id, ttl: 0 }),
+        Err(error) => Err(error),
+    }
+}
+
+/// A lease that has ended gets the time -1.
+pub(crate) async fn time_to_live(
+    user: &User,
+    LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse> {
+    let ended = |header| Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
+    let Some(lease) = native_lease(id) else {
+        return ended(user.gateway.header(user.revision().await?));
+    };
+    let (mut from, mut keys, mut memory) = (keys.then(Vec::new), Vec::new(), user.memory.charge(0));
+    loop {
+        let page = user.clerk.lease_keys(lease, from).await?;
+        let header = user.gateway.header(page.revision.0);
+        let Some(status) = page.status else { return ended(header) };
+        page.keys.iter().try_for_each(|key| memory.grow(size_of::<Vec<u8>>() + key.len()))?;
+        keys.extend(page.keys);
+        from = page.rest;
+        if from.is_none() {
+            let (ttl, granted_ttl) = (seconds(status.remaining_ms), seconds(status.ttl_ms).max(1));
+            return Ok(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
+        }
+    }
+}
+
+/// Those that end first come first.
+pub(crate) async fn list(user: &User) -> Result<LeaseLeasesResponse> {
+    let mut leases = user.clerk.leases().await?;
+    leases.sort_by_key(|one| one.remaining_ms);
+    let revision = user.revision().await.unwrap_or(user.gateway.revision());
+    let leases = leases.iter().map(|one| Lease { id: etcd_lease(one.lease) }).collect();
+    Ok(LeaseLeasesResponse { header: user.gateway.header(revision), leases })
+}
+
+fn existing(id: i64) -> Result<LeaseId> {
+    native_lease(id).ok_or(Error::LeaseNotFound)
+}
+
+fn seconds(ms: u64) -> i64 {
+    (ms / 1000).cast_signed()
+}

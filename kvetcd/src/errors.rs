@@ -1,0 +1,138 @@
+//! etcd's errors. Its clients compare both the code and the whole message.
+
+use clerk::{BusyReason, ClerkError, Reason, RefusedReason, RejectedReason};
+use tonic::{Code, Status};
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Error {
+    /// The changes after this position are kept.
+    Compacted(u64),
+    FutureRevision,
+    EmptyKey,
+    KeyNotFound,
+    ValueProvided,
+    LeaseProvided,
+    InvalidSort,
+    DuplicateKey,
+    TooManyOps,
+    TooLarge,
+    LeaseNotFound,
+    LeaseExists,
+    TtlTooLarge,
+    NoSpace,
+    TooManyRequests,
+    NoLeader,
+    /// The only error of a write that may have taken effect.
+    TimedOut,
+    Stopped,
+    AuthNotEnabled,
+    AuthFailed,
+    NoUser,
+    InvalidToken,
+    Denied,
+    /// One for which etcd's server has no fixed text.
+    Other(Code, String),
+}
+
+impl Error {
+    pub(crate) fn invalid(why: impl std::fmt::Display) -> Error {
+        Error::Other(Code::InvalidArgument, format!("kvetcd: {why}"))
+    }
+
+    pub(crate) fn unimplemented(why: impl std::fmt::Display) -> Error {
+        Error::Other(Code::Unimplemented, format!("kvetcd: {why}"))
+    }
+}
+
+impl From<Error> for Status {
+    fn from(error: Error) -> Status {
+        use Code::{FailedPrecondition, InvalidArgument, OutOfRange, ResourceExhausted};
+        let (code, text) = match error {
+            Error::Compacted(_) => (OutOfRange, "mvcc: required revision has been compacted"),
+            Error::FutureRevision => (OutOfRange, "mvcc: required revision is a future revision"),
+            Error::EmptyKey => (InvalidArgument, "key is not provided"),
+            Error::KeyNotFound => (InvalidArgument, "key not found"),
+            Error::ValueProvided => (InvalidArgument, "value is provided"),
+            Error::LeaseProvided => (InvalidArgument, "lease is provided"),
+            Error::InvalidSort => (InvalidArgument, "invalid sort option"),
+            Error::DuplicateKey => (InvalidArgument, "duplicate key given in txn request"),
+            Error::TooManyOps => (InvalidArgument, "too many operations in txn request"),
+            Error::TooLarge => (InvalidArgument, "request is too large"),
+            Error::LeaseNotFound => (Code::NotFound, "requested lease not found"),
+            Error::LeaseExists => (FailedPrecondition, "lease already exists"),
+            Error::TtlTooLarge => (OutOfRange, "too large lease TTL"),
+            Error::NoSpace => (ResourceExhausted, "mvcc: database space exceeded"),
+            Error::TooManyRequests => (ResourceExhausted, "too many requests"),
+            Error::NoLeader => (Code::Unavailable, "no leader"),
+            Error::TimedOut => (Code::Unavailable, "request timed out"),
+            Error::Stopped => (Code::Unavailable, "server stopped"),
+            Error::AuthNotEnabled => (FailedPrecondition, "authentication is not enabled"),
+            Error::AuthFailed => {
+                (InvalidArgument, "authentication failed, invalid user ID or password")
+            }
+            Error::NoUser => (InvalidArgument, "user name is empty"),
+            Error::InvalidToken => (Code::Unauthenticated, "invalid auth token"),
+            Error::Denied => (Code::PermissionDenied, "permission denied"),
+            Error::Other(code, message) => return Status::new(code, message),
+        };
+        Status::new(code, format!("etcdserver: {text}"))
+    }
+}
+
+impl From<ClerkError> for Error {
+    fn from(error: ClerkError) -> Error {
+        use RejectedReason as Why;
+        let any = |is: fn(&Reason) -> bool| error.endpoints().iter().any(|tried| is(&tried.reason));
+        let is_full =
+            any(|why| matches!(why, Reason::Busy(BusyReason::Full | BusyReason::NoSpace)));
+        let is_busy = any(|why| matches!(why, Reason::Busy(_)));
+        let is_no_user = any(|why| matches!(why, Reason::Refused(RefusedReason::NoUser, _)));
+        match error {
+            ClerkError::NotDone { .. } if is_full => Error::NoSpace,
+            ClerkError::NotDone { .. } if is_busy => Error::TooManyRequests,
+            ClerkError::NotDone { .. } => Error::NoLeader,
+            ClerkError::Refused { .. } if is_no_user => Error::InvalidToken,
+            ClerkError::Refused { .. } => {
+                Error::Other(Code::Unavailable, format!("kvetcd: {error}"))
+            }
+            ClerkError::PositionGone { oldest } => Error::Compacted(oldest.0),
+            ClerkError::Denied { .. } => Error::Denied,
+            ClerkError::KeyNotFound => Error::KeyNotFound,
+            ClerkError::LeaseNotFound => Error::LeaseNotFound,
+            ClerkError::LeaseExists => Error::LeaseExists,
+            ClerkError::Rejected { reason: Why::NoSuchPosition } => Error::FutureRevision,
+            ClerkError::Rejected { reason: Why::KeyWrittenTwice } => Error::DuplicateKey,
+            ClerkError::Rejected {
+                reason: Why::TooLarge | Why::KeyTooLong | Why::ValueTooLong,
+            } => Error::TooLarge,
+            ClerkError::Rejected { reason: Why::LeaseId } => {
+                Error::invalid("this lease ID is reserved: choose a positive one")
+            }
+            ClerkError::Rejected { .. } | ClerkError::Declined { .. } => {
+                Error::Other(Code::FailedPrecondition, format!("kvetcd: {error}"))
+            }
+            _ => Error::TimedOut,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_a_timeout_whatever_the_last_node_has_said() {
+        for (reason, if_not_done) in [
+            (Reason::Busy(BusyReason::Full), Error::NoSpace),
+            (Reason::Busy(BusyReason::Waiting), Error::TooManyRequests),
+            (Reason::NotLeader(None), Error::NoLeader),
+        ] {
+            let endpoints = vec![clerk::Tried { address: "n1:1".into(), reason }];
+            let unknown = ClerkError::Unknown { resume: None, endpoints: endpoints.clone() };
+            assert_eq!(Error::from(unknown), Error::TimedOut);
+            assert_eq!(Error::from(ClerkError::NotDone { endpoints }), if_not_done);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! What all connections share: the settings, and what the gateway knows of its cluster.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use clerk::{Answer, AsyncClerk, NodeStatus, Request};
+use futures_util::future::join_all;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::errors::{Error, Result};
+use crate::log;
+use crate::messages::ResponseHeader;
+use crate::metrics::Metrics;
+use crate::options::Options;
+
+/// How often the nodes are asked for their status, and how long they may take.
+const POLL: Duration = Duration::from_secs(1);
+/// The pause after a failure, which may have come at once.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) struct Gateway {
+    pub(crate) options: Options,
+    pub(crate) metrics: Metrics,
+    /// It has the gateway's own credentials.
+    pub(crate) clerk: AsyncClerk,
+    pub(crate) member_id: u64,
+    /// The highest revision that a client was told.
+    revision: AtomicU64,
+    /// The last id that the gateway has chosen for a lease.
+    pub(crate) last_lease: AtomicU64,
+    /// The last status of the leader, or else of the node with the highest term.
+    pub(crate) node: watch::Sender<Option<Box<NodeStatus>>>,
+    /// Whether the last read has found no leader for the whole timeout.
+    pub(crate) is_cut_off: watch::Sender<bool>,
+    pub(crate) is_stopping: watch::Sender<bool>,
+}
+
+impl Gateway {
+    pub(crate) fn new(options: Options) -> anyhow::Result<Gateway> {
+        let name = options.advertise.first().cloned().unwrap_or(options.listen.to_string());
+        Ok(Gateway {
+            clerk: AsyncClerk::new(&options.endpoints, options.clerk()?)?,
+            options,
+            metrics: Metrics::new(),
+            member_id: member_id(&name),
+            revision: AtomicU64::new(0),
+            last_lease: AtomicU64::new(getrandom::u64().map_err(anyhow::Error::msg)? >> 2),
+            node: watch::Sender::new(None),
+            is_cut_off: watch::Sender::new(false),
+            is_stopping: watch::Sender::new(false),
+        })
+    }
+
+    pub(crate) fn header(&self, revision: u64) -> Option<ResponseHeader> {
+        self.revision.fetch_max(revision, Relaxed);
+        let (cluster_id, raft_term) = (self.node.borrow().as_ref())
+            .map_or((0, 0), |node| ((node.cluster_id.0 >> 64) as u64, node.term.0));
+        let (member_id, revision) = (self.member_id, revision.cast_signed());
+        Some(ResponseHeader { cluster_id, member_id, revision, raft_term })
+    }
+
+    /// The highest revision that a client was told.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision.load(Relaxed)
+    }
+
+    /// Waits for the first status. Clients check that all headers have the same cluster id.
+    pub(crate) async fn ready(&self) -> Result<()> {
+        let mut node = self.node.subscribe();
+        let known = timeout(self.options.timeout, node.wait_for(Option::is_some)).await;
+        known.map(drop).map_err(|_| Error::NoLeader)
+    }
+
+    /// The endpoints, and the members that may have replaced them.
+    pub(crate) fn addresses(&self) -> BTreeSet<String> {
+        let node = self.node.borrow();
+        let members = node.iter().flat_map(|node| &node.members).map(|one| &one.client_addr);
+        members.chain(&self.options.endpoints).filter(|one| !one.is_empty()).cloned().collect()
+    }
+
+    /// Waits until a stream must end, and returns why.
+    pub(crate) async fn interruption(&self, needs_leader: bool) -> Error {
+        let [mut is_stopping, mut is_cut_off] =
+            [&self.is_stopping, &self.is_cut_off].map(watch::Sender::subscribe);
+        tokio::select! {
+            _ = is_stopping.wait_for(|is| *is) => Error::Stopped,
+            _ = is_cut_off.wait_for(|is| *is), if needs_leader => Error::NoLeader,
+        }
+    }
+
+    /// Keeps `node` up to date.
+    pub(crate) async fn poll_nodes(&self) {
+        let rank = |node: &NodeStatus| (node.term, node.leader == Some(node.id));
+        loop {
+            let ask = |address| async move {
+                let answer = self.clerk.submit(Request::Status { address }, POLL).await;
+                if let Ok(Answer::Status(new)) = answer
+                    && self.node.borrow().as_ref().is_none_or(|old| rank(old) <= rank(&new))
+                {
+                    self.node.send_replace(Some(new));
+                }
+            };
+            join_all(self.addresses().into_iter().map(ask)).await;
+            let is_led = self.node.borrow().as_ref().is_some_and(|node| node.leader.is_some());
+            sleep(if is_led { POLL } else { RETRY_PAUSE }).await;
+        }
+    }
+
+    /// Keeps `is_cut_off` up to date.
+    pub(crate) async fn poll_leader(&self) {
+        loop {
+            let error = self.clerk.submit(Request::WhoAmI, self.options.timeout).await.err();
+            if *self.is_cut_off.borrow() != error.is_some() {
+                self.is_cut_off.send_replace(error.is_some());
+                match &error {
+                    Some(error) => log(format_args!("the cluster does not answer: {error}")),
+                    None => log("the cluster answers again"),
+                }
+            }
+            sleep(if error.is_some() { RETRY_PAUSE } else { POLL }).await;
+        }
+    }
+}
+
+/// All gateways compute the same id for a URL. It is never 0.
+pub(crate) fn member_id(url: &str) -> u64 {
+    u64::from(wire::checksum(url.as_bytes())) + 1
+}

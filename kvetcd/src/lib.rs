@@ -1,0 +1,65 @@
+//! A gateway that serves etcd's v3 API from a kvraft cluster, over gRPC and as JSON.
+//!
+//! It only translates. A revision is a log position, and what etcd does atomically is one entry of
+//! the log. It stores nothing, so any number of gateways can serve a cluster, and any may be
+//! killed. It checks no role: each call reaches the nodes with the credentials of its caller.
+//!
+//! ```text
+//! connection -> route -> exchange -> api -> user -> clerk -> nodes
+//!                                     '-> feed -'
+//! ```
+
+mod api; // what each call does
+mod errors; // etcd's codes and messages
+mod feed; // one watch at the cluster for many watchers
+mod gateway; // what all connections share
+mod limits; // limits, with their reasons
+pub mod messages; // requests and responses
+mod metrics; // what Prometheus reads
+mod options; // the command line
+mod server; // sockets, TLS and HTTP
+mod shares; // divides memory and connections
+mod users; // callers and their clients of the cluster
+
+use std::io::Write as _;
+use std::process::ExitCode;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use clap::{CommandFactory as _, Parser as _};
+
+// Exit codes, the same as those of `kvnode`.
+const USAGE: u8 = 64;
+const IN_USE: u8 = 75;
+const CONFIG: u8 = 78;
+
+/// Runs the program until it gets SIGTERM or SIGINT.
+pub fn main() -> ExitCode {
+    let options = match options::Options::try_parse() {
+        Ok(options) => options,
+        Err(error) => {
+            let _ = error.print();
+            return if error.use_stderr() { USAGE.into() } else { ExitCode::SUCCESS };
+        }
+    };
+    let Err(error) = server::run(options) else { return ExitCode::SUCCESS };
+    log(format_args!("{error:#}"));
+    match error.downcast_ref().map(std::io::Error::kind) {
+        Some(std::io::ErrorKind::AddrInUse) => IN_USE.into(),
+        _ => CONFIG.into(),
+    }
+}
+
+/// The command line, for manual pages and completions.
+pub fn definition() -> clap::Command {
+    options::Options::command()
+}
+
+/// No client can cause a line, so there are few.
+fn log(line: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stderr(), "kvetcd: {line}");
+}
+
+/// No holder of a mutex of this crate leaves its value half changed.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

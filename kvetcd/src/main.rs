@@ -1,0 +1,8 @@
+//! `kvetcd`: the gateway for etcd's clients, as a program. All of it is in the library.
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> std::process::ExitCode {
+    kvetcd::main()
+}

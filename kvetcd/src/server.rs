@@ -1,0 +1,187 @@
+//! Accepts connections, and serves HTTP/1 and HTTP/2 on each. One thread runs all of them.
+
+mod certificates; // TLS, from files that may change
+mod exchange; // the messages of one call, as gRPC or JSON
+mod routes; // which path does what
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Context as _, Result};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::socket::{setsockopt, sockopt};
+use sd_notify::NotifyState;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
+use tokio::time::{Duration, sleep, timeout};
+
+use self::certificates::Certificates;
+use crate::gateway::{Gateway, RETRY_PAUSE};
+use crate::limits::{
+    CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, NEW_CONNECTIONS_MAX, OPEN_BYTES_MAX,
+    PROBE_AFTER_S, STREAMS_MAX,
+};
+use crate::options::Options;
+use crate::shares::{Pool, Share};
+use crate::users::{Peer, Users};
+use crate::{locked, log};
+
+struct Server {
+    gateway: Arc<Gateway>,
+    users: Users,
+    certificates: Option<Certificates>,
+    http: auto::Builder<TokioExecutor>,
+    connections: Arc<Pool>,
+    new_connections: Arc<Pool>,
+    /// For calls that need no credentials.
+    open_memory: Arc<Pool>,
+}
+
+struct Connection {
+    server: Arc<Server>,
+    peer: Peer,
+    /// Until its first call as a user.
+    as_new: Mutex<Option<Share>>,
+}
+
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn run(options: Options) -> Result<()> {
+    let address = options.listen.look_up().map_err(anyhow::Error::msg).context("--listen")?;
+    options.check_exposure(address.ip().is_loopback())?;
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    // The sandbox of the systemd unit forbids it.
+    let files_max = setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard);
+    let gateway = Arc::new(Gateway::new(options)?);
+    let server = Arc::new(Server {
+        gateway: gateway.clone(),
+        users: Users::new(&gateway)?,
+        certificates: gateway.options.served_files().map(Certificates::load).transpose()?,
+        http: http(),
+        connections: Pool::new(CONNECTIONS_MAX.min((files_max / 4 * 3).try_into()?)),
+        new_connections: Pool::new(NEW_CONNECTIONS_MAX),
+        open_memory: Pool::new(OPEN_BYTES_MAX),
+    });
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let listener =
+        listen(address).with_context(|| format!("cannot listen on --listen {address}"))?;
+    let scheme = if server.certificates.is_some() { "https" } else { "http" };
+    log(format_args!("serving {scheme}://{address} for {}", gateway.options.endpoints.join(",")));
+    let _ = sd_notify::notify(&[NotifyState::Ready]);
+    tokio::spawn(server.clone().keep_up());
+
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((socket, _)) => drop(connections.spawn(server.clone().admit(socket))),
+                Err(_) => sleep(RETRY_PAUSE).await, // descriptors may become free
+            },
+            Some(ended) = connections.join_next() => if let Ok(None) = ended {
+                gateway.metrics.refused.inc();
+            },
+            _ = terminate.recv() => break,
+            _ = interrupt.recv() => break,
+        }
+    }
+    drop(listener);
+    log("stopping");
+    gateway.is_stopping.send_replace(true);
+    while connections.join_next().await.is_some() {}
+    Ok(())
+}
+
+/// Accepted sockets inherit its options.
+fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.set_nodelay(true)?;
+    socket.set_keepalive(true)?;
+    setsockopt(&socket, sockopt::TcpKeepIdle, &PROBE_AFTER_S)?;
+    setsockopt(&socket, sockopt::TcpUserTimeout, &(2 * 1000 * PROBE_AFTER_S))?;
+    socket.bind(address)?;
+    socket.listen(4096)
+}
+
+fn http() -> auto::Builder<TokioExecutor> {
+    let mut http = auto::Builder::new(TokioExecutor::new());
+    http.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_MAX);
+    http.http1().max_buf_size(HEAD_LEN_MAX as usize);
+    http.http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(Duration::from_secs(PROBE_AFTER_S.into()))
+        .max_header_list_size(HEAD_LEN_MAX)
+        .max_concurrent_streams(STREAMS_MAX)
+        // A client may cancel many calls at once. By default 20 end its connection.
+        .max_pending_accept_reset_streams(1024);
+    http
+}
+
+impl Server {
+    async fn keep_up(self: Arc<Server>) {
+        let reload = async {
+            if let Some(certificates) = &self.certificates {
+                certificates.reload().await;
+            }
+        };
+        tokio::join!(self.gateway.poll_nodes(), self.gateway.poll_leader(), reload);
+    }
+
+    /// Serves a connection until it ends. `None`: it was refused.
+    async fn admit(self: Arc<Server>, socket: TcpStream) -> Option<()> {
+        let (ip, local) = (socket.peer_addr().ok()?.ip().to_canonical(), socket.local_addr().ok()?);
+        let _place = self.connections.account(ip).take(1).ok()?;
+        let as_new = Mutex::new(Some(self.new_connections.account(ip).take(1).ok()?));
+        let reached = SocketAddr::new(local.ip().to_canonical(), local.port());
+        let peer = Peer { ip, reached, is_encrypted: self.certificates.is_some(), name: None };
+        let mut connection = Connection { server: self.clone(), peer, as_new };
+        let Some(certificates) = &self.certificates else {
+            Arc::new(connection).serve(Box::new(socket)).await;
+            return Some(());
+        };
+        let handshake = Box::pin(certificates.acceptor().accept(socket));
+        let socket = Box::new(timeout(HANDSHAKE_MAX, handshake).await.ok()?.ok()?);
+        let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+        if let Some(own) = chain.first() {
+            connection.peer.name = tls::Certificate::parse(own)?.user().ok()?.map(str::to_owned);
+        }
+        tokio::select! {
+            () = Arc::new(connection).serve(socket) => Some(()),
+            () = certificates.revocation(&chain) => None,
+        }
+    }
+}
+
+/// With or without TLS.
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+impl Connection {
+    async fn serve(self: Arc<Connection>, socket: Box<dyn Socket>) {
+        let (Server { gateway, http, .. }, connection) = (&*self.server, self.clone());
+        let service = service_fn(move |request| {
+            let connection = connection.clone();
+            async move { Ok::<_, Infallible>(routes::respond(&connection, request).await) }
+        });
+        let mut serving = pin!(http.serve_connection(TokioIo::new(socket), service));
+        let stays_new = async {
+            sleep(gateway.options.client_timeout).await;
+            locked(&self.as_new).is_some()
+        };
+        tokio::select! {
+            _ = &mut serving => return,
+            _ = gateway.interruption(false) => {}
+            true = stays_new => {}
+        }
+        // Calls in progress may finish, and the client makes new ones on another connection.
+        serving.as_mut().graceful_shutdown();
+        let _ = timeout(gateway.options.timeout, serving).await;
+    }
+}

@@ -1,0 +1,158 @@
+//! Users, TLS and shares.
+
+use std::io::Read as _;
+
+use serde_json::json;
+use tests::wait::WAIT_MAX;
+use tests::{Cluster, CommandOutput, programs};
+
+use crate::client::Client;
+use crate::server::{Server, start};
+
+const DENIED: &str = "7 etcdserver: permission denied";
+const NO_USER: &str = "3 etcdserver: user name is empty";
+const FAILED: &str = "3 etcdserver: authentication failed, invalid user ID or password";
+
+/// `app` may write under `app/`, and `admin` may do everything.
+const USERS: &str = "for user in app admin; do
+        kvcli user add $user; kvcli user token $user $user.token
+    done
+    kvcli user grant app write app/; kvcli user grant admin admin --all";
+
+/// Runs commands in the directory of the cluster.
+fn run(cluster: &Cluster, script: &str) {
+    let (programs, mut shell) = (programs::kvcli().with_file_name(""), programs::command("sh"));
+    shell
+        .args(["-ec", &format!("PATH=$0:$PATH; {script}")])
+        .arg(programs)
+        .current_dir(cluster.path());
+    shell
+        .env("KVCLI_ENDPOINTS", cluster.endpoints())
+        .env("KVCLI_TIMEOUT", tests::cli::LONG_TIMEOUT);
+    CommandOutput::run(shell, b"").expect_code(0);
+}
+
+fn log_in(client: &Client, name: &str, password: &str) -> Result<Client, String> {
+    let response = client.call("auth/authenticate", json!({"name": name, "password": password}))?;
+    Ok(client.with(&format!("Authorization: {}", response["token"].as_str().unwrap())))
+}
+
+fn token(cluster: &Cluster, user: &str) -> String {
+    clerk::read_token(&cluster.path().join(format!("{user}.token"))).unwrap().0
+}
+
+#[test]
+fn roles_hold_at_every_gateway_and_end_with_their_user() {
+    let (cluster, gateway) = start("");
+    run(&cluster, USERS);
+    let [admin, app] =
+        ["admin", "app"].map(|user| log_in(&gateway, user, &token(&cluster, user)).unwrap());
+    assert_eq!(gateway.get("app/k").unwrap_err(), NO_USER);
+    assert_eq!(log_in(&gateway, "app", "guessed").err().unwrap(), FAILED);
+    assert_eq!(log_in(&gateway, "admin", &token(&cluster, "app")).err().unwrap(), FAILED);
+    assert_eq!(
+        gateway.with("Token: guessed").get("k").unwrap_err(),
+        "16 etcdserver: invalid auth token"
+    );
+
+    let _of_all_keys = admin.watch(json!({"key": "secret"}));
+    let lease = admin.call("lease/grant", json!({"TTL": 1000})).unwrap();
+    for (path, request) in [
+        ("kv/range", json!({"key": "app/", "range_end": "\0"})),
+        ("kv/put", json!({"key": "secret"})),
+        ("kv/txn", json!({"compare": [{"key": "secret"}]})),
+        ("kv/compaction", json!({"revision": 1})),
+        ("lease/revoke", lease),
+        ("lock/lock", json!({"name": "ZQ=="})),
+    ] {
+        assert_eq!(app.call(path, request).unwrap_err(), DENIED, "{path}");
+    }
+    let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+    let refusal = app.call("watch", json!({"create_request": {"key": "secret"}})).unwrap();
+    assert_eq!(refusal["cancel_reason"], reason);
+
+    let (other, mut stream) = (Server::gateway(&cluster, ""), app.watch(json!({"key": "app/k"})));
+    other.with(app.fields.trim()).put("app/k", "v").unwrap();
+    assert_eq!(stream.events().len(), 1);
+    run(&cluster, "kvcli --token-file admin.token user remove app");
+    admin.put("app/k", "later").unwrap();
+    assert_eq!(stream.next().unwrap()["canceled"], true);
+    assert!(app.get("app/k").is_err());
+    assert_eq!(log_in(&gateway, "app", &token(&cluster, "app")).err().unwrap(), FAILED);
+}
+
+#[test]
+fn a_gateway_lends_its_rights_only_if_it_is_told_to() {
+    let cluster = Cluster::start(1);
+    run(&cluster, USERS);
+    let gateway = Server::gateway(&cluster, "--token-file admin.token");
+    assert_eq!(gateway.put("k", "").unwrap_err(), NO_USER);
+    let lender = Server::gateway(&cluster, "--token-file admin.token --lend-to-loopback");
+    lender.put("k", "").unwrap();
+    assert_eq!(
+        log_in(&lender, "app", &token(&cluster, "app")).unwrap().get("k").unwrap_err(),
+        DENIED
+    );
+}
+
+#[test]
+fn with_tls_a_caller_needs_a_token_or_a_certificate_that_is_named() {
+    let mut cluster = Cluster::prepare(1);
+    let script = "kvnode certs init --cluster n1=$KVCLI_ENDPOINTS
+        kvnode certs server gw localhost; kvnode certs client named; kvnode certs client other
+        export KVNODE_CERTS_DIR=foreign
+        kvnode certs init; kvnode certs client named; kvnode certs server gw localhost";
+    run(&cluster, script);
+    let dir = cluster.path().to_owned();
+    cluster.run_args.push(format!("--tls={}/certs/node-n1.pem", dir.display()));
+    cluster.start_all();
+    let args = "--tls certs/server-gw.pem --cluster-tls certs/client-admin.pem --lend-to named";
+    let gateway = Server::gateway(&cluster, args);
+    let client = |ca: &str, own: Option<&str>| {
+        let own = own.map(|own| dir.join(own));
+        let tls =
+            tls::Client::load(&dir.join(ca).join("ca.crt"), own.as_deref().zip(own.as_deref()));
+        Client { tls: Some(tls.unwrap()), ..gateway.clone() }
+    };
+    let outsider = client("certs", None);
+    client("certs", Some("certs/client-named.pem")).put("k", "").unwrap();
+    assert_eq!(client("certs", Some("certs/client-other.pem")).get("k").unwrap_err(), NO_USER);
+    assert_eq!(client("certs", Some("foreign/client-named.pem")).get("k").unwrap_err(), "ended");
+    assert_eq!(outsider.get("k").unwrap_err(), NO_USER);
+    // Without users the nodes would take any token, beside the gateway's certificate.
+    assert!(outsider.with("Token: any").get("k").unwrap_err().ends_with("is not enabled"));
+    assert_eq!(outsider.call("/health", json!({})).unwrap()["health"], "true");
+
+    run(&cluster, &format!("export KVCLI_TLS=certs/client-admin.pem; {USERS}"));
+    let app = log_in(&outsider, "app", &token(&cluster, "app")).unwrap();
+    app.put("app/k", "").unwrap();
+    assert_eq!(app.get("k").unwrap_err(), DENIED);
+
+    run(&cluster, "mv foreign/server-gw.pem certs/");
+    let renewed = client("foreign", Some("foreign/client-named.pem"));
+    tests::wait_for("the new file is used", WAIT_MAX, || renewed.get("k"));
+}
+
+#[test]
+fn a_user_who_takes_all_its_memory_leaves_some_for_others() {
+    let (cluster, gateway) = start("--max-buffer-bytes 16MiB");
+    run(&cluster, USERS);
+    let log_in = |user| log_in(&gateway, user, &token(&cluster, user)).unwrap();
+    let mut stream = log_in("app").watch(json!({"key": "app/"}));
+    let create = json!({"create_request": {"key": "app/".repeat(15_000)}});
+    let mut responses = (0..80).map(|_| stream.send(create.clone()).next());
+    assert!(responses.any(|response| format!("{response:?}").contains("too many requests")));
+    log_in("admin").put("k", &"v".repeat(500_000)).unwrap();
+}
+
+#[test]
+fn a_silent_connection_and_half_a_request_time_out() {
+    let (_cluster, gateway) = start("--client-timeout 1s");
+    let mut silent = std::net::TcpStream::connect(&gateway.address).unwrap();
+    silent.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    tests::wait::repeat("the head arrives in time", || {
+        let error = gateway.open("kv/put").send_text("{").next().unwrap_err();
+        if error.ends_with("request timed out") { Ok(()) } else { Err(error) }
+    });
+    assert_eq!(silent.read(&mut [0]).unwrap(), 0);
+}

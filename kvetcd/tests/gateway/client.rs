@@ -1,0 +1,211 @@
+//! A blocking client of etcd's API. Messages are JSON, but with text instead of base64 and with
+//! plain numbers. An error is `CODE MESSAGE`.
+
+use std::io::{BufRead as _, BufReader, Read, Write};
+use std::net::TcpStream;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Bytes;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use kvetcd::messages::Json;
+use prost::Message;
+use serde_json::{Value, json};
+use tests::wait::WAIT_MAX;
+
+pub(crate) type Reply = Result<Value, String>;
+
+#[derive(Clone, Default)]
+pub(crate) struct Client {
+    pub(crate) address: String,
+    /// More lines for the head of each request.
+    pub(crate) fields: String,
+    pub(crate) tls: Option<tls::Client>,
+}
+
+trait Socket: Read + Write {}
+impl<T: Read + Write> Socket for T {}
+
+/// One request over HTTP/1.1, with chunks in both directions.
+pub(crate) struct Call {
+    socket: BufReader<Box<dyn Socket>>,
+    has_head: bool,
+}
+
+impl Client {
+    pub(crate) fn with(&self, field: &str) -> Client {
+        Client { fields: format!("{field}\r\n"), ..self.clone() }
+    }
+
+    pub(crate) fn open(&self, path: &str) -> Call {
+        let tcp = TcpStream::connect(&self.address).unwrap();
+        tcp.set_read_timeout(Some(WAIT_MAX)).and(tcp.set_nodelay(true)).unwrap();
+        let mut socket: Box<dyn Socket> = match &self.tls {
+            Some(tls) => Box::new(tls.connect(tcp, "localhost").unwrap()),
+            None => Box::new(tcp),
+        };
+        let (v3, fields) = (if path.starts_with('/') { "" } else { "/v3/" }, &self.fields);
+        let head = format!("POST {v3}{path} HTTP/1.1\r\nHost: h\r\n{fields}");
+        socket.write_all((head + "Transfer-Encoding: chunked\r\n\r\n").as_bytes()).unwrap();
+        Call { socket: BufReader::new(socket), has_head: false }
+    }
+
+    /// Sends one request, and no more.
+    pub(crate) fn begin(&self, path: &str, request: Value) -> Call {
+        let mut call = self.open(path);
+        call.send(request).send_text("");
+        call
+    }
+
+    pub(crate) fn call(&self, path: &str, request: Value) -> Reply {
+        self.begin(path, request).next()
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Reply {
+        Ok(self.call("kv/range", json!({ "key": key }))?["kvs"][0]["value"].clone())
+    }
+
+    /// Returns the revision.
+    pub(crate) fn put(&self, key: &str, value: &str) -> Result<i64, String> {
+        Ok(revision(&self.call("kv/put", json!({ "key": key, "value": value }))?))
+    }
+
+    /// A stream whose first watcher was created.
+    pub(crate) fn watch(&self, create: Value) -> Call {
+        let mut call = self.open("watch");
+        let created = call.send(json!({ "create_request": create })).next().unwrap();
+        assert!(created["created"] == true && created["canceled"].is_null(), "{created}");
+        call
+    }
+
+    pub(crate) fn metric(&self, name: &str) -> u64 {
+        let (text, name) = (self.open("/metrics").send_text("").text(), format!("kvetcd_{name} "));
+        text.lines().find_map(|line| line.strip_prefix(&name)).expect(&name).parse().unwrap()
+    }
+
+    pub(crate) fn wait_for_metric(&self, name: &str, value: u64) {
+        tests::wait_until(&format!("{name} is {value}"), WAIT_MAX, || self.metric(name) == value);
+    }
+
+    pub(crate) fn grpc<Q: Message + Json, R: Message + Json>(
+        &self,
+        method: &str,
+        request: Value,
+    ) -> Reply {
+        let message = Q::read(&encoded(request), &[]).unwrap().encode_to_vec();
+        let len = u32::try_from(message.len()).unwrap().to_be_bytes();
+        let (body, mut text) =
+            (self.raw_grpc(method, [&[0][..], &len, &message].concat())?, String::new());
+        R::decode(&body[5..]).unwrap().write(&[], &mut text);
+        Ok(decoded(text.parse().unwrap()))
+    }
+
+    #[tokio::main(flavor = "current_thread")]
+    pub(crate) async fn raw_grpc(&self, method: &str, body: Vec<u8>) -> Result<Bytes, String> {
+        let tcp = tokio::net::TcpStream::connect(&self.address).await.unwrap();
+        tcp.set_nodelay(true).unwrap();
+        let handshake =
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(tcp));
+        let (mut sender, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let request = hyper::Request::post(format!("http://h/etcdserverpb.{method}"))
+            .header("content-type", "application/grpc")
+            .body(Full::new(Bytes::from(body)));
+        let (head, body) = sender.send_request(request.unwrap()).await.unwrap().into_parts();
+        let body = body.collect().await.unwrap();
+        let status =
+            tonic::Status::from_header_map(body.trailers().unwrap_or(&head.headers)).unwrap();
+        match status.code() as i32 {
+            0 => Ok(body.to_bytes()),
+            code => Err(format!("{code} {}", status.message())),
+        }
+    }
+}
+
+impl Call {
+    pub(crate) fn send(&mut self, request: Value) -> &mut Call {
+        self.send_text(&encoded(request).to_string())
+    }
+
+    /// An empty text ends the request. The server may have answered and closed before.
+    pub(crate) fn send_text(&mut self, text: &str) -> &mut Call {
+        let _ =
+            self.socket.get_mut().write_all(format!("{:x}\r\n{text}\r\n", text.len()).as_bytes());
+        self
+    }
+
+    /// The next message. After the last one the error is `ended`.
+    pub(crate) fn next(&mut self) -> Reply {
+        let mut text = String::new();
+        let mut value: Value = loop {
+            text += &Some(self.text()).filter(|more| !more.is_empty()).ok_or("ended")?;
+            if let Ok(value) = text.parse() {
+                break value;
+            }
+        };
+        let error =
+            |code: &Value, message: &Value| Err(format!("{code} {}", message.as_str().unwrap()));
+        match &value["error"] {
+            _ if value["code"].is_number() => error(&value["code"], &value["message"]),
+            Value::Null if value["result"].is_null() => Ok(decoded(value)),
+            Value::Null => Ok(decoded(value["result"].take())),
+            inner => error(&inner["grpc_code"], &inner["message"]),
+        }
+    }
+
+    /// The events of the next message.
+    pub(crate) fn events(&mut self) -> Vec<Value> {
+        let response = self.next().unwrap();
+        response["events"].as_array().unwrap_or_else(|| panic!("no events: {response}")).clone()
+    }
+
+    /// The whole body, or its next chunk.
+    fn text(&mut self) -> String {
+        let mut lines = self.socket.by_ref().lines().map_while(Result::ok);
+        let mut len = None;
+        if !std::mem::replace(&mut self.has_head, true) {
+            for line in lines.by_ref().take_while(|line| !line.is_empty()) {
+                len = len
+                    .or_else(|| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
+            }
+        }
+        let len =
+            len.or_else(|| u64::from_str_radix(&lines.find(|line| !line.is_empty())?, 16).ok());
+        std::io::read_to_string(self.socket.by_ref().take(len.unwrap_or(0))).unwrap()
+    }
+}
+
+pub(crate) fn revision(response: &Value) -> i64 {
+    response["header"]["revision"].as_i64().unwrap()
+}
+
+/// Replaces each plain value, given the name of its field.
+pub(crate) fn mapped(value: Value, name: &str, map: &impl Fn(&str, Value) -> Value) -> Value {
+    match value {
+        Value::Array(items) => items.into_iter().map(|item| mapped(item, name, map)).collect(),
+        Value::Object(fields) => fields
+            .into_iter()
+            .map(|(name, field)| (name.clone(), mapped(field, &name, map)))
+            .collect(),
+        plain => map(name, plain),
+    }
+}
+
+const BYTES: [&str; 4] = ["key", "keys", "range_end", "value"];
+
+fn encoded(request: Value) -> Value {
+    mapped(request, "", &|name, value| match value.as_str() {
+        Some(text) if BYTES.contains(&name) => BASE64_STANDARD.encode(text).into(),
+        _ => value,
+    })
+}
+
+fn decoded(response: Value) -> Value {
+    mapped(response, "", &|name, value| match value.as_str() {
+        Some(text) if BYTES.contains(&name) => {
+            String::from_utf8_lossy(&BASE64_STANDARD.decode(text).unwrap()).into()
+        }
+        Some(text) if let Ok(number) = text.parse::<i64>() => number.into(),
+        _ => value,
+    })
+}

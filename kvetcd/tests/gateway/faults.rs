@@ -1,0 +1,85 @@
+//! Nodes and gateways that fail.
+
+use nix::sys::signal::Signal;
+use serde_json::json;
+use tests::wait::WAIT_MAX;
+use tests::{Cluster, wait_for};
+
+use crate::server::{Server, start};
+
+#[test]
+fn no_call_fails_and_no_event_is_lost_when_the_leader_and_a_gateway_are_killed() {
+    let mut cluster = Cluster::start(3);
+    let [one, other] = [(); 2].map(|()| Server::gateway(&cluster, ""));
+    let (mut stream, leader) = (one.watch(json!({"key": "k"})), cluster.leader());
+    let mut events = Vec::new();
+    let written = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| Vec::from_iter((0..40).map(|_| other.put("k", "").unwrap())));
+        events.extend(stream.events());
+        cluster.kill(leader);
+        writer.join().unwrap()
+    });
+    while events.len() < written.len() {
+        events.extend(stream.events());
+    }
+    assert!(events.iter().map(|event| &event["kv"]["mod_revision"]).eq(&written));
+
+    drop(one);
+    other.put("k", "").unwrap();
+    let mut resumed = other.watch(json!({"key": "k", "start_revision": written[39] + 1}));
+    assert_eq!(resumed.events()[0]["kv"]["version"], 41);
+}
+
+#[test]
+fn a_write_that_may_take_effect_times_out_and_only_streams_that_need_a_leader_end() {
+    let (mut cluster, gateway) = start("--timeout 1s");
+    let put = |key| wait_for("a put succeeds", WAIT_MAX, || gateway.put(key, ""));
+    put("first");
+    let mut patient = gateway.watch(json!({"key": "last"}));
+    let mut impatient = gateway.with("Grpc-Metadata-Hasleader: true").open("watch");
+    tests::wait::repeat("a write reaches the paused node", || {
+        cluster.pause(0);
+        let error = gateway.put("k", "late").unwrap_err();
+        gateway.wait_for_metric("has_leader", 0);
+        assert_eq!(gateway.call("/health", json!({})).unwrap()["health"], "false");
+        cluster.resume(0);
+        put("first");
+        if error == "14 etcdserver: request timed out" {
+            return Ok(());
+        }
+        assert_eq!(cluster.clerk().get("k").unwrap().value, None, "{error}");
+        Err(error)
+    });
+    assert_eq!(impatient.next().unwrap_err(), "14 etcdserver: no leader");
+    put("last");
+    assert_eq!(patient.events()[0]["kv"]["key"], "last");
+}
+
+#[test]
+fn a_full_cluster_raises_the_alarm_until_keys_are_deleted() {
+    let mut cluster = Cluster::prepare(1);
+    cluster.run_args.extend(["--max-data-bytes", "16MiB"].map(String::from));
+    cluster.start_all();
+    let (gateway, clerk, value) =
+        (Server::gateway(&cluster, ""), cluster.clerk(), "v".repeat(200_000));
+    (0..1000).find(|number| clerk.put(format!("k{number}"), &value).is_err()).unwrap();
+    assert_eq!(
+        gateway.put("k", &value).unwrap_err(),
+        "8 etcdserver: mvcc: database space exceeded"
+    );
+    let alarm = || gateway.call("maintenance/alarm", json!({})).unwrap()["alarms"].take();
+    tests::wait_until("there is an alarm", WAIT_MAX, || alarm()[0]["alarm"] == "NOSPACE");
+    assert_eq!(gateway.call("/health", json!({})).unwrap()["reason"], "ALARM NOSPACE");
+    gateway.call("kv/deleterange", json!({"key": "k", "range_end": "l"})).unwrap();
+    tests::wait_until("there is none", WAIT_MAX, || alarm().is_null());
+}
+
+#[test]
+fn sigterm_ends_streams_with_an_error_after_which_clients_resume() {
+    let (_cluster, mut gateway) = start("");
+    let mut stream = gateway.watch(json!({"key": "k"}));
+    tests::process::signal(&gateway.process, Signal::SIGTERM);
+    assert_eq!(stream.next().unwrap_err(), "14 etcdserver: server stopped");
+    drop(stream);
+    assert!(gateway.process.wait().unwrap().success());
+}

@@ -1,0 +1,9 @@
+//! Tests of the real gateway in front of real nodes. `cargo xtask compat` runs etcd's own clients.
+
+mod access; // users, TLS and shares
+mod calls; // single calls, and bad ones
+mod client; // a client of etcd's API
+mod differential; // the same replies as etcd
+mod faults; // nodes and gateways that fail
+mod server; // the process of a gateway, or of etcd
+mod watches; // streams

@@ -1,0 +1,80 @@
+//! The process of a gateway, or of etcd.
+
+use std::net::TcpStream;
+use std::process::{Child, Command};
+
+use tests::wait::WAIT_MAX;
+use tests::{Cluster, unique, wait_until};
+
+use crate::client::Client;
+
+/// Dropping it kills the process.
+pub(crate) struct Server {
+    pub(crate) process: Child,
+    client: Client,
+}
+
+/// One node, and a gateway with these arguments.
+pub(crate) fn start(args: &str) -> (Cluster, Server) {
+    let cluster = Cluster::start(1);
+    let gateway = Server::gateway(&cluster, args);
+    (cluster, gateway)
+}
+
+pub(crate) fn kvetcd(args: &str) -> Command {
+    let mut command = launcher::command(env!("CARGO_BIN_EXE_kvetcd"));
+    command.args(args.split_whitespace()).env("KVETCD_TIMEOUT", tests::cli::LONG_TIMEOUT);
+    command
+}
+
+impl Server {
+    pub(crate) fn gateway(cluster: &Cluster, args: &str) -> Server {
+        let host = &unique::loopback().to_string();
+        let args = format!("--listen {host}:7379 --endpoints {} {args}", cluster.endpoints());
+        Server::start(kvetcd(&args), host, cluster)
+    }
+
+    /// Its data is in the directory of the cluster.
+    pub(crate) fn etcd(beside: &Cluster) -> Server {
+        let (host, mut command) = (unique::loopback().to_string(), Command::new("etcd"));
+        command.args(
+            ["listen", "advertise"].map(|verb| format!("--{verb}-client-urls=http://{host}:7379")),
+        );
+        command.arg(format!("--listen-peer-urls=http://{host}:7380"));
+        command.env("NO_PROXY", "*"); // its JSON API is a client of its gRPC
+        let etcd = Server::start(command, &host, beside);
+        wait_until("etcd serves", WAIT_MAX, || etcd.get("k").is_ok());
+        etcd
+    }
+
+    fn start(mut command: Command, host: &str, cluster: &Cluster) -> Server {
+        let log = cluster.path().join(format!("{host}.log"));
+        command.current_dir(cluster.path()).stderr(std::fs::File::create(&log).unwrap());
+        let client = Client { address: format!("{host}:7379"), ..Client::default() };
+        let mut server = Server { process: launcher::spawn(command).unwrap(), client };
+        wait_until("it listens", WAIT_MAX, || {
+            assert_eq!(
+                server.process.try_wait().unwrap(),
+                None,
+                "{:?}",
+                std::fs::read_to_string(&log)
+            );
+            TcpStream::connect(&server.address).is_ok()
+        });
+        server
+    }
+}
+
+impl std::ops::Deref for Server {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}

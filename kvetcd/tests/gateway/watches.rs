@@ -1,0 +1,104 @@
+//! Streams of changes.
+
+use serde_json::json;
+
+use crate::client::revision;
+use crate::server::start;
+
+#[test]
+fn many_watchers_share_one_watch_and_each_gets_only_its_keys() {
+    let (_cluster, gateway) = start("");
+    let keys = Vec::from_iter((0..20).map(|number| format!("k{number}")));
+    let mut streams = Vec::from_iter(keys.iter().map(|key| gateway.watch(json!({"key": key}))));
+    for (key, stream) in keys.iter().zip(&mut streams) {
+        let written = gateway.put(key, "v").unwrap();
+        assert_eq!(stream.events()[0]["kv"]["mod_revision"], written);
+    }
+    assert_eq!([gateway.metric("watchers"), gateway.metric("feeds")], [20, 1]);
+    drop(streams);
+    gateway.wait_for_metric("watchers", 0);
+}
+
+#[test]
+fn a_revision_is_split_only_for_a_watcher_that_wants_fragments() {
+    let (cluster, gateway) = start("");
+    let clerk = cluster.clerk();
+    for number in 0..9 {
+        clerk.put(format!("k{number}"), vec![b'v'; 200_000]).unwrap();
+    }
+    let watch = |start: i64, fragment: bool| {
+        let mut create = json!({"key": "k", "range_end": "l", "prev_kv": true});
+        (create["start_revision"], create["fragment"]) = (start.into(), fragment.into());
+        gateway.watch(create)
+    };
+    let small = gateway.put("k", "small").unwrap();
+    let mut fragments = watch(0, true);
+    clerk.delete_prefix("k").unwrap();
+    assert_eq!(fragments.next().unwrap()["fragment"], true);
+    assert!(fragments.next().unwrap()["fragment"].is_null());
+    let mut whole = watch(small, false);
+    assert_eq!([whole.events().len(), whole.events().len()], [1, 10]);
+}
+
+#[test]
+fn a_notification_of_progress_follows_all_events_up_to_its_revision() {
+    let (cluster, gateway) = start("");
+    let (clerk, first) = (cluster.clerk(), gateway.put("k", "").unwrap());
+    // Each is a page of its own.
+    for _ in 0..8 {
+        clerk.put("k", vec![b'v'; 140_000]).unwrap();
+    }
+    let last = gateway.put("other", "").unwrap();
+    let mut stream = gateway.open("watch");
+    stream.send(json!({"create_request": {"key": "k", "start_revision": first}}));
+    stream.send(json!({"progress_request": {}})).next().unwrap();
+    let mut count = 0;
+    while count < 9 {
+        count += stream.events().len();
+    }
+    let progress = stream.next().unwrap();
+    assert_eq!((&progress["watch_id"], revision(&progress)), (&json!(-1), last));
+}
+
+#[test]
+fn an_idle_watcher_is_told_the_revision_if_it_has_asked() {
+    let (_cluster, gateway) = start("--progress-interval 50ms");
+    let mut stream = gateway.watch(json!({"key": "silent"}));
+    stream.send(json!({"create_request": {"key": "k", "progress_notify": true, "watch_id": 7}}));
+    stream.next().unwrap();
+    let written = gateway.put("other", "").unwrap();
+    let notifications = std::iter::repeat_with(|| stream.next().unwrap());
+    notifications
+        .inspect(|one| assert_eq!(one["watch_id"], 7))
+        .find(|one| revision(one) == written);
+}
+
+#[test]
+fn a_compacted_watcher_is_cancelled_and_its_response_ends() {
+    let (_cluster, gateway) = start("");
+    let _keeps_the_events_in_the_feed = gateway.watch(json!({"key": "k"}));
+    let [old, new] = ["a", "b"].map(|value| gateway.put("k", value).unwrap());
+    gateway.call("kv/compaction", json!({"revision": new})).unwrap();
+    let from = |start| json!({"key": "k", "start_revision": start});
+    let mut stream = gateway.begin("watch", json!({"create_request": from(old)}));
+    assert_eq!(stream.next().unwrap()["created"], true);
+    assert_eq!(stream.next().unwrap()["compact_revision"], new);
+    assert_eq!(stream.next().unwrap_err(), "ended");
+    assert_eq!(gateway.watch(from(new)).events()[0]["kv"]["value"], "b");
+}
+
+#[test]
+fn a_watcher_that_does_not_read_is_cancelled_and_takes_little_memory() {
+    let (cluster, gateway) = start("--client-timeout 3s");
+    let (clerk, mut stream) = (cluster.clerk(), gateway.watch(json!({"key": "k"})));
+    // More than the sockets hold.
+    for _ in 0..80 {
+        clerk.put("k", vec![b'v'; 256 << 10]).unwrap();
+    }
+    gateway.wait_for_metric("stalled_streams_total", 1);
+    assert_eq!(gateway.metric("watchers"), 0);
+    assert!(gateway.metric("buffer_bytes") < 8 << 20);
+    let cancel =
+        std::iter::repeat_with(|| stream.next().unwrap()).find(|one| one["canceled"] == true);
+    assert!(cancel.unwrap()["cancel_reason"].to_string().contains("did not read"));
+}
