@@ -1,5 +1,6 @@
 # A node in a container, without a shell or libraries: docker build --file packaging/Dockerfile --tag kvraft .
 # One to try: docker run --rm --publish 127.0.0.1:7117:7117 kvraft dev --insecure
+# The gateway for etcd's clients: docker run --entrypoint kvetcd kvraft --help
 # Clusters: compose.yaml, kubernetes/, and docs/operate/containers.md.
 FROM rust:1.95-bookworm AS build
 COPY . /src
@@ -7,12 +8,12 @@ WORKDIR /src
 RUN cargo xtask dist /dist && tar --extract --file /dist/kvraft-*-linux.tar.gz --directory /dist --strip-components=1 && mkdir /dist/data
 
 FROM scratch
-COPY --from=build /dist/bin/kvnode /dist/bin/kvcli /usr/bin/
+COPY --from=build /dist/bin/kvnode /dist/bin/kvcli /dist/bin/kvetcd /usr/bin/
 COPY --from=build --chown=10001:10001 /dist/data /data
 USER 10001:10001
 VOLUME /data
 ENV TMPDIR=/data KVNODE_DATA_DIR=/data/node KVNODE_LISTEN_CLIENT=0.0.0.0:7117
-EXPOSE 7117 7217 7317
+EXPOSE 2379 7117 7217 7317
 # Any answer will do: a container is not ill because other nodes are. This command needs no role.
 HEALTHCHECK --start-period=5m CMD ["/usr/bin/kvcli", "member", "list"]
 ENTRYPOINT ["/usr/bin/kvnode"]

@@ -48,6 +48,17 @@ services:
       KVNODE_ADVERTISE_HTTP: 127.0.0.1:7319
     ports: ["127.0.0.1:7119:7117", "127.0.0.1:7319:7317"]
     volumes: ["n3:/data"]
+  # For etcd's clients, with `--profile etcd`: etcdctl --endpoints 127.0.0.1:2379 put greeting hello
+  etcd:
+    <<: *node
+    profiles: [etcd]
+    entrypoint: [kvetcd]
+    environment:
+      KVETCD_LISTEN: 0.0.0.0:2379
+      KVETCD_ENDPOINTS: n1,n2,n3
+      KVETCD_INSECURE: "true"
+    healthcheck: {disable: true} # that of the image is for a node
+    ports: ["127.0.0.1:2379:2379"]
 
 volumes:
   n1:

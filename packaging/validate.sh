@@ -22,7 +22,8 @@ until api get --raw /readyz >/dev/null 2>&1; do
 done
 apply() { api apply --validate=strict --warnings-as-errors --filename "$1"; }
 # This server does not know the resources of cert-manager.
-kubectl kustomize kubernetes | yq 'select(.apiVersion != "cert-manager.io/v1")' | apply -
+{ kubectl kustomize kubernetes; echo ---; cat kubernetes/kvetcd.yaml; } |
+    yq 'select(.apiVersion != "cert-manager.io/v1")' | apply -
 api --namespace kvraft create serviceaccount default
 apply kubernetes/restore.yaml
 # The template of the StatefulSet as a pod, which is checked more strictly.

@@ -615,6 +615,9 @@ pub(crate) struct DemoArgs {
     /// it again.
     #[arg(long, value_name = "DIR")]
     pub(crate) keep: Option<PathBuf>,
+    /// Also start kvetcd, the gateway for etcd's clients, and print how to reach it.
+    #[arg(long)]
+    pub(crate) etcd: bool,
 }
 
 /// A write of a value.

@@ -14,6 +14,7 @@
 mod context; // the nodes, the terminal and the signals
 mod demo_dir; // the directory of the demo
 mod failover; // kills the leader under load
+mod gateway; // a gateway for etcd's clients
 mod interrupts; // signals
 mod shell; // commands for the nodes
 mod tour; // the first commands
@@ -24,6 +25,7 @@ use anyhow::Context as _;
 
 use self::context::{CheckFailed, DemoContext, StdoutFailed, say};
 use self::demo_dir::{DemoDir, NotEmpty};
+use self::gateway::Gateway;
 use self::interrupts::{Interrupted, Interrupts};
 pub(crate) use self::shell::Controls;
 use crate::cli::DemoArgs;
@@ -73,7 +75,7 @@ fn start_and_run(
             .context("cannot make a temporary directory")?,
     };
     let mut demo = DemoContext::start(&kvnode, dir.path(), interrupts, kvcli)?;
-    let played = run_steps(&mut demo, shell);
+    let played = run_steps(&mut demo, args, shell);
     let stopped = stop(demo, dir);
     // Report the first error, but stop the nodes in any case.
     played.and(stopped)
@@ -81,13 +83,16 @@ fn start_and_run(
 
 fn run_steps(
     demo: &mut DemoContext,
+    args: &DemoArgs,
     shell: impl FnOnce(&mut Controls<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     demo.open()?;
+    let gateway = args.etcd.then(|| Gateway::start(demo)).transpose()?;
     say(&demo.table())?;
     tour::tour(demo)?;
     say("")?;
     failover::failover(demo)?;
+    gateway.iter().try_for_each(Gateway::show)?;
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         let (endpoints, kvcli) = (demo.cluster.endpoints(), demo.kvcli_as_typed());
         let page = demo.cluster.nodes[0].http_addr.as_ref().expect("the nodes serve HTTP");

@@ -15,7 +15,7 @@ fn run_scenario(scenario: &str, test: &str) {
         scenario,
         LONG_TIMEOUT,
     ]);
-    command.arg(programs::kvnode().parent().expect("a directory")).current_dir(dir.path());
+    command.arg(programs::all()).current_dir(dir.path());
     CommandOutput::run(command, b"").expect_code(0);
 }
 

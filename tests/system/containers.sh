@@ -57,6 +57,10 @@ compose() {
     obey n3 n1
     soon is_healthy n1 3
     [ "$(soon curl --header 'Host: n3:7317' "http://${address[n3]}:7317/kv/k")" = v ]
+
+    create etcd etcd < <(yq -r '.services.etcd.environment | to_entries[] | .key + "=" + .value' "$packaging/compose.yaml")
+    enter etcd $(yq -r '.services.etcd.entrypoint[]' "$packaging/compose.yaml") 2>etcd.log &
+    soon curl "http://${address[etcd]}:2379/v3/kv/range" --data '{"key": "aw=="}' | grep dg==
 }
 
 pod() { jq -r "select(.kind == \"StatefulSet\").spec.template.spec | $1" manifests.json; }
@@ -74,7 +78,7 @@ issue() {
 }
 
 kubernetes() {
-    yq . "$packaging"/kubernetes/{kvraft,certificates}.yaml >manifests.json
+    yq . "$packaging"/kubernetes/{kvraft,certificates,kvetcd}.yaml >manifests.json
     new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes)
     openssl req -x509 "${new_key[@]}" -days 3650 -subj /CN=CA -keyout ca.key -out ca.crt
     for secret in $(pod '.volumes[].secret.secretName'); do issue "$secret"; done
@@ -101,6 +105,14 @@ kubernetes() {
     soon is_healthy kvraft-0 4
     soon probe kvraft-3 readiness
     [ "$(inside kvraft-3 kvcli get k)" = v ]
+
+    create etcd etcd.kvraft.svc </dev/null
+    for secret in kvetcd-tls etcd-client-tls; do issue $secret; done
+    install -D -g "$group" -m 440 -t etcd/tls kvetcd-tls/*
+    enter etcd $(jq -r 'select(.kind == "Deployment").spec.template.spec.containers[0] | .command[], .args[]' manifests.json) 2>etcd.log &
+    soon curl --insecure "https://${address[etcd]}:2379/readyz"
+    soon curl --cacert ca.crt --cert etcd-client-tls/tls.crt --key etcd-client-tls/tls.key --resolve "etcd.kvraft.svc:2379:${address[etcd]}" \
+        https://etcd.kvraft.svc:2379/v3/kv/range --data '{"key": "aw=="}' | grep dg==
 }
 
 "$1"

@@ -38,6 +38,15 @@ fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_w
         "the journal has fields"
     );
 
+    machine.run(
+        "install -m 0640 -g kvetcd $KVCLI_TLS /etc/kvetcd/own.pem
+        printf 'KVETCD_%s\\n' ENDPOINTS=10.0.0.1 CLUSTER_TLS=/etc/kvetcd/own.pem TIMEOUT=60s \
+            LEND_TO_LOOPBACK=true > /etc/kvetcd/kvetcd.env
+        systemctl start kvetcd",
+    );
+    let range = r#"curl -sS --noproxy '*' 127.0.0.1:2379/v3/kv/range -d '{"key": "Y2l0eQ=="}'"#;
+    assert!(machine.run(range).contains("VHVyaW4="), "the gateway serves Turin");
+
     // From now on a client writes, one increment after the other.
     machine.run(&format!(
         "(until [ -e /tmp/enough ]; do {KVCLI} incr writes >/dev/null || echo failed; echo tried; \

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{cargo, read, root, shell, target_dir};
 
-const PROGRAMS: [&str; 3] = ["kvnode", "kvcli", "chaos"];
+const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(crate) fn run(programs: Option<PathBuf>, to: Option<PathBuf>) -> Result<()> {
@@ -73,11 +73,13 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
     shell::run(Command::new(programs.join("pages")).arg(usr.join("share")))?;
     for (from, to) in [
         ("packaging/systemd/kvnode@.service", "lib/systemd/system/kvnode@.service"),
+        ("packaging/systemd/kvetcd.service", "lib/systemd/system/kvetcd.service"),
         ("packaging/systemd/kvnode.target", "lib/systemd/system/kvnode.target"),
         ("packaging/systemd/kvraft-backup.service", "lib/systemd/system/kvraft-backup.service"),
         ("packaging/systemd/kvraft-backup.timer", "lib/systemd/system/kvraft-backup.timer"),
         ("packaging/systemd/kvnode.sysusers.conf", "lib/sysusers.d/kvnode.conf"),
         ("packaging/systemd/chaos.conf", "share/kvraft/chaos.conf"),
+        ("kvetcd/examples/copy_from_etcd.py", "share/kvraft/copy_from_etcd.py"),
         ("packaging/kvnode.toml", "share/kvraft/kvnode.toml"),
         ("packaging/monitoring/alerts.yml", "share/kvraft/monitoring/alerts.yml"),
         ("packaging/monitoring/dashboard.json", "share/kvraft/monitoring/dashboard.json"),

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use crate::shell;
 
 pub(crate) const PACKAGES: &[&str] =
-    &["-p", "kvnode", "-p", "kvcli", "-p", "chaos", "-p", "kvraft-pages"];
+    &["-p", "kvnode", "-p", "kvcli", "-p", "kvetcd", "-p", "chaos", "-p", "kvraft-pages"];
 
 pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     let prefix = prefix.map_or_else(default_prefix, Ok)?;
@@ -18,7 +18,7 @@ pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     let built = crate::target_dir().join("dist");
     let bin = prefix.join("bin");
     std::fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
-    for program in ["kvnode", "kvcli", "chaos"] {
+    for program in ["kvnode", "kvcli", "kvetcd", "chaos"] {
         // A running program cannot be written to, but it can be replaced.
         let (new, place) = (bin.join(format!(".{program}.new")), bin.join(program));
         std::fs::copy(built.join(program), &new)

@@ -1,4 +1,4 @@
-//! `pages DIR` writes the manual pages and the shell completions of kvnode, kvcli and chaos, where
+//! `pages DIR` writes the manual pages and the shell completions of all programs, where
 //! `man`, bash, zsh and fish look for them under a `share` directory. `cargo xtask install` runs
 //! it.
 //!
@@ -24,6 +24,7 @@ fn main() -> Result<()> {
     let programs = [
         ("kvnode", kvnode::definition()),
         ("kvcli", kvcli::definition()),
+        ("kvetcd", kvetcd::definition()),
         ("chaos", chaos::definition()),
     ];
     for (name, mut program) in programs {

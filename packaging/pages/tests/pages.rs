@@ -34,6 +34,7 @@ fn every_program_has_manual_pages_and_completions() {
             "{program}"
         );
     }
+    assert!(read("man/man1/kvetcd.1").contains("advertise"));
     // As bash does it after `kvcli delete --` and Tab.
     let script = "source \"$1\"; COMP_WORDS=(kvcli delete --); COMP_CWORD=2; _kvcli kvcli -- \
                   delete; echo \"${COMPREPLY[*]}\"";
