@@ -1,0 +1,237 @@
+//! Runs etcd's clients and their tests against the gateway. The scripts are in `tests/judges`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use clap::builder::PossibleValuesParser;
+
+use crate::{cargo, read, root, shell, target_dir};
+
+const PAGE: &str = "docs/testing/etcd.md";
+const MARKS: [&str; 2] = ["<!-- begin judges -->", "<!-- end judges -->"];
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Install the judges first
+    #[arg(long)]
+    install: bool,
+    /// Only those that CI runs
+    #[arg(long, conflicts_with = "judges")]
+    quick: bool,
+    /// Test the programs in DIR instead of building them
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// Without any: all, and then the table in docs/testing/etcd.md is written
+    #[arg(value_parser = PossibleValuesParser::new(JUDGES.map(|judge| judge.name)))]
+    judges: Vec<String>,
+}
+
+struct Judge {
+    name: &'static str,
+    /// For the table.
+    title: &'static str,
+    /// The checks that must pass. With a count, none can be skipped unnoticed.
+    checks: usize,
+    is_quick: bool,
+    /// Debian's packages.
+    packages: &'static [&'static str],
+    /// What `install.sh` installs for it.
+    download: Option<&'static str>,
+}
+
+const GO: &[&str] = &["golang-go", "golang-etcd-server-dev"];
+
+const JUDGES: [Judge; 11] = [
+    Judge {
+        name: "etcdctl",
+        title: "`etcdctl`: ten commands, and the demo",
+        checks: 11,
+        is_quick: true,
+        packages: &["etcd-client"],
+        download: None,
+    },
+    Judge {
+        name: "guide",
+        title: "the guide: moving data; TLS and users",
+        checks: 2,
+        is_quick: true,
+        packages: &["etcd-client", "etcd-server", "python3"],
+        download: None,
+    },
+    Judge {
+        name: "example-python",
+        title: "the example in Python",
+        checks: 1,
+        is_quick: true,
+        packages: &["python3-venv"],
+        download: Some("python"),
+    },
+    Judge {
+        name: "example-node",
+        title: "the example in Node",
+        checks: 1,
+        is_quick: true,
+        packages: &["npm"],
+        download: Some("node"),
+    },
+    Judge {
+        name: "example-go",
+        title: "the example in Go",
+        checks: 1,
+        is_quick: false,
+        packages: GO,
+        download: None,
+    },
+    // Not in CI: its tests depend on the speed of the machine.
+    Judge {
+        name: "python",
+        title: "the tests of etcd3gw",
+        checks: 23,
+        is_quick: false,
+        packages: &["python3-venv"],
+        download: Some("python"),
+    },
+    Judge {
+        name: "rust",
+        title: "the tests of the crate etcd-client",
+        checks: 16,
+        is_quick: false,
+        packages: &["protobuf-compiler"],
+        download: Some("rust"),
+    },
+    Judge {
+        name: "go",
+        title: "etcd's own tests",
+        checks: 110,
+        is_quick: false,
+        packages: GO,
+        download: Some("go"),
+    },
+    Judge {
+        name: "kubernetes",
+        title: "`kube-apiserver` with controllers; the leader and a gateway are killed",
+        checks: 21,
+        is_quick: false,
+        packages: &["openssl"],
+        download: Some("conda"),
+    },
+    Judge {
+        name: "patroni",
+        title: "Patroni fails a PostgreSQL over",
+        checks: 3,
+        is_quick: false,
+        packages: &["patroni", "python3-etcd", "postgresql"],
+        download: None,
+    },
+    Judge {
+        name: "traefik",
+        title: "Traefik follows a changed route",
+        checks: 2,
+        is_quick: false,
+        packages: &[],
+        download: Some("conda"),
+    },
+];
+
+/// What a judge has printed.
+#[derive(Default)]
+struct Verdict {
+    version: String,
+    passed: usize,
+    failed: usize,
+    /// The names of tests, by reason.
+    excluded: BTreeMap<String, Vec<String>>,
+}
+
+pub(crate) fn run(options: Options) -> Result<()> {
+    let is_chosen = |judge: &&Judge| match &options.judges[..] {
+        [] => judge.is_quick || !options.quick,
+        names => names.iter().any(|name| name == judge.name),
+    };
+    let (judges, dir) =
+        (Vec::from_iter(JUDGES.iter().filter(is_chosen)), target_dir().join("compat"));
+    prepare(&judges, &dir, &options)?;
+    if options.programs.is_none() {
+        // With these arguments the build of the tests is reused.
+        let programs = ["--bin=kvnode", "--bin=kvcli", "--bin=kvetcd"];
+        shell::run(cargo().args(["build", "--workspace", "--test=explore"]).args(programs))?;
+    }
+    let programs = options.programs.unwrap_or(target_dir().join("debug"));
+    let mut table = "| judge | version | passed | excluded |\n|---|---|--:|--:|\n".to_owned();
+    let (mut exceptions, mut failed) = (String::new(), Vec::new());
+    for Judge { name, title, checks, .. } in &judges {
+        let (mut verdict, mut command) = (Verdict::default(), script("run.sh"));
+        command.arg(name).arg(&programs).arg(&dir);
+        let has_ended_well = shell::run_reading(&mut command, &[], |line| verdict.add(line))?;
+        if !has_ended_well || (verdict.passed, verdict.failed) != (*checks, 0) {
+            failed.push(*name);
+        }
+        let Verdict { version, passed, excluded, .. } = verdict;
+        let count = excluded.values().flatten().count();
+        table += &format!("| {title} | {version} | {passed} of {checks} | {count} |\n");
+        for (reason, mut names) in excluded {
+            names.sort();
+            exceptions += &format!("| {title} | `{reason}` | {} |\n", names.join(", "));
+        }
+    }
+    println!("\n{table}");
+    ensure!(failed.is_empty(), "failed, see above: cargo xtask compat {}", failed.join(" "));
+    if judges.len() == JUDGES.len() {
+        write_page(&format!(
+            "{table}\n| excluded from | reason | tests |\n|---|---|---|\n{exceptions}"
+        ))?;
+    }
+    Ok(())
+}
+
+/// Installs what the judges need, or checks that it is there.
+fn prepare(judges: &[&Judge], dir: &Path, options: &Options) -> Result<()> {
+    let is_installed = |package| {
+        let status = shell::output("dpkg-query", &["--show", "-f=${db:Status-Status}", package]);
+        // Node from elsewhere has its own npm, and conflicts with Debian's.
+        status.is_some_and(|status| status == "installed")
+            || package == "npm" && shell::output("npm", &["--version"]).is_some()
+    };
+    let packages =
+        judges.iter().flat_map(|judge| judge.packages).chain(&["curl", "iproute2", "jq"]);
+    let packages = Vec::from_iter(packages.copied().filter(|package| !is_installed(*package)));
+    let mut downloads = Vec::from_iter(judges.iter().filter_map(|judge| judge.download));
+    downloads.extend((!options.quick).then_some("etcd")); // 3.5, which then replaces Debian's
+    downloads.retain(|name| !dir.join(name).join("installed").exists());
+    let missing = [&packages[..], &downloads].concat().join(", ");
+    ensure!(options.install || missing.is_empty(), "not installed: {missing}. Add --install");
+    shell::install(packages)?;
+    if let Some(need) = host::unmet_need("netns") {
+        anyhow::bail!("the judges need {need}");
+    }
+    shell::run(script("install.sh").arg(dir).args(downloads))
+}
+
+fn script(name: &str) -> Command {
+    Command::new(root().join("tests/judges").join(name))
+}
+
+fn write_page(results: &str) -> Result<()> {
+    let (page, [begin, end]) = (read(PAGE)?, MARKS);
+    let parts = page.split_once(begin).zip(page.split_once(end));
+    let ((before, _), (_, after)) = parts.with_context(|| format!("{PAGE} lacks {MARKS:?}"))?;
+    std::fs::write(root().join(PAGE), format!("{before}{begin}\n\n{results}\n{end}{after}"))?;
+    println!("written to {PAGE}");
+    Ok(())
+}
+
+impl Verdict {
+    fn add(&mut self, line: &str) {
+        match line.split_once(' ') {
+            Some(("version", version)) => self.version = version.to_owned(),
+            Some(("ok", _)) => self.passed += 1,
+            Some(("FAILED", _)) => self.failed += 1,
+            Some(("excluded", rest)) if let Some((name, reason)) = rest.split_once(' ') => {
+                self.excluded.entry(reason.to_owned()).or_default().push(name.to_owned());
+            }
+            _ => {}
+        }
+    }
+}
