@@ -26,6 +26,7 @@ pub(crate) fn build(args: &[String]) -> Result<Command> {
             cargo()
                 .args(["build", "--profile", profile, "--bin", "kvnode"])
                 .args(has("--failover").then_some("--bin=kvcli"))
+                .args((!has("--guard")).then_some("--bin=kvetcd"))
                 .args(packages),
         )?;
         bench.arg("--programs").arg(target_dir().join(profile));

@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 
-use crate::etcd::Etcd;
+use crate::etcd::{self, Etcd};
+use crate::gateway::Gateway;
 use crate::kvraft::Kvraft;
 use crate::load::{Figures, Plan};
 use crate::point::{Operation, Point};
@@ -10,6 +11,7 @@ use crate::redis::Redis;
 
 pub(crate) enum Cluster {
     Kvraft(Kvraft),
+    Gateway(Gateway),
     Etcd(Etcd),
     Redis(Redis),
 }
@@ -23,6 +25,7 @@ impl Cluster {
     pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
         match self {
             Cluster::Kvraft(kvraft) => kvraft.run(point, plan).await,
+            Cluster::Gateway(gateway) => etcd::run_at(gateway.ready().await?, point, plan).await,
             Cluster::Etcd(etcd) => etcd.run(point, plan).await,
             Cluster::Redis(redis) => redis.run(point, plan).await,
         }

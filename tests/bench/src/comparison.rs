@@ -5,6 +5,7 @@ use anyhow::{Result, ensure};
 
 use crate::cluster::Cluster;
 use crate::etcd::Etcd;
+use crate::gateway::Gateway;
 use crate::kvraft::Kvraft;
 use crate::load::{Figures, Plan, ratio, summary};
 use crate::options::{Options, Store};
@@ -48,6 +49,8 @@ fn start(options: &Options, report: &mut Report) -> Result<Vec<(String, Cluster)
                 format!("kvraft {}", version(&options.programs.join("kvnode"))?),
                 kvraft(&options.programs)?,
             )),
+            Store::Kvetcd => columns
+                .push(("kvetcd".to_owned(), Cluster::Gateway(Gateway::start(&options.programs)?))),
             Store::Etcd => match launcher::find_in_path("etcd") {
                 Some(program) => columns
                     .push((format!("etcd {}", version(&program)?), Cluster::Etcd(Etcd::start()?))),

@@ -25,7 +25,7 @@ type Channel = h2::client::SendRequest<Bytes>;
 
 pub(crate) struct Etcd {
     addresses: Vec<String>,
-    _processes: Vec<Process>,
+    processes: Vec<Process>,
     _dir: TempDir,
 }
 
@@ -48,16 +48,25 @@ impl Etcd {
             );
             processes.push(Process::start("etcd", &args, &dir.path().join(format!("n{at}")))?);
         }
-        Ok(Etcd { addresses, _processes: processes, _dir: dir })
+        Ok(Etcd { addresses, processes, _dir: dir })
     }
 
     pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
         let leader = wait_for(async || self.leader().await).await.context("etcd is not ready")?;
-        let mut channels = Vec::new();
-        for _ in 0..point.connections {
-            channels.extend(std::iter::repeat_n(connect(leader).await?, point.depth));
-        }
-        Load::run(point, plan, channels, client).await
+        run_at(leader, point, plan).await
+    }
+
+    /// The process of the leader, and the address of a follower.
+    pub(crate) async fn take_leader(&mut self) -> Result<(Process, String)> {
+        let leader = wait_for(async || self.leader().await).await.context("etcd is not ready")?;
+        let at = self.addresses.iter().take_while(|address| *address != leader).count();
+        self.addresses.remove(at);
+        Ok((self.processes.remove(at), self.addresses[0].clone()))
+    }
+
+    /// The most resident memory that any member has had.
+    pub(crate) fn resident_mib_max(&self) -> Result<u64> {
+        self.processes.iter().try_fold(0, |max, one| Ok(one.resident_mib_max()?.max(max)))
     }
 
     async fn leader(&self) -> Result<&str> {
@@ -73,7 +82,20 @@ impl Etcd {
     }
 }
 
-async fn connect(address: &str) -> Result<Channel> {
+/// Measures any server of etcd's API.
+pub(crate) async fn run_at(address: &str, point: Point, plan: Plan) -> Result<Figures> {
+    let mut channels = Vec::new();
+    for _ in 0..point.connections {
+        channels.extend(std::iter::repeat_n(connect(address).await?, point.depth));
+    }
+    Load::run(point, plan, channels, client).await
+}
+
+pub(crate) async fn put(channel: &Channel) -> Result<()> {
+    request(channel, "KV/Put", PutRequest { key: b"key".into(), value: b"value".into() }).await
+}
+
+pub(crate) async fn connect(address: &str) -> Result<Channel> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let (channel, connection) = h2::client::Builder::new()

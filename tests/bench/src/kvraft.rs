@@ -17,7 +17,7 @@ use wire::{RoleName, SessionId, WriteOutcome, Written};
 use crate::load::{Call, Figures, Plan};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
-use crate::process::{wait_for, wait_in_steps};
+use crate::process::{resident_mib_max, wait_for, wait_in_steps};
 use crate::slow_turns;
 
 pub(crate) struct Kvraft {
@@ -128,15 +128,11 @@ impl Kvraft {
 
     /// The most resident memory that any node has had.
     pub(crate) fn resident_mib_max(&self) -> Result<u64> {
-        self.launcher.nodes.iter().filter_map(Node::pid).try_fold(0, |max, pid| {
-            let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-            let kib = status
-                .split_whitespace()
-                .skip_while(|word| *word != "VmHWM:")
-                .nth(1)
-                .context("a node has ended")?;
-            Ok(u64::max(max, kib.parse::<u64>()? >> 10))
-        })
+        self.launcher
+            .nodes
+            .iter()
+            .filter_map(Node::pid)
+            .try_fold(0, |max, pid| Ok(resident_mib_max(pid)?.max(max)))
     }
 }
 

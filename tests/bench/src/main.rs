@@ -9,6 +9,7 @@ mod cluster; // a running store of any kind
 mod comparison; // the table of all stores
 mod etcd; // its processes and its protocol
 mod failover; // how long clients wait for another leader
+mod gateway; // kvraft behind kvetcd
 mod growth; // more clients, bytes, keys and nodes; overload
 mod guard; // instructions per call
 mod kvraft; // its processes and its protocol
@@ -37,6 +38,8 @@ async fn main() -> Result<()> {
             guard::run(&options).await
         } else if options.failover {
             failover::run(&options).await
+        } else if options.gateway {
+            gateway::run(&options).await
         } else if options.growth {
             growth::run(&options).await
         } else {

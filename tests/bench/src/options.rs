@@ -27,7 +27,7 @@ pub(crate) struct Options {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "kvraft,etcd,redis",
+        default_value = "kvraft,kvetcd,etcd,redis",
         conflicts_with = "job"
     )]
     pub(crate) stores: Vec<Store>,
@@ -71,6 +71,9 @@ pub(crate) struct Options {
     /// Measure how long clients wait when the leader is killed, stopped or paused
     #[arg(long, group = "job", conflicts_with = "write")]
     pub(crate) failover: bool,
+    /// Compare kvetcd with etcd: the pause when the leader is killed, and memory with many keys
+    #[arg(long, group = "job", conflicts_with = "write")]
+    pub(crate) gateway: bool,
     /// Count instructions per call, and compare them with tests/bench/instructions.txt
     #[arg(long, group = "job")]
     pub(crate) guard: bool,
@@ -82,6 +85,7 @@ pub(crate) struct Options {
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Store {
     Kvraft,
+    Kvetcd,
     Etcd,
     Redis,
 }

@@ -23,6 +23,17 @@ impl Process {
         command.args(args.split_whitespace()).current_dir(dir).stdout(log.try_clone()?).stderr(log);
         Ok(Process(launcher::spawn(command)?))
     }
+
+    pub(crate) fn resident_mib_max(&self) -> Result<u64> {
+        resident_mib_max(self.0.id())
+    }
+}
+
+/// The most resident memory that a process has had.
+pub(crate) fn resident_mib_max(pid: u32) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
+    Ok(kib.context("a server has ended")?.parse::<u64>()? >> 10)
 }
 
 impl Drop for Process {
