@@ -1,7 +1,7 @@
 # containers.sh SCENARIO TIMEOUT PROGRAMS: stands in for a container engine. Each container has its own network, and a root that only its user's
 # volume makes writable. Arguments and variables come from the files in packaging/. This is process 1 of its namespaces, so nothing outlives it.
 set -euo pipefail
-packaging=$(dirname "$0")/../../../packaging timeout=$2 programs=$3
+packaging=$(dirname "$0")/../../packaging timeout=$2 programs=$3
 trap '[ $? = 0 ] || { echo "failed: $BASH_COMMAND"; tail -n 15 ./*.log; } >&2' EXIT
 umask 022
 mount -t tmpfs run /run
