@@ -28,7 +28,7 @@ fn levels(cluster: &Cluster) -> (Value, Value) {
     (level["level"].take(), level["supported"].take())
 }
 
-/// Asks the leader for an operation that needs level 5, and that this program does not know.
+/// Asks the leader for an operation that needs level 6, and that this program does not know.
 fn touch(cluster: &Cluster, seq: u64) -> Reply {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[cluster.leader()].client_addr);
     let call = CallId {
@@ -52,21 +52,21 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     let (old, new) = (programs::kvnode(), programs::kvnode_next());
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    wait_until("the cluster has the level of this version", WAIT_MAX, || levels(&cluster).0 == 4);
+    wait_until("the cluster has the level of this version", WAIT_MAX, || levels(&cluster).0 == 5);
     cluster
         .kvcli(["cluster", "pin-level", "9"])
         .expect_code(1)
         .expect_output(&["there is no level 9 yet"]);
-    cluster.kvcli(["cluster", "pin-level", "4"]).expect_code(0);
+    cluster.kvcli(["cluster", "pin-level", "5"]).expect_code(0);
     let load = start_load(&cluster, None);
     restart_with(&mut cluster, 0..3, &new);
-    assert_eq!(levels(&cluster), (4.into(), 5.into()));
+    assert_eq!(levels(&cluster), (5.into(), 6.into()));
     assert_eq!(touch(&cluster, 1), Reply::Rejected { reason: RejectedReason::Level });
     restart_with(&mut cluster, 0..2, &old);
-    assert_eq!(levels(&cluster), (4.into(), 4.into()));
+    assert_eq!(levels(&cluster), (5.into(), 5.into()));
     restart_with(&mut cluster, 0..2, &new);
     cluster.kvcli(["cluster", "pin-level", "none"]).expect_code(0);
-    wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == 5);
+    wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == 6);
     load.finish_without_errors(&cluster.endpoints());
 
     assert!(matches!(
@@ -79,11 +79,11 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     cluster.nodes[0].kvnode.clone_from(&old);
     cluster.start_node(0);
     assert_eq!(cluster.wait_end(0).code(), Some(78));
-    assert!(cluster.log(0).contains("level 5"), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("level 6"), "{}", cluster.log(0));
     // So is it for a new member.
     let old_member = crate::members::join(&mut cluster, &["add"], "n4");
     wait_until("the old program is refused", WAIT_MAX, || {
-        cluster.log(old_member).contains("supports up to 4: install version")
+        cluster.log(old_member).contains("supports up to 5: install version")
     });
     cluster.kill(old_member);
     cluster.nodes.truncate(old_member);

@@ -203,7 +203,7 @@ fn the_audit_log_says_who_has_changed_what() {
     txn.arg(&ann).arg("txn");
     CommandOutput::run(txn, b"check app/x exists\ndelete app/x\nput app/y 3\n").expect_code(0);
     kvcli_as(&cluster, &root, &["member", "add", "n9=127.0.0.1:9"]).expect_code(0);
-    kvcli_as(&cluster, &root, &["cluster", "pin-level", "4"]).expect_code(0);
+    kvcli_as(&cluster, &root, &["cluster", "pin-level", "5"]).expect_code(0);
     cluster.terminate(0);
 
     let text = std::fs::read_to_string(&file).expect("the file");
@@ -247,7 +247,7 @@ fn the_audit_log_says_who_has_changed_what() {
         "-ann delete app/x committed",
         "-ann put app/y committed",
         "-root member add n9=127.0.0.1:9 done",
-        "-root pin-level 4 done",
+        "-root pin-level 5 done",
         "stopped- - - -",
     ];
     assert_eq!(told, expected, "{text}");
