@@ -95,6 +95,7 @@ pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
             run.reasons.join("; ")
         )?;
     }
+    let exit = failed_run.as_ref().map_or(exit, |run| Exit::of_verdict(&run.verdict));
     if let Some(page) = &args.report {
         let reasons =
             if let Verdict::Unknown(why) = &verdict { vec![why.to_string()] } else { Vec::new() };

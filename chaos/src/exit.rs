@@ -55,6 +55,14 @@ impl Exit {
         }
     }
 
+    /// The reverse of `verdict`.
+    pub(crate) fn of_verdict(word: &str) -> Exit {
+        [Exit::Passed, Exit::Violation, Exit::Unknown, Exit::Late]
+            .into_iter()
+            .find(|exit| exit.verdict() == word)
+            .unwrap_or(Exit::Inconclusive)
+    }
+
     /// A failure with this exit code.
     pub(crate) fn with_message(self, message: impl fmt::Display) -> Failure {
         Failure { exit: self, error: anyhow::anyhow!("{message}") }

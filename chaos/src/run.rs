@@ -242,10 +242,11 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         let write = finish::kill_after_a_write(&mut execution.cluster, &endpoints, start)?;
         execution.keep(vec![write], &mut artifacts)?;
     }
-    let reads = if let Some(programs) = &options.programs {
-        let reads = programs.read_all(&execution.ops, CONVERGE_MAX, &mut found);
+    let last_calls = if let Some(programs) = &options.programs {
+        let mut calls = programs.read_all(&execution.ops, CONVERGE_MAX, &mut found);
+        calls.extend(programs.write_one(&execution.ops, CONVERGE_MAX, &mut found));
         found.0.extend(programs.problem().map(|why| (Exit::Inconclusive, why)));
-        reads
+        calls
     } else {
         finish::finish(
             &mut execution.cluster,
@@ -256,7 +257,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
             &mut found,
         )?
     };
-    execution.keep(reads, &mut artifacts)?;
+    execution.keep(last_calls, &mut artifacts)?;
     artifacts.flush()?;
     let leaders = observer.stop();
     artifacts.lines("leaders.jsonl", &leaders).map_err(cannot)?;

@@ -166,3 +166,17 @@ fn a_browser_shows_the_wrong_answer_and_takes_no_value_for_markup() {
     assert!(dom.contains(r#"id="wrong">get "&lt;script&gt;" -&gt; "&lt;img src=a&gt;"<"#), "{dom}");
     assert_eq!((dom.matches("class=\"wrong\"").count(), dom.matches("<svg").count()), (1, 2));
 }
+
+#[test]
+fn a_run_that_has_failed_keeps_its_exit_code_though_its_history_is_linearizable() {
+    let dir = tests::unique::directory();
+    let op = r#"{"client":1,"op":"delete","key":"x","call_ns":1,"return_ns":2,"outcome":"ok"}"#;
+    std::fs::write(dir.path().join("history.jsonl"), format!("{op}\n")).expect("a file");
+    for (verdict, code) in [("passed", 0), ("violation", 1), ("late", 3), ("inconclusive", 4)] {
+        let result = format!(r#"{{"verdict":"{verdict}","reasons":[]}}"#);
+        std::fs::write(dir.path().join("result.json"), result).expect("a file");
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_chaos"));
+        command.arg("check").arg(dir.path());
+        tests::CommandOutput::run(command, b"").expect_code(code).expect_output(&["linearizable"]);
+    }
+}

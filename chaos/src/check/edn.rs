@@ -97,6 +97,11 @@ impl Reader {
             .pending
             .remove(&process)
             .ok_or_else(|| format!("process {process} has no :invoke before this"))?;
+        if !self.completes(event, &op.call) {
+            return Err(format!(
+                "the :f, key or written value differs from the :invoke of process {process}"
+            ));
+        }
         let op = match (kind, &op.call) {
             ("ok", Call::Get { .. }) => {
                 op.ok(self.now_ns, Answer::Value(bytes(self.operand(event)?.1)))
@@ -108,6 +113,25 @@ impl Reader {
             _ => return Err(":type must be :invoke, :ok, :fail or :info".into()),
         };
         self.history.push(op).map_err(|error| error.to_string())
+    }
+
+    /// Whether a completion is for this call. One that is not `:ok` may have nothing or a reason,
+    /// such as `:timed-out`, in place of its value.
+    fn completes(&self, event: &Edn<'_>, call: &Call) -> bool {
+        let function = match call {
+            Call::Get { .. } => "read",
+            Call::Cas { .. } => "cas",
+            _ => "write",
+        };
+        let is_reason = |value: &Edn<'_>| {
+            word(event, "type") != "ok" && matches!(value, Edn::Nil | Edn::Key(_))
+        };
+        word(event, "f") == function
+            && (self.call(event).is_ok_and(|completed| completed == *call)
+                || is_reason(field(event, "value"))
+                || self
+                    .operand(event)
+                    .is_ok_and(|(key, value)| call.key() == Some(&key[..]) && is_reason(value)))
     }
 
     /// The key and the value of an event.
@@ -183,4 +207,31 @@ fn text(value: &Edn<'_>) -> Option<String> {
 
 fn bytes(value: &Edn<'_>) -> Option<Vec<u8>> {
     text(value).map(String::into_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_completion_of_another_call_is_refused_with_its_line() {
+        for (completion, is_valid) in [
+            (":ok :f :write :value [1 2]", true),
+            (":info :f :write :value :timed-out", true),
+            (":fail :f :write :value [1 nil]", true),
+            (":ok :f :read :value [1 2]", false),
+            (":ok :f :write :value [3 2]", false),
+            (":ok :f :write :value [1 3]", false),
+            (":fail :f :write :value [1 3]", false),
+        ] {
+            let lines = [
+                "{:process 0 :type :invoke :f :read :value [1 nil]}",
+                "{:process 1 :type :invoke :f :write :value [1 2]}",
+                &format!("{{:process 1 :type {completion}}}"),
+            ];
+            let error = read(&lines.join("\n"), &mut Vec::new()).err();
+            assert_eq!(error.is_none(), is_valid, "{completion}: {error:?}");
+            assert!(error.is_none_or(|why| why.starts_with("line 3: the :f")), "{completion}");
+        }
+    }
 }

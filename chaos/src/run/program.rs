@@ -25,7 +25,7 @@ use crate::host::namespaces::NetNs;
 const GRACE: Duration = Duration::from_secs(5);
 /// The same for the first call of a client, when all programs start at once.
 const FIRST_GRACE: Duration = Duration::from_secs(30);
-/// The pause before a broken program is started again, or a final read is repeated.
+/// The pause before a broken program is started again, or a final call is repeated.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 const REPLY_LEN_MAX: usize = 1 << 20;
 /// The part of a wrong reply that a message quotes.
@@ -61,9 +61,8 @@ impl Programs {
     /// Reads every key of the history once more, at the nodes in turn. Gives up on a key after
     /// `limit`.
     pub(crate) fn read_all(&self, ops: &[Op], limit: Duration, found: &mut Findings) -> Vec<Op> {
-        let count = self.runner.deployment.nodes.len();
-        let mut clients: Vec<Program> = (0..count).map(|node| self.client(node)).collect();
-        let is_ok = |op: &Op| matches!(op.outcome, Outcome::Ok(_));
+        let mut clients = self.client_per_node();
+        let count = clients.len();
         let keys: BTreeSet<&[u8]> =
             ops.iter().filter(|op| is_ok(op)).flat_map(|op| op.call.keys()).collect();
         let mut reads = Vec::new();
@@ -88,6 +87,38 @@ impl Programs {
             }
         }
         reads
+    }
+
+    /// Writes a new key, at the nodes in turn, until that succeeds or `limit` has passed. The call
+    /// is of a kind that has succeeded before, since a client need not know the others.
+    pub(crate) fn write_one(&self, ops: &[Op], limit: Duration, found: &mut Findings) -> Vec<Op> {
+        let Some(earlier) = ops.iter().find(|op| is_ok(op) && !op.call.is_read()) else {
+            return Vec::new(); // the run is inconclusive
+        };
+        let (mut clients, deadline) = (self.client_per_node(), Instant::now() + limit);
+        let (count, mut writes) = (clients.len(), Vec::new());
+        loop {
+            let (key, value) = (format!("final-{}", writes.len()).into_bytes(), b"v".to_vec());
+            let call = match earlier.call {
+                Call::Append { .. } => Call::Append { key, value },
+                Call::Cas { .. } => Call::Cas { key, expect: None, value },
+                _ => Call::Put { key, value },
+            };
+            let client = &mut clients[writes.len() % count];
+            writes.push(client.perform("final", call));
+            if writes.last().is_some_and(is_ok) || client.process.is_none() {
+                return writes;
+            } else if Instant::now() > deadline {
+                found.0.push((Exit::Late, "all faults are healed, but no write succeeds".into()));
+                return writes;
+            }
+            // sleeps because nothing tells when the nodes take writes again
+            std::thread::sleep(RETRY_AFTER);
+        }
+    }
+
+    fn client_per_node(&self) -> Vec<Program> {
+        (0..self.runner.deployment.nodes.len()).map(|node| self.client(node)).collect()
     }
 
     /// The message for programs that broke the protocol, if any did.
@@ -181,6 +212,10 @@ impl Program {
         }
         Ok(line)
     }
+}
+
+fn is_ok(op: &Op) -> bool {
+    matches!(op.outcome, Outcome::Ok(_))
 }
 
 fn request(id: u64, call: &Call) -> Value {
