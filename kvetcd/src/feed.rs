@@ -36,6 +36,8 @@ pub(crate) struct Watcher {
     pub(crate) keys: RangeRead,
     /// Its owner has all its events up to this position.
     since: AtomicU64,
+    /// Whether its owner needs the values that changes have replaced.
+    pub(crate) prev_kv: bool,
     user: Arc<User>,
     due: UnboundedSender<Weak<Watcher>>,
     _memory: Share,
@@ -71,12 +73,14 @@ impl Watcher {
         id: i64,
         keys: RangeRead,
         since: u64,
+        prev_kv: bool,
         due: UnboundedSender<Weak<Watcher>>,
     ) -> Result<Arc<Watcher>> {
         let keys_len = keys.from.len() + keys.to.as_ref().map_or(0, Vec::len);
         let (_memory, user) = (user.memory.take(WATCHER_BYTES + keys_len)?, user.clone());
         user.gateway.metrics.watchers.inc();
-        let watcher = Arc::new(Watcher { id, keys, since: since.into(), user, due, _memory });
+        let watcher =
+            Arc::new(Watcher { id, keys, since: since.into(), prev_kv, user, due, _memory });
         watcher.wake();
         Ok(watcher)
     }
@@ -115,7 +119,9 @@ impl Watcher {
 
     /// The same without the feed, which does not know of compactions.
     pub(crate) async fn read_from_cluster(&self, end: u64) -> Result<Vec<KeyEvent>> {
-        let batch = patiently(|| Batch::read(&self.user, &self.keys, self.since(), 0)).await?;
+        let batch =
+            patiently(|| Batch::read(&self.user, &self.keys, self.since(), self.prev_kv, 0))
+                .await?;
         Ok(self.take(&batch, end))
     }
 
@@ -167,7 +173,7 @@ async fn follow(user: Arc<User>, feed: Arc<Mutex<Feed>>) {
     user.gateway.metrics.feeds.inc();
     while used.elapsed() < LINGER {
         let since = locked(&feed).position;
-        let Ok(batch) = patiently(|| Batch::read(&user, &keys, since, WAIT_MS)).await else {
+        let Ok(batch) = patiently(|| Batch::read(&user, &keys, since, true, WAIT_MS)).await else {
             break;
         };
         let mut feed = locked(&feed);
@@ -216,12 +222,18 @@ impl Feed {
 
 impl Batch {
     /// Reads one page, or as many as its first revision needs.
-    async fn read(user: &User, keys: &RangeRead, since: u64, wait_ms: u32) -> Result<Batch> {
+    async fn read(
+        user: &User,
+        keys: &RangeRead,
+        since: u64,
+        previous_values: bool,
+        wait_ms: u32,
+    ) -> Result<Batch> {
         let mut read = EventsRead {
             from: keys.from.clone(),
             to: keys.to.clone(),
             since: Some(Index(since)),
-            previous_values: true,
+            previous_values,
             wait_ms,
             ..EventsRead::default()
         };

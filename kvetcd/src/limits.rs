@@ -10,6 +10,9 @@ pub(crate) const MESSAGE_LEN_MAX: usize = 2 * REQUEST_LEN_MAX;
 pub(crate) const OPEN_MESSAGE_LEN_MAX: usize = 4 << 10;
 /// Items in a list of a transaction, less those of the lists around it. It is etcd's default.
 pub(crate) const TXN_OPS_MAX: usize = 128;
+/// Values in a request as JSON. Each takes up to 700 bytes when parsed. It is enough for the
+/// largest transaction with all its fields.
+pub(crate) const JSON_VALUES_MAX: usize = 16 * wire::limits::TXN_ITEMS_MAX;
 
 /// Connections, but no more than three quarters of the file descriptors. One address gets half.
 pub(crate) const CONNECTIONS_MAX: usize = 32_768;
@@ -41,3 +44,5 @@ pub(crate) const TOKENS_MAX: usize = 256;
 pub(crate) const TOKEN_CHECKS_MAX: usize = 16;
 /// The pause before each check. A node locks out an address with 200 wrong tokens in a second.
 pub(crate) const TOKEN_CHECK_PAUSE: Duration = Duration::from_millis(100);
+/// How often the cluster is asked whether the known tokens are still valid.
+pub(crate) const TOKEN_RECHECK: Duration = Duration::from_secs(2);

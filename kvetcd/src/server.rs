@@ -131,7 +131,12 @@ impl Server {
                 certificates.reload().await;
             }
         };
-        tokio::join!(self.gateway.poll_nodes(), self.gateway.poll_leader(), reload);
+        tokio::join!(
+            self.gateway.poll_nodes(),
+            self.gateway.poll_leader(),
+            self.users.poll_tokens(),
+            reload
+        );
     }
 
     /// Serves a connection until it ends. `None`: it was refused.

@@ -15,7 +15,7 @@ pub(crate) struct Pool {
     accounts: Mutex<HashMap<String, Weak<Account>>>,
 }
 
-/// A user, or the address of a client.
+/// A token, or the address of a client.
 pub(crate) struct Account {
     pool: Arc<Pool>,
     name: String,

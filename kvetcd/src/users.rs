@@ -10,13 +10,15 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clerk::{AccessToken, Answer, AsyncClerk, Op, RangePage, RangeRead, Request};
+use futures_util::future::join_all;
+use tokio::sync::watch;
 use wire::TokenHash;
 use wire::limits::TOKEN_LEN_MAX;
 
 use crate::errors::{Error, Result};
 use crate::feed::Feeds;
 use crate::gateway::Gateway;
-use crate::limits::{TOKEN_CHECK_PAUSE, TOKEN_CHECKS_MAX, TOKENS_MAX};
+use crate::limits::{TOKEN_CHECK_PAUSE, TOKEN_CHECKS_MAX, TOKEN_RECHECK, TOKENS_MAX};
 use crate::locked;
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::shares::{Account, Pool};
@@ -42,6 +44,7 @@ pub(crate) struct User {
     pub(crate) clerk: AsyncClerk,
     pub(crate) memory: Arc<Account>,
     pub(crate) feeds: Feeds,
+    is_revoked: watch::Sender<bool>,
 }
 
 pub(crate) struct Users {
@@ -60,7 +63,7 @@ impl Users {
     pub(crate) fn new(gateway: &Arc<Gateway>) -> anyhow::Result<Users> {
         let memory = Pool::new(gateway.options.max_buffer_bytes);
         Ok(Users {
-            own: User::new(gateway, String::new(), gateway.clerk.clone(), &memory),
+            own: User::new(gateway, String::new(), gateway.clerk.clone(), memory.account("")),
             memory,
             settings: clerk::Options { token_file: None, ..gateway.options.clerk()? },
             known: Mutex::default(),
@@ -123,6 +126,25 @@ impl Users {
         Ok(known.entry(hash).or_insert((user, Instant::now())).0.clone())
     }
 
+    /// Forgets the tokens that the cluster revokes, and ends their streams.
+    pub(crate) async fn poll_tokens(&self) {
+        loop {
+            tokio::time::sleep(TOKEN_RECHECK).await;
+            let checks: Vec<_> = locked(&self.known)
+                .iter()
+                .map(|(hash, (user, _))| self.recheck(*hash, user.clone()))
+                .collect();
+            join_all(checks).await;
+        }
+    }
+
+    async fn recheck(&self, hash: TokenHash, user: Arc<User>) {
+        if matches!(user.identity().await, Ok((None, _)) | Err(Error::InvalidToken)) {
+            locked(&self.known).remove(&hash);
+            user.is_revoked.send_replace(true);
+        }
+    }
+
     async fn connect(&self, token: AccessToken) -> Result<Arc<User>> {
         let gateway = &self.own.gateway;
         if !self.own.are_users_enforced().await? {
@@ -131,13 +153,15 @@ impl Users {
         if !(1..=TOKEN_LEN_MAX).contains(&token.0.len()) {
             return Err(Error::InvalidToken);
         }
+        // By token, so that what a revoked one still holds does not count for its successor.
+        let memory = self.memory.account(format!("{:?}", token.hash()));
         let cluster_id = gateway.node.borrow().as_ref().map(|node| node.cluster_id);
         let settings = clerk::Options { token: Some(token), cluster_id, ..self.settings.clone() };
         let (clerk, start) = (AsyncClerk::new(gateway.addresses(), settings)?, Instant::now());
         loop {
             match clerk.submit(Request::WhoAmI, TOKEN_CHECK_MAX).await.map_err(Error::from) {
                 Ok(Answer::Caller { user: Some(user), .. }) => {
-                    return Ok(User::new(gateway, user.name, clerk, &self.memory));
+                    return Ok(User::new(gateway, user.name, clerk, memory));
                 }
                 Ok(_) => return Err(Error::InvalidToken),
                 Err(Error::NoLeader) if start.elapsed() < gateway.options.timeout => {}
@@ -164,9 +188,20 @@ impl Users {
 }
 
 impl User {
-    fn new(gateway: &Arc<Gateway>, name: String, clerk: AsyncClerk, pool: &Arc<Pool>) -> Arc<User> {
-        let (gateway, memory) = (gateway.clone(), pool.account(&name));
-        Arc::new(User { gateway, name, clerk, memory, feeds: Feeds::default() })
+    fn new(
+        gateway: &Arc<Gateway>,
+        name: String,
+        clerk: AsyncClerk,
+        memory: Arc<Account>,
+    ) -> Arc<User> {
+        let (gateway, is_revoked) = (gateway.clone(), watch::Sender::new(false));
+        Arc::new(User { gateway, name, clerk, memory, feeds: Feeds::default(), is_revoked })
+    }
+
+    /// Waits until its token is known to be revoked.
+    pub(crate) async fn revoked(&self) {
+        let mut is_revoked = self.is_revoked.subscribe();
+        let _ = is_revoked.wait_for(|is| *is).await; // `self` has the sender
     }
 
     /// A caller without credentials is told that it needs some.

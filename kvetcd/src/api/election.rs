@@ -62,25 +62,29 @@ async fn stand(
     let mod_revision = revision_of(&put.header);
     let rev = put.prev_kv.map_or(mod_revision, |earlier| earlier.create_revision);
     let own = LeaderKey { name, key: key.clone(), rev, lease };
-    // A key from an earlier call may hold the lock. Then it stays, whatever happens to this call.
-    let mut may_hold = rev < mod_revision;
+    let mut still_behind = None;
     let result = tokio::select! {
-        result = wait_for_turn(user, &own, &mut may_hold) => result,
+        result = wait_for_turn(user, &own, &mut still_behind) => result,
         () = hangup => Err(Error::TimedOut),
     };
-    if result.is_err() && !may_hold {
-        // It also stays if a later call has written it again.
+    // An earlier call with this key may win at any time, unless a key ahead of it still exists.
+    let is_repeated = rev < mod_revision;
+    if result.is_err() && (!is_repeated || still_behind.is_some()) {
+        // The key also stays if a later call has written it again.
         let target = CompareTarget::Mod as i32;
         let unchanged = Compare { target, key: key.clone(), mod_revision, ..Compare::default() };
-        only_if(user, unchanged, deletion(key).into()).await.map_err(|_| Error::TimedOut)?;
+        let mut compare = vec![unchanged];
+        compare.extend(still_behind.filter(|_| is_repeated));
+        only_if(user, compare, deletion(key).into()).await.map_err(|_| Error::TimedOut)?;
     }
     Ok(CampaignResponse { header: result?, leader: Some(own) })
 }
 
+/// Keeps in `still_behind` a compare that holds while the key ahead exists.
 async fn wait_for_turn(
     user: &Arc<User>,
     own: &LeaderKey,
-    may_hold: &mut bool,
+    still_behind: &mut Option<Compare>,
 ) -> Result<Option<ResponseHeader>> {
     let up_to_own =
         || RangeRequest { max_create_revision: own.rev, keys_only: true, ..candidates(&own.name) };
@@ -90,10 +94,11 @@ async fn wait_for_turn(
         let ahead = match kvs.iter().position(|kv| kv.key == own.key) {
             None => return Err(failure("mutex: session is expired")),
             Some(0) => return Ok(header),
-            Some(place) => RangeRead::key(&kvs[place - 1].key),
+            Some(place) => &kvs[place - 1],
         };
+        *still_behind = Some(created_at(&ahead.key, ahead.create_revision));
+        let ahead = RangeRead::key(&ahead.key);
         drop(kvs);
-        *may_hold = false;
         match Changes::new(user, ahead, revision_of(&header))?.next().await {
             Ok(_) | Err(Error::Compacted(_)) => {}
             Err(error) => return Err(error),
@@ -104,13 +109,13 @@ async fn wait_for_turn(
 pub(crate) async fn proclaim(user: &User, request: ProclaimRequest) -> Result<HeaderResponse> {
     let (stands, LeaderKey { key, lease, .. }) = still_stands(request.leader)?;
     let put = PutRequest { key, value: request.value, lease, ..PutRequest::default() };
-    let TxnResponse { header, succeeded, .. } = only_if(user, stands, put.into()).await?;
+    let TxnResponse { header, succeeded, .. } = only_if(user, vec![stands], put.into()).await?;
     if succeeded { Ok(HeaderResponse { header }) } else { Err(failure("election: not leader")) }
 }
 
 pub(crate) async fn resign(user: &User, request: ResignRequest) -> Result<HeaderResponse> {
     let (stands, LeaderKey { key, .. }) = still_stands(request.leader)?;
-    Ok(HeaderResponse { header: only_if(user, stands, deletion(key).into()).await?.header })
+    Ok(HeaderResponse { header: only_if(user, vec![stands], deletion(key).into()).await?.header })
 }
 
 pub(crate) async fn leader(user: &User, request: LeaderRequest) -> Result<LeaderResponse> {
@@ -178,7 +183,7 @@ struct Changes {
 impl Changes {
     fn new(user: &Arc<User>, keys: RangeRead, since: i64) -> Result<Changes> {
         let (due, woken) = mpsc::unbounded_channel();
-        let watcher = Watcher::new(user, 0, keys, since.cast_unsigned(), due)?;
+        let watcher = Watcher::new(user, 0, keys, since.cast_unsigned(), false, due)?;
         Ok(Changes { watcher, woken, revisions: VecDeque::new() })
     }
 
@@ -208,12 +213,16 @@ fn candidates(name: &[u8]) -> RangeRequest {
 
 fn still_stands(leader: Option<LeaderKey>) -> Result<(Compare, LeaderKey)> {
     let leader = leader.ok_or_else(|| failure("\"leader\" field must be provided"))?;
-    let (target, key) = (CompareTarget::Create as i32, leader.key.clone());
-    Ok((Compare { target, key, create_revision: leader.rev, ..Compare::default() }, leader))
+    Ok((created_at(&leader.key, leader.rev), leader))
 }
 
-async fn only_if(user: &User, compare: Compare, op: RequestOp) -> Result<TxnResponse> {
-    txn::txn(user, TxnRequest { compare: vec![compare], success: vec![op], failure: vec![] }).await
+fn created_at(key: &[u8], create_revision: i64) -> Compare {
+    let target = CompareTarget::Create as i32;
+    Compare { target, key: key.to_vec(), create_revision, ..Compare::default() }
+}
+
+async fn only_if(user: &User, compare: Vec<Compare>, op: RequestOp) -> Result<TxnResponse> {
+    txn::txn(user, TxnRequest { compare, success: vec![op], failure: vec![] }).await
 }
 
 fn deletion(key: Vec<u8>) -> DeleteRangeRequest {

@@ -37,9 +37,10 @@ struct Stream {
 struct Watch {
     watcher: Arc<Watcher>,
     start_revision: u64,
+    /// All its events up to this revision were sent. The watcher may have read further.
+    sent: u64,
     wants_puts: bool,
     wants_deletes: bool,
-    prev_kv: bool,
     fragment: bool,
     progress_notify: bool,
     /// It has had no event in this interval.
@@ -89,11 +90,14 @@ impl Stream {
 
     /// Frees the watchers at once, and tells the client whenever it reads.
     async fn end(mut self, error: Error) {
-        let ids: Vec<i64> = std::mem::take(&mut self.watches).into_keys().collect();
+        let ended: Vec<(i64, u64)> = std::mem::take(&mut self.watches)
+            .into_iter()
+            .map(|(id, watch)| (id, watch.sent))
+            .collect();
         if error == stalled() {
             self.user.gateway.metrics.stalled.inc();
-            for id in ids {
-                let response = self.canceled(id, STALLED.into());
+            for (id, sent) in ended {
+                let response = self.canceled(id, sent, STALLED.into());
                 let _ = self.responses.send(Ok((response, self.user.memory.charge(0)))).await;
             }
         }
@@ -107,7 +111,8 @@ impl Stream {
         if let Some(cancel) = request.cancel_request
             && self.watches.remove(&cancel.watch_id).is_some()
         {
-            return self.send(self.canceled(cancel.watch_id, String::new())).await;
+            let revision = self.user.gateway.revision();
+            return self.send(self.canceled(cancel.watch_id, revision, String::new())).await;
         }
         if request.progress_request.is_some() {
             let ids: Vec<i64> = self.watches.keys().copied().collect();
@@ -123,7 +128,8 @@ impl Stream {
         let (watch, revision) = match self.new_watch(request).await {
             Ok(created) => created,
             Err(error) => {
-                let refusal = self.canceled(NO_ID, self.reason(error));
+                let refusal =
+                    self.canceled(NO_ID, self.user.gateway.revision(), self.reason(error));
                 return self.send(WatchResponse { created: true, ..refusal }).await;
             }
         };
@@ -160,11 +166,11 @@ impl Stream {
         }
         let since = known.max(start_revision - 1);
         let watch = Watch {
-            watcher: Watcher::new(&self.user, id, keys, since, self.due.clone())?,
+            watcher: Watcher::new(&self.user, id, keys, since, request.prev_kv, self.due.clone())?,
             start_revision,
+            sent: now.revision.0.min(start_revision - 1),
             wants_puts: !request.filters.contains(&(Filter::NoPut as i32)),
             wants_deletes: !request.filters.contains(&(Filter::NoDelete as i32)),
-            prev_kv: request.prev_kv,
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             is_idle: true,
@@ -198,17 +204,21 @@ impl Stream {
             len += event.encoded_len();
             response.events.push(event);
         }
-        self.send(response).await
+        self.send(response).await?;
+        self.watches.entry(id).and_modify(|watch| watch.sent = revision);
+        Ok(())
     }
 
+    /// A cancel is final. So an error that may pass ends the stream instead: the client resumes.
     async fn cancel(&mut self, id: i64, error: Error) -> Result<()> {
-        self.watches.remove(&id);
+        let Some(sent) = self.watches.remove(&id).map(|watch| watch.sent) else { return Ok(()) };
         let response = match error {
+            Error::TooManyRequests | Error::TimedOut => return Err(Error::TimedOut),
             Error::Compacted(oldest) => {
                 let compact_revision = oldest.cast_signed() + 1;
                 WatchResponse { compact_revision, canceled: true, ..self.response(id, 0) }
             }
-            error => self.canceled(id, self.reason(error)),
+            error => self.canceled(id, sent, self.reason(error)),
         };
         self.send(response).await
     }
@@ -257,8 +267,7 @@ impl Stream {
         WatchResponse { header: self.user.gateway.header(revision), watch_id, ..Default::default() }
     }
 
-    fn canceled(&self, id: i64, cancel_reason: String) -> WatchResponse {
-        let revision = self.user.gateway.revision();
+    fn canceled(&self, id: i64, revision: u64, cancel_reason: String) -> WatchResponse {
         WatchResponse { canceled: true, cancel_reason, ..self.response(id, revision) }
     }
 
@@ -292,7 +301,7 @@ impl Watch {
                 (self.wants_deletes, EventKind::Delete, kv)
             }
         };
-        let prev_kv = event.previous.filter(|_| self.prev_kv).map(KeyValue::from);
+        let prev_kv = event.previous.filter(|_| self.watcher.prev_kv).map(KeyValue::from);
         is_wanted.then_some(Event { kind: kind as i32, kv: Some(kv), prev_kv })
     }
 }

@@ -157,6 +157,8 @@ fn separate(out: &mut String) {
 /// arrive.
 #[derive(Default)]
 pub(crate) struct Splitter {
+    /// The count of `{`, `[` and `,` outside strings. One of them precedes each inner value.
+    pub(crate) values: usize,
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
@@ -169,7 +171,11 @@ impl Splitter {
             _ if self.is_escaped => self.is_escaped = false,
             b'"' => self.is_in_string = !self.is_in_string,
             _ if self.is_in_string => self.is_escaped = byte == b'\\',
-            b'{' => self.depth += 1,
+            b'[' | b',' => self.values += 1,
+            b'{' => {
+                self.values += 1;
+                self.depth += 1;
+            }
             b'}' => {
                 self.depth = self.depth.saturating_sub(1);
                 return self.depth == 0;

@@ -8,20 +8,22 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::StatusCode;
 use hyper::body::{Bytes, Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use serde_json::json;
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, EncodeBody};
 use tonic::{Code, Status, Streaming};
 use tonic_prost::{ProstDecoder, ProstEncoder};
+use wire::limits::TXN_ITEMS_MAX;
 
 use crate::api::Messages;
 use crate::errors::{Error, Result};
-use crate::gateway::Gateway;
-use crate::limits::{CALL_BYTES, REQUEST_LEN_MAX};
+use crate::limits::{CALL_BYTES, JSON_VALUES_MAX, REQUEST_LEN_MAX};
 use crate::locked;
 use crate::messages::Json;
 use crate::messages::json::Splitter;
 use crate::shares::{Account, Share};
+use crate::users::User;
 
 pub(super) type Response = hyper::Response<Body>;
 
@@ -32,8 +34,10 @@ pub(super) const GRPC: &str = "application/grpc";
 pub(super) const JSON: &str = "application/json";
 
 pub(super) struct Exchange {
-    pub(super) gateway: Arc<Gateway>,
+    pub(super) user: Arc<User>,
     pub(super) is_grpc: bool,
+    /// Only a transaction has lists of messages.
+    pub(super) is_txn: bool,
     /// The client wants an error instead of a silent stream while there is no leader.
     pub(super) needs_leader: bool,
     pub(super) memory: Arc<Account>,
@@ -62,8 +66,15 @@ impl Exchange {
             }
             Ok((bytes, memory))
         };
-        let whole = tokio::time::timeout(self.gateway.options.client_timeout, whole).await;
+        let whole = tokio::time::timeout(self.user.gateway.options.client_timeout, whole).await;
         let (bytes, memory) = whole.map_err(|_| Error::TimedOut)??;
+        // A frame of gRPC begins with 0 for no compression, and its length.
+        if self.is_grpc
+            && self.is_txn
+            && let [0, _, _, _, _, message @ ..] = &bytes[..]
+        {
+            check_txn_items(message)?;
+        }
         let request = self.decode::<Q>(stream::iter([Ok(bytes.into())]).boxed()).try_next().await?;
         let request = request.unwrap_or_default();
         if request.encoded_len() > REQUEST_LEN_MAX {
@@ -101,16 +112,17 @@ impl Exchange {
             Ok(chunk)
         });
         let requests = self.decode(chunks.boxed()).inspect(move |_| *locked(&pending) = 0);
-        let (gateway, needs_leader) = (self.gateway.clone(), self.needs_leader);
-        let running = Some((handle(requests.boxed()), gateway));
+        let (user, needs_leader) = (self.user.clone(), self.needs_leader);
+        let running = Some((handle(requests.boxed()), user));
         let responses = stream::unfold(running, move |running| async move {
-            let (mut responses, gateway) = running?;
+            let (mut responses, user) = running?;
             let next = tokio::select! {
                 biased;
-                error = gateway.interruption(needs_leader) => Err(error),
+                error = user.gateway.interruption(needs_leader) => Err(error),
+                () = user.revoked() => Err(Error::InvalidToken),
                 next = responses.next() => next?,
             };
-            let running = next.is_ok().then_some((responses, gateway));
+            let running = next.is_ok().then_some((responses, user));
             Some((next, running))
         });
         Ok(self.encode(responses.boxed(), call))
@@ -162,6 +174,36 @@ impl Exchange {
     }
 }
 
+/// Refuses an encoded transaction with too many items. One of two bytes takes 112 when decoded.
+fn check_txn_items(txn: &[u8]) -> Result<()> {
+    let malformed = |error: prost::DecodeError| Error::Other(Code::Internal, error.to_string());
+    // Each is a `TxnRequest`, or else a `RequestOp`.
+    let (mut messages, mut count) = (vec![(txn, true)], 0);
+    while let Some((mut rest, is_txn)) = messages.pop() {
+        while !rest.is_empty() {
+            let (tag, kind) = decode_key(&mut rest).map_err(malformed)?;
+            let start = rest;
+            skip_field(kind, tag, &mut rest, DecodeContext::default()).map_err(malformed)?;
+            match (is_txn, tag, kind) {
+                (true, 1, _) => {}
+                (true, 2 | 3, WireType::LengthDelimited)
+                | (false, 4, WireType::LengthDelimited) => {
+                    let mut inner = &start[..start.len() - rest.len()];
+                    prost::decode_length_delimiter(&mut inner).map_err(malformed)?;
+                    messages.push((inner, !is_txn));
+                }
+                _ => continue,
+            }
+            count += 1;
+            // A nested transaction has counted twice.
+            if count > 2 * TXN_ITEMS_MAX {
+                return Err(Error::TooManyOps);
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Most messages are short.
 fn buffers() -> BufferSettings {
     BufferSettings::new(512, CALL_BYTES)
@@ -181,7 +223,7 @@ fn objects(chunks: Messages<Bytes>, len_max: usize) -> Messages<Vec<u8>> {
         loop {
             let end = rest.iter().position(|byte| splitter.is_end(*byte));
             text.extend_from_slice(&rest.split_to(end.map_or(rest.len(), |end| end + 1)));
-            if text.len() > len_max {
+            if text.len() > len_max || splitter.values > JSON_VALUES_MAX {
                 return Err(Error::TooLarge);
             }
             match if end.is_none() { chunks.try_next().await? } else { None } {
@@ -268,4 +310,23 @@ fn with_type(content_type: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Error, TXN_ITEMS_MAX, check_txn_items};
+    use crate::messages::{Compare, RequestOp, TxnRequest};
+
+    #[test]
+    fn nested_items_are_counted_without_decoding_them() {
+        let check = |count: usize| {
+            let inner =
+                TxnRequest { compare: vec![Compare::default(); count], ..Default::default() };
+            let op = RequestOp { request_txn: Some(Box::new(inner)), ..Default::default() };
+            let outer = TxnRequest { failure: vec![op], ..Default::default() };
+            check_txn_items(&prost::Message::encode_to_vec(&outer))
+        };
+        assert_eq!(check(TXN_ITEMS_MAX), Ok(()));
+        assert_eq!(check(2 * TXN_ITEMS_MAX), Err(Error::TooManyOps));
+    }
 }

@@ -150,7 +150,8 @@ async fn call(
         return Err(Error::NoLeader);
     }
     let (user, is_grpc) = (&user, is_grpc(head));
-    let call = Exchange { gateway: gateway.clone(), is_grpc, needs_leader, memory, len_max };
+    let is_txn = matches!(method, M::Txn);
+    let call = Exchange { user: user.clone(), is_grpc, is_txn, needs_leader, memory, len_max };
     // Boxed, so that each call needs only the memory of its own method.
     let response = match method {
         M::Range => call.unary(body, |request| range::range(user, request)).boxed(),

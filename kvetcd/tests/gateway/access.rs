@@ -11,6 +11,7 @@ use crate::server::{Server, start};
 
 const DENIED: &str = "7 etcdserver: permission denied";
 const NO_USER: &str = "3 etcdserver: user name is empty";
+const INVALID: &str = "16 etcdserver: invalid auth token";
 const FAILED: &str = "3 etcdserver: authentication failed, invalid user ID or password";
 
 /// `app` may write under `app/`, and `admin` may do everything.
@@ -50,10 +51,7 @@ fn roles_hold_at_every_gateway_and_end_with_their_user() {
     assert_eq!(gateway.get("app/k").unwrap_err(), NO_USER);
     assert_eq!(log_in(&gateway, "app", "guessed").err().unwrap(), FAILED);
     assert_eq!(log_in(&gateway, "admin", &token(&cluster, "app")).err().unwrap(), FAILED);
-    assert_eq!(
-        gateway.with("Token: guessed").get("k").unwrap_err(),
-        "16 etcdserver: invalid auth token"
-    );
+    assert_eq!(gateway.with("Token: guessed").get("k").unwrap_err(), INVALID);
 
     let _of_all_keys = admin.watch(json!({"key": "secret"}));
     let lease = admin.call("lease/grant", json!({"TTL": 1000})).unwrap();
@@ -74,10 +72,16 @@ fn roles_hold_at_every_gateway_and_end_with_their_user() {
     let (other, mut stream) = (Server::gateway(&cluster, ""), app.watch(json!({"key": "app/k"})));
     other.with(app.fields.trim()).put("app/k", "v").unwrap();
     assert_eq!(stream.events().len(), 1);
+    let mut empty = app.watch(json!({"key": "app/other"}));
+    empty.send(json!({"cancel_request": {}})).next().unwrap();
     run(&cluster, "kvcli --token-file admin.token user remove app");
     admin.put("app/k", "later").unwrap();
-    assert_eq!(stream.next().unwrap()["canceled"], true);
-    assert!(app.get("app/k").is_err());
+    match stream.next() {
+        Ok(response) => assert_eq!(response["canceled"], true),
+        Err(error) => assert_eq!(error, INVALID),
+    }
+    assert_eq!(empty.next().unwrap_err(), INVALID);
+    assert_eq!(app.get("app/k").unwrap_err(), INVALID);
     assert_eq!(log_in(&gateway, "app", &token(&cluster, "app")).err().unwrap(), FAILED);
 }
 

@@ -43,6 +43,7 @@ fn bad_requests_get_an_error_that_says_why_and_change_nothing() {
     let (_cluster, gateway) = start("");
     let before = gateway.put("k", "v").unwrap();
     let many = format!(r#"{{"success": [{}{{}}]}}"#, "{},".repeat(128));
+    let wide = format!(r#"{{"other": [{}0]}}"#, "0,".repeat(33_000));
     let deep = r#"{"success": [{"request_txn": "#.repeat(1000);
     for (path, body, error) in [
         ("kv/put", "{", "3 kvetcd: bad JSON"),
@@ -53,6 +54,7 @@ fn bad_requests_get_an_error_that_says_why_and_change_nothing() {
         ("kv/range", r#"{"key": "aw", "sortOrder": 7}"#, "3 etcdserver: invalid sort option"),
         ("kv/txn", r#"{"compare": [{"target": "X"}]}"#, "3 kvetcd: compare: target: expected one"),
         ("kv/txn", &many, "3 etcdserver: too many operations in txn request"),
+        ("kv/put", &wide, "3 etcdserver: request is too large"),
         ("kv/txn", &deep, "3 kvetcd: bad JSON"),
         ("lease/grant", r#"{"TTL": "9000000001"}"#, "11 etcdserver: too large lease TTL"),
         ("lease/grant", r#"{"ID": -9223372036854775807}"#, "3 kvetcd: this lease ID is reserved"),

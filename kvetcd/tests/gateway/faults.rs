@@ -83,3 +83,27 @@ fn sigterm_ends_streams_with_an_error_after_which_clients_resume() {
     drop(stream);
     assert!(gateway.process.wait().unwrap().success());
 }
+
+#[test]
+fn a_repeated_lock_that_is_abandoned_leaves_the_key_of_the_call_that_has_won() {
+    let (cluster, one) = start("");
+    let other = Server::gateway(&cluster, "");
+    let [holder, waiter] = [1, 2].map(|id| {
+        one.call("lease/grant", json!({"ID": id, "TTL": 1000})).unwrap();
+        json!({"name": "ZQ==", "lease": id})
+    });
+    one.call("lock/lock", holder).unwrap();
+    let [mut first, repeated] = [&one, &other].map(|gateway| {
+        let call = gateway.begin("lock/lock", waiter.clone());
+        gateway.wait_for_metric("watchers", 1);
+        call
+    });
+    tests::process::signal(&other.process, Signal::SIGSTOP);
+    one.call("lock/unlock", json!({"key": "e/1"})).unwrap();
+    assert_eq!(first.next().unwrap()["key"], "e/2");
+    drop(repeated);
+    tests::process::signal(&other.process, Signal::SIGCONT);
+    other.wait_for_metric("watchers", 0);
+    other.put("after the withdrawal", "").unwrap();
+    assert_eq!(one.call("kv/range", json!({"key": "e/2"})).unwrap()["count"], 1);
+}

@@ -98,7 +98,28 @@ fn a_watcher_that_does_not_read_is_cancelled_and_takes_little_memory() {
     gateway.wait_for_metric("stalled_streams_total", 1);
     assert_eq!(gateway.metric("watchers"), 0);
     assert!(gateway.metric("buffer_bytes") < 8 << 20);
-    let cancel =
-        std::iter::repeat_with(|| stream.next().unwrap()).find(|one| one["canceled"] == true);
-    assert!(cancel.unwrap()["cancel_reason"].to_string().contains("did not read"));
+    let mut sent = 0;
+    let cancel = loop {
+        let response = stream.next().unwrap();
+        if response["canceled"] == true {
+            break response;
+        }
+        sent = revision(&response);
+    };
+    assert_eq!(revision(&cancel), sent);
+    assert!(cancel["cancel_reason"].to_string().contains("did not read"));
+}
+
+#[test]
+fn old_values_without_room_end_only_the_stream_that_wants_them_and_cancel_nothing() {
+    let (cluster, gateway) = start("--max-buffer-bytes 16MiB");
+    let clerk = cluster.clerk();
+    for number in 0..36 {
+        clerk.put(format!("k{number}"), vec![b'v'; 256 << 10]).unwrap();
+    }
+    let deleted = gateway.call("kv/deleterange", json!({"key": "k", "range_end": "l"})).unwrap();
+    let mut create = json!({"key": "k", "range_end": "l", "start_revision": revision(&deleted)});
+    assert_eq!(gateway.watch(create.clone()).events().len(), 36);
+    create["prev_kv"] = true.into();
+    assert_eq!(gateway.watch(create).next().unwrap_err(), "14 etcdserver: request timed out");
 }
