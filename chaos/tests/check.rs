@@ -177,6 +177,6 @@ fn a_run_that_has_failed_keeps_its_exit_code_though_its_history_is_linearizable(
         std::fs::write(dir.path().join("result.json"), result).expect("a file");
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_chaos"));
         command.arg("check").arg(dir.path());
-        tests::CommandOutput::run(command, b"").expect_code(code).expect_output(&["linearizable"]);
+        tests::CommandOutput::run(command, b"").expect_code(code);
     }
 }

@@ -38,7 +38,7 @@ const UNSETTLED_MAX: usize = 512;
 /// Clones are cheap. They share one background thread and its connections, on which the calls of
 /// all threads are pipelined.
 ///
-/// A key has 1 byte to 64 KiB, and a value at most 1 MiB.
+/// A key has 1 byte to 64 KiB, and a value at most 1.5 MiB.
 ///
 /// ```no_run
 /// let clerk = clerk::Clerk::new(["127.0.0.1:7117"], Default::default())?;
@@ -263,7 +263,7 @@ operations! {
     /// Appends `value` to the value of `key`. A missing key counts as empty.
     ///
     /// # Errors
-    /// [`ClerkError::Rejected`] if the value would become longer than 1 MiB.
+    /// [`ClerkError::Rejected`] if the value would become longer than 1.5 MiB.
     async fn append(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Stored {
         self.write(Op::Append { key: key.as_ref(), value: value.as_ref() }).await.map(Stored::of)
     }

@@ -127,7 +127,7 @@ fn run_range(node_count: usize, seeds: u64) {
     // seeds may fall far below that, so more are run if necessary.
     let total = |effect| sum(&reports, |r| r.effects[effect]);
     let (mut cuts, mut lost) = (total(Effect::PowerLost), total(Effect::LostSector));
-    let mut more = (first + seeds..first + 4 * seeds).map(run_seed);
+    let mut more = (first + seeds..first + 8 * seeds).map(run_seed);
     while 20 * lost < cuts {
         let report = more.next().unwrap_or_else(|| {
             panic!("inconclusive: {cuts} power cuts have taken back {lost} sectors")
@@ -136,9 +136,12 @@ fn run_range(node_count: usize, seeds: u64) {
         lost += report.effects[Effect::LostSector];
     }
     println!("{cuts} power cuts, {lost} sectors lost");
-    let missing: Vec<&str> =
-        reached.missing().filter(|path| OFTEN_REACHED.contains(path)).collect();
-    assert!(missing.is_empty(), "inconclusive: never reached: {missing:?}");
+    // Some of these paths follow rare events.
+    let is_often = |path: &&str| OFTEN_REACHED.contains(path);
+    while let Some(path) = Vec::from_iter(reached.missing().filter(is_often)).pop() {
+        let report = more.next().unwrap_or_else(|| panic!("inconclusive: never reached: {path}"));
+        reached.add(&report.reached);
+    }
     assert!(OFTEN_REACHED.iter().all(|path| sim::RARE_PATHS.contains(path)), "a path that is none");
 }
 

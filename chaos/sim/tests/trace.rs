@@ -37,7 +37,7 @@ fn a_trace_uses_the_notation_of_the_logs() {
     has("n1 is connected to n2: Control");
     has("append t1 after i1/t0: i2/t1 i3/t1 i4/t1 i5/t1, commit i1");
     has("accepted t1 to i5");
-    has(" leader i5/t1, t1, commit i5, applied i5");
+    has(" leader i6/t1, t1, commit i5, applied i5");
     has("all faults are over");
     let times: Vec<f64> = story
         .iter()

@@ -5,8 +5,9 @@ use super::parameters::{MaxLog, SHORT};
 use super::stage::{Stage, broken};
 use crate::exit::Failure;
 
-/// The labs' limit for the snapshot of one short key.
-const SNAPSHOT_BYTES_MAX: u64 = 500;
+/// The labs' limit for the snapshot of one short key, and room for what turning off the history
+/// adds: the setting, and the session that has made it.
+const SNAPSHOT_BYTES_MAX: u64 = 500 + 108;
 
 /// A thousand writes, one after the other. The labs' time limit is tested in virtual time.
 pub(crate) fn sequence(conditional: bool, max_log: MaxLog, seed: u64) -> Result<String, Failure> {

@@ -87,7 +87,7 @@ mod tests {
     /// What another process finds: `free`, or `held by PID`.
     fn try_elsewhere(dir: &Path) -> String {
         let this = std::env::current_exe().expect("a running program has a file");
-        let test = "lock::tests::lock_in_another_process";
+        let test = "directory::lock::tests::lock_in_another_process";
         let output = Command::new(this)
             .args([test, "--exact", "--nocapture"])
             .env(DIR, dir)

@@ -178,9 +178,10 @@ impl Draw {
         for flag in ["keys_only", "count_only", "serializable"] {
             range[flag] = self.one_in(6).into();
         }
+        // The next revision cannot be mapped, and a transaction's own writes have it.
         for filter in ["min_mod", "max_mod", "min_create", "max_create"] {
             range[format!("{filter}_revision")] =
-                if self.one_in(8) { self.revision() } else { 0 }.into();
+                if self.one_in(8) { self.revision().min(self.now) } else { 0 }.into();
         }
         if self.one_in(2) {
             range["sort_order"] = self.pick(&["ASCEND", "DESCEND"]).into();

@@ -388,6 +388,7 @@ fn k_b2_one_key_makes_small_snapshots() {
     under_seeds(3, |seed| {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(LABS_MAX));
         let (clerk, began_ms) = (cluster.clerk(), cluster.now_ms());
+        cluster.done(clerk, wire::Op::History(wire::HistoryOp::SetBudget { bytes: 0 }).into());
         for _ in 0..200 {
             for value in ["0", "1"] {
                 put_by(&mut cluster, clerk, "x", value);

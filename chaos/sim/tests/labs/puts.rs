@@ -403,6 +403,7 @@ fn m_k15_one_key_makes_small_snapshots() {
     under_seeds(3, |seed| {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(LABS_MAX));
         let (clerk, mut version) = (cluster.clerk(), 0);
+        cluster.done(clerk, wire::Op::History(wire::HistoryOp::SetBudget { bytes: 0 }).into());
         for _ in 0..200 {
             for value in ["0", "1"] {
                 version = put(&mut cluster, clerk, "x", value, version);
