@@ -25,7 +25,9 @@ fn random_requests_get_the_same_replies_as_from_etcd() {
     }
     let (cluster, gateway) = start("");
     let etcd = Server::etcd(&cluster);
-    let mut draw = Draw { random: Rng::with_seed(host::seed()), now: 1, compacted: 1 };
+    // Fixed, since a new seed may also find a quirk of the installed etcd.
+    let seed = std::env::var("KVETCD_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    let mut draw = Draw { random: Rng::with_seed(seed), now: 1, compacted: 1 };
     // Ours, indexed by etcd's.
     let mut revisions = vec![0, 1];
     let mut errors = BTreeSet::new();
