@@ -139,7 +139,7 @@ fn a_scan_of_a_state_replaced_by_a_snapshot_is_lost_and_gets_no_page_of_another_
     fall_behind(
         &mut cluster,
         victim,
-        |cluster| cluster.pause(victim),
+        |cluster| cluster.cut_off(victim),
         |cluster| cluster.resume(victim),
     );
     // If the new state numbered its scans from 1 again, a new scan would get the number of the old
