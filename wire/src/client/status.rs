@@ -223,7 +223,7 @@ impl HistoryStatus {
         (256 + 2 * key.len() + replaced.len()) as u64
     }
 
-    /// This many of the latest bytes of a budget are kept, whoever has written them. A larger
+    /// The latest changes up to this part of a budget are always kept, for all users. A larger
     /// delete cannot be undone.
     pub fn spared_bytes(budget: u64) -> u64 {
         budget - budget / 4

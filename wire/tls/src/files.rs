@@ -243,7 +243,7 @@ impl Node {
         chain.iter().any(|der| self.loaded.trust.is_revoked(der))
     }
 
-    /// When its own certificate expires, in seconds since 1970, whoever accepts it.
+    /// When its own certificate expires, in seconds since 1970.
     pub fn expiry_s(&self) -> u64 {
         let own = self.loaded.own.as_ref().expect("a node has a certificate");
         u64::try_from(pem::parsed(&own.cert[0]).0.validity().not_after.timestamp()).unwrap_or(0)

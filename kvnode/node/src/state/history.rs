@@ -134,7 +134,7 @@ impl History {
         }
     }
 
-    /// This many of the latest bytes are kept, whoever has written them.
+    /// The latest changes up to this size are always kept, for all users.
     pub(crate) fn spared_bytes(&self) -> u64 {
         wire::HistoryStatus::spared_bytes(self.budget())
     }
