@@ -1,13 +1,6 @@
-//! Mutants: patches under `tests/mutants/` that break one rule each. The tests in the header of a
-//! patch must detect it: a check that cannot fail proves nothing.
-//!
-//! A patch begins with its header:
-//! ```text
-//! # rule: what it breaks, in one sentence; more such lines may follow
-//! # tier: script | unit | property | exhaustive | simulation | real
-//! # test: cargo test -p kvraft-raft --test suite NAME_PREFIX
-//! ```
-//! Tier and test may occur more than once: each of these tests must detect the mutant.
+//! Mutants: edits of the sources that break one rule each. The tests that a mutant names must
+//! detect it: a check that cannot fail proves nothing. `tests/mutants/` has one file per crate, and
+//! docs/testing/mutants.md describes the format.
 //!
 //! The work is done in one or two copies of the sources under `target/mutants/`, so that the tree
 //! itself is never changed. One copy takes the mutants from the front, the other from the back, so
@@ -20,12 +13,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
+use serde::Deserialize;
 
 use crate::workspace::{BUILD_AS_TESTS, temp_dir};
 
@@ -39,7 +33,7 @@ const DRAWS_MAX: u64 = 3;
 const SEEDS_BETWEEN_DRAWS: u64 = 100_000;
 /// The time limit of a build, seconds. The first one builds everything.
 const BUILD_S_MAX: u32 = 900;
-/// The time limit for the tests of one mutant, seconds. The tests in the headers are the cheapest
+/// The time limit for the tests of one mutant, seconds. A mutant names the cheapest
 /// ones that detect the mutant, so they are quick.
 const TEST_S_MAX: u32 = 600;
 /// The time limit for all needed tests of one program without a mutant, seconds.
@@ -47,17 +41,35 @@ const BASELINE_S_MAX: u32 = 1800;
 /// Fewer mutants do not pay for the first build of a second copy.
 const MUTANTS_FOR_TWO_COPIES: usize = 40;
 
-/// A patch and its header.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MutantsFile {
+    mutant: Vec<Mutant>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Mutant {
     name: String,
+    rule: String,
+    #[serde(rename = "tests")]
     catchers: Vec<Catcher>,
-    /// The files that it changes.
-    files: Vec<String>,
+    #[serde(rename = "edit")]
+    edits: Vec<Edit>,
+}
+
+/// Replaces a text that occurs exactly once in a file.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Edit {
+    file: String,
+    find: String,
+    replace: String,
 }
 
 /// A test that must detect a mutant.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(try_from = "String")]
 struct Catcher {
     tier: String,
     /// The arguments of `cargo` before the names of tests; they select one test program.
@@ -127,30 +139,17 @@ pub(crate) fn run(seed: u64, count: Option<u64>, names: &[String]) -> Result<()>
     Ok(())
 }
 
-/// Checks that every patch still applies. A run may take half an hour to reach one that does not,
+/// Applies mutants to the sources themselves, and leaves them there.
+pub(crate) fn apply(names: &[String]) -> Result<()> {
+    chosen(all()?, names)?.iter().try_for_each(|mutant| mutant.apply(&crate::root()))
+}
+
+/// Checks that every mutant still applies. A run may take half an hour to reach one that does not,
 /// or leave it out.
 pub(crate) fn check() -> Result<()> {
-    let root = crate::root();
-    let applies = |name: &String| {
-        crate::shell::output(
-            "git",
-            &[
-                "-C",
-                &root.to_string_lossy(),
-                "apply",
-                "--check",
-                &format!("tests/mutants/{name}.patch"),
-            ],
-        )
-        .is_some()
-    };
-    let stale: Vec<String> =
-        all()?.into_iter().map(|mutant| mutant.name).filter(|name| !applies(name)).collect();
-    ensure!(
-        stale.is_empty(),
-        "these patches in tests/mutants no longer apply:\n{}",
-        stale.join("\n")
-    );
+    let errors = all()?.into_iter().filter_map(|mutant| mutant.edited_files(&crate::root()).err());
+    let errors: Vec<String> = errors.map(|error| format!("{error:#}")).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Ok(())
 }
 
@@ -209,18 +208,18 @@ impl Tally {
 /// All mutants, in the order of their numbers.
 fn all() -> Result<Vec<Mutant>> {
     let dir = crate::root().join("tests/mutants");
-    let mut names = Vec::new();
+    let mut mutants = Vec::new();
     for entry in
         std::fs::read_dir(&dir).with_context(|| format!("cannot list {}", dir.display()))?
     {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        names.extend(name.strip_suffix(".patch").map(str::to_owned));
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "toml") {
+            let text = std::fs::read_to_string(&path)?;
+            mutants.extend(parse(&text).with_context(|| path.display().to_string())?);
+        }
     }
-    names.sort_unstable();
-    names
-        .iter()
-        .map(|name| parse(name, &crate::read(&format!("tests/mutants/{name}.patch"))?))
-        .collect()
+    mutants.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+    Ok(mutants)
 }
 
 /// The mutants whose names contain one of `names`; all, if there are no names.
@@ -238,55 +237,70 @@ fn chosen(mutants: Vec<Mutant>, names: &[String]) -> Result<Vec<Mutant>> {
     Ok(mutants)
 }
 
-fn parse(name: &str, text: &str) -> Result<Mutant> {
-    let (number, rest) = name.split_once('-').unwrap_or(("", name));
-    ensure!(
-        number.len() == 3 && number.bytes().all(|byte| byte.is_ascii_digit()) && !rest.is_empty(),
-        "{name}: not NNN-name.patch"
-    );
-    let fields = |field: &str| -> Vec<String> {
-        let header = text.lines().take_while(|line| line.starts_with('#'));
-        header
-            .filter_map(|line| line.strip_prefix("# ")?.strip_prefix(field)?.strip_prefix(": "))
-            .map(|value| value.trim().to_owned())
-            .collect()
-    };
-    ensure!(
-        fields("rule").iter().any(|rule| !rule.is_empty()),
-        "{name}: no line `# rule: ...` in its header"
-    );
-    let (tiers, tests) = (fields("tier"), fields("test"));
-    ensure!(
-        !tiers.is_empty() && tiers.len() == tests.len(),
-        "{name}: {} lines `# tier: ...`, {} `# test: ...`",
-        tiers.len(),
-        tests.len()
-    );
-    let catchers = tiers
-        .into_iter()
-        .zip(tests)
-        .map(|(tier, test)| catcher(tier, &test))
-        .collect::<Result<Vec<Catcher>>>();
-    let catchers = catchers.with_context(|| name.to_owned())?;
-    let files: Vec<String> =
-        text.lines().filter_map(|line| line.strip_prefix("+++ b/")).map(str::to_owned).collect();
-    ensure!(!files.is_empty(), "{name}: no line `+++ b/FILE`: it changes nothing");
-    // A mutant must not change the tests that have to detect it.
-    let is_test = |file: &&String| file.contains("tests/") || file.ends_with("tests.rs");
-    ensure!(!files.iter().any(|file| is_test(&file)), "{name}: it changes tests");
-    Ok(Mutant { name: name.to_owned(), catchers, files })
+fn parse(text: &str) -> Result<Vec<Mutant>> {
+    let mutants = toml::from_str::<MutantsFile>(text)?.mutant;
+    for Mutant { name, rule, catchers, edits } in &mutants {
+        let (number, rest) = name.split_once('-').unwrap_or(("", name));
+        let is_number = number.len() == 3 && number.bytes().all(|byte| byte.is_ascii_digit());
+        ensure!(is_number && !rest.is_empty(), "{name}: not NNN-name");
+        ensure!(
+            !rule.is_empty() && !catchers.is_empty() && !edits.is_empty(),
+            "{name}: it needs a rule, a test and an edit"
+        );
+        for Edit { file, find, replace } in edits {
+            ensure!(find != replace, "{name}: an edit changes nothing");
+            // A mutant must not change the tests that have to detect it.
+            let is_test = file.contains("tests/") || file.ends_with("tests.rs");
+            ensure!(!is_test, "{name}: it changes tests");
+        }
+    }
+    Ok(mutants)
 }
 
-fn catcher(tier: String, test: &str) -> Result<Catcher> {
-    ensure!(TIERS.contains(&tier.as_str()), "no such tier: {tier}");
-    let words: Vec<String> = test.split_whitespace().map(str::to_owned).collect();
-    let is_program = words.len() > 3
-        && words[..2] == ["cargo", "test"]
-        && words[words.len() - 2] != "-p"
-        && words[words.len() - 2] != "--test";
-    ensure!(is_program, "its test is not `cargo test PROGRAM NAME`: {test}");
-    let [program @ .., filter] = &words[1..] else { unreachable!("more than three words") };
-    Ok(Catcher { tier, program: program.to_vec(), filter: filter.clone() })
+impl Mutant {
+    fn apply(&self, root: &Path) -> Result<()> {
+        for (path, text) in self.edited_files(root)? {
+            std::fs::write(path, text)?;
+        }
+        Ok(())
+    }
+
+    /// The files under `root` that it changes, with their new contents.
+    fn edited_files(&self, root: &Path) -> Result<BTreeMap<PathBuf, String>> {
+        let mut files = BTreeMap::new();
+        for edit in &self.edits {
+            let path = root.join(&edit.file);
+            let stale = || format!("mutant {} no longer applies to {}", self.name, edit.file);
+            let text = files.remove(&path).map_or_else(|| std::fs::read_to_string(&path), Ok);
+            files.insert(path, edit.apply(&text.with_context(stale)?).with_context(stale)?);
+        }
+        Ok(files)
+    }
+}
+
+impl Edit {
+    fn apply(&self, text: &str) -> Result<String> {
+        let count = text.matches(&self.find).count();
+        ensure!(count == 1, "`{}` occurs {count} times", self.find);
+        Ok(text.replace(&self.find, &self.replace))
+    }
+}
+
+impl TryFrom<String> for Catcher {
+    type Error = anyhow::Error;
+
+    fn try_from(text: String) -> Result<Catcher> {
+        let (tier, test) = text.split_once(": ").context("a test is `TIER: COMMAND`")?;
+        ensure!(TIERS.contains(&tier), "no such tier: {tier}");
+        let words: Vec<String> = test.split_whitespace().map(str::to_owned).collect();
+        let is_program = words.len() > 3
+            && words[..2] == ["cargo", "test"]
+            && words[words.len() - 2] != "-p"
+            && words[words.len() - 2] != "--test";
+        ensure!(is_program, "its test is not `cargo test PROGRAM NAME`: {test}");
+        let [program @ .., filter] = &words[1..] else { unreachable!("more than three words") };
+        Ok(Catcher { tier: tier.to_owned(), program: program.to_vec(), filter: filter.clone() })
+    }
 }
 
 /// The directory of all copies.
@@ -432,42 +446,16 @@ impl Sandbox {
 
     /// Applies a mutant, runs `act`, and reverts it.
     fn with_mutant(&self, mutant: &Mutant, mut act: impl FnMut(&Sandbox)) -> Result<()> {
-        let read = |file: &String| {
-            std::fs::read(self.tree().join(file))
-                .with_context(|| format!("it no longer applies: {file}"))
-        };
-        let originals = mutant.files.iter().map(read).collect::<Result<Vec<Vec<u8>>>>()?;
-        let done = self.apply(mutant).and_then(|()| {
-            let unchanged = mutant
-                .files
-                .iter()
-                .zip(&originals)
-                .any(|(file, original)| read(file).is_ok_and(|now| now == *original));
-            ensure!(!unchanged, "it no longer applies: a file is as it was");
-            act(self);
-            Ok(())
-        });
+        let mut originals = Vec::new();
+        for path in mutant.edited_files(&self.tree())?.into_keys() {
+            originals.push((std::fs::read(&path)?, path));
+        }
+        let done = mutant.apply(&self.tree()).map(|()| act(self));
         // With the present time, so that cargo does not reuse the build of the mutant.
-        for (file, original) in mutant.files.iter().zip(&originals) {
-            std::fs::write(self.tree().join(file), original)?;
+        for (original, path) in originals {
+            std::fs::write(path, original)?;
         }
         done
-    }
-
-    fn apply(&self, mutant: &Mutant) -> Result<()> {
-        let patch = crate::root().join(format!("tests/mutants/{}.patch", mutant.name));
-        let mut git = Command::new("git");
-        git.args(["apply", "--whitespace=nowarn"]).arg(patch).current_dir(self.tree());
-        // The copy is inside the repository: there git would interpret the paths differently, and
-        // skip them without a message.
-        let output =
-            git.env("GIT_CEILING_DIRECTORIES", &self.dir).output().context("cannot run git")?;
-        ensure!(
-            output.status.success(),
-            "it no longer applies: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-        Ok(())
     }
 
     /// Builds, which must succeed, and runs the tests of these names.
@@ -618,17 +606,16 @@ fn judge_without(ran: &CommandOutput, filter: &str) -> Result<()> {
 mod tests {
     use super::*;
 
-    const PATCH: &str = "\
-# rule: an entry of an older term is never committed by counting
-# tier: script
-# test: cargo test -p kvraft-raft --test suite every_story
---- a/raft/src/replication.rs
-+++ b/raft/src/replication.rs
-@@ -1,3 +1,3 @@
- one
--two
-+three
-";
+    const MUTANT: &str = r#"
+[[mutant]]
+name = "001-one"
+rule = "an entry of an older term is never committed by counting"
+tests = ["script: cargo test -p kvraft-raft --test suite every_story"]
+[[mutant.edit]]
+file = "raft/src/replication.rs"
+find = 'right'
+replace = 'wrong'
+"#;
 
     fn ran(code: Option<i32>, stdout: &str) -> CommandOutput {
         CommandOutput {
@@ -646,44 +633,37 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_read() {
-        let mutant = parse("001-counts-older-terms", PATCH).expect("well-formed");
-        assert_eq!(mutant.files, ["raft/src/replication.rs"]);
-        let [Catcher { tier, program, filter }] = mutant.catchers.as_slice() else {
-            panic!("{:?}", mutant.catchers)
-        };
+    fn a_test_is_split_into_tier_program_and_filter() {
+        let Catcher { tier, program, filter } = &parse(MUTANT).unwrap()[0].catchers[0];
         assert_eq!(
             (tier.as_str(), program.join(" ").as_str(), filter.as_str()),
             ("script", "test -p kvraft-raft --test suite", "every_story")
         );
-        let two = PATCH.replace(
-            "--- a/",
-            "# tier: exhaustive\n# test: cargo test -p kvraft-raft --test explore figure_8\n--- a/",
-        );
-        let tiers: Vec<String> = parse("001-a", &two)
-            .expect("well-formed")
-            .catchers
-            .into_iter()
-            .map(|catcher| catcher.tier)
-            .collect();
-        assert_eq!(tiers, ["script", "exhaustive"]);
     }
 
     #[test]
-    fn an_incomplete_header_is_refused() {
-        for (name, from, to) in [
-            ("1-short", "", ""),
-            ("001", "", ""),
-            ("001-a", "# rule: an", "# an"),
-            ("001-a", "# tier: script", "# tier: luck"),
-            ("001-a", "# test: cargo test -p", "# test: make"),
-            ("001-a", "+++ b/", "+++ "),
-            ("001-a", "+++ b/raft/src/", "+++ b/raft/tests/suite/"),
-            ("001-a", "# test:", "--- test:"),
-            ("001-a", "# test:", "# tier: unit\n# test:"),
-            ("001-a", " every_story", ""),
+    fn an_edit_needs_exactly_one_match() {
+        let edit = &parse(MUTANT).unwrap()[0].edits[0];
+        assert_eq!(edit.apply("all right here").unwrap(), "all wrong here");
+        assert!(edit.apply("left").is_err());
+        assert!(edit.apply("right, right").is_err());
+    }
+
+    #[test]
+    fn an_incomplete_mutant_is_refused() {
+        for (from, to) in [
+            ("001-one", "1-short"),
+            ("001-one", "001"),
+            ("rule =", "# rule ="),
+            ("script:", "luck:"),
+            ("script: ", ""),
+            ("cargo test -p", "make"),
+            ("raft/src/", "raft/tests/suite/"),
+            ("tests = [", "tests = [] # "),
+            ("wrong", "right"),
+            (" every_story", ""),
         ] {
-            assert!(parse(name, &PATCH.replace(from, to)).is_err(), "{name} {to}");
+            assert!(parse(&MUTANT.replace(from, to)).is_err(), "{from} -> {to}");
         }
     }
 
@@ -731,8 +711,9 @@ mod tests {
     }
 
     #[test]
-    fn the_patches_of_this_tree_are_well_formed_and_numbered_once() {
-        let mutants = all().expect("every header is well-formed");
+    fn the_mutants_of_this_tree_apply_and_are_numbered_once() {
+        check().unwrap();
+        let mutants = all().expect("every mutant is well-formed");
         let numbers: std::collections::BTreeSet<&str> =
             mutants.iter().map(|mutant| &mutant.name[..3]).collect();
         assert_eq!(numbers.len(), mutants.len(), "a number is used twice");
@@ -741,8 +722,7 @@ mod tests {
 
     #[test]
     fn mutants_are_selected_by_name_and_unknown_names_are_refused() {
-        let mutants =
-            vec![parse("001-one", PATCH).expect("one"), parse("002-two", PATCH).expect("two")];
+        let mutants = parse(&[MUTANT, &MUTANT.replace("001-one", "002-two")].concat()).unwrap();
         assert_eq!(chosen(mutants.clone(), &[]).expect("all").len(), 2);
         assert_eq!(
             chosen(mutants.clone(), &["two".into()]).expect("one of them")[0].name,
