@@ -13,18 +13,24 @@
 //! number in the same session, so one answer settles them all.
 //!
 //! **Choice of a server.** First the server that is believed to lead, then connected ones, then the
-//! others in order. A server that has not answered in the usual time is avoided for a second. No
-//! server is tried twice before all others were tried once: that is a sweep. There is a short pause
-//! between sweeps. Followers forward writes, so a write waits only briefly for a connection to the
-//! leader, and not at all if the last one has failed.
+//! others in order. A server that has not answered in the usual time is avoided for a second, and
+//! comes last until it is heard again.
 //!
-//! **Timeouts.** After a short, fixed time a call goes on to the next server, but the connection
-//! stays open, since the reply may still come. A connection without any reply is closed in the end,
-//! and the timeout of the next one to the same server is doubled: the link may be slow, not dead.
-//! Otherwise a client with a round trip longer than the short time would never get an answer.
+//! No server is tried twice before all others were tried once: that is a sweep. There is a short
+//! pause between sweeps. Followers forward writes, so a write waits only briefly for a connection
+//! to the leader, and not at all if the last one has failed.
+//!
+//! **Timeouts.** After twice the recent latency of a server, a call goes on to the next one. The
+//! connection stays open, since the greeting or reply may still come: that is how a client that has
+//! measured nothing gets its first answer from a slow cluster. A connection without any reply is
+//! closed in the end.
+//!
+//! **Overload.** A write is not repeated elsewhere while its server completes other writes, and the
+//! bytes in flight are limited. So retries add little to the load that has caused them.
 
 mod call; // one call in flight
 mod credentials; // the token of the user
+mod latency; // what timeouts follow
 mod refresh; // keeps the members and the leader up to date
 mod servers; // known servers and their connections
 mod sessions; // sessions and sequence numbers, which make retries safe
@@ -48,6 +54,8 @@ use wire::{AccessToken, FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason
 
 use self::call::{Attempt, AttemptKind, Call, Phase};
 use self::credentials::Credentials;
+pub(crate) use self::latency::ATTEMPT_US_MAX;
+use self::latency::Latency;
 use self::refresh::Refresh;
 use self::servers::{Link, PendingConnection, ServerId, Servers};
 use self::sessions::{CallSlot, Sessions};
@@ -61,6 +69,11 @@ use crate::resume_token::{Purpose, ResumeToken};
 
 /// How long a write waits for a new connection to the leader although another node is connected.
 const LEADER_WAIT_US: u64 = 25_000;
+/// Further writes wait in the client while those in flight have so many bytes. More would only wait
+/// in the connection, where nothing can overtake them, and be sent again after each failure.
+const WINDOW_LEN_MAX: usize = 4 << 20;
+/// An extended call lasts for so many timeouts of a reply.
+const ATTEMPTS_PER_CALL: u64 = 10;
 const HTTP_PORT: &str =
     "this port speaks HTTP: name the node's port for clients (--listen-client, 7117 by default)";
 
@@ -118,6 +131,12 @@ pub struct CoreConfig {
 #[derive(Debug)]
 pub struct Core {
     timeouts: Timeouts,
+    /// Calls with the first timeout may last up to the second while the cluster is slow.
+    extension_us: Option<(u64, u64)>,
+    /// Of all servers together.
+    latency: Latency,
+    /// The sum of `Call::sent_len`.
+    window_len: usize,
     credentials: Credentials,
     cluster_id: Option<ClusterId>,
     /// Of the first server that has told it.
@@ -144,6 +163,9 @@ impl Core {
     pub fn new(config: CoreConfig) -> Core {
         Core {
             timeouts: config.timeouts,
+            extension_us: None,
+            latency: Latency::default(),
+            window_len: 0,
             credentials: Credentials { token: config.token, source: None },
             cluster_id: config.cluster_id,
             origin: None,
@@ -163,16 +185,22 @@ impl Core {
         }
     }
 
-    /// Starts a call. It finishes within `timeout_us`.
+    /// Lets calls with the timeout `default_us` last up to `max_us` while the cluster is slow.
+    pub(crate) fn extend_default_timeout(&mut self, default_us: u64, max_us: u64) {
+        self.extension_us = Some((default_us, max_us));
+    }
+
+    /// Starts a call. It finishes within `timeout_us`, unless that is the
+    /// [default](crate::DEFAULT_TIMEOUT) of a core from [`new_core`](crate::new_core).
     pub fn submit(&mut self, now_us: u64, request: Request, timeout_us: u64) -> CallNumber {
-        let deadline_us = self.passed(now_us).saturating_add(timeout_us);
+        let now_us = self.passed(now_us);
         let checked = request.check();
         let target = if let Request::Status { address } = &request {
             Some(self.servers.add(address))
         } else {
             None
         };
-        let number = self.enter(Call::new(request, deadline_us));
+        let number = self.enter(Call::new(request, now_us, timeout_us));
         match (checked, target) {
             (Err(reason), _) => self.finish(number, Err(ClerkError::Rejected { reason })),
             // no room for its address
@@ -197,8 +225,8 @@ impl Core {
         timeout_us: u64,
     ) -> CallNumber {
         assert!(token.is_of(&request), "a resume token of another write");
-        let deadline_us = self.passed(now_us).saturating_add(timeout_us);
-        let mut call = Call::new(request, deadline_us);
+        let now_us = self.passed(now_us);
+        let mut call = Call::new(request, now_us, timeout_us);
         call.slot = Some(CallSlot {
             session: token.session,
             birth_index: token.birth_index,
@@ -239,6 +267,7 @@ impl Core {
     pub(crate) fn inherit(&mut self, other: &Core, first: ConnectionId) {
         (self.cluster_id, self.origin) = (other.cluster_id, other.origin);
         self.credentials.token.clone_from(&other.credentials.token);
+        self.latency = other.latency;
         self.servers.inherit(&other.servers, first);
     }
 
@@ -277,7 +306,8 @@ impl Core {
     /// A connection is established.
     pub fn connected(&mut self, now_us: u64, connection: ConnectionId) {
         let now_us = self.passed(now_us);
-        let Some(id) = self.servers.by_connection(connection) else { return };
+        let Some(id) = self.servers.advanced(connection) else { return };
+        self.measure_connection(id);
         let buffer = FrameBuffer::new(WELCOME_BODY_LEN_MAX);
         self.servers.get_mut(id).link =
             Link::Greeting { connection, since_us: now_us, is_left: false, buffer };
@@ -325,7 +355,7 @@ impl Core {
     /// Any number of bytes has arrived.
     pub fn received(&mut self, now_us: u64, connection: ConnectionId, bytes: &[u8]) {
         let now_us = self.passed(now_us);
-        let Some(id) = self.servers.by_connection(connection) else { return };
+        let Some(id) = self.servers.advanced(connection) else { return };
         self.servers.heard(id, now_us);
         if !self.servers.get(id).link.is_ready() && bytes.starts_with(b"HTTP/") {
             self.drop_server(id, Reason::Refused(RefusedReason::NotHello, HTTP_PORT.into()));
@@ -341,15 +371,18 @@ impl Core {
     pub fn closed(&mut self, now_us: u64, connection: ConnectionId, reason: Reason) {
         self.passed(now_us);
         if let Some(id) = self.servers.by_connection(connection) {
-            self.servers.disconnect(id);
-            self.server_failed(id, reason);
+            // A refusal in the handshake of TLS is an answer, however late.
+            if reason.is_refusal() {
+                self.servers.advanced(connection);
+            }
+            if self.servers.get(id).link.connection() == Some(connection) {
+                self.servers.disconnect(id);
+                self.server_failed(id, reason);
+            } else {
+                self.servers.drop_overdue(id);
+            }
         }
         self.proceed();
-    }
-
-    /// Sets the timeout for replies, and returns the old one.
-    pub(crate) fn set_reply_timeout_us(&mut self, reply_us: u64) -> u64 {
-        std::mem::replace(&mut self.timeouts.reply_us, reply_us)
     }
 
     /// Handles timeouts.
@@ -360,7 +393,9 @@ impl Core {
         }
         let due = self.timers.due(now_us);
         for number in &due {
-            if self.calls.get(number).is_some_and(|call| call.deadline_us <= now_us) {
+            if self.calls.get(number).is_some_and(|call| call.deadline_us <= now_us)
+                && !self.extend(*number)
+            {
                 self.time_out(*number);
             }
         }
@@ -370,10 +405,13 @@ impl Core {
             else {
                 continue;
             };
-            if since_us + self.servers.connect_timeout_us(id, &self.timeouts) <= now_us {
-                self.servers.get_mut(id).failed_connections += 1;
-                self.drop_server(id, reason);
-            } else if !is_left && since_us + self.timeouts.connect_us <= now_us {
+            let (leave_us, overdue_us) =
+                self.servers.connect_deadlines_us(id, since_us, &self.timeouts);
+            if overdue_us <= now_us {
+                let other = self.servers.set_aside(id, now_us);
+                self.close(other);
+                self.server_failed(id, reason);
+            } else if !is_left && leave_us <= now_us {
                 self.servers.leave(id);
                 self.servers.silent(id, now_us + self.timeouts.avoid_us);
                 self.go_elsewhere(id, &reason);
@@ -381,10 +419,14 @@ impl Core {
         }
         for number in due {
             let Some(call) = self.calls.get_mut(&number) else { continue };
+            if let Some(phase) = behind_other_writes(call, &self.servers, now_us, &self.timeouts) {
+                call.phase = phase;
+                self.choosing.remove(&number);
+                self.timers.set(number, call);
+                continue;
+            }
             match call.phase {
-                Phase::Waiting { server, since_us, .. }
-                    if call.next_due_us(&self.timeouts) <= now_us =>
-                {
+                Phase::Waiting { server, since_us, .. } if call.next_due_us() <= now_us => {
                     call.failed_at(server, Reason::NoReply);
                     if !self.servers.has_spoken_since(server, since_us) {
                         self.servers.silent(server, now_us + self.timeouts.avoid_us);
@@ -400,19 +442,51 @@ impl Core {
         self.proceed();
     }
 
+    /// Moves the default deadline of a call if the cluster is slow. Returns whether it did.
+    fn extend(&mut self, number: CallNumber) -> bool {
+        let Some(&Call { began_us, timeout_us, .. }) = self.calls.get(&number) else {
+            return false;
+        };
+        let deadline_us = began_us.saturating_add(self.extended_timeout_us(began_us, timeout_us));
+        self.with_call(number, |call| call.deadline_us = deadline_us);
+        self.set_timer(number);
+        self.now_us < deadline_us
+    }
+
+    /// How long a call with this timeout may take.
+    pub(crate) fn extended_timeout_us(&self, began_us: u64, timeout_us: u64) -> u64 {
+        let measured_us = ATTEMPTS_PER_CALL * self.latency.timeout_us(began_us, 0);
+        match self.extension_us {
+            Some((default_us, max_us)) if timeout_us == default_us => {
+                measured_us.min(max_us).max(timeout_us)
+            }
+            _ => timeout_us,
+        }
+    }
+
+    /// A connection is established or greeted. The time counts only if a call still needs it: a
+    /// node that continues after a pause is not slow.
+    fn measure_connection(&mut self, id: ServerId) {
+        let server = self.servers.get_mut(id);
+        let Some(PendingConnection { since_us, .. }) = server.link.awaited() else { return };
+        for call in self.calls.values() {
+            if call.depends_on(id) || call.reasons.contains_key(&id) {
+                self.latency.record(self.now_us, self.now_us - since_us);
+                if !call.request.is_bound() {
+                    return server.latency.record(self.now_us, self.now_us - since_us);
+                }
+            }
+        }
+    }
+
     /// When `tick` must be called, if nothing else happens before.
     pub fn next_tick_us(&self) -> Option<u64> {
         let links = self.servers.ids().filter_map(|id| {
             let PendingConnection { since_us, is_left, .. } =
                 self.servers.get(id).link.awaited()?;
-            Some(
-                since_us
-                    + if is_left {
-                        self.servers.connect_timeout_us(id, &self.timeouts)
-                    } else {
-                        self.timeouts.connect_us
-                    },
-            )
+            let (leave_us, overdue_us) =
+                self.servers.connect_deadlines_us(id, since_us, &self.timeouts);
+            Some(if is_left { overdue_us } else { leave_us })
         });
         links.chain(self.timers.first_us()).chain(self.refresh_due_us()).min()
     }
@@ -463,7 +537,7 @@ impl Core {
 
     fn set_timer(&mut self, number: CallNumber) {
         if let Some(call) = self.calls.get_mut(&number) {
-            self.timers.set(number, call, &self.timeouts);
+            self.timers.set(number, call);
         }
     }
 
@@ -477,7 +551,7 @@ impl Core {
         if let Some(attempt) = call.attempt_at(id) {
             // It has this request already. If it is alive, another copy does not help; if it has
             // fallen silent, the connection may be dead.
-            let timeout_us = self.servers.reply_timeout_us(id, &self.timeouts);
+            let timeout_us = self.servers.silence_timeout_us(id, attempt.sent_us, &self.timeouts);
             if self.now_us < attempt.sent_us + timeout_us
                 || self.servers.has_spoken_since(id, self.now_us - timeout_us)
             {
@@ -508,9 +582,9 @@ impl Core {
                 self.choosing.insert(number);
                 return;
             }
-            // What a member announces may be unreachable from here for ever. Calls wait for such an
-            // address only once.
-            (Link::Down, _) if !server.is_given && server.failed_connections > 0 && !is_bound => {
+            // The machine may be dead, or unreachable from here for ever. Calls wait for it only
+            // once.
+            (Link::Down, _) if server.failed_connections > 0 && !is_bound => {
                 self.dial(id);
                 self.servers.leave(id);
                 self.choosing.insert(number);
@@ -551,7 +625,9 @@ impl Core {
         let Some(connection) = self.servers.get(id).link.connection() else { return };
         let Some(call) = self.calls.get_mut(&number) else { return };
         if matches!(call.request, Request::Write(_)) && call.slot.is_none() {
-            call.slot = self.sessions.assign();
+            if self.window_len < WINDOW_LEN_MAX || call.request.is_renewal() {
+                call.slot = self.sessions.assign();
+            }
             if call.slot.is_none() {
                 call.phase = Phase::Queued;
                 self.queued.insert(number);
@@ -568,6 +644,8 @@ impl Core {
                     Some(Purpose::Write) | None => self.sessions.call_id(slot),
                 };
                 wire::encode_write_request(request.0, &id, op, &mut bytes);
+                self.window_len = self.window_len - call.sent_len + bytes.len();
+                call.sent_len = bytes.len();
             }
             (Request::Get { key }, ..) => {
                 wire::encode_request(request.0, &wire::Request::Get { key }, &mut bytes)
@@ -668,11 +746,25 @@ impl Core {
             ),
             _ => wire::encode_request(request.0, &wire::Request::Status, &mut bytes),
         }
-        self.requests.insert(request, number);
-        call.attempts
-            .insert(request, Attempt { server: id, sent_us: self.now_us, kind: AttemptKind::Call });
-        call.phase = Phase::Waiting { request, server: id, since_us: self.now_us };
+        self.await_reply(number, request, id, AttemptKind::Call);
         self.actions.push(Action::Send { connection, bytes, call: Some(number) });
+    }
+
+    fn await_reply(
+        &mut self,
+        number: CallNumber,
+        request: RequestId,
+        server: ServerId,
+        kind: AttemptKind,
+    ) {
+        let Some(call) = self.calls.get_mut(&number) else { return };
+        let (sent_us, wait_us) = (self.now_us, u64::from(call.wait_ms()) * 1000);
+        let until_us =
+            sent_us + wait_us + self.servers.reply_timeout_us(server, sent_us, &self.timeouts);
+        self.requests.insert(request, number);
+        call.attempts.insert(request, Attempt { server, sent_us, wait_us, kind });
+        call.phase = Phase::Waiting { request, server, since_us: sent_us, until_us };
+        self.timers.set(number, call);
     }
 
     fn take_frames(&mut self, connection: ConnectionId, id: ServerId) {
@@ -715,6 +807,9 @@ impl Core {
             let message = format!("it belongs to cluster {}, not to {ours}", welcome.cluster_id);
             return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
         }
+        self.measure_connection(id);
+        let overdue = self.servers.drop_overdue(id);
+        self.close(overdue);
         let server = self.servers.get_mut(id);
         server.unformed = match welcome.origin {
             Origin::Known(origin) if *self.origin.get_or_insert(origin) != origin => {
@@ -763,10 +858,13 @@ impl Core {
 
     /// Closes the connection from our side.
     fn drop_server(&mut self, id: ServerId, reason: Reason) {
-        if let Some(connection) = self.servers.disconnect(id) {
-            self.actions.push(Action::Close { connection });
-        }
+        let connection = self.servers.disconnect(id);
+        self.close(connection);
         self.server_failed(id, reason);
+    }
+
+    fn close(&mut self, connection: Option<ConnectionId>) {
+        self.actions.extend(connection.map(|connection| Action::Close { connection }));
     }
 
     /// The connection is gone. Requests sent on it will not be answered.
@@ -776,6 +874,9 @@ impl Core {
         }
         if reason.is_silence() {
             self.servers.silent(id, self.now_us + self.timeouts.avoid_us);
+        } else {
+            // Something answers there, so calls wait for it again, and learn why it fails.
+            self.servers.get_mut(id).failed_connections = 0;
         }
         for call in self.calls.values_mut() {
             let out: Vec<RequestId> = call
@@ -805,7 +906,7 @@ impl Core {
                     Reason::ConnectTimeout
                 });
             }
-            Phase::Waiting { server, request, since_us }
+            Phase::Waiting { server, request, since_us, .. }
                 if call.attempts.contains_key(&request) =>
             {
                 let is_fresh = self.now_us < since_us + self.timeouts.reply_us / 5;
@@ -820,6 +921,21 @@ impl Core {
             .map(|(id, reason)| Tried { address: self.servers.get(id).address.clone(), reason })
             .collect()
     }
+}
+
+/// The further wait of a write whose server still completes other writes. Any other server would
+/// only forward a copy to the same queue.
+fn behind_other_writes(
+    call: &Call,
+    servers: &Servers,
+    now_us: u64,
+    timeouts: &Timeouts,
+) -> Option<Phase> {
+    call.attempts.iter().find_map(|(&request, &Attempt { server, .. })| {
+        let since_us = servers.get(server).wrote_us.filter(|_| call.slot.is_some())?;
+        let until_us = since_us + servers.reply_timeout_us(server, since_us, timeouts);
+        (now_us < until_us).then_some(Phase::Waiting { request, server, since_us, until_us })
+    })
 }
 
 /// The next server for a call. `None`: the sweep is over.
@@ -849,7 +965,7 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
             servers.ids().any(|id| open(&id) && !is_avoided(id) && servers.get(id).link.is_ready());
         is_redirected || leader.failed.is_none() && !(is_slow && has_other)
     };
-    if let Some(preferred) = preferred.filter(|id| open(id) && !is_avoided(*id))
+    if let Some(preferred) = preferred.filter(|id| open(id) && !servers.get(*id).is_silent())
         && (servers.get(preferred).link.is_ready()
             || call.request.is_write() && is_worth_waiting(preferred))
     {
@@ -859,7 +975,8 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
         let server = servers.get(id);
         let failed_lately =
             server.failed.as_ref().is_some_and(|(at_us, _)| now_us < at_us + timeouts.avoid_us);
-        (!server.link.is_ready(), !server.is_given && server.node.is_none(), failed_lately, id)
+        let is_untried = !server.is_given && server.node.is_none();
+        (server.is_silent(), !server.link.is_ready(), is_untried, failed_lately, id)
     };
     let all_shunned = servers.candidates().all(is_avoided);
     servers

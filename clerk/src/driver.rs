@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use raft::{ClusterId, Index, NodeId};
 use wire::{LeaseStatus, LockClaim, MemberChange, NodeStatus};
 
-use crate::core::{Answer, CallNumber, Core};
+use crate::core::{ATTEMPT_US_MAX, Answer, CallNumber, Core};
 use crate::error::{ClerkError, effective, local};
 use crate::handle::blocking::block_on;
 use crate::keep_alive::{KeepAlive, Step, since_boot};
@@ -16,7 +16,7 @@ use crate::lists;
 use crate::lists::Listed;
 use crate::options::{Options, new_core};
 use crate::overview::{Answers, Overview, Verdict};
-use crate::reason::{Reason, Tried};
+use crate::reason::Tried;
 use crate::request::Request;
 use crate::resume_token::ResumeToken;
 use crate::transport::{Finished, Transport, micros};
@@ -24,10 +24,10 @@ use crate::transport::{Finished, Transport, micros};
 /// Longest wait of one turn. Waking up once an hour costs nothing.
 const TURN: Duration = Duration::from_secs(3600);
 
-/// Time for a member to catch up before it counts as behind. With an idle leader it learns the
-/// commit index with the next heartbeat.
+/// Time for a member to catch up before it counts as behind, unless the cluster is slow. With an
+/// idle leader it learns the commit index with the next heartbeat.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
-/// Interval between status requests to a member that is behind or silent.
+/// Interval between status requests to a member that is behind.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// Connections to a load balancer that may reach no new member, before the others count as not
@@ -171,13 +171,14 @@ impl Driver {
         Ok(Overview::new(answers, None))
     }
 
-    /// Like `overview`, but members that lack committed entries are asked again for up to a second.
-    /// If they stay behind, they cannot replace another member now.
+    /// Like `overview`, but members that lack committed entries are asked again for a second, or
+    /// longer if the cluster is slow. If they stay behind, they cannot replace another member now.
     pub fn health(&mut self) -> Result<Overview, ClerkError> {
         let mut answers = Answers::new();
-        self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
+        let grace = self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
         let goal = Overview::new(answers.clone(), None).committed();
-        let until = Instant::now() + CATCH_UP_MAX.min(self.options.timeout);
+        let timeout = CATCH_UP_MAX.max(grace).min(self.options.timeout);
+        let until = Instant::now() + timeout;
         loop {
             let is_behind =
                 |status: &NodeStatus| goal.is_some_and(|goal| status.applied_index < goal);
@@ -185,67 +186,59 @@ impl Driver {
                 answers.iter().filter(|(_, answer)| answer.as_deref().is_ok_and(is_behind));
             let behind: BTreeSet<String> = behind.map(|(address, _)| address.clone()).collect();
             if behind.is_empty() || until <= Instant::now() {
-                return Ok(self.confirm(Overview::new(answers, goal)));
+                return Ok(self.confirm(Overview::new(answers, goal), timeout));
             }
             self.step(LOOK_AGAIN)?;
             self.ask_status(behind, &mut answers)?;
         }
     }
 
-    /// Asks these nodes and all members that they know. Silent ones are asked again for three times
-    /// as long as the first answer took, so that a dead machine costs little time and a distant one
-    /// does not count as dead.
+    /// Asks these nodes and all members that they know. Once a node has answered, the others get a
+    /// grace period, which is returned. It follows the time of the first answer and the timings
+    /// that nodes report, so a dead machine costs little time and a slow one is not missed.
     fn ask_status(
         &mut self,
         mut unasked: BTreeSet<String>,
         answers: &mut Answers,
-    ) -> Result<(), ClerkError> {
+    ) -> Result<Duration, ClerkError> {
         let began = Instant::now();
-        let (mut limit, mut timeout) = (
-            if answers.is_empty() { self.options.timeout } else { Duration::ZERO },
-            self.options.timeout,
-        );
-        let mut usual_reply_us = None;
-        while !unasked.is_empty() {
-            let calls: Vec<(String, CallNumber)> = std::mem::take(&mut unasked)
-                .into_iter()
-                .map(|address| (address.clone(), self.submit(Request::Status { address }, timeout)))
-                .collect();
-            for (address, call) in calls {
-                let answer = match self.wait(call) {
-                    Ok(Answer::Status(status)) => {
-                        limit = limit.min(3 * began.elapsed());
+        let mut calls = BTreeMap::new();
+        let mut grace = None;
+        while !unasked.is_empty() || !calls.is_empty() {
+            for address in std::mem::take(&mut unasked) {
+                let request = Request::Status { address: address.clone() };
+                calls.insert(address, self.submit(request, self.options.timeout));
+            }
+            let left = grace.map_or(TURN, |grace: Duration| grace.saturating_sub(began.elapsed()));
+            self.step(left)?;
+            if left.is_zero() {
+                calls.values().for_each(|call| self.give_up(*call));
+            }
+            for (address, call) in calls.clone() {
+                let answer = match self.finished.remove(&call) {
+                    None => continue,
+                    Some(Ok(Answer::Status(status))) => {
+                        let usual = Duration::from_micros(self.options.timeouts.reply_us);
+                        let measured = grace.unwrap_or(usual.max(3 * began.elapsed()));
+                        grace = Some(measured.max(reported_delay(&status)));
                         unasked.extend(Overview::known_addresses(&status).map(str::to_string));
                         Ok(status)
                     }
-                    Ok(_) => unreachable!("the core answers what was asked"),
-                    Err(error @ ClerkError::Local { .. }) => return Err(error),
-                    Err(error) => Err(error.endpoints().last().map(|tried| tried.reason.clone())),
+                    Some(Ok(_)) => unreachable!("the core answers what was asked"),
+                    Some(Err(error)) => {
+                        Err(error.endpoints().last().map(|tried| tried.reason.clone()))
+                    }
                 };
+                calls.remove(&address);
                 answers.insert(address, answer);
             }
-            unasked.retain(|address| !answers.contains_key(address));
-            if unasked.is_empty() && began.elapsed() < limit {
-                // Pause: while a connection is being made, every call fails at once.
-                self.step(LOOK_AGAIN)?;
-                let is_silent = |answer: &Result<_, Option<Reason>>| {
-                    matches!(
-                        answer, Err(Some(reason)) if reason.is_silence()
-                    )
-                };
-                unasked.extend(
-                    answers
-                        .iter()
-                        .filter(|(_, answer)| is_silent(answer))
-                        .map(|(address, _)| address.clone()),
-                );
-                timeout = limit.saturating_sub(began.elapsed());
-                let before_us = self.transport.core_mut(0).set_reply_timeout_us(micros(timeout));
-                usual_reply_us.get_or_insert(before_us);
-            }
+            unasked
+                .retain(|address| !answers.contains_key(address) && !calls.contains_key(address));
         }
-        usual_reply_us.map(|reply_us| self.transport.core_mut(0).set_reply_timeout_us(reply_us));
-        self.endpoints.iter().try_for_each(|endpoint| self.ask_through_balancer(endpoint, answers))
+        for endpoint in &self.endpoints {
+            self.ask_through_balancer(endpoint, answers)?;
+        }
+        Ok(grace.unwrap_or_default())
     }
 
     /// An endpoint that no member announces may be a load balancer. Then new connections to it
@@ -280,14 +273,11 @@ impl Driver {
 
     /// Members that this client cannot reach may still follow a leader. A linearizable read proves
     /// that a majority does.
-    fn confirm(&mut self, mut overview: Overview) -> Overview {
+    fn confirm(&mut self, mut overview: Overview, timeout: Duration) -> Overview {
         let (voters, answering) = overview.voters();
         let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
         if overview.verdict == Verdict::NoQuorum && answering < voters && leader.is_some() {
-            let call = self.submit(
-                Request::GetMany { keys: Vec::new(), stale: false },
-                CATCH_UP_MAX.min(self.options.timeout),
-            );
+            let call = self.submit(Request::GetMany { keys: Vec::new(), stale: false }, timeout);
             if self.wait(call).is_ok() {
                 overview.verdict = Verdict::Partial;
             }
@@ -389,7 +379,7 @@ impl Driver {
         call: CallNumber,
         mut stop: impl FnMut() -> bool,
     ) -> Result<Option<Answer>, ClerkError> {
-        let began = Instant::now();
+        let began_us = self.transport.now_us();
         loop {
             // Read first, then check the time: the reply may have come before the caller began to
             // wait.
@@ -401,7 +391,11 @@ impl Driver {
                 self.forget(call);
                 return Ok(None);
             }
-            let left = self.options.timeout.saturating_sub(began.elapsed());
+            let timeout_us =
+                self.transport.core(0).extended_timeout_us(began_us, micros(self.options.timeout));
+            let left = Duration::from_micros(
+                timeout_us.saturating_sub(self.transport.now_us() - began_us),
+            );
             if left.is_zero() {
                 self.give_up(call);
             } else {
@@ -449,4 +443,9 @@ impl Driver {
         };
         self.transport.turn(wait, &mut keep).map_err(local("waiting for the network"))
     }
+}
+
+/// How long other members may take to answer, judging by this one.
+fn reported_delay(status: &NodeStatus) -> Duration {
+    Duration::from_micros(status.fsync_us_p99.saturating_mul(6).min(ATTEMPT_US_MAX))
 }

@@ -10,6 +10,7 @@ use wire::{ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, Op, WriteOutcome};
 use crate::answer::Answer;
 use crate::backoff::Backoff;
 use crate::error::{ClerkError, effective};
+use crate::options::{DEFAULT_TIMEOUT, DEFAULT_TIMEOUT_MAX};
 use crate::request::Request;
 use crate::transport::micros;
 
@@ -186,11 +187,16 @@ impl KeepAlive {
                     wait + timeout.min(self.interval),
                 )
             }
-            _ => (
-                Job::Renew,
-                Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(self.token) }).into(),
-                timeout.min(self.expires - now).min(wait),
-            ),
+            _ => {
+                // The default timeout could grow beyond the expiry.
+                let timeout =
+                    if timeout == DEFAULT_TIMEOUT { DEFAULT_TIMEOUT_MAX } else { timeout };
+                (
+                    Job::Renew,
+                    Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(self.token) }).into(),
+                    timeout.min(self.expires - now).min(wait),
+                )
+            }
         };
         self.call = (job, now);
         Step::Call(request, timeout)

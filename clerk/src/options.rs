@@ -11,15 +11,20 @@ use wire::{AccessToken, SessionId};
 
 use crate::core::{Core, CoreConfig, Timeouts};
 use crate::error::{ClerkError, local};
+use crate::transport::micros;
 
-/// The default timeout of a call.
+/// The default timeout of a call. While the cluster answers slowly, a call with this timeout
+/// gets more time, up to [`Options::default_timeout_max`]. Any other timeout is exact.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// Settings of a clerk.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// For a whole call, with all retries. The default is 5 seconds.
+    /// For a whole call, with all retries. The default is [`DEFAULT_TIMEOUT`].
     pub timeout: Duration,
+    /// How far the default timeout may grow: 30 seconds. Zero makes it exact.
+    pub default_timeout_max: Duration,
     /// Timeouts after which another server is tried.
     pub timeouts: Timeouts,
     /// The expected cluster. Nodes of another one refuse the connection.
@@ -41,6 +46,7 @@ impl Default for Options {
     fn default() -> Options {
         Options {
             timeout: DEFAULT_TIMEOUT,
+            default_timeout_max: DEFAULT_TIMEOUT_MAX,
             timeouts: Timeouts::default(),
             cluster_id: None,
             tls: None,
@@ -80,6 +86,7 @@ pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkEr
         timeouts: options.timeouts,
     });
     core.refresh_while_idle();
+    core.extend_default_timeout(micros(DEFAULT_TIMEOUT), micros(options.default_timeout_max));
     if let Some(path) = options.token_file.clone() {
         core.set_token_source(move || read_token(&path).ok());
     }

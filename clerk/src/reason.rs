@@ -68,6 +68,12 @@ impl Reason {
         )
     }
 
+    /// Whether no node serves at its address.
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_before_greeting()
+            || matches!(self, Reason::Closed(_) | Reason::Refused(RefusedReason::Loading, _))
+    }
+
     /// Whether it was silent: trying it costs a timeout, not a round trip.
     pub(crate) fn is_silence(&self) -> bool {
         matches!(self, Reason::ConnectTimeout | Reason::NoGreeting | Reason::NoReply)

@@ -1,7 +1,7 @@
 //! The calls that a clerk can make, and the checks of their limits.
 
 use raft::Index;
-use wire::{MemberChange, Op, OwnedOp, RejectedReason};
+use wire::{LeaseOp, MemberChange, Op, OwnedOp, RejectedReason};
 
 use crate::answer::Cursor;
 
@@ -96,7 +96,7 @@ pub enum Request {
         /// The first key, included. `None`: no keys are wanted.
         from: Option<Vec<u8>>,
     },
-    /// The status of the node at this address. It is asked once, and any failure ends the call.
+    /// The status of the node at this address. Any failure but silence ends the call.
     Status {
         /// `HOST:PORT`.
         address: String,
@@ -136,6 +136,11 @@ impl Request {
     /// The operation of a valid `Write`.
     pub fn op(&self) -> Option<Op<'_>> {
         if let Request::Write(op) = self { op.borrow() } else { None }
+    }
+
+    /// Whether it renews a lease, and so must not wait behind other writes.
+    pub(crate) fn is_renewal(&self) -> bool {
+        matches!(self.op(), Some(Op::Lease(LeaseOp::Keep { .. })))
     }
 
     /// Whether it should go to the leader. Any node can answer a stale read or a watch.

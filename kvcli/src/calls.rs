@@ -148,6 +148,7 @@ mod tests {
             namespace: Default::default(),
             namespace_given: false,
             timeout: Duration::from_secs(1),
+            timeout_given: true,
             tls: Default::default(),
             mode: Mode::Plain,
             resume: None,

@@ -116,7 +116,7 @@ pub(crate) struct Global {
     #[arg(long, value_name = "HOST:PORT,...")]
     pub(crate) endpoints: Option<String>,
     /// The timeout of one request, including all retries: 300ms, 5s, 1m [env: KVCLI_TIMEOUT]
-    /// [default: 5s; wait: 30s].
+    /// [default: 5s, up to 30s if the cluster is slow; wait: 30s].
     #[arg(long, value_name = "TIME")]
     pub(crate) timeout: Option<String>,
     /// The output format [env: KVCLI_OUTPUT] [default: table on a terminal; else raw for get, plain

@@ -6,7 +6,6 @@ use raft::Index;
 
 use super::servers::ServerId;
 use super::sessions::CallSlot;
-use super::timeouts::Timeouts;
 use crate::core::RequestId;
 use crate::reason::Reason;
 use crate::request::Request;
@@ -15,7 +14,12 @@ use crate::resume_token::Purpose;
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) request: Request,
+    pub(super) began_us: u64,
+    pub(super) timeout_us: u64,
+    /// It may move while the cluster is slow.
     pub(super) deadline_us: u64,
+    /// The bytes that a write takes in the window, once it was sent.
+    pub(super) sent_len: usize,
     /// Its entry among the timers.
     pub(super) timer_us: Option<u64>,
     /// Its number in a session, which all attempts share.
@@ -49,7 +53,7 @@ pub(super) enum Phase {
     /// For a connection to this server.
     Joining(ServerId),
     /// For the reply to this request.
-    Waiting { request: RequestId, server: ServerId, since_us: u64 },
+    Waiting { request: RequestId, server: ServerId, since_us: u64, until_us: u64 },
     /// For the next sweep.
     Pausing { until_us: u64 },
 }
@@ -59,6 +63,8 @@ pub(super) enum Phase {
 pub(super) struct Attempt {
     pub(super) server: ServerId,
     pub(super) sent_us: u64,
+    /// How long the server may wait for a change.
+    pub(super) wait_us: u64,
     pub(super) kind: AttemptKind,
 }
 
@@ -72,10 +78,13 @@ pub(super) enum AttemptKind {
 }
 
 impl Call {
-    pub(super) fn new(request: Request, deadline_us: u64) -> Call {
+    pub(super) fn new(request: Request, began_us: u64, timeout_us: u64) -> Call {
         Call {
             request,
-            deadline_us,
+            began_us,
+            timeout_us,
+            deadline_us: began_us.saturating_add(timeout_us),
+            sent_len: 0,
             timer_us: None,
             slot: None,
             resumed: None,
@@ -141,13 +150,8 @@ impl Call {
         }
     }
 
-    /// Time for a reply, in which the server may wait for a change.
-    pub(super) fn reply_us(&self, timeouts: &Timeouts) -> u64 {
-        u64::from(self.wait_ms()) * 1000 + timeouts.reply_us
-    }
-
     /// When a timeout is due.
-    pub(super) fn next_due_us(&self, timeouts: &Timeouts) -> u64 {
+    pub(super) fn next_due_us(&self) -> u64 {
         match self.phase {
             // Only this node has the next page, so wait for it to the end.
             Phase::Waiting { .. }
@@ -158,10 +162,9 @@ impl Call {
             {
                 self.deadline_us
             }
-            Phase::Waiting { since_us, .. } => {
-                self.deadline_us.min(since_us + self.reply_us(timeouts))
+            Phase::Waiting { until_us, .. } | Phase::Pausing { until_us } => {
+                self.deadline_us.min(until_us)
             }
-            Phase::Pausing { until_us } => self.deadline_us.min(until_us),
             Phase::Joining(_) => self.deadline_us.min(self.joining_until_us),
             Phase::Choosing | Phase::Queued => self.deadline_us,
         }

@@ -55,8 +55,8 @@ impl Core {
                     self.actions.push(Action::Send { connection, bytes, call: None });
                 }
                 Some(asked_us)
-                    if self.calls.is_empty()
-                        && asked_us + self.timeouts.reply_max_us <= self.now_us =>
+                    if asked_us + self.timeouts.reply_max_us <= self.now_us
+                        && self.calls.values().all(|call| call.attempt_at(id).is_none()) =>
                 {
                     self.drop_server(id, Reason::NoReply);
                 }

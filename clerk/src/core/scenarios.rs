@@ -6,6 +6,7 @@ mod learning;
 mod outcomes;
 mod scans;
 mod sessions;
+mod slowness;
 mod watches;
 
 use raft::Index;

@@ -229,8 +229,7 @@ impl Script {
 
     /// Carries out the core's actions.
     pub(super) fn pump(&mut self) {
-        let by_looking_at_all =
-            self.core.calls.values().map(|call| call.next_due_us(&self.core.timeouts)).min();
+        let by_looking_at_all = self.core.calls.values().map(|call| call.next_due_us()).min();
         assert_eq!(self.core.timers.first_us(), by_looking_at_all, "when a call is due");
         for action in self.core.take_actions() {
             match action {
@@ -279,7 +278,7 @@ impl Script {
                         match Command::decode(command).expect("a command") {
                             Command::Write { call, op } => RequestKind::Write {
                                 call,
-                                key: op.key().expect("the scripts run no transactions").to_vec(),
+                                key: op.key().unwrap_or_default().to_vec(),
                             },
                             Command::Announce(_)
                             | Command::SetLevel(_)

@@ -7,6 +7,7 @@ use wire::hello::MemberAddress;
 use wire::limits::MEMBERS_MAX;
 use wire::{AccessToken, FrameBuffer};
 
+use super::latency::{ATTEMPT_US_MAX, Latency};
 use super::timeouts::Timeouts;
 use crate::core::ConnectionId;
 use crate::reason::Reason;
@@ -14,6 +15,9 @@ use crate::reason::Reason;
 /// An address is forgotten after so many lists of members without it. A single list may come from a
 /// node that lags.
 const UNLISTED_MAX: u32 = 30;
+/// A silent connection to a node is closed after so many timeouts. A new one would reach the same
+/// node, which would have to read all requests again.
+const SILENT_TIMEOUTS_MAX: u64 = 8;
 
 /// Servers are ordered as the clerk learnt of them: first its endpoints, then other members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -34,6 +38,12 @@ pub(super) struct Server {
     /// When it was last asked for the members.
     pub(super) asked_us: Option<u64>,
     pub(super) link: Link,
+    /// An earlier connection that was not ready in time. If the server is only slow, it is ready
+    /// before `link`. If the address stands for several machines, `link` may reach a better one.
+    overdue: Link,
+    pub(super) latency: Latency,
+    /// When it last completed a write of this client.
+    pub(super) wrote_us: Option<u64>,
     /// The token of our last greeting.
     pub(super) token: Option<AccessToken>,
     /// Why its last greeting could not tell which cluster it serves. That connection is good only
@@ -41,17 +51,23 @@ pub(super) struct Server {
     pub(super) unformed: Option<Reason>,
     /// When and how it last failed.
     pub(super) failed: Option<(u64, Reason)>,
-    /// Consecutive connections closed without a greeting. Reset when it greets within the usual
+    /// Consecutive connections without a greeting in time. Reset when it greets within the usual
     /// time.
     pub(super) failed_connections: u32,
     /// Consecutive connections closed without a reply. Reset when it replies within the usual time.
     pub(super) failed_requests: u32,
     /// It was silent for longer than others take to answer. Until then it is used only if no other
-    /// is left.
+    /// is left. After that it comes last, until it is heard again.
     pub(super) avoided_until_us: Option<u64>,
 }
 
-/// The connection to a server. There is at most one.
+impl Server {
+    pub(super) fn is_silent(&self) -> bool {
+        self.avoided_until_us.is_some()
+    }
+}
+
+/// A connection to a server.
 #[derive(Debug)]
 pub(super) enum Link {
     Down,
@@ -160,6 +176,7 @@ impl Servers {
             let server = self.get_mut(id);
             (server.node, server.failed, server.failed_connections) =
                 (known.node, known.failed.clone(), known.failed_connections);
+            (server.latency, server.avoided_until_us) = (known.latency, known.avoided_until_us);
         }
         self.leader = other.leader.and_then(|id| self.find(&other.get(id).address));
     }
@@ -191,6 +208,11 @@ impl Servers {
                 .all(|member| self.ids().any(|id| self.get(id).node == Some(*member) && holds(id)))
     }
 
+    /// The number of members, or of addresses until the members are known.
+    pub(super) fn member_count(&self) -> usize {
+        if self.members.is_empty() { self.candidates().count() } else { self.members.len() }
+    }
+
     /// The server with this connection. `None`: it was closed already, and late events are ignored.
     pub(super) fn by_connection(&self, connection: ConnectionId) -> Option<ServerId> {
         self.connections.get(&connection).copied()
@@ -219,6 +241,9 @@ impl Servers {
             dialled_us: 0,
             asked_us: None,
             link: Link::Down,
+            overdue: Link::Down,
+            latency: Latency::default(),
+            wrote_us: None,
             token: None,
             unformed: None,
             failed: None,
@@ -234,7 +259,10 @@ impl Servers {
             .ids()
             .filter(|id| self.get(*id).unlisted > 0 && matches!(self.get(*id).link, Link::Down));
         let id = former.max_by_key(|id| self.get(*id).unlisted)?;
-        *self.get_mut(id) = server;
+        // The overdue connection still has to be closed.
+        let overdue = std::mem::replace(&mut self.get_mut(id).overdue, Link::Down);
+        overdue.connection().map(|connection| self.connections.remove(&connection));
+        *self.get_mut(id) = Server { overdue, ..server };
         Some(id)
     }
 
@@ -289,16 +317,71 @@ impl Servers {
         connection
     }
 
-    /// How long a connection or a greeting may take before the attempt is aborted.
-    pub(super) fn connect_timeout_us(&self, id: ServerId, timeouts: &Timeouts) -> u64 {
-        (timeouts.connect_us << self.get(id).failed_connections.min(16))
-            .min(timeouts.connect_max_us)
+    /// For a connection that is not ready: when calls go elsewhere, and when it is overdue.
+    pub(super) fn connect_deadlines_us(
+        &self,
+        id: ServerId,
+        since_us: u64,
+        timeouts: &Timeouts,
+    ) -> (u64, u64) {
+        let server = self.get(id);
+        let measured_us = server.latency.timeout_us(since_us, timeouts.connect_us);
+        let doubled_us =
+            (timeouts.connect_us << server.failed_connections.min(16)).min(timeouts.connect_max_us);
+        (since_us + measured_us, since_us + measured_us.max(doubled_us))
     }
 
-    /// The same for a reply.
-    pub(super) fn reply_timeout_us(&self, id: ServerId, timeouts: &Timeouts) -> u64 {
-        let vain = self.get(id).failed_connections.saturating_add(self.get(id).failed_requests);
-        (timeouts.reply_us << vain.min(16)).min(timeouts.reply_max_us)
+    /// How long a call waits for a reply before it tries the next server.
+    pub(super) fn reply_timeout_us(&self, id: ServerId, now_us: u64, timeouts: &Timeouts) -> u64 {
+        self.get(id).latency.timeout_us(now_us, timeouts.reply_us)
+    }
+
+    /// How long a connection may be silent before it is closed.
+    pub(super) fn silence_timeout_us(
+        &self,
+        id: ServerId,
+        since_us: u64,
+        timeouts: &Timeouts,
+    ) -> u64 {
+        let server = self.get(id);
+        let failures = server.failed_connections.saturating_add(server.failed_requests);
+        let count_min = if server.is_alias { 1 } else { SILENT_TIMEOUTS_MAX };
+        let count = count_min.max(1 << failures.min(16));
+        (count * self.reply_timeout_us(id, since_us, timeouts)).min(timeouts.reply_max_us)
+    }
+
+    /// Its connection is overdue. Of two such, the one that has come further is kept, or else the
+    /// older one. Returns the other, for the caller to close.
+    pub(super) fn set_aside(&mut self, id: ServerId, now_us: u64) -> Option<ConnectionId> {
+        let server = self.get_mut(id);
+        let rank = |link: &Link| {
+            let pending = link.awaited().filter(|link| now_us < link.since_us + ATTEMPT_US_MAX);
+            pending.map(|pending| pending.reason == Reason::NoGreeting)
+        };
+        if rank(&server.overdue) < rank(&server.link) {
+            std::mem::swap(&mut server.link, &mut server.overdue);
+        }
+        server.failed_connections += 1;
+        self.disconnect(id)
+    }
+
+    /// Like `by_connection`, for a connection that has advanced. If it was overdue, it changes
+    /// places with the later one.
+    pub(super) fn advanced(&mut self, connection: ConnectionId) -> Option<ServerId> {
+        let id = self.by_connection(connection)?;
+        let server = self.get_mut(id);
+        if server.overdue.connection() == Some(connection) {
+            std::mem::swap(&mut server.link, &mut server.overdue);
+        }
+        Some(id)
+    }
+
+    /// Drops the overdue connection, and returns it for the caller to close.
+    pub(super) fn drop_overdue(&mut self, id: ServerId) -> Option<ConnectionId> {
+        let connection =
+            std::mem::replace(&mut self.get_mut(id).overdue, Link::Down).connection()?;
+        self.connections.remove(&connection);
+        Some(connection)
     }
 
     /// It replied within the usual time.

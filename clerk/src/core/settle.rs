@@ -2,7 +2,8 @@
 
 use wire::{BusyReason, RejectedReason, Reply, WriteOutcome};
 
-use super::call::{Attempt, AttemptKind, Call, Phase};
+use super::call::{AttemptKind, Call, Phase};
+use super::latency::Latency;
 use super::refresh::MEMBERS_REQUEST;
 use super::servers::ServerId;
 use super::sessions::CallSlot;
@@ -13,6 +14,9 @@ use crate::reason::Reason;
 use crate::request::Request;
 use crate::resume_token::{Purpose, ResumeToken};
 
+/// The pause after *busy* counts once more for each so many bytes that must be sent again.
+const PAUSE_LEN: usize = 64 << 10;
+
 impl Core {
     pub(super) fn replied(&mut self, id: ServerId, request: RequestId, reply: Reply) {
         if request == MEMBERS_REQUEST {
@@ -22,8 +26,22 @@ impl Core {
         let Some(number) = self.requests.remove(&request) else { return };
         let Some(call) = self.calls.get_mut(&number) else { return };
         let Some(attempt) = call.attempts.remove(&request) else { return };
-        if self.now_us < attempt.sent_us + call.reply_us(&self.timeouts) {
+        let took_us = (self.now_us - attempt.sent_us).saturating_sub(attempt.wait_us);
+        // A repeated call may be fast only because an earlier attempt has done the work.
+        let is_first = call.reasons.is_empty();
+        if !call.lost && took_us < self.timeouts.reply_us {
             self.servers.replied_in_time(id);
+        }
+        let server = self.servers.get_mut(id);
+        let is_written = matches!(reply, Reply::Written(_) | Reply::Transacted { .. });
+        if is_written {
+            server.wrote_us = Some(self.now_us);
+        }
+        let record = if is_written && is_first { Latency::record_write } else { Latency::record };
+        record(&mut self.latency, self.now_us, took_us);
+        // A bound call also waits for a node that is paused.
+        if !call.request.is_bound() {
+            record(&mut server.latency, self.now_us, took_us);
         }
         if attempt.kind == AttemptKind::News {
             return self.news_came(number, request, id, reply);
@@ -203,7 +221,9 @@ impl Core {
                 if matches!(reason, BusyReason::Full | BusyReason::NoSpace) && !call.maybe() {
                     self.time_out(number); // it will stay full for longer than a pause
                 } else if call.waits_for(request) {
-                    self.pause(number); // then ask the same server again: others would only name it
+                    // Then ask the same server again: others would only name it.
+                    let weight = 1 + (call.sent_len / PAUSE_LEN) as u64;
+                    self.pause(number, weight);
                 }
             }
             (Request::Write(_), Reply::SessionExpired) => {
@@ -241,18 +261,36 @@ impl Core {
     /// All servers were tried in this sweep.
     pub(super) fn end_sweep(&mut self, number: CallNumber) {
         let Some(call) = self.calls.get(&number) else { return };
-        let all = |is: fn(&Reason) -> bool| {
-            self.servers.candidates().all(|id| call.reasons.get(&id).is_some_and(is))
+        let is_gone = |reason: &Reason| matches!(reason, Reason::PositionGone(_));
+        let is_over = match call.request {
+            Request::Status { .. } => !call.reasons.values().any(Reason::is_silence),
+            _ => {
+                call.request.is_bound()
+                    || self.servers.all_members(|id| call.reasons.get(&id).is_some_and(is_gone))
+                    || self.is_agreed(call, is_gone)
+                    || self.is_agreed(call, Reason::is_refusal)
+            }
         };
-        // A node that has not reported the position as gone may still have the changes.
-        let is_gone = |id| matches!(call.reasons.get(&id), Some(Reason::PositionGone(_)));
-        let all_gone = self.servers.candidates().all(is_gone) || self.servers.all_members(is_gone);
-        if all_gone || all(Reason::is_refusal) || call.request.is_bound() {
+        if is_over {
             self.time_out(number);
         } else {
-            self.pause(number);
+            self.pause(number, 1);
             self.rebalance(number);
         }
+    }
+
+    /// Whether all servers have given such an answer, apart from a minority that is down. One that
+    /// is up may yet know better, for example by having the changes that the others have dropped.
+    fn is_agreed(&self, call: &Call, is_such: fn(&Reason) -> bool) -> bool {
+        let (agreeing, others): (Vec<_>, Vec<_>) =
+            self.servers.candidates().partition(|id| call.reasons.get(id).is_some_and(is_such));
+        let is_down = |id: &ServerId| {
+            self.servers.get(*id).is_silent() || call.reasons.get(id).is_some_and(Reason::is_down)
+        };
+        others.is_empty()
+            || !call.maybe()
+                && self.servers.member_count() < 2 * agreeing.len()
+                && others.iter().all(is_down)
     }
 
     /// A call ends without an answer.
@@ -295,6 +333,7 @@ impl Core {
     pub(super) fn finish(&mut self, number: CallNumber, outcome: Result<Answer, ClerkError>) {
         let Some(mut call) = self.calls.remove(&number) else { return };
         self.timers.clear(number, &mut call);
+        self.window_len -= call.sent_len;
         self.choosing.remove(&number);
         self.queued.remove(&number);
         for request in call.attempts.keys() {
@@ -348,10 +387,11 @@ impl Core {
         }
     }
 
-    fn pause(&mut self, number: CallNumber) {
+    fn pause(&mut self, number: CallNumber, weight: u64) {
         let Some(call) = self.calls.get_mut(&number) else { return };
         let pause_us =
             (self.timeouts.pause_min_us << call.sweeps.min(16)).min(self.timeouts.pause_max_us);
+        let pause_us = pause_us.max((weight * pause_us).min(self.timeouts.avoid_us));
         call.sweeps += 1;
         // random, so that clients do not retry together
         let until_us = self.now_us + self.random.u64(pause_us / 2..=pause_us);
@@ -361,7 +401,7 @@ impl Core {
             call.request.is_write() && !call.maybe() && call.deadline_us < until_us + pause_us;
         call.phase =
             Phase::Pausing { until_us: if is_too_late { call.deadline_us } else { until_us } };
-        self.timers.set(number, call, &self.timeouts);
+        self.timers.set(number, call);
     }
 
     /// The session was forgotten before any attempt of this call could take effect, so the call
@@ -369,6 +409,7 @@ impl Core {
     /// The node that refused has applied all of that.
     fn redraw(&mut self, number: CallNumber, id: ServerId) {
         let Some(call) = self.calls.get_mut(&number) else { return };
+        self.window_len -= std::mem::take(&mut call.sent_len);
         if let Some(slot) = call.slot.take() {
             self.sessions.settled(slot);
             self.sessions.retire(slot.session);
@@ -378,11 +419,7 @@ impl Core {
         self.next_request += 1;
         let mut bytes = Vec::new();
         wire::encode_request(request.0, &wire::Request::Status, &mut bytes);
-        self.requests.insert(request, number);
-        call.attempts
-            .insert(request, Attempt { server: id, sent_us: self.now_us, kind: AttemptKind::News });
-        call.phase = Phase::Waiting { request, server: id, since_us: self.now_us };
-        self.timers.set(number, call, &self.timeouts);
+        self.await_reply(number, request, id, AttemptKind::News);
         self.actions.push(Action::Send { connection, bytes, call: Some(number) });
         self.dequeue();
     }
@@ -393,7 +430,7 @@ impl Core {
                 self.sessions.learn(status.applied_index);
                 // Pause first: a node that forgets every session must not be asked in a tight loop.
                 if self.calls.get(&number).is_some_and(|call| call.waits_for(request)) {
-                    self.pause(number);
+                    self.pause(number, 1);
                 }
             }
             other => {

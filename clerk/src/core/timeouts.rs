@@ -1,14 +1,15 @@
-/// When to try another server, in microseconds.
+/// When to try another server, in microseconds. The first two are minimums: they rise to twice the
+/// longest recent latency of a server, up to 10 seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timeouts {
     /// For a connection, and again for its greeting.
     pub connect_us: u64,
     /// For a reply.
     pub reply_us: u64,
-    /// A connection attempt is aborted after `connect_us`, doubled with each failure in a row, up
+    /// A connection attempt is repeated after `connect_us`, doubled with each failure in a row, up
     /// to this. When a server is back, a new connection reaches it sooner than an old attempt.
     pub connect_max_us: u64,
-    /// A connection without a reply is closed after `reply_us`, doubled likewise, up to this.
+    /// The longest time after which a connection without a reply is closed.
     pub reply_max_us: u64,
     /// The first pause between sweeps. It doubles each time.
     pub pause_min_us: u64,

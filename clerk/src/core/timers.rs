@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 
 use super::call::Call;
-use super::timeouts::Timeouts;
 use crate::core::CallNumber;
 
 /// Has one entry for each unfinished call.
@@ -14,8 +13,8 @@ pub(super) struct Timers(BTreeSet<(u64, CallNumber)>);
 
 impl Timers {
     /// Call it whenever the phase of the call may have changed.
-    pub(super) fn set(&mut self, number: CallNumber, call: &mut Call, timeouts: &Timeouts) {
-        let due_us = call.next_due_us(timeouts);
+    pub(super) fn set(&mut self, number: CallNumber, call: &mut Call) {
+        let due_us = call.next_due_us();
         if call.timer_us != Some(due_us) {
             self.clear(number, call);
             self.0.insert((due_us, number));

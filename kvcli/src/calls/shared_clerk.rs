@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clerk::{Driver, Options};
 
+use crate::cli::settings::Settings;
 use crate::cli::tls_files::TlsFiles;
 use crate::failure::{Failure, plainly};
 
@@ -26,26 +27,34 @@ struct StoredClerk {
     clerk: Driver,
     endpoints: Vec<String>,
     timeout: Duration,
+    timeout_given: bool,
     tls: TlsFiles,
 }
 
 impl SharedClerk {
     /// The clerk of the previous command if it has the same settings, else a new one.
-    pub(crate) fn acquire(
-        &self,
-        endpoints: &[String],
-        timeout: Duration,
-        tls: &TlsFiles,
-    ) -> Result<ClerkGuard, Failure> {
+    pub(crate) fn acquire(&self, settings: &Settings) -> Result<ClerkGuard, Failure> {
+        let &Settings { ref endpoints, timeout, timeout_given, ref tls, .. } = settings;
         let fits = |kept: &StoredClerk| {
-            kept.endpoints == endpoints && kept.timeout == timeout && kept.tls == *tls
+            kept.endpoints == *endpoints
+                && (kept.timeout, kept.timeout_given) == (timeout, timeout_given)
+                && kept.tls == *tls
         };
         let kept = match self.0.take().filter(fits) {
             Some(kept) => kept,
             None => {
-                let options = Options { timeout, ..tls.options()? };
+                let mut options = Options { timeout, ..tls.options()? };
+                if timeout_given {
+                    options.default_timeout_max = Duration::ZERO;
+                }
                 let clerk = Driver::new(endpoints.iter().cloned(), options).map_err(plainly)?;
-                StoredClerk { clerk, endpoints: endpoints.to_vec(), timeout, tls: tls.clone() }
+                StoredClerk {
+                    clerk,
+                    endpoints: endpoints.clone(),
+                    timeout,
+                    timeout_given,
+                    tls: tls.clone(),
+                }
             }
         };
         Ok(ClerkGuard { kept: Some(kept), home: self.clone() })

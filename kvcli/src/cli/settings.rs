@@ -28,6 +28,8 @@ pub(crate) struct Settings {
     /// Given by option or variable, perhaps empty. It must be repeated, too.
     pub(crate) namespace_given: bool,
     pub(crate) timeout: Duration,
+    /// Then it does not grow while the cluster is slow.
+    pub(crate) timeout_given: bool,
     pub(crate) tls: TlsFiles,
     pub(crate) mode: Mode,
     pub(crate) resume: Option<ResumeToken>,
@@ -90,6 +92,7 @@ impl Settings {
             endpoints_flag: global.endpoints,
             namespace_given: namespace.is_some(),
             namespace: namespace.map(|given| Namespace::new(&given.text)).unwrap_or_default(),
+            timeout_given: timeout.is_some(),
             timeout: timeout
                 .map(|given| given.parse(parse_timeout))
                 .transpose()?
@@ -195,7 +198,7 @@ pub(crate) fn same_key(settings: &Settings) -> String {
 }
 
 pub(crate) fn clerk(settings: &Settings) -> Result<ClerkGuard, Failure> {
-    settings.shared_clerk.acquire(&settings.endpoints, settings.timeout, &settings.tls)
+    settings.shared_clerk.acquire(settings)
 }
 
 #[cfg(test)]

@@ -62,14 +62,14 @@ fn a_refusing_endpoint_is_skipped_at_once_and_a_silent_one_after_a_timeout() {
     script.pass(299 * MS);
     assert_eq!(script.dialled(), ["n2:1"]);
     script.pass(MS);
-    assert_eq!(script.dialled(), ["n3:1"]);
+    assert_eq!(script.dialled(), ["n2:1", "n3:1"], "n2 may only be far away");
     script.accept("n3:1"); // then it is silent: a stopped process also accepts connections
     script.pass(300 * MS);
     assert_eq!(script.core.tried(call).last().unwrap().reason, Reason::NoGreeting);
     script.pass(10 * MS);
     assert_eq!(
         script.dialled(),
-        ["n1:1"],
+        ["n2:1", "n1:1"],
         "the next sweep begins with the one that at least refused"
     );
 }
@@ -152,7 +152,7 @@ fn a_dead_connection_is_eventually_replaced() {
             }
         }
         script.pass(MS);
-        assert!(script.now_us < 2_000 * MS, "n1 is dialled again within two seconds");
+        assert!(script.now_us < 4_100 * MS, "n1 is dialled again after eight timeouts");
     }
     assert!(!script.open.contains_key(&old));
     script.welcome("n1:1", Some(1));
@@ -215,7 +215,7 @@ fn with_endpoints_of_two_clusters_the_first_to_answer_is_used() {
 #[test]
 fn a_status_request_is_sent_once_to_one_node() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
-    let silent = script.submit(Request::Status { address: "n1:1".into() });
+    let silent = script.submit_for(Request::Status { address: "n1:1".into() }, 3_000 * MS);
     let refusing = script.submit(Request::Status { address: "n2:1".into() });
     script.refuse("n2:1");
     assert!(matches!(
@@ -223,7 +223,9 @@ fn a_status_request_is_sent_once_to_one_node() {
     ));
     script.welcome("n1:1", Some(1));
     script.take();
-    script.pass(500 * MS);
+    script.pass(2_999 * MS);
+    assert!(script.finished.is_empty() && script.asked.is_empty(), "it may only be slow");
+    script.pass(MS);
     assert!(matches!(
         script.outcome(silent),
         Err(ClerkError::NotDone { endpoints }) if endpoints[0].reason == Reason::NoReply
@@ -393,16 +395,17 @@ fn after_a_fast_reply_the_timeout_of_a_connection_is_short_again() {
     let mut script = Script::new(&["n1:1"]);
     let call = script.submit_for(put("k"), 60_000 * MS);
     script.pass(5_000 * MS);
+    script.refuse("n1:1"); // the first attempt
     let n1 = script.welcome("n1:1", Some(1));
     script.pass(50 * MS); // it was skipped, and is found again with the next sweep
     let seen = script.take();
     script.reply(&seen, &written(11));
     script.outcome(call).unwrap();
     script.end(n1);
-    script.pass(10 * MS);
+    script.pass(2_000 * MS);
     script.submit(Request::Status { address: "n1:1".into() });
     script.pass(299 * MS);
     assert_eq!(script.dialled(), ["n1:1"]);
-    script.pass(MS);
-    assert!(script.dialled().is_empty());
+    script.pass(10 * MS);
+    assert_eq!(script.dialled(), ["n1:1"; 2]);
 }

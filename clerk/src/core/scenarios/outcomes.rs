@@ -9,7 +9,7 @@ fn without_a_reachable_endpoint_a_call_is_not_done_and_names_each() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
     let call = script.submit_for(put("k"), 1_000 * MS);
     while !script.finished.contains_key(&call) {
-        if script.dialled() == ["n1:1"] {
+        if script.dialled().contains(&"n1:1") {
             script.refuse("n1:1");
         }
         script.pass(MS);

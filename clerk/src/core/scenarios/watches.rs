@@ -85,36 +85,38 @@ fn a_node_without_room_or_without_a_leader_is_left() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_may_still_have_the_changes() {
-    for comes_back in [true, false] {
+fn changes_that_a_majority_has_dropped_are_gone_although_a_member_is_dead() {
+    let gone = Reply::PositionGone { everywhere: false, oldest: Index(30) };
+    for death in ["refuses", "cut off", "paused"] {
         let (mut script, _) = with_leader();
         let call = script.submit(watch());
-        for next in ["n2:1", "n3:1"] {
-            let seen = script.take();
-            script.reply(&seen, &Reply::PositionGone { everywhere: false, oldest: Index(30) });
-            if next == "n2:1" {
-                script.welcome(next, None);
-            } else {
-                script.refuse(next);
-            }
+        let seen = script.take();
+        script.reply(&seen, &gone);
+        script.welcome("n2:1", None);
+        let seen = script.take();
+        script.reply(&seen, &gone);
+        match death {
+            "refuses" => script.refuse("n3:1"),
+            "paused" => drop(script.accept("n3:1")),
+            _ => {}
         }
-        assert!(script.finished.is_empty(), "n3 has not said that they are gone");
-        while script.finished.is_empty() && !(comes_back && script.dialled().contains(&"n3:1")) {
-            script.pass(10 * MS);
-            for seen in std::mem::take(&mut script.asked) {
-                script.reply(&seen, &Reply::PositionGone { everywhere: false, oldest: Index(20) });
-            }
-        }
-        if comes_back {
-            script.welcome("n3:1", None);
-            let seen = script.take();
-            script.reply(&seen, &nothing_up_to(12));
-            assert!(script.outcome(call).is_ok());
-        } else {
-            assert!(matches!(
-                script.outcome(call),
-                Err(ClerkError::PositionGone { oldest: Index(20) })
-            ));
-        }
+        script.pass(300 * MS);
+        assert!(matches!(script.outcome(call), Err(ClerkError::PositionGone { .. })), "{death}");
     }
+}
+
+#[test]
+fn a_majority_that_does_not_answer_may_still_have_the_changes() {
+    let (mut script, _) = with_leader();
+    let call = script.submit(watch());
+    let seen = script.take();
+    script.reply(&seen, &Reply::PositionGone { everywhere: false, oldest: Index(30) });
+    script.refuse("n2:1");
+    script.refuse("n3:1");
+    until_dialled(&mut script, "n3:1");
+    script.asked.clear();
+    script.welcome("n3:1", None);
+    let seen = script.take();
+    script.reply(&seen, &nothing_up_to(12));
+    assert!(script.outcome(call).is_ok());
 }

@@ -1,0 +1,168 @@
+//! Clusters that are slow or overloaded, and members that are dead.
+
+use super::*;
+
+const SECOND: u64 = 1_000 * MS;
+
+/// How long all nodes take for each step. n1 leads, and the others forward.
+#[derive(Clone, Copy, Debug)]
+struct Delays {
+    connect_us: u64,
+    greet_us: u64,
+    reply_us: u64,
+}
+
+const HEALTHY: Delays = Delays { connect_us: 0, greet_us: 0, reply_us: 0 };
+const SLOW_DISKS: Delays = Delays { connect_us: 0, greet_us: 4 * SECOND, reply_us: 4 * SECOND };
+const FAR_WITH_TLS: Delays =
+    Delays { connect_us: SECOND, greet_us: 2 * SECOND, reply_us: 3 * SECOND };
+
+/// Makes a write with the default timeout, which must succeed. Returns how often it was sent.
+fn write(script: &mut Script, delays: Delays) -> usize {
+    script.core.extend_default_timeout(5 * SECOND, 30 * SECOND);
+    let call = script.submit(put("k"));
+    let (mut dials, mut hellos, mut requests) = (BTreeMap::new(), Vec::new(), Vec::new());
+    while !script.finished.contains_key(&call) {
+        let now_us = script.now_us;
+        for (connection, address) in script.dialling.clone() {
+            if *dials.entry(connection).or_insert(now_us + delays.connect_us) == now_us {
+                hellos.push((now_us + delays.greet_us, script.accept(&address)));
+            }
+        }
+        for (at_us, connection) in &hellos {
+            if *at_us == now_us && script.open.contains_key(connection) {
+                script.greet(*connection, Some(1), 10);
+            }
+        }
+        requests.extend(script.asked.drain(..).map(|seen| (now_us + delays.reply_us, seen)));
+        for (_, seen) in requests.iter().filter(|(at_us, _)| *at_us == now_us) {
+            script.reply(seen, &written(12));
+        }
+        script.pass(MS);
+    }
+    script.outcome(call).unwrap_or_else(|error| panic!("{delays:?}: {error}"));
+    requests.len()
+}
+
+/// How long a write waits for a server that does not answer.
+fn attempt_us(script: &mut Script) -> u64 {
+    let (call, began_us) = (script.submit_for(put("k"), u64::MAX), script.now_us);
+    while script.core.calls[&call].reasons.is_empty() {
+        script.pass(MS);
+    }
+    script.now_us - began_us
+}
+
+fn large_put() -> Request {
+    wire::Op::Put { key: b"k", value: &vec![0; 1 << 20] }.into()
+}
+
+#[test]
+fn a_new_client_of_a_slow_cluster_succeeds_and_then_sends_each_write_once() {
+    for delays in [SLOW_DISKS, FAR_WITH_TLS] {
+        for endpoints in [&["n1:1"][..], &["n2:1"], &["n3:1", "n2:1", "n1:1"]] {
+            let mut script = Script::new(endpoints);
+            write(&mut script, delays);
+            write(&mut script, delays);
+            assert_eq!(write(&mut script, delays), 1, "{delays:?} {endpoints:?}");
+        }
+    }
+}
+
+#[test]
+fn the_timeout_of_an_attempt_has_a_maximum_and_falls_with_time_and_with_fast_writes() {
+    let slowed = || {
+        let mut script = Script::new(&["n1:1"]);
+        write(&mut script, Delays { reply_us: 7 * SECOND, ..SLOW_DISKS });
+        script
+    };
+    assert_eq!(attempt_us(&mut slowed()), ATTEMPT_US_MAX);
+    let (mut idle, mut busy) = (slowed(), slowed());
+    idle.pass(20 * SECOND);
+    for _ in 0..11 {
+        write(&mut busy, HEALTHY);
+    }
+    assert_eq!([&mut idle, &mut busy].map(attempt_us), [500 * MS; 2]);
+}
+
+#[test]
+fn only_the_default_timeout_grows_and_only_after_slow_answers() {
+    for (delays, timeout_s, lasts_s) in [(HEALTHY, 5, 5), (SLOW_DISKS, 5, 30), (SLOW_DISKS, 6, 6)] {
+        let mut script = Script::new(&["n1:1"]);
+        write(&mut script, delays);
+        let call = script.submit_for(put("k"), timeout_s * SECOND);
+        script.pass(lasts_s * SECOND - 1);
+        assert!(script.finished.is_empty());
+        script.pass(1);
+        script.outcome(call).unwrap_err();
+    }
+}
+
+#[test]
+fn writes_are_not_repeated_while_their_server_completes_others() {
+    let (mut script, _) = with_leader();
+    for _ in 0..10 {
+        script.submit(put("k"));
+    }
+    for seen in std::mem::take(&mut script.asked) {
+        script.pass(400 * MS);
+        assert!(script.dialling.is_empty() && script.asked.is_empty());
+        script.reply(&seen, &written(12));
+    }
+}
+
+#[test]
+fn large_writes_wait_in_the_client_where_a_renewal_overtakes_them() {
+    let (mut script, _) = with_leader();
+    for _ in 0..6 {
+        script.submit(large_put());
+    }
+    let sent = std::mem::take(&mut script.asked);
+    assert_eq!(sent.len(), 4);
+    let lease = wire::LeaseId::granted_at(Index(3));
+    script.submit(wire::Op::Lease(wire::LeaseOp::Keep { lease }).into());
+    assert_eq!(call_of(&script.take()).seq, 6);
+    script.reply(&sent[0], &written(12));
+    assert_eq!(call_of(&script.take()).seq, 7);
+}
+
+#[test]
+fn a_large_write_is_rarely_repeated_at_a_busy_leader() {
+    let (mut script, _) = with_leader();
+    script.submit(large_put());
+    let mut sent_count = 0;
+    while script.now_us < 2 * SECOND {
+        if let Some(seen) = script.asked.pop() {
+            script.reply(&seen, &Reply::Busy { reason: BusyReason::Uncommitted });
+            sent_count += 1;
+        }
+        script.pass(MS);
+    }
+    assert!(sent_count <= 7, "{sent_count}");
+}
+
+#[test]
+fn a_paused_node_delays_only_the_first_read() {
+    let (mut script, _) = with_leader();
+    script.submit(get("k"));
+    script.take();
+    script.pass(500 * MS);
+    script.welcome("n2:1", Some(1));
+    for _ in 0..10 {
+        let seen = script.take();
+        assert_eq!(seen.address, "n2:1");
+        script.reply(&seen, &Reply::Value { value: None, position: Index(9) });
+        script.pass(SECOND);
+        script.submit(get("k"));
+    }
+}
+
+#[test]
+fn a_refusal_by_a_majority_does_not_wait_for_a_dead_member() {
+    let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
+    let call = script.submit(put("k"));
+    refuse_with(&mut script, "n1:1", RefusedReason::NoUser);
+    refuse_with(&mut script, "n2:1", RefusedReason::NoUser);
+    script.pass(300 * MS);
+    assert!(matches!(script.outcome(call), Err(ClerkError::Refused { .. })));
+}
