@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use clerk::{Answer, AsyncClerk, NodeStatus, Request};
-use futures_util::future::join_all;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::errors::{Error, Result};
 use crate::log;
@@ -16,7 +17,7 @@ use crate::messages::ResponseHeader;
 use crate::metrics::Metrics;
 use crate::options::Options;
 
-/// How often the nodes are asked for their status, and how long they may take.
+/// How often the nodes are asked for their status.
 const POLL: Duration = Duration::from_secs(1);
 /// The pause after a failure, which may have come at once.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -70,8 +71,15 @@ impl Gateway {
     /// Waits for the first status. Clients check that all headers have the same cluster id.
     pub(crate) async fn ready(&self) -> Result<()> {
         let mut node = self.node.subscribe();
-        let known = timeout(self.options.timeout, node.wait_for(Option::is_some)).await;
-        known.map(drop).map_err(|_| Error::NoLeader)
+        // As long as any other call would wait.
+        let failed = async {
+            sleep(self.options.timeout).await;
+            self.interruption(true).await
+        };
+        tokio::select! {
+            _ = node.wait_for(Option::is_some) => Ok(()),
+            error = failed => Err(error),
+        }
     }
 
     /// The endpoints, and the members that may have replaced them.
@@ -91,22 +99,29 @@ impl Gateway {
         }
     }
 
-    /// Keeps `node` up to date.
+    /// Keeps `node` up to date. Each node is asked at its own pace, so a dead one delays no other.
     pub(crate) async fn poll_nodes(&self) {
-        let rank = |node: &NodeStatus| (node.term, node.leader == Some(node.id));
+        let (mut asked, mut polls) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
-            let ask = |address| async move {
-                let answer = self.clerk.submit(Request::Status { address }, POLL).await;
-                if let Ok(Answer::Status(new)) = answer
-                    && self.node.borrow().as_ref().is_none_or(|old| rank(old) <= rank(&new))
-                {
-                    self.node.send_replace(Some(new));
-                }
-            };
-            join_all(self.addresses().into_iter().map(ask)).await;
-            let is_led = self.node.borrow().as_ref().is_some_and(|node| node.leader.is_some());
-            sleep(if is_led { POLL } else { RETRY_PAUSE }).await;
+            let due = self.addresses().into_iter().filter(|address| asked.insert(address.clone()));
+            polls.extend(due.map(|address| self.poll_node(address)));
+            let Some(address) = polls.next().await else { return };
+            asked.remove(&address);
         }
+    }
+
+    /// Asks for one status. Returns the address when the next one is due.
+    async fn poll_node(&self, address: String) -> String {
+        let rank = |node: &NodeStatus| (node.term, node.leader == Some(node.id));
+        let request = Request::Status { address: address.clone() };
+        if let Ok(Answer::Status(new)) = self.clerk.submit(request, self.options.timeout).await
+            && self.node.borrow().as_ref().is_none_or(|old| rank(old) <= rank(&new))
+        {
+            self.node.send_replace(Some(new));
+        }
+        let is_led = self.node.borrow().as_ref().is_some_and(|node| node.leader.is_some());
+        sleep(if is_led { POLL } else { RETRY_PAUSE }).await;
+        address
     }
 
     /// Keeps `is_cut_off` up to date.

@@ -84,7 +84,7 @@ pub(crate) struct Options {
     #[arg(long, env = "KVETCD_LEND_TO_LOOPBACK")]
     pub(crate) lend_to_loopback: bool,
 
-    /// How long a call is retried at the cluster
+    /// How long a call is retried at the cluster. 5s grows up to 30s while the cluster is slow
     #[arg(long, env = "KVETCD_TIMEOUT", value_name = "TIME", value_parser = time)]
     #[arg(default_value = "5s")]
     pub(crate) timeout: Duration,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clerk::{AccessToken, Answer, AsyncClerk, Op, RangePage, RangeRead, Request};
 use futures_util::future::join_all;
@@ -22,9 +22,6 @@ use crate::limits::{TOKEN_CHECK_PAUSE, TOKEN_CHECKS_MAX, TOKEN_RECHECK, TOKENS_M
 use crate::locked;
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::shares::{Account, Pool};
-
-/// While a node is down, the refusal of a token by the others is final only after this time.
-const TOKEN_CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// The other side of a connection.
 pub(crate) struct Peer {
@@ -157,16 +154,12 @@ impl Users {
         let memory = self.memory.account(format!("{:?}", token.hash()));
         let cluster_id = gateway.node.borrow().as_ref().map(|node| node.cluster_id);
         let settings = clerk::Options { token: Some(token), cluster_id, ..self.settings.clone() };
-        let (clerk, start) = (AsyncClerk::new(gateway.addresses(), settings)?, Instant::now());
-        loop {
-            match clerk.submit(Request::WhoAmI, TOKEN_CHECK_MAX).await.map_err(Error::from) {
-                Ok(Answer::Caller { user: Some(user), .. }) => {
-                    return Ok(User::new(gateway, user.name, clerk, memory));
-                }
-                Ok(_) => return Err(Error::InvalidToken),
-                Err(Error::NoLeader) if start.elapsed() < gateway.options.timeout => {}
-                Err(error) => return Err(error),
+        let clerk = AsyncClerk::new(gateway.addresses(), settings)?;
+        match clerk.submit(Request::WhoAmI, gateway.options.timeout).await? {
+            Answer::Caller { user: Some(user), .. } => {
+                Ok(User::new(gateway, user.name, clerk, memory))
             }
+            _ => Err(Error::InvalidToken),
         }
     }
 
