@@ -49,7 +49,7 @@ enum State {
     New,
     /// Others hold the lock. A claim that ends meanwhile is made again, at the end of the queue.
     Waiting,
-    /// Until it expires, which is final.
+    /// Until it expires. For a lock that is final.
     Acquired,
     Failed,
 }
@@ -140,6 +140,14 @@ impl KeepAlive {
         self.state == State::Failed || self.state == State::Acquired && self.expires <= now
     }
 
+    /// Whether it is renewed even after it has expired by this clock. The cluster does not count an
+    /// outage, so the keys of a lease or the place in a queue may still be there. The holder of a
+    /// lock has had to stop its work, and renewals would only keep others waiting.
+    pub(crate) fn outlasts_outages(&self) -> bool {
+        let state = if self.lock.is_some() { State::Waiting } else { State::Acquired };
+        self.state == state && !self.expires.is_zero()
+    }
+
     /// Whether the last call asks for a new claim or lease.
     pub(crate) fn is_acquiring(&self) -> bool {
         self.call.0 == Job::Acquire
@@ -155,20 +163,21 @@ impl KeepAlive {
     pub(crate) fn next(&mut self, now: Duration, timeout: Duration, wait: Duration) -> Step {
         let sleep =
             |until: Duration| Step::Sleep(until.saturating_sub(now).min(wait).min(SLEEP_MAX));
-        let due = if self.state == State::Acquired {
+        let is_over = self.expires <= now && !self.outlasts_outages();
+        let due = if self.state == State::Acquired && now < self.expires {
             self.renewal_due.max(self.paused_until).min(self.expires)
         } else {
             self.paused_until
         };
         let (job, request, timeout) = match &self.lock {
-            _ if self.has_ended_at(now) => return sleep(Duration::MAX),
+            _ if self.has_ended_at(now) && !self.outlasts_outages() => return sleep(Duration::MAX),
             _ if now < due => return sleep(due),
-            Some((name, shared)) if self.expires <= now => (
+            Some((name, shared)) if is_over => (
                 Job::Acquire,
                 Op::Lock(LockOp::Claim { name, shared: *shared, lease: self.ttl.into() }).into(),
                 timeout,
             ),
-            None if self.expires <= now => (
+            None if is_over => (
                 Job::Acquire,
                 Op::Lease(LeaseOp::Grant { ttl_ms: micros(self.ttl) / 1000 }).into(),
                 timeout,
@@ -188,13 +197,14 @@ impl KeepAlive {
                 )
             }
             _ => {
+                let left = if now < self.expires { self.expires - now } else { self.ttl };
                 // The default timeout could grow beyond the expiry.
                 let timeout =
                     if timeout == DEFAULT_TIMEOUT { DEFAULT_TIMEOUT_MAX } else { timeout };
                 (
                     Job::Renew,
                     Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(self.token) }).into(),
-                    timeout.min(self.expires - now).min(wait),
+                    timeout.min(left).min(wait),
                 )
             }
         };
@@ -222,8 +232,15 @@ impl KeepAlive {
                 }
                 return Err(error);
             }
-            (_, Err(error)) => return Err(error),
-            _ if self.has_ended_at(now) => {}
+            (_, Err(error)) => {
+                let is_outage =
+                    matches!(error, ClerkError::NotDone { .. } | ClerkError::Unknown { .. });
+                if self.expires <= now && !is_outage {
+                    self.expires = Duration::ZERO;
+                }
+                return Err(error);
+            }
+            _ if self.has_ended_at(now) && !self.outlasts_outages() => {}
             (Job::Acquire, Ok(answer)) => {
                 let written =
                     effective(answer.written()).inspect_err(|_| self.state = State::Failed)?;
@@ -304,10 +321,23 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_claim_that_has_expired_is_made_again() {
+    fn a_waiting_claim_keeps_its_place_until_the_cluster_says_that_it_has_expired() {
         let mut kept = claimed(WriteOutcome::Waiting);
         answer(&mut kept, (130, 131), WriteOutcome::Done);
-        assert_eq!((kept.token(), kept.state), (Index(131), State::Acquired));
+        assert_eq!((kept.token(), kept.state), (Index(105), State::Waiting));
+        kept.next(131 * SECOND, SECOND, SECOND);
+        kept.finished(132 * SECOND, Ok(Answer::Claim(ClaimState::Ended))).unwrap_err();
+        answer(&mut kept, (132, 133), WriteOutcome::Done);
+        assert_eq!((kept.token(), kept.state), (Index(133), State::Acquired));
+    }
+
+    #[test]
+    fn a_lease_is_held_again_if_it_has_outlasted_an_outage() {
+        let mut kept = KeepAlive::lease(30 * SECOND);
+        answer(&mut kept, (100, 105), WriteOutcome::Done);
+        assert!(kept.has_ended_at(200 * SECOND));
+        answer(&mut kept, (200, 201), WriteOutcome::Done);
+        assert_eq!((kept.token(), kept.expires()), (Index(105), 230 * SECOND));
     }
 
     #[test]

@@ -30,8 +30,9 @@ pub struct Fence {
     pub token: Index,
 }
 
-/// A lock or lease that is renewed after each third of its TTL. It is lost, for good, if no renewal
-/// succeeds within the TTL.
+/// A lock or lease that is renewed after each third of its TTL. It is lost if no renewal
+/// succeeds within the TTL. For a lock that is final. A lease is renewed for as long as its guard
+/// exists, and is held again if it has outlasted an outage of the cluster.
 ///
 /// Dropping it releases it. The guard of a [`Clerk`] waits for that; that of an async client leaves
 /// it to the background thread.

@@ -276,8 +276,11 @@ impl State {
     fn advance(&mut self, id: u64, outcome: Option<Outcome>) {
         let Some(guard) = self.guards.get_mut(&id) else { return };
         let shared = guard.kept.clone();
-        // The clock is read under the lock, so no answer revives what a reader has seen expired.
+        // The clock is read under the lock, so no answer revives a lock that was seen expired.
         let (mut kept, now, timeout) = (locked(&shared), since_boot(), self.lanes.options.timeout);
+        if kept.has_ended() {
+            guard.observers.clear();
+        }
         let error = outcome.and_then(|outcome| kept.finished(now, outcome).err());
         guard.lacks_token = false;
         if let Some(reply) = guard.released.take() {
@@ -294,7 +297,9 @@ impl State {
             .as_ref()
             .filter(|_| !kept.is_held())
             .map_or(Duration::MAX, |(until, _)| until.saturating_sub(now));
-        if kept.has_ended() || wait.is_zero() && kept.token() != Index(0) {
+        if kept.has_ended() && !kept.outlasts_outages()
+            || wait.is_zero() && kept.token() != Index(0)
+        {
             let error = error.unwrap_or_else(|| {
                 if kept.remaining().is_zero() { kept.loss() } else { ClerkError::LockHeld }
             });

@@ -51,12 +51,13 @@ pub(crate) fn keep_alive(user: Arc<User>, requests: Messages<Lease>) -> Messages
 
 /// A lease that has ended gets the time 0.
 async fn renew(user: Arc<User>, id: i64) -> Result<LeaseResponse> {
-    let LeaseTimeToLiveResponse { header, granted_ttl, .. } =
-        time_to_live(&user, LeaseTimeToLiveRequest { id, keys: false }).await?;
-    let Some(lease) = native_lease(id).filter(|_| granted_ttl > 0) else {
-        return Ok(LeaseResponse { header, id, ttl: 0 });
-    };
-    match user.apply(Op::Lease(LeaseOp::Keep { lease })).await {
+    let read = time_to_live(&user, LeaseTimeToLiveRequest { id, keys: false });
+    let keep = async { user.apply(Op::Lease(LeaseOp::Keep { lease: existing(id)? })).await };
+    // Both at once: on a slow cluster the lease could expire during the read.
+    let (status, renewed) = tokio::join!(read, keep);
+    let LeaseTimeToLiveResponse { header, granted_ttl, .. } = status?;
+    match renewed {
+        _ if granted_ttl == 0 => Ok(LeaseResponse { header, id, ttl: 0 }),
         Ok(_) => Ok(LeaseResponse { header, id, ttl: granted_ttl }),
         Err(Error::LeaseNotFound) => Ok(LeaseResponse { header, id, ttl: 0 }),
         Err(error) => Err(error),

@@ -137,7 +137,12 @@ async fn call(
         }
         _ => {
             let user = identify(connection, head).await?;
-            (user.clone(), user.memory.clone(), MESSAGE_LEN_MAX)
+            // A user whose memory is full of queued writes must still be able to renew its leases.
+            if matches!(method, M::LeaseKeepAlive) && !user.memory.has_room(CALL_BYTES) {
+                (user, open_memory.account(peer.ip), OPEN_MESSAGE_LEN_MAX)
+            } else {
+                (user.clone(), user.memory.clone(), MESSAGE_LEN_MAX)
+            }
         }
     };
     if gateway.node.borrow().is_none() {

@@ -64,6 +64,9 @@ impl<T> Lanes<T> {
             Request::Watch { .. } | Request::Events(_) | Request::WaitLock { .. } => {
                 self.choose(Kind::Waiting)
             }
+            // The reply to a renewal lacks the TTL, so a caller may have to read that, too.
+            Request::LeaseKeys { from: None, .. } => self.choose(Kind::Upkeep),
+            request if request.is_renewal() => self.choose(Kind::Upkeep),
             _ => self.choose(kind),
         };
         let (now_us, core) = (self.transport.now_us(), self.transport.core_mut(lane));
@@ -118,5 +121,26 @@ impl<T> Lanes<T> {
         driver.transport.started = self.transport.started;
         driver.transport.core_mut(0).inherit(self.transport.core(0), ConnectionId(1));
         Ok(driver)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::{LeaseId, LeaseOp, Op};
+
+    use super::*;
+
+    #[test]
+    fn a_renewal_shares_no_connection_with_other_writes() {
+        let mut lanes = Lanes::new(vec!["n1:1".into()], Options::default()).unwrap();
+        let lease = LeaseId::granted_at(raft::Index(3));
+        for request in [
+            Op::Delete { key: b"k" }.into(),
+            Op::Lease(LeaseOp::Keep { lease }).into(),
+            Request::LeaseKeys { lease, from: None },
+        ] {
+            lanes.submit(Kind::Plain, request, None, Duration::MAX, ());
+        }
+        assert!(lanes.calls.keys().map(|(lane, _)| *lane).eq([0, 1, 1]));
     }
 }
