@@ -12,6 +12,7 @@
 //! then those of that host.
 
 mod active; // active faults
+pub(crate) mod conditions; // what the active faults leave of the cluster
 mod damage; // damage that can be undone
 pub(crate) mod files; // damage to a node's files
 pub(crate) mod health; // readiness and the leader, for every system
@@ -31,6 +32,7 @@ use clerk::{Driver, Options as ClerkOptions, Overview, Verdict};
 use fastrand::Rng;
 use text::words::quote;
 
+use self::conditions::{Connectivity, Slowdown};
 use self::health::{HEALTHY, Health, Monitor, Runner};
 use self::lock::Lock;
 use self::node::Node;
@@ -65,6 +67,9 @@ pub(crate) struct Cluster {
     members: String,
     monitor: Monitor,
     active: Vec<ActiveFault>,
+    connectivity: Vec<Connectivity>,
+    /// Extends every timeout with which we wait for the nodes.
+    slowdown: Slowdown,
     last_id: u64,
     journal: Journal,
     record: Record,
@@ -159,6 +164,7 @@ impl Cluster {
         if adjustable_clocks {
             nodes.iter_mut().try_for_each(|node| node.set_clock_offset(0))?;
         }
+        let slowdown = Slowdown::default();
         let monitor = if let Some(system) = system {
             let addresses = hosts.iter().map(|host| (host.name.clone(), host.address)).collect();
             let deployment =
@@ -168,6 +174,7 @@ impl Cluster {
         } else {
             Monitor::Kvraft {
                 endpoints: nodes.iter().map(|node| node.client_addr.clone()).collect(),
+                slowdown: slowdown.clone(),
             }
         };
         let random = Rng::with_seed(options.seed);
@@ -178,6 +185,8 @@ impl Cluster {
             members,
             monitor,
             active: Vec::new(),
+            connectivity: Vec::new(),
+            slowdown,
             last_id: 0,
             journal,
             record,
@@ -258,7 +267,8 @@ impl Cluster {
     /// The same with this timeout.
     fn clerk_for(&self, timeout: Duration) -> Result<Driver, Failure> {
         let endpoints = self.nodes.iter().map(|node| node.client_addr.as_str());
-        let options = ClerkOptions { timeout, ..ClerkOptions::default() };
+        let options =
+            ClerkOptions { timeout: self.slowdown.extend(timeout), ..ClerkOptions::default() };
         Driver::new(endpoints, options).map_err(cannot_ask)
     }
 
@@ -314,7 +324,7 @@ impl Cluster {
         limit: Duration,
         mut look: impl FnMut(&mut Cluster) -> Result<Result<T, Failure>, Failure>,
     ) -> Result<T, Failure> {
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + self.slowdown.extend(limit);
         loop {
             match look(self)? {
                 Ok(found) => return Ok(found),

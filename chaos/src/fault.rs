@@ -323,6 +323,17 @@ impl Fault {
         self.map_targets(|who| if who.needs_leader() { Target::One } else { who.clone() })
     }
 
+    /// The most time that it adds to a sync or a round trip.
+    pub(crate) fn slowdown(&self) -> Duration {
+        use LinkFault::{Delay, Jitter};
+        match self {
+            Fault::Process(ProcessFault::SlowDisk(time), _) => *time,
+            Fault::Links(Delay(time) | Jitter(time), _)
+            | Fault::Link(Delay(time) | Jitter(time), ..) => 2 * *time,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Whether the fault certainly affects the leader, so that another one is elected if it lasts.
     pub(crate) fn deposes(&self) -> bool {
         use ProcessFault::{CrashLoop, Kill, Pause, Restart};

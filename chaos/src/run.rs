@@ -11,6 +11,7 @@ mod clients; // a thread and a Clerk each
 mod events; // what clients did and saw besides the history
 mod findings; // problems outside the history
 mod finish; // the checks after the last fault
+mod gap; // times without a successful write
 mod history_stats; // statistics of a history
 mod leases; // whether keys ended with their leases, and watchers saw it
 mod locks; // whether a lock had one holder at a time
@@ -36,6 +37,7 @@ pub(crate) use self::args::{ReplayArgs, RunArgs};
 use self::artifacts::Artifacts;
 use self::clients::{ClientOptions, Clients};
 use self::findings::{Findings, bugs};
+use self::gap::Gap;
 use self::observer::Observer;
 use self::plan::Step;
 use self::program::Programs;
@@ -200,9 +202,18 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         done: 0,
         out,
     };
+    let began = Instant::now();
     let faulty = execution.inject_plan(&scenario, &clients, &observer, &interrupt, &mut artifacts);
     // Also after an error the faults are healed and the records are kept.
     let healed = execution.heal_all().and_then(|()| execution.settle(&clients, &mut artifacts));
+    // A client program keeps to one node.
+    let asked = if options.programs.is_some() { scenario.clients } else { scenario.nodes };
+    let periods = gap::periods_with_majority(
+        execution.cluster.connectivity(),
+        began..Instant::now(),
+        scenario.nodes,
+        asked,
+    );
     let (rest, settled, events) = clients.stop().map_err(|why| Exit::Io.with_message(why))?;
     execution.keep(rest, &mut artifacts)?;
     artifacts.flush()?;
@@ -279,7 +290,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     found
         .0
         .extend(verdict::too_few(scenario.workload, &history).map(|why| (Exit::Inconclusive, why)));
-    let plan = PlanOutcomes { steps: &execution.steps, outcomes: &execution.outcomes };
+    let gap = Gap::longest(history.ops(), start, &periods);
+    let plan = PlanOutcomes { steps: &execution.steps, outcomes: &execution.outcomes, gap };
     let result = RunResult::of(&scenario, seed, &history, &plan, leaders.len(), settled, found);
     artifacts.json("result.json", &result).map_err(cannot)?;
     if result.exit() == Exit::Passed {
@@ -314,6 +326,7 @@ fn command_line(args: &RunArgs, seed: u64) -> String {
         ("--workload", args.workload.map(|workload| workload.name())),
         ("--clients", args.clients.map(|clients| clients.to_string())),
         ("--rate", args.rate.map(|rate| rate.to_string())),
+        ("--max-gap", args.max_gap.map(|time| time.to_string().replace(' ', ""))),
         ("--other-kvnode", args.other_kvnode.as_ref().map(|path| path.display().to_string())),
         ("--seed", Some(seed.to_string())),
     ];

@@ -158,11 +158,14 @@ impl Cluster {
         };
         // Whatever fails now, `active` knows what has to be undone.
         if let Err(failure) = outcome.and_then(|()| self.record_begin(&active)) {
-            return Err(self.roll_back(active, failure));
+            let failure = self.roll_back(active, failure);
+            self.note_conditions(&[]);
+            return Err(failure);
         }
         // Nothing is left to heal: the fault has ended.
         let is_over = active.affected.is_empty();
         self.active.push(active);
+        self.note_conditions(&[]);
         let over = if is_over { Some(self.heal(id)?.effect) } else { None };
         Ok(Injected { id, fault: fault.to_string(), targets, cut, exact, begun, over })
     }
@@ -314,6 +317,7 @@ impl Cluster {
             self.active.insert(at, active);
             return Err(failure);
         }
+        self.note_conditions(&[]);
         let (fault, effect) = (active.fault.to_string(), active.done);
         let line = Line {
             event: Event::End,
@@ -473,6 +477,11 @@ impl Cluster {
         fault: ProcessFault,
         hosts: &[usize],
     ) -> Result<(), Failure> {
+        match fault {
+            ProcessFault::SlowDisk(_) => {}
+            ProcessFault::Recover => self.note_conditions(&Vec::from_iter(0..self.nodes.len())),
+            _ => self.note_conditions(hosts),
+        }
         let ActiveFault { id, affected, done, .. } = active;
         match affected {
             Affected::Links { .. } | Affected::Loop { .. } | Affected::Clients { .. } => {}
@@ -605,7 +614,7 @@ impl Cluster {
     }
 
     /// The combined policy of all active faults on a link.
-    fn policy_of(&self, from: usize, to: usize) -> Policy {
+    pub(super) fn policy_of(&self, from: usize, to: usize) -> Policy {
         let on_it = |active: &ActiveFault| match &active.affected {
             Affected::Links { links, policy, .. } if links.contains(&(from, to)) => Some(*policy),
             _ => None,

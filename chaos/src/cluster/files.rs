@@ -238,7 +238,7 @@ impl Cluster {
 
     /// Waits until a node that was started either answers or ends; whether it answers.
     fn accepts_its_disk(&mut self, at: usize) -> Result<bool, Failure> {
-        let deadline = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + self.slowdown.extend(START_WAIT);
         loop {
             self.nodes[at].poll_exit();
             if self.nodes[at].failed().is_some() {
@@ -261,7 +261,7 @@ impl Cluster {
     /// Waits until a node that runs has a leader and has repaired its files, or is refused by its
     /// peers. Without a majority neither happens, and it counts as accepted.
     fn is_refused(&mut self, at: usize) -> Result<bool, Failure> {
-        let deadline = Instant::now() + START_WAIT;
+        let deadline = Instant::now() + self.slowdown.extend(START_WAIT);
         while Instant::now() < deadline {
             let status = self.clerk()?.status(&self.nodes[at].client_addr);
             if let Ok(status) = status

@@ -10,6 +10,7 @@ use clerk::{Driver, Options, Overview};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
+use super::conditions::Slowdown;
 use super::{POLL_INTERVAL, cannot_ask};
 use crate::exit::Failure;
 use crate::host::namespaces::NetNs;
@@ -42,7 +43,7 @@ pub(crate) struct NodeHealth {
 /// Asks the nodes from our own host, whose links have no faults.
 #[derive(Clone)]
 pub(crate) enum Monitor {
-    Kvraft { endpoints: Vec<String> },
+    Kvraft { endpoints: Vec<String>, slowdown: Slowdown },
     Other(Runner),
 }
 
@@ -57,8 +58,8 @@ impl Monitor {
     /// The name of the leader and its term, which is 0 in a system without terms.
     pub(crate) fn leader(&self) -> Option<(String, u64)> {
         match self {
-            Monitor::Kvraft { endpoints } => {
-                let overview = driver(endpoints).ok()?.overview().ok()?;
+            Monitor::Kvraft { endpoints, slowdown } => {
+                let overview = driver(endpoints, slowdown).ok()?.overview().ok()?;
                 Some((overview.name_of(overview.leader?), overview.term()?.0))
             }
             Monitor::Other(runner) => {
@@ -74,9 +75,10 @@ impl Monitor {
 
     pub(crate) fn health(&self) -> Result<Health, Failure> {
         match self {
-            Monitor::Kvraft { endpoints } => {
-                Ok(Health::of_kvraft(&driver(endpoints)?.health().map_err(cannot_ask)?, endpoints))
-            }
+            Monitor::Kvraft { endpoints, slowdown } => Ok(Health::of_kvraft(
+                &driver(endpoints, slowdown)?.health().map_err(cannot_ask)?,
+                endpoints,
+            )),
             Monitor::Other(runner) => {
                 let probes = runner.ask_all(&runner.deployment.system.probe, TIMEOUT);
                 Ok(Health::of_other(&runner.deployment, &probes, self.leader()))
@@ -86,9 +88,9 @@ impl Monitor {
 }
 
 /// Always a new one: `recover` may have made another cluster, which refuses an old clerk.
-fn driver(endpoints: &[String]) -> Result<Driver, Failure> {
-    Driver::new(endpoints, Options { timeout: super::STATUS_TIMEOUT, ..Options::default() })
-        .map_err(cannot_ask)
+fn driver(endpoints: &[String], slowdown: &Slowdown) -> Result<Driver, Failure> {
+    let timeout = slowdown.extend(super::STATUS_TIMEOUT);
+    Driver::new(endpoints, Options { timeout, ..Options::default() }).map_err(cannot_ask)
 }
 
 impl Health {

@@ -33,6 +33,10 @@ pub(crate) struct RunArgs {
     /// Calls per second of all clients together; 0: no limit [default: 2000]
     #[arg(long)]
     pub(crate) rate: Option<u32>,
+    /// Fail the run if no write succeeds for this long although a majority is up and connected
+    /// [default: no limit]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) max_gap: Option<humantime::Duration>,
     /// Determines the plan [default: a random one, which is printed]
     #[arg(long)]
     pub(crate) seed: Option<u64>,

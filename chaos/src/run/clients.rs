@@ -141,13 +141,11 @@ struct Unsettled {
     tries: usize,
 }
 
-/// The address of a node that answers soon, and says that it leads.
-fn leader_among(endpoints: &[String]) -> Option<String> {
-    let mut driver = clerk::Driver::new(
-        endpoints,
-        Options { timeout: Duration::from_millis(100), ..Options::default() },
-    )
-    .ok()?;
+/// The address of a node that answers in time, and says that it leads.
+fn leader_among(endpoints: &[String], call_timeout: Duration) -> Option<String> {
+    let timeout = (call_timeout / 10).max(Duration::from_millis(100));
+    let mut driver =
+        clerk::Driver::new(endpoints, Options { timeout, ..Options::default() }).ok()?;
     endpoints
         .iter()
         .find(|address| driver.status(address).is_ok_and(|status| status.leader == Some(status.id)))
@@ -253,13 +251,14 @@ impl Client {
     }
 
     /// A clerk with a new identity: a new session, and another order of the nodes. Every fourth
-    /// client cannot reach the present leader.
+    /// client cannot reach the present leader, and in the workload `large` none can.
     fn clerk(&mut self) -> Result<Clerk, String> {
         let mut endpoints = self.options.endpoints.clone();
         self.rng.shuffle(&mut endpoints);
+        let avoids_leader = self.number % 4 == 3 || self.options.workload == Workload::Large;
         let excluded = Vec::from_iter(
-            (self.number % 4 == 3 && endpoints.len() >= 3)
-                .then(|| leader_among(&endpoints))
+            (avoids_leader && endpoints.len() >= 3)
+                .then(|| leader_among(&endpoints, self.options.timeout))
                 .flatten(),
         );
         let options = Options { timeout: self.options.timeout, excluded, ..Options::default() };

@@ -10,7 +10,7 @@ use sim::names;
 use super::args::RunArgs;
 use super::plan::{self, Step};
 use super::workload::Workload;
-use crate::cluster::best_backend;
+use crate::cluster::{best_backend, conditions};
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::host::{clock, programs};
@@ -33,6 +33,9 @@ const NAMED: &[(&str, &str)] = named![
     "partial-partitions",
     "flaky-network",
     "slow-disk",
+    "slow-disks-everywhere",
+    "far-nodes",
+    "bursts",
     "clock-jumps",
     "bad-disks",
     "membership"
@@ -58,6 +61,9 @@ pub(crate) struct Scenario {
     /// The timeout of every call.
     #[serde(serialize_with = "as_words")]
     pub(crate) timeout: Duration,
+    /// The run fails if no write succeeds for this long although a majority is up and connected.
+    #[serde(serialize_with = "as_optional_words")]
+    pub(crate) max_gap: Option<Duration>,
     /// Kinds of faults that the seed draws from.
     pub(crate) faults: Vec<String>,
     /// Faults at given times instead of drawn ones.
@@ -78,6 +84,7 @@ struct File {
     clients: Option<usize>,
     rate: Option<u32>,
     timeout: Option<String>,
+    max_gap: Option<String>,
     faults: Option<Vec<String>>,
     #[serde(default)]
     fault: Vec<FileStep>,
@@ -101,6 +108,8 @@ const NODES_MAX: usize = 9;
 const CLIENTS_MAX: usize = 1000;
 /// In a shorter run no fault could begin.
 const TIME_MIN: Duration = Duration::from_secs(5);
+/// Gaps are measured in milliseconds.
+const GAP_MIN: Duration = Duration::from_millis(1);
 /// The whole plan and the whole history are held in memory.
 const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
@@ -134,6 +143,16 @@ impl Scenario {
             }
             faults.retain(|name| name != "recover");
         }
+        let timeout = steps
+            .iter()
+            .map(|step| conditions::extend(workload.timeout(), step.fault.slowdown()))
+            .fold(workload.timeout(), Duration::max);
+        let max_gap = file
+            .max_gap
+            .as_deref()
+            .map(time)
+            .transpose()
+            .map_err(|why| Exit::Usage.with_message(format!("max_gap: {why}")))?;
         let scenario = Scenario {
             name: file.name.unwrap_or_else(|| "default".into()),
             about: file.about.unwrap_or_default(),
@@ -146,7 +165,8 @@ impl Scenario {
             workload,
             clients: args.clients.or(file.clients).unwrap_or(16),
             rate: args.rate.or(file.rate).unwrap_or(2000),
-            timeout: given(&file.timeout, workload.timeout())?,
+            timeout: given(&file.timeout, timeout)?,
+            max_gap: args.max_gap.map(Into::into).or(max_gap),
             faults,
             fault: steps,
             node_args: file.node_args.unwrap_or_default(),
@@ -189,6 +209,7 @@ impl Scenario {
             clients: Some(self.clients),
             rate: Some(self.rate),
             timeout: Some(ms(self.timeout)),
+            max_gap: self.max_gap.map(ms),
             faults: Some(Vec::new()),
             fault: steps.iter().map(step).collect(),
             node_args: Some(self.node_args.clone()),
@@ -223,6 +244,12 @@ impl Scenario {
             return wrong(format!(
                 "a run of {:?} is too short for faults: use at least {TIME_MIN:?}",
                 self.time
+            ));
+        }
+        if let Some(gap) = self.max_gap.filter(|gap| !(GAP_MIN..=TIME_MAX).contains(gap)) {
+            return wrong(format!(
+                "--max-gap or max_gap is {gap:?}: use {GAP_MIN:?} to {TIME_MAX:?}, or leave it out \
+                 for no limit"
             ));
         }
         let holds = self.fault.iter().map(|step| step.hold);
@@ -332,6 +359,13 @@ fn as_words<S: serde::Serializer>(time: &Duration, serializer: S) -> Result<S::O
     serializer.collect_str(&humantime::format_duration(*time))
 }
 
+fn as_optional_words<S: serde::Serializer>(
+    time: &Option<Duration>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    time.map(|time| humantime::format_duration(time).to_string()).serialize(serializer)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -376,6 +410,7 @@ mod tests {
                 |steps: Vec<Step>| Vec::from_iter(steps.into_iter().map(|step| step.fault));
             let again = scenario(&named.to_file(&named.plan(1)), &[]).expect(name);
             assert_eq!(faults(again.plan(2)), faults(named.plan(1)));
+            assert_eq!((again.max_gap, again.timeout), (named.max_gap, named.timeout));
         }
     }
 
@@ -385,6 +420,14 @@ mod tests {
         let scenario = scenario(text, &[]).expect("good");
         assert_eq!((scenario.faults.len(), scenario.fault.len()), (0, 1));
         assert_eq!(scenario.fault[0].fault.to_string(), "partition n1,n2");
+    }
+
+    #[test]
+    fn the_default_timeout_of_calls_allows_for_scheduled_slow_disks_and_delays() {
+        for (fault, timeout_s) in [("kill n1", 1), ("slow-disk all 1s", 11), ("delay 200ms", 5)] {
+            let text = format!("[[fault]]\nat = '3s'\nfor = '2s'\ninject = '{fault}'");
+            assert_eq!(scenario(&text, &[]).expect("good").timeout.as_secs(), timeout_s);
+        }
     }
 
     #[test]
@@ -419,6 +462,9 @@ mod tests {
             &["--faults", &all],
             "too short for 24 kinds of faults: use at least 13.8s",
         );
+        with_message("max_gap = \"5\"", &[], "max_gap: 5: not a duration such as");
+        with_message("max_gap = \"5s\"", &["--max-gap", "0s"], "max_gap is 0ns: use 1ms to");
+        with_message("", &["--max-gap", "-1s"], "invalid value '-1s' for '--max-gap");
         with_message("nodes = 0", &[], "0 nodes");
         with_message("", &["--clients", "0"], "0 clients");
         with_message("faults = [\"meteor\"]", &[], "no fault meteor: there are kill, ");

@@ -8,6 +8,7 @@ use checker::{Answer, Call, History, Limits, Verdict};
 use serde::Serialize;
 
 use super::findings::Findings;
+use super::gap::Gap;
 use super::history_stats::HistoryStats;
 use super::plan::{self, Step};
 use super::scenario::Scenario;
@@ -31,6 +32,8 @@ pub(crate) struct PlanOutcomes<'a> {
     pub(crate) steps: &'a [Step],
     /// One for each step.
     pub(crate) outcomes: &'a [Outcome],
+    /// The longest time without a write that the faults do not excuse.
+    pub(crate) gap: Gap,
 }
 
 impl PlanOutcomes<'_> {
@@ -82,6 +85,8 @@ pub(crate) struct Result {
     operations: usize,
     #[serde(flatten)]
     stats: HistoryStats,
+    /// The longest time without a write while a majority was up and connected.
+    write_gap: Gap,
     /// Writes of unknown outcome that were settled by another client later.
     settled: u64,
     leaders: usize,
@@ -118,6 +123,7 @@ impl Result {
             }
             Verdict::Unknown(why) => reasons.push((Exit::Unknown, why.to_string())),
         }
+        reasons.extend(plan.gap.too_long(scenario).map(|why| (Exit::Late, why)));
         if scenario.workload == Workload::Bank {
             reasons.extend(wrong_total(history).map(|why| (Exit::Violation, why)));
         }
@@ -135,6 +141,7 @@ impl Result {
             seed,
             operations: history.ops().len(),
             stats,
+            write_gap: plan.gap,
             settled,
             leaders,
             faults: plan.lines(),
@@ -273,6 +280,11 @@ impl fmt::Display for Result {
             "{} leaders seen; longest time without success {longest_gap_ms} ms; checked in {} ms",
             self.leaders, self.checked_ms
         )?;
+        writeln!(
+            f,
+            "longest time with a majority and without a write {} ms",
+            self.write_gap.for_ms
+        )?;
         if self.settled > 0 {
             writeln!(f, "{} writes of unknown outcome were settled later", self.settled)?;
         }
@@ -316,6 +328,7 @@ mod tests {
             clients: 1,
             rate: 0,
             timeout: workload.timeout(),
+            max_gap: None,
             faults: faults.iter().map(|name| (*name).to_owned()).collect(),
             fault: steps.to_vec(),
             node_args: Vec::new(),
@@ -338,7 +351,8 @@ mod tests {
         (result.exit(), result.reasons.join("; "))
     }
 
-    const NOTHING: PlanOutcomes<'_> = PlanOutcomes { steps: &[], outcomes: &[] };
+    const NOTHING: PlanOutcomes<'_> =
+        PlanOutcomes { steps: &[], outcomes: &[], gap: Gap { at_ms: 0, for_ms: 0 } };
 
     #[test]
     fn the_worst_finding_decides_and_a_timeout_hides_no_violation() {
@@ -363,6 +377,17 @@ mod tests {
     }
 
     #[test]
+    fn a_gap_that_reaches_the_limit_makes_a_run_late() {
+        let plan = PlanOutcomes { gap: Gap { at_ms: 2_000, for_ms: 5_000 }, ..NOTHING };
+        let exit = |max_s: Option<u64>| {
+            let max_gap = max_s.map(Duration::from_secs);
+            let scenario = Scenario { max_gap, ..scenario(&[], &[], Workload::Register) };
+            judged(&scenario, b"v", &plan, 0, Findings::default()).0
+        };
+        assert_eq!([None, Some(6), Some(5)].map(exit), [Exit::Passed, Exit::Passed, Exit::Late]);
+    }
+
+    #[test]
     fn a_requested_kind_of_fault_without_an_effect_is_reported() {
         let scenario = scenario(&["kill", "loss"], &[], Workload::Register);
         let steps = [step("kill leader"), step("kill follower")];
@@ -370,6 +395,7 @@ mod tests {
         let plan = PlanOutcomes {
             steps: &steps,
             outcomes: &[did, Outcome::NotPossible("no leader to aim at".into())],
+            ..NOTHING
         };
         assert_eq!(
             judged(&scenario, b"v", &plan, 0, Findings::default()),
@@ -390,7 +416,7 @@ mod tests {
         let (exit, reasons) = judged(
             &scenario,
             b"v",
-            &PlanOutcomes { steps: &steps, outcomes: &outcomes },
+            &PlanOutcomes { steps: &steps, outcomes: &outcomes, ..NOTHING },
             0,
             Findings::default(),
         );

@@ -45,6 +45,8 @@ pub(crate) enum Workload {
     Cached,
     /// Appends; one whose outcome is unknown is settled later, by another client, at another node.
     Session,
+    /// Puts of 1 MiB and a few reads, all sent to followers.
+    Large,
 }
 
 impl Workload {
@@ -53,6 +55,7 @@ impl Workload {
     pub(crate) fn timeout(self) -> Duration {
         match self {
             Workload::Session => Duration::from_millis(400),
+            Workload::Large => Duration::from_secs(10),
             Workload::Append
             | Workload::Register
             | Workload::Insert
@@ -81,6 +84,7 @@ impl Workload {
             | Workload::Cas
             | Workload::Registry
             | Workload::Locks
+            | Workload::Large
             | Workload::Cached => false,
         }
     }
@@ -90,6 +94,9 @@ impl Workload {
 const SLOTS: usize = 8;
 /// After this many appends a slot switches to a new key, so that values stay short.
 const APPENDS_PER_KEY: u64 = 200;
+
+/// The length of values in the workload `large`.
+const LARGE_LEN: usize = 1 << 20;
 
 /// The prefix of the keys that clients cache.
 pub(crate) const CACHED: &str = "cached/";
@@ -279,6 +286,14 @@ impl Script {
             Workload::Register | Workload::Registry | Workload::Locks => {
                 let key = format!("r{slot}").into_bytes();
                 if is_write { Call::Put { key, value: self.value() } } else { Call::Get { key } }
+            }
+            Workload::Large => {
+                let key = format!("l{slot}").into_bytes();
+                if self.rng.u32(..8) == 0 {
+                    Call::Get { key }
+                } else {
+                    Call::Put { key, value: self.value_of(Some(LARGE_LEN)) }
+                }
             }
             Workload::Insert => {
                 let key = format!("k{}-{}", self.client, self.writes).into_bytes();

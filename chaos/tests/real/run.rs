@@ -498,3 +498,21 @@ fn invalid_scenarios_are_refused_before_anything_starts() {
     }
     assert!(!dir.path().join("runs").exists(), "nothing was begun");
 }
+
+#[test]
+fn slow_disks_do_not_excuse_a_gap_without_writes() {
+    let name = "slow_disks_do_not_excuse_a_gap_without_writes";
+    if lacks(name) || host::lacks("ptrace", name) {
+        return;
+    }
+    let dir = unique::directory();
+    let (out, file) = (dir.path().join("runs"), dir.path().join("slow.toml"));
+    // No write can succeed while each sync takes longer than the fault lasts.
+    let fault = "[[fault]]\nat = '1s'\nfor = '3s'\ninject = 'slow-disk all 4s'";
+    std::fs::write(&file, format!("nodes = 3\ntime = '5s'\nrate = 100\n{fault}")).expect("a file");
+    let ran = run(&out, &[file.to_str().expect("text"), "--max-gap=1s"]).expect_one_of(&[3]);
+    assert!(result(&out)["write_gap"]["for_ms"].as_u64() >= Some(1000), "{ran}");
+    let read = |name| std::fs::read_to_string(out.join("latest").join(name)).expect("a record");
+    assert!(read("report.html").contains("although a majority was up and connected"));
+    assert!(read("replay.toml").contains("max_gap = \"1000ms\""));
+}

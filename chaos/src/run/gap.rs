@@ -1,0 +1,140 @@
+//! `--max-gap`: the longest time in which no write succeeded although a majority was up and
+//! connected. The injected faults decide when that was, never the status that the system reports.
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use checker::{Op, Outcome};
+use serde::Serialize;
+
+use super::scenario::Scenario;
+use crate::cluster::conditions::Connectivity;
+
+/// A time without a successful write, on the clock of the history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+pub(crate) struct Gap {
+    pub(crate) at_ms: u64,
+    pub(crate) for_ms: u64,
+}
+
+impl Gap {
+    /// The longest gap inside one of the `periods`. The history's clock began at `start`.
+    pub(crate) fn longest(ops: &[Op], start: Instant, periods: &[Range<Instant>]) -> Gap {
+        let mut writes: Vec<Instant> = ops
+            .iter()
+            .filter(|op| !op.call.is_read() && matches!(op.outcome, Outcome::Ok(_)))
+            .filter_map(|op| Some(start + Duration::from_nanos(op.return_ns?)))
+            .collect();
+        writes.sort_unstable();
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let gaps = periods.iter().flat_map(|period| {
+            let place = |moment| writes.partition_point(|write| *write < moment);
+            let inside = &writes[place(period.start)..place(period.end)];
+            [&period.start].into_iter().chain(inside).zip(inside.iter().chain([&period.end]))
+        });
+        gaps.map(|(from, to)| Gap { at_ms: ms(*from - start), for_ms: ms(*to - *from) })
+            .max_by_key(|gap| gap.for_ms)
+            .unwrap_or_default()
+    }
+
+    /// The reason to fail the run, if the gap has reached the limit of the scenario.
+    pub(crate) fn too_long(self, scenario: &Scenario) -> Option<String> {
+        let [at, length] = [self.at_ms, self.for_ms].map(Duration::from_millis);
+        scenario.max_gap.filter(|max| *max <= length).map(|max| {
+            format!(
+                "no write succeeded for {length:?}, from {:.1} s on, although a majority was up \
+                 and connected: --max-gap is {max:?}, and calls time out after {:?}",
+                at.as_secs_f64(),
+                scenario.timeout
+            )
+        })
+    }
+}
+
+/// The parts of `run` in which a majority of the nodes could have served a client. Clients send
+/// their calls only to the first `asked` nodes.
+pub(crate) fn periods_with_majority(
+    changes: &[Connectivity],
+    run: Range<Instant>,
+    nodes: usize,
+    asked: usize,
+) -> Vec<Range<Instant>> {
+    let (mut periods, mut since) = (Vec::new(), Some(run.start));
+    for change in changes.iter().filter(|change| run.contains(&change.since)) {
+        if has_majority(&change.reaches, nodes, asked) {
+            since.get_or_insert(change.since);
+        } else {
+            periods.extend(since.take().map(|since| since..change.since));
+        }
+    }
+    periods.extend(since.map(|since| since..run.end));
+    periods
+}
+
+/// Whether more than half of the nodes all reach each other, and a client reaches them. A run has
+/// few nodes, so this tries every subset.
+fn has_majority(reaches: &[Vec<usize>], nodes: usize, asked: usize) -> bool {
+    (0..1_usize << nodes).any(|subset| {
+        let group: Vec<usize> = (0..nodes).filter(|node| subset >> node & 1 == 1).collect();
+        let reaches_all = |host: usize| group.iter().all(|node| reaches[host].contains(node));
+        nodes < 2 * group.len()
+            && group[0] < asked
+            && group.iter().copied().all(reaches_all)
+            && (nodes..reaches.len()).any(reaches_all)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::{Answer, Call};
+
+    use super::*;
+
+    /// A word for each host, with the numbers of the nodes that it reaches. The last is a client.
+    fn reaches(words: &str) -> Vec<Vec<usize>> {
+        let nodes = |word: &str| word.matches(char::is_numeric).flat_map(str::parse).collect();
+        words.split(' ').map(nodes).collect()
+    }
+
+    #[test]
+    fn a_majority_must_reach_each_other_and_be_reached_by_a_client() {
+        for (what, words, nodes, asked, expected) in [
+            ("one is down", "- 12 12 12", 3, 3, true),
+            ("the only node with a client is down", "- 12 12 12", 3, 1, false),
+            ("one is down, and the others are apart", "- 1 2 12", 3, 3, false),
+            ("clients are cut off", "012 012 012 -", 3, 3, false),
+            ("a bridge", "01 012 12 012", 3, 3, true),
+            ("halves", "01 01 23 23 0123", 4, 4, false),
+            ("a ring", "401 012 123 234 340 01234", 5, 5, false),
+        ] {
+            assert_eq!(has_majority(&reaches(words), nodes, asked), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn only_a_successful_write_or_the_loss_of_the_majority_ends_a_gap() {
+        const S: u64 = 1_000_000_000;
+        let start = Instant::now();
+        let at = |s| start + Duration::from_secs(s);
+        let put = || Op::new(1, Call::Put { key: b"k".into(), value: b"v".into() }, 0);
+        let ops = [
+            put().ok(20 * S, Answer::Done),
+            put().ok(3 * S, Answer::Done),
+            put().fail(10 * S),
+            put(),
+            Op::new(1, Call::Get { key: b"k".into() }, 0).ok(11 * S, Answer::Value(None)),
+        ];
+        let longest_s = |end_s, changes: &[(u64, &str)]| {
+            let changes = changes
+                .iter()
+                .map(|(s, words)| Connectivity { since: at(*s), reaches: reaches(words) });
+            let periods = periods_with_majority(&Vec::from_iter(changes), at(1)..at(end_s), 1, 1);
+            let gap = Gap::longest(&ops, start, &periods);
+            (gap.at_ms / 1000, gap.for_ms / 1000)
+        };
+        assert_eq!(longest_s(21, &[(5, "0 0")]), (3, 17));
+        assert_eq!(longest_s(21, &[(5, "- -"), (16, "0 0")]), (16, 4));
+        assert_eq!(longest_s(21, &[(4, "- -")]), (1, 2), "before the first write");
+        assert_eq!(longest_s(50, &[(60, "- -")]), (20, 30), "after the last write");
+    }
+}
