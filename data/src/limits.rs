@@ -78,7 +78,7 @@ pub const TRIM_PACE: u64 = 4;
 /// With more unneeded segments than this, freeing is sped up. It is twice what one compaction
 /// leaves.
 pub const TRIM_LATE_SEGMENTS: u64 = 8;
-/// With more unneeded snapshots than this, freeing is sped up. One may be pinned by a transfer.
+/// With more unneeded snapshots than this, freeing is sped up.
 pub const TRIM_LATE_SNAPSHOTS: usize = 4;
 /// Bytes of a snapshot that one call reads while loading it. They stay in the processor's cache
 /// while they are checked.

@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes: {{ $labels.outcome }}"
-          description: Delete keys, free the disk, or raise --max-data-bytes on all members.
+          description: Delete keys, free the disk, or raise --max-data-bytes on all members. With log_full, see whether a member is behind.
 
       - alert: KvnodeDisksNearlyFull
         expr: count by (job) (kvnode_finding{summary="its disk is nearly full"} or kvnode_disk_full == 1) >= count by (job) (kvnode_disk_full) / 2
@@ -127,7 +127,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory for keys and values"
-          description: Above the limit writes are refused. Delete keys, or raise --max-data-bytes on all members.
+          description: Above the limit writes are refused. Delete keys, or raise --max-data-bytes on all members. With log_full, see whether a member is behind.
 
       - alert: KvnodeConnectionsNearlyFull
         expr: sum without (kind) (kvnode_connections{kind!="peer"}) / kvnode_max_clients > 0.9

@@ -49,9 +49,8 @@ impl Raft {
         self.progress().filter(|(_, progress)| progress.needs_snapshot()).map(|(peer, _)| peer)
     }
 
-    /// The newest snapshot that this node needs and its leader has offered. An older one that is
-    /// being transferred is still useful while [`Raft::needs_snapshot`] returns true and the leader
-    /// has it.
+    /// The newest snapshot that this node needs and its leader has offered. The leader's embedding
+    /// may put an older snapshot into its offers, as long as it keeps the entries after that one.
     pub fn wanted_snapshot(&self) -> Option<(NodeId, EntryId)> {
         let Role::Follower(follower) = &self.role else { return None };
         let offered = follower.offered.filter(|last| self.needs_snapshot(*last))?;

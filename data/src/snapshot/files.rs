@@ -35,8 +35,8 @@ pub(crate) struct Snapshots {
     newest: Option<SnapshotInfo>,
     /// Complete ones that a newer one has replaced, oldest first.
     older: Vec<EntryId>,
-    /// Kept although it is replaced, because a peer is receiving it.
-    pinned: Option<EntryId>,
+    /// Kept although they are replaced, because peers are receiving them.
+    pinned: Vec<EntryId>,
     taking: Option<SnapshotWriter>,
     incoming: Option<IncomingFile>,
     /// The complete snapshot that was read last.
@@ -214,7 +214,7 @@ impl Snapshots {
             cluster_id,
             newest: found.newest,
             older: Vec::new(),
-            pinned: None,
+            pinned: Vec::new(),
             taking: None,
             incoming: None,
             reader: None,
@@ -434,18 +434,18 @@ impl Snapshots {
         Ok(Some(info.len))
     }
 
-    pub(crate) fn pin(&mut self, last: Option<EntryId>) {
-        self.pinned = last;
+    pub(crate) fn pin(&mut self, pinned: Vec<EntryId>) {
+        self.pinned = pinned;
     }
 
     /// The oldest complete one that is no longer needed.
     pub(crate) fn removable(&self) -> Option<EntryId> {
-        self.older.iter().copied().find(|last| Some(*last) != self.pinned)
+        self.older.iter().copied().find(|last| !self.pinned.contains(last))
     }
 
-    /// The number of complete ones that a newer one has replaced.
-    pub(crate) fn older_count(&self) -> usize {
-        self.older.len()
+    /// The number of complete ones that are no longer needed.
+    pub(crate) fn removable_count(&self) -> usize {
+        self.older.iter().filter(|last| !self.pinned.contains(last)).count()
     }
 
     /// Its file is about to be deleted.

@@ -96,9 +96,9 @@ impl Store {
         })
     }
 
-    /// Keeps this snapshot even if a newer one is taken. `None`: keeps none.
-    pub fn pin_snapshot(&mut self, last: Option<EntryId>) {
-        self.snapshots.pin(last);
+    /// Keeps these snapshots even if a newer one is taken, and releases all others.
+    pub fn pin_snapshots(&mut self, pinned: impl IntoIterator<Item = EntryId>) {
+        self.snapshots.pin(pinned.into_iter().collect());
     }
 
     /// Starts to receive a snapshot from a peer. Aborts an earlier one.
@@ -277,7 +277,7 @@ impl Store {
         // A small log may get small snapshots faster than one per tick.
         self.is_space_short
             || self.oldest.0 + TRIM_LATE_SEGMENTS < self.oldest_needed().0
-            || self.snapshots.older_count() > TRIM_LATE_SNAPSHOTS
+            || self.snapshots.removable_count() > TRIM_LATE_SNAPSHOTS
     }
 
     /// Deletes an unneeded file, or a slice of a large one.

@@ -208,7 +208,7 @@ fn a_snapshot_is_not_deleted_while_it_is_pinned_for_sending() {
         log.append(b"value");
     }
     let first = take(&mut log.store, id(3, 1), &content(100_000));
-    log.store.pin_snapshot(Some(id(3, 1)));
+    log.store.pin_snapshots([id(3, 1)]);
     take(&mut log.store, id(5, 1), b"later");
     take(&mut log.store, id(7, 1), b"later still");
     let trim = |store: &mut Store| {
@@ -237,7 +237,7 @@ fn a_snapshot_is_not_deleted_while_it_is_pinned_for_sending() {
         Some(first.len)
     );
     assert_eq!(bytes.len() as u64, first.len);
-    log.store.pin_snapshot(None);
+    log.store.pin_snapshots([]);
     trim(&mut log.store);
     assert_eq!(complete(&log.disk), [snapshot_path(id(7, 1))]);
     assert_eq!(

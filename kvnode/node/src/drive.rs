@@ -90,6 +90,10 @@ impl Node {
                         if is_protected && index <= self.state.last_applied().index => {}
                     entries => outbox.send(*to, message, &entries?),
                 }
+            } else if let Message::InstallSnapshot { term, .. } = *message
+                && let Some(last_included) = self.replica.snapshot_for(*to)
+            {
+                outbox.send(*to, &Message::InstallSnapshot { term, last_included }, &[]);
             } else {
                 outbox.send(*to, message, &[]);
             }
@@ -192,7 +196,7 @@ impl Node {
     /// One slice or chunk of each snapshot: this node's own, one for a peer, one from a peer.
     fn advance_snapshots(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.counters.snapshots_taken += u64::from(self.replica.take_slice(&mut self.state)?);
-        self.replica.send_snapshots(outbox)?;
+        self.replica.send_snapshots(&self.state, outbox)?;
         if self.replica.receive_snapshot(&mut self.state, outbox)? {
             self.counters.snapshots_received += 1;
             self.requests.state_replaced(self.state.last_applied().index);

@@ -31,6 +31,10 @@ pub enum Event {
         last: EntryId,
         reason: String,
     },
+    /// This leader slows its writers, because the follower would not catch up otherwise.
+    WritesSlowed {
+        peer: NodeId,
+    },
     /// A tail was cut, or damage was found or repaired.
     Disk(data::Notice),
     /// The node starts without entries that it had.

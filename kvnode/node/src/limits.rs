@@ -245,15 +245,29 @@ pub const SNAPSHOT_PAUSE_US: u64 = 1_000_000;
 /// delay entries.
 pub const CHUNKS_PER_TICK_MAX: u32 = 2;
 
-/// A snapshot transfer ends if the peer requests nothing for this long, or for
-/// `TRANSFER_SILENT_ELECTIONS` election timeouts. A chunk takes a second over a link of 256 KiB/s.
-pub const TRANSFER_SILENT_US_MIN: u64 = 10_000_000;
+/// A leader stops keeping a snapshot and entries for a follower that makes no progress for this
+/// long, or for `TRANSFER_SILENT_ELECTIONS` election timeouts. An installation takes about ten
+/// syncs, which may take a second each.
+pub const TRANSFER_SILENT_US_MIN: u64 = 20_000_000;
 /// See `TRANSFER_SILENT_US_MIN`.
 pub const TRANSFER_SILENT_ELECTIONS: u64 = 20;
 
-/// After this many unanswered fetches the peer no longer has the snapshot: start with the one that
-/// it offers now.
-pub const UNANSWERED_FETCHES_MAX: u32 = 3;
+/// Parts of a frame count as progress for this long: enough for an append of 1 MiB at 4 KiB/s.
+pub(crate) const TRANSFER_FRAME_US_MAX: u64 = 300_000_000;
+
+/// While writers are slowed for a follower, it receives this many bytes for each new byte of log.
+pub(crate) const CATCH_UP_PACE: u64 = 2;
+
+/// Writers are slowed for this long after the follower's last progress: more than a round trip and
+/// a sync of a second each.
+pub(crate) const PACED_AFTER_PROGRESS_US: u64 = 2_500_000;
+
+/// While writers are slowed, one write passes at this interval in any case.
+pub(crate) const PACED_WRITE_EVERY_US: u64 = 250_000;
+
+/// A limit of the log below this, as the teaching labs set it, also holds while a follower catches
+/// up, provided that a snapshot is only one chunk. Sending another one then costs little.
+pub(crate) const STRICT_LOG_BYTES: u64 = 16 << 10;
 
 /// A snapshot that was taken again because a peer could not use it is not taken once more within
 /// this time.

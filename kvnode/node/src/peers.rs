@@ -72,6 +72,7 @@ impl Node {
             _ => None,
         };
         self.step(from, message, &checked);
+        self.replica.begin_catch_up(from);
         if let Some((term, commit_index)) = leader_commit
             && (term, Some(from)) == (self.raft().term(), self.leader())
         {
@@ -115,7 +116,7 @@ impl Node {
                 if offset > 0 {
                     self.replica.raft.append_progress(from);
                 }
-                self.replica.sender.asked(from, last, offset, damaged, self.replica.clock.now_us);
+                self.replica.chunk_requested(from, last, offset, damaged);
             }
             PeerFrame::SnapshotChunk { last, file_len, offset, bytes } => {
                 self.replica.receiver.chunk(last, file_len, offset, bytes)
@@ -175,6 +176,7 @@ impl Node {
     /// Part of a long frame has arrived, here or at the peer. Over a slow link the whole frame may
     /// take longer than an election timeout.
     pub fn peer_progress(&mut self, peer: NodeId, purpose: Purpose) {
+        self.replica.prolong_catch_up(peer);
         match purpose {
             Purpose::Entries => self.replica.raft.append_progress(peer),
             Purpose::Snapshot => {

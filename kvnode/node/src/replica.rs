@@ -3,6 +3,7 @@
 //! installed.
 
 pub(crate) mod announcements; // disk ids and addresses that members announce
+mod catch_up; // what a leader keeps for followers that need a snapshot
 pub(crate) mod clock; // cluster time
 pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
@@ -14,7 +15,10 @@ pub(crate) mod roster; // the members, for a node without its log
 mod send_snapshot; // sending a snapshot to a peer
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
 
+use std::collections::BTreeMap;
+
 use announcements::{AnnouncedDisk, Announcements, last_start};
+use catch_up::CatchUp;
 use clock::ClusterClock;
 use data::{Recovered, Recycling, Store, StoreError};
 use digests::Digests;
@@ -53,6 +57,9 @@ pub struct Replica {
     pub(crate) digests: Digests,
     pub(crate) repairs: Repairs,
     own_snapshot: OwnSnapshot,
+    catch_ups: BTreeMap<NodeId, CatchUp>,
+    /// While writers are slowed for one of these, the next write passes at this time.
+    next_paced_write_us: u64,
     pub(crate) sender: SnapshotSender,
     pub(crate) receiver: SnapshotReceiver,
     /// `None`: the disk has plenty of room, or does not tell.
@@ -125,7 +132,9 @@ impl Replica {
             digests: Digests::default(),
             repairs: Repairs::default(),
             own_snapshot: OwnSnapshot::default(),
-            sender: SnapshotSender::new(election_us),
+            catch_ups: BTreeMap::new(),
+            next_paced_write_us: 0,
+            sender: SnapshotSender::default(),
             receiver: SnapshotReceiver::new(election_us),
             space: None,
             files_measured_us: 0,
@@ -158,7 +167,7 @@ impl Replica {
         self.clock.read(now_us);
         self.raft.tick(ticks);
         self.own_snapshot.tick();
-        self.sender.tick(now_us);
+        self.sender.tick();
         // The first ticks after a save may have passed during its sync.
         self.idle_ticks = Some(self.idle_ticks.map_or(0, |idle| idle.saturating_add(ticks)));
         self.ticks_without_leader = if self.raft.leader().is_some() {
@@ -259,6 +268,7 @@ impl Replica {
             kind,
         };
         self.clock.entry(header.time_ms);
+        self.charge_catch_ups(raft::ENTRY_HEADER_LEN + payload.len());
         self.store.stage(entry.index, &[&header.encode(), payload]);
     }
 
@@ -501,11 +511,17 @@ impl Replica {
     }
 
     /// Sends the requested chunks, up to the limit per tick.
-    pub(crate) fn send_snapshots(&mut self, outbox: &mut impl Outbox) -> Result<(), StoreError> {
-        self.store.pin_snapshot(self.sender.pinned());
+    pub(crate) fn send_snapshots(
+        &mut self,
+        state: &State,
+        outbox: &mut impl Outbox,
+    ) -> Result<(), StoreError> {
+        if self.update_catch_ups() {
+            self.compact(state)?;
+        }
         let mut bytes = Vec::new();
         while self.sender.chunks_left > 0
-            && let Some((peer, (last, offset))) = self.sender.asked.pop_first()
+            && let Some((peer, (last, offset))) = self.sender.asked.pop_front()
         {
             bytes.clear();
             // If the snapshot is gone, send nothing: the next heartbeat offers a newer one.
@@ -529,6 +545,7 @@ impl Replica {
                 self.sender.chunks_left -= 1;
             } else {
                 self.coverage.mark("a requested snapshot no longer exists");
+                self.withdraw_snapshot(last);
             }
         }
         Ok(())

@@ -835,7 +835,7 @@ impl Node {
                 BusyReason::Full
             });
         }
-        replica.log_is_full().then_some(BusyReason::Log)
+        (replica.log_is_full() || adds_data && replica.pace_write()).then_some(BusyReason::Log)
     }
 
     /// Memory of keys and values once this command and all proposed ones are applied.

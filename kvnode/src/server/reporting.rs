@@ -29,6 +29,10 @@ impl Server {
                         self.node.name_of(*from)
                     );
                 }
+                Event::WritesSlowed { peer } => tracing::warn!(
+                    "slowing writes until {} has caught up: check its disk and network, or stop it",
+                    self.node.name_of(*peer)
+                ),
                 Event::SnapshotRefused { from, last, reason } => {
                     let from = self.node.name_of(*from);
                     tracing::warn!(

@@ -15,7 +15,8 @@ encoded! {
         Full = 3,
         /// The disk of this node, or those of too many others, are full.
         NoSpace = 4,
-        /// The log is much longer than it should be, until a snapshot is taken.
+        /// The log is much longer than it should be, until a snapshot is taken or a member has
+        /// caught up.
         Log = 5,
         /// The last change of the membership is not committed yet.
         Changing = 6,

@@ -2,6 +2,7 @@
 //! step.
 
 mod caches; // keys that clients read from memory
+mod catch_up; // members that need a snapshot while clients write
 mod damage; // files that have lost bytes
 mod disks; // slow and full ones
 mod formation; // first elections, and wiped disks

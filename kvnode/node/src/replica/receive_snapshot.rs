@@ -12,7 +12,7 @@ use wire::peer::PeerFrame;
 
 use crate::error::{ImageError, NodeError};
 use crate::event::Event;
-use crate::limits::{TRANSFER_PAUSE_US, UNANSWERED_FETCHES_MAX};
+use crate::limits::TRANSFER_PAUSE_US;
 use crate::outbox::Outbox;
 use crate::replica::Replica;
 use crate::replica::incoming_snapshot::{IncomingSnapshot, SnapshotError};
@@ -28,12 +28,10 @@ impl Replica {
     ) -> Result<bool, NodeError> {
         let now_us = self.clock.now_us;
         let wanted = self.raft.wanted_snapshot();
-        // Newer snapshots may be offered faster than one is received. Continue with the current one
-        // as long as chunks come.
+        // A leader offers the same snapshot for as long as it has the entries after it.
         if let Some(incoming) = &self.receiver.incoming
             && let is_other = wanted.is_some_and(|(_, last)| last != incoming.last)
-            && (!self.raft.needs_snapshot(incoming.last)
-                || is_other && incoming.unanswered >= UNANSWERED_FETCHES_MAX)
+            && (!self.raft.needs_snapshot(incoming.last) || is_other)
         {
             if is_other {
                 self.coverage.mark("a snapshot transfer is replaced by that of a newer snapshot");
@@ -129,6 +127,7 @@ impl Replica {
             last,
             HardState { term: self.raft.term(), voted_for: self.raft.voted_for() },
         )?;
+        self.catch_ups.clear(); // from a time when this node led
         self.raft.install(last, installed.members.membership());
         self.clock.entry(installed.position.time_ms);
         self.repairs.is_roster_due = true;

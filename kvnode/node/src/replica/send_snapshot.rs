@@ -2,21 +2,19 @@
 //! which is the flow control and lets it resume after any break. This side only limits what is sent
 //! per tick.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use raft::{EntryId, NodeId};
 
-use crate::limits::{
-    CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US, TRANSFER_SILENT_ELECTIONS, TRANSFER_SILENT_US_MIN,
-};
+use crate::limits::{CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US};
+use crate::replica::Replica;
 
 /// Transfers to peers.
+#[derive(Default)]
 pub(crate) struct SnapshotSender {
-    /// A transfer ends if the peer requests nothing for this long.
-    silent_us_max: u64,
-    /// The last request of each peer that is not answered yet: snapshot and offset.
-    pub(crate) asked: BTreeMap<NodeId, (EntryId, u64)>,
-    transfers: BTreeMap<NodeId, Transfer>,
+    /// The last request of each peer that is not answered yet: snapshot and offset. Peers take
+    /// turns.
+    pub(crate) asked: VecDeque<(NodeId, (EntryId, u64))>,
     /// A peer has reported this snapshot as damaged.
     suspect: Option<EntryId>,
     /// Such reports are ignored until then: the snapshot has just been taken again.
@@ -25,66 +23,54 @@ pub(crate) struct SnapshotSender {
     pub(crate) chunks_left: u32,
 }
 
-struct Transfer {
-    last: EntryId,
-    /// When the peer last requested a chunk.
-    asked_us: u64,
-}
-
-impl SnapshotSender {
-    pub(crate) fn new(election_us: u64) -> SnapshotSender {
-        let silent_us_max = TRANSFER_SILENT_US_MIN.max(TRANSFER_SILENT_ELECTIONS * election_us);
-        SnapshotSender {
-            silent_us_max,
-            asked: BTreeMap::new(),
-            transfers: BTreeMap::new(),
-            suspect: None,
-            trusted_until_us: 0,
-            chunks_left: 0,
-        }
-    }
-
+impl Replica {
     /// A peer requests the bytes of a snapshot from `offset` on.
-    pub(crate) fn asked(
+    pub(crate) fn chunk_requested(
         &mut self,
         peer: NodeId,
         last: EntryId,
         offset: u64,
         damaged: bool,
-        now_us: u64,
     ) {
-        self.asked.insert(peer, (last, offset));
-        if damaged && self.trusted_until_us <= now_us {
-            self.suspect = Some(last);
+        let (sender, now_us) = (&mut self.sender, self.clock.now_us);
+        match sender.asked.iter_mut().find(|(other, _)| *other == peer) {
+            Some((_, request)) => *request = (last, offset),
+            None => sender.asked.push_back((peer, (last, offset))),
         }
-        self.transfers.insert(peer, Transfer { last, asked_us: now_us });
+        if damaged && sender.trusted_until_us <= now_us {
+            sender.suspect = Some(last);
+        }
+        if let Some(catch_up) = self.catch_ups.get_mut(&peer)
+            && catch_up.snapshot == Some(last)
+        {
+            catch_up.fetched(offset, now_us);
+            if damaged {
+                self.catch_ups.remove(&peer);
+            }
+        }
     }
 
+    /// A new snapshot was written. If the peer cannot use this one either, the fault is the peer's.
+    pub(super) fn trust_snapshot(&mut self) {
+        if let Some(suspect) = self.sender.suspect.take() {
+            self.withdraw_snapshot(suspect);
+            self.sender.trusted_until_us = self.clock.now_us + SNAPSHOT_TRUSTED_US;
+        }
+    }
+}
+
+impl SnapshotSender {
     /// Whether the file of this snapshot may be damaged, so that a new one must be taken from the
     /// state.
     pub(crate) fn suspects(&self, last: EntryId) -> bool {
         self.suspect == Some(last)
     }
 
-    /// A new snapshot was written. If the peer cannot use this one either, the fault is the peer's.
-    pub(crate) fn trust(&mut self, now_us: u64) {
-        if self.suspect.take().is_some() {
-            self.trusted_until_us = now_us + SNAPSHOT_TRUSTED_US;
-        }
-    }
-
-    pub(crate) fn tick(&mut self, now_us: u64) {
+    pub(crate) fn tick(&mut self) {
         self.chunks_left = CHUNKS_PER_TICK_MAX;
-        self.transfers
-            .retain(|_, transfer| now_us.saturating_sub(transfer.asked_us) < self.silent_us_max);
     }
 
     pub(crate) fn has_work(&self) -> bool {
         !self.asked.is_empty() && self.chunks_left > 0
-    }
-
-    /// The oldest snapshot being sent. It and the log after it must be kept.
-    pub(crate) fn pinned(&self) -> Option<EntryId> {
-        self.transfers.values().map(|transfer| transfer.last).min_by_key(|last| last.index)
     }
 }

@@ -12,7 +12,7 @@ use crate::error::NodeError;
 use crate::event::Event;
 use crate::limits::{
     LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE,
-    SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US,
+    SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US, STRICT_LOG_BYTES,
 };
 use crate::replica::Replica;
 use crate::state::State;
@@ -137,7 +137,7 @@ impl Replica {
         self.own_snapshot.is_written = sliced == SliceStatus::End;
         if is_due && self.store.finish_snapshot()?.is_some() {
             self.snapshot_had_room();
-            self.sender.trust(self.clock.now_us);
+            self.trust_snapshot();
             self.use_newest_snapshot();
             self.compact(state)?;
             return Ok(true);
@@ -213,8 +213,8 @@ impl Replica {
 
     /// Deletes the log up to the snapshot, except for a tail for followers that are a little
     /// behind: half the limit of bytes, and by default no more than for a state of medium size. The
-    /// entries after an older snapshot that is being sent stay, too, if they are within the limit
-    /// of bytes. If disk space is short, nothing stays.
+    /// entries that a follower needs after its snapshot stay, too, even beyond the limit. If disk
+    /// space is short, nothing stays.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
         let limit = if self.is_space_short(state) {
             0
@@ -230,20 +230,30 @@ impl Replica {
                 self.raft.snapshot().index.0.saturating_sub(bounds.log_entries_default / 2),
             ));
         }
-        if let Some(pinned) = self.sender.pinned()
-            && pinned.index < to
-            && self.store.tail_start(limit) <= pinned.index
-        {
-            to = pinned.index;
-        }
+        let kept_from = self.lowest_base_for_catch_up(state, limit);
+        let needed = self.catch_ups.values().map(|catch_up| catch_up.needs_after);
+        to = needed.filter(|index| kept_from <= *index).fold(to, Index::min);
         let to = to
             .min(self.raft.snapshot().index)
             .max(self.store.repair_index(self.raft.snapshot().index));
         if self.raft.log().base().index < to {
             self.store.compact(to)?;
             self.raft.compact(to);
+            self.catch_ups.retain(|_, catch_up| to <= catch_up.needs_after);
         }
         Ok(())
+    }
+
+    /// A follower that needs older entries than these must start again with the newest snapshot.
+    fn lowest_base_for_catch_up(&self, state: &State, limit: u64) -> Index {
+        let snapshot_len = self.store.snapshot().map_or(0, |snapshot| snapshot.len);
+        let is_strict =
+            limit < STRICT_LOG_BYTES && snapshot_len <= self.config.bounds.chunk_bytes_max as u64;
+        if is_strict || self.is_space_short(state) {
+            self.store.tail_start(limit)
+        } else {
+            Index(0)
+        }
     }
 }
 
