@@ -49,7 +49,7 @@ mod tests; // tests that docs/reference/protocol.md agrees with the code
 pub use client::page::{BackupPart, Item, Page};
 pub use client::range::{At, KeyRecord, RangePage, RangeRead, validate_range};
 pub use client::reasons::{BusyReason, RejectedReason};
-pub use client::status::{HistoryStatus, MemberStatus, NodeStatus, RoleName};
+pub use client::status::{AwaitedSnapshot, HistoryStatus, MemberStatus, NodeStatus, RoleName};
 pub use client::watch::{Change, ChangeKind, EventsPage, EventsRead, KeyEvent, Watch};
 pub use client::{
     MemberChange, Reply, Request, RequestError, Scan, Value, WriteOutcome, Written, decode_reply,

@@ -142,7 +142,8 @@ fn the_tables_match_the_types() {
         EventsPage,
         KeyEvent,
         HistoryOp,
-        HistoryStatus
+        HistoryStatus,
+        AwaitedSnapshot
     );
     compare!(Txn<'_>, Compare<'_>, Relation, Operand<'_>, Step<'_>, LeaseKeys);
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);

@@ -19,6 +19,11 @@ pub enum Event {
     CommittedEntriesLost {
         index: Index,
     },
+    /// This follower waits for a snapshot, or else for entries.
+    Behind {
+        leader: NodeId,
+        snapshot: Option<wire::AwaitedSnapshot>,
+    },
     /// A snapshot from a peer has replaced this node's state.
     Installed {
         from: NodeId,

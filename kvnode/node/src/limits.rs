@@ -184,6 +184,11 @@ pub(crate) const LEASE_CLOCK_MS: u64 = 10_000;
 /// A node that lags behind its leader for longer sends clients that watch to another one.
 pub(crate) const BEHIND_MS: u64 = 2_000;
 
+/// A follower logs that it is behind after this time, so a short transfer adds no line.
+pub(crate) const BEHIND_LOGGED_AFTER_US: u64 = 1_000_000;
+/// It repeats the line at this interval.
+pub(crate) const BEHIND_LOGGED_EVERY_US: u64 = 10_000_000;
+
 /// A watch is answered this long after its arrival or later. So a client that watches a busy key
 /// gets several changes in a reply.
 pub const WATCH_PACE_US: u64 = 2_000;

@@ -172,6 +172,7 @@ impl Node {
         self.answer_late_writes();
         self.abandon_forwarded(None);
         self.requests.audit.tick(now_us);
+        self.replica.report_lag(self.is_cut_off());
         if self.is_cut_off() {
             // their clients go to another node
             self.requests.watches.wake(self.requests.watches.unchanged_where(|_, _| true));

@@ -62,6 +62,8 @@ pub struct Replica {
     next_paced_write_us: u64,
     pub(crate) sender: SnapshotSender,
     pub(crate) receiver: SnapshotReceiver,
+    /// A follower that is behind at this time logs that.
+    report_lag_at_us: u64,
     /// `None`: the disk has plenty of room, or does not tell.
     space: Option<Space>,
     files_measured_us: u64,
@@ -136,6 +138,7 @@ impl Replica {
             next_paced_write_us: 0,
             sender: SnapshotSender::default(),
             receiver: SnapshotReceiver::new(election_us),
+            report_lag_at_us: now_us + limits::BEHIND_LOGGED_AFTER_US,
             space: None,
             files_measured_us: 0,
             hand_over_at_us: 0,

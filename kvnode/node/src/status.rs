@@ -92,6 +92,7 @@ impl Node {
                 audit_stalled: self.audit_stalled,
                 settings: self.settings.clone(),
                 history: self.history_status(),
+                awaited_snapshot: replica.awaited_snapshot(),
             }),
         }
     }

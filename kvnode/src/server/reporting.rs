@@ -23,6 +23,15 @@ impl Server {
                          kvcli member replace {name} {name}={peer_addr}"
                     );
                 }
+                Event::Behind { leader, snapshot: Some(snapshot) } => tracing::info!(
+                    "behind, waiting for a snapshot from {}: {snapshot}",
+                    self.node.name_of(*leader)
+                ),
+                Event::Behind { leader, snapshot: None } => tracing::info!(
+                    "behind, catching up with the log of {}: applied up to {}",
+                    self.node.name_of(*leader),
+                    self.node.raft().applied_index()
+                ),
                 Event::Installed { from, last, bytes } => {
                     tracing::info!(
                         "caught up to {last} by a snapshot of {bytes} bytes from {}",

@@ -183,6 +183,14 @@ const BEHIND: Rule = Rule {
     summary: "it is behind",
     next: &["wait for it: kvcli wait --all"],
 };
+const AWAITS_SNAPSHOT: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "it is behind, and waits for a snapshot",
+    next: &[
+        "wait for it: kvcli wait --all",
+        "if nothing arrives, see whether the leader reaches its peer address: kvcli member list",
+    ],
+};
 const CUT_OFF: Rule =
     Rule { severity: Severity::Unfit, summary: "it cannot reach another voter", next: CHECK_LINKS };
 /// The node refuses writes that would exceed its `--max-data-bytes`.
@@ -267,11 +275,14 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         .find(|peer| setup.unreached.contains(&peer.id) && !context.absent.contains(&peer.id))
     {
         add(&CUT_OFF, Some(format!("it cannot reach {}", peer.name)));
-    } else if behind > 0 && !node.disk_full {
+    } else if behind > 0 && !node.disk_full && setup.awaited_snapshot.is_none() {
         add(
             &BEHIND,
             Some(format!("{behind} {} behind", if behind == 1 { "entry" } else { "entries" })),
         );
+    }
+    if let Some(snapshot) = setup.awaited_snapshot.filter(|_| !node.disk_full) {
+        add(&AWAITS_SNAPSHOT, Some(format!("{}: {snapshot}", AWAITS_SNAPSHOT.summary)));
     }
 
     let needed = node

@@ -1,6 +1,8 @@
 //! The status of a node. Later versions may add fields at the end, which a reader ignores if it
 //! does not know them. No field is ever moved, resized or removed.
 
+use std::fmt;
+
 use raft::{ClusterId, Index, NodeId, Term};
 
 use crate::codec::{Address, DecodeError, Explanation, Field, Later, Name, Reader, Version};
@@ -129,6 +131,19 @@ encoded! {
         pub settings: Vec<String> as Later<Vec<Explanation>>,
         /// The history of the keys. `None`: the cluster is below level 5.
         pub history: Option<HistoryStatus> as Later<Option<HistoryStatus>>,
+        /// The snapshot that it needs from its leader. `None`: it needs none.
+        pub awaited_snapshot: Option<AwaitedSnapshot> as Later<Option<AwaitedSnapshot>>,
+    }
+
+    /// How far a node is with a snapshot from its leader.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+    pub struct AwaitedSnapshot {
+        /// The bytes that it has received.
+        pub received_bytes: u64,
+        /// The length of the snapshot. 0: not known yet.
+        pub total_bytes: u64,
+        /// Milliseconds since the last bytes arrived, or since the transfer began.
+        pub idle_ms: u64,
     }
 
     /// How much of the past a node has.
@@ -216,6 +231,21 @@ impl Field<'_> for Box<NodeStatus> {
     }
 }
 
+impl fmt::Display for AwaitedSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.received_bytes.saturating_mul(100).checked_div(self.total_bytes) {
+            Some(percent) => {
+                write!(f, "{percent}% of {}MiB received", self.total_bytes.div_ceil(1 << 20))?
+            }
+            None => f.write_str("0% received")?,
+        }
+        match self.idle_ms / 1000 {
+            0 => Ok(()),
+            idle_s => write!(f, ", nothing for {idle_s} s"),
+        }
+    }
+}
+
 impl HistoryStatus {
     /// What a change takes of the budget, in bytes. It is about its memory, and part of the format:
     /// all nodes must drop the same changes.
@@ -291,6 +321,7 @@ mod tests {
                 copy_on_write: true,
                 unreached: vec![NodeId(27)],
                 audit_stalled: false,
+                awaited_snapshot: None,
             }),
         }
     }
@@ -316,8 +347,8 @@ mod tests {
                 0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
                 01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 \
                  1b00000000000000 # setup
-                00 0200000000000000 0100 78 01 00 0100 0100 79 00 # scrub, repairs, damage, \
-                 refilling, audit, settings, history"
+                00 0200000000000000 0100 78 01 00 0100 0100 79 00 00 # scrub, repairs, damage, \
+                 refilling, audit, settings, history, snapshot"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -336,9 +367,9 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 65; // without the setup
+        let earlier = bytes.len() - 66; // without the setup
         for len in (0..bytes.len()).filter(|len| {
-            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64].map(|known| earlier + known).contains(len)
+            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65].map(|known| earlier + known).contains(len)
         }) {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }

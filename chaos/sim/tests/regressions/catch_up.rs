@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use raft::{Index, Message};
 use sim::{Cluster, Conditions, Limits};
+use wire::client::health::{Context, findings};
 use wire::{Op, PeerFrame};
 
 use crate::{SEED, is_append, lose_nothing};
@@ -238,4 +239,22 @@ fn a_new_member_with_a_slow_disk_gets_its_vote_under_load() {
         }
     }
     panic!("it has no vote:\n{}", loaded.cluster.describe());
+}
+
+#[test]
+fn a_member_that_waits_for_a_snapshot_says_so() {
+    let (mut loaded, node) = Loaded::receiving();
+    let found = |loaded: &Loaded| {
+        let found = findings(&loaded.cluster.status(node), Context::default());
+        found.iter().map(ToString::to_string).collect::<String>()
+    };
+    loaded.lose_chunks();
+    loaded.run_for_ms(3_500);
+    assert_eq!(
+        found(&loaded),
+        "it is behind, and waits for a snapshot: 26% of 2MiB received, nothing for 3 s"
+    );
+    lose_nothing(&mut loaded.cluster);
+    loaded.catch_up(10_000);
+    assert_eq!(found(&loaded), "");
 }

@@ -24,7 +24,9 @@ pub(crate) struct IncomingSnapshot {
     pub(crate) from: NodeId,
     pub(crate) received: u64,
     /// As the sender said.
-    file_len: u64,
+    pub(crate) file_len: u64,
+    /// When bytes last arrived, or the transfer began.
+    pub(crate) arrived_us: u64,
     decoder: SnapshotDecoder,
     loading: Loading,
     /// When the last request was sent, or part of its answer came. `None`: send a request now.
@@ -41,12 +43,14 @@ impl IncomingSnapshot {
         from: NodeId,
         cluster_id: ClusterId,
         level_max: u16,
+        now_us: u64,
     ) -> IncomingSnapshot {
         IncomingSnapshot {
             last,
             from,
             received: 0,
             file_len: 0,
+            arrived_us: now_us,
             decoder: SnapshotDecoder::new(cluster_id),
             loading: Loading::new(level_max),
             asked_us: None,
@@ -105,10 +109,10 @@ impl SnapshotReceiver {
 
     /// Part of a chunk has arrived.
     pub(crate) fn progress(&mut self, from: NodeId, now_us: u64) {
-        if let Some(IncomingSnapshot { asked_us: Some(asked_us), .. }) =
+        if let Some(IncomingSnapshot { asked_us: Some(asked_us), arrived_us, .. }) =
             self.incoming.as_mut().filter(|incoming| incoming.from == from)
         {
-            *asked_us = now_us;
+            (*asked_us, *arrived_us) = (now_us, now_us);
         }
     }
 
@@ -164,7 +168,7 @@ mod tests {
         let incoming = IncomingSnapshot {
             received,
             asked_us: Some(0),
-            ..IncomingSnapshot::new(LAST, SENDER, ClusterId(7), 1)
+            ..IncomingSnapshot::new(LAST, SENDER, ClusterId(7), 1, 0)
         };
         SnapshotReceiver { incoming: Some(incoming), ..SnapshotReceiver::new(ELECTION_US) }
     }

@@ -8,11 +8,12 @@
 
 use data::StoreError;
 use raft::HardState;
+use wire::AwaitedSnapshot;
 use wire::peer::PeerFrame;
 
 use crate::error::{ImageError, NodeError};
 use crate::event::Event;
-use crate::limits::TRANSFER_PAUSE_US;
+use crate::limits::{BEHIND_LOGGED_AFTER_US, BEHIND_LOGGED_EVERY_US, TRANSFER_PAUSE_US};
 use crate::outbox::Outbox;
 use crate::replica::Replica;
 use crate::replica::incoming_snapshot::{IncomingSnapshot, SnapshotError};
@@ -52,7 +53,7 @@ impl Replica {
                     let (cluster_id, level_max) =
                         (self.config.identity.cluster_id, self.config.level_max);
                     self.receiver.incoming =
-                        Some(IncomingSnapshot::new(last, from, cluster_id, level_max));
+                        Some(IncomingSnapshot::new(last, from, cluster_id, level_max, now_us));
                 }
             }
         }
@@ -74,6 +75,32 @@ impl Replica {
         Ok(is_installed)
     }
 
+    pub(crate) fn awaited_snapshot(&self) -> Option<AwaitedSnapshot> {
+        self.raft.wanted_snapshot()?;
+        let progress = self.receiver.incoming.as_ref().map(|incoming| AwaitedSnapshot {
+            received_bytes: incoming.received,
+            total_bytes: incoming.file_len,
+            idle_ms: self.clock.now_us.saturating_sub(incoming.arrived_us) / 1000,
+        });
+        Some(progress.unwrap_or_default())
+    }
+
+    /// Logs now and then that this follower waits for a snapshot, or that its state `is_old`.
+    pub(crate) fn report_lag(&mut self, is_old: bool) {
+        let (now_us, snapshot) = (self.clock.now_us, self.awaited_snapshot());
+        let lags = !self.raft.is_leader() && (is_old || snapshot.is_some());
+        match self.raft.leader().filter(|_| lags) {
+            Some(leader) if self.report_lag_at_us <= now_us => {
+                self.report_lag_at_us = now_us + BEHIND_LOGGED_EVERY_US;
+                self.events.push(Event::Behind { leader, snapshot });
+            }
+            Some(_) => {}
+            None => {
+                self.report_lag_at_us = self.report_lag_at_us.max(now_us + BEHIND_LOGGED_AFTER_US)
+            }
+        }
+    }
+
     fn take_chunk(&mut self, chunk: &[u8]) -> Result<(), NodeError> {
         let Some(incoming) = &mut self.receiver.incoming else { return Ok(()) };
         self.store.write_incoming(chunk)?;
@@ -83,6 +110,7 @@ impl Replica {
         if incoming.unanswered > 0 && incoming.received > 0 {
             self.coverage.mark("an interrupted snapshot transfer is resumed");
         }
+        incoming.arrived_us = self.clock.now_us;
         incoming.received += chunk.len() as u64;
         (incoming.asked_us, incoming.unanswered) = (None, 0);
         self.receiver.damaged = None; // the sender has been told
@@ -213,6 +241,19 @@ mod tests {
                 && error.to_string().contains("install version 9.8.7"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn a_follower_that_waits_for_a_snapshot_logs_that_soon_and_then_seldom() {
+        let mut member = Member::new();
+        let offer = Message::InstallSnapshot { term: LAST.term, last_included: LAST };
+        let is_logged = |ms: &u64| {
+            member.node.peer_message(NodeId(2), offer.clone(), &[]).expect("no entries");
+            member.node.tick(1, 1000 * ms);
+            let events = member.node.take_events();
+            events.iter().any(|event| matches!(event, Event::Behind { snapshot: Some(_), .. }))
+        };
+        assert_eq!(Vec::from_iter((0..20_000).step_by(100).filter(is_logged)), [1_000, 11_000]);
     }
 
     #[test]
