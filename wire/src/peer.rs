@@ -22,7 +22,8 @@ encoded! {
         Raft {
             /// The message without the payloads of its entries.
             message: Message,
-            /// The encoded entries of an `Append`; otherwise empty.
+            /// The encoded entries of an `Append`. After a `Heartbeat`, the leader's cluster time
+            /// may follow: milliseconds, in 8 bytes. Otherwise empty.
             entries: &'a [u8] as Rest,
         } = 7,
         /// Asks whether the connection is alive. Sent by the side that dialled.
@@ -173,11 +174,11 @@ impl PeerFrame<'_> {
     }
 }
 
-/// Appends the frame of a Raft message. `entries` are the encoded entries of an `Append`; otherwise
-/// empty.
+/// Appends the frame of a Raft message. `entries` are as in [`PeerFrame::Raft`].
 pub fn encode_raft(message: &Message, entries: &[u8], out: &mut Vec<u8>) {
     let entries_len = match message {
         Message::Append { entries, .. } => entries.iter().map(EntryMeta::encoded_len).sum(),
+        Message::Heartbeat { .. } if !entries.is_empty() => size_of::<u64>(),
         _ => 0,
     };
     assert_eq!(entries.len(), entries_len, "the bytes are not those of the entries in {message:?}");
@@ -240,6 +241,7 @@ pub fn decode_peer(frame: Frame<'_>) -> Result<PeerFrame<'_>, DecodeError> {
                 Message::Append { term, prev_log_index, prev_log_term, entries: metas, .. } => {
                     *metas = read_entries(entries, offset, *prev_log_index, *prev_log_term, *term)?;
                 }
+                Message::Heartbeat { .. } if entries.len() == size_of::<u64>() => {}
                 _ if entries.is_empty() => {}
                 _ => return Err(DecodeError::TrailingBytes { offset, count: entries.len() }),
             }

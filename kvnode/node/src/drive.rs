@@ -94,6 +94,8 @@ impl Node {
                 && let Some(last_included) = self.replica.snapshot_for(*to)
             {
                 outbox.send(*to, &Message::InstallSnapshot { term, last_included }, &[]);
+            } else if let Message::Heartbeat { .. } = message {
+                outbox.send(*to, message, &self.replica.clock.now_ms().to_le_bytes());
             } else {
                 outbox.send(*to, message, &[]);
             }

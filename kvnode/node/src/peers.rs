@@ -52,7 +52,7 @@ impl Node {
         }
     }
 
-    /// Handles a Raft message from a greeted peer. `entries` are the encoded entries of an append.
+    /// Handles a Raft message from a greeted peer. `entries` are as in `PeerFrame::Raft`.
     /// `Err`: an entry is invalid, and nothing has changed.
     pub fn peer_message(
         &mut self,
@@ -71,12 +71,16 @@ impl Node {
             | Message::Heartbeat { term, leader_commit, .. } => Some((*term, *leader_commit)),
             _ => None,
         };
+        let is_heartbeat = matches!(message, Message::Heartbeat { .. });
         self.step(from, message, &checked);
         self.replica.begin_catch_up(from);
         if let Some((term, commit_index)) = leader_commit
             && (term, Some(from)) == (self.raft().term(), self.leader())
         {
             self.requests.staleness.heard(commit_index, self.replica.clock.now_us);
+            if is_heartbeat && let Ok(time_ms) = entries.try_into() {
+                self.replica.follow_clock(u64::from_le_bytes(time_ms));
+            }
         }
         Ok(())
     }

@@ -130,7 +130,7 @@ impl Replica {
             config,
             raft,
             store,
-            clock: ClusterClock { last_entry_ms, last_entry_at_us: now_us, now_us },
+            clock: ClusterClock::stopped(last_entry_ms, now_us),
             digests: Digests::default(),
             repairs: Repairs::default(),
             own_snapshot: OwnSnapshot::default(),
@@ -168,6 +168,7 @@ impl Replica {
 
     pub(crate) fn tick(&mut self, ticks: u32, now_us: u64) {
         self.clock.read(now_us);
+        self.run_clock_if_serving();
         self.raft.tick(ticks);
         self.own_snapshot.tick();
         self.sender.tick();
@@ -209,10 +210,8 @@ impl Replica {
         let idle_ms = now_ms.saturating_sub(self.clock.last_entry_ms);
         let is_old = leases.count() > 0 && idle_ms >= limits::LEASE_CLOCK_MS
             || state.history_bytes() > 0 && idle_ms >= limits::HISTORY_CLOCK_MS;
-        // While writes are refused, renewals are, too.
-        let is_refused = !self.has_room_for_deletes() || self.log_is_full();
         if (is_due || is_old)
-            && !is_refused
+            && self.accepts_renewals()
             && self.raft.is_leader()
             && self.raft.log().last_index() == state.last_applied().index
         {
@@ -223,6 +222,10 @@ impl Replica {
                 self.coverage.mark("a lease ends although nobody writes");
             }
         }
+    }
+
+    fn accepts_renewals(&self) -> bool {
+        self.has_room_for_deletes() && !self.log_is_full()
     }
 
     /// Whether this leader's entry may still take effect.

@@ -6,6 +6,7 @@ mod catch_up; // members that need a snapshot while clients write
 mod damage; // files that have lost bytes
 mod disks; // slow and full ones
 mod formation; // first elections, and wiped disks
+mod leases; // outages and elections
 mod requests; // writes and reads that wait
 mod snapshots; // interrupted transfers, and logs that grow too long
 

@@ -7,6 +7,18 @@ use wire::{Frame, FrameBuffer, Kind, MemberAddress, PeerFrame, PeerHello, Refuse
 use crate::ClientId;
 use crate::fixture::{INCARNATION, Member, append, entry, request_write};
 
+fn heartbeat_at(member: &mut Member, time_ms: u64) {
+    let message = Message::Heartbeat { term: Term(5), leader_commit: Index(0), read_tag: None };
+    member.node.peer_message(NodeId(2), message, &time_ms.to_le_bytes()).expect("no entries");
+}
+
+#[test]
+fn a_follower_whose_log_may_differ_does_not_adopt_the_leaders_time() {
+    let mut member = Member::new();
+    heartbeat_at(&mut member, 9_000);
+    assert_eq!(member.node.replica.clock.now_ms(), 0);
+}
+
 #[test]
 fn an_entry_that_came_after_a_pause_is_not_older_than_that() {
     let mut member = Member::new(); // at 0 us on its clock
@@ -20,11 +32,12 @@ fn an_entry_that_came_after_a_pause_is_not_older_than_that() {
         .node
         .peer_frame(NodeId(2), PeerFrame::Raft { message, entries: &entries }, 30_000_000)
         .expect("a good append");
+    heartbeat_at(&mut member, 1_000);
     member.node.tick(3_000, 30_002_000);
     assert_eq!(
         member.node.replica.clock.now_ms(),
         1_002,
-        "leases would end 30 s early if this node led now"
+        "leases would end early if this node led now"
     );
 }
 

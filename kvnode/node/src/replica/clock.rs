@@ -1,35 +1,79 @@
-/// Cluster time: the time in the last entry plus what has passed since on this node's monotonic
-/// clock. It uses no wall clock, and a new leader continues from the last entry of its log.
+//! Cluster time, by which leases expire. It passes only while a leader could renew them.
+//!
+//! The clock runs for a short while after each sign of such a leader, and then stops by itself. So
+//! it also stops in a process that is paused. It never makes up for lost time: since any entry of
+//! the log, no more cluster time has passed than real time. Only that matters for safety.
+
+use super::Replica;
+
 pub(crate) struct ClusterClock {
-    pub(crate) last_entry_ms: u64,
-    /// This node's clock when it had that entry.
-    pub(crate) last_entry_at_us: u64,
+    /// This node's monotonic clock.
     pub(crate) now_us: u64,
+    pub(crate) last_entry_ms: u64,
+    /// Cluster time since the last entry.
+    passed_us: u64,
+    /// How much longer it runs.
+    left_us: u64,
 }
 
 impl ClusterClock {
+    pub(crate) const fn stopped(last_entry_ms: u64, now_us: u64) -> ClusterClock {
+        ClusterClock { now_us, last_entry_ms, passed_us: 0, left_us: 0 }
+    }
+
     /// This node's clock was read after it had received the bytes that it handles next. An earlier
     /// reading would date a leader's entry, which came after a pause of this node, before that
     /// pause; then this node would count the pause twice, and leases would end early if it led.
     pub(crate) fn read(&mut self, now_us: u64) {
+        let counted_us = now_us.saturating_sub(self.now_us).min(self.left_us);
+        self.left_us -= counted_us;
+        self.passed_us = self.passed_us.saturating_add(counted_us);
         self.now_us = self.now_us.max(now_us);
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
-        self.last_entry_ms.saturating_add(self.now_us.saturating_sub(self.last_entry_at_us) / 1000)
+        self.last_entry_ms.saturating_add(self.passed_us / 1000)
     }
 
     /// The last entry of the log now has this time.
     pub(crate) fn entry(&mut self, time_ms: u64) {
-        self.last_entry_at_us = if time_ms == self.now_ms() {
-            // An entry of this node: keep the fraction of a millisecond for the next one. Otherwise
-            // more than a thousand entries a second would stop the clock.
-            self.last_entry_at_us
-                .saturating_add((time_ms - self.last_entry_ms).saturating_mul(1000))
-        } else {
-            self.now_us
-        };
+        // After an entry of this node, keep the fraction of a millisecond for the next one.
+        // Otherwise more than a thousand entries a second would stop the clock.
+        self.passed_us = if time_ms == self.now_ms() { self.passed_us % 1000 } else { 0 };
         self.last_entry_ms = time_ms;
+    }
+}
+
+impl Replica {
+    /// Lets a leader's clock run on if it could renew a lease now, and stops it otherwise. Call it
+    /// before raft counts new ticks, which would make the replies that were just read seem old.
+    pub(super) fn run_clock_if_serving(&mut self) {
+        if !self.raft.is_leader() {
+            return;
+        }
+        // The election timeout follows slow disks, so their syncs count in full.
+        let silence_us = (self.config.election_us() / 2).max(self.two_heartbeats_us());
+        let since = self.raft.led_ticks().saturating_sub(silence_us / self.config.tick_us);
+        let serves = self.raft.membership().is_quorum(|id| self.raft.has_heard_since(id, since))
+            && self.raft.own_term_committed()
+            && self.raft.majority_keeps_up()
+            && self.accepts_renewals();
+        self.clock.left_us = if serves { silence_us } else { 0 };
+    }
+
+    /// A heartbeat of the present leader has this time. A follower continues from there if it is
+    /// elected, so an election does not restart leases.
+    pub(crate) fn follow_clock(&mut self, time_ms: u64) {
+        // Otherwise this log may have a renewal that the leader lacks, from a slower clock.
+        if self.raft.log().last().term == self.raft.term() {
+            self.clock.passed_us =
+                time_ms.saturating_sub(self.clock.last_entry_ms).saturating_mul(1000);
+            self.clock.left_us = self.two_heartbeats_us();
+        }
+    }
+
+    fn two_heartbeats_us(&self) -> u64 {
+        2 * u64::from(self.config.heartbeat_ticks) * self.config.tick_us
     }
 }
 
@@ -37,11 +81,15 @@ impl ClusterClock {
 mod tests {
     use super::*;
 
+    fn running() -> ClusterClock {
+        ClusterClock { left_us: u64::MAX, ..ClusterClock::stopped(50, 700) }
+    }
+
     #[test]
     fn entries_every_300_microseconds_do_not_slow_the_clock() {
-        let mut clock = ClusterClock { last_entry_ms: 50, last_entry_at_us: 700, now_us: 700 };
+        let mut clock = running();
         for _ in 0..10_000 {
-            clock.now_us += 300;
+            clock.read(clock.now_us + 300);
             clock.entry(clock.now_ms());
         }
         assert_eq!(clock.last_entry_ms, 50 + 3_000);
@@ -49,16 +97,17 @@ mod tests {
 
     #[test]
     fn the_time_of_another_leaders_entry_is_always_adopted() {
-        let mut clock = ClusterClock { last_entry_ms: 50, last_entry_at_us: 0, now_us: 1_700 };
+        let mut clock = running();
+        clock.read(2_400);
         for time_ms in [70, 40, u64::MAX] {
             clock.entry(time_ms);
             assert_eq!(clock.now_ms(), time_ms);
         }
-        clock.now_us += 1_000_000;
+        clock.read(clock.now_us + 1_000_000);
         assert_eq!(clock.now_ms(), u64::MAX);
         clock.entry(u64::MAX);
         clock.entry(7);
-        clock.now_us += 1_000;
+        clock.read(clock.now_us + 1_000);
         assert_eq!(clock.now_ms(), 8);
     }
 }

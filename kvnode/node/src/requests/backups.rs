@@ -111,7 +111,7 @@ mod tests {
                 None,
             );
         }
-        let clock = ClusterClock { last_entry_ms: 5, last_entry_at_us: 0, now_us: 2000 };
+        let clock = ClusterClock::stopped(7, 2000);
         let mut part = |client, number| backups.part(&mut state, ClientId(client), number, &clock);
         for client in 0..BACKUPS_MAX as u64 {
             assert!(matches!(

@@ -189,7 +189,7 @@ mod tests {
     use crate::limits::PAGE_BYTES_MAX;
 
     const ME: ClientId = ClientId(1);
-    const CLOCK: ClusterClock = ClusterClock { last_entry_ms: 0, last_entry_at_us: 0, now_us: 0 };
+    const CLOCK: ClusterClock = ClusterClock::stopped(0, 0);
 
     fn keyspace(keys: usize, value: &[u8]) -> Keyspace {
         let mut keyspace = Keyspace::default();

@@ -1,0 +1,81 @@
+//! A lease counts the time in which it could have been renewed, and no other.
+
+use sim::{Cluster, Conditions, Limits};
+use wire::{NewLease, Op};
+
+const TTL_MS: u64 = 10_000;
+const OUTAGE_MS: u64 = 13_000;
+
+/// A key has 4 s left when `disturb` is called with the leader. Returns how long it then lasts.
+fn left_ms_after(node_count: usize, disturb: impl FnOnce(&mut Cluster, usize)) -> u64 {
+    let mut cluster = Cluster::new(1, node_count, Conditions::reliable(), Limits::default());
+    let leader = cluster.one_leader();
+    cluster.run_for_ms(1_000); // until the level has risen
+    let lease = NewLease::Ttl { ttl_ms: TTL_MS };
+    cluster.write(leader, &Op::PutLeased { key: b"k", expect: None, value: b"v", lease });
+    cluster.run_for_ms(TTL_MS - 4_000);
+    disturb(&mut cluster, leader);
+    assert!(cluster.run_until(TTL_MS, |cluster| cluster.leader().is_some()));
+    let began_ms = cluster.now_ms();
+    assert!(cluster.run_until(3 * TTL_MS, |cluster| {
+        cluster.leader().is_some_and(|leader| cluster.peek(leader, b"k").is_none())
+    }));
+    cluster.now_ms() - began_ms
+}
+
+#[track_caller]
+fn assert_lease_continues(node_count: usize, disturb: impl FnOnce(&mut Cluster, usize)) {
+    let left_ms = left_ms_after(node_count, disturb);
+    assert!((3_500..5_000).contains(&left_ms), "{left_ms} ms with {node_count} nodes");
+}
+
+#[test]
+fn a_lease_stands_still_while_a_majority_is_down() {
+    assert_lease_continues(3, |cluster, leader| {
+        (1..3).for_each(|other| cluster.crash((leader + other) % 3));
+        cluster.propose_no_wait(leader, b"so that it is elected again");
+        cluster.run_for_ms(OUTAGE_MS);
+        cluster.start((leader + 1) % 3);
+    });
+}
+
+#[test]
+fn a_lease_stands_still_while_no_side_of_a_partition_has_a_majority() {
+    assert_lease_continues(5, |cluster, leader| {
+        (2..5).for_each(|other| cluster.disconnect((leader + other) % 5));
+        cluster.run_for_ms(OUTAGE_MS);
+        (0..5).for_each(|node| cluster.connect(node));
+    });
+}
+
+#[test]
+fn a_lease_stands_still_while_all_nodes_are_paused() {
+    for node_count in [1, 3] {
+        assert_lease_continues(node_count, |cluster, _| {
+            (0..node_count).for_each(|node| cluster.pause(node, OUTAGE_MS));
+            cluster.run_for_ms(OUTAGE_MS);
+        });
+    }
+}
+
+#[test]
+fn a_lease_stands_still_while_the_disks_are_full() {
+    assert_lease_continues(3, |cluster, leader| {
+        (0..3).for_each(|node| cluster.fill_disk(node));
+        cluster.propose_no_wait(leader, &vec![0; 1 << 20]);
+        cluster.run_for_ms(OUTAGE_MS);
+        (0..3).for_each(|node| cluster.free_disk(node));
+    });
+}
+
+#[test]
+fn a_lease_is_not_restarted_by_the_election_of_a_node_that_has_just_started() {
+    assert_lease_continues(3, |cluster, leader| {
+        for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+            cluster.crash(follower);
+            cluster.start(follower);
+            cluster.run_for_ms(150);
+        }
+        cluster.crash(leader);
+    });
+}
