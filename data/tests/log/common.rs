@@ -1,11 +1,13 @@
 use data::fake::FakeDisk;
-use data::{Identity, OpenError, Options, SaveStatus, Store, StoreError, cluster_id, init};
+use data::{
+    Identity, Notice, OpenError, Options, Roster, SaveStatus, Store, StoreError, cluster_id, init,
+};
 use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveId, Term};
 
 /// Where the log of a new directory begins.
 pub(crate) const FIRST_SEGMENT: &str = "log/0000000000000001.seg";
 
-/// Small segments: 4 KiB, but for the first.
+/// Small segments: 64 KiB, or 4 KiB in a directory that is not protected. The first two differ.
 pub(crate) const SMALL: Options = Options { max_log_bytes: Some(16 << 10), cache_bytes: 2 << 10 };
 
 pub(crate) fn identity() -> Identity {
@@ -42,8 +44,42 @@ pub(crate) fn vote(term: u64, node: u64) -> HardState {
     HardState { term: Term(term), voted_for: (node > 0).then_some(NodeId(node)) }
 }
 
-/// A disk with an initialised directory.
+/// Both formats of a directory, for tests of the code that they share.
+pub(crate) const NEW_DISKS: [fn() -> FakeDisk; 2] = [new_disk, unprotected_disk];
+
+/// One seed in four gets a directory that is not protected.
+pub(crate) fn new_disk_for(seed: u64) -> FakeDisk {
+    if seed % 4 == 3 { unprotected_disk() } else { new_disk() }
+}
+
+/// A protected directory, as every node has soon after its cluster has formed.
 pub(crate) fn new_disk() -> FakeDisk {
+    let disk = unprotected_disk();
+    protect(&mut open(&disk).expect("a new log opens").0).expect("a new disk is healthy");
+    disk
+}
+
+pub(crate) fn protect(store: &mut Store) -> Result<(), StoreError> {
+    store.protect(Roster::default(), Vec::new())
+}
+
+/// A length that takes as much of one of this store's segments as `len` takes of 4 KiB.
+pub(crate) fn scaled(store: &Store, len: usize) -> usize {
+    if store.promised().is_some() { 15 * len } else { len }
+}
+
+/// A crash may tear a batch or one file of `promised`, and must not look like any other damage.
+pub(crate) fn assert_undamaged(store: &mut Store) {
+    assert_eq!(store.promised().and_then(|promised| promised.floor), None);
+    for notice in store.take_notices() {
+        if let Notice::Damaged(damage) = notice {
+            assert!(damage.starts_with("promised"), "{damage}");
+        }
+    }
+}
+
+/// A directory as `init` leaves it.
+pub(crate) fn unprotected_disk() -> FakeDisk {
     let mut disk = FakeDisk::new();
     init(&mut disk, &identity(), &first_entry()).expect("a new disk is healthy");
     disk
@@ -96,6 +132,7 @@ pub(crate) fn position(index: u64) -> usize {
 /// Opens the log and reads all of it, in three ways that must agree.
 pub(crate) fn open_with(disk: &FakeDisk, options: Options) -> Result<(Store, Content), OpenError> {
     let (mut store, recovered) = Store::open(disk.clone(), &identity(), options)?;
+    assert_undamaged(&mut store);
     let mut bytes = Vec::new();
     store.read(Index(1), store.last_index(), &mut bytes).expect("what was recovered can be read");
     let mut entries = Vec::new();
@@ -154,7 +191,14 @@ pub(crate) struct Log {
 
 impl Log {
     pub(crate) fn new() -> Log {
-        let disk = new_disk();
+        Log::on(new_disk())
+    }
+
+    pub(crate) fn unprotected() -> Log {
+        Log::on(unprotected_disk())
+    }
+
+    fn on(disk: FakeDisk) -> Log {
         let (store, content) = open(&disk).expect("a new log opens");
         Log { disk, store, history: vec![content.clone()], content }
     }
@@ -177,8 +221,7 @@ impl Log {
     /// Appends until the log has begun its `count`-th segment.
     pub(crate) fn fill_segments(&mut self, count: usize) {
         while segments_in_use(&self.disk).len() < count {
-            let payload_len = if segments_in_use(&self.disk).len() == 1 { 16_000 } else { 900 };
-            self.append(&vec![0xa5; payload_len]);
+            self.append(&[0xa5; 13_500]);
         }
     }
 

@@ -7,7 +7,8 @@ use fastrand::Rng;
 use raft::HardState;
 
 use crate::common::{
-    Content, SMALL, entry, first_entry, identity, new_disk, open, save, term_of, vote,
+    Content, NEW_DISKS, SMALL, entry, first_entry, identity, new_disk_for, open, save, scaled,
+    term_of, vote,
 };
 
 /// A node's log through many runs. The model knows what was acknowledged, and what was under way
@@ -37,7 +38,7 @@ impl RandomRuns {
         let counts = Counts::default();
         RandomRuns {
             rng: Rng::with_seed(seed),
-            disk: new_disk(),
+            disk: new_disk_for(seed),
             acknowledged: Content::new(),
             under_way: None,
             counts,
@@ -159,7 +160,7 @@ impl RandomRuns {
     /// Opens the log, maybe after attempts that were cut short, and compares it with the model.
     fn recover(&mut self) -> Store {
         while self.rng.u8(..3) == 0 {
-            self.disk.stop_after(self.rng.u64(..8));
+            self.disk.stop_after(self.rng.u64(..20));
             let attempt = open(&self.disk);
             if attempt.is_err() {
                 self.counts.recoveries_cut_short += 1;
@@ -206,7 +207,7 @@ fn random_crashes_lose_nothing_and_invent_nothing() {
                 runs.run();
             }
             runs.recover();
-            runs.counts.segments = runs.disk.files().len() as u64 - 2; // identity and spare
+            runs.counts.segments = segment_count(&runs.disk);
         }));
         if let Err(panic) = run {
             eprintln!("seed={seed}");
@@ -231,6 +232,10 @@ fn random_crashes_lose_nothing_and_invent_nothing() {
     );
 }
 
+fn segment_count(disk: &FakeDisk) -> u64 {
+    disk.files().iter().filter(|path| path.starts_with("log/")).count() as u64
+}
+
 /// A fixed run: small and large saves through several segments, with slices in between. Ends at the
 /// first failure.
 fn fixed_run(
@@ -240,6 +245,7 @@ fn fixed_run(
 ) -> Result<(), StoreError> {
     let Ok((mut store, found)) = open(disk) else { return Err(StoreError::Poisoned) };
     assert_eq!(found, *acknowledged);
+    let unit = scaled(&store, 100);
     let mut save = |store: &mut Store, hard_state, first, payload_len: usize| {
         let entries: Vec<Vec<u8>> =
             (0..payload_len.min(1)).map(|_| entry(1, &vec![0x77; payload_len])).collect();
@@ -255,23 +261,27 @@ fn fixed_run(
         while round % 2 == 0 && store.needs_prepare() {
             store.prepare_slice()?;
         }
-        save(&mut store, vote(1, 1), 3, 1500 + round * 200)?;
+        save(&mut store, vote(1, 1), 3, (15 + 2 * round) * unit)?;
         store.seal()?;
     }
     // Longer than the prepared segment; the spare is complete by now.
     while store.needs_prepare() {
         store.prepare_slice()?;
     }
-    save(&mut store, vote(2, 0), 2, 9000)?;
+    save(&mut store, vote(2, 0), 2, 90 * unit)?;
     save(&mut store, vote(2, 3), 3, 100)?;
     store.seal()
 }
 
 #[test]
 fn a_crash_at_any_step_of_a_segment_change_loses_nothing() {
+    NEW_DISKS.into_iter().for_each(crash_at_every_step);
+}
+
+fn crash_at_every_step(new_disk: fn() -> FakeDisk) {
     let disk = new_disk();
     fixed_run(&disk, &mut Content::new(), &mut None).expect("nothing fails");
-    let segments = disk.files().len();
+    let segments = segment_count(&disk);
     assert!(7 <= segments, "too few segments to show anything: {segments}");
     let all_steps = disk.steps();
     let mut cut_short = 0;
@@ -323,6 +333,10 @@ fn recover_through_crashes(disk: &FakeDisk, what: &str) -> Content {
 
 #[test]
 fn a_failed_write_or_sync_stops_the_log_and_loses_nothing() {
+    NEW_DISKS.into_iter().for_each(fail_at_every_step);
+}
+
+fn fail_at_every_step(new_disk: fn() -> FakeDisk) {
     let healthy = new_disk();
     fixed_run(&healthy, &mut Content::new(), &mut None).expect("nothing fails");
     for (what, fail) in [

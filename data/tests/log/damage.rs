@@ -1,4 +1,5 @@
-//! What no crash can have done is refused, with file and offset named, and nothing is changed.
+//! A directory that is not protected yet refuses what no crash can have done. It names file and
+//! offset, and changes nothing. `protected` has the tests of damage to all other directories.
 
 use data::fake::FakeDisk;
 use data::{
@@ -27,7 +28,7 @@ fn refused(disk: &FakeDisk) -> (String, u64, Damage) {
 
 /// Several segments, and in each of them several kinds of batch; the last batch is a seal.
 fn long_log() -> Log {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.append(b"a");
     log.save(vote(2, 3), log.content.last_index() + 1, &[]);
     log.save(vote(2, 3), 2, &[entry(2, b"b"), entry(2, &[0; 40]), entry(2, &[0xff; 100])]);
@@ -117,7 +118,7 @@ fn compacted_log(installed: bool) -> Log {
     let mut last = id(log.content.last_index() - 3, 2);
     if installed {
         last = id(log.content.last_index() + 100, 2);
-        let mut leader = Log::new();
+        let mut leader = Log::unprotected();
         leader.save(vote(2, 0), 2, &(2..=last.index.0).map(|_| entry(2, b"")).collect::<Vec<_>>());
         take(&mut leader.store, last, b"state");
         transfer(&mut leader.store, &mut log.store, 1000);
@@ -244,7 +245,7 @@ fn any_damage_to_a_log_with_a_snapshot_is_refused_or_looks_like_a_torn_write() {
 
 #[test]
 fn damage_to_a_sealed_batch_is_detected_and_an_unsealed_one_looks_torn() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.append(b"one");
     let before = log.content.clone();
     log.append(b"two");
@@ -266,7 +267,7 @@ fn damage_to_a_sealed_batch_is_detected_and_an_unsealed_one_looks_torn() {
 
 #[test]
 fn a_zeroed_sealed_batch_is_detected() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.append(&[1; 300]);
     let (segment, offset, len) = log.last_batch();
     log.store.seal().expect("the disk is healthy");
@@ -290,7 +291,7 @@ fn a_zeroed_sealed_batch_is_detected() {
 #[test]
 fn a_damaged_body_followed_by_garbage_is_refused() {
     // One torn batch leaves nothing behind its own end, which its good header tells.
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.append(b"one");
     log.append(&[1; 100]);
     let (segment, offset, len) = log.last_batch();
@@ -534,7 +535,7 @@ fn a_used_segment_zeroed_after_its_header_is_detected_if_another_file_shows_its_
 
 #[test]
 fn damage_is_described_in_one_sentence() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.append(&[1; 100]);
     log.append(b"x");
     log.disk.flip(FIRST_SEGMENT, 168 + 70, 1);
@@ -568,7 +569,7 @@ fn inspect_shows_the_readable_part_of_a_damaged_log() {
 
 #[test]
 fn inspect_shows_everything_in_a_healthy_log_and_changes_nothing() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.save(vote(2, 3), 2, &[entry(2, b"abc"), entry(2, b"")]);
     log.store.seal().expect("the disk is healthy");
     let steps = log.disk.steps();

@@ -9,8 +9,8 @@ use data::{SnapshotDecoder, SnapshotMeta, Store, init, snapshot_path};
 use raft::{EntryId, Index, Term};
 
 use crate::common::{
-    Content, FIRST_SEGMENT, Log, SMALL, batches, entry, first_entry, identity, new_disk, open,
-    open_with, vote,
+    Content, FIRST_SEGMENT, Log, SMALL, batches, entry, first_entry, identity, open, open_with,
+    unprotected_disk, vote,
 };
 use crate::snapshots::{content, id, loaded, take, transfer};
 
@@ -34,14 +34,14 @@ fn t60_the_terms_of_all_entries_and_of_the_base_are_known() {
 /// beginning leaves none of its own.
 #[test]
 fn t61_appends_create_exactly_the_files_of_a_log_and_a_reset_deletes_the_old_ones() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     for _ in 0..5 {
         log.append(b"x");
     }
     let files = ["identity", FIRST_SEGMENT, "log/0000000000000002.seg", "starts"];
     assert_eq!(log.disk.files(), files, "the log, and the segment that comes next");
 
-    let mut disk = new_disk();
+    let mut disk = unprotected_disk();
     disk.delete("identity");
     disk.crash_losing_all();
     let mut other = identity();
@@ -59,7 +59,7 @@ fn t62_any_range_of_entries_is_read_back_exactly() {
     for index in 2..=12_u8 {
         log.append(&vec![index; usize::from(index) * 60]);
     }
-    log.fill_segments(2);
+    log.fill_segments(4);
     let last = log.content.last_index();
     for cache_bytes in [0, 3000, 1 << 20] {
         let (mut store, _) =
@@ -180,7 +180,7 @@ fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
         );
         assert_eq!(log.store.snapshot(), Some(snapshot));
     }
-    assert_eq!(log.disk.content(FIRST_SEGMENT), None, "it held about 50 of these entries");
+    assert_eq!(log.disk.content(FIRST_SEGMENT), None);
     let beyond = catch_unwind(AssertUnwindSafe(|| log.store.compact(Index(81)).is_ok()));
     assert!(beyond.is_err(), "nothing goes that no snapshot holds");
 
@@ -188,7 +188,7 @@ fn t65_compaction_drops_exactly_the_entries_up_to_the_base_and_each_once() {
     let (_, recovered) = Store::open(log.disk.clone(), &identity(), SMALL).expect("undamaged data");
     assert_eq!(recovered.hard_state, log.content.hard_state);
     assert_eq!(recovered.entries.last().map(|meta| meta.index), Some(Index(100)));
-    assert!((57..=61).contains(&recovered.base.index.0), "whole segments go: {}", recovered.base);
+    assert!((46..=61).contains(&recovered.base.index.0), "whole segments go: {}", recovered.base);
 }
 
 /// T-69, SnapFile: with and without data. A file is there when it is complete and not before, on

@@ -4,7 +4,7 @@
 mod common; // a log, and the model that it is compared with
 
 mod crashes; // any crash at any step
-mod damage; // what no crash can have done
+mod damage; // damage before a directory is protected
 mod fake; // the disk itself
 mod lab_cases; // rows T-60 to T-63, T-65 and T-69
 mod protected; // damage that a log survives

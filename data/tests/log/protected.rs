@@ -17,8 +17,8 @@ fn id(index: u64, term: u64) -> EntryId {
 
 /// Entries up to `last`, each in a batch of its own. A segment holds 15 of them.
 fn protected(last: u64) -> Log {
-    let mut log = Log::new();
-    log.store.protect(Roster::default(), Vec::new()).unwrap();
+    let mut log = Log::unprotected();
+    protect(&mut log.store).unwrap();
     (2..=last).for_each(|index| log.append(format!("<{index}>").as_bytes()));
     log
 }
@@ -263,6 +263,7 @@ fn a_sole_voter_skips_what_it_does_not_need_and_otherwise_changes_nothing() {
     log.store.set_roster(Roster { is_sole_voter: true, bytes: Vec::new() }).unwrap();
     let without_snapshot = log.disk.fork();
     without_snapshot.rot(&data::snapshot_path(id(5, 1)), 70, Rot::FlippedBit, 1);
+    assert!(restart(&without_snapshot).0.damage().is_some());
     assert_eq!(open(&without_snapshot).unwrap().1, log.content);
     damage(&log.disk, 3, Rot::UnreadableBlock);
     assert_eq!(last(&restart(&log.disk).1), id(9, 1));
@@ -301,15 +302,63 @@ fn a_batch_that_a_failed_sync_has_left_in_the_page_cache_does_not_count() {
 }
 
 #[test]
+fn what_a_start_has_found_in_the_page_cache_survives_a_power_cut() {
+    for last in 2..20 {
+        let mut log = protected(last);
+        log.disk.hold_syncs(true);
+        save(&mut log.store, vote(1, 1), 1, last + 1, &[entry(1, b"unsynced")]).unwrap();
+        let (_, found) = restart(&log.disk);
+        log.disk.crash_losing_all();
+        assert_eq!(restart(&log.disk).1, found);
+    }
+}
+
+/// A start that finds one file of `promised` newer writes the other. If the newer one were only in
+/// the page cache, one power cut could tear both.
+#[test]
+fn a_power_cut_during_the_start_after_a_kill_leaves_a_file_of_promised() {
+    for (kill_at, cut_at) in (0..6).flat_map(|kill_at| (0..20).map(move |at| (kill_at, at))) {
+        let mut log = protected(3);
+        log.disk.stop_after(kill_at);
+        save(&mut log.store, vote(2, 2), 1, 4, &[]).unwrap_err();
+        log.disk.kill();
+        log.disk.stop_after(cut_at);
+        let _ = Store::open(log.disk.clone(), &identity(), SMALL);
+        log.disk.crash_tearing_at(12);
+        assert_eq!(open(&log.disk).unwrap().1.entries, log.content.entries);
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_any_recorded_batch_is_noticed_and_forgets_no_entry() {
+    let mut log = protected(20);
+    log.store.record_reach().unwrap();
+    for (path, offset, _) in batches(&log.disk) {
+        // The header, and the entry or padding after it.
+        for at in effort::sample(0..96) {
+            let disk = log.disk.fork();
+            disk.flip(&path, offset + at, 1);
+            let (mut store, recovered) = restart(&disk);
+            let case = format!("{path}, byte {at} after {offset}");
+            assert!(store.damage().is_some() || 64 <= at, "{case}");
+            assert!(id(20, 1).rank() <= floor(&store).unwrap_or(last(&recovered)).rank(), "{case}");
+            for (meta, entry) in recovered.entries.iter().zip(&log.content.entries) {
+                assert_eq!(store.entry(meta.index).unwrap(), entry, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
 fn protection_survives_a_crash_at_every_step() {
     for steps in 0..45 {
-        let mut log = Log::new();
+        let mut log = Log::unprotected();
         log.append(b"old");
         log.disk.stop_after(steps);
-        let _ = log.store.protect(Roster::default(), Vec::new());
+        let _ = protect(&mut log.store);
         log.disk.crash(steps);
         log.store = restart(&log.disk).0;
-        log.store.protect(Roster::default(), Vec::new()).unwrap();
+        protect(&mut log.store).unwrap();
         log.append(b"new");
         assert_eq!(open(&log.disk).unwrap().1, log.content, "after {steps} steps");
     }

@@ -5,16 +5,18 @@ use data::{Disk, OpenError, Record, Recycling, SEGMENT_HEADER_LEN, StoreError};
 use fastrand::Rng;
 use raft::HardState;
 
-use crate::common::{batches, identity, new_disk};
+use crate::common::{NEW_DISKS, batches, identity, new_disk, unprotected_disk};
 use crate::snapshot_crashes::{CRASHES, recover_through_crashes};
 use crate::snapshot_model::{Known, Node};
 
-/// Five segments of 4 KiB are kept.
-const RECYCLING: Recycling = Recycling { free_bytes_max: 16 << 10, secret: 0x1122_3344_5566_7788 };
+/// Five segments are kept.
+fn recycling(node: &Node<'_>) -> Recycling {
+    Recycling { free_bytes_max: 4 * node.store.segment_len(), secret: 0x1122_3344_5566_7788 }
+}
 
 fn open<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
     let mut node = Node::open(disk, known).expect("no crash leaves damage");
-    node.store.set_recycling(RECYCLING);
+    node.store.set_recycling(recycling(&node));
     node
 }
 
@@ -38,10 +40,14 @@ fn compact(node: &mut Node<'_>) -> Result<(), StoreError> {
 
 /// A log whose last segments are recycled, and which has free ones.
 fn recycled_log() -> (FakeDisk, Known) {
-    let (disk, mut known) = (new_disk(), Known::new());
+    recycle(new_disk())
+}
+
+fn recycle(disk: FakeDisk) -> (FakeDisk, Known) {
+    let mut known = Known::new();
     let mut node = open(&disk, &mut known);
     node.new_term(1).unwrap();
-    append(&mut node, &[65_000]).unwrap();
+    node.append_exactly(65_000).unwrap();
     for count in [32, 12] {
         append(&mut node, &vec![904; count]).and_then(|()| compact(&mut node)).unwrap();
     }
@@ -66,7 +72,7 @@ fn free_count(disk: &FakeDisk) -> usize {
 }
 
 fn is_refused(disk: &FakeDisk) -> bool {
-    matches!(data::verify(&mut disk.clone(), &identity()), Err(OpenError::Corrupt { .. }))
+    matches!(data::verify(&mut disk.clone(), &identity()), Err(OpenError::Lost { .. }))
 }
 
 #[test]
@@ -75,7 +81,7 @@ fn a_steady_log_needs_no_new_segments_even_across_restarts() {
     for _ in 0..5 {
         disk.crash_losing_all();
         let mut node = open(&disk, &mut known);
-        append(&mut node, &[904; 14]).unwrap(); // new batches end where old ones begin
+        append(&mut node, &[904; 12]).unwrap(); // new batches end where old ones begin
         assert!(is_all_recycled(&disk));
         compact(&mut node).unwrap();
     }
@@ -83,7 +89,11 @@ fn a_steady_log_needs_no_new_segments_even_across_restarts() {
 
 #[test]
 fn a_crash_at_any_step_of_recycling_loses_nothing() {
-    let (start, known) = recycled_log();
+    NEW_DISKS.into_iter().for_each(crash_at_every_step);
+}
+
+fn crash_at_every_step(new_disk: fn() -> FakeDisk) {
+    let (start, known) = recycle(new_disk());
     // One batch fills a segment to its last byte, and one is too long for it.
     let run = |node: &mut Node<'_>| {
         append(node, &[2000, 3944, 1500, 10])?;
@@ -112,8 +122,8 @@ fn a_crash_at_any_step_of_recycling_loses_nothing() {
 
 #[test]
 fn random_failures_of_a_recycled_log_lose_nothing_and_invent_nothing() {
-    let (start, known) = recycled_log();
-    for seed in 0..effort::share(500) {
+    let logs = NEW_DISKS.map(|new_disk| recycle(new_disk()));
+    for (seed, (start, known)) in (0..effort::share(500)).zip(logs.iter().cycle()) {
         println!("seed={seed}");
         let (mut rng, disk, mut known) = (Rng::with_seed(seed), start.fork(), known.clone());
         for _ in 0..12 {
@@ -158,8 +168,11 @@ fn damage_before_the_last_batch_of_a_recycled_log_is_refused() {
     let (disk, mut known) = recycled_log();
     let mut node = open(&disk, &mut known);
     append(&mut node, &[904; 6]).and_then(|()| node.store.seal()).unwrap();
-    for (path, offset, len) in batches(&disk).into_iter().rev().skip(1) {
-        for at in effort::sample(offset..offset + len) {
+    // Those with the entries after the snapshot. No checksum covers their padding.
+    let with_entries = batches(&disk).into_iter().filter(|(.., len)| *len > 4096);
+    for (path, offset, len) in with_entries.rev().take(6) {
+        for at in effort::sample((offset..offset + 64).chain((offset..offset + 13_600).step_by(47)))
+        {
             let damaged = disk.fork();
             damaged.flip(&path, at, 0x10);
             assert!(is_refused(&damaged), "{path}, byte {at}");
@@ -186,12 +199,13 @@ fn a_lost_write_that_leaves_an_end_mark_before_later_batches_is_refused() {
 
 #[test]
 fn batches_that_were_forged_without_the_secret_are_old_bytes() {
-    let (start, known) = recycled_log();
+    // A protected log replaces this salt when it begins the segment.
+    let (start, known) = recycle(unprotected_disk());
     let [(disk, mut known), (forged, _)] =
         [(1 << 40, &[][..]), (2 << 40, &[100; 3])].map(|(secret, more)| {
             let (disk, mut known) = (start.fork(), known.clone());
             let mut node = open(&disk, &mut known);
-            node.store.set_recycling(Recycling { secret, ..RECYCLING });
+            node.store.set_recycling(Recycling { secret, ..recycling(&node) });
             append(&mut node, &[3000; 3]).and_then(|()| append(&mut node, more)).unwrap();
             (disk, known)
         });
@@ -216,14 +230,14 @@ fn free_segments_are_deleted_when_the_disk_is_full() {
 
 #[test]
 fn an_operator_may_delete_free_segments_while_the_node_runs() {
-    for free_bytes_max in [RECYCLING.free_bytes_max, 0] {
+    for free_bytes_max in [256 << 10, 0] {
         let (mut disk, mut known) = recycled_log();
         let mut node = open(&disk, &mut known);
         disk.files()
             .iter()
             .filter(|path| path.ends_with(".free"))
             .for_each(|path| disk.remove(path).unwrap());
-        node.store.set_recycling(Recycling { free_bytes_max, ..RECYCLING });
+        node.store.set_recycling(Recycling { free_bytes_max, ..recycling(&node) });
         while node.trim().unwrap() {}
         append(&mut node, &[904; 14]).unwrap();
         open(&disk, &mut known);

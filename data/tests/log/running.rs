@@ -11,13 +11,17 @@ use data::{
 use raft::{EntryHeader, Index, Save, SaveId};
 
 use crate::common::{
-    Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, save,
-    segments_in_use, vote,
+    Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, protect,
+    save, segments_in_use, vote,
 };
+
+/// A write and a sync. To begin a segment takes three more of each.
+const SAVE_STEPS: [u64; 2] = [2, 8];
 
 #[test]
 fn one_save_is_one_batch_one_write_and_one_sync() {
     let mut log = Log::new();
+    log.fill_segments(3);
     let before = (log.disk.steps(), batches(&log.disk).len());
     log.save(vote(1, 1), 2, &[entry(1, b"a"), entry(1, b"b"), entry(1, b"c")]);
     assert_eq!((log.disk.steps(), batches(&log.disk).len()), (before.0 + 2, before.1 + 1));
@@ -26,8 +30,7 @@ fn one_save_is_one_batch_one_write_and_one_sync() {
 #[test]
 fn a_seal_is_due_once_after_every_save() {
     let mut log = Log::new();
-    assert!(log.store.needs_seal(), "of a new directory too");
-    log.store.seal().expect("the disk is healthy");
+    assert!(Log::unprotected().store.needs_seal(), "of a new directory too");
     assert!(!log.store.needs_seal());
     log.append(b"x");
     assert!(log.store.needs_seal());
@@ -127,7 +130,7 @@ fn an_entry_damaged_on_disk_is_not_returned_by_a_running_node() {
         }
         other => panic!("{other:?}"),
     }
-    assert!(matches!(store.read(Index(1), Index(1), &mut Vec::new()), Err(StoreError::Poisoned)));
+    assert!(store.damage().is_some());
 }
 
 #[test]
@@ -139,7 +142,7 @@ fn saves_after_the_first_segment_never_wait_for_zeroing() {
         let steps = disk.steps();
         save(&mut store, vote(1, 1), 1, index, &[entry(1, &[1; 5000])]).expect("it is healthy");
         assert!(
-            turn < 20 || disk.steps() - steps == 2,
+            turn < 20 || SAVE_STEPS.contains(&(disk.steps() - steps)),
             "turn {turn}: a save of {} steps",
             disk.steps() - steps
         );
@@ -172,18 +175,18 @@ fn saves_of_large_batches_never_wait_for_zeroing() {
         writes
     };
     // The first segments are shorter than one batch: there is nothing to be ahead of.
-    assert!(writes[30..].iter().all(|steps| *steps == 2), "{writes:?}");
+    assert!(writes[30..].iter().all(|steps| SAVE_STEPS.contains(steps)), "{writes:?}");
 }
 
 #[test]
 fn a_full_disk_is_detected_while_the_current_segment_still_accepts_saves() {
     let mut log = Log::new();
-    log.disk.set_space(Some(70 << 10));
+    log.disk.set_space(Some(log.disk.used() + (70 << 10)));
     while log.store.needs_prepare() && !log.store.no_space() {
         log.store.prepare_slice().expect("a full disk is no failure");
     }
-    assert!(!log.store.no_space(), "4 KiB had room");
-    while segments_in_use(&log.disk).len() < 2 {
+    assert!(!log.store.no_space(), "64 KiB had room");
+    while segments_in_use(&log.disk).len() < 3 {
         log.append(&[1; 900]);
     }
     assert!(!log.store.no_space());
@@ -198,7 +201,7 @@ fn a_full_disk_is_detected_while_the_current_segment_still_accepts_saves() {
 /// Appends until a save waits for room: the log, and the entry that waits.
 fn full() -> (Log, Vec<u8>) {
     let mut log = Log::new();
-    log.disk.set_space(Some(74 << 10));
+    log.disk.set_space(Some(log.disk.used() + (74 << 10)));
     let entry = entry(1, &[1; 900]);
     loop {
         let index = log.content.last_index() + 1;
@@ -298,7 +301,7 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
     assert!(
         matches!(
             &first,
-            Err(StoreError::Io { file, what: "sync", .. }) if file == crate::common::FIRST_SEGMENT
+            Err(StoreError::Io { file, what: "sync", .. }) if *file == log.last_batch().0
         ),
         "{first:?}"
     );
@@ -362,7 +365,7 @@ fn a_pending_sync_fails_with_the_error_that_ended_it() {
 
 #[test]
 fn init_never_touches_a_log_that_lost_its_identity() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.append(b"precious");
     log.disk.delete("identity");
     let before: Vec<_> = log.disk.files().iter().map(|path| log.disk.content(path)).collect();
@@ -409,17 +412,11 @@ fn the_log_works_on_a_real_disk() {
     };
 
     let (mut store, _) = reopen();
+    protect(&mut store).expect("it is healthy");
     for index in 2..200 {
         let entry = entry(1, &vec![0x5a; 700]);
-        let meta = EntryHeader::decode(&entry).expect("whole").meta(Index(index));
-        store.stage(Index(index), &[&entry]);
-        let save = Save {
-            id: SaveId(index),
-            hard_state: vote(1, 1),
-            commit_index: Index(index - 1),
-            entries: vec![meta],
-        };
-        assert_eq!(store.save(&save).expect("it is healthy"), SaveStatus::Synced);
+        let saved = save(&mut store, vote(1, 1), index - 1, index, &[entry]);
+        assert_eq!(saved.expect("it is healthy"), SaveStatus::Synced);
         if store.needs_prepare() {
             store.prepare_slice().expect("it is healthy");
         }
@@ -445,7 +442,7 @@ fn the_log_works_on_a_real_disk() {
         _ => {}
     })
     .expect("it can be listed");
-    assert_eq!(batches, 1 + 198 + 1);
+    assert_eq!(batches, 1 + 198 + 1 + 15, "each later segment begins with an empty one");
 }
 
 #[test]

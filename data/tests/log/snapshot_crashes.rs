@@ -6,7 +6,7 @@ use data::{SnapshotMeta, StoreError};
 use fastrand::Rng;
 use raft::{HardState, Term};
 
-use crate::common::{entry, new_disk, segments_in_use, vote};
+use crate::common::{entry, new_disk, new_disk_for, segments_in_use, vote};
 use crate::snapshot_model::{Known, Node};
 use crate::snapshots::id;
 
@@ -20,7 +20,7 @@ fn fixed_run(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
 fn first_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     let Ok(mut node) = Node::open(disk, known) else { return Err(StoreError::Poisoned) };
     node.new_term(1)?;
-    node.append(62_000)?; // fills the first segment but for a little
+    node.append(3000)?;
     for _ in 0..6 {
         node.append(900)?;
     }
@@ -171,8 +171,9 @@ fn works(disk: &FakeDisk, known: &mut Known, what: &str) {
         let last = node.model().last_index();
         node.take(last, 1 << 20)?;
         node.compact(last)?;
+        node.store.seal()?;
         while node.trim()? {}
-        node.store.seal()
+        Ok::<(), StoreError>(())
     };
     go_on().unwrap_or_else(|error| panic!("{what}: it does not work: {error}"));
     assert_eq!(segments_in_use(disk).len(), 1, "{what}: files that nobody needs");
@@ -189,7 +190,7 @@ fn settled(known: &mut Known) -> FakeDisk {
     let mut settle = || {
         node.new_term(1)?;
         for _ in 0..12 {
-            node.append(900)?;
+            node.append_exactly(900)?;
         }
         node.commit()?;
         node.take(5, 1 << 20)
@@ -210,7 +211,7 @@ fn goes_on_without(disk: &FakeDisk, mut node: Node<'_>, taken: bool, what: &str)
     let leftovers: Vec<String> =
         disk.files().into_iter().filter(|path| path.ends_with(".tmp")).collect();
     assert!(leftovers.is_empty(), "{what}: {leftovers:?}");
-    node.append(300).unwrap_or_else(|error| panic!("{what}: {error}"));
+    node.append_exactly(300).unwrap_or_else(|error| panic!("{what}: {error}"));
     node.known.check(&node.store);
     disk.set_space(None);
     let before = node.model().snapshot;
@@ -270,15 +271,20 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
             }
         }
         let name = "snapshot: sync failed: ";
-        let log = "log/0000000000000001.seg: ";
+        let log = "log/0000000000000003.seg: ";
         // A rename whose directory was not synced may last or not; and the installation is a write
         // to the log like any other.
         assert!(stopped[0].starts_with(name), "{stopped:?}");
-        assert!(stopped[1..].iter().all(|error| error.starts_with(log)), "{stopped:?}");
+        assert!(
+            stopped[1..]
+                .iter()
+                .all(|error| error.starts_with(log) || error.starts_with("promised")),
+            "{stopped:?}"
+        );
         assert_eq!(
             stopped.len(),
-            if taken { 1 } else { 3 },
-            "the name, then write and sync of the base batch: {stopped:?}"
+            if taken { 1 } else { 7 },
+            "the name, then write and sync of the base batch and of `promised`: {stopped:?}"
         );
         assert!(6 <= given_up, "{given_up} given up");
     }
@@ -456,7 +462,7 @@ fn end_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Count
         if rng.u8(..3) > 0 {
             return;
         }
-        disk.stop_after(rng.u64(..12));
+        disk.stop_after(rng.u64(..20));
         counts.recoveries_cut_short += u64::from(known.open(disk).is_err());
     }
 }
@@ -467,7 +473,7 @@ fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
     for seed in 0..effort::share(1000) {
         let run = std::panic::catch_unwind(|| {
             let (mut rng, disk, mut known, mut counts) =
-                (Rng::with_seed(seed), new_disk(), Known::new(), Counts::default());
+                (Rng::with_seed(seed), new_disk_for(seed), Known::new(), Counts::default());
             for _ in 0..6 {
                 random_run(&disk, &mut known, &mut rng, &mut counts);
                 end_run(&disk, &mut known, &mut rng, &mut counts);
@@ -534,7 +540,7 @@ fn with_large_files<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
     let mut node = Node::open(disk, known).expect("a new log opens");
     let mut fill = || {
         node.new_term(1)?;
-        node.append(9 << 20)?;
+        node.append_exactly(9 << 20)?;
         for _ in 0..6 {
             node.append(900)?;
         }

@@ -7,7 +7,9 @@ use data::fake::FakeDisk;
 use data::{OpenError, SaveStatus, SnapshotMeta, Store, StoreError};
 use raft::{EntryId, HardState, Index, Term};
 
-use crate::common::{SMALL, entry, first_entry, identity, new_disk, save, term_of, vote};
+use crate::common::{
+    SMALL, assert_undamaged, entry, first_entry, identity, new_disk, save, scaled, term_of, vote,
+};
 use crate::snapshots::{content, id, take};
 
 /// The content of the snapshot that ends with `last`: another for each, some of several chunks.
@@ -182,6 +184,7 @@ impl Known {
     /// Opens the disk, which must be one of the things that it may be, and settles on it.
     pub(crate) fn open(&mut self, disk: &FakeDisk) -> Result<Store, OpenError> {
         let (mut store, recovered) = Store::open(disk.clone(), &identity(), SMALL)?;
+        assert_undamaged(&mut store);
         let mut entries = Vec::new();
         let mut bytes = Vec::new();
         if store.first_index() <= store.last_index() {
@@ -314,8 +317,13 @@ impl<'a> Node<'a> {
         Ok(synced.is_some())
     }
 
+    /// One entry more, of a length that is `scaled` to the segments.
+    pub(crate) fn append(&mut self, len: usize) -> Result<(), StoreError> {
+        self.append_exactly(scaled(&self.store, len))
+    }
+
     /// One entry more, of the current term.
-    pub(crate) fn append(&mut self, payload_len: usize) -> Result<(), StoreError> {
+    pub(crate) fn append_exactly(&mut self, payload_len: usize) -> Result<(), StoreError> {
         let Model { hard_state, commit_index, .. } = *self.model();
         let next = self.model().last_index() + 1;
         self.save(

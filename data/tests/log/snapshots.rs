@@ -11,7 +11,7 @@ use data::{
 };
 use raft::{EntryHeader, EntryId, HardState, Index, Save, SaveId, Term};
 
-use crate::common::{Log, SMALL, entry, identity, open, save, segments_in_use, vote};
+use crate::common::{Log, SMALL, entry, identity, open, protect, save, segments_in_use, vote};
 
 pub(crate) fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: Index(index), term: Term(term) }
@@ -102,7 +102,7 @@ fn a_received_snapshot_replaces_a_log_that_ends_before_it() {
         follower.save(vote(0, 3), 21, &[entry(0, &vec![8; 60_000])]);
     }
     let (disk, mut store) = (follower.disk, follower.store);
-    assert_eq!(segments_in_use(&disk).len(), 5);
+    assert_eq!(segments_in_use(&disk).len(), 7);
     assert_eq!(transfer(&mut leader.store, &mut store, 4096), info);
     assert!(!store.holds(id(30, 1)));
     store.install(id(30, 1), vote(3, 2)).expect("the disk is healthy");
@@ -156,7 +156,7 @@ fn an_interrupted_installation_is_finished_at_the_next_start() {
 
 #[test]
 fn a_log_without_the_snapshot_that_it_continues_is_refused() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.fill_segments(4);
     let last = log.content.last_index() - 1;
     take(&mut log.store, id(last, 1), b"state");
@@ -184,7 +184,7 @@ fn no_segment_is_deleted_while_only_an_unsynced_batch_would_remain() {
     log.store.compact(Index(last)).expect("the disk is healthy");
     // The first batch of a new segment is on its way, and it holds all there is above the base.
     log.disk.hold_syncs(true);
-    save(&mut log.store, vote(1, 1), last, last + 1, &[entry(1, &[1; 4000])])
+    save(&mut log.store, vote(1, 1), last, last + 1, &[entry(1, &vec![1; 60_000])])
         .expect("it is written");
     assert_eq!(segments_in_use(&log.disk).len(), 4);
     assert!(!log.store.needs_trim());
@@ -322,7 +322,7 @@ fn a_partly_received_snapshot_can_be_restarted_or_aborted() {
 
 #[test]
 fn a_flipped_bit_or_a_cut_anywhere_in_the_newest_snapshot_is_refused_with_file_and_offset() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     log.append(b"value");
     let info = take(&mut log.store, id(2, 1), &content(70_000));
     let path = snapshot_path(id(2, 1));
@@ -432,7 +432,7 @@ fn space_freed_by_compaction_lets_a_waiting_save_continue() {
     take(&mut log.store, id(last, 1), b"state");
     log.disk.set_space(Some(log.disk.used()));
     // Longer than what is left of the segment; the next one is not made yet.
-    let entries = [entry(1, &[1; 4000])];
+    let entries = [entry(1, &vec![1; 60_000])];
     assert_eq!(
         save(&mut log.store, vote(1, 1), last, last + 1, &entries).expect("it is no failure"),
         SaveStatus::Pending
@@ -467,9 +467,7 @@ fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
     // The segment is used up to its last byte, and there is no room for another.
     follower.append(b"x");
     let (segment, offset, len) = follower.last_batch();
-    let left = follower.disk.content(&segment).expect("it exists").len()
-        - usize::try_from(offset + len).expect("short");
-    follower.append(&vec![1; left - 64 - entry(1, b"").len()]);
+    assert_eq!(follower.disk.content(&segment).expect("it exists").len() as u64, offset + len);
     follower.disk.set_space(Some(follower.disk.used() + info.len));
     let receive = |follower: &mut Log, leader: &mut Log| {
         let mut bytes = Vec::new();
@@ -518,6 +516,7 @@ fn snapshots_work_on_a_real_disk() {
     };
     let (mut store, recovered) = reopen();
     assert_eq!((recovered.snapshot, files("snapshot").len()), (None, 0));
+    protect(&mut store).expect("it is healthy");
     append(&mut store, vote(1, 1), 99);
     take(&mut store, id(40, 1), &content(200_000));
     take(&mut store, id(90, 1), &content(100_000));
@@ -574,7 +573,7 @@ fn append(store: &mut Store, hard_state: HardState, count: u64) {
 
 #[test]
 fn a_damaged_newest_snapshot_stops_the_start_before_other_files_are_changed() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     for _ in 0..9 {
         log.append(b"value");
     }
@@ -608,7 +607,7 @@ fn a_damaged_newest_snapshot_stops_the_start_before_other_files_are_changed() {
 /// Opening would find the damage if it read the snapshot.
 #[test]
 fn a_start_reads_the_snapshot_only_once_although_an_unfinished_one_is_left() {
-    let mut log = Log::new();
+    let mut log = Log::unprotected();
     for _ in 0..9 {
         log.append(b"value");
     }

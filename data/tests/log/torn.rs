@@ -23,21 +23,23 @@ fn begin_save(log: &mut Log, hard_state: HardState, first: u64, entries: &[Vec<u
 fn tear_everywhere(log: &Log, with_batch: &Content) {
     let (segment, offset, len) = log.last_batch();
     let whole = log.disk.content(&segment).expect("the segment is there");
-    for torn_at in effort::sample(0..=len) {
+    let from = usize::try_from(offset).expect("test logs are short");
+    let batch = from..from + usize::try_from(len).expect("short");
+    // Of a long batch, only the first blocks are torn at every byte.
+    for torn_at in effort::sample((0..=len + 8).filter(|at| *at < 5000 || at % 61 == 0)) {
         let disk = log.disk.fork();
         disk.crash_tearing_at(torn_at);
         // Zeros at its end make a batch whole before its last byte is written.
-        let end = usize::try_from(offset + torn_at).expect("test logs are short");
-        let is_whole = whole[end..].iter().all(|byte| *byte == 0);
+        let is_whole =
+            disk.content(&segment).expect("it exists")[batch.clone()] == whole[batch.clone()];
         let expected = if is_whole { with_batch } else { &log.content };
         let (_, found) =
             open(&disk).unwrap_or_else(|error| panic!("torn at {torn_at} of {len}: {error}"));
         assert_eq!(&found, expected, "torn at {torn_at} of {len}");
         let left = disk.content(&segment).expect("the segment is there");
-        let from = usize::try_from(offset).expect("test logs are short");
         assert!(
-            is_whole || left[from..].iter().all(|byte| *byte == 0),
-            "torn at {torn_at} of {len}: bytes of the torn batch are left"
+            is_whole || data::written_len(&left) == from,
+            "torn at {torn_at} of {len}: the torn batch is left"
         );
         disk.crash_losing_all();
         assert_eq!(
@@ -117,9 +119,9 @@ fn a_torn_payload_that_contains_a_batch_is_complete_or_absent() {
 #[test]
 fn a_torn_first_batch_of_a_segment_is_complete_or_absent() {
     let fill = |log: &mut Log| {
-        log.fill_segments(2);
-        // Leaves no room in segment 2 for the batch that follows.
-        log.append(&[1; 2500]);
+        log.fill_segments(3);
+        // Leaves no room in segment 3 for the batch that follows.
+        log.append(&vec![1; 44_000]);
     };
     let mut log = Log::new();
     fill(&mut log);
@@ -130,13 +132,13 @@ fn a_torn_first_batch_of_a_segment_is_complete_or_absent() {
 #[test]
 fn a_torn_batch_longer_than_a_segment_is_complete_or_absent() {
     let mut log = Log::new();
-    log.fill_segments(2);
+    log.fill_segments(3);
     let next = log.content.last_index() + 1;
-    let with_batch = begin_save(&mut log, vote(1, 1), next, &[entry(1, &[5; 9000])]);
+    let with_batch = begin_save(&mut log, vote(1, 1), next, &[entry(1, &vec![5; 70_000])]);
     let (segment, ..) = log.last_batch();
     assert_eq!(
         log.disk.content(&segment).map(|bytes| bytes.len()),
-        Some(12 << 10),
+        Some(76 << 10),
         "a segment of its own, of whole 4 KiB"
     );
     tear_everywhere(&log, &with_batch);
@@ -158,7 +160,7 @@ fn a_base_batch_torn_at_any_byte_is_written_again() {
         let disk = log.disk.fork();
         disk.crash_tearing_at(torn_at);
         // Zeros at its end make a batch whole before its last byte is written.
-        let expected = if 57 <= torn_at { vote(5, 2) } else { vote(3, 0) };
+        let expected = if 63 <= torn_at { vote(5, 2) } else { vote(3, 0) };
         for _ in 0..2 {
             let (store, recovered) =
                 Store::open(disk.clone(), &identity(), SMALL).expect("no crash leaves damage");
