@@ -42,7 +42,7 @@ pub trait Disk: Debug {
     fn remove(&mut self, path: &str) -> io::Result<()>;
     /// Returns once the names in a directory are on disk.
     fn sync_dir(&mut self, dir: &str) -> io::Result<()>;
-    /// Duration of the last sync of a file, with that of `write_tail` before it, in microseconds.
+    /// Duration of the last sync, with that of `write_tail` before it, in microseconds.
     fn last_sync_us(&self) -> u64;
     /// Whether overwriting a file needs new space. Then a full disk can fail a save in a prepared
     /// segment.

@@ -179,7 +179,12 @@ impl FakeDisk {
         self.state().steps
     }
 
-    /// Fails after `steps` more such calls: from then on every call fails, until a crash.
+    /// The number of syncs of files and directories so far.
+    pub fn syncs(&self) -> u64 {
+        self.state().syncs
+    }
+
+    /// Fails after `steps` more steps: from then on every call fails, until a crash.
     pub fn stop_after(&self, steps: u64) {
         let mut state = self.state();
         state.stop_at = Some(state.steps + steps);

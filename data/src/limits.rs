@@ -66,8 +66,8 @@ pub const READ_AHEAD_LEN_MAX: usize = 256 << 10;
 pub const SNAPSHOT_CHUNK_LEN: usize = 64 << 10;
 /// Longest chunk that a reader accepts, in bytes. It must buffer a whole chunk to check it.
 pub const SNAPSHOT_CHUNK_LEN_MAX: usize = 256 << 10;
-/// Bytes of a snapshot between two syncs while the log is idle. The node waits for each, about a
-/// millisecond per MiB.
+/// Unsynced bytes of a snapshot that are worth a sync before its end. The node waits for each,
+/// about a millisecond per MiB.
 pub const SNAPSHOT_SYNC_LEN: u64 = 4 << 20;
 /// Bytes of an unneeded file that are freed at once. It takes one or two milliseconds if the system
 /// tells the device about freed blocks, otherwise less.

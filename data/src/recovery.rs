@@ -15,7 +15,7 @@
 //!
 //! **The remaining risk.** In the second case the last batch may have been synced and acknowledged
 //! after all: if it was damaged after the node had crashed and before its seal was written, it is
-//! dropped like a torn one. The seal is an empty batch, written within three ticks of the last save
+//! dropped like a torn one. The seal is an empty batch, written once the log has become idle,
 //! and at a clean stop; as valid data after the batch it proves the sync. Under load the next batch
 //! does. If the last batch and everything after it are damaged together, nothing is left as proof
 //! either.
@@ -182,7 +182,7 @@ pub(crate) fn recover(
         // The last process may have failed to sync the name of a recycled file, this header, or the
         // next file.
         disk.sync_dir(LOG_DIR).map_err(io_error(spare.segment.name))?;
-        spare.finish(disk, cluster_id).map_err(io_error(name.next()))?;
+        spare.make_ready(disk, cluster_id, 0).map_err(io_error(name.next()))?;
     }
     remove_garbage(disk)?;
     disk.sync_dir(LOG_DIR)

@@ -165,10 +165,6 @@ impl SnapshotEncoder {
         SnapshotEncoder { cluster_id, meta, offset: 0, pending: Vec::new() }
     }
 
-    pub(crate) fn meta(&self) -> SnapshotMeta {
-        self.meta
-    }
-
     /// Adds content, and appends complete chunks to `out`.
     pub fn push(&mut self, mut content: &[u8], out: &mut Vec<u8>) {
         while !content.is_empty() {

@@ -1,4 +1,7 @@
 //! The log of a running node: entries are staged, saved in batches, and read back.
+//!
+//! A node does nothing else while it waits for a sync. So all work besides a save is divided into
+//! steps with one sync each, and the caller decides when to take them.
 
 mod compaction; // snapshots and compaction
 mod protection; // term, vote and reach in `promised`
@@ -9,6 +12,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
+use protection::{Protecting, Recorded};
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveId,
     Start, Terms,
@@ -59,7 +63,7 @@ impl Default for Options {
 pub enum SaveStatus {
     /// The save is on disk.
     Synced,
-    /// It waits for disk space, or for the sync of a simulated disk: call `poll_saved`.
+    /// It waits for `make_room_step`, or for the sync of a simulated disk: call `poll_saved`.
     Pending,
 }
 
@@ -70,6 +74,9 @@ pub struct Store {
     identity: Identity,
     /// `None`: the directory is not protected.
     promised: Option<Promised>,
+    recorded: Recorded,
+    /// `None`: nothing is left to do.
+    protecting: Option<Protecting>,
     repairs: Repairs,
     segment_len: u64,
     current: Segment,
@@ -77,6 +84,7 @@ pub struct Store {
     used: u64,
     /// Including the header.
     last_batch_len: u64,
+    last_sync_us: u64,
     spare: Spare,
     free: FreeSegments,
     recycling: Option<Recycling>,
@@ -111,12 +119,12 @@ pub struct Store {
     coverage: CoverageMarks,
 }
 
-/// A save that found the disk full before anything was written. For the caller its sync just takes
-/// long.
+/// A save that waits for the next segment. For the caller its sync just takes long.
 #[derive(Debug)]
 struct DeferredSave {
     save: Save,
-    batch_len: u64,
+    entries_len: u64,
+    found_disk_full: bool,
     /// Its entries, since others may be staged in their place.
     entries: Cache,
     /// The first entry that was staged since.
@@ -158,7 +166,10 @@ impl Store {
             terms.push(entry.index, entry.term);
         }
         let mut store = Store {
+            last_sync_us: disk.last_sync_us(),
             disk: Box::new(disk),
+            recorded: Recorded::default(),
+            protecting: promised.is_none().then_some(Protecting::WriteIdentity),
             identity: identity.clone(),
             segment_len: if promised.is_some() {
                 segment_len.max(PROTECTED_SEGMENT_LEN_MIN)
@@ -238,7 +249,9 @@ impl Store {
         self.cache.put(index, parts);
         self.unsaved = Some(self.unsaved.map_or(index, |first| first.min(index)));
         if let Some(waiting) = &mut self.waiting {
-            self.coverage.mark("entries arrive while a save waits for disk space");
+            if waiting.found_disk_full {
+                self.coverage.mark("entries arrive while a save waits for disk space");
+            }
             waiting.restaged = Some(waiting.restaged.map_or(index, |first| first.min(index)));
         }
         self.cache.shrink(self.cache_bytes, self.first_unsaved());
@@ -251,9 +264,11 @@ impl Store {
     }
 
     /// Writes a save as one batch and starts its sync. Its entries must be staged. After `Pending`,
-    /// do not save anything until `poll_saved` returns its id. On a full disk the save is pending
-    /// until there is room: nothing was promised yet, so the node need not stop.
+    /// do not save anything until `poll_saved` returns its id. A save that needs the next segment
+    /// is pending until that is ready. On a full disk this may take long, but nothing was promised
+    /// yet, so the node need not stop.
     pub fn save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
+        self.poison_on_error(|_| Ok(()))?;
         assert!(self.waiting.is_none(), "a save while another waits for room");
         let first_index =
             save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
@@ -272,9 +287,9 @@ impl Store {
                 entry.index
             );
         }
-        let entries_len: usize = save.entries.iter().map(EntryMeta::encoded_len).sum();
-        let batch_len = self.batch_len(entries_len as u64);
-        if self.make_room(batch_len)? {
+        let entries_len = save.entries.iter().map(EntryMeta::encoded_len).sum::<usize>() as u64;
+        let is_too_long = u64::from(BATCH_BODY_LEN_MAX) < entries_len;
+        if is_too_long || self.has_room(self.batch_len(entries_len)) {
             return self.write_save(save);
         }
         let mut entries = Cache::default();
@@ -286,7 +301,13 @@ impl Store {
             .last()
             .map(|last| last.index.next())
             .filter(|next| self.cache.last() >= Some(*next));
-        self.waiting = Some(DeferredSave { save: save.clone(), batch_len, entries, restaged });
+        self.waiting = Some(DeferredSave {
+            save: save.clone(),
+            entries_len,
+            found_disk_full: self.no_space,
+            entries,
+            restaged,
+        });
         Ok(SaveStatus::Pending)
     }
 
@@ -315,7 +336,7 @@ impl Store {
         self.hard_state = save.hard_state;
         self.commit_index = save.commit_index;
         Ok(match status {
-            SyncStatus::Done => self.record_vote().map(|()| SaveStatus::Synced)?,
+            SyncStatus::Done => self.synced().map(|()| SaveStatus::Synced)?,
             SyncStatus::Pending => {
                 self.pending = Some(save.id);
                 SaveStatus::Pending
@@ -341,17 +362,22 @@ impl Store {
             store.disk.sync_finished().map_err(io_error(name, "write or sync"))
         })?;
         let Some(id) = self.pending.take_if(|_| finished) else { return Ok(None) };
-        self.record_vote().map(|()| Some(id))
+        self.synced().map(|()| Some(id))
     }
 
-    /// Whether a save that waits for disk space could be written now: call `poll_saved`.
+    fn synced(&mut self) -> Result<(), StoreError> {
+        self.last_sync_us = self.disk.last_sync_us();
+        self.record_vote()
+    }
+
+    /// Whether a save is written, and not reported by `poll_saved` yet.
+    pub fn is_syncing(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    /// Whether a save that waits for the next segment could be written now: call `poll_saved`.
     pub fn has_room_again(&self) -> bool {
-        let fits = |waiting: &DeferredSave| {
-            self.fits(waiting.batch_len)
-                || self.spare.is_ready()
-                    && SEGMENT_HEADER_LEN as u64 + waiting.batch_len <= self.spare.segment.size
-        };
-        !self.poisoned && self.waiting.as_ref().is_some_and(fits)
+        !self.poisoned && self.waiting.is_some() && self.has_room(self.next_batch_len())
     }
 
     /// Whether nothing proves yet that the last batch was synced: see `recovery`. On a full disk
@@ -363,8 +389,8 @@ impl Store {
             && (!self.no_space || self.fits(self.batch_len(0)))
     }
 
-    /// Writes and syncs the seal, an empty batch that repeats the hard state. Call it when the log
-    /// is idle, and at a clean stop.
+    /// Writes and syncs the seal, an empty batch that repeats the hard state. Call it when a log
+    /// without `promised` is idle.
     pub fn seal(&mut self) -> Result<(), StoreError> {
         let fields = self.empty_batch();
         if !self.make_room(self.batch_len(0))? {
@@ -386,53 +412,38 @@ impl Store {
     pub fn needs_prepare(&self) -> bool {
         // Not while a save is pending: until the first batch of a segment is synced, no later data
         // may look like a proof of that.
-        let wanted = self.waiting.is_some() && !self.spare.is_ready();
         self.pending.is_none()
             && !self.poisoned
-            && (wanted || self.spare.is_behind(self.used, self.current.size))
+            && self.spare.is_behind(self.used, self.current.size)
     }
 
-    /// Recycles a file for the next segment, fills a slice of it, or finishes it. A full disk is
-    /// not a failure yet: see `no_space`.
+    /// Whether the next `prepare_slice` makes a sync.
+    pub fn prepare_will_sync(&self) -> bool {
+        self.due_recycling().is_some() || !self.spare.is_filling()
+    }
+
+    /// Takes one step of preparing the next segment. A full disk is not a failure yet: see
+    /// `no_space`.
     pub fn prepare_slice(&mut self) -> Result<(), StoreError> {
         if !self.needs_prepare() && !self.poisoned {
             return Ok(());
         }
-        self.poison_on_error(|store| {
-            let name = store.spare.segment.name;
-            let prepared = match store.recycling {
-                Some(recycling)
-                    if store.free.count() > 0 && store.spare.is_replaceable(store.segment_len) =>
-                {
-                    store.coverage.mark("a segment is recycled");
-                    store.spare.recycle(
-                        &mut *store.disk,
-                        store.identity.cluster_id,
-                        &mut store.free,
-                        recycling.salt(name),
-                    )
-                }
-                _ => store.spare.prepare_slice(
-                    &mut *store.disk,
-                    store.identity.cluster_id,
-                    store.last_batch_len,
-                ),
-            };
-            match prepared {
-                Err(error) if is_no_space(&error) => store.no_space = true,
-                other => {
-                    other.map_err(io_error(name, "preparing"))?;
-                    store.no_space = false;
-                }
-            }
-            Ok(())
-        })
+        self.with_spare(|store| store.advance_spare(store.last_batch_len)).map(drop)
+    }
+
+    /// If the current segment is full or damaged, makes one sync towards the next one. Returns
+    /// false if there is no need, or if the disk is full.
+    pub fn make_room_step(&mut self) -> Result<bool, StoreError> {
+        let batch_len = self.next_batch_len();
+        let must_leave =
+            !self.has_room(batch_len) || self.repairs.leaving == Some(self.current.name);
+        Ok(must_leave && self.pending.is_none() && self.next_segment_step(batch_len)?)
     }
 
     /// Whether the disk was full when the next segment was last prepared. Refuse writes then: once
     /// the current segment is full too, saves have to wait.
     pub fn no_space(&self) -> bool {
-        self.no_space || self.waiting.is_some()
+        self.no_space || self.waits_for_room()
     }
 
     /// Free space on its disk in bytes, with that of free segments. `None`: unknown.
@@ -442,7 +453,7 @@ impl Store {
 
     /// Whether a save waits for disk space.
     pub fn waits_for_room(&self) -> bool {
-        self.waiting.is_some()
+        self.waiting.as_ref().is_some_and(|waiting| waiting.found_disk_full)
     }
 
     /// Appends the encoded entries `first..=last` to `out`, from memory or disk.
@@ -485,8 +496,14 @@ impl Store {
         self.last_batch_len
     }
 
-    /// Duration of the last sync, in microseconds.
+    /// Duration of the sync of the last save, in microseconds. Before the first save it is that of
+    /// a sync of the recovery.
     pub fn last_sync_us(&self) -> u64 {
+        self.last_sync_us
+    }
+
+    /// Duration of the last sync of any kind, in microseconds.
+    pub fn last_disk_sync_us(&self) -> u64 {
         self.disk.last_sync_us()
     }
 
@@ -581,6 +598,10 @@ impl Store {
         if !self.fits(batch_len) {
             self.roll(batch_len)?;
         }
+        // Only an installation that a start finishes has not waited for this.
+        while !self.is_segment_recorded() {
+            self.record_step()?;
+        }
         let Segment { name, size, salt, file } = &self.current;
         let (name, seed) = (
             *name,
@@ -639,32 +660,84 @@ impl Store {
         self.used + batch_len <= self.current.size
     }
 
-    /// Makes room for a batch of this length, and waits as long as necessary. Returns false if the
-    /// disk is full; then nothing has changed.
-    fn make_room(&mut self, batch_len: u64) -> Result<bool, StoreError> {
-        let is_too_long = self.batch_len(BATCH_BODY_LEN_MAX.into()) < batch_len;
-        if self.fits(batch_len) || is_too_long {
-            self.poison_on_error(|_| Ok(true))
-        } else {
-            self.prepare_spare(batch_len)
+    /// Whether a batch of this length can be written without another sync before it.
+    fn has_room(&self, batch_len: u64) -> bool {
+        match self.promised {
+            Some(_) => self.fits(batch_len) && self.is_segment_recorded(),
+            None => self.fits(batch_len) || self.spare.is_ready_for(batch_len),
         }
     }
 
-    /// Like `make_room`, in the next segment.
-    fn prepare_spare(&mut self, batch_len: u64) -> Result<bool, StoreError> {
-        self.poison_on_error(|store| {
-            let name = store.spare.segment.name;
-            match store.spare.make_ready(&mut *store.disk, store.identity.cluster_id, batch_len) {
-                Err(error) if is_no_space(&error) => {
-                    store.no_space = true;
-                    Ok(false)
-                }
-                other => other.map(|()| true).map_err(io_error(name, "preparing")),
+    /// Until both files of `promised` name the current segment, a start may ignore it.
+    fn is_segment_recorded(&self) -> bool {
+        self.recorded.segment <= self.recorded.in_both()
+    }
+
+    /// The length of the save that waits, or else of the shortest batch.
+    fn next_batch_len(&self) -> u64 {
+        self.batch_len(self.waiting.as_ref().map_or(0, |waiting| waiting.entries_len))
+    }
+
+    /// Makes room for a batch of this length, and waits as long as necessary. Returns false if the
+    /// disk is full.
+    fn make_room(&mut self, batch_len: u64) -> Result<bool, StoreError> {
+        while !self.has_room(batch_len) && self.next_segment_step(batch_len)? {}
+        Ok(self.has_room(batch_len))
+    }
+
+    /// Makes one sync towards a new segment for a batch of this length: prepares it, begins it, or
+    /// records it. Returns false if the disk is full.
+    fn next_segment_step(&mut self, batch_len: u64) -> Result<bool, StoreError> {
+        if !self.is_segment_recorded() {
+            return self.record_step().map(|()| true);
+        }
+        if !self.with_spare(|store| store.spare.reserve(&mut *store.disk, batch_len))? {
+            return Ok(false);
+        }
+        if self.spare.is_ready() {
+            return self.poison_on_error(|store| store.roll(batch_len)).map(|()| true);
+        }
+        self.with_spare(|store| {
+            while !store.prepare_will_sync() {
+                store.advance_spare(batch_len)?;
             }
+            store.advance_spare(batch_len)
         })
     }
 
-    /// Switches to the next segment.
+    /// `Some` if a free segment can become the next one now.
+    fn due_recycling(&self) -> Option<Recycling> {
+        self.recycling
+            .filter(|_| self.free.count() > 0 && self.spare.is_replaceable(self.segment_len))
+    }
+
+    fn advance_spare(&mut self, batch_len: u64) -> io::Result<()> {
+        let cluster_id = self.identity.cluster_id;
+        let Some(recycling) = self.due_recycling() else {
+            return self.spare.prepare_slice(&mut *self.disk, cluster_id, batch_len);
+        };
+        self.coverage.mark("a segment is recycled");
+        let salt = recycling.salt(self.spare.segment.name);
+        self.spare.recycle(&mut *self.disk, cluster_id, &mut self.free, salt)
+    }
+
+    /// Works on the next segment. Returns false if the disk is full.
+    fn with_spare(
+        &mut self,
+        act: impl FnOnce(&mut Store) -> io::Result<()>,
+    ) -> Result<bool, StoreError> {
+        let name = self.spare.segment.name;
+        self.no_space = self.poison_on_error(|store| match act(store) {
+            Err(error) if is_no_space(&error) => Ok(true),
+            done => done.map(|()| false).map_err(io_error(name, "preparing")),
+        })?;
+        if let Some(waiting) = &mut self.waiting {
+            waiting.found_disk_full |= self.no_space;
+        }
+        Ok(!self.no_space)
+    }
+
+    /// Switches to the next segment. A protected log must record it before the next batch.
     fn roll(&mut self, batch_len: u64) -> Result<(), StoreError> {
         let name = self.spare.segment.name;
         self.spare
@@ -679,7 +752,9 @@ impl Store {
             .map_err(io_error(name, "write"))?;
         self.used = BLOCK_LEN as u64;
         let end = (self.current.header(self.identity.cluster_id), self.used);
-        self.record(|promised| (promised.segment, promised.offset) = end)
+        self.recorded.segment =
+            self.change_record(|promised| (promised.segment, promised.offset) = end);
+        Ok(())
     }
 
     fn assert_present(&self, first: Index, last: Index) {

@@ -51,7 +51,9 @@ fn change_one_value(dir: &Path) {
         commit_index: recovered.commit_index,
         entries: metas,
     };
-    store.save(&save).expect("it is saved");
+    store.save(&save).expect("it is taken");
+    while store.make_room_step().expect("the disk is healthy") {}
+    store.poll_saved().expect("it is saved");
     store.seal().expect("it is sealed");
 }
 

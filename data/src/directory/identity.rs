@@ -126,6 +126,11 @@ pub(crate) fn write_copy(disk: &mut dyn Disk, path: &str, identity: &Identity) -
     write_atomically(disk, path, &identity.encode(PROTECTED_VERSION))
 }
 
+/// The first sync of `write_copy`. `rename_temporary` makes the second.
+pub(crate) fn begin_copy(disk: &mut dyn Disk, identity: &Identity) -> io::Result<()> {
+    write_temporary(disk, &identity.encode(PROTECTED_VERSION))
+}
+
 /// Replaces the identity of a directory, atomically. Its log must be one that the new member could
 /// have.
 pub fn replace_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
@@ -139,9 +144,17 @@ pub(crate) fn write_identity(disk: &mut dyn Disk, identity: &Identity) -> Result
 }
 
 fn write_atomically(disk: &mut dyn Disk, path: &str, bytes: &[u8]) -> io::Result<()> {
+    write_temporary(disk, bytes)?;
+    rename_temporary(disk, path)
+}
+
+fn write_temporary(disk: &mut dyn Disk, bytes: &[u8]) -> io::Result<()> {
     let file = create_anew(disk, IDENTITY_TMP)?;
     file.write_at(0, bytes)?;
-    file.sync()?;
+    file.sync()
+}
+
+pub(crate) fn rename_temporary(disk: &mut dyn Disk, path: &str) -> io::Result<()> {
     disk.rename(IDENTITY_TMP, path)?;
     disk.sync_dir("").map_err(never_retried)
 }

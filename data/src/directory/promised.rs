@@ -3,15 +3,15 @@
 //!
 //! The record is in two files, `promised` and `promised.copy`. They are written in place, so that a
 //! full disk does not prevent it, and one is synced before the other is written. The valid one with
-//! the higher sequence number counts. It describes only batches that are synced. It is written
-//! before a new term or vote is reported as saved, and before a new segment gets entries; otherwise
-//! it may lag behind the log.
+//! the higher sequence number counts. It describes only batches that are synced. Both files are
+//! written before a new term or vote is reported as saved, and before a new segment gets entries.
+//! The reach may lag behind the log, and the files take turns in recording it.
 //!
 //! | offset | size | field      | meaning; all integers are little-endian                              |
 //! |-------:|-----:|------------|----------------------------------------------------------------------|
 //! |      0 |    4 | crc        | CRC-32C of cluster id (16), node id (8) and the `len` bytes from 8   |
 //! |      4 |    4 | len        | zeros fill the last block after them                                 |
-//! |      8 |    8 | sequence   | counts the writes                                                    |
+//! |      8 |    8 | sequence   | counts the changes                                                   |
 //! |     16 |   16 | hard_state | term, and vote or 0                                                  |
 //! |     32 |    8 | first      | earlier segments are set aside                                       |
 //! |     40 |   24 | segment    | sequence, size and salt of the last one; later ones are unused       |
@@ -102,16 +102,17 @@ impl Promised {
         PROMISED.into_iter().try_for_each(|path| self.write_copy(disk, identity, path))
     }
 
-    /// Writes the files that differ from this record. Returns those of them that were invalid, not
-    /// just older.
+    /// Writes the files that are invalid, or older than `sequence_min`. Returns the invalid ones.
     pub(crate) fn repair(
         &self,
         disk: &mut dyn Disk,
         identity: &Identity,
+        sequence_min: u64,
     ) -> io::Result<Vec<&'static str>> {
         let mut invalid = Vec::new();
         for (path, copy) in PROMISED.into_iter().zip(Promised::read_copies(disk, identity)?) {
-            if copy.as_ref() != Some(self) {
+            let may_lag = |copy: &Promised| (sequence_min..self.sequence).contains(&copy.sequence);
+            if !copy.as_ref().is_some_and(|copy| copy == self || may_lag(copy)) {
                 self.write_copy(disk, identity, path)?;
                 invalid.extend(copy.is_none().then_some(path));
             }
@@ -126,7 +127,12 @@ impl Promised {
             .wrapping_add(self.sequence)
     }
 
-    fn write_copy(&self, disk: &mut dyn Disk, identity: &Identity, path: &str) -> io::Result<()> {
+    pub(crate) fn write_copy(
+        &self,
+        disk: &mut dyn Disk,
+        identity: &Identity,
+        path: &str,
+    ) -> io::Result<()> {
         let file = match disk.open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 disk.create(path).and_then(|file| disk.sync_dir("").map(|()| file))?

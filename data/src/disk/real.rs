@@ -181,7 +181,10 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
-        fs::File::open(self.path(dir))?.sync_all()
+        let start = Instant::now();
+        let result = fs::File::open(self.path(dir))?.sync_all();
+        self.shared.last_duration.set(start.elapsed());
+        result
     }
 
     fn is_copy_on_write(&self) -> bool {

@@ -1,5 +1,5 @@
 //! The next segment, prepared in advance so that no save has to wait for it. `segment` explains the
-//! order of the steps.
+//! order of the steps. No step makes more than one sync.
 
 use std::io;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use crate::limits::{
 };
 use crate::log::free_segments::FreeSegments;
 use crate::log::salt::Salt;
-use crate::log::segment::{LOG_DIR, Segment, SegmentHeader, SegmentName};
+use crate::log::segment::{LOG_DIR, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName};
 
 /// The segment after the current one.
 #[derive(Debug)]
@@ -23,6 +23,9 @@ pub(crate) struct Spare {
     filled: u64,
     /// Some zeros may not be on disk yet.
     unsynced: bool,
+    /// A file was renamed or deleted, and the directory must be synced before the next step.
+    is_dir_unsynced: bool,
+    is_header_synced: bool,
     /// The empty file after this one. It exists once the header is written and the segment is ready
     /// for batches.
     following: Option<Box<dyn File>>,
@@ -35,23 +38,39 @@ impl Spare {
             segment: Segment { name, size, salt: Salt::default(), file },
             filled: 0,
             unsynced: false,
+            is_dir_unsynced: false,
+            is_header_synced: false,
             following: None,
         }
     }
 
-    /// A file of its full length with a header, recycled or found by recovery. `finish` must still
-    /// run.
+    /// A file of its full length with a header, recycled or found by recovery.
     pub(crate) fn found(segment: Segment) -> Spare {
-        Spare { filled: segment.size, segment, unsynced: false, following: None }
+        Spare {
+            filled: segment.size,
+            segment,
+            unsynced: false,
+            is_dir_unsynced: false,
+            is_header_synced: false,
+            following: None,
+        }
     }
 
-    /// Whether only `finish` is missing.
     pub(crate) fn is_filled(&self) -> bool {
         self.filled == self.segment.size
     }
 
     pub(crate) fn is_ready(&self) -> bool {
         self.following.is_some()
+    }
+
+    pub(crate) fn is_ready_for(&self, batch_len: u64) -> bool {
+        self.is_ready() && SEGMENT_HEADER_LEN as u64 + batch_len <= self.segment.size
+    }
+
+    /// Whether the next `prepare_slice` only adds zeros, and makes no sync.
+    pub(crate) fn is_filling(&self) -> bool {
+        !self.is_dir_unsynced && !self.is_filled() && !self.is_recycled_too_short()
     }
 
     /// Whether another slice is due: the preparation stays ahead of the current segment's use.
@@ -85,7 +104,8 @@ impl Spare {
             return Ok(());
         }
         *self = Spare::found(Segment { name, size, salt, file: disk.open(&name.path())? });
-        disk.sync_dir(LOG_DIR).map_err(never_retried)
+        (self.is_header_synced, self.is_dir_unsynced) = (true, true);
+        Ok(())
     }
 
     fn is_recycled_too_short(&self) -> bool {
@@ -104,19 +124,29 @@ impl Spare {
     }
 
     /// Fills the next slice without waiting for the disk; once all are filled, syncs them; then
-    /// finishes the segment.
+    /// writes the header; then creates the next file.
     pub(crate) fn prepare_slice(
         &mut self,
         disk: &mut dyn Disk,
         cluster_id: ClusterId,
         last_batch_len: u64,
     ) -> io::Result<()> {
-        if self.is_filled() {
-            return if self.unsynced { self.sync() } else { self.finish(disk, cluster_id) };
+        if std::mem::take(&mut self.is_dir_unsynced) {
+            disk.sync_dir(LOG_DIR).map_err(never_retried)
+        } else if self.is_recycled_too_short() {
+            self.undo_recycling(disk)
+        } else if !self.is_filled() {
+            self.fill_slice(last_batch_len)
+        } else if self.unsynced {
+            self.sync()
+        } else if !self.is_header_synced {
+            self.write_header(cluster_id)
+        } else {
+            self.create_following(disk)
         }
-        if self.is_recycled_too_short() {
-            return self.undo_recycling(disk); // the disk was full when `make_ready` tried it
-        }
+    }
+
+    fn fill_slice(&mut self, last_batch_len: u64) -> io::Result<()> {
         // Slices of a fixed length fell behind large batches, so that a save finally had to wait
         // for the whole rest.
         let slice = (2 * last_batch_len).clamp(PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX);
@@ -147,37 +177,33 @@ impl Spare {
         cluster_id: ClusterId,
         batch_len: u64,
     ) -> io::Result<()> {
+        self.reserve(disk, batch_len)?;
+        while !self.is_ready() {
+            self.prepare_slice(disk, cluster_id, batch_len)?;
+        }
+        Ok(())
+    }
+
+    /// Goes back some steps if the file is lost, or too short for a batch of this length. It makes
+    /// no sync.
+    pub(crate) fn reserve(&mut self, disk: &mut dyn Disk, batch_len: u64) -> io::Result<()> {
         // Writes to a deleted file would succeed.
         let Segment { name, size, .. } = self.segment;
         if !exists(disk, &name.path())? || self.segment.file.size()? < self.filled {
             *self = Spare::unfinished(name, size, create_anew(disk, &name.path())?);
         }
-        let needed = (crate::log::segment::SEGMENT_HEADER_LEN as u64 + batch_len)
-            .next_multiple_of(SEGMENT_LEN_MIN);
+        let needed = (SEGMENT_HEADER_LEN as u64 + batch_len).next_multiple_of(SEGMENT_LEN_MIN);
         if self.segment.size < needed {
             self.segment.size = needed;
+            self.is_header_synced = false;
             // The header will be written again, and a crash may tear it. The next file would then
             // prove it to be damaged.
             if self.following.take().is_some() {
                 remove_existing(disk, &name.next().path())?;
-                disk.sync_dir(LOG_DIR).map_err(never_retried)?;
+                self.is_dir_unsynced = true;
             }
         }
-        if self.is_recycled_too_short() {
-            self.undo_recycling(disk)?;
-        }
-        if self.is_ready() {
-            return Ok(());
-        }
-        if !self.is_filled() {
-            self.unsynced = true;
-            write_zeros(&*self.segment.file, self.filled, self.segment.size)?;
-            self.filled = self.segment.size;
-        }
-        if self.unsynced {
-            self.sync()?;
-        }
-        self.finish(disk, cluster_id)
+        Ok(())
     }
 
     /// Makes this the current segment. The file after it becomes the spare, with the length
@@ -188,15 +214,19 @@ impl Spare {
         *current = std::mem::replace(self, spare).segment;
     }
 
-    /// Writes the header, then creates the next file.
-    pub(crate) fn finish(&mut self, disk: &mut dyn Disk, cluster_id: ClusterId) -> io::Result<()> {
+    fn write_header(&mut self, cluster_id: ClusterId) -> io::Result<()> {
         let Segment { name, size, salt, file } = &self.segment;
         file.write_at(
             0,
             &SegmentHeader { cluster_id, name: *name, size: *size, salt: *salt }.encode_empty(),
         )?;
         file.sync()?;
-        let path = name.next().path();
+        self.is_header_synced = true;
+        Ok(())
+    }
+
+    fn create_following(&mut self, disk: &mut dyn Disk) -> io::Result<()> {
+        let path = self.segment.name.next().path();
         let following = match disk.create(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(&path)?,
             other => other?,

@@ -81,7 +81,9 @@ pub(crate) fn recover(
     let (mut repairs, mut coverage) = (Repairs::default(), CoverageMarks::default());
     found.mark(&mut coverage);
     disk.make_dir(LOG_DIR).and_then(|()| disk.sync_dir("")).map_err(open_error(LOG_DIR))?;
-    repairs.repair_copies(disk, identity, &promised).map_err(open_error(PROMISED[0]))?;
+    repairs
+        .repair_copies(disk, identity, &promised, promised.sequence)
+        .map_err(open_error(PROMISED[0]))?;
     for (last, damage) in bad_snapshots {
         let path = snapshot_path(last);
         disk.rename(&path, &(path.clone() + DAMAGED)).map_err(open_error(&path))?;

@@ -1,14 +1,14 @@
 //! The snapshot files of a node: one being taken, one being received, the newest complete one, and
 //! older ones to be deleted.
 //!
-//! A snapshot is written in slices, under a name that ends in `.tmp`. A slice seldom waits for the
+//! A snapshot is written in slices, under a name that ends in `.tmp`. A slice never waits for the
 //! disk: the system only starts to write it, so that little is left to sync at the end. Then the
 //! file is synced and renamed, and the directory is synced. A full disk is no failure here, since
 //! the log is not affected: the unfinished file is deleted, and the caller may try again.
 //!
 //! A virtual disk may keep a whole snapshot in its cache until some file is synced. Usually the
-//! syncs of the log empty that cache. While the log is idle, the snapshot itself is synced every
-//! few MiB. Otherwise its last sync could take longer than an election timeout.
+//! syncs of the log empty that cache. While the log is idle, the caller should sync the snapshot
+//! in parts. Otherwise its last sync could take longer than an election timeout.
 
 use std::io;
 
@@ -50,9 +50,12 @@ pub(crate) struct Snapshots {
 
 #[derive(Debug)]
 struct SnapshotWriter {
-    encoder: SnapshotEncoder,
+    meta: SnapshotMeta,
+    /// `None`: the file is complete and synced.
+    encoder: Option<SnapshotEncoder>,
     file: Box<dyn File>,
     len: u64,
+    synced_len: u64,
 }
 
 #[derive(Debug)]
@@ -60,6 +63,7 @@ struct IncomingFile {
     last: EntryId,
     file: Box<dyn File>,
     len: u64,
+    synced_len: u64,
     /// The first bytes, until the header is complete.
     header: Vec<u8>,
 }
@@ -250,9 +254,11 @@ impl Snapshots {
         let created = create_anew(disk, &path);
         if let Some(file) = self.settle(disk, &path, "create", created)? {
             self.taking = Some(SnapshotWriter {
-                encoder: SnapshotEncoder::new(self.cluster_id, meta),
+                meta,
+                encoder: Some(SnapshotEncoder::new(self.cluster_id, meta)),
                 file,
                 len: 0,
+                synced_len: 0,
             });
         }
         Ok(())
@@ -262,21 +268,16 @@ impl Snapshots {
         self.taking.is_some()
     }
 
-    pub(crate) fn write(
-        &mut self,
-        disk: &mut dyn Disk,
-        content: &[u8],
-        is_log_idle: bool,
-    ) -> Result<(), StoreError> {
+    pub(crate) fn write(&mut self, disk: &mut dyn Disk, content: &[u8]) -> Result<(), StoreError> {
         let Some(mut taking) = self.taking.take() else { return Ok(()) };
         let mut bytes = Vec::new();
-        taking.encoder.push(content, &mut bytes);
-        let path = taking_path(taking.encoder.meta().last);
+        taking.encoder.as_mut().expect("the snapshot has not ended").push(content, &mut bytes);
+        let path = taking_path(taking.meta.last);
         if bytes.is_empty() {
             self.taking = Some(taking);
             return Ok(());
         }
-        let written = append(&*taking.file, taking.len, &bytes, is_log_idle);
+        let written = append(&*taking.file, taking.len, &bytes);
         taking.len += bytes.len() as u64;
         if self.settle(disk, &path, "write", written)?.is_some() {
             self.taking = Some(taking);
@@ -284,27 +285,49 @@ impl Snapshots {
         Ok(())
     }
 
+    pub(crate) fn sync_part(&mut self, disk: &mut dyn Disk) -> Result<bool, StoreError> {
+        match self.taking.take_if(|taking| SNAPSHOT_SYNC_LEN <= taking.len - taking.synced_len) {
+            Some(taking) => self.write_and_sync(disk, taking, &[]).map(|()| true),
+            None => {
+                Ok(SNAPSHOT_SYNC_LEN <= self.incoming_unsynced_len() && self.sync_incoming(disk)?)
+            }
+        }
+    }
+
+    pub(crate) fn end(&mut self, disk: &mut dyn Disk) -> Result<bool, StoreError> {
+        let Some(mut taking) = self.taking.take_if(|taking| taking.encoder.is_some()) else {
+            return Ok(false);
+        };
+        let mut bytes = Vec::new();
+        taking.encoder.take().expect("it has not ended").finish(&mut bytes);
+        self.write_and_sync(disk, taking, &bytes).map(|()| true)
+    }
+
+    fn write_and_sync(
+        &mut self,
+        disk: &mut dyn Disk,
+        taking: SnapshotWriter,
+        bytes: &[u8],
+    ) -> Result<(), StoreError> {
+        let written = taking.file.write_at(taking.len, bytes).and_then(|()| taking.file.sync());
+        let settled = self.settle(disk, &taking_path(taking.meta.last), "write", written)?;
+        let len = taking.len + bytes.len() as u64;
+        self.taking = settled.map(|()| SnapshotWriter { len, synced_len: len, ..taking });
+        Ok(())
+    }
+
     pub(crate) fn finish(
         &mut self,
         disk: &mut dyn Disk,
     ) -> Result<Option<SnapshotInfo>, StoreError> {
-        let Some(SnapshotWriter { encoder, file, len }) = self.taking.take() else {
-            return Ok(None);
-        };
-        let meta = encoder.meta();
-        let path = taking_path(meta.last);
-        let mut bytes = Vec::new();
-        encoder.finish(&mut bytes);
-        let written = file.write_at(len, &bytes).and_then(|()| file.sync());
-        if self.settle(disk, &path, "write", written)?.is_none() {
-            return Ok(None);
-        }
-        self.publish(disk, &path, SnapshotInfo { meta, len: len + bytes.len() as u64 })
+        self.end(disk)?;
+        let Some(SnapshotWriter { meta, len, .. }) = self.taking.take() else { return Ok(None) };
+        self.publish(disk, &taking_path(meta.last), SnapshotInfo { meta, len })
     }
 
     pub(crate) fn abort(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
         match self.taking.take() {
-            Some(taking) => self.remove(disk, &taking_path(taking.encoder.meta().last)),
+            Some(taking) => self.remove(disk, &taking_path(taking.meta.last)),
             None => Ok(()),
         }
     }
@@ -320,7 +343,8 @@ impl Snapshots {
         self.no_space = false;
         let created = create_anew(disk, INCOMING);
         if let Some(file) = self.settle(disk, INCOMING, "create", created)? {
-            self.incoming = Some(IncomingFile { last, file, len: 0, header: Vec::new() });
+            self.incoming =
+                Some(IncomingFile { last, file, len: 0, synced_len: 0, header: Vec::new() });
         }
         Ok(())
     }
@@ -329,10 +353,9 @@ impl Snapshots {
         &mut self,
         disk: &mut dyn Disk,
         bytes: &[u8],
-        is_log_idle: bool,
     ) -> Result<(), StoreError> {
         let Some(mut incoming) = self.incoming.take() else { return Ok(()) };
-        let written = append(&*incoming.file, incoming.len, bytes, is_log_idle);
+        let written = append(&*incoming.file, incoming.len, bytes);
         if self.settle(disk, INCOMING, "write", written)?.is_some() {
             let missing = SNAPSHOT_HEADER_LEN - incoming.header.len();
             incoming.header.extend_from_slice(&bytes[..bytes.len().min(missing)]);
@@ -344,6 +367,19 @@ impl Snapshots {
 
     pub(crate) fn incoming_len(&self) -> Option<(EntryId, u64)> {
         self.incoming.as_ref().map(|incoming| (incoming.last, incoming.len))
+    }
+
+    pub(crate) fn incoming_unsynced_len(&self) -> u64 {
+        self.incoming.as_ref().map_or(0, |incoming| incoming.len - incoming.synced_len)
+    }
+
+    pub(crate) fn sync_incoming(&mut self, disk: &mut dyn Disk) -> Result<bool, StoreError> {
+        let Some(incoming) = self.incoming.take_if(|file| file.synced_len < file.len) else {
+            return Ok(false);
+        };
+        let settled = self.settle(disk, INCOMING, "sync", incoming.file.sync())?;
+        self.incoming = settled.map(|()| IncomingFile { synced_len: incoming.len, ..incoming });
+        Ok(true)
     }
 
     pub(crate) fn abort_incoming(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
@@ -366,7 +402,8 @@ impl Snapshots {
         &mut self,
         disk: &mut dyn Disk,
     ) -> Result<Option<SnapshotInfo>, StoreError> {
-        let Some(IncomingFile { last, file, len, header }) = self.incoming.take() else {
+        self.sync_incoming(disk)?;
+        let Some(IncomingFile { last, len, header, .. }) = self.incoming.take() else {
             return Ok(None);
         };
         let meta = header
@@ -382,12 +419,8 @@ impl Snapshots {
             return Ok(None);
         };
         // An unfinished snapshot of our own that ends earlier is no longer useful.
-        if self.taking.as_ref().is_some_and(|taking| taking.encoder.meta().last <= last) {
+        if self.taking.as_ref().is_some_and(|taking| taking.meta.last <= last) {
             self.abort(disk)?;
-        }
-        let synced = file.sync();
-        if self.settle(disk, INCOMING, "sync", synced)?.is_none() {
-            return Ok(None);
         }
         self.publish(disk, INCOMING, SnapshotInfo { meta, len })
     }
@@ -539,11 +572,7 @@ fn taking_path(last: EntryId) -> String {
 }
 
 /// Adds bytes to a file of length `len`.
-fn append(file: &dyn File, len: u64, bytes: &[u8], is_log_idle: bool) -> io::Result<()> {
-    // Before the write: the disk has the earlier slices already, so this is short.
-    if is_log_idle && len / SNAPSHOT_SYNC_LEN < (len + bytes.len() as u64) / SNAPSHOT_SYNC_LEN {
-        file.sync()?;
-    }
+fn append(file: &dyn File, len: u64, bytes: &[u8]) -> io::Result<()> {
     file.write_at(len, bytes)?;
     file.write_behind(len, bytes.len() as u64);
     Ok(())
@@ -575,7 +604,7 @@ mod tests {
         let found = survey(&mut disk, cluster_id).unwrap();
         let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).unwrap();
         snapshots.begin_incoming(&mut disk, EntryId::default()).unwrap();
-        snapshots.write_incoming(&mut disk, &vec![1; 3 << 20], false).unwrap();
+        snapshots.write_incoming(&mut disk, &vec![1; 3 << 20]).unwrap();
         snapshots.begin_incoming(&mut disk, EntryId::default()).unwrap();
         let mut garbage = snapshots.garbage.pop();
         for _ in 0..3 {
@@ -603,7 +632,7 @@ mod tests {
             let mut bytes = Vec::new();
             SnapshotEncoder::new(cluster_id, SnapshotMeta { last, time_ms: 0 }).finish(&mut bytes);
             snapshots.begin_incoming(&mut disk, last).expect("it is healthy");
-            snapshots.write_incoming(&mut disk, &bytes, false).expect("it is healthy");
+            snapshots.write_incoming(&mut disk, &bytes).expect("it is healthy");
             let finished = snapshots.finish_incoming(&mut disk).expect("it is no failure");
             assert_eq!(finished.is_some(), is_taken_in, "{last}");
         }

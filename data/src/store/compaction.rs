@@ -39,14 +39,25 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.begin(&mut *store.disk, meta))
     }
 
-    /// Writes a slice of the content; while the log is idle, some calls sync. Does nothing if the
-    /// snapshot was aborted: see `snapshot_in_progress`.
+    /// Writes a slice of the content. Does nothing if the snapshot was aborted: see
+    /// `snapshot_in_progress`.
     pub fn write_snapshot(&mut self, content: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content, store.sealed))
+        self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content))
     }
 
-    /// Writes the rest, syncs it, and makes the snapshot the newest, durably. `trim_slice` deletes
-    /// older ones. `None`: it was aborted because the disk is full.
+    /// Syncs an unfinished snapshot, taken or received, if much of it is not synced yet. Returns
+    /// whether there was one.
+    pub fn sync_snapshot_part(&mut self) -> Result<bool, StoreError> {
+        self.poison_on_error(|store| store.snapshots.sync_part(&mut *store.disk))
+    }
+
+    /// Writes the end of the snapshot, and syncs the file. Returns false if that is done already.
+    pub fn end_snapshot(&mut self) -> Result<bool, StoreError> {
+        self.poison_on_error(|store| store.snapshots.end(&mut *store.disk))
+    }
+
+    /// Makes the snapshot the newest, durably. After `end_snapshot` that takes one sync.
+    /// `trim_slice` deletes older ones. `None`: it was aborted because the disk is full.
     pub fn finish_snapshot(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
         let finished = self.poison_on_error(|store| store.snapshots.finish(&mut *store.disk))?;
         self.count_below_snapshot();
@@ -106,12 +117,10 @@ impl Store {
         self.poison_on_error(|store| store.snapshots.begin_incoming(&mut *store.disk, last))
     }
 
-    /// Appends the next bytes of the file; while the log is idle, some calls sync. Does nothing if
-    /// the snapshot was aborted: see `incoming_len`.
+    /// Appends the next bytes of the file. Does nothing if the snapshot was aborted: see
+    /// `incoming_len`.
     pub fn write_incoming(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| {
-            store.snapshots.write_incoming(&mut *store.disk, bytes, store.sealed)
-        })
+        self.poison_on_error(|store| store.snapshots.write_incoming(&mut *store.disk, bytes))
     }
 
     /// The snapshot that is being received, and its length so far, from which to resume. `None`
@@ -123,6 +132,18 @@ impl Store {
     /// Aborts the snapshot that is being received, if there is one.
     pub fn abort_incoming(&mut self) -> Result<(), StoreError> {
         self.poison_on_error(|store| store.snapshots.abort_incoming(&mut *store.disk))
+    }
+
+    /// Syncs the snapshot that is being received. Returns false if there was nothing to sync.
+    pub fn sync_incoming(&mut self) -> Result<bool, StoreError> {
+        self.poison_on_error(|store| store.snapshots.sync_incoming(&mut *store.disk))
+    }
+
+    /// Whether `sync_incoming` and `make_room_step` have done what they can, so that
+    /// `finish_incoming` and `install` take one sync each.
+    pub fn is_ready_to_install(&self) -> bool {
+        self.snapshots.incoming_unsynced_len() == 0
+            && (self.no_space || self.has_room(self.batch_len(0)))
     }
 
     /// Makes the received snapshot the newest, durably. The caller has verified all of it with a
@@ -170,7 +191,7 @@ impl Store {
         self.hard_state = hard_state;
         self.commit_index = last.index;
         self.sealed = false;
-        self.record_reach()
+        self.record_vote()
     }
 
     /// Raises the base to `to`, which the newest snapshot must cover. Entries up to there can no
@@ -260,7 +281,13 @@ impl Store {
     pub fn needs_trim(&self) -> bool {
         // Not while a save is pending, since it may be the first batch of its segment. But a save
         // that waits for disk space is not written yet, and this may make room.
-        !self.poisoned && self.pending.is_none() && self.has_unneeded_files()
+        let is_settled = self.pending.is_none() && self.is_segment_recorded();
+        !self.poisoned && is_settled && self.has_unneeded_files()
+    }
+
+    /// Whether the next `trim_slice` may make a sync.
+    pub fn trim_will_sync(&self) -> bool {
+        self.garbage.is_none() && self.snapshots.garbage.is_empty()
     }
 
     pub fn has_unneeded_files(&self) -> bool {
@@ -275,7 +302,7 @@ impl Store {
     /// Whether there are so many that one `trim_slice` per tick is not enough.
     pub fn trim_is_late(&self) -> bool {
         // A small log may get small snapshots faster than one per tick.
-        self.is_space_short
+        self.is_disk_full()
             || self.oldest.0 + TRIM_LATE_SEGMENTS < self.oldest_needed().0
             || self.snapshots.removable_count() > TRIM_LATE_SNAPSHOTS
     }

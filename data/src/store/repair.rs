@@ -13,7 +13,7 @@ use crate::directory::identity::{Identity, bad_copies, write_copy};
 use crate::directory::promised::{PROMISED, Promised};
 use crate::disk::{Disk, is_lost, salvage, salvage_file};
 use crate::error::StoreError;
-use crate::limits::{BLOCK_LEN, SCRUB_SLICE_LEN};
+use crate::limits::SCRUB_SLICE_LEN;
 use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::files::{is_no_space, store_error};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotDecoder, snapshot_path};
@@ -39,6 +39,8 @@ pub(crate) struct Repairs {
     damage: Option<String>,
     /// This segment and all earlier ones must go.
     pub(super) segment: Option<SegmentName>,
+    /// `make_room_step` must move the log out of this segment.
+    pub(super) leaving: Option<SegmentName>,
     /// The last entry that could not be read.
     pub(super) entry: Index,
     /// The disk had no room for a copy of the identity.
@@ -71,8 +73,9 @@ impl Repairs {
         disk: &mut dyn Disk,
         identity: &Identity,
         promised: &Promised,
+        sequence_min: u64,
     ) -> io::Result<()> {
-        let mut bad = promised.repair(disk, identity)?;
+        let mut bad = promised.repair(disk, identity, sequence_min)?;
         self.lacks_copy = false;
         for path in bad_copies(disk, identity)? {
             bad.push(path);
@@ -133,7 +136,7 @@ impl Store {
         self.promised.as_ref().is_some_and(|promised| promised.floor.is_some())
     }
 
-    /// Leaves a damaged segment, and notices when all is repaired. Call it once per tick.
+    /// Decides to leave a damaged segment, and notices when all is repaired. Call it once per tick.
     pub fn advance_repairs(&mut self) -> Result<(), StoreError> {
         for dir in [LOG_DIR, SNAPSHOT_DIR] {
             if self.repairs.damage.is_some()
@@ -148,12 +151,7 @@ impl Store {
                 })?;
             }
         }
-        if self.repairs.segment == Some(self.current.name)
-            && self.is_idle()
-            && self.prepare_spare(BLOCK_LEN as u64)?
-        {
-            self.poison_on_error(|store| store.roll(BLOCK_LEN as u64))?;
-        }
+        self.repairs.leaving = self.repairs.segment; // only now: the next one needs its directory
         if self.repairs.segment.take_if(|segment| *segment < self.oldest).is_some() {
             self.repairs.entry = Index(0);
         }
@@ -187,7 +185,12 @@ impl Store {
                 None => {
                     store
                         .repairs
-                        .repair_copies(&mut *store.disk, &store.identity, promised)
+                        .repair_copies(
+                            &mut *store.disk,
+                            &store.identity,
+                            promised,
+                            store.recorded.in_both(),
+                        )
                         .map_err(store_error(PROMISED[0], "repair"))?;
                     let snapshot = newest.map(|last| SnapshotCheck {
                         last,

@@ -60,7 +60,8 @@ pub(crate) fn new_disk() -> FakeDisk {
 }
 
 pub(crate) fn protect(store: &mut Store) -> Result<(), StoreError> {
-    store.protect(Roster::default(), Vec::new())
+    while store.needs_protection() && store.protect_step(Roster::default(), Vec::new())? {}
+    Ok(())
 }
 
 /// A length that takes as much of one of this store's segments as `len` takes of 4 KiB.
@@ -157,8 +158,23 @@ pub(crate) fn open(disk: &FakeDisk) -> Result<(Store, Content), OpenError> {
     open_with(disk, SMALL)
 }
 
-/// Stages and saves entries from `first` on.
+/// Saves entries from `first` on, and takes the steps to the next segment if they need it.
 pub(crate) fn save(
+    store: &mut Store,
+    hard_state: HardState,
+    commit_index: u64,
+    first: u64,
+    entries: &[Vec<u8>],
+) -> Result<SaveStatus, StoreError> {
+    if start_save(store, hard_state, commit_index, first, entries)? == SaveStatus::Synced {
+        return Ok(SaveStatus::Synced);
+    }
+    while store.make_room_step()? {}
+    Ok(store.poll_saved()?.map_or(SaveStatus::Pending, |_| SaveStatus::Synced))
+}
+
+/// Stages entries from `first` on, and calls `Store::save`.
+pub(crate) fn start_save(
     store: &mut Store,
     hard_state: HardState,
     commit_index: u64,

@@ -260,7 +260,8 @@ fn a_floor_survives_crashes_and_more_damage_until_the_log_has_reached_it() {
 fn a_sole_voter_skips_what_it_does_not_need_and_otherwise_changes_nothing() {
     let mut log = protected(9);
     take_snapshot(&mut log.store, id(5, 1));
-    log.store.set_roster(Roster { is_sole_voter: true, bytes: Vec::new() }).unwrap();
+    log.store.set_roster(Roster { is_sole_voter: true, bytes: Vec::new() });
+    log.store.record_reach().unwrap();
     let without_snapshot = log.disk.fork();
     without_snapshot.rot(&data::snapshot_path(id(5, 1)), 70, Rot::FlippedBit, 1);
     assert!(restart(&without_snapshot).0.damage().is_some());
@@ -350,6 +351,73 @@ fn a_flipped_bit_in_any_recorded_batch_is_noticed_and_forgets_no_entry() {
 }
 
 #[test]
+fn votes_and_segments_between_the_steps_of_protection_are_recorded() {
+    for (save_at, term, len) in (0..16).flat_map(|at| [(at, 2, 10), (at, 1, 70_000)]) {
+        let mut log = Log::unprotected();
+        log.append(b"old");
+        for step in 0.. {
+            if step == save_at {
+                log.save(vote(term, 1), 3, &[entry(term, &vec![1; len])]);
+            }
+            if !log.store.needs_protection() {
+                break;
+            }
+            let syncs = log.disk.syncs();
+            assert!(log.store.protect_step(Roster::default(), Vec::new()).unwrap());
+            assert_eq!(log.disk.syncs(), syncs + 1);
+            let mut disk = log.disk.fork();
+            disk.crash_losing_all();
+            let promised = data::Promised::read(&mut disk, &identity()).unwrap();
+            assert!(promised.is_none_or(|found| found.hard_state == log.content.hard_state));
+            assert_eq!(last(&restart(&disk).1).index.0, log.content.last_index());
+        }
+    }
+}
+
+#[test]
+fn no_segment_is_deleted_while_a_file_of_promised_names_it() {
+    let mut log = protected(17);
+    take_snapshot(&mut log.store, id(17, 1));
+    log.store.compact(Index(17)).unwrap();
+    while log.store.make_room_step().unwrap() {
+        while log.store.needs_trim() {
+            log.store.trim_slice().unwrap();
+        }
+        for path in ["promised", "promised.copy"] {
+            let disk = log.disk.fork();
+            disk.delete(path);
+            assert_eq!(floor(&restart(&disk).0), None);
+        }
+    }
+    assert_eq!(segments_in_use(&log.disk), ["log/0000000000000004.seg"]);
+}
+
+#[test]
+fn either_file_of_promised_names_the_segment_of_every_saved_entry() {
+    for (index, path) in (2..20).flat_map(|index| [(index, "promised"), (index, "promised.copy")]) {
+        let log = protected(index);
+        log.disk.delete(path);
+        assert_eq!(last(&restart(&log.disk).1), id(index, 1));
+    }
+}
+
+#[test]
+fn a_torn_record_of_the_reach_leaves_the_one_before() {
+    let mut log = protected(3);
+    for index in 4..8 {
+        log.store.record_step().unwrap();
+        log.append(format!("<{index}>").as_bytes());
+        let syncs = log.disk.syncs();
+        scrub(&mut log.store);
+        assert_eq!((log.store.damage(), log.disk.syncs()), (None, syncs), "a copy may lag");
+    }
+    log.disk.stop_after(1);
+    log.store.record_step().unwrap_err();
+    log.disk.crash_tearing_at(12);
+    assert_eq!(data::Promised::read(&mut log.disk, &identity()).unwrap().unwrap().last, id(6, 1));
+}
+
+#[test]
 fn protection_survives_a_crash_at_every_step() {
     for steps in 0..45 {
         let mut log = Log::unprotected();
@@ -400,6 +468,7 @@ fn the_scrub_finds_damage_in_every_file_and_a_snapshot_repairs_it() {
         );
 
         log.store.advance_repairs().unwrap();
+        while log.store.make_room_step().unwrap() {}
         take_snapshot(&mut log.store, id(20, 1));
         log.store.compact(log.store.repair_index(Index(20))).unwrap();
         tidy(&mut log.store);
@@ -462,7 +531,8 @@ fn the_bytes_of_promised_are_fixed() {
     let mut log = protected(3);
     log.save(vote(5, 2), 4, &[]);
     log.store.record_start(None, Incarnation(9)).unwrap();
-    log.store.set_roster(Roster { is_sole_voter: true, bytes: vec![7] }).unwrap();
+    log.store.set_roster(Roster { is_sole_voter: true, bytes: vec![7] });
+    (0..2).for_each(|_| log.store.record_step().unwrap());
     let bytes = log.disk.content("promised").unwrap();
     let numbers: Vec<u64> =
         bytes.as_chunks().0.iter().take(19).map(|number| u64::from_le_bytes(*number)).collect();

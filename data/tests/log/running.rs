@@ -12,7 +12,7 @@ use raft::{EntryHeader, Index, Save, SaveId};
 
 use crate::common::{
     Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, protect,
-    save, segments_in_use, vote,
+    save, segments_in_use, start_save, vote,
 };
 
 /// A write and a sync. To begin a segment takes three more of each.
@@ -25,6 +25,20 @@ fn one_save_is_one_batch_one_write_and_one_sync() {
     let before = (log.disk.steps(), batches(&log.disk).len());
     log.save(vote(1, 1), 2, &[entry(1, b"a"), entry(1, b"b"), entry(1, b"c")]);
     assert_eq!((log.disk.steps(), batches(&log.disk).len()), (before.0 + 2, before.1 + 1));
+}
+
+#[test]
+fn a_save_waits_for_the_steps_to_its_segment_without_calling_the_disk_full() {
+    let mut log = Log::new();
+    let mut syncs = log.disk.syncs();
+    let status = start_save(&mut log.store, vote(0, 0), 1, 2, &[entry(0, &vec![1; 70_000])]);
+    assert_eq!(status.unwrap(), SaveStatus::Pending);
+    while log.store.poll_saved().unwrap().is_none() {
+        assert!(!log.store.no_space() && log.store.make_room_step().unwrap());
+        syncs += 1;
+        assert_eq!(log.disk.syncs(), syncs);
+    }
+    assert_eq!(log.disk.syncs(), syncs + 1);
 }
 
 #[test]
@@ -219,11 +233,7 @@ fn full() -> (Log, Vec<u8>) {
 
 /// As the loop does it, as long as it gets on.
 fn prepare(store: &mut Store) {
-    for _ in 0..100 {
-        if store.needs_prepare() {
-            store.prepare_slice().expect("a full disk is no failure");
-        }
-    }
+    while store.make_room_step().expect("a full disk is no failure") {}
 }
 
 #[test]
@@ -323,6 +333,7 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
 #[test]
 fn a_pending_save_is_reported_once_its_sync_has_finished() {
     let mut log = Log::new();
+    log.fill_segments(3);
     log.disk.hold_syncs(true);
     let save = |id| Save {
         id: SaveId(id),

@@ -362,7 +362,15 @@ fn random_act(
             }
         }
         1 if !pending => node.store.seal()?,
-        2 | 3 => node.prepare()?,
+        2 | 3 => {
+            let syncs = disk.syncs();
+            match rng.u8(..6) {
+                0 => node.store.record_step()?,
+                1 | 2 => _ = node.store.make_room_step()?,
+                _ => node.prepare()?,
+            }
+            assert!(disk.syncs() <= syncs + 1, "a step with several syncs");
+        }
         4 if !node.store.snapshot_in_progress() && covered < commit => {
             node.begin_taking(rng.u64(covered.max(node.model().base.index.0).max(1)..=commit))?;
         }

@@ -9,7 +9,7 @@ use data::{
     OpenError, RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store,
     snapshot_path,
 };
-use raft::{EntryHeader, EntryId, HardState, Index, Save, SaveId, Term};
+use raft::{EntryId, HardState, Index, Term};
 
 use crate::common::{Log, SMALL, entry, identity, open, protect, save, segments_in_use, vote};
 
@@ -445,10 +445,7 @@ fn space_freed_by_compaction_lets_a_waiting_save_continue() {
     while log.store.needs_trim() {
         log.store.trim_slice().expect("the disk is healthy");
     }
-    while !log.store.has_room_again() {
-        assert!(log.store.needs_prepare());
-        log.store.prepare_slice().expect("enough space");
-    }
+    while log.store.make_room_step().expect("enough space") {}
     assert!(log.store.poll_saved().expect("enough space").is_some());
     assert!(!log.store.no_space());
     log.disk.crash_losing_all();
@@ -564,10 +561,8 @@ fn snapshots_work_on_a_real_disk() {
 fn append(store: &mut Store, hard_state: HardState, count: u64) {
     for _ in 0..count {
         let (index, entry) = (store.last_index().next(), entry(hard_state.term.0, &[0x5a; 900]));
-        let meta = EntryHeader::decode(&entry).expect("whole").meta(index);
-        store.stage(index, &[&entry]);
-        let save = Save { id: SaveId(1), hard_state, commit_index: index, entries: vec![meta] };
-        assert_eq!(store.save(&save).expect("it is healthy"), SaveStatus::Synced);
+        let saved = save(store, hard_state, index.0, index.0, &[entry]);
+        assert_eq!(saved.expect("it is healthy"), SaveStatus::Synced);
     }
 }
 
@@ -624,23 +619,21 @@ fn a_start_reads_the_snapshot_only_once_although_an_unfinished_one_is_left() {
 }
 
 #[test]
-fn a_long_snapshot_is_synced_in_parts_only_while_the_log_is_idle() {
-    for is_idle in [true, false] {
+fn a_long_snapshot_is_synced_in_parts_only_on_request() {
+    for is_asked in [true, false] {
         let (mut log, last, slice) = (Log::new(), id(2, 1), content(1 << 20));
         log.append(b"value");
-        if is_idle {
-            log.store.seal().expect("the disk is healthy");
-        }
         log.store.begin_snapshot(SnapshotMeta { last, time_ms: 0 }).expect("the disk is healthy");
         log.store.begin_incoming(last).expect("the disk is healthy");
         for _ in 0..=SNAPSHOT_SYNC_LEN >> 20 {
             log.store.write_snapshot(&slice).expect("the disk is healthy");
             log.store.write_incoming(&slice).expect("the disk is healthy");
+            while is_asked && log.store.sync_snapshot_part().expect("the disk is healthy") {}
         }
         log.disk.crash_keeping_names();
         for path in [snapshot_path(last) + ".tmp", "snapshot/incoming.tmp".to_owned()] {
             let synced_len = log.disk.content(&path).expect("its name was kept").len() as u64;
-            assert_eq!(synced_len > SNAPSHOT_SYNC_LEN / 2, is_idle, "{path}: {synced_len} bytes");
+            assert_eq!(synced_len > SNAPSHOT_SYNC_LEN / 2, is_asked, "{path}: {synced_len} bytes");
         }
     }
 }

@@ -33,6 +33,7 @@ impl Node {
             || replica.announcements.own.starts.is_empty()
             || replica.digests.is_changed()
             || replica.has_slice_to_take(state)
+            || replica.can_install()
             || replica.sender.has_work()
             || replica.receiver.has_work(replica.raft.wanted_snapshot(), replica.clock.now_us)
     }
@@ -54,8 +55,7 @@ impl Node {
         self.send_replies(sync_us, outbox)
     }
 
-    /// Prepares and frees files of the log, unless a save is pending. Call it at the end of each
-    /// turn.
+    /// Works on the files of the node, with at most one sync. Call it at the end of each turn.
     pub fn maintain(&mut self) -> Result<(), NodeError> {
         Ok(self.replica.maintain(&self.state)?)
     }
@@ -188,7 +188,7 @@ impl Node {
             self.replica.raise_level(&self.state); // its first write waits for that
         }
         self.replica.record_start(&self.state.members)?;
-        self.replica.update_roster(&self.state)?;
+        self.replica.update_roster(&self.state);
         self.all_applied();
         self.compare_digests(outbox)?;
         self.replica.announcements.send_new_addresses(&self.state.members, outbox);

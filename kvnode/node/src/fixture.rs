@@ -19,7 +19,7 @@ pub(crate) struct Member {
 }
 
 /// The frames of a node that are no Raft messages, encoded.
-struct Auxiliary(Vec<Vec<u8>>);
+pub(crate) struct Auxiliary(pub(crate) Vec<Vec<u8>>);
 
 impl Outbox for Auxiliary {
     fn send(&mut self, _: NodeId, _: &Message, _: &[u8]) {}
@@ -146,10 +146,12 @@ impl Member {
         loop {
             self.node.drive(&mut sent)?;
             if !self.node.has_work() {
-                break;
+                self.node.maintain()?;
+                if !self.node.replica.bookkeeping.wants_turn {
+                    break;
+                }
             }
         }
-        self.node.maintain()?;
         Ok(sent.0)
     }
 }

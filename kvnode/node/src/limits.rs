@@ -317,20 +317,30 @@ pub const DISK_PARTS: u64 = 16;
 /// On a nearly full disk a node adds up the lengths of its files this often.
 pub(crate) const FILES_MEASURED_EVERY_US: u64 = 100_000;
 
-/// After this many ticks without a save the log is sealed. A seal takes a sync, for which the next
-/// save would have to wait.
-pub(crate) const SEAL_IDLE_TICKS: u32 = 2;
-
 /// The pause between two greetings to an address of `--peer`, in microseconds. An operator who
 /// starts the nodes one by one hardly waits.
 pub const SEED_RETRY_US: u64 = 1_000_000;
 
-/// Time between two records of how far a sealed log reaches. Each takes two syncs, for which the
-/// next save may have to wait.
-pub(crate) const RECORD_IDLE_US: u64 = 100_000;
+/// Syncs that can wait take at most one of this many parts of a node's time.
+pub(crate) const BOOKKEEPING_TIME_PARTS: u64 = 10;
 
-/// The same while saves follow each other.
+/// A longer sync counts as this long for the pauses of bookkeeping. Otherwise one stall of the disk
+/// would stop it for minutes.
+pub(crate) const PACING_SYNC_US_MAX: u64 = 2_000_000;
+
+/// After this time without a save the log is idle, and its reach is recorded.
+pub(crate) const IDLE_US: u64 = 100_000;
+
+/// A slow disk is idle only after the time of this many syncs. A steady writer pauses for up to
+/// three, while it waits for the other nodes.
+pub(crate) const IDLE_SYNCS: u64 = 4;
+
+/// Time between two records of the reach while saves follow each other.
 pub(crate) const RECORD_BUSY_US: u64 = 1_000_000;
+
+/// A slow disk records the reach of a busy log after the time of this many syncs. That leaves half
+/// of the time for bookkeeping to other work.
+pub(crate) const RECORD_BUSY_SYNCS: u64 = 2 * BOOKKEEPING_TIME_PARTS;
 
 /// The longest pause of the scrub, and the time for which repairs count against a disk.
 pub(crate) const DAY_US: u64 = 24 * 3600 * 1_000_000;

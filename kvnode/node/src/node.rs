@@ -186,7 +186,7 @@ impl Node {
 
     /// When the next turn is due at the latest, apart from ticks. The time may be in the past.
     pub fn next_turn_us(&self) -> Option<u64> {
-        if self.has_work() {
+        if self.has_work() || self.replica.bookkeeping.wants_turn {
             Some(0)
         } else {
             self.replica.tell_commit_at_us.into_iter().chain(self.requests.shares.next_us()).min()

@@ -3,6 +3,7 @@
 //! installed.
 
 pub(crate) mod announcements; // disk ids and addresses that members announce
+mod bookkeeping; // the syncs that belong to no save
 mod catch_up; // what a leader keeps for followers that need a snapshot
 pub(crate) mod clock; // cluster time
 pub(crate) mod digests; // comparing the states of replicas
@@ -18,9 +19,10 @@ mod take_snapshot; // taking snapshots of this node's own state, and compaction
 use std::collections::BTreeMap;
 
 use announcements::{AnnouncedDisk, Announcements, last_start};
+use bookkeeping::Bookkeeping;
 use catch_up::CatchUp;
 use clock::ClusterClock;
-use data::{Recovered, Recycling, Store, StoreError};
+use data::{Recovered, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
 use incoming_snapshot::SnapshotReceiver;
@@ -41,12 +43,8 @@ use crate::config::NodeConfig;
 use crate::event::Event;
 use crate::limits;
 use crate::outbox::Outbox;
-use crate::state::hash::mix;
 use crate::state::members::{Members, membership_of};
 use crate::state::{Applied, Change, State};
-
-/// Below this level a node may be downgraded to a version that cannot read recycled segments.
-const RECYCLING_LEVEL: u16 = 2;
 
 pub struct Replica {
     pub(crate) config: NodeConfig,
@@ -56,6 +54,7 @@ pub struct Replica {
     pub(crate) announcements: Announcements,
     pub(crate) digests: Digests,
     pub(crate) repairs: Repairs,
+    pub(crate) bookkeeping: Bookkeeping,
     own_snapshot: OwnSnapshot,
     catch_ups: BTreeMap<NodeId, CatchUp>,
     /// While writers are slowed for one of these, the next write passes at this time.
@@ -133,6 +132,7 @@ impl Replica {
             clock: ClusterClock::stopped(last_entry_ms, now_us),
             digests: Digests::default(),
             repairs: Repairs::default(),
+            bookkeeping: Bookkeeping::default(),
             own_snapshot: OwnSnapshot::default(),
             catch_ups: BTreeMap::new(),
             next_paced_write_us: 0,
@@ -350,39 +350,7 @@ impl Replica {
         self.ticks_without_leader > self.config.election_ticks
     }
 
-    // The log's files.
-
-    /// Prepares and frees files, a little at a time.
-    pub(crate) fn maintain(&mut self, state: &State) -> Result<(), data::StoreError> {
-        if state.level.level >= RECYCLING_LEVEL {
-            let free_bytes_max = self.config.log_limit(self.store.snapshot());
-            self.store.set_recycling(Recycling { free_bytes_max, secret: mix(self.config.seed) });
-        }
-        if self.is_seal_due() {
-            self.store.seal()?;
-        }
-        self.maintain_protection(state)?;
-        if self.store.needs_prepare() {
-            self.store.prepare_slice()?;
-        }
-        if self.is_trim_due() {
-            self.store.trim_slice()?;
-        }
-        self.measure_space(state)?;
-        self.store.set_space_short(self.is_space_short(state));
-        self.ticked = false;
-        Ok(())
-    }
-
-    /// An idle log is sealed, to prove that its last save was synced: see `data::recovery`.
-    fn is_seal_due(&self) -> bool {
-        self.idle_ticks >= Some(limits::SEAL_IDLE_TICKS) && self.store.needs_seal()
-    }
-
-    /// Once per tick, or at once if many are waiting: freeing a file delays every sync.
-    fn is_trim_due(&self) -> bool {
-        self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
-    }
+    // Saves.
 
     pub(crate) fn saved(&mut self, id: SaveId) {
         self.idle_ticks = None;

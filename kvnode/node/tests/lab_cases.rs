@@ -85,10 +85,11 @@ impl SingleNode {
     fn drive(&mut self) -> Vec<(u64, Reply)> {
         let mut replies = Replies::default();
         self.running.drive(&mut replies).expect("a disk without faults");
-        while self.running.has_work() {
-            self.running.drive(&mut replies).expect("a disk without faults");
-        }
         self.running.maintain().expect("a disk without faults");
+        while self.running.next_turn_us() == Some(0) {
+            self.running.drive(&mut replies).expect("a disk without faults");
+            self.running.maintain().expect("a disk without faults");
+        }
         replies.0
     }
 

@@ -101,8 +101,10 @@ impl SingleNode {
 
     fn drive(&mut self) {
         self.node.drive(&mut self.replies).expect("a disk without faults");
-        while self.node.has_work() {
+        self.node.maintain().expect("a disk without faults");
+        while self.node.next_turn_us() == Some(0) {
             self.node.drive(&mut self.replies).expect("a disk without faults");
+            self.node.maintain().expect("a disk without faults");
         }
     }
 }
@@ -114,17 +116,17 @@ const _: () = assert!(
 );
 
 #[test]
-fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_seal() {
+fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_record() {
     let mut alone = SingleNode::new(&FakeDisk::new());
     alone.put(1000, b"value");
     alone.drive();
-    let is_sealed = [5, 1, 1].map(|ticks| {
+    let is_recorded = [50, 9, 1].map(|ticks| {
         alone.now_us += u64::from(ticks) * 10_000;
         alone.node.tick(ticks, alone.now_us);
         alone.node.maintain().expect("a disk without faults");
-        !alone.node.store().needs_seal()
+        !alone.node.store().has_unrecorded_reach()
     });
-    assert_eq!(is_sealed, [false, false, true]);
+    assert_eq!(is_recorded, [false, false, true]);
 }
 
 #[test]

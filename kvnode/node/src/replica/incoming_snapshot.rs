@@ -107,6 +107,11 @@ impl SnapshotReceiver {
         }
     }
 
+    /// Whether a snapshot only waits to be installed.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.incoming.as_ref().is_some_and(|incoming| incoming.complete.is_some())
+    }
+
     /// Part of a chunk has arrived.
     pub(crate) fn progress(&mut self, from: NodeId, now_us: u64) {
         if let Some(IncomingSnapshot { asked_us: Some(asked_us), arrived_us, .. }) =

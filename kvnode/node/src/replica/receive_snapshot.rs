@@ -132,15 +132,22 @@ impl Replica {
         }
     }
 
-    /// Installs the file, then the log, then raft and the state. Waits for a running save.
+    pub(crate) fn can_install(&self) -> bool {
+        self.receiver.is_complete()
+            && !self.raft.has_outstanding_save()
+            && self.store.is_ready_to_install()
+    }
+
+    /// Installs the file, then the log, then raft and the state. No save may come between these, so
+    /// the batch that restarts the log takes the place of one.
     fn install_complete(&mut self, state: &mut State) -> Result<bool, StoreError> {
-        if self.receiver.incoming.as_ref().is_none_or(|incoming| incoming.complete.is_none()) {
-            return Ok(false);
-        }
-        if self.raft.has_outstanding_save() {
+        if self.receiver.is_complete() && self.raft.has_outstanding_save() {
             self.coverage.mark("the installation of a snapshot waits for a save");
+        }
+        if !self.can_install() {
             return Ok(false);
         }
+        self.bookkeeping.has_synced = true;
         if self.store.finish_incoming()?.is_none() {
             return self.transfer_had_no_room().map(|()| false);
         }

@@ -1,4 +1,4 @@
-//! When a node protects its directory, records its promises, and scrubs its files. `data` says how.
+//! When a node protects its directory, updates its roster, and scrubs its files. `data` says how.
 //!
 //! A running node repairs damage with a snapshot of its state: see `take_snapshot`. If a start
 //! finds that entries are lost, the node *refills*: raft has a floor, and the state is an old one
@@ -11,7 +11,7 @@ use data::{Missing, Notice, StoreError};
 use raft::EntryId;
 
 use crate::event::Event;
-use crate::limits::{DAY_US, RECORD_BUSY_US, RECORD_IDLE_US};
+use crate::limits::{DAY_US, SNAPSHOT_PAUSE_US};
 use crate::replica::Replica;
 use crate::replica::roster::Roster;
 use crate::state::State;
@@ -23,7 +23,8 @@ pub const PROTECTED_LEVEL: u16 = 3;
 pub(crate) struct Repairs {
     /// Members or level have changed since the roster was recorded.
     pub(super) is_roster_due: bool,
-    recorded_us: u64,
+    /// Pause after a full disk.
+    protect_at_us: u64,
     scrub_at_us: u64,
     pass_began_us: Option<u64>,
     /// When the last pass of the scrub ended.
@@ -58,7 +59,7 @@ impl Replica {
 
     /// Ends a refill that is complete, and keeps the roster on disk up to date. Call it when all
     /// entries are applied that can be.
-    pub(crate) fn update_roster(&mut self, state: &State) -> Result<(), StoreError> {
+    pub(crate) fn update_roster(&mut self, state: &State) {
         if self
             .announcements
             .roster
@@ -77,30 +78,32 @@ impl Replica {
             .as_ref()
             .is_none_or(|roster| roster.index < state.last_applied().index);
         if is_newer && std::mem::take(&mut self.repairs.is_roster_due) {
-            self.store.set_roster(Roster::encode(state, self.id()))?;
+            self.store.set_roster(Roster::encode(state, self.id()));
         }
-        Ok(())
+    }
+
+    /// Returns whether it has made a sync towards protecting the directory.
+    pub(super) fn protect_step(&mut self, state: &State) -> Result<bool, StoreError> {
+        let (now_us, starts) = (self.clock.now_us, &self.announcements.own.starts);
+        let may_try =
+            !starts.is_empty() && self.repairs.protect_at_us <= now_us && !self.store.is_syncing();
+        if !self.store.needs_protection() || state.level.level < PROTECTED_LEVEL || !may_try {
+            return Ok(false);
+        }
+        let had_room = self.store.protect_step(Roster::encode(state, self.id()), starts.clone())?;
+        if !had_room {
+            self.repairs.protect_at_us = now_us + SNAPSHOT_PAUSE_US;
+        }
+        Ok(had_room)
     }
 
     /// Call it at the end of each turn.
-    pub(super) fn maintain_protection(&mut self, state: &State) -> Result<(), StoreError> {
-        let (now_us, starts) = (self.clock.now_us, &self.announcements.own.starts);
-        let may_try = !starts.is_empty() && (self.ticked || !self.is_disk_full());
-        if self.store.promised().is_none() && PROTECTED_LEVEL <= state.level.level && may_try {
-            self.store.protect(Roster::encode(state, self.id()), starts.clone())?;
-        }
+    pub(super) fn maintain_repairs(&mut self, state: &State) -> Result<(), StoreError> {
         if !self.ticked {
             return Ok(());
         }
-        let interval_us = if self.store.needs_seal() { RECORD_BUSY_US } else { RECORD_IDLE_US };
-        if self.store.has_unrecorded_reach()
-            && self.repairs.recorded_us + interval_us <= now_us
-            && !self.store.lacks_descriptors()
-        {
-            self.repairs.recorded_us = now_us;
-            self.store.record_reach()?;
-        }
-        if self.store.promised().is_some()
+        let now_us = self.clock.now_us;
+        if !self.store.needs_protection()
             && self.repairs.scrub_at_us <= now_us
             && !self.store.lacks_descriptors()
         {

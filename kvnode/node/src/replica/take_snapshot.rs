@@ -88,10 +88,8 @@ impl Replica {
     /// Whether `take_slice` has something to do.
     pub(crate) fn has_slice_to_take(&self, state: &State) -> bool {
         match self.own_snapshot.taking {
-            Some(_) => {
-                self.own_snapshot.slice_due
-                    || self.own_snapshot.done_bytes < self.own_snapshot.due_bytes
-            }
+            Some(_) if self.own_snapshot.is_written => !self.store.snapshot_in_progress(),
+            Some(_) => self.own_snapshot.is_step_due(),
             // they go first
             None if self.is_space_short(state) && self.store.has_unneeded_files() => false,
             None => {
@@ -118,24 +116,21 @@ impl Replica {
             }
             None => {
                 self.store.begin_snapshot(state.position)?;
-                self.own_snapshot.is_written = false;
+                (self.own_snapshot.is_written, self.own_snapshot.is_durable) = (false, false);
                 (self.own_snapshot.done_bytes, self.own_snapshot.due_bytes) = (0, 0);
                 ImageEncoder::begin(state)
             }
         };
         let is_small = state.keyspace.data_bytes() + state.history_bytes()
             < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
-        let sliced = if self.own_snapshot.is_written {
-            SliceStatus::End
-        } else {
-            self.write_slice(state, &mut taking, is_small)?
-        };
-        state.check_memory()?;
-        // Finish instead of the next slice: by then the disk has most of the data, and the sync is
-        // short.
-        let is_due = sliced == SliceStatus::End && (is_small || self.own_snapshot.is_written);
-        self.own_snapshot.is_written = sliced == SliceStatus::End;
-        if is_due && self.store.finish_snapshot()?.is_some() {
+        if !self.own_snapshot.is_written {
+            let sliced = self.write_slice(state, &mut taking, is_small)?;
+            state.check_memory()?;
+            self.own_snapshot.is_written = sliced == SliceStatus::End;
+            // A large one is synced instead of its next slice: by then the disk has most of it.
+            self.own_snapshot.slice_due = is_small && self.own_snapshot.is_written;
+        }
+        if self.own_snapshot.is_durable {
             self.snapshot_had_room();
             self.trust_snapshot();
             self.use_newest_snapshot();
@@ -149,6 +144,16 @@ impl Replica {
             self.abort_snapshot(state)?;
         }
         Ok(false)
+    }
+
+    /// Syncs the file of a written snapshot, or else its name. Returns whether there was one.
+    pub(super) fn finish_snapshot_step(&mut self) -> Result<bool, StoreError> {
+        let own = &mut self.own_snapshot;
+        let is_due = own.is_written && own.is_step_due() && self.store.snapshot_in_progress();
+        if is_due && !self.store.end_snapshot()? {
+            own.is_durable = self.store.finish_snapshot()?.is_some();
+        }
+        Ok(is_due)
     }
 
     /// Tells raft about the newest snapshot: this node's own, or one from a peer that the log has
@@ -260,8 +265,9 @@ impl Replica {
 #[derive(Default)]
 pub(crate) struct OwnSnapshot {
     pub(super) taking: Option<ImageEncoder>,
-    /// All slices are written. The next tick finishes the snapshot.
+    /// All slices are written. `finish_snapshot_step` makes the snapshot durable.
     pub(super) is_written: bool,
+    pub(super) is_durable: bool,
     /// Bytes that are written. A slice that has only skipped keys counts, too.
     pub(super) done_bytes: u64,
     /// Bytes that must be written by now, to keep up with the log.
@@ -276,6 +282,10 @@ pub(crate) struct OwnSnapshot {
 }
 
 impl OwnSnapshot {
+    fn is_step_due(&self) -> bool {
+        self.slice_due || self.done_bytes < self.due_bytes
+    }
+
     pub(crate) fn tick(&mut self) {
         self.slice_due = true;
     }

@@ -132,7 +132,8 @@ impl World {
             self.node.drive(&mut replies).expect("a disk without faults");
             loop {
                 self.node.end_turn(0, self.now_us);
-                if !self.node.has_work() {
+                self.node.maintain().expect("a disk without faults");
+                if self.node.next_turn_us() != Some(0) {
                     break;
                 }
                 self.node.drive(&mut replies).expect("a disk without faults");

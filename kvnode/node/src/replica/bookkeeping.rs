@@ -1,0 +1,139 @@
+//! Decides when a node makes the syncs that belong to no save.
+//!
+//! A node sends no heartbeat while it waits for a sync, so a turn makes at most one of these, at
+//! its end. Work that can wait is also *paced*: each of its syncs is followed by a pause nine times
+//! as long. Work that the log needs in order to go on is *urgent*, and takes one step in each turn.
+
+#[cfg(test)]
+mod tests;
+
+use data::{Recycling, StoreError};
+
+use crate::limits::{
+    BOOKKEEPING_TIME_PARTS, IDLE_SYNCS, IDLE_US, PACING_SYNC_US_MAX, RECORD_BUSY_SYNCS,
+    RECORD_BUSY_US,
+};
+use crate::replica::Replica;
+use crate::state::State;
+use crate::state::hash::mix;
+
+/// Below this level a node may be downgraded to a version that cannot read recycled segments.
+const RECYCLING_LEVEL: u16 = 2;
+
+#[derive(Default)]
+pub(crate) struct Bookkeeping {
+    /// This turn has made its sync already, to install a snapshot.
+    pub(super) has_synced: bool,
+    /// The last turn has made a sync. The next is due at once, because urgent steps may be left.
+    pub(crate) wants_turn: bool,
+    pause_until_us: u64,
+    /// Since when `promised` has been behind the log, without being written.
+    unrecorded_since_us: Option<u64>,
+}
+
+impl Replica {
+    /// Works on the files of the node, a little at a time. Call it at the end of each turn.
+    pub(crate) fn maintain(&mut self, state: &State) -> Result<(), StoreError> {
+        if state.level.level >= RECYCLING_LEVEL {
+            let free_bytes_max = self.config.log_limit(self.store.snapshot());
+            self.store.set_recycling(Recycling { free_bytes_max, secret: mix(self.config.seed) });
+        }
+        self.maintain_repairs(state)?;
+        if !self.store.prepare_will_sync() {
+            self.store.prepare_slice()?;
+        }
+        if self.is_trim_due() && !self.store.trim_will_sync() {
+            self.store.trim_slice()?;
+        }
+        let is_behind = self.store.has_unrecorded_reach() || self.store.has_lagging_copy();
+        let since_us = &mut self.bookkeeping.unrecorded_since_us;
+        *since_us = is_behind.then_some(since_us.unwrap_or(self.clock.now_us));
+
+        // Each step returns whether it has synced. The reach goes first, to bound its lag.
+        self.bookkeeping.wants_turn = std::mem::take(&mut self.bookkeeping.has_synced)
+            || self.paced(Replica::reach_step)?
+            || self.urgent_step(state)?
+            || self.paced(Replica::deferrable_step)?;
+
+        self.measure_space(state)?;
+        self.store.set_space_short(self.is_space_short(state));
+        self.ticked = false;
+        Ok(())
+    }
+
+    fn paced(
+        &mut self,
+        step: fn(&mut Replica) -> Result<bool, StoreError>,
+    ) -> Result<bool, StoreError> {
+        let now_us = self.clock.now_us;
+        if now_us < self.bookkeeping.pause_until_us || self.store.is_syncing() || !step(self)? {
+            return Ok(false);
+        }
+        let sync_us = self.store.last_disk_sync_us().min(PACING_SYNC_US_MAX);
+        self.bookkeeping.pause_until_us = now_us + BOOKKEEPING_TIME_PARTS * sync_us;
+        Ok(true)
+    }
+
+    /// Leaves a proof that the last save was synced: see `data::recovery`. A directory that is not
+    /// protected has only the seal for that.
+    fn reach_step(&mut self) -> Result<bool, StoreError> {
+        if self.store.promised().is_none() && self.is_log_idle() && self.store.needs_seal() {
+            return Ok(self.store.make_room_step()? || self.store.seal().map(|()| true)?);
+        }
+        let Some(since_us) = self.bookkeeping.unrecorded_since_us else { return Ok(false) };
+        let is_due = self.is_log_idle() && self.store.has_unrecorded_reach()
+            || since_us + self.syncs_us(RECORD_BUSY_SYNCS).max(RECORD_BUSY_US) <= self.clock.now_us;
+        if !is_due || self.store.lacks_descriptors() {
+            return Ok(false);
+        }
+        self.bookkeeping.unrecorded_since_us = None;
+        self.store.record_step().map(|()| true)
+    }
+
+    /// The next segment comes last: heavy writers could need one in every turn, but the other work
+    /// ends while their save waits.
+    fn urgent_step(&mut self, state: &State) -> Result<bool, StoreError> {
+        if self.store.has_unrecorded_roster() {
+            return self.store.record_step().map(|()| true);
+        }
+        Ok(self.protect_step(state)?
+            || self.store.trim_is_late() && self.trim_step()?
+            || self.finish_snapshot_step()?
+            || self.receiver.is_complete() && self.store.sync_incoming()?
+            || self.store.make_room_step()?)
+    }
+
+    /// Does in advance what would become urgent later.
+    fn deferrable_step(&mut self) -> Result<bool, StoreError> {
+        if self.is_log_idle() && self.store.sync_snapshot_part()? || self.trim_step()? {
+            return Ok(true);
+        }
+        if !self.store.needs_prepare() || !self.store.prepare_will_sync() {
+            return Ok(false);
+        }
+        self.store.prepare_slice().map(|()| !self.store.no_space())
+    }
+
+    fn trim_step(&mut self) -> Result<bool, StoreError> {
+        if !self.is_trim_due() || !self.store.trim_will_sync() {
+            return Ok(false);
+        }
+        self.store.trim_slice().map(|()| true)
+    }
+
+    /// Once per tick, or at once if many are waiting: freeing a file delays every sync.
+    fn is_trim_due(&self) -> bool {
+        self.store.needs_trim() && (self.ticked || self.store.trim_is_late())
+    }
+
+    /// Whether the last save is so long ago that no writer is likely to wait for the next sync.
+    fn is_log_idle(&self) -> bool {
+        let idle_us = u64::from(self.idle_ticks.unwrap_or(0)) * self.config.tick_us;
+        self.syncs_us(IDLE_SYNCS).max(IDLE_US) <= idle_us
+    }
+
+    /// The time that this disk needs for `count` saves.
+    fn syncs_us(&self, count: u64) -> u64 {
+        count * self.store.last_sync_us().min(PACING_SYNC_US_MAX)
+    }
+}

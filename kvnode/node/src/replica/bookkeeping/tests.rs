@@ -1,0 +1,120 @@
+use raft::{AppendOutcome, Index, Message, NodeId};
+use wire::{CallId, Op, SessionId};
+
+use crate::MaxLogBytes;
+use crate::fixture::{Auxiliary, Member};
+
+const TICK_US: u64 = 10_000;
+
+/// A leader whose clock advances by the time of its syncs. Its followers answer at once.
+struct Leader {
+    member: Member,
+    sync_us: u64,
+    /// Syncs that belonged to no save.
+    extra_syncs: u64,
+}
+
+impl Leader {
+    /// Its directory is not protected yet.
+    fn new(sync_us: u64) -> Leader {
+        let mut member = Member::elected();
+        member.disk.set_sync_us(sync_us);
+        member.node.replica.config.election_ticks = 10_000;
+        Leader { member, sync_us, extra_syncs: 0 }
+    }
+
+    /// It takes no snapshots, and has room for a dozen saves in its segment.
+    fn settled(sync_us: u64) -> Leader {
+        let mut leader = Leader::new(sync_us);
+        leader.member.node.replica.config.max_log_bytes = MaxLogBytes::Never;
+        leader.idle(20 * sync_us + 200_000);
+        leader.put(1);
+        leader.idle(100 * sync_us + 2_000_000);
+        leader.extra_syncs = 0;
+        leader
+    }
+
+    fn put(&mut self, value_len: usize) {
+        let session = SessionId(self.member.now_us.into());
+        let call = CallId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
+        let mut command = Vec::new();
+        wire::encode_write(&call, &Op::Put { key: b"k", value: &vec![1; value_len] }, &mut command);
+        self.member.node.replica.append(&command).unwrap();
+        self.turn();
+    }
+
+    fn idle(&mut self, for_us: u64) {
+        let until_us = self.member.now_us + for_us;
+        while self.member.now_us < until_us {
+            self.turn();
+        }
+    }
+
+    fn turn(&mut self) {
+        let Member { node, disk, now_us } = &mut self.member;
+        let (term, match_index) = (node.raft().term(), node.raft().log().stable_index());
+        for peer in [2, 3] {
+            let outcome = AppendOutcome::Accepted { match_index };
+            node.peer_message(NodeId(peer), Message::AppendReply { term, outcome }, &[]).unwrap();
+        }
+        let (syncs, saves_us) = (disk.syncs(), node.counters.syncs_us);
+        while node.has_work() {
+            node.drive(&mut Auxiliary(Vec::new())).unwrap();
+        }
+        node.maintain().unwrap();
+        let syncs = disk.syncs() - syncs;
+        let extra_syncs = syncs - (node.counters.syncs_us - saves_us) / self.sync_us;
+        assert!(extra_syncs <= 1, "{extra_syncs} syncs besides the saves of a turn");
+        self.extra_syncs += extra_syncs;
+        *now_us += TICK_US.max(syncs * self.sync_us);
+        node.end_turn(0, *now_us);
+        node.tick(1, *now_us);
+    }
+}
+
+#[test]
+fn protection_segments_and_snapshots_advance_by_one_sync_per_turn_and_none_starves() {
+    for value_len in [200, 70_000] {
+        let mut leader = Leader::new(1_000_000);
+        (0..150).for_each(|_| leader.put(value_len));
+        let Member { node, disk, .. } = &leader.member;
+        assert!(!node.store().needs_protection());
+        assert!(node.raft().snapshot().index > Index(60), "{}", node.raft().snapshot());
+        assert!(disk.files().len() < 25, "{:?}", disk.files());
+    }
+}
+
+#[test]
+fn a_lone_write_is_recorded_with_one_sync_and_the_copy_follows_later() {
+    let mut leader = Leader::settled(1_000);
+    leader.put(500);
+    leader.idle(120_000);
+    assert!(!leader.member.node.store().has_unrecorded_reach());
+    leader.idle(500_000);
+    assert_eq!(leader.extra_syncs, 1);
+    leader.idle(600_000);
+    let disk = &leader.member.disk;
+    assert_eq!(disk.content("promised"), disk.content("promised.copy"));
+}
+
+#[test]
+fn a_steady_writer_on_a_slow_disk_waits_for_one_record_in_twenty_syncs() {
+    let mut leader = Leader::settled(400_000);
+    for _ in 0..10 {
+        leader.put(1);
+        leader.idle(800_000);
+    }
+    assert_eq!(leader.extra_syncs, 1);
+}
+
+#[test]
+fn records_after_lone_writes_take_a_tenth_of_the_time() {
+    let mut leader = Leader::settled(100_000);
+    let began_us = leader.member.now_us;
+    for _ in 0..12 {
+        leader.put(1);
+        leader.idle(500_000);
+    }
+    let allowed = (leader.member.now_us - began_us).div_ceil(10 * leader.sync_us);
+    assert!((4..=allowed).contains(&leader.extra_syncs), "{} of {allowed}", leader.extra_syncs);
+}
