@@ -132,6 +132,7 @@ impl Cluster {
             max_log_entries: limits.max_log_entries,
             ..Plan::calm(seed, node_count)
         };
+        plan.workload.bounds.turn_work_max = node::limits::TURN_WORK_MAX;
         if limits.max_log_bytes.is_some() {
             plan.workload.bounds.history_bytes_max = 0; // the labs limit the size of snapshots
         }

@@ -12,19 +12,23 @@ use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
+use crate::limits::BACKLOG_WORK_MAX;
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
 use crate::requests::pending::reply_work;
 use crate::requests::request_id::RequestId;
+use crate::requests::shares::REQUEST_WORK;
 use crate::state::Applied;
+use crate::work::CHANGE_WORK;
 
 impl Node {
-    /// Whether `drive` has something to do.
+    /// Whether `drive` has something to do in this turn.
     pub fn has_work(&self) -> bool {
         let Node { state, replica, requests, .. } = self;
         replica.raft.has_ready()
-            || state.is_partial()
+            || self.has_backlog() && !self.applying.is_spent()
+            || requests.reads.has_ready() && !self.answering.is_spent()
             || replica.must_check_disk_space(state)
             || replica.store.has_room_again()
             || requests.has_work(replica.clock.now_us)
@@ -48,11 +52,28 @@ impl Node {
         self.send_promises(&ready, outbox);
         self.apply_committed(outbox)?;
         if self.state.is_partial() {
-            return Ok(()); // nothing may read the state until later passes have finished the entry
+            // Nothing may read the state until later turns have finished the entry.
+            return self.send_finished_replies(sync_us, outbox);
         }
         self.react_to_state(outbox)?;
         self.advance_snapshots(outbox)?;
         self.send_replies(sync_us, outbox)
+    }
+
+    /// The [work](crate::work) of applying entries and answering reads since the start.
+    pub fn work_done(&self) -> usize {
+        self.applying.done() + self.answering.done()
+    }
+
+    /// Sets the allowances of the next turn.
+    pub(crate) fn allow_work(&mut self, work: usize) {
+        self.applying.allow(work);
+        self.answering.allow(work);
+    }
+
+    /// Whether committed entries wait to be applied.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.state.last_applied().index < self.apply_until
     }
 
     /// Works on the files of the node, with at most one sync. Call it at the end of each turn.
@@ -141,6 +162,9 @@ impl Node {
     fn send_promises(&mut self, ready: &Ready, outbox: &mut impl Outbox) {
         let released = self.replica.raft.take_released();
         for (to, message) in &released.promises {
+            if matches!(message, Message::AppendReply { .. }) && self.is_backlog_full() {
+                continue; // the leader asks again with each heartbeat
+            }
             outbox.send(*to, message, &[]);
         }
         if ready.save.is_some() {
@@ -152,17 +176,34 @@ impl Node {
         }
     }
 
-    /// Applies the entries that are committed and saved, in log order. A large deletion stops in
-    /// the middle.
+    fn is_backlog_full(&self) -> bool {
+        let unapplied = self.raft().log().from(self.state.last_applied().index.next());
+        unapplied
+            .take_while(|entry| entry.index <= self.apply_until)
+            .try_fold(BACKLOG_WORK_MAX, |left, entry| {
+                left.checked_sub(CHANGE_WORK + entry.encoded_len())
+            })
+            .is_none()
+    }
+
+    /// Applies the entries that are committed and saved, in log order, until the allowance of the
+    /// turn is spent. That may be in the middle of an entry.
     fn apply_committed(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.schedule_commit_update();
         let first = self.state.last_applied().index.next();
-        for index in (first.0..=self.apply_until.0).map(Index) {
+        // A pass that finishes an entry begins no other. Otherwise every pass of a backlog could
+        // end within an entry, and reads and snapshots would starve.
+        let last = if self.state.is_partial() { first } else { self.apply_until };
+        for index in (first.0..=last.0).map(Index) {
+            if self.applying.is_spent() {
+                break;
+            }
             let entry = self.replica.store.entry(index)?;
-            let data_bytes = self.state.keyspace.data_bytes();
-            let Some(applied) = self.state.apply(index, entry)? else { return Ok(()) };
-            TooOld::check(&self.state.level, self.replica.config.level_max)?;
-            outbox.applied(&self.state, entry, &applied);
+            let keyspace = &mut self.state.keyspace;
+            let (data_bytes, work_before) = (keyspace.data_bytes(), keyspace.work.done());
+            keyspace.work.allow(self.applying.left());
+            let applied = self.state.apply(index, entry)?;
+            self.applying.add(self.state.keyspace.work.done() - work_before);
             if let Some(max) = self.replica.config.max_data_bytes {
                 self.requests.count_growth(
                     index,
@@ -170,12 +211,15 @@ impl Node {
                     max,
                 );
             }
+            let Some(applied) = applied else { break };
+            TooOld::check(&self.state.level, self.replica.config.level_max)?;
+            outbox.applied(&self.state, entry, &applied);
             self.requests.applied(&applied, entry);
             self.applied(&applied);
         }
-        if first <= self.apply_until {
+        if first <= self.state.last_applied().index {
             outbox.all_applied();
-            self.replica.evict(self.apply_until);
+            self.replica.evict(self.state.last_applied().index);
         }
         Ok(())
     }
@@ -212,7 +256,6 @@ impl Node {
     /// Answers clients. The clock stands still during a pass, so the latencies that are counted
     /// include `sync_us`.
     fn send_replies(&mut self, sync_us: u64, outbox: &mut impl Outbox) -> Result<(), NodeError> {
-        self.state.check_memory()?;
         self.end_denied_reads();
         let claims = self.state.keyspace.locks.take_changed();
         self.claims_changed(&claims);
@@ -222,15 +265,34 @@ impl Node {
             self.state.last_applied().index,
             self.replica.clock.now_us,
         );
+        self.send_finished_replies(sync_us, outbox)?;
+        let work = |node: &Node| node.state.keyspace.work.done() + node.requests.shares.work.done();
+        while !self.answering.is_spent()
+            && let Some(read) = self.requests.reads.pop_ready()
+        {
+            let work_before = work(self);
+            if let Some((request, reply)) = self.answer(read, |client| outbox.room(client)) {
+                self.state.check_memory()?;
+                self.send_reply(&request, reply, self.replica.clock.now_us + sync_us, outbox);
+                self.answering.add(REQUEST_WORK);
+            }
+            self.answering.add(work(self) - work_before);
+        }
+        Ok(())
+    }
+
+    /// Sends the replies that need no look at the state any more.
+    fn send_finished_replies(
+        &mut self,
+        sync_us: u64,
+        outbox: &mut impl Outbox,
+    ) -> Result<(), NodeError> {
+        self.state.check_memory()?;
         let now_us = self.replica.clock.now_us + sync_us;
         for record in self.requests.audit.take() {
             outbox.audited(record);
         }
         for (request, reply) in self.requests.take_replies() {
-            self.send_reply(&request, reply, now_us, outbox);
-        }
-        while let Some((request, reply)) = self.next_answer(|client| outbox.room(client)) {
-            self.state.check_memory()?;
             self.send_reply(&request, reply, now_us, outbox);
         }
         Ok(())
@@ -272,7 +334,7 @@ impl Node {
         }
     }
 
-    /// All entries that can be applied now are applied: tells raft, and answers reads.
+    /// The entries of this pass are applied: tells raft, and answers reads.
     fn all_applied(&mut self) {
         let (raft, applied) = (&mut self.replica.raft, self.state.last_applied());
         let led = raft.is_leader();

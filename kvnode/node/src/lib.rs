@@ -26,6 +26,7 @@ mod requests; // requests of clients, pending and answered
 mod state; // the replicated state
 mod status; // the reply to a status request
 pub mod turn; // one turn of the event loop
+pub mod work; // how much one turn may do
 
 pub use config::{MaxLogBytes, NodeConfig};
 pub use error::{ImageError, NodeError, TooOld};

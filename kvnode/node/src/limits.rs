@@ -103,8 +103,8 @@ pub struct Bounds {
     pub history_bytes_max: usize,
     /// Bytes of a snapshot in one message.
     pub chunk_bytes_max: usize,
-    /// Keys of a prefix that are deleted in one slice.
-    pub deleted_keys_max: usize,
+    /// See `TURN_WORK_MAX`.
+    pub turn_work_max: usize,
     /// The default limit of the log for a small state, in bytes.
     pub log_bytes_default: u64,
     /// The same in entries.
@@ -129,7 +129,7 @@ impl Default for Bounds {
             view_bytes_max: VIEW_BYTES_MAX,
             history_bytes_max: HISTORY_BYTES_DEFAULT,
             chunk_bytes_max: SNAPSHOT_CHUNK_LEN_MAX,
-            deleted_keys_max: DELETED_PER_TURN,
+            turn_work_max: TURN_WORK_MAX,
             log_bytes_default: data::limits::LOG_BYTES_DEFAULT,
             log_entries_default: LOG_ENTRIES_DEFAULT,
             slice_bytes: SLICE_BYTES_MAX,
@@ -289,8 +289,13 @@ pub const TRANSFER_PAUSE_US: u64 = 1_000_000;
 /// Keys of a replaced state that are freed per tick. Freeing all at once would stall the node.
 pub const FREED_KEYS_PER_TICK: usize = 10_000;
 
-/// Keys of a prefix that are deleted in one turn, at some 400 ns each.
-pub const DELETED_PER_TURN: usize = 10_000;
+/// The [work](crate::work) that one turn may spend on applying entries, and again on answering
+/// reads: some 8 ms, or 8,000 keys.
+pub const TURN_WORK_MAX: usize = 8 << 20;
+
+/// A follower acknowledges nothing while more committed entries than this wait to be applied, each
+/// counted with its bytes and `CHANGE_WORK`. Its leader then stops sending.
+pub(crate) const BACKLOG_WORK_MAX: usize = 64 << 20;
 
 /// A leader tells the others its commit index after this time, unless an append has done so:
 /// watchers there wait for it. With a busy client the next append comes sooner, and nothing more is

@@ -20,6 +20,7 @@ use crate::state::hash::mix;
 use crate::state::image::Loading;
 use crate::state::members::{Members, membership_of};
 use crate::state::{State, payload};
+use crate::work::WorkMeter;
 
 pub struct Node {
     pub(crate) state: State,
@@ -33,6 +34,9 @@ pub struct Node {
     pub counters: Counters,
     /// Entries up to here are committed and saved.
     pub(crate) apply_until: Index,
+    /// The work of applying entries, and that of answering reads, with this turn's allowances.
+    pub(crate) applying: WorkMeter,
+    pub(crate) answering: WorkMeter,
     /// As in `NodeSetup`.
     pub certificate_until_s: Option<u64>,
     /// As in `NodeSetup`.
@@ -133,6 +137,8 @@ impl Node {
             reported,
             counters,
             apply_until: Index(0),
+            applying: WorkMeter::default(),
+            answering: WorkMeter::default(),
             certificate_until_s: None,
             unreached: Vec::new(),
             audit_stalled: false,

@@ -228,6 +228,11 @@ impl Replica {
         self.has_room_for_deletes() && !self.log_is_full()
     }
 
+    /// Whether this node leads, and has applied all entries of earlier leaders.
+    pub(crate) fn has_applied_own_term(&self, state: &State) -> bool {
+        self.raft.is_leader() && state.last_applied().term == self.raft.term()
+    }
+
     /// Whether this leader's entry may still take effect.
     fn is_pending(&self, entry: EntryId, state: &State) -> bool {
         entry.term == self.raft.term() && state.last_applied().index < entry.index

@@ -162,6 +162,7 @@ impl Node {
     /// A turn of the event loop has taken `took_us`, and ends now. Resumes the requests of users
     /// who had used their share of it.
     pub fn end_turn(&mut self, took_us: u64, now_us: u64) {
+        self.allow_work(self.replica.config.bounds.turn_work_max);
         self.requests.shares.end_turn(took_us, now_us);
         let due: Vec<_> = self
             .requests
@@ -219,7 +220,7 @@ impl Node {
         if self.state.level.level < op.level() {
             // A rejection is final, so only a leader that has applied all levels, and will not
             // raise it now, may give it.
-            let is_final = self.replica.raft.own_term_committed()
+            let is_final = self.replica.has_applied_own_term(&self.state)
                 && !self.replica.may_raise_level(&self.state);
             return Some(match self.replica.raft.is_leader() {
                 true if is_final => Reply::Rejected { reason: RejectedReason::Level },
@@ -537,97 +538,88 @@ impl Node {
         self.requests.fail_reads(batch, &reply);
     }
 
-    /// Makes the next reply to a read. Reads of a client with a full output buffer stay parked:
+    /// Makes the reply to a read. Reads of a client with a full output buffer stay parked:
     /// requests of a few bytes must not fill the memory with values.
-    pub(crate) fn next_answer(
+    pub(crate) fn answer(
         &mut self,
-        mut room: impl FnMut(ClientId) -> usize,
+        read: WaitingRead,
+        room: impl FnOnce(ClientId) -> usize,
     ) -> Option<AddressedReply> {
-        while let Some(read) = self.requests.reads.pop_ready() {
-            if !read.request.account().may_work() {
-                self.requests.deferred_of(read.request.account()).reads.push(read);
-                continue;
-            }
-            let room = room(read.request.client);
-            if room < usize::MAX && self.answer_len_max(&read.wanted) > room {
-                self.requests.shares.charge(read.request.account(), REQUEST_WORK);
-                self.requests.reads.park(read);
-                continue;
-            }
-            let client = read.request.client;
-            if let ReadQuery::TxnReads(command, written) = &read.wanted {
-                let reply = self.transacted(&read.request, command, *written);
-                return Some((read.request, reply));
-            }
-            if let Some(denied) = self.deny_read(&read.request.caller, &read.wanted.request()) {
-                return Some((read.request, denied));
-            }
-            let reply = match read.wanted {
-                ReadQuery::Value(key) => Reply::Value {
-                    value: self.value(&key),
-                    position: self.state.last_applied().index,
-                },
-                ReadQuery::StaleValue(key) => Reply::StaleValue {
-                    value: self.value(&key),
-                    position: self.state.last_applied().index,
-                    age_ms: self.requests.staleness.ms(self.replica.clock.now_us),
-                },
-                ReadQuery::Values(keys) => self.values(&keys, None),
-                ReadQuery::StaleValues(keys) => {
-                    self.values(&keys, self.requests.staleness.ms(self.replica.clock.now_us))
-                }
-                ReadQuery::Scan(range) => self.open_scan(&read.request, &range, None),
-                ReadQuery::StaleScan(range) => self.open_scan(
-                    &read.request,
-                    &range,
-                    self.requests.staleness.ms(self.replica.clock.now_us),
-                ),
-                ReadQuery::Changes(range, since) => {
-                    self.changes(read.request.account(), &range, since)
-                }
-                ReadQuery::Events(events) => self.events(read.request.account(), &events),
-                ReadQuery::Range(range) => self.range(read.request.account(), &range),
-                ReadQuery::LeaseKeys(lease, from) => self.lease_keys(lease, from.as_deref()),
-                ReadQuery::TxnReads(..) => unreachable!("it was answered above"),
-                ReadQuery::Backup(part) => {
-                    self.requests.backups.part(&mut self.state, client, part, &self.replica.clock)
-                }
-                ReadQuery::Page(scan) => self.requests.scans.next(
-                    &mut self.state.keyspace,
-                    client,
-                    scan,
-                    &self.replica.clock,
-                ),
-                ReadQuery::Leases(after) => self.leases(&read.request.caller, after),
-                // Without a leader this node does not hear that others release the lock. Another
-                // may.
-                ReadQuery::Claim(claim) => match self.claim_state(&claim) {
-                    ClaimState::Waiting if self.is_behind() => self.not_leader(),
-                    ClaimState::Held
-                        if self.state.keyspace.locks.is_cache(&claim)
-                            && !self.replica.raft.is_leader() =>
-                    {
-                        self.not_leader()
-                    }
-                    state => Reply::Claim { position: self.state.last_applied().index, state },
-                },
-                ReadQuery::Claims(after) => self.claims(&read.request, after),
-                ReadQuery::Caller => Reply::Caller {
-                    user: self
-                        .state
-                        .users
-                        .with_credentials(&read.request.caller.credentials)
-                        .cloned(),
-                    enforced: self.is_restricted(),
-                },
-                ReadQuery::Users => Reply::Users {
-                    position: self.state.last_applied().index,
-                    users: self.state.users.list(),
-                },
-            };
+        if !read.request.account().may_work() {
+            self.requests.deferred_of(read.request.account()).reads.push(read);
+            return None;
+        }
+        let room = room(read.request.client);
+        if room < usize::MAX && self.answer_len_max(&read.wanted) > room {
+            self.requests.shares.charge(read.request.account(), REQUEST_WORK);
+            self.requests.reads.park(read);
+            return None;
+        }
+        let client = read.request.client;
+        if let ReadQuery::TxnReads(command, written) = &read.wanted {
+            let reply = self.transacted(&read.request, command, *written);
             return Some((read.request, reply));
         }
-        None
+        if let Some(denied) = self.deny_read(&read.request.caller, &read.wanted.request()) {
+            return Some((read.request, denied));
+        }
+        let reply = match read.wanted {
+            ReadQuery::Value(key) => {
+                Reply::Value { value: self.value(&key), position: self.state.last_applied().index }
+            }
+            ReadQuery::StaleValue(key) => Reply::StaleValue {
+                value: self.value(&key),
+                position: self.state.last_applied().index,
+                age_ms: self.requests.staleness.ms(self.replica.clock.now_us),
+            },
+            ReadQuery::Values(keys) => self.values(&keys, None),
+            ReadQuery::StaleValues(keys) => {
+                self.values(&keys, self.requests.staleness.ms(self.replica.clock.now_us))
+            }
+            ReadQuery::Scan(range) => self.open_scan(&read.request, &range, None),
+            ReadQuery::StaleScan(range) => self.open_scan(
+                &read.request,
+                &range,
+                self.requests.staleness.ms(self.replica.clock.now_us),
+            ),
+            ReadQuery::Changes(range, since) => self.changes(read.request.account(), &range, since),
+            ReadQuery::Events(events) => self.events(read.request.account(), &events),
+            ReadQuery::Range(range) => self.range(read.request.account(), &range),
+            ReadQuery::LeaseKeys(lease, from) => self.lease_keys(lease, from.as_deref()),
+            ReadQuery::TxnReads(..) => unreachable!("it was answered above"),
+            ReadQuery::Backup(part) => {
+                self.requests.backups.part(&mut self.state, client, part, &self.replica.clock)
+            }
+            ReadQuery::Page(scan) => self.requests.scans.next(
+                &mut self.state.keyspace,
+                client,
+                scan,
+                &self.replica.clock,
+            ),
+            ReadQuery::Leases(after) => self.leases(&read.request.caller, after),
+            // Without a leader this node does not hear that others release the lock. Another
+            // may.
+            ReadQuery::Claim(claim) => match self.claim_state(&claim) {
+                ClaimState::Waiting if self.is_behind() => self.not_leader(),
+                ClaimState::Held
+                    if self.state.keyspace.locks.is_cache(&claim)
+                        && !self.replica.raft.is_leader() =>
+                {
+                    self.not_leader()
+                }
+                state => Reply::Claim { position: self.state.last_applied().index, state },
+            },
+            ReadQuery::Claims(after) => self.claims(&read.request, after),
+            ReadQuery::Caller => Reply::Caller {
+                user: self.state.users.with_credentials(&read.request.caller.credentials).cloned(),
+                enforced: self.is_restricted(),
+            },
+            ReadQuery::Users => Reply::Users {
+                position: self.state.last_applied().index,
+                users: self.state.users.list(),
+            },
+        };
+        Some((read.request, reply))
     }
 
     /// Whether the leader may have committed more than this node has applied, for some time.

@@ -30,7 +30,9 @@ use wire::command::{CallId, ClusterLevel, Command, Op};
 use wire::{Author, HISTORY_LEVEL, Holder, LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
-use crate::limits::{Bounds, DELETED_PER_TURN, FREED_KEYS_PER_TICK};
+use crate::limits::{Bounds, FREED_KEYS_PER_TICK};
+use crate::requests::shares::STEP_WORK;
+use crate::work::CHANGE_WORK;
 
 pub struct State {
     pub(crate) keyspace: Keyspace,
@@ -42,12 +44,11 @@ pub struct State {
     pub(crate) position: SnapshotMeta,
     /// The next entry is applied in part.
     partial: Option<Partial>,
-    deleted_keys_max: usize,
     /// Keys of a replaced state, to be freed.
     retired: Option<Keyspace>,
 }
 
-/// How far an entry has come that removes many keys or changes.
+/// How far an entry has come that needs more than one turn.
 #[derive(Clone, Copy, Debug)]
 enum Partial {
     /// Leases end, or the history is trimmed. A write has not run yet.
@@ -66,7 +67,6 @@ impl Default for State {
             level: ClusterLevel::first(),
             position: SnapshotMeta::default(),
             partial: None,
-            deleted_keys_max: DELETED_PER_TURN,
             retired: None,
         }
     }
@@ -134,12 +134,7 @@ impl State {
         let now = self.moment();
         let mut keyspace = self.keyspace.bounded(now, bounds);
         keyspace.history.divide(self.users.grants());
-        State {
-            keyspace,
-            sessions: self.sessions.bounded(bounds),
-            deleted_keys_max: bounds.deleted_keys_max,
-            ..self
-        }
+        State { keyspace, sessions: self.sessions.bounded(bounds), ..self }
     }
 
     /// Replaces this state with that of a snapshot. The old keys are freed gradually by
@@ -170,8 +165,8 @@ impl State {
         self.partial.is_some()
     }
 
-    /// Applies the next entry. `entry` is its header and payload. `None`: a part of it is applied;
-    /// call it again.
+    /// Applies the next entry. `entry` is its header and payload. `None`: the keyspace's allowance
+    /// of work is spent, and a part of the entry is applied; call it again.
     pub(crate) fn apply(
         &mut self,
         index: Index,
@@ -185,10 +180,12 @@ impl State {
         let header = EntryHeader::decode(entry).map_err(|_| NodeError::Entry { index })?;
         let unreadable = |error| NodeError::Command { index, error };
         if !self.is_partial() {
+            self.keyspace.work.add(CHANGE_WORK + entry.len());
             self.keyspace.end_leases(index, header.time_ms);
         }
-        self.partial.get_or_insert(Partial::Begun);
-        if !self.keyspace.remove_some(self.deleted_keys_max) {
+        if matches!(self.partial.get_or_insert(Partial::Begun), Partial::Begun)
+            && !self.keyspace.remove_some()
+        {
             return Ok(None);
         }
         let change = match header.kind {
@@ -217,7 +214,7 @@ impl State {
                 }
                 Command::TrimHistory { bytes } => {
                     self.keyspace.trim_history(bytes);
-                    if !self.keyspace.remove_some(self.deleted_keys_max) {
+                    if !self.keyspace.remove_some() {
                         return Ok(None);
                     }
                     Change::Nothing
@@ -249,8 +246,9 @@ impl State {
 
     /// Whether the call would run, but a client has claimed a key for its cache.
     fn is_cached(&self, user: &str, call: &CallId, op: &Op<'_>) -> bool {
-        !self.keyspace.locks.caches.against(op).is_empty()
-            && self.sessions.check(user, call) == Admission::Run
+        let claims = self.keyspace.locks.caches.against(op);
+        self.keyspace.work.add(STEP_WORK * claims.len());
+        !claims.is_empty() && self.sessions.check(user, call) == Admission::Run
     }
 
     /// A chosen id can get another owner after the leader has checked the write, so it is checked
@@ -265,7 +263,7 @@ impl State {
             && !self.users.get(user).is_some_and(users::is_admin)
     }
 
-    /// Runs a call, unless its session forbids that. `None`: it has more to remove; call it again.
+    /// Runs a call, unless its session forbids that. `None`: it is unfinished; call it again.
     fn run_call(
         &mut self,
         index: Index,
@@ -287,15 +285,14 @@ impl State {
                 _ if uses_foreign_lease => without_version(WriteOutcome::LeaseNotFound),
                 Op::User(op) => {
                     let outcome = self.users.apply(author.user, op);
+                    self.keyspace.work.add(STEP_WORK * self.users.encoded_len());
                     self.keyspace.history.divide(self.users.grants());
                     without_version(outcome)
                 }
                 op => self.keyspace.apply(index, time_ms, op),
             });
             self.partial = Some(Partial::Written(so_far));
-            written = self
-                .keyspace
-                .remove_some(self.deleted_keys_max)
+            written = (self.keyspace.resume_transaction(op) && self.keyspace.remove_some())
                 .then(|| self.keyspace.finished(so_far));
             written
         });
@@ -410,7 +407,7 @@ mod tests {
 
     #[test]
     fn many_keys_are_deleted_in_slices_by_one_entry() {
-        const COUNT: usize = 2 * DELETED_PER_TURN + 1;
+        const COUNT: usize = 250;
         let mut state = State::default();
         let mut apply = |seq: u64, op: Op<'_>| {
             let call = CallId {
@@ -433,6 +430,7 @@ mod tests {
             let mut slices = 1;
             loop {
                 assert_eq!(state.last_applied().index.next(), index);
+                state.keyspace.work.allow(100 * CHANGE_WORK);
                 match state.apply(index, &entry).unwrap() {
                     Some(applied) => return (slices, applied.change, state.keyspace.key_count()),
                     None => assert!(state.is_partial()),

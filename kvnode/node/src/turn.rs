@@ -60,9 +60,12 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
 /// Drives the node until it has no work left and no entry is half applied. For the start and the
 /// stop of a process, when there are no inputs.
 pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> {
+    environment.node().allow_work(usize::MAX);
     while environment.has_work() {
         drive_and_send(environment)?;
     }
+    let node = environment.node();
+    node.allow_work(node.replica.config.bounds.turn_work_max);
     Ok(())
 }
 
@@ -70,7 +73,7 @@ fn drive_and_send(environment: &mut impl Environment) -> Result<(), NodeError> {
     while environment.has_work() {
         environment.drive()?;
         if environment.node().state().is_partial() {
-            break; // a large deletion goes on after the next messages
+            break; // the entry goes on in the next turn
         }
     }
     environment.send();

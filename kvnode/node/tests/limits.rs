@@ -6,13 +6,16 @@ mod common;
 use data::limits::BATCH_BODY_LEN_MAX;
 use data::{FakeDisk, Options, Store};
 use node::limits::{
-    DELETED_PER_TURN, LOG_ENTRIES_DEFAULT, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX,
-    WAITING_BYTES_MAX,
+    LOG_ENTRIES_DEFAULT, TURN_WORK_MAX, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX,
 };
+use node::work::CHANGE_WORK;
 use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{Index, Message, NodeId};
 use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, LEN_MAX_BELOW_LEVEL_5};
-use wire::{BusyReason, CallId, Op, PeerFrame, Reply, Request, Scan, SessionId};
+use wire::{
+    BusyReason, CallId, KeyWrite, LeaseId, LeaseOp, NewLease, Op, PeerFrame, Reply, Request, Scan,
+    SessionId, Step, Txn,
+};
 
 /// The replies, and the maximum length of the reply to a read.
 struct Replies(Vec<(u64, Reply)>, usize);
@@ -100,12 +103,22 @@ impl SingleNode {
     }
 
     fn drive(&mut self) {
-        self.node.drive(&mut self.replies).expect("a disk without faults");
-        self.node.maintain().expect("a disk without faults");
+        self.turn();
         while self.node.next_turn_us() == Some(0) {
-            self.node.drive(&mut self.replies).expect("a disk without faults");
-            self.node.maintain().expect("a disk without faults");
+            self.turn();
         }
+    }
+
+    /// Returns the work of the turn.
+    fn turn(&mut self) -> usize {
+        let before = self.node.work_done();
+        self.node.drive(&mut self.replies).expect("a disk without faults");
+        while self.node.has_work() && !self.node.state().is_partial() {
+            self.node.drive(&mut self.replies).expect("a disk without faults");
+        }
+        self.node.end_turn(0, self.now_us);
+        self.node.maintain().expect("a disk without faults");
+        self.node.work_done() - before
     }
 }
 
@@ -252,7 +265,7 @@ fn compaction_keeps_a_limited_number_of_short_entries() {
 #[test]
 fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
     let mut node = SingleNode::new(&FakeDisk::new());
-    let end = 1000 + 2 * DELETED_PER_TURN as u64 + 1;
+    let end = 1000 + 2 * (TURN_WORK_MAX / CHANGE_WORK) as u64;
     (1000..end).for_each(|number| node.put(number, b""));
     node.answered();
     node.node.tick(1, node.now_us); // raises the level of the cluster
@@ -354,4 +367,72 @@ fn the_keys_of_waiting_reads_are_limited_and_stale_reads_still_work() {
     node.replies.0.clear();
     node.ask(1, 7, Request::Get { key: &key });
     assert_eq!(node.answered(), [7]);
+}
+
+const SHORT_TURN_WORK: usize = 100_000;
+
+/// A node with short turns and the keys 100 to 199, which have long values and one lease.
+fn with_long_values() -> (SingleNode, LeaseId) {
+    let mut node =
+        SingleNode::with(&FakeDisk::new(), |config| config.bounds.turn_work_max = SHORT_TURN_WORK);
+    node.write(99, &Op::Lease(LeaseOp::Grant { ttl_ms: 1_000 }));
+    let lease = LeaseId::granted_at(node.node.raft().log().last_index());
+    for number in 100..200 {
+        let (key, lease) = (number.to_string(), NewLease::Existing { lease });
+        let value = &[1; SHORT_TURN_WORK / 5];
+        node.write(number, &Op::PutLeased { key: key.as_bytes(), expect: None, lease, value });
+    }
+    node.answered();
+    (node, lease)
+}
+
+#[test]
+fn a_turn_is_bounded_whatever_the_entries_do() {
+    let keys: Vec<String> = (100..200).map(|number| number.to_string()).collect();
+    let keys = || keys.iter().map(String::as_bytes);
+    let txns = [
+        keys().map(|key| Step::Update { key, value: None, lease: None }).collect(),
+        keys().map(|key| Step::Write(KeyWrite::Delete { key })).collect(),
+        vec![Step::DeleteRange { from: b"1", to: None }],
+    ]
+    .map(|then| wire::OwnedOp::from(&Txn { then, ..Txn::default() }));
+    let mut cases = vec![
+        keys().map(|prefix| Op::DeletePrefix { prefix }).collect(),
+        keys().map(|key| Op::Append { key, value: b"+" }).collect(),
+        vec![Op::DeletePrefix { prefix: b"1" }],
+        vec![Op::Lease(LeaseOp::Revoke { lease: with_long_values().1 })],
+        vec![Op::Delete { key: b"missing" }; 1_000],
+    ];
+    cases.extend(txns.iter().map(|txn| vec![txn.borrow().unwrap()]));
+    for (case, ops) in cases.iter().enumerate() {
+        let (mut node, _) = with_long_values();
+        (1000..).zip(ops).for_each(|(number, op)| node.write(number, op));
+        for _ in 0..10 {
+            let work = node.turn();
+            assert!((SHORT_TURN_WORK..2 * SHORT_TURN_WORK).contains(&work), "case {case}: {work}");
+        }
+        assert_eq!(node.answered().len(), ops.len(), "case {case}");
+    }
+}
+
+#[test]
+fn many_reads_are_answered_over_several_turns() {
+    let (mut node, _) = with_long_values();
+    (0..100).for_each(|number| node.ask(number, number, Request::GetStale { key: b"100" }));
+    node.turn();
+    assert!((1..=5).contains(&node.replies.0.len()));
+    assert_eq!(node.answered().len(), 100);
+}
+
+#[test]
+fn a_read_waits_for_one_entry_of_a_backlog_at_most() {
+    let (mut node, _) = with_long_values();
+    node.write(1000, &Op::Delete { key: b"199" });
+    for prefix in 10..20 {
+        node.write(1000 + prefix, &Op::DeletePrefix { prefix: prefix.to_string().as_bytes() });
+    }
+    node.ask(2, 1, Request::GetStale { key: b"199" });
+    node.turn();
+    assert!(node.node.state().is_partial() && matches!(node.replies.0[..], [(1000, _)]));
+    assert_eq!(node.answered()[..3], [1000, 1010, 1]);
 }

@@ -142,10 +142,10 @@ impl Workload {
             } else {
                 defaults.chunk_bytes_max
             },
-            deleted_keys_max: if rng.u32(0..4) > 0 {
-                rng.usize(1..=2)
+            turn_work_max: if rng.u32(0..4) > 0 {
+                rng.usize(1..=2) * 2 * node::work::CHANGE_WORK
             } else {
-                defaults.deleted_keys_max
+                defaults.turn_work_max
             },
             ..defaults
         };

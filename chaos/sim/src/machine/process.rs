@@ -23,6 +23,8 @@ use crate::world::event::{Death, Event};
 const RESTART_US: u64 = 100_000;
 /// The duration of a turn after which work is left.
 const TURN_US: u64 = 500;
+/// The speed of a processor, in the units of `node::work`.
+const WORK_PER_US: usize = 1_000;
 
 pub(crate) fn start(world: &mut World, node: usize) {
     if world.hosts[node].is_lost {
@@ -370,6 +372,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     };
     let had_inputs = std::mem::take(&mut host.inputs) > 0;
     world.report.batches += u64::from(had_inputs);
+    let work_before = running.work_done();
     let applied_before = ledger.last_index();
     let outgoing = Outgoing::new(identity.node, disk, ledger, &mut world.sent);
     let (network, report) = (&mut world.network, &mut world.report);
@@ -394,6 +397,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let sent = outgoing.finish();
     let turn_at_us =
         running.next_turn_us().map(|due_us| clock.true_us(due_us).max(now_us + TURN_US));
+    let work_us = ((running.work_done() - work_before) / WORK_PER_US) as u64;
     let holds_less = disk.take_holds_less();
     world.report.truncations += truncations;
     world.report.leader_changes = world.checker.leader_changes;
@@ -420,6 +424,11 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         host.turn_at_us = Some(at_us);
         let incarnation = host.incarnation;
         world.after(at_us - now_us, Event::TurnDue { node, incarnation });
+    }
+    if work_us >= TURN_US {
+        // As an event, so that a process that wakes up reads its clients before it is busy again.
+        let incarnation = world.hosts[node].incarnation;
+        world.after(0, Event::Worked { node, incarnation, work_us });
     }
     for event in events {
         match event {
@@ -462,6 +471,17 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     }
     if let Err(error) = driven {
         die_of(world, node, &error);
+    }
+}
+
+/// A process handles no event for as long as the work of its last turn takes.
+pub(crate) fn worked(world: &mut World, node: usize, incarnation: u64, work_us: u64) {
+    let host = &mut world.hosts[node];
+    if host.incarnation == incarnation && host.process.is_some() {
+        host.paused_until_us = host.paused_until_us.max(world.now_us) + work_us;
+        let for_us = host.paused_until_us - world.now_us;
+        record!(world, "n{} works for {work_us} us", node + 1);
+        world.after(for_us, Event::Wake { node, incarnation });
     }
 }
 

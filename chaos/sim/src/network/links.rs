@@ -69,7 +69,10 @@ pub(crate) fn serve_links(world: &mut World, node: usize) {
 /// so it does not count.
 fn is_silent(world: &World, node: usize, peer: usize) -> bool {
     let is_cut = world.network.is_in_order() && !world.network.is_open_both_ways(node, peer);
-    is_cut || world.hosts[peer].has_no_power || process::is_paused(world, peer)
+    // A busy process answers between its turns.
+    let is_away =
+        world.hosts[peer].paused_until_us > world.now_us + world.plan.ticks.heartbeat_us();
+    is_cut || world.hosts[peer].has_no_power || is_away
 }
 
 /// Called when the reply to a ping is due. A machine on which that process no longer runs resets

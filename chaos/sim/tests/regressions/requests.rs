@@ -66,3 +66,23 @@ fn a_confirmed_read_on_a_follower_ends_when_the_follower_loses_its_leader() {
         cluster.reply(read)
     );
 }
+
+#[test]
+fn a_second_of_work_that_is_committed_at_once_causes_no_election() {
+    let mut cluster = cluster();
+    let leader = cluster.one_leader();
+    cluster.agree(b"x", 3);
+    let (term, began_ms) = (cluster.term(leader), cluster.now_ms());
+    cluster.lose(|_, _, frame| is_append(frame));
+    cluster.write(leader, &Op::Put { key: b"k", value: &vec![1; 1 << 20] });
+    let appends =
+        [(); 1_000].map(|()| cluster.write(leader, &Op::Append { key: b"k", value: b"+" }));
+    cluster.run_for_ms(20);
+    lose_nothing(&mut cluster);
+    assert!(cluster.run_until(5_000, |cluster| cluster.reply(appends[999]).is_some()));
+    let took_ms = cluster.now_ms() - began_ms;
+    cluster.run_for_ms(2_000);
+    assert_eq!(cluster.term(leader), term);
+    assert!(appends.iter().all(|append| matches!(cluster.reply(*append), Some(Reply::Written(_)))));
+    assert!(took_ms >= 1_000, "work takes virtual time");
+}

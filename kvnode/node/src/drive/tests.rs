@@ -4,8 +4,8 @@ use raft::{AppendOutcome, EntryKind, NodeId, Term};
 use wire::{CallId, Op, Reply, SessionId};
 
 use super::*;
+use crate::ClientId;
 use crate::fixture::{Member, append, entry};
-use crate::{Bounds, ClientId};
 
 /// Records each acknowledged index.
 struct Acknowledgements {
@@ -64,10 +64,11 @@ fn an_entry_is_acknowledged_only_after_its_save() {
 fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
     let Member { mut node, .. } = Member::leader();
     let mut outbox = Acknowledgements { sent: Vec::new() };
-    node.state = node.state.bounded(Bounds { deleted_keys_max: 1, ..Bounds::default() });
-    for (seq, op) in
-        (1..).zip([Op::Put { key: b"k", value: b"" }, Op::DeletePrefix { prefix: b"k" }])
-    {
+    for (seq, op) in (1..).zip([
+        Op::Put { key: b"k", value: b"" },
+        Op::Put { key: b"k2", value: b"" },
+        Op::DeletePrefix { prefix: b"k" },
+    ]) {
         let mut command = Vec::new();
         wire::encode_write(
             &CallId { session: SessionId(1), birth_index: Index(1), seq, first_unanswered: 1 },
@@ -78,6 +79,7 @@ fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
     }
     node.drive(&mut outbox).unwrap();
     node.replica.tell_commit_at_us = None;
+    node.allow_work(7 * CHANGE_WORK);
 
     let outcome = AppendOutcome::Accepted { match_index: node.raft().log().last_index() };
     node.peer_message(NodeId(2), Message::AppendReply { term: node.raft().term(), outcome }, &[])
@@ -85,4 +87,20 @@ fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
     node.drive(&mut outbox).unwrap();
     assert!(node.state.is_partial());
     assert!(node.replica.tell_commit_at_us.is_some());
+}
+
+#[test]
+fn a_follower_with_a_full_backlog_acknowledges_nothing_until_it_has_applied_more() {
+    let mut follower = Member::new();
+    let mut acknowledges = |count, work| {
+        let mut outbox = Acknowledgements { sent: Vec::new() };
+        receive(&mut follower, count);
+        follower.node.allow_work(work);
+        follower.node.drive(&mut outbox).unwrap();
+        !outbox.sent.is_empty()
+    };
+    assert!(acknowledges(BACKLOG_WORK_MAX / CHANGE_WORK, 1));
+    assert!(acknowledges(1, 1), "only this append commits them");
+    assert!(!acknowledges(1, BACKLOG_WORK_MAX / 2));
+    assert!(acknowledges(0, 1));
 }

@@ -57,7 +57,8 @@ fn a_new_member_answers_no_read_from_a_state_before_its_own_entry() {
     let Member { mut node, .. } = Member::new();
     node.replica.config.identity.node = NodeId(900);
     node.request(ClientId(1), 1, wire::Request::GetStale { key: b"k" }, 0);
-    assert!(matches!(node.next_answer(|_| usize::MAX), Some((_, Reply::NotLeader { .. }))));
+    let read = node.requests.reads.pop_ready().expect("a stale read needs no leader");
+    assert!(matches!(node.answer(read, |_| usize::MAX), Some((_, Reply::NotLeader { .. }))));
 }
 
 #[test]

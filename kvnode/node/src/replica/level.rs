@@ -20,7 +20,7 @@ impl Replica {
     /// Raises the level by one if that is possible.
     pub(crate) fn raise_level(&mut self, state: &State) {
         if self.is_pending(self.level_raised, state)
-            || !self.raft.own_term_committed()
+            || !self.has_applied_own_term(state)
             || !self.may_raise_level(state)
         {
             return;

@@ -247,6 +247,6 @@ mod tests {
         );
         assert_eq!(refused.map_err(|refused| refused.reason), Err(RefusedReason::Loading));
         node.request(ClientId(2), 1, Request::GetStale { key: b"k" }, 0);
-        assert!(node.next_answer(|_| usize::MAX).is_none(), "its state may be an old one");
+        assert!(node.requests.reads.pop_ready().is_none(), "its state may be an old one");
     }
 }

@@ -289,7 +289,7 @@ impl Node {
     /// Whether this token may be too new for this node. After a linearizable read it would know.
     pub fn may_lack_token(&self, token: &wire::AccessToken) -> bool {
         self.is_restricted()
-            && !self.replica.raft.own_term_committed()
+            && !self.replica.has_applied_own_term(&self.state)
             && self.state.users.with_token(&token.hash()).is_none()
     }
 

@@ -75,10 +75,10 @@ impl Requests {
         }
     }
 
-    /// Whether there are new reads, or a reply can be made or sent.
+    /// Whether there are new reads, or a reply can be sent.
     pub(crate) fn has_work(&self, now_us: u64) -> bool {
         !self.replies.is_empty()
-            || self.reads.has_work()
+            || self.reads.has_new()
             || self.watches.is_due(now_us)
             || self.forwarding.has_work()
             || self.audit.has_records()

@@ -198,9 +198,14 @@ impl WaitingReads {
         }
     }
 
-    /// Whether a batch can be closed, or a reply be made.
-    pub(crate) fn has_work(&self) -> bool {
-        !self.new.is_empty() || !self.gone.is_empty() || !self.ready.is_empty()
+    /// Whether a batch can be closed.
+    pub(crate) fn has_new(&self) -> bool {
+        !self.new.is_empty()
+    }
+
+    /// Whether `pop_ready` has something to do.
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.gone.is_empty() || !self.ready.is_empty()
     }
 
     /// The next ready read.
@@ -273,7 +278,7 @@ mod tests {
         let mut waiting = WaitingReads::default();
         let [a, b] = [b"a", b"b"].map(|key| batch(&mut waiting, &[1], key));
         waiting.applied(Index(100));
-        assert!(!waiting.has_work(), "not confirmed");
+        assert!(!waiting.has_ready(), "not confirmed");
         waiting.confirmed(b, Index(3));
         waiting.confirmed(a, Index(8));
         waiting.applied(Index(7));
@@ -306,7 +311,7 @@ mod tests {
         while let Some(read) = waiting.pop_ready() {
             waiting.park(read);
         }
-        assert!(!waiting.has_work());
+        assert!(!waiting.has_ready());
         waiting.unpark(ClientId(3));
         assert_eq!(next_key(&mut waiting), None);
         waiting.unpark(ClientId(1));

@@ -297,7 +297,7 @@ mod tests {
         ))
         .scan;
         keyspace.apply(Index(11), 0, &wire::Op::DeletePrefix { prefix: b"k" });
-        keyspace.remove_some(10);
+        keyspace.remove_some();
         for (idle_us, is_lost) in [(bounds.scan_stall_us, false), (bounds.scan_stall_us + 1, true)]
         {
             scans.close_idle(&mut keyspace, &bounds, idle_us);

@@ -19,6 +19,7 @@ use crate::limits::{
     AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX,
     SCANS_MAX, WAITING_BYTES_MAX, WAITING_MAX, WATCHES_BYTES_MAX, WATCHES_MAX,
 };
+use crate::work::WorkMeter;
 
 /// The work for a request, or for a key that is written, besides its bytes.
 pub const REQUEST_WORK: usize = 256;
@@ -195,6 +196,8 @@ pub struct Shares {
     by_name: BTreeMap<String, Rc<Account>>,
     last_id: u64,
     active: RefCell<Vec<Rc<Account>>>,
+    /// The work of all users.
+    pub(crate) work: WorkMeter,
 }
 
 impl Shares {
@@ -222,6 +225,8 @@ impl Shares {
     pub fn charge(&self, account: &Rc<Account>, work: usize) {
         if account.id != 0 {
             self.charge_anyone(account, work);
+        } else {
+            self.work.add(work);
         }
     }
 
@@ -230,6 +235,7 @@ impl Shares {
     pub(crate) fn charge_anyone(&self, account: &Rc<Account>, work: usize) {
         let mut pace = account.pace.borrow_mut();
         pace.turn_work += work;
+        self.work.add(work);
         if !std::mem::replace(&mut pace.is_active, true) {
             self.active.borrow_mut().push(Rc::clone(account));
         }

@@ -22,6 +22,7 @@ use wire::{
 };
 
 use crate::limits::{Bounds, EARLIER_HISTORY_MS};
+use crate::requests::shares::STEP_WORK;
 use crate::state::hash::mix;
 use crate::state::history::History;
 use crate::state::history::change::Moment;
@@ -31,6 +32,7 @@ use crate::state::map::Map;
 use crate::state::map::key::{Key, KeyRange};
 use crate::state::map::slot::{NewValue, Slot};
 use crate::state::views::{LiveMap, Slice, ViewId, Views};
+use crate::work::{CHANGE_WORK, WorkMeter};
 
 /// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most
 /// keys need a sixth of this. The separator of a leaf is not counted: keys of many KiB that differ
@@ -49,6 +51,9 @@ pub(crate) struct Keyspace {
     now: Moment,
     deleted: u64,
     removals: VecDeque<removal::Removal>,
+    unfinished: Option<txn::Progress>,
+    /// Counts reads and writes. An entry is interrupted when the allowance is spent.
+    pub(crate) work: WorkMeter,
     data_bytes: u64,
     /// Sum of the digests of all slots.
     slots_digest: u64,
@@ -69,7 +74,7 @@ impl Keyspace {
     /// checked before they entered the log. Only the state can decide whether an append makes a
     /// value too long: that is a reply.
     ///
-    /// Then call `remove_some` until it is done, and `finished`.
+    /// Then call `resume_transaction` and `remove_some` until each is done, and `finished`.
     pub(crate) fn apply(&mut self, index: Index, time_ms: u64, op: &Op<'_>) -> Written {
         self.now = Moment { position: index, time_ms };
         let (outcome, version) = match *op {
@@ -82,10 +87,10 @@ impl Keyspace {
             Op::User(_) => unreachable!("users are not keys"),
             Op::History(op) => self.change_history(op),
             Op::DeletePrefix { prefix } => {
-                self.delete_range(
-                    KeyRange { from: prefix, to: wire::prefix_end(prefix).as_deref() },
-                    &mut 0,
-                );
+                self.delete_later(KeyRange {
+                    from: prefix,
+                    to: wire::prefix_end(prefix).as_deref(),
+                });
                 (WriteOutcome::DeletedMany(0), 0)
             }
             Op::Append { key, value } => self.append(index, key, value),
@@ -142,6 +147,7 @@ impl Keyspace {
     }
 
     fn check<'a>(&self, slot: Slot<&'a [u8]>) -> Slot<&'a [u8]> {
+        self.work.add(slot.value.len());
         self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum);
         slot
     }
@@ -222,6 +228,7 @@ impl Keyspace {
                 *left = left
                     .map(|left| left.wrapping_sub(slot.digest(key_sums(key), slot.value.len())));
             }
+            self.work.add(STEP_WORK + key.len() + check.map_or(0, |_| slot.value.len()));
             take(key, slot, &self.leases)
         })?;
         match check {
@@ -522,6 +529,7 @@ impl Keyspace {
 
     /// Ends a claim of a lock. Returns false if there is none.
     fn release(&mut self, claim: &ClaimId) -> bool {
+        self.work.add(CHANGE_WORK + claim.0.len());
         let lease = self.locks.remove(claim);
         lease.map(|lease| self.leases.left(lease)).is_some()
     }
@@ -588,6 +596,7 @@ impl Keyspace {
     ) -> u64 {
         let key_sums = key_sums(key);
         let new = self.map.write(key, |old| {
+            self.work.add(CHANGE_WORK + old.map_or(0, |old| old.value.len()) + added.len());
             if let Some(old) = old {
                 self.views.before_write_with(key, old.modified, || old.with(old.value.to_vec()));
                 self.slots_digest =
@@ -619,7 +628,9 @@ impl Keyspace {
     }
 
     fn remove(&mut self, key: &[u8], kind: ChangeKind) -> bool {
+        self.work.add(CHANGE_WORK + key.len());
         self.map.remove(key, |slot| {
+            self.work.add(slot.value.len());
             self.views.before_write_with(key, slot.modified, || slot.with(slot.value.to_vec()));
             self.leases.moved(key, slot.lease, None);
             self.slots_digest =

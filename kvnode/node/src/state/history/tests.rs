@@ -26,7 +26,7 @@ struct Log {
 
 impl Log {
     fn below_level_5(history_bytes_max: usize) -> Log {
-        let bounds = Bounds { history_bytes_max, deleted_keys_max: 100, ..Bounds::default() };
+        let bounds = Bounds { history_bytes_max, turn_work_max: 100_000, ..Bounds::default() };
         let mut members = three();
         (1..=3).for_each(|id| {
             members.announce(wire::Announce { level: HISTORY_LEVEL, ..announce(id, id.into()) })
@@ -58,11 +58,14 @@ impl Log {
         let header =
             EntryHeader { term: Term(1), time_ms: index.0, payload_len, kind: EntryKind::Command };
         let entry = [&header.encode()[..], &payload].concat();
-        std::iter::repeat_with(|| self.state.apply(index, &entry).unwrap())
-            .flatten()
-            .next()
-            .unwrap()
-            .change
+        std::iter::repeat_with(|| {
+            self.state.keyspace.work.allow(self.bounds.turn_work_max);
+            self.state.apply(index, &entry).unwrap()
+        })
+        .flatten()
+        .next()
+        .unwrap()
+        .change
     }
 
     fn write(&mut self, op: Op<'_>) -> Written {
@@ -135,7 +138,7 @@ fn steps(then: Vec<Step<'_>>) -> Txn<'_> {
 fn every_kept_position_reads_as_it_did_also_at_a_node_that_loads_snapshots() {
     let (mut rng, mut copies) = (fastrand::Rng::with_seed(1), Vec::new());
     let mut logs = [Log::new(60_000), Log::new(60_000)];
-    logs[1].bounds.deleted_keys_max = 1;
+    logs[1].bounds.turn_work_max = 1;
     for round in 0..3_000 {
         let (key, value) =
             (&[rng.u8(b'a'..b'e'), rng.u8(..12)][..], &vec![rng.u8(..); rng.usize(..600)][..]);
@@ -437,4 +440,28 @@ fn a_transaction_that_examines_or_returns_too_much_changes_nothing() {
     }
     let deleted = log.txn(&steps(vec![Step::DeleteRange { from: b"k", to: None }; 2])).outcome;
     assert_eq!(deleted, WriteOutcome::Decided { branches: 1, deleted: 1_000 });
+}
+
+#[test]
+fn the_result_of_an_entry_does_not_depend_on_where_turns_end() {
+    let results = [1, 3_000, 100_000, usize::MAX].map(|turn_work_max| {
+        let mut log = Log::new(4 << 20);
+        log.bounds.turn_work_max = turn_work_max;
+        let grant = Op::Lease(wire::LeaseOp::Grant { ttl_ms: 1_000 });
+        let lease =
+            NewLease::Existing { lease: wire::LeaseId::granted_at(log.write(grant).position) };
+        for key in (0..200u8).map(|number| [b'l', number]) {
+            log.write(Op::PutLeased { key: &key, expect: None, lease, value: b"" });
+        }
+        log.fill("a", 600);
+        log.fill("b", 600);
+        let written = log.txn(&steps(vec![
+            Step::DeleteRange { from: b"a", to: Some(b"b") },
+            Step::DeleteRange { from: b"b", to: Some(b"c") },
+            Step::Write(wire::KeyWrite::Put { key: b"c", value: b"" }),
+        ]));
+        assert_eq!(log.state.keyspace.key_count(), 1);
+        (written, log.image(ImageEncoder::begin))
+    });
+    assert!(results.iter().all_equal());
 }

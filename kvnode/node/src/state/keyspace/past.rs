@@ -7,6 +7,7 @@ use wire::limits::CHANGES_LEN_MAX;
 use wire::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord, RangePage, RangeRead};
 
 use super::Keyspace;
+use crate::requests::shares::STEP_WORK;
 use crate::state::history::Gone;
 use crate::state::history::change::{Change, Moment, Stamp};
 use crate::state::map::key::KeyRange;
@@ -193,6 +194,7 @@ impl Keyspace {
         let sum = changes
             .by_ref()
             .take(count_max)
+            .inspect(|_| self.work.add(CHANGE_STEPS * STEP_WORK))
             .filter(|change| range.contains(&change.key))
             .map(len)
             .sum();

@@ -11,10 +11,15 @@ use crate::state::history::Gone;
 use crate::state::history::change::Moment;
 use crate::state::leases::Ended;
 use crate::state::map::key::{Key, KeyRange};
+use crate::work::CHANGE_WORK;
+
+/// Keys or changes that are looked up at once.
+const BATCH_COUNT_MAX: usize = 256;
 
 /// What the present entry has still to remove.
 #[derive(Debug)]
 pub(super) enum Removal {
+    EndedLeases { steps_left: usize, begun: Option<LeaseId> },
     Keys { from: Key, to: Option<Key>, has_begun: bool },
     KeysOf(LeaseId),
     ChangesUpTo(Index),
@@ -26,23 +31,32 @@ impl Keyspace {
     /// and the lease. The next entries delete the leases above the limit.
     pub(crate) fn end_leases(&mut self, index: Index, time_ms: u64) {
         (self.now, self.deleted) = (Moment { position: index, time_ms }, 0);
-        let mut begun = None;
-        for _ in 0..ENDED_PER_ENTRY_MAX {
-            match self.leases.next_ended(time_ms) {
-                None => return,
-                Some(Ended::Key(lease, key)) => {
-                    if begun.replace(lease) != Some(lease) && self.history.has_level() {
-                        self.skip_history_if_lease_is_large(lease);
-                    }
-                    self.remove(&key, ChangeKind::Expire);
+        if self.leases.next_end_ms().is_some_and(|end_ms| end_ms < time_ms) {
+            self.removals
+                .push_back(Removal::EndedLeases { steps_left: ENDED_PER_ENTRY_MAX, begun: None });
+            self.remove_some();
+        }
+    }
+
+    /// Removes one key, claim or lease that has ended. Returns false if there is none.
+    fn remove_ended(&mut self, begun: &mut Option<LeaseId>) -> bool {
+        match self.leases.next_ended(self.now.time_ms) {
+            None => return false,
+            Some(Ended::Key(lease, key)) => {
+                if begun.replace(lease) != Some(lease) && self.history.has_level() {
+                    self.skip_history_if_lease_is_large(lease);
                 }
-                Some(Ended::Lease(lease)) => match self.locks.first_of(lease) {
+                self.remove(&key, ChangeKind::Expire);
+            }
+            Some(Ended::Lease(lease)) => {
+                self.work.add(CHANGE_WORK);
+                match self.locks.first_of(lease) {
                     Some(claim) => drop(self.release(&claim)),
                     None => self.leases.remove(lease),
-                },
+                }
             }
         }
-        begun.into_iter().for_each(|lease| self.finish_lease(lease));
+        true
     }
 
     /// From level 5 on, all keys of a lease end at one position.
@@ -52,20 +66,10 @@ impl Keyspace {
         }
     }
 
-    /// Deletes the keys now if there are fewer than `at_once`, which it counts down. Otherwise
-    /// `remove_some` does it.
-    pub(super) fn delete_range(&mut self, range: KeyRange<'_>, at_once: &mut usize) {
-        *at_once -= self.map.ascending(range).take(*at_once).count();
-        if *at_once > 0 {
-            self.skip_history_if_large(range);
-            self.delete_some(range, usize::MAX);
-        } else {
-            self.removals.push_back(Removal::Keys {
-                from: range.from.into(),
-                to: range.to.map(Key::from),
-                has_begun: false,
-            });
-        }
+    /// Leaves these keys to `remove_some`.
+    pub(super) fn delete_later(&mut self, range: KeyRange<'_>) {
+        let (from, to) = (range.from.into(), range.to.map(Key::from));
+        self.removals.push_back(Removal::Keys { from, to, has_begun: false });
     }
 
     /// Returns the outcome, and the number for `Written::version`.
@@ -98,35 +102,44 @@ impl Keyspace {
         self.removals.push_back(Removal::ChangesAbove { bytes });
     }
 
-    /// Removes about `count_max` keys or changes. Returns whether the entry has nothing left to
-    /// remove.
-    pub(crate) fn remove_some(&mut self, mut count_max: usize) -> bool {
+    /// Removes keys or changes until the allowance is spent, but at least one. Returns whether the
+    /// entry has nothing left to remove.
+    pub(crate) fn remove_some(&mut self) -> bool {
         while let Some(mut removal) = self.removals.pop_front() {
-            let is_done = match &mut removal {
-                Removal::Keys { from, to, has_begun } => {
-                    let range = KeyRange { from, to: to.as_deref() };
-                    if !std::mem::replace(has_begun, true) {
-                        self.skip_history_if_large(range);
-                    }
-                    count_max -= self.delete_some(range, count_max);
-                    count_max > 0
-                }
-                Removal::KeysOf(lease) => {
-                    let keys: Vec<Key> =
-                        self.leases.keys_from(*lease, b"").take(count_max).map(Key::from).collect();
-                    count_max -=
-                        keys.iter().filter(|key| self.remove(key, ChangeKind::Expire)).count();
-                    count_max > 0
-                }
-                Removal::ChangesUpTo(last) => self.history.drop_up_to(*last, count_max),
-                Removal::ChangesAbove { bytes } => self.history.trim(*bytes, count_max),
-            };
-            if !is_done {
+            if !self.advance_removal(&mut removal) {
                 self.removals.push_front(removal);
-                return false;
+            }
+            if self.work.is_spent() {
+                break;
             }
         }
-        true
+        self.removals.is_empty()
+    }
+
+    /// Returns whether the removal is complete.
+    fn advance_removal(&mut self, removal: &mut Removal) -> bool {
+        let count = self.batch_count();
+        match removal {
+            Removal::EndedLeases { steps_left: 0, begun } => {
+                begun.is_none_or(|lease| !self.history.has_level() || self.expire_some(lease))
+            }
+            Removal::EndedLeases { steps_left, begun } => {
+                *steps_left -= 1;
+                !self.remove_ended(begun)
+            }
+            Removal::Keys { from, to, has_begun } => {
+                self.delete_some(KeyRange { from, to: to.as_deref() }, has_begun)
+            }
+            Removal::KeysOf(lease) => self.expire_some(*lease),
+            Removal::ChangesUpTo(last) => {
+                self.work.add(count * CHANGE_WORK);
+                self.history.drop_up_to(*last, count)
+            }
+            Removal::ChangesAbove { bytes } => {
+                self.work.add(count * CHANGE_WORK);
+                self.history.trim(*bytes, count)
+            }
+        }
     }
 
     /// Adds the numbers to the result of `apply` that are known only after the last slice.
@@ -147,11 +160,35 @@ impl Keyspace {
         }
     }
 
-    /// Returns how many keys it has deleted.
-    fn delete_some(&mut self, range: KeyRange<'_>, count_max: usize) -> usize {
-        let keys: Vec<Key> =
-            self.map.ascending(range).take(count_max).map(|(key, _)| key.into()).collect();
-        keys.iter().filter(|key| self.remove(key, ChangeKind::Delete)).count()
+    /// Deletes a batch of keys. Returns whether none are left.
+    pub(super) fn delete_some(&mut self, range: KeyRange<'_>, has_begun: &mut bool) -> bool {
+        if !std::mem::replace(has_begun, true) {
+            self.skip_history_if_large(range);
+        }
+        let keys = self.map.ascending(range).take(self.batch_count()).map(|(key, _)| key.into());
+        self.remove_batch(keys.collect(), ChangeKind::Delete);
+        self.map.ascending(range).next().is_none()
+    }
+
+    /// Deletes a batch of the keys of a lease. Returns whether none are left.
+    fn expire_some(&mut self, lease: LeaseId) -> bool {
+        let keys = self.leases.keys_from(lease, b"").take(self.batch_count()).map(Key::from);
+        self.remove_batch(keys.collect(), ChangeKind::Expire);
+        self.leases.keys_from(lease, b"").next().is_none()
+    }
+
+    fn batch_count(&self) -> usize {
+        (self.work.left() / CHANGE_WORK).clamp(1, BATCH_COUNT_MAX)
+    }
+
+    /// Long values may spend the allowance before the end of the batch.
+    fn remove_batch(&mut self, keys: Vec<Key>, kind: ChangeKind) {
+        for key in keys {
+            self.remove(&key, kind);
+            if self.work.is_spent() {
+                return;
+            }
+        }
     }
 
     /// A delete that does not fit into the history would push out all other changes for nothing.

@@ -16,6 +16,7 @@ use wire::{
 
 use super::Keyspace;
 use super::past::Allowance;
+use crate::requests::shares::{REQUEST_WORK, STEP_WORK};
 use crate::state::history::Gone;
 use crate::state::history::change::{Moment, Stamp};
 use crate::state::map::key::KeyRange;
@@ -23,14 +24,24 @@ use crate::state::map::slot::Slot;
 
 const ALLOWANCE: Allowance = Allowance { steps: EXAMINED_MAX, bytes: VALUES_LEN_MAX };
 
-/// Keys of ranges that are deleted in the order of the steps. Larger ranges follow after all steps,
-/// in slices.
+/// Keys of ranges that are deleted in the order of the steps. Larger ranges follow after all steps.
 const DELETED_IN_ORDER_MAX: usize = 1024;
 
 struct Plan<'t, 'a> {
     steps: Vec<&'t Step<'a>>,
     /// For each transaction that was reached: its first compare that does not hold.
     failed: Vec<Option<u16>>,
+}
+
+/// How far a plan has been carried out. Steps that replace long values may need several turns.
+#[derive(Default)]
+pub(super) struct Progress {
+    branches: u64,
+    steps_done: usize,
+    /// Counts up to `DELETED_IN_ORDER_MAX`.
+    deleted_in_order: usize,
+    /// The next step has deleted a part of its range.
+    is_deleting: bool,
 }
 
 /// Why a step is impossible. For `PositionGone` with the oldest position, and otherwise with 0.
@@ -54,18 +65,23 @@ impl Keyspace {
     /// Returns the outcome, and the number for `Written::version`.
     pub(super) fn transaction(&mut self, op: &Op<'_>) -> (WriteOutcome, u64) {
         let txn = op.txn().unwrap_or_default();
-        let Plan { steps, failed } = match self.plan(&txn, self.now, &mut { ALLOWANCE }) {
+        let mut left = ALLOWANCE;
+        let plan = self.plan(&txn, self.now, &mut left);
+        self.work.add(STEP_WORK * (ALLOWANCE.steps - left.steps) + ALLOWANCE.bytes - left.bytes);
+        let Plan { steps, failed } = match plan {
             Ok(plan) => plan,
             Err((write, Impossible(error, oldest))) => {
                 return (WriteOutcome::WriteFailed { write, error }, oldest);
             }
         };
-        self.take_steps(&steps);
+        let branches =
+            failed.iter().rfold(0, |later, failed| later << 1 | u64::from(failed.is_none()));
+        // A lease may lose its last key before it gets another. It exists until the end.
+        leases_of(&steps).for_each(|lease| self.leases.joined(lease));
+        self.take_steps(&steps, Progress { branches, ..Progress::default() });
         if let Op::Transaction(_) = op {
             return (failed[0].map_or(WriteOutcome::Committed, WriteOutcome::CheckFailed), 0);
         }
-        let branches =
-            failed.iter().rfold(0, |later, failed| later << 1 | u64::from(failed.is_none()));
         (WriteOutcome::Decided { branches, deleted: 0 }, 0) // `finished` adds the numbers
     }
 
@@ -102,6 +118,7 @@ impl Keyspace {
     }
 
     fn compare(&self, compare: &Compare<'_>, allowance: &mut Allowance) -> bool {
+        self.work.add(REQUEST_WORK);
         let (range, relation, operand) = match *compare {
             Compare::Key(check) => return self.holds(check.key, check.condition),
             Compare::Range { from, to, relation, operand } => {
@@ -131,6 +148,7 @@ impl Keyspace {
         touched: &mut Touched<'a>,
         allowance: &mut Allowance,
     ) -> Result<(), Impossible> {
+        self.work.add(REQUEST_WORK);
         let value_len = match *step {
             Step::Write(KeyWrite::Put { value, .. } | KeyWrite::PutLeased { value, .. }) => {
                 value.len()
@@ -191,35 +209,53 @@ impl Keyspace {
         Ok(())
     }
 
-    fn take_steps(&mut self, steps: &[&Step<'_>]) {
-        let Moment { position: index, time_ms } = self.now;
-        // A lease may lose its last key before it gets another. It exists until the end.
-        let leases = || steps.iter().filter_map(|step| step.lease()?.existing());
-        leases().for_each(|lease| self.leases.joined(lease));
-        let mut in_order = DELETED_IN_ORDER_MAX;
-        for step in steps {
-            match **step {
-                Step::Write(write) => {
-                    let outcome = self.apply(index, time_ms, &Op::from(write)).outcome;
-                    assert_ne!(
-                        outcome,
-                        WriteOutcome::LeaseNotFound,
-                        "the plan has checked {write:?}"
-                    );
-                }
-                Step::Update { key, value, lease } => {
-                    let old = self.checked(key).expect("the plan has found the key");
-                    let (value, lease) =
-                        (value.unwrap_or(old.value).to_vec(), lease.unwrap_or(old.lease));
-                    self.put(index, key, &value, lease);
-                }
-                Step::DeleteRange { from, to } => {
-                    self.delete_range(KeyRange { from, to }, &mut in_order)
-                }
-                Step::Read(_) | Step::Nested(_) => {}
-            }
+    /// Continues `op` if it is an unfinished transaction. Returns whether all its steps are done.
+    pub(crate) fn resume_transaction(&mut self, op: &Op<'_>) -> bool {
+        if let Some(progress) = self.unfinished.take_if(|_| !self.work.is_spent()) {
+            self.take_steps(&op.txn().unwrap_or_default().taken(progress.branches), progress);
         }
-        leases().for_each(|lease| self.leases.left(lease));
+        self.unfinished.is_none()
+    }
+
+    fn take_steps(&mut self, steps: &[&Step<'_>], mut progress: Progress) {
+        while let Some(step) = steps.get(progress.steps_done) {
+            if self.work.is_spent() {
+                self.unfinished = Some(progress);
+                return;
+            }
+            self.take_step(step, &mut progress);
+            progress.steps_done += usize::from(!progress.is_deleting);
+        }
+        leases_of(steps).for_each(|lease| self.leases.left(lease));
+    }
+
+    fn take_step(&mut self, step: &Step<'_>, progress: &mut Progress) {
+        let Moment { position: index, time_ms } = self.now;
+        match *step {
+            Step::Write(write) => {
+                let outcome = self.apply(index, time_ms, &Op::from(write)).outcome;
+                assert_ne!(outcome, WriteOutcome::LeaseNotFound, "the plan has checked {write:?}");
+            }
+            Step::Update { key, value, lease } => {
+                let old = self.checked(key).expect("the plan has found the key");
+                let (value, lease) =
+                    (value.unwrap_or(old.value).to_vec(), lease.unwrap_or(old.lease));
+                self.put(index, key, &value, lease);
+            }
+            Step::DeleteRange { from, to } => {
+                let range = KeyRange { from, to };
+                if !progress.is_deleting {
+                    let left = DELETED_IN_ORDER_MAX - progress.deleted_in_order;
+                    progress.deleted_in_order += self.map.ascending(range).take(left).count();
+                }
+                if progress.deleted_in_order == DELETED_IN_ORDER_MAX {
+                    self.delete_later(range);
+                } else if self.delete_some(range, &mut progress.is_deleting) {
+                    progress.is_deleting = false;
+                }
+            }
+            Step::Read(_) | Step::Nested(_) => {}
+        }
     }
 
     /// What the reads of a transaction have seen, and the steps that finding it took. `None`: the
@@ -263,6 +299,10 @@ impl Keyspace {
         }
         (Some(pages), steps - allowance.steps)
     }
+}
+
+fn leases_of(steps: &[&Step<'_>]) -> impl Iterator<Item = wire::LeaseId> {
+    steps.iter().filter_map(|step| step.lease()?.existing())
 }
 
 /// Its encoded length without the records.
