@@ -383,10 +383,10 @@ fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing
         raws.push(raw);
     }
     let mut refused = Vec::new();
-    while refused.len() < OFFERED - 63 {
+    while refused.len() < OFFERED - 64 {
         for raw in &mut raws {
             while let Some((id, reply)) = raw.reply_within(Duration::from_millis(10)) {
-                let is_busy = matches!(reply, Reply::Busy { reason: BusyReason::Uncommitted });
+                let is_busy = matches!(reply, Reply::Busy { reason: BusyReason::Waiting });
                 assert!(
                     is_busy,
                     "{reply:?} after {} refusals\n{}",
@@ -414,7 +414,7 @@ fn without_a_majority_a_leader_accepts_64_mib_refuses_the_rest_and_loses_nothing
         "--file".as_ref(),
         file.as_os_str(),
     ];
-    CommandOutput::until(3, &["busy: too many bytes wait for a majority"], &[4], || {
+    CommandOutput::until(3, &["busy: too many requests"], &[4], || {
         cluster.kvcli_at([leader], args)
     });
 

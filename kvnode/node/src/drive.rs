@@ -348,6 +348,7 @@ impl Node {
             self.requests.staleness.applied(applied.index);
         }
         self.requests.reads.applied(applied.index);
+        self.finish_forwarded();
         if is_removed {
             self.role_may_have_changed();
         }

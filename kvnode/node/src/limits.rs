@@ -13,13 +13,21 @@ pub const WAITING_MAX: usize = 65_536;
 /// with it.
 pub const USER_CACHES_MAX: usize = 4_096;
 
-/// Requests that a follower has forwarded, and their memory in bytes. They fit into the output
-/// buffer of a link.
-pub(crate) const FORWARDED_MAX: usize = 32_768;
-pub(crate) const FORWARDED_BYTES_MAX: usize = 12 << 20;
+/// Pending renewals of leases. They have a limit of their own, so that other writes cannot keep
+/// them out.
+pub(crate) const RENEWALS_MAX: usize = 16_384;
 
-/// A follower waits for the reply to a forwarded request for this many election timeouts. It does
-/// not notice if the link for replies breaks.
+/// Unanswered writes that a follower has forwarded. Further ones wait at the follower.
+pub(crate) const FORWARDED_WRITES_MAX: usize = 8_192;
+
+/// Other unanswered requests that it has forwarded, apart from renewals. Most wait for a lock.
+pub(crate) const FORWARDED_MAX: usize = 32_768;
+
+/// The bytes of each of these two groups. Together they fit into the output buffer of a link.
+pub(crate) const FORWARDED_BYTES_MAX: usize = 4 << 20;
+
+/// A follower gives up a forwarded request that has made no progress for this many election
+/// timeouts. It does not notice if the link for replies breaks.
 pub(crate) const FORWARDED_ELECTIONS_MAX: u64 = 10;
 
 /// Memory for lines of the audit log, from the moment when their write is accepted until they are
@@ -55,6 +63,13 @@ pub const ENDED_CACHES_MAX: usize = 1_024;
 /// would be 4 GiB. Stale reads have a limit of their own, of the same size: they must work when
 /// reads that need a leader wait.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
+
+/// Bytes of writes that a leader has proposed and not applied. Further ones are queued, so this is
+/// what a renewal waits for. More would not reach the followers sooner.
+pub const PROPOSED_BYTES_MAX: usize = INFLIGHT_BYTES_MAX;
+
+/// The expected work of applying these writes, since a short one may cause much.
+pub(crate) const PROPOSED_WORK_MAX: usize = 8 * TURN_WORK_MAX;
 
 /// Bytes proposed by this leader and not yet committed. Without a quorum they must not fill its
 /// memory.

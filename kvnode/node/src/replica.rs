@@ -225,7 +225,7 @@ impl Replica {
     }
 
     fn accepts_renewals(&self) -> bool {
-        self.has_room_for_deletes() && !self.log_is_full()
+        self.has_room_for_deletes()
     }
 
     /// Whether this node leads, and has applied all entries of earlier leaders.

@@ -10,6 +10,7 @@ mod history; // watches, and reads of the past
 mod members; // requests for the cluster itself
 mod operators; // pending membership changes and transfers
 pub(crate) mod pending; // all pending requests
+mod queued; // writes that wait to be proposed or forwarded
 mod ranges; // ranges of keys, found by a key in them
 pub(crate) mod reads; // pending reads
 pub(crate) mod request_id; // where to send a reply
@@ -19,9 +20,11 @@ pub(crate) mod staleness; // how old a stale read may be
 mod watches; // watches that wait for a change
 pub(crate) mod writes; // pending writes
 
+use std::ops::ControlFlow;
 use std::rc::Rc;
 
 use cached::Since;
+use queued::QueuedWrite;
 use raft::{ClusterId, Index, ProposeError, ReadError};
 use reads::{Range, ReadQuery, WaitingRead};
 use request_id::{AddressedReply, Caller, ClientId, RequestId, RequestKind};
@@ -36,6 +39,7 @@ use wire::{
     LockOp, OWNERS_LEVEL, Page, RejectedReason, Reply, Request, Role, Scan, Step, Value, Watch,
     WriteOutcome,
 };
+use writes::Cost;
 
 use crate::limits::{self, ENDED_CACHES_MAX};
 use crate::node::Node;
@@ -97,15 +101,20 @@ impl Node {
             _ if self.replica.is_refilling() => Some(self.not_leader()),
             _ if let Some(removed) = self.if_removed() => Some(removed),
             _ if !has_room => Some(Reply::Busy { reason: BusyReason::Waiting }),
+            Request::Write { command } if self.must_queue(&id) => {
+                // A follower limits by itself what it forwards.
+                if id.caller.via.is_none() {
+                    self.requests.shares.charge(&account, REQUEST_WORK + bytes);
+                }
+                let write = QueuedWrite { request: id, command: command.to_vec(), since: None };
+                return self.requests.queued.push(write);
+            }
             _ if let Some(leader) = self.forwards_to(&id, &request) => {
                 self.forward(leader, id.clone(), request)
             }
             _ => self.serve(id.clone(), request),
         };
-        // `write` counts the work of a leader.
-        if id.kind != RequestKind::Write || answer.is_some() || !self.replica.raft.is_leader() {
-            self.requests.shares.charge(&account, REQUEST_WORK + bytes);
-        }
+        self.requests.shares.charge(&account, REQUEST_WORK + bytes);
         self.requests.replies.extend(answer.map(|reply| (id, reply)));
     }
 
@@ -159,8 +168,8 @@ impl Node {
         }
     }
 
-    /// A turn of the event loop has taken `took_us`, and ends now. Resumes the requests of users
-    /// who had used their share of it.
+    /// A turn of the event loop has taken `took_us`, and ends now. Resumes queued writes, and the
+    /// reads of users who had used their share of it.
     pub fn end_turn(&mut self, took_us: u64, now_us: u64) {
         self.allow_work(self.replica.config.bounds.turn_work_max);
         self.requests.shares.end_turn(took_us, now_us);
@@ -169,7 +178,7 @@ impl Node {
             .deferred
             .extract_if(.., |_, deferred| deferred.account.may_work())
             .collect();
-        for (account, mut deferred) in due {
+        for (_, mut deferred) in due {
             let is_awaited = |request: &RequestId| {
                 request.caller.via.is_some() || self.requests.callers.contains_key(&request.client)
             };
@@ -178,18 +187,19 @@ impl Node {
                 .drain(..)
                 .filter(|read| is_awaited(&read.request))
                 .for_each(|read| self.requests.reads.wait_for_room(read));
-            while let Some((request, command, since)) =
-                deferred.writes.pop_front_if(|_| deferred.account.may_work())
-            {
-                self.resume_write(request, &command, since);
-            }
-            if !deferred.writes.is_empty() {
-                self.requests.deferred.insert(account, deferred);
-            }
         }
+        self.start_queued_writes();
     }
 
     fn resume_write(&mut self, request: RequestId, command: &[u8], since: Option<Since>) {
+        if self.must_queue(&request) {
+            return self.requests.queued.push(QueuedWrite {
+                request,
+                command: command.to_vec(),
+                since,
+            });
+        }
+        self.requests.shares.charge(request.account(), REQUEST_WORK + command.len());
         let answer = self.write(request.clone(), command, since);
         self.requests.replies.extend(answer.map(|reply| (request, reply)));
     }
@@ -202,15 +212,6 @@ impl Node {
         since: Option<Since>,
     ) -> Option<Reply> {
         let account = Rc::clone(request.account());
-        if !account.may_work() {
-            self.requests.deferred_of(&account).writes.push_back((
-                request,
-                command.to_vec(),
-                since,
-            ));
-            return None;
-        }
-        self.requests.shares.charge(&account, REQUEST_WORK + command.len());
         let Ok(Command::Write { call, op }) = Command::decode(command) else {
             return Some(Reply::Rejected { reason: RejectedReason::Version });
         };
@@ -263,9 +264,10 @@ impl Node {
             self.requests.parked.push((request, command.to_vec()));
             return None;
         }
-        if let Some(refused) = self.limit_write(&request, &op, command.len(), since.is_some()) {
-            return Some(refused);
-        }
+        let cost = match self.limit_write(&request, &op, command.len(), since.is_some()) {
+            ControlFlow::Continue(cost) => cost,
+            ControlFlow::Break(refused) => return Some(refused),
+        };
         let claims = self.state.keyspace.locks.caches.against(&op);
         self.requests.shares.charge(&account, STEP_WORK * claims.len());
         let awaited = self.notify_caches(&claims);
@@ -288,7 +290,7 @@ impl Node {
         {
             Ok(id) => {
                 self.audit_appended(&request, id, || audit::operations(&op));
-                self.requests.writes.wait(id.index, request, call, command.len(), op.key_count());
+                self.requests.writes.wait(id.index, request, call, cost);
                 None
             }
             Err(ProposeError::NotLeader { .. }) => Some(self.not_leader()),
@@ -304,7 +306,7 @@ impl Node {
         op: &Op<'_>,
         command_len: usize,
         has_waited: bool,
-    ) -> Option<Reply> {
+    ) -> ControlFlow<Reply, Cost> {
         let (account, keyspace) = (request.account(), &self.state.keyspace);
         let (work, is_unwanted) = match *op {
             Op::Lease(LeaseOp::Keep { lease }) => {
@@ -326,21 +328,28 @@ impl Node {
             }
             _ => match keyspace.changed_len(op) {
                 len if len > CHANGED_VALUES_LEN_MAX => {
-                    return Some(Reply::Rejected { reason: RejectedReason::TooLarge });
+                    return ControlFlow::Break(Reply::Rejected {
+                        reason: RejectedReason::TooLarge,
+                    });
                 }
                 len => (len + REQUEST_WORK * op.key_count().saturating_sub(1), false),
             },
         };
         self.requests.shares.charge(account, work);
-        self.charge_examined(account, op);
+        let work = work + self.charge_examined(account, op);
         let reason = if is_unwanted {
             BusyReason::Unwanted
         } else if !account.has_room(Resource::Audit) {
             BusyReason::Audit
+        } else if let Some(reason) = self.lacks_room(account, op, command_len) {
+            reason
+        } else if self.replica.log_is_full() && !request.is_renewal() {
+            BusyReason::Log
         } else {
-            self.lacks_room(account, op, command_len)?
+            let transaction_keys = Some(op.key_count()).filter(|count| *count > 1).unwrap_or(0);
+            return ControlFlow::Continue(Cost { bytes: command_len, work, transaction_keys });
         };
-        Some(Reply::Busy { reason })
+        ControlFlow::Break(Reply::Busy { reason })
     }
 
     /// The command with its author, if the state needs that.
@@ -827,15 +836,15 @@ impl Node {
                 BusyReason::Full
             });
         }
-        (replica.log_is_full() || adds_data && replica.pace_write()).then_some(BusyReason::Log)
+        (adds_data && replica.pace_write()).then_some(BusyReason::Log)
     }
 
     /// Memory of keys and values once this command and all proposed ones are applied.
     fn data_bytes_after(&self, op: &Op<'_>, command_len: usize) -> u64 {
         // The keys of a transaction take little space in the log.
-        let keys = (self.requests.writes.transaction_keys() + op.key_count()) as u64;
-        let proposed =
-            (self.replica.raft.uncommitted_bytes() + command_len) as u64 + KEY_BYTES * keys;
+        let pending = self.requests.writes.cost();
+        let keys = (pending.transaction_keys + op.key_count()) as u64;
+        let proposed = (pending.bytes + command_len) as u64 + KEY_BYTES * keys;
         self.state.keyspace.data_bytes() + proposed
     }
 
@@ -894,8 +903,19 @@ fn memory_of(request: &Request<'_>) -> (Resource, usize) {
         | Request::Range { stale: true, .. }
         | Request::Backup { .. }
         | Request::ScanNext { .. } => (Resource::LocalReads, request.content_len()),
+        Request::Write { command } if is_renewal(command) => (Resource::Renewals, 0),
         _ => (Resource::Requests, request.content_len()),
     }
+}
+
+fn is_renewal(command: &[u8]) -> bool {
+    // Longer commands need not be decoded.
+    const RENEWAL_LEN_MAX: usize = 64;
+    command.len() <= RENEWAL_LEN_MAX
+        && matches!(
+            Command::decode(command),
+            Ok(Command::Write { op: Op::Lease(LeaseOp::Keep { .. }), .. })
+        )
 }
 
 /// Whether the data cannot grow. The users have a small limit of their own.

@@ -6,7 +6,7 @@ mod common;
 use data::limits::BATCH_BODY_LEN_MAX;
 use data::{FakeDisk, Options, Store};
 use node::limits::{
-    LOG_ENTRIES_DEFAULT, TURN_WORK_MAX, UNCOMMITTED_BYTES_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX,
+    LOG_ENTRIES_DEFAULT, PROPOSED_BYTES_MAX, TURN_WORK_MAX, UNSAVED_BYTES_MAX, WAITING_BYTES_MAX,
 };
 use node::work::CHANGE_WORK;
 use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
@@ -143,7 +143,7 @@ fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_record() {
 }
 
 #[test]
-fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
+fn writes_during_a_slow_sync_are_queued_up_to_a_limit_and_others_get_busy() {
     let disk = FakeDisk::new();
     let mut node = SingleNode::new(&disk);
     let value = vec![b'v'; LEN_MAX_BELOW_LEVEL_5];
@@ -151,23 +151,20 @@ fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
     node.put(1000, &value);
     node.drive();
     assert!(disk.sync_is_held(), "a save is under way");
-    let offered = (UNCOMMITTED_BYTES_MAX / LEN_MAX_BELOW_LEVEL_5) as u64 - 2;
+    let offered = (WAITING_BYTES_MAX / LEN_MAX_BELOW_LEVEL_5) as u64 + 9;
     for number in 1001..1001 + offered {
         node.put(number, &value);
         node.drive();
     }
-    let busy = Reply::Busy { reason: BusyReason::Uncommitted };
+    let busy = Reply::Busy { reason: BusyReason::Waiting };
     let refused: Vec<u64> = node
         .replies
         .0
         .drain(..)
         .map(|(number, reply)| if reply == busy { number } else { panic!("{reply:?}") })
         .collect();
-    assert!(
-        (offered / 2..offered).contains(&(refused.len() as u64)),
-        "{} of {offered}",
-        refused.len()
-    );
+    assert_eq!(refused.len(), 10);
+    assert!(node.node.raft().uncommitted_bytes() < PROPOSED_BYTES_MAX + value.len());
 
     disk.hold_syncs(false);
     disk.finish_sync();
@@ -197,8 +194,8 @@ fn writes_during_a_slow_sync_are_limited_to_one_batch_and_others_get_busy() {
 #[test]
 fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values() {
     let disk = FakeDisk::new();
-    let mut node = SingleNode::with(&disk, |config| config.max_data_bytes = Some(4 << 20));
-    let value = vec![b'v'; LEN_MAX_BELOW_LEVEL_5];
+    let mut node = SingleNode::with(&disk, |config| config.max_data_bytes = Some(1 << 20));
+    let value = vec![b'v'; 256 << 10];
     disk.hold_syncs(true);
     (1000..1008).for_each(|number| node.put(number, &value));
     node.drive();
@@ -214,7 +211,7 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
     assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), []);
     node.drive();
     assert_eq!(node.replies.0.drain(..).collect::<Vec<_>>(), [(1008, full)]);
-    assert!(node.node.status().data_bytes <= 4 << 20);
+    assert!(node.node.status().data_bytes <= 1 << 20);
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod damage; // files that have lost bytes
 mod disks; // slow and full ones
 mod formation; // first elections, and wiped disks
 mod leases; // outages and elections
+mod overload; // more writes than a cluster can take at once
 mod requests; // writes and reads that wait
 mod snapshots; // interrupted transfers, and logs that grow too long
 

@@ -1,13 +1,20 @@
 //! A follower passes requests that need the leader to it, and the replies back. The leader treats
 //! them like those of its own clients, so sessions, roles, shares and the audit log hold. A request
 //! is forwarded once: a node that no longer leads answers *not the leader*.
+//!
+//! Neither direction can fill a link. A follower has few bytes of requests under way, and queues
+//! further writes. Replies are short, because the follower takes the reads of a transaction from
+//! its own history, when its client has room for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use raft::NodeId;
-use wire::{BusyReason, Credentials, OWNERS_LEVEL, PeerFrame, Reply, Request};
+use raft::{Index, NodeId};
+use wire::{
+    BusyReason, Command, Credentials, OWNERS_LEVEL, Op, PeerFrame, Reply, Request, WriteOutcome,
+};
 
+use super::reads::{ReadQuery, WaitingRead};
 use super::request_id::{Caller, ClientId, RequestId, RequestKind};
 use super::shares::{Hold, Resource};
 use crate::limits::{FORWARDED_ELECTIONS_MAX, WATCH_WAIT_US_MAX};
@@ -25,13 +32,23 @@ pub(crate) struct Forwarding {
     /// Encoded frames.
     unsent: Vec<(u64, Vec<u8>)>,
     last_id: u64,
+    /// The lowest id that the leader has answered since the last tick.
+    answered_id: Option<u64>,
+    /// Transactions that have taken effect at a position that this node has not applied, by that
+    /// position and their id.
+    decided: BTreeMap<(Index, u64), WaitingRead>,
+    /// The last applied entry, and since when these transactions have waited for the next.
+    applied: (Index, u64),
 }
 
 struct Forwarded {
     request: RequestId,
     leader: NodeId,
-    until_us: u64,
-    _room: Hold,
+    /// When it last made progress, or when the wait that it has asked for ends.
+    since_us: u64,
+    /// Its command, if it is a full transaction.
+    txn: Option<Vec<u8>>,
+    _room: Option<Hold>,
 }
 
 impl Forwarding {
@@ -82,26 +99,40 @@ impl Node {
         from: RequestId,
         request: Request<'_>,
     ) -> Option<Reply> {
-        let Some(room) = from.account().try_hold(Resource::Forwarded, request.content_len()) else {
-            return Some(Reply::Busy { reason: BusyReason::Waiting });
+        let (account, len) = (from.account(), request.content_len());
+        let room = match request {
+            _ if from.is_renewal() => None,
+            Request::Write { .. } => Some(account.hold(Resource::ForwardedWrites, len)),
+            _ if account.has_room(Resource::Forwarded) => {
+                Some(account.hold(Resource::Forwarded, len))
+            }
+            _ => return Some(Reply::Busy { reason: BusyReason::Waiting }),
+        };
+        let txn = match request {
+            Request::Write { command }
+                if let Ok(Command::Write { op: Op::Txn { .. }, .. }) = Command::decode(command) =>
+            {
+                Some(command.to_vec())
+            }
+            _ => None,
         };
         let wait_us = if let Request::WaitLock { wait_ms, .. } = request {
             WATCH_WAIT_US_MAX.min(u64::from(wait_ms) * 1000)
         } else {
             0
         };
-        let until_us = self.replica.clock.now_us
-            + wait_us
-            + FORWARDED_ELECTIONS_MAX * self.replica.config.election_us();
+        let since_us = self.replica.clock.now_us + wait_us;
         let forwarding = &mut self.requests.forwarding;
         forwarding.last_id += 1;
-        let (id, mut frame) = (forwarding.last_id, Vec::with_capacity(room.amount()));
+        let (id, mut frame) = (forwarding.last_id, Vec::with_capacity(256 + len));
         wire::encode_peer(
             &PeerFrame::Forward { id, credentials: from.caller.credentials.clone(), request },
             &mut frame,
         );
         forwarding.unsent.push((id, frame));
-        forwarding.pending.insert(id, Forwarded { request: from, leader, until_us, _room: room });
+        forwarding
+            .pending
+            .insert(id, Forwarded { request: from, leader, since_us, txn, _room: room });
         None
     }
 
@@ -120,25 +151,55 @@ impl Node {
 
     /// The leader has answered.
     pub(crate) fn forward_reply(&mut self, id: u64, reply: Reply) {
-        self.requests.replies.extend(
-            self.requests
-                .forwarding
-                .pending
-                .remove(&id)
-                .map(|forwarded| (forwarded.request, reply)),
-        );
+        let forwarding = &mut self.requests.forwarding;
+        let Some(Forwarded { request, txn, .. }) = forwarding.pending.remove(&id) else { return };
+        forwarding.answered_id = Some(forwarding.answered_id.map_or(id, |other| other.min(id)));
+        match (reply, txn) {
+            (Reply::Written(written), Some(command))
+                if matches!(written.outcome, WriteOutcome::Decided { .. }) =>
+            {
+                if forwarding.decided.is_empty() {
+                    forwarding.applied.1 = self.replica.clock.now_us;
+                }
+                let read = WaitingRead { request, wanted: ReadQuery::TxnReads(command, written) };
+                forwarding.decided.insert((written.position, id), read);
+                self.finish_forwarded();
+            }
+            (reply, _) => self.requests.replies.push((request, reply)),
+        }
     }
 
-    /// Answers the requests that have waited for too long, and those that were sent to `lost`. They
+    /// Turns the forwarded transactions that this node has applied into reads.
+    pub(crate) fn finish_forwarded(&mut self) {
+        let last = (self.state.last_applied().index, u64::MAX);
+        for (_, read) in self.requests.forwarding.decided.extract_if(..=last, |_, _| true) {
+            self.requests.reads.wait_for_room(read);
+        }
+    }
+
+    /// Answers the requests that make no progress, and those that were sent to `lost`. They
     /// may have arrived, so their outcome is unknown.
     pub(crate) fn abandon_forwarded(&mut self, lost: Option<NodeId>) {
         let now_us = self.replica.clock.now_us;
-        let is_abandoned = |_: &u64, forwarded: &mut Forwarded| {
-            Some(forwarded.leader) == lost || forwarded.until_us <= now_us
-        };
-        for (_, Forwarded { request, .. }) in
-            self.requests.forwarding.pending.extract_if(.., is_abandoned)
-        {
+        let timeout_us = FORWARDED_ELECTIONS_MAX * self.replica.config.election_us();
+        // While this node is busy with entries, the leader is probably busy with them, too.
+        let (is_applying, applied) = (self.has_backlog(), self.state.last_applied().index);
+        let forwarding = &mut self.requests.forwarding;
+        let answered_id = forwarding.answered_id.take();
+        let unanswered = forwarding.pending.extract_if(.., |id, forwarded| {
+            // A reply to an earlier request shows that the queue ahead of this one moves.
+            if is_applying || answered_id.is_some_and(|answered| answered < *id) {
+                forwarded.since_us = forwarded.since_us.max(now_us);
+            }
+            Some(forwarded.leader) == lost || forwarded.since_us + timeout_us <= now_us
+        });
+        if is_applying || forwarding.applied.0 != applied {
+            forwarding.applied = (applied, now_us);
+        }
+        let is_stuck = forwarding.applied.1 + timeout_us <= now_us;
+        let unapplied = forwarding.decided.extract_if(.., |_, _| is_stuck);
+        let unanswered = unanswered.map(|(_, forwarded)| forwarded.request);
+        for request in unanswered.chain(unapplied.map(|(_, read)| read.request)) {
             self.replica.coverage.mark("a forwarded request gets no reply");
             let reply = match request.kind {
                 RequestKind::Watch => Reply::NotLeader { leader: None, client_addr: String::new() },
@@ -181,6 +242,19 @@ mod tests {
             node.requests.take_replies()[..],
             [(_, Reply::LeadershipLost), (_, Reply::NotLeader { .. })]
         ));
+    }
+
+    #[test]
+    fn a_request_is_given_up_only_when_no_earlier_one_is_answered() {
+        let mut node = follower();
+        (0..4).for_each(|_| request_write(&mut node));
+        let last_id = node.requests.forwarding.last_id;
+        for (seconds, id, left) in [(2, last_id - 3, 3), (4, last_id - 2, 2), (8, last_id, 0)] {
+            node.pass_time(seconds * 1_000_000);
+            node.forward_reply(id, Reply::SessionExpired);
+            node.abandon_forwarded(None);
+            assert_eq!(node.requests.forwarding.pending.len(), left);
+        }
     }
 
     #[test]

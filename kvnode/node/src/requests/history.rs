@@ -145,7 +145,7 @@ impl Node {
     /// The transaction has taken effect, and the reply says so even if the user has lost the roles
     /// for its reads since.
     pub(super) fn transacted(
-        &self,
+        &mut self,
         request: &RequestId,
         command: &[u8],
         written: Written,
@@ -160,6 +160,13 @@ impl Node {
             .ok()
             .and_then(Command::into_write)
             .and_then(|(_, _, op)| op.txn());
+        let has_reads =
+            |txn: &wire::Txn<'_>| txn.all_steps().any(|step| matches!(step, Step::Read(_)));
+        if request.caller.via.is_some() && txn.as_ref().is_some_and(has_reads) {
+            // The follower adds the reads, as soon as it has applied the entry.
+            self.replica.raft.tell_commit_index();
+            return Reply::Written(written);
+        }
         let allowed = txn.filter(|txn| txn.all_steps().all(may_see));
         let (reads, steps) =
             allowed.map_or((None, 0), |txn| self.state.keyspace.reads_of(&txn, written));
@@ -167,17 +174,14 @@ impl Node {
         Reply::Transacted { written, reads }
     }
 
-    /// Counts the keys that a full transaction will examine on every node.
-    pub(super) fn charge_examined(&self, account: &Rc<Account>, op: &Op<'_>) {
-        if let Op::Txn { .. } = op
-            && let Some(txn) = op.txn()
-        {
-            let next =
-                Moment { position: self.state.last_applied().index.next(), ..self.state.moment() };
-            self.requests
-                .shares
-                .charge_anyone(account, STEP_WORK * self.state.keyspace.examined_by(&txn, next));
-        }
+    /// Counts the keys that a full transaction will examine on every node, and returns that work.
+    pub(super) fn charge_examined(&self, account: &Rc<Account>, op: &Op<'_>) -> usize {
+        let Op::Txn { .. } = op else { return 0 };
+        let next =
+            Moment { position: self.state.last_applied().index.next(), ..self.state.moment() };
+        let work = op.txn().map_or(0, |txn| self.state.keyspace.plan_work(&txn, next));
+        self.requests.shares.charge_anyone(account, work);
+        work
     }
 
     /// About the length of the reply to a watch, if it is short. A short one is made even if the

@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use raft::{Index, ReadId};
@@ -6,9 +6,10 @@ use wire::{BusyReason, Command, RejectedReason, Reply, WriteOutcome, Written};
 
 use super::audit::Audit;
 use super::backups::Backups;
-use super::cached::{CachedWrites, Since};
+use super::cached::CachedWrites;
 use super::forwarding::Forwarding;
 use super::operators::WaitingOperators;
+use super::queued::QueuedWrites;
 use super::reads::{ReadQuery, WaitingRead, WaitingReads};
 use super::request_id::{AddressedReply, Caller, ClientId, RequestId};
 use super::scans::Scans;
@@ -32,7 +33,8 @@ pub struct Requests {
     /// Writes that have arrived while this leader hands over. They wait for the outcome, so that
     /// their clients go straight to the next leader.
     pub(crate) parked: Vec<(RequestId, Vec<u8>)>,
-    /// Requests of users who have had their share of a turn, by account.
+    pub(super) queued: QueuedWrites,
+    /// Reads of users who have had their share of a turn, by account.
     pub(super) deferred: BTreeMap<u64, Deferred>,
     pub shares: Shares,
     pub(crate) forwarding: Forwarding,
@@ -48,7 +50,6 @@ pub struct Requests {
 #[derive(Default)]
 pub(super) struct Deferred {
     pub(super) account: Rc<Account>,
-    pub(super) writes: VecDeque<(RequestId, Vec<u8>, Option<Since>)>,
     pub(super) reads: Vec<WaitingRead>,
 }
 
@@ -63,6 +64,7 @@ impl Requests {
             staleness: Staleness::default(),
             operators: WaitingOperators::default(),
             parked: Vec::new(),
+            queued: QueuedWrites::default(),
             deferred: BTreeMap::new(),
             shares: Shares::default(),
             forwarding: Forwarding::new(seed),

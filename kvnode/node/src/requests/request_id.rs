@@ -3,7 +3,7 @@ use std::rc::Rc;
 use raft::NodeId;
 use wire::{Credentials, Reply, Request};
 
-use super::shares::{Account, Hold};
+use super::shares::{Account, Hold, Resource};
 
 /// Identifies a client's connection, for the life of the process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -38,10 +38,15 @@ impl RequestId {
         &self.hold.account
     }
 
+    /// Whether it renews a lease.
+    pub(crate) fn is_renewal(&self) -> bool {
+        self.hold.resource == Resource::Renewals
+    }
+
     /// A request of this client of a cluster without users.
     #[cfg(test)]
     pub(crate) fn of(client: u64) -> RequestId {
-        let hold = Rc::<Account>::default().hold(super::shares::Resource::Requests, 0);
+        let hold = Rc::<Account>::default().hold(Resource::Requests, 0);
         RequestId {
             client: ClientId(client),
             request_id: 9,

@@ -17,7 +17,8 @@ use std::rc::Rc;
 
 use crate::limits::{
     AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX,
-    SCANS_MAX, WAITING_BYTES_MAX, WAITING_MAX, WATCHES_BYTES_MAX, WATCHES_MAX,
+    FORWARDED_WRITES_MAX, RENEWALS_MAX, SCANS_MAX, WAITING_BYTES_MAX, WAITING_MAX,
+    WATCHES_BYTES_MAX, WATCHES_MAX,
 };
 use crate::work::WorkMeter;
 
@@ -45,6 +46,10 @@ pub enum Resource {
     Watches,
     /// Writes that wait for the end of a cache.
     CachedWrites,
+    /// Pending renewals of leases.
+    Renewals,
+    ForwardedWrites,
+    /// Forwarded requests that are no writes.
     Forwarded,
     Scans,
     /// Lines for the audit log.
@@ -68,6 +73,8 @@ impl Resource {
             Resource::Watches => of(WATCHES_BYTES_MAX, WATCHES_MAX),
             Resource::CachedWrites => of(CACHED_BYTES_MAX, CACHED_WRITES_MAX),
             Resource::Forwarded => of(FORWARDED_BYTES_MAX, FORWARDED_MAX),
+            Resource::ForwardedWrites => of(FORWARDED_BYTES_MAX, FORWARDED_WRITES_MAX),
+            Resource::Renewals => (RENEWALS_MAX, 1),
             Resource::Scans => (SCANS_MAX, 1),
             Resource::Audit => (AUDIT_BYTES_MAX, 0),
             // the server knows how much there is
@@ -97,6 +104,8 @@ pub struct Account {
 #[derive(Default)]
 struct Pace {
     turn_work: usize,
+    /// The part of it that does not count against the limit of the turn.
+    exempt_work: usize,
     recent_work: usize,
     /// When it last caused work.
     worked_us: u64,
@@ -146,14 +155,15 @@ impl Account {
     pub fn may_work(&self) -> bool {
         let pace = self.pace.borrow();
         pace.rests_until_us.is_none()
-            && pace.turn_work < if pace.is_heavy { HEAVY_TURN_WORK_MAX } else { TURN_WORK_MAX }
+            && pace.turn_work - pace.exempt_work
+                < if pace.is_heavy { HEAVY_TURN_WORK_MAX } else { TURN_WORK_MAX }
     }
 }
 
 /// An amount of a resource, which is freed when this is dropped. A clone holds as much again.
 pub struct Hold {
     pub account: Rc<Account>,
-    resource: Resource,
+    pub(super) resource: Resource,
     amount: usize,
 }
 
@@ -246,6 +256,7 @@ impl Shares {
         let active = self.active.get_mut();
         active.retain(|account| {
             let pace = &mut *account.pace.borrow_mut();
+            pace.exempt_work = 0;
             if pace.turn_work > 0 || pace.rests_until_us.is_some() {
                 let halvings =
                     (now_us / RECENT_US).saturating_sub(pace.worked_us / RECENT_US).min(31);
@@ -269,6 +280,14 @@ impl Shares {
                 );
             }
             pace.rests_until_us.take_if(|until_us| !pace.is_heavy || *until_us <= now_us);
+        }
+    }
+
+    /// Gives each user its whole limit again. Its work so far still counts for being heavy.
+    pub(super) fn restart_turn_limits(&mut self) {
+        for account in self.active.get_mut() {
+            let pace = &mut *account.pace.borrow_mut();
+            pace.exempt_work = pace.turn_work;
         }
     }
 

@@ -6,7 +6,7 @@ use raft::Index;
 use wire::client::Reply;
 use wire::command::{CallId, SessionId};
 
-use crate::limits::QUEUE_CAPACITY_KEPT;
+use crate::limits::{PROPOSED_BYTES_MAX, PROPOSED_WORK_MAX, QUEUE_CAPACITY_KEPT};
 use crate::requests::request_id::{AddressedReply, RequestId};
 use crate::requests::shares::Account;
 
@@ -23,15 +23,25 @@ pub(crate) struct WaitingWrites {
     /// Requests that repeat one of these.
     joined: BTreeMap<Index, Vec<RequestId>>,
     /// The sum over `queue`.
-    transaction_keys: usize,
+    cost: Cost,
 }
 
 struct WaitingWrite {
     index: Index,
     request: RequestId,
     call: CallId,
+    cost: Cost,
+}
+
+/// What a proposed write is expected to need.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Cost {
+    /// The length of its command.
+    pub(crate) bytes: usize,
+    /// The work of applying it.
+    pub(crate) work: usize,
     /// The number of keys that it writes, if there are several.
-    transaction_keys: usize,
+    pub(crate) transaction_keys: usize,
 }
 
 impl WaitingWrites {
@@ -40,23 +50,17 @@ impl WaitingWrites {
     }
 
     /// `request` waits for the entry at `index`, which this leader has just appended for `call`.
-    pub(crate) fn wait(
-        &mut self,
-        index: Index,
-        request: RequestId,
-        call: CallId,
-        command_len: usize,
-        key_count: usize,
-    ) {
+    pub(crate) fn wait(&mut self, index: Index, request: RequestId, call: CallId, cost: Cost) {
         assert!(
             self.queue.back().is_none_or(|last| last.index < index),
             "{index} is not the leader's last entry"
         );
-        let transaction_keys = if key_count > 1 { key_count } else { 0 };
         let account = request.account().id;
-        self.queue.push_back(WaitingWrite { index, request, call, transaction_keys });
-        self.transaction_keys += transaction_keys;
-        if command_len >= LONG_COMMAND_LEN {
+        self.queue.push_back(WaitingWrite { index, request, call, cost });
+        self.cost.bytes += cost.bytes;
+        self.cost.work += cost.work;
+        self.cost.transaction_keys += cost.transaction_keys;
+        if cost.bytes >= LONG_COMMAND_LEN {
             self.long.insert((account, call.session, call.seq), index);
         }
     }
@@ -69,9 +73,14 @@ impl WaitingWrites {
             .map(|first| &**first.request.account())
     }
 
-    /// The number of keys that pending transactions write.
-    pub(crate) fn transaction_keys(&self) -> usize {
-        self.transaction_keys
+    /// The cost of all pending writes.
+    pub(crate) fn cost(&self) -> Cost {
+        self.cost
+    }
+
+    /// Whether further writes must wait before they are proposed.
+    pub(crate) fn is_full(&self) -> bool {
+        self.cost.bytes >= PROPOSED_BYTES_MAX || self.cost.work >= PROPOSED_WORK_MAX
     }
 
     /// If `request` repeats a long command that is in the log already, it waits for the same entry.
@@ -91,7 +100,7 @@ impl WaitingWrites {
         written: Option<(CallId, Reply)>,
         mut answer: impl FnMut(RequestId, Reply),
     ) {
-        let Some(WaitingWrite { request, call, transaction_keys, .. }) =
+        let Some(WaitingWrite { request, call, cost, .. }) =
             self.queue.pop_front_if(|first| first.index == index)
         else {
             return;
@@ -99,7 +108,9 @@ impl WaitingWrites {
         if self.queue.is_empty() {
             self.queue.shrink_to(QUEUE_CAPACITY_KEPT);
         }
-        self.transaction_keys -= transaction_keys;
+        self.cost.bytes -= cost.bytes;
+        self.cost.work -= cost.work;
+        self.cost.transaction_keys -= cost.transaction_keys;
         let reply = match written {
             Some((written, reply))
                 if (written.session, written.seq) == (call.session, call.seq) =>
@@ -153,20 +164,25 @@ mod tests {
     #[test]
     fn a_writer_is_answered_only_for_its_own_command() {
         let mut waiting = WaitingWrites::default();
-        waiting.wait(Index(5), RequestId::of(1), call(1), 100, 1);
+        waiting.wait(Index(5), RequestId::of(1), call(1), Cost::default());
         assert_eq!(applied(&mut waiting, Index(4), Some((call(1), done()))), []);
         assert_eq!(applied(&mut waiting, Index(5), Some((call(1), done()))), [done()]);
-        waiting.wait(Index(6), RequestId::of(1), call(2), 100, 1);
+        waiting.wait(Index(6), RequestId::of(1), call(2), Cost::default());
         assert_eq!(applied(&mut waiting, Index(6), Some((call(3), done()))), [Reply::Replaced]);
-        waiting.wait(Index(7), RequestId::of(1), call(2), 100, 1);
+        waiting.wait(Index(7), RequestId::of(1), call(2), Cost::default());
         assert_eq!(
             applied(&mut waiting, Index(7), None),
             [Reply::Replaced],
             "a no-op or an announcement took its place"
         );
-        waiting.wait(Index(8), RequestId::of(1), call(3), 100, 9);
-        assert_eq!(waiting.transaction_keys(), 9);
+        waiting.wait(
+            Index(8),
+            RequestId::of(1),
+            call(3),
+            Cost { transaction_keys: 9, ..Cost::default() },
+        );
+        assert_eq!(waiting.cost().transaction_keys, 9);
         applied(&mut waiting, Index(8), Some((call(3), done())));
-        assert_eq!((waiting.len(), waiting.transaction_keys()), (0, 0));
+        assert_eq!((waiting.len(), waiting.cost().transaction_keys), (0, 0));
     }
 }

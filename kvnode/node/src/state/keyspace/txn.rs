@@ -67,7 +67,7 @@ impl Keyspace {
         let txn = op.txn().unwrap_or_default();
         let mut left = ALLOWANCE;
         let plan = self.plan(&txn, self.now, &mut left);
-        self.work.add(STEP_WORK * (ALLOWANCE.steps - left.steps) + ALLOWANCE.bytes - left.bytes);
+        self.work.add(spent_work(left));
         let Plan { steps, failed } = match plan {
             Ok(plan) => plan,
             Err((write, Impossible(error, oldest))) => {
@@ -85,11 +85,11 @@ impl Keyspace {
         (WriteOutcome::Decided { branches, deleted: 0 }, 0) // `finished` adds the numbers
     }
 
-    /// The keys that the transaction would examine if it were the entry at `at`.
-    pub(crate) fn examined_by(&self, txn: &Txn<'_>, at: Moment) -> usize {
-        let mut allowance = ALLOWANCE;
-        let _ = self.plan(txn, at, &mut allowance);
-        ALLOWANCE.steps - allowance.steps
+    /// The work of its compares and reads, if the transaction were the entry at `at`.
+    pub(crate) fn plan_work(&self, txn: &Txn<'_>, at: Moment) -> usize {
+        let mut left = ALLOWANCE;
+        let _ = self.plan(txn, at, &mut left);
+        spent_work(left)
     }
 
     /// Chooses the steps, and checks that all are possible. An error has the number of the first
@@ -299,6 +299,10 @@ impl Keyspace {
         }
         (Some(pages), steps - allowance.steps)
     }
+}
+
+fn spent_work(left: Allowance) -> usize {
+    STEP_WORK * (ALLOWANCE.steps - left.steps) + ALLOWANCE.bytes - left.bytes
 }
 
 fn leases_of(steps: &[&Step<'_>]) -> impl Iterator<Item = wire::LeaseId> {

@@ -1,0 +1,88 @@
+//! More writes than a cluster can take at once, at the leader and through a follower.
+
+use sim::{Cluster, RequestId};
+use wire::{LeaseId, LeaseOp, Op, OwnedOp, PeerFrame, RangeRead, Reply, Step, Txn};
+
+use crate::{cluster, is_append};
+
+fn wait(cluster: &mut Cluster, request: RequestId) -> &Reply {
+    cluster.run_until(60_000, |cluster| cluster.reply(request).is_some());
+    cluster.reply(request).expect("a reply within a minute")
+}
+
+/// A cluster with slow disks and a lease, and its leader.
+fn slow_cluster() -> (Cluster, usize, LeaseId) {
+    let mut cluster = cluster();
+    let leader = cluster.one_leader();
+    let grant = cluster.write(leader, &Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }));
+    let Reply::Written(granted) = *wait(&mut cluster, grant) else { panic!("no lease") };
+    (0..3).for_each(|node| cluster.set_sync_ms(node, 40));
+    (cluster, leader, LeaseId::granted_at(granted.position))
+}
+
+fn upload(cluster: &mut Cluster, node: usize, mib: usize) -> Vec<RequestId> {
+    let value = &vec![1; 1 << 20];
+    (0..mib).map(|_| cluster.write(node, &Op::Put { key: b"k", value })).collect()
+}
+
+fn written_count(cluster: &Cluster, writes: &[RequestId]) -> usize {
+    writes.iter().filter(|write| matches!(cluster.reply(**write), Some(Reply::Written(_)))).count()
+}
+
+fn read_in_transaction(cluster: &mut Cluster, node: usize) -> RequestId {
+    let txn = Txn { then: vec![Step::Read(RangeRead::prefix("k"))], ..Txn::default() };
+    cluster.write(node, &OwnedOp::from(&txn).borrow().expect("a valid transaction"))
+}
+
+#[test]
+fn a_renewal_overtakes_queued_writes_also_when_these_are_refused() {
+    for distance in [0, 1] {
+        let (mut cluster, leader, lease) = slow_cluster();
+        let node = (leader + distance) % 3;
+        let puts = upload(&mut cluster, node, 65);
+        let renewal = cluster.write(node, &Op::Lease(LeaseOp::Keep { lease }));
+        assert!(matches!(wait(&mut cluster, renewal), Reply::Written(_)));
+        assert!(written_count(&cluster, &puts) <= 4);
+        assert!(matches!(cluster.reply(puts[64]), Some(Reply::Busy { .. })));
+    }
+}
+
+#[test]
+fn a_burst_at_a_follower_waits_there_and_is_written() {
+    let (mut cluster, leader, _) = slow_cluster();
+    let puts = upload(&mut cluster, (leader + 1) % 3, 24);
+    puts.iter().for_each(|put| assert!(matches!(wait(&mut cluster, *put), Reply::Written(_))));
+}
+
+#[test]
+fn a_forwarded_write_does_not_wait_for_all_direct_ones() {
+    let (mut cluster, leader, _) = slow_cluster();
+    let direct = upload(&mut cluster, leader, 16);
+    let forwarded = upload(&mut cluster, (leader + 1) % 3, 1)[0];
+    assert!(matches!(wait(&mut cluster, forwarded), Reply::Written(_)));
+    assert!(written_count(&cluster, &direct) <= 6);
+}
+
+#[test]
+fn the_reads_of_forwarded_transactions_do_not_cross_the_link() {
+    let (mut cluster, leader, _) = slow_cluster();
+    upload(&mut cluster, leader, 1);
+    cluster.lose(|_, _, frame| {
+        matches!(frame, PeerFrame::ForwardReply { reply: Reply::Transacted { .. }, .. })
+    });
+    for read in [(); 32].map(|()| read_in_transaction(&mut cluster, (leader + 1) % 3)) {
+        let Reply::Transacted { reads: Some(pages), .. } = wait(&mut cluster, read) else {
+            panic!("no reads")
+        };
+        assert_eq!(pages[0].records[0].value.len(), 1 << 20);
+    }
+}
+
+#[test]
+fn a_forwarded_transaction_is_unknown_at_a_follower_that_gets_no_entries() {
+    let (mut cluster, leader, _) = slow_cluster();
+    let follower = (leader + 1) % 3;
+    cluster.lose(move |_, to, frame| to == follower && is_append(frame));
+    let read = read_in_transaction(&mut cluster, follower);
+    assert_eq!(wait(&mut cluster, read), &Reply::LeadershipLost);
+}

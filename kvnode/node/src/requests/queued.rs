@@ -1,0 +1,99 @@
+//! Writes that wait until they may be proposed or forwarded.
+//!
+//! Nothing can overtake an entry in the log, or a frame on a link. So a node keeps few bytes there,
+//! and the other writes wait here, where renewals of leases pass them. Each user has one queue for
+//! its direct writes and one for each follower, and the queues get equal shares of bytes.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raft::NodeId;
+use wire::Request;
+
+use super::cached::Since;
+use super::request_id::RequestId;
+use super::shares::{Account, REQUEST_WORK, Resource};
+use crate::node::Node;
+
+pub(super) struct QueuedWrite {
+    pub(super) request: RequestId,
+    pub(super) command: Vec<u8>,
+    /// When it began to wait for claims of caches, if it has.
+    pub(super) since: Option<Since>,
+}
+
+/// The id of an account, and the follower that has forwarded its writes.
+type Source = (u64, Option<NodeId>);
+
+#[derive(Default)]
+pub(super) struct QueuedWrites(BTreeMap<Source, Queue>);
+
+struct Queue {
+    /// Never empty.
+    writes: VecDeque<QueuedWrite>,
+    /// The queue with the least goes next.
+    served_work: usize,
+}
+
+impl QueuedWrites {
+    pub(super) fn push(&mut self, write: QueuedWrite) {
+        let source = (write.request.account().id, write.request.caller.via);
+        // A new queue gets the second place, so that ever new ones cannot starve the others.
+        let served_work = self.0.values().map(|queue| queue.served_work + 1).min().unwrap_or(0);
+        let queue = self.0.entry(source).or_insert(Queue { writes: VecDeque::new(), served_work });
+        queue.writes.push_back(write);
+    }
+
+    fn pop(&mut self, source: Source) -> Option<QueuedWrite> {
+        let queue = self.0.get_mut(&source)?;
+        let write = queue.writes.pop_front()?;
+        queue.served_work += REQUEST_WORK + write.command.len();
+        if queue.writes.is_empty() {
+            self.0.remove(&source);
+        }
+        Some(write)
+    }
+}
+
+impl Node {
+    /// Whether a write must wait for room, or for the writes that are waiting already.
+    pub(super) fn must_queue(&self, write: &RequestId) -> bool {
+        !write.is_renewal()
+            && (!self.may_start_write(write.account()) || self.next_queue().is_some())
+    }
+
+    /// Proposes or forwards the queued writes for which there is room.
+    pub(super) fn start_queued_writes(&mut self) {
+        while let Some(source) = self.next_queue()
+            && let Some(QueuedWrite { request, command, since }) = self.requests.queued.pop(source)
+        {
+            self.requests.shares.charge_anyone(request.account(), REQUEST_WORK + command.len());
+            let write = Request::Write { command: &command };
+            let answer = match self.forwards_to(&request, &write) {
+                Some(leader) => self.forward(leader, request.clone(), write),
+                None => self.write(request.clone(), &command, since),
+            };
+            self.requests.replies.extend(answer.map(|reply| (request, reply)));
+        }
+        // Otherwise the connections of a user with a long queue, and its renewals, stay unread.
+        self.requests.shares.restart_turn_limits();
+    }
+
+    fn next_queue(&self) -> Option<Source> {
+        let queues = self.requests.queued.0.iter();
+        queues
+            .filter(|(_, queue)| self.may_start_write(queue.writes[0].request.account()))
+            .min_by_key(|(_, queue)| queue.served_work)
+            .map(|(source, _)| *source)
+    }
+
+    /// The length of the write does not matter, so short writes cannot starve long ones.
+    fn may_start_write(&self, account: &Account) -> bool {
+        let raft = &self.replica.raft;
+        let has_room = match raft.is_leader() {
+            // On full disks the proposed writes may wait for ever. Later ones must learn why.
+            true => !self.requests.writes.is_full() || !raft.majority_has_room(),
+            false => account.has_room(Resource::ForwardedWrites),
+        };
+        has_room && account.may_work()
+    }
+}
