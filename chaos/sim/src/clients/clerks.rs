@@ -116,7 +116,8 @@ impl fmt::Display for Call {
             Request::TransferLeader { to: None } => f.write_str("transfer-leader")?,
             Request::PinLevel { level: Some(level) } => write!(f, "pin-level {level}")?,
             Request::PinLevel { level: None } => f.write_str("pin-level none")?,
-            write => ShowOp(&write.op().expect("all else writes")).fmt(f)?,
+            write if let Some(op) = write.op() => ShowOp(&op).fmt(f)?,
+            other => write!(f, "{other:?}")?,
         }
         write!(f, ", called at {} s", Seconds(self.called_us))
     }
