@@ -260,7 +260,9 @@ pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
     let endpoints = nodes.into_iter().map(|node| world.hosts[node].address.for_clients()).collect();
     let timeouts = world.plan.workload.timeouts;
     let (session, seed) = (SessionId(rng.u128(..)), rng.u64(..));
-    let is_loader = world.conditions.is_none() && rng.bool();
+    // A load stops after a call with an unknown outcome, so its writes cannot all be in time.
+    let is_loader =
+        world.conditions.is_none() && rng.bool() && world.plan.workload.write_us_max.is_none();
     let mut core =
         Core::new(CoreConfig { endpoints, session, seed, cluster_id: None, token: None, timeouts });
     if is_loader {
