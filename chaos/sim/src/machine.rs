@@ -49,6 +49,8 @@ pub(crate) struct Host {
     pub(crate) paused_until_us: u64,
     /// Events that arrived during the pause.
     pub(crate) inbox: Vec<Event>,
+    /// The process has read the events of peers, and reads those of clients after its sync.
+    pub(crate) clients_are_next: bool,
     /// A tick was due during the pause.
     pub(crate) tick_postponed: bool,
     /// The time of the next `Event::TurnDue`.
@@ -136,6 +138,7 @@ impl Host {
             clock: Clock::new(plan.clocks[node].rate_permille),
             paused_until_us: 0,
             inbox: Vec::new(),
+            clients_are_next: false,
             tick_postponed: false,
             turn_at_us: None,
             late: (0, 0),

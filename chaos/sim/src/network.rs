@@ -63,8 +63,10 @@ pub(crate) struct Dial {
 pub(crate) struct Connection {
     /// The incarnation of the peer, while the node that dialled may send.
     pub(crate) up: Option<u64>,
-    /// When the reply to the last ping arrives, if both sides are up.
-    pub(crate) pong_at_us: Option<u64>,
+    /// The ping that the node that dialled has no reply to yet.
+    pub(crate) ping: Option<Ping>,
+    /// The peer sends no receipt for a part of a frame before this time.
+    pub(crate) next_receipt_us: u64,
     /// Counts connections and failed attempts.
     pub(crate) number: u64,
     /// The connection that the peer reads from, if any.
@@ -75,6 +77,16 @@ pub(crate) struct Connection {
     queued_bytes: u64,
     /// Messages that wait for the end of a cut; only in order.
     stalled: VecDeque<Packet>,
+}
+
+/// A ping and its reply. They cause no events: both ends look at them when they tick or wake up.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ping {
+    /// When the peer can read it, or has read it.
+    pub(crate) read_us: u64,
+    /// The delay of the reply.
+    pub(crate) back_us: u64,
+    pub(crate) is_answered: bool,
 }
 
 impl Connection {
@@ -283,8 +295,9 @@ impl Network {
             }
             for connection in &mut self.connections[3 * link..3 * link + 3] {
                 connection.last_arrival_us = connection.last_arrival_us.min(at_us);
-                connection.pong_at_us =
-                    connection.pong_at_us.map(|pong_at_us| pong_at_us.min(at_us));
+                if let Some(ping) = &mut connection.ping {
+                    (ping.read_us, ping.back_us) = (ping.read_us.min(at_us), 0);
+                }
             }
         }
     }
@@ -298,12 +311,12 @@ impl Network {
         quality.base_us + self.rngs[link].u64(0..=quality.jitter_us)
     }
 
-    /// A ping arrives after the messages in transit on its connection, and is answered at once.
-    /// Pings are never lost.
+    /// A ping arrives after the messages in transit on its connection. Pings are never lost.
     pub(crate) fn ping(&mut self, now_us: u64, from: usize, to: usize, purpose: Purpose) {
         let (there_us, back_us) = (self.delay_us(from, to), self.delay_us(to, from));
         let connection = self.connection(from, to, purpose);
-        connection.pong_at_us = Some(connection.last_arrival_us.max(now_us + there_us) + back_us);
+        let read_us = connection.last_arrival_us.max(now_us + there_us);
+        connection.ping = Some(Ping { read_us, back_us, is_answered: false });
     }
 
     /// After a pause of its own process a node restarts the silence timers of its peers.

@@ -10,6 +10,7 @@ pub(crate) mod network; // the quality of the links
 pub(crate) mod profile; // profiles: which faults a seed may draw
 pub(crate) mod schedule; // draws the faults of a plan
 pub(crate) mod shrink; // finds a smaller plan that fails in the same way
+mod strain; // plans in which a healthy majority is slow or overloaded
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -306,6 +307,9 @@ impl Plan {
         };
         let mut rng = stream(seed, "scale");
         match profile {
+            Profile::SlowDisks => plan.make_disks_slow(&mut rng),
+            Profile::FarNodes => plan.make_nodes_far(&mut rng),
+            Profile::Bursts => plan.make_bursts(&mut rng),
             Profile::Large => plan.make_large(&mut rng),
             Profile::Hostile => {
                 plan.workload.bounds =

@@ -99,6 +99,8 @@ pub struct Report {
     pub waiting_saves: u64,
     /// Syncs that took longer than an election timeout.
     pub slow_syncs: u64,
+    /// Receipts for parts of long frames.
+    pub receipts: u64,
     /// Leaders that stepped down because of a slow sync or a full disk.
     pub resignations: u64,
     /// Connections between nodes that have ended.

@@ -175,7 +175,8 @@ impl World {
             Event::Ended { node, incarnation, gone, to_incarnation } => {
                 links::ended(self, node, incarnation, gone, to_incarnation)
             }
-            Event::Progress { packet } => peers::progress(self, &packet),
+            Event::Progress { packet } => peers::progress(self, packet),
+            Event::Receipt { packet } => peers::receipt(self, packet),
             Event::GreetSeed { node, incarnation } => moves::greet_seed(self, node, incarnation),
             Event::FindUnreached => moves::connect_unreached(self),
             Event::Install { node, level, down_us } => {

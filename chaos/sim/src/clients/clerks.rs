@@ -261,8 +261,8 @@ pub(crate) fn add_clerk_of(world: &mut World, nodes: Vec<usize>) -> u64 {
     let timeouts = world.plan.workload.timeouts;
     let (session, seed) = (SessionId(rng.u128(..)), rng.u64(..));
     // A load stops after a call with an unknown outcome, so its writes cannot all be in time.
-    let is_loader =
-        world.conditions.is_none() && rng.bool() && world.plan.workload.write_us_max.is_none();
+    let limit_us = world.plan.workload.write_us_max.or(world.plan.workload.gap_us_max);
+    let is_loader = world.conditions.is_none() && rng.bool() && limit_us.is_none();
     let mut core =
         Core::new(CoreConfig { endpoints, session, seed, cluster_id: None, token: None, timeouts });
     if is_loader {
@@ -595,7 +595,7 @@ fn call(world: &mut World) {
         let rng = &mut world.clerks.rng;
         let timeout_us =
             if rng.u32(0..4) == 0 { rng.u64(20_000..500_000) } else { rng.u64(500_000..4_000_000) };
-        let timeout_us = timeout_us.max(workload.write_us_max.unwrap_or(0));
+        let timeout_us = timeout_us.max(workload.write_us_max.or(workload.gap_us_max).unwrap_or(0));
         let request = world.clerks.asks.next(&workload, rng);
         if !caches::write_later(world, number) {
             submit(world, number, request, timeout_us);

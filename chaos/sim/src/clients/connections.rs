@@ -224,9 +224,10 @@ pub(crate) fn handle_wire(world: &mut World, event: Wire) {
 /// Where clients have faults, every fourth reaches only followers.
 fn is_hidden_leader(world: &World, clerk: u64, node: usize) -> bool {
     let leads = world.hosts[node].process.as_ref().is_some_and(|node| node.raft().is_leader());
+    let workload = &world.plan.workload;
     leads
-        && clerk.is_multiple_of(4)
-        && world.plan.workload.fault_every_us.is_some()
+        && (workload.reaches_only_followers
+            || clerk.is_multiple_of(4) && workload.fault_every_us.is_some())
         && world.clerks.hired.contains(&clerk)
 }
 

@@ -59,6 +59,10 @@ pub struct Workload {
     pub fault_every_us: Option<u64>,
     /// Every write must be done within this time. `None`: faults may prevent that.
     pub write_us_max: Option<u64>,
+    /// Some write must succeed in every period of this length. `None`: faults may prevent that.
+    pub gap_us_max: Option<u64>,
+    /// No clerk reaches the leader, so followers forward all writes.
+    pub reaches_only_followers: bool,
 }
 
 /// The relative frequency of each call.
@@ -191,6 +195,8 @@ impl Workload {
             refusal,
             fault_every_us: (rng.u32(0..4) > 0).then(|| rng.u64(200_000..2_000_000)),
             write_us_max: None,
+            gap_us_max: None,
+            reaches_only_followers: false,
         };
         match sizes {
             0 => workload.of_every_size(),

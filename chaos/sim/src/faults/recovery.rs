@@ -31,8 +31,34 @@ const KILL_INTERVAL_US: u64 = 700_000;
 /// A cluster without faults is formed by then.
 const FORMED_US: u64 = 2_000_000;
 
-/// For runs whose majority was always healthy: every write must have been done in time.
+/// For runs whose majority was always healthy: writes must have been done in time.
 pub(crate) fn check_progress(world: &World) {
+    check_gaps(world);
+    check_each_write(world);
+}
+
+fn check_gaps(world: &World) {
+    let Some(gap_us_max) = world.plan.workload.gap_us_max else { return };
+    let writes = world.clerks.calls.iter().filter(|call| call.request.is_write());
+    let done = writes.filter(|call| matches!(call.outcome, Some(Ok(_))));
+    let mut times_us: Vec<u64> = done.filter_map(|call| call.returned_us).collect();
+    times_us.sort_unstable();
+    // A new cluster gets half as long again, because it has to connect and to form first.
+    let mut since_us = gap_us_max / 2;
+    for at_us in times_us.into_iter().chain([world.now_us]) {
+        if since_us + gap_us_max < at_us {
+            let [since_ms, at_ms, max_ms] = [since_us, at_us, gap_us_max].map(|us| us / 1_000);
+            let detail = format!(
+                "no write succeeded from {since_ms} to {at_ms} ms; the limit is {max_ms} ms\n{}",
+                end::describe(world)
+            );
+            broken(FailureKind::Liveness, "with a healthy majority writes go on", detail);
+        }
+        since_us = at_us;
+    }
+}
+
+fn check_each_write(world: &World) {
     let Some(write_us_max) = world.plan.workload.write_us_max else { return };
     for call in world
         .clerks

@@ -239,27 +239,41 @@ pub(crate) fn wake(world: &mut World, node: usize, incarnation: u64) {
     {
         return; // the pause was extended: another event will end it
     }
+    let is_away = |world: &World| is_paused(world, node) || world.hosts[node].process.is_none();
     sync_returned(world, node);
-    if is_paused(world, node) || world.hosts[node].process.is_none() {
+    if !is_away(world) && world.hosts[node].clients_are_next {
+        read_inbox(world, node, Source::Client);
+    }
+    if is_away(world) {
         return; // the next save has begun, or the process has ended
     }
-    let (of_clients, of_peers): (Vec<_>, Vec<_>) =
-        world.hosts[node].inbox.drain(..).partition(|event| matches!(event, Event::Wire(_)));
-    take_in_one_turn(world, node, of_peers);
-    if !of_clients.is_empty() {
-        take_in_one_turn(world, node, of_clients);
+    read_inbox(world, node, Source::Peer);
+    if !is_away(world) {
+        read_inbox(world, node, Source::Client);
     }
-    links::serve_links(world, node);
+    links::poll_links(world, node);
     if std::mem::take(&mut world.hosts[node].tick_postponed) {
         next_tick(world, node, incarnation);
     }
 }
 
-fn take_in_one_turn(world: &mut World, node: usize, events: Vec<Event>) {
+/// Handles the waiting events of peers or of clients in one turn. The two alternate as in the real
+/// loop, also if a sync follows each.
+fn read_inbox(world: &mut World, node: usize, source: Source) {
+    let (host, of_clients) = (&mut world.hosts[node], source == Source::Client);
+    host.clients_are_next = !of_clients;
+    let events: Vec<Event> =
+        host.inbox.extract_if(.., |event| matches!(event, Event::Wire(_)) == of_clients).collect();
+    if of_clients && events.is_empty() {
+        return;
+    }
     world.waking = Some(node);
+    if !of_clients {
+        links::read_pings(world, node, world.now_us);
+    }
     events.into_iter().for_each(|event| world.handle(event));
     world.waking = None;
-    turn(world, node, TurnKind::Timer);
+    turn(world, node, if of_clients { TurnKind::AfterSync } else { TurnKind::Timer });
 }
 
 pub(crate) fn tick(world: &mut World, node: usize, incarnation: u64) {
@@ -270,6 +284,7 @@ pub(crate) fn tick(world: &mut World, node: usize, incarnation: u64) {
         world.hosts[node].tick_postponed = true;
         return;
     }
+    links::read_pings(world, node, 0);
     turn(world, node, TurnKind::Timer);
     damage::check_repaired(world, node);
     links::serve_links(world, node);

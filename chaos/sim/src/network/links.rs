@@ -38,20 +38,17 @@ pub(crate) fn start_links(world: &mut World, node: usize) {
 /// Carries out the actions of a node's links. The server polls them in every turn; here that
 /// happens at every tick and after every change.
 pub(crate) fn serve_links(world: &mut World, node: usize) {
-    if world.waking == Some(node) || process::is_paused(world, node) {
-        return; // this is called again when the waiting events have been read
+    // Otherwise this is called again when the waiting events have been read.
+    if world.waking != Some(node) && !process::is_paused(world, node) {
+        poll_links(world, node);
     }
+}
+
+/// Like `serve_links`, for the end of a turn that may have left the node waiting for its disk.
+pub(crate) fn poll_links(world: &mut World, node: usize) {
     let now = world.hosts[node].clock.instant(world.now_us);
     for peer in peers_of(world, node) {
         for purpose in Purpose::ALL {
-            if world
-                .network
-                .connection(node, peer, purpose)
-                .pong_at_us
-                .is_some_and(|at_us| at_us <= world.now_us)
-            {
-                receive_pong(world, node, peer, purpose);
-            }
             while world.hosts[node].process.is_some()
                 && let Some(want) = world.network.poll(node, peer, purpose, now)
             {
@@ -65,25 +62,41 @@ pub(crate) fn serve_links(world: &mut World, node: usize) {
     }
 }
 
-/// Whether the peer cannot answer. Without connections in order, a cut does not end a connection,
-/// so it does not count.
-fn is_silent(world: &World, node: usize, peer: usize) -> bool {
-    let is_cut = world.network.is_in_order() && !world.network.is_open_both_ways(node, peer);
-    // A busy process answers between its turns.
-    let is_away =
-        world.hosts[peer].paused_until_us > world.now_us + world.plan.ticks.heartbeat_us();
-    is_cut || world.hosts[peer].has_no_power || is_away
+/// A node answers the pings of its peers, and reads their replies. It has listened to its sockets
+/// since `listens_since_us`.
+pub(crate) fn read_pings(world: &mut World, node: usize, listens_since_us: u64) {
+    for peer in peers_of(world, node) {
+        for purpose in Purpose::ALL {
+            if let Some(ping) = &mut world.network.connection(peer, node, purpose).ping
+                && !ping.is_answered
+                && ping.read_us <= world.now_us
+            {
+                (ping.read_us, ping.is_answered) = (ping.read_us.max(listens_since_us), true);
+            }
+            receive_pong(world, node, peer, purpose);
+        }
+    }
 }
 
-/// Called when the reply to a ping is due. A machine on which that process no longer runs resets
+/// Whether the peer's machine cannot answer. Without connections in order, a cut does not end a
+/// connection, so it does not count.
+fn is_silent(world: &World, node: usize, peer: usize) -> bool {
+    let is_cut = world.network.is_in_order() && !world.network.is_open_both_ways(node, peer);
+    is_cut || world.hosts[peer].has_no_power
+}
+
+/// Reads the reply to a ping, if it is due. A machine on which that process no longer runs resets
 /// the connection.
 fn receive_pong(world: &mut World, node: usize, peer: usize, purpose: Purpose) {
-    let Some(to_incarnation) =
-        world.network.connection(node, peer, purpose).up.filter(|_| !is_silent(world, node, peer))
-    else {
+    let connection = world.network.connection(node, peer, purpose);
+    let (Some(to_incarnation), Some(ping)) = (connection.up, connection.ping) else { return };
+    if world.now_us < ping.read_us + ping.back_us
+        || !ping.is_answered && process::is_paused(world, peer)
+        || is_silent(world, node, peer)
+    {
         return;
-    };
-    world.network.connection(node, peer, purpose).pong_at_us = None;
+    }
+    world.network.connection(node, peer, purpose).ping = None;
     let host = &world.hosts[peer];
     if host.incarnation == to_incarnation && host.process.is_some() {
         world.network.peer_links(node, peer)[purpose]

@@ -96,41 +96,58 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
     }
 }
 
-/// A frame that is long for the bandwidth of its link arrives in parts, and both sides notice the
-/// progress.
+/// A frame arrives in parts if it is longer than one read, or long for the bandwidth of its link.
 fn tell_progress(world: &mut World, packet: &Packet, delay_us: u64) {
+    let len = packet.frame.len() as u64;
+    if world.plan.network.part_len < len {
+        world.after(delay_us.saturating_sub(1), Event::Progress { packet: packet.clone() });
+    }
     let Some(bytes_per_ms) = world.network.quality(packet.from, packet.to).bytes_per_ms else {
         return;
     };
     let (carried_us, every_us) =
-        (packet.frame.len() as u64 * 1_000 / bytes_per_ms.max(1), world.plan.ticks.heartbeat_us());
+        (len * 1_000 / bytes_per_ms.max(1), world.plan.ticks.heartbeat_us());
     for part in 1..=carried_us.min(delay_us) / every_us {
         world.after(delay_us - part * every_us, Event::Progress { packet: packet.clone() });
     }
 }
 
-/// Part of a frame has arrived.
-pub(crate) fn progress(world: &mut World, packet: &Packet) {
-    let Packet { from, from_incarnation, to, to_incarnation, purpose, number, .. } = *packet;
-    let is_alive = |world: &World, node: usize, incarnation| {
-        world.hosts[node].incarnation == incarnation && world.hosts[node].process.is_some()
-    };
-    let is_read = world.network.connection(from, to, purpose).accepted == Some(number)
-        && world.network.is_open_both_ways(from, to);
-    if !is_read
-        || !is_alive(world, from, from_incarnation)
-        || !is_alive(world, to, to_incarnation)
-        || process::is_paused(world, from)
-        || process::is_paused(world, to)
+/// Part of a frame has arrived. As in the server, its receiver sends a receipt, once per heartbeat
+/// interval.
+pub(crate) fn progress(world: &mut World, packet: Packet) {
+    let Packet { from, to, purpose, number, .. } = packet;
+    if process::is_paused(world, to) {
+        return world.hosts[to].inbox.push(Event::Progress { packet });
+    }
+    let is_open = world.network.is_open(from, to);
+    let connection = world.network.connection(from, to, purpose);
+    if !is_open || connection.accepted != Some(number) || world.now_us < connection.next_receipt_us
     {
         return;
     }
+    connection.next_receipt_us = world.now_us + world.plan.ticks.heartbeat_us();
+    let delay_us = world.network.delay_us(to, from);
+    world.after(delay_us, Event::Receipt { packet });
+    let peer = world.hosts[from].identity.node;
+    process::pass_input(world, to, Source::Peer, |node| node.peer_progress(peer, purpose));
+}
+
+/// The sender of a frame gets the receipt for a part of it.
+pub(crate) fn receipt(world: &mut World, packet: Packet) {
+    let Packet { from, to, purpose, number, .. } = packet;
+    if process::is_paused(world, from) {
+        return world.hosts[from].inbox.push(Event::Receipt { packet });
+    }
+    if !world.network.is_open(to, from)
+        || world.network.connection(from, to, purpose).number != number
+    {
+        return;
+    }
+    world.report.receipts += 1;
     let now = world.hosts[from].clock.instant(world.now_us);
     world.network.peer_links(from, to).progress(now);
-    for (node, peer) in [(to, from), (from, to)] {
-        let peer = world.hosts[peer].identity.node;
-        process::pass_input(world, node, Source::Peer, |node| node.peer_progress(peer, purpose));
-    }
+    let peer = world.hosts[to].identity.node;
+    process::pass_input(world, from, Source::Peer, |node| node.peer_progress(peer, purpose));
 }
 
 pub(crate) fn deliver(world: &mut World, packet: Packet) {

@@ -7,6 +7,9 @@ use node::LINK_OUTPUT_BYTES_MAX;
 
 use crate::faults::kind::FaultKind;
 
+/// The longest segment that a kernel hands over at once.
+const PART_LEN: u64 = 64 << 10;
+
 /// The delays, losses and bandwidth of one directed link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LinkQuality {
@@ -33,6 +36,8 @@ pub struct NetworkPlan {
     pub shared_line: bool,
     /// The limit of the bytes in transit on one connection; messages beyond it are dropped.
     pub queue_bytes_max: u64,
+    /// A frame with more bytes arrives in parts, however fast its link is.
+    pub part_len: u64,
     /// The link from `a` to `b` is at `a * node_count + b`.
     pub links: Vec<LinkQuality>,
 }
@@ -83,6 +88,7 @@ impl NetworkPlan {
             past_incarnations: false,
             shared_line: false,
             queue_bytes_max: LINK_OUTPUT_BYTES_MAX as u64,
+            part_len: PART_LEN,
             links: vec![LinkQuality::GOOD; node_count * node_count],
         }
     }
@@ -109,6 +115,7 @@ impl NetworkPlan {
             } else {
                 LINK_OUTPUT_BYTES_MAX as u64
             },
+            part_len: PART_LEN,
             links: (0..node_count * node_count).map(|_| link(rng)).collect(),
         }
     }

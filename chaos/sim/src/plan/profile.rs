@@ -43,10 +43,16 @@ pub enum Profile {
     /// A user with one prefix sends whatever may harm the others, before and after its removal.
     /// Without other faults, none of them may be refused.
     Hostile,
+    /// Syncs take up to a second on all nodes. Writes must go on.
+    SlowDisks,
+    /// Round trips between all nodes take up to a second. Writes must go on.
+    FarNodes,
+    /// Bursts of large writes arrive at followers, and nodes stall for moments. Writes must go on.
+    Bursts,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 15] = [
+    pub const ALL: [Profile; 18] = [
         Profile::Default,
         Profile::Calm,
         Profile::Network,
@@ -62,6 +68,9 @@ impl Profile {
         Profile::Damage,
         Profile::Large,
         Profile::Hostile,
+        Profile::SlowDisks,
+        Profile::FarNodes,
+        Profile::Bursts,
     ];
 
     /// The name on the command line.
@@ -82,6 +91,9 @@ impl Profile {
             Profile::Damage => "damage",
             Profile::Large => "large",
             Profile::Hostile => "hostile",
+            Profile::SlowDisks => "slow-disks",
+            Profile::FarNodes => "far-nodes",
+            Profile::Bursts => "bursts",
         }
     }
 
@@ -128,7 +140,11 @@ impl Profile {
         let rarely = usual / 4;
         match self {
             Profile::Default | Profile::Bank | Profile::Registry | Profile::Caches => usual,
-            Profile::Calm | Profile::Large => 0,
+            Profile::Calm
+            | Profile::Large
+            | Profile::SlowDisks
+            | Profile::FarNodes
+            | Profile::Bursts => 0,
             Profile::Damage => match kind {
                 Damage | PowerCuts => 100,
                 Wipes | Replacements | Removals | Recoveries => rarely,

@@ -34,6 +34,10 @@ pub(crate) enum Event {
     Progress {
         packet: Packet,
     },
+    /// The sender of a long frame learns that a part has arrived.
+    Receipt {
+        packet: Packet,
+    },
     /// Messages that were held back by a cut are sent again.
     Resume {
         from: usize,

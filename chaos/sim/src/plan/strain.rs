@@ -1,0 +1,116 @@
+//! Plans in which a majority is always up and connected, but slow or overloaded. Nodes and clerks
+//! have their default timeouts, and writes must go on: see `Workload::gap_us_max`.
+
+use clerk::core::Timeouts;
+use fastrand::Rng;
+use node::MaxLogBytes;
+use wire::limits::VALUE_LEN_MAX;
+
+use crate::clients::workload::{Weights, Workload};
+use crate::faults::{Fault, Moment, Planned, Target};
+use crate::plan::network::LinkQuality;
+use crate::plan::{DiskPlan, Plan, Ticks};
+
+/// A cluster without faults serves by then.
+const SERVES_US: u64 = 1_500_000;
+
+/// The longest time without a write on fast machines. It leaves room for a few elections.
+const GAP_US: u64 = 3_000_000;
+
+/// So many slow syncs or round trips are allowed on top of that.
+const GAP_DELAYS: u64 = 20;
+
+impl Plan {
+    /// See `Profile::SlowDisks`.
+    pub(super) fn make_disks_slow(&mut self, rng: &mut Rng) {
+        let sync_us = self.make_slow(rng);
+        if rng.bool() {
+            let sync_us_min = if rng.bool() { sync_us } else { sync_us / 4 };
+            self.disks.fill(DiskPlan {
+                sync_us_min,
+                sync_us_max: sync_us,
+                ..DiskPlan::good(false)
+            });
+        } else {
+            let count = u32::try_from(self.faulty_us / sync_us).expect("a run is short");
+self.add(SERVES_US, Fault::SlowSyncs { target: Target::All, sync_us, count });
+        }
+    }
+
+    /// See `Profile::FarNodes`.
+    pub(super) fn make_nodes_far(&mut self, rng: &mut Rng) {
+        let one_way_us = self.make_slow(rng) / 2;
+        let jitter_us = rng.u64(0..one_way_us / 4);
+        let quality =
+            LinkQuality { base_us: one_way_us - jitter_us, jitter_us, ..LinkQuality::GOOD };
+        if rng.bool() {
+            self.network.links.fill(quality);
+        } else {
+            let (from, to, for_us) = (Target::All, Target::All, self.faulty_us - SERVES_US);
+            self.add(SERVES_US, Fault::DegradedLink { from, to, quality, for_us });
+        }
+    }
+
+    /// Draws how long a sync or a round trip takes, and fits the run to that. In half of the runs
+    /// a node is killed in the middle.
+    fn make_slow(&mut self, rng: &mut Rng) -> u64 {
+        let delay_us = (rng.u64(50_000..100_000) << rng.u32(0..5)).min(1_000_000);
+        let gap_us = GAP_US + GAP_DELAYS * delay_us;
+        self.expect_writes(gap_us);
+        self.faulty_us = 3 * gap_us;
+        self.workload.calls_per_s = (2_000_000 / delay_us).clamp(3, 20);
+        self.max_log_bytes = MaxLogBytes::Default;
+        self.workload.bounds.log_entries_default = rng.u64(30..100);
+        if rng.bool() {
+            let target = if rng.bool() { Target::Leader } else { Target::BehindLeader(1) };
+            let down_us = rng.u64(0..2 * gap_us);
+            self.add(self.faulty_us * 3 / 5, Fault::Kill { target, moment: Moment::Now, down_us });
+        }
+        delay_us
+    }
+
+    /// See `Profile::Bursts`. Megabytes take long to simulate, so most seeds scale values, reads
+    /// and bandwidth down together.
+    pub(super) fn make_bursts(&mut self, rng: &mut Rng) {
+        self.expect_writes(GAP_US);
+        let value_len = if rng.u32(0..256) == 0 { VALUE_LEN_MAX / 2 } else { 4 << 10 };
+        self.workload = Workload {
+            clerk_count: rng.usize(4..=8),
+            follower_count: 0,
+            reaches_only_followers: true,
+            calls_per_s: rng.u64(50..100),
+            bursts: 1.0,
+            weights: Weights { get: 1, put: 15, ..Weights::default() },
+            padding_len: value_len,
+            ..self.workload.clone()
+        };
+        self.max_log_bytes = MaxLogBytes::Default;
+        self.network.part_len = value_len as u64 / 16;
+        let bytes_per_ms = Some(value_len as u64 / rng.u64(1..8));
+        self.network.links.fill(LinkQuality { bytes_per_ms, ..LinkQuality::GOOD });
+        // A burst stalls machines, and all at once if they share a disk or a processor.
+        for at_us in [rng.u64(SERVES_US..3_000_000), rng.u64(6_000_000..7_000_000)] {
+            let target = if rng.bool() { Target::All } else { Target::Leader };
+            let for_us = rng.u64(200_000..500_000);
+            let slow_sync = Fault::SlowSyncs { target, sync_us: for_us, count: 1 };
+            self.add(at_us, if rng.bool() { slow_sync } else { Fault::Pause { target, for_us } });
+        }
+    }
+
+    fn expect_writes(&mut self, gap_us_max: u64) {
+        (self.ticks, self.segments_for, self.max_log_entries) = (Ticks::default(), 1 << 20, None);
+        self.disks.fill(DiskPlan::good(false));
+        self.workload = Workload {
+            cache_count: 0,
+            weights: Weights { put: 30, ..self.workload.weights },
+            timeouts: Timeouts::default(),
+            gap_us_max: Some(gap_us_max),
+            ..self.workload.clone().calm()
+        };
+    }
+
+    fn add(&mut self, at_us: u64, fault: Fault) {
+        self.faults.push(Planned { at_us, fault });
+        self.faults.sort_by_key(|planned| planned.at_us);
+    }
+}
