@@ -447,5 +447,9 @@ impl Driver {
 
 /// How long other members may take to answer, judging by this one.
 fn reported_delay(status: &NodeStatus) -> Duration {
-    Duration::from_micros(status.fsync_us_p99.saturating_mul(6).min(ATTEMPT_US_MAX))
+    let Some(setup) = &status.setup else { return Duration::ZERO };
+    let timeouts_us = setup.measured.round_trips.iter().map(|peer| peer.timeout_us);
+    // A configured timeout says nothing about the speed of a member.
+    let raised_us = timeouts_us.filter(|us| setup.election_us < *us).max().unwrap_or(0);
+    Duration::from_micros(raised_us.saturating_add(raised_us / 2).min(ATTEMPT_US_MAX))
 }

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::builder::styling::AnsiColor;
+use clerk::overview::Row;
 use clerk::{Item, KeyRecord, Overview, Reading, Verdict, WriteOutcome, Written};
 use escape::escape;
 use raft::Index;
@@ -396,9 +397,25 @@ pub(crate) fn overview(
             let mut rows = vec![COLUMNS.map(String::from)];
             rows.extend(cells(overview));
             table(out, terminal.width, &rows)?;
-            overview.history().map_or(Ok(()), |kept| writeln!(out, "\n{}", history(kept)))
+            let notes =
+                election_timeouts(overview).into_iter().chain(overview.history().map(history));
+            let notes = notes.collect::<Vec<_>>().join("\n");
+            if notes.is_empty() { Ok(()) } else { writeln!(out, "\n{notes}") }
         }
     }
+}
+
+/// A line with the present election timeout of each member, if any has told it.
+pub(crate) fn election_timeouts(overview: &Overview) -> Option<String> {
+    let timeout = |row: &Row| {
+        Some(format!("{} {} ms", escape(row.name().as_bytes()), election_timeout_ms(row)?))
+    };
+    let timeouts: Vec<String> = overview.rows.iter().filter_map(timeout).collect();
+    (!timeouts.is_empty()).then(|| format!("election timeout: {}", timeouts.join(", ")))
+}
+
+fn election_timeout_ms(row: &Row) -> Option<u64> {
+    Some(row.status()?.setup.as_ref()?.measured.election_us / 1000)
 }
 
 /// Prints as many columns as fit.

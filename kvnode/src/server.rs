@@ -418,10 +418,14 @@ impl Server {
                         return Err(CloseReason::RefusedByPeer(Refused::decode(frame.body)?));
                     }
                     match wire::decode_peer(frame)? {
-                        PeerFrame::Pong => links.ponged(peer, purpose, now),
+                        PeerFrame::Pong { timings } => {
+                            if let Some(took) = links.ponged(peer, purpose, now) {
+                                node.ponged(peer, took, timings, clock.micros(now));
+                            }
+                        }
                         PeerFrame::Progress => {
                             links.progress(peer, now);
-                            node.peer_progress(peer, purpose);
+                            node.part_delivered(peer, purpose);
                         }
                         _ => {
                             return Err(CloseReason::Violation(
@@ -443,8 +447,8 @@ impl Server {
                         return Err(CloseReason::RefusedByPeer(Refused::decode(frame.body)?));
                     }
                     match wire::decode_peer(frame)? {
-                        PeerFrame::Ping => wire::encode_pong(output.buffer()),
-                        PeerFrame::Pong | PeerFrame::Progress => {
+                        PeerFrame::Ping => wire::encode_pong(node.timings(), output.buffer()),
+                        PeerFrame::Pong { .. } | PeerFrame::Progress => {
                             return Err(CloseReason::Violation(
                                 "a reply without a request".to_owned(),
                             ));
@@ -456,7 +460,7 @@ impl Server {
                     Ok(ControlFlow::Continue(()))
                 });
                 if bytes > 0 && connection.report_progress(links.heartbeat(), now) {
-                    node.peer_progress(from, purpose);
+                    node.part_arrived(from, purpose);
                 }
                 network.peer_bytes += bytes;
                 network.mark_unsent(key);
@@ -487,10 +491,13 @@ impl Server {
         if self.next_check <= now {
             self.next_check = now + Duration::from_secs(1);
             self.closed_log.summarise(now);
-            self.end_late_requests(now);
+            // A slow cluster needs longer to greet, to read and to answer.
+            let extra = Duration::from_micros(self.node.extra_timeout_us());
+            let lenient_now = now.checked_sub(extra).unwrap_or(now);
+            self.end_late_requests(lenient_now);
             self.reload_changed(now);
             self.recheck_unknown_peers();
-            self.close_timed_out(now);
+            self.close_timed_out(lenient_now);
             self.update_members(now);
         }
     }
@@ -542,7 +549,7 @@ impl Server {
 
     fn serve_links(&mut self, now: Instant) {
         let mut due = std::mem::take(&mut self.due);
-        self.links.poll(now, &mut due);
+        self.links.poll(|peer| self.node.peer_timeout(peer), now, &mut due);
         for due in due.drain(..) {
             match due {
                 ConnectionAction::Dial { peer, purpose } => self.dial(peer, purpose, now),

@@ -158,4 +158,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has got {{ $value }} new leaders in an hour"
-          description: Each change delays writes. Slow disks and networks cause them; --election-ticks can be raised on all members.
+          description: Each change delays writes. Machines that stall and links that break cause them; see kvcli doctor.

@@ -93,8 +93,7 @@ impl Raft {
         self.disk_full = disk_full;
     }
 
-    /// Gives up leadership without a new term. Call it on a leader that has read no messages for
-    /// longer than the minimum election timeout, or that cannot save.
+    /// Gives up leadership without a new term. Call it on a leader that cannot save.
     pub fn step_down(&mut self) {
         if self.is_leader() {
             self.become_follower(self.hard_state.term, None);
@@ -106,7 +105,7 @@ impl Raft {
     pub(crate) fn has_live_leader(&self) -> bool {
         match &self.role {
             Role::Follower(follower) => {
-                follower.leader.is_some() && follower.timer.ticks < self.config.election_ticks
+                follower.leader.is_some() && follower.timer.ticks < self.election_ticks()
             }
             Role::Leader(_) => true, // it steps down by itself if no majority answers
             Role::PreCandidate(_) | Role::Candidate(_) => false,
@@ -116,7 +115,7 @@ impl Raft {
     pub(crate) fn handle_pre_vote(&mut self, from: NodeId, term: Term, last: EntryId) {
         let vote_granted = self.hard_state.term < term && self.is_up_to_date(last);
         if vote_granted {
-            self.yield_to_candidate();
+            self.yield_to_candidate(from, term, last);
         }
         let reply_term = if vote_granted { term } else { self.hard_state.term };
         self.saves.queue(from, Message::PreVoteReply { term: reply_term, vote_granted });
@@ -182,7 +181,8 @@ impl Raft {
     pub(crate) fn tick_timer(&mut self, ticks: u32) {
         let Some(timer) = self.role.timer_mut() else { return };
         timer.ticks = timer.ticks.saturating_add(ticks);
-        if timer.timeout_ticks > timer.ticks {
+        let timer = timer.clone();
+        if self.stretched(&timer) > u64::from(timer.ticks) {
             return;
         }
         if self.may_stand() {
@@ -191,6 +191,24 @@ impl Raft {
             // A learner waits for the next leader.
             let timer = self.normal_timer();
             self.become_role(Role::Follower(Follower::new(None, timer)));
+        }
+    }
+
+    /// The ticks after which a timer runs out, given the measured timeout.
+    fn stretched(&self, timer: &Timer) -> u64 {
+        let ticks = u64::from(timer.timeout_ticks);
+        match (&self.role, timer.quick_attempts_left) {
+            // Asking again does no harm, and late answers count for the next attempt.
+            (Role::PreCandidate(_), _) => ticks,
+            // Nobody has asked for anything yet.
+            (_, Some(QUICK_ATTEMPTS_MAX)) => ticks,
+            (_, Some(_)) => {
+                let shortest = *QUICK_RETRY_TICKS.start();
+                ticks * u64::from(self.timeouts.majority_ticks.max(shortest)) / u64::from(shortest)
+            }
+            (_, None) => {
+                ticks * u64::from(self.election_ticks()) / u64::from(self.config.election_ticks)
+            }
         }
     }
 
@@ -334,15 +352,26 @@ impl Raft {
         }
     }
 
-    /// Resets the timer after granting a pre-vote, to let that node go first: two candidates at
-    /// once would split the votes.
-    fn yield_to_candidate(&mut self) {
-        let timeout_ticks = self.rng.u32(QUICK_RETRY_TICKS);
-        if let Some(timer) =
-            self.role.timer_mut().filter(|timer| timer.quick_attempts_left.is_some())
+    /// Lets a node that got a pre-vote go first: two candidates at once would split the votes.
+    fn yield_to_candidate(&mut self, from: NodeId, term: Term, last: EntryId) {
+        // Between far nodes the requests of two pre-candidates usually cross. Then the one with the
+        // shorter log or the higher id withdraws, but only once: the other may be unable to win.
+        let goes_first = self.log.last().rank() < last.rank() || from < self.config.id;
+        if let Role::PreCandidate(tally) = &self.role
+            && goes_first
+            && self.yielded_term < term
         {
-            timer.ticks = 0;
-            timer.timeout_ticks = timeout_ticks;
+            self.yielded_term = term;
+            let timer = Timer { ticks: 0, ..tally.timer.clone() };
+            self.become_role(Role::Follower(Follower::new(None, timer)));
+        }
+        let timeout_ticks = self.rng.u32(QUICK_RETRY_TICKS);
+        if let Some(timer) = self.role.timer_mut()
+            && let Some(left) = timer.quick_attempts_left
+        {
+            // The other node has made the first attempt.
+            let quick_attempts_left = Some(left.min(QUICK_ATTEMPTS_MAX - 1));
+            *timer = Timer { ticks: 0, timeout_ticks, quick_attempts_left };
         }
     }
 

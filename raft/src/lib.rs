@@ -75,6 +75,7 @@ mod membership_change; // members are added and removed
 mod reads; // linearizable reads without a log entry
 mod replication; // appends, acknowledgements, commit
 mod snapshot; // snapshots and compaction
+mod timeouts; // how long to wait for peers
 mod transfer; // a leader hands over
 
 mod invariants; // checked after every step in tests

@@ -134,15 +134,10 @@ impl Raft {
     /// Whether a follower keeps up with this leader: it has received within one election timeout
     /// all entries that existed when that began.
     pub fn has_caught_up(&self, peer: NodeId) -> bool {
-        let is_done = |leader: &Leader| {
-            leader.progress.get(&peer).is_some_and(|progress| progress.catch_up.is_done)
-        };
-        let is_heard = |leader: &Leader| {
-            leader.progress.get(&peer).is_some_and(|progress| {
-                leader.now - progress.last_heard < u64::from(self.config.election_ticks)
-            })
-        };
-        matches!(&self.role, Role::Leader(leader) if is_done(leader) && is_heard(leader))
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.progress.get(&peer).is_some_and(|progress| {
+            progress.catch_up.is_done && progress.is_heard(self.timeouts.of_peer(peer))
+        })
     }
 
     /// Whether a follower lags only by the appends that are in flight, and has the newest
@@ -155,7 +150,7 @@ impl Raft {
                 && self.membership_index <= progress.match_index()
                 && self.commit_index < progress.next_index()
                 && leader.now - progress.last_progress.min(progress.last_heard)
-                    < u64::from(self.config.election_ticks)
+                    < u64::from(self.timeouts.of_peer(peer))
         })
     }
 

@@ -23,6 +23,8 @@ pub struct Progress {
     state: ReplicationState,
     /// The leader's clock when the follower last sent anything.
     pub(crate) last_heard: u64,
+    /// The ticks since then in which the leader has listened.
+    pub(crate) silent_ticks: u32,
     /// The leader's clock when the follower last had everything, or received something new.
     pub(crate) last_progress: u64,
     /// The highest commit index sent to it.
@@ -111,6 +113,7 @@ impl Progress {
             next_index,
             state: ReplicationState::Probe(Probe::Due),
             last_heard: now,
+            silent_ticks: 0,
             last_progress: now,
             commit_sent: Index(0),
             round_acked: 0,
@@ -149,6 +152,18 @@ impl Progress {
             ReplicationState::Replicate(window) => window.sent.len(),
             ReplicationState::Snapshot(_) => 0,
         }
+    }
+
+    pub(crate) fn heard(&mut self, now: u64) {
+        (self.last_heard, self.silent_ticks) = (now, 0);
+    }
+
+    pub(crate) fn is_heard(&self, timeout_ticks: u32) -> bool {
+        self.silent_ticks < timeout_ticks
+    }
+
+    pub(crate) fn could_lead(&self, timeout_ticks: u32) -> bool {
+        self.is_heard(timeout_ticks) && !self.disk_full
     }
 
     /// What to send now, if the leader's log ends at `last`.
@@ -300,6 +315,7 @@ impl Progress {
             next_index,
             state,
             last_heard: _,
+            silent_ticks: _,
             last_progress: _,
             commit_sent,
             round_acked,

@@ -12,6 +12,7 @@ use crate::pending_reads::ReadResults;
 use crate::progress::Progress;
 use crate::ready::{Ready, Released, Save, SaveId, Saves};
 use crate::role::{ElectionReason, Follower, Role, RoleName, Timer};
+use crate::timeouts::Timeouts;
 use crate::types::{EntryId, HardState, Incarnation, Index, NodeId, Term};
 
 /// Settings of a node.
@@ -24,6 +25,7 @@ pub struct Config {
     /// For random timeouts.
     pub seed: u64,
     /// Shortest election timeout. Each timeout is random, from this to just below twice as much.
+    /// [`Raft::set_timeouts`] can raise it.
     pub election_ticks: u32,
     /// Interval of heartbeats.
     pub heartbeat_ticks: u32,
@@ -65,6 +67,9 @@ pub struct Recovered {
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(crate) config: Config,
+    pub(crate) timeouts: Timeouts,
+    /// The term for which this node last withdrew its pre-vote in favour of another node's.
+    pub(crate) yielded_term: Term,
     pub(crate) rng: fastrand::Rng,
     pub(crate) hard_state: HardState,
     pub(crate) log: LogPositions,
@@ -144,6 +149,8 @@ impl Raft {
         let timer = Timer { ticks: 0, timeout_ticks: 0, quick_attempts_left: None };
         let mut raft = Raft {
             rng: fastrand::Rng::with_seed(config.seed),
+            timeouts: Timeouts::new(config.election_ticks),
+            yielded_term: Term(0),
             config,
             hard_state,
             commit_index: commit_index.min(log.last_index()).max(applied_index),
@@ -171,17 +178,16 @@ impl Raft {
         raft
     }
 
-    /// Time passes: one tick, or more after a gap. A leader counts the whole gap, so that it does
-    /// not keep leading because of old replies. Other nodes count at most one heartbeat interval:
-    /// they were paused, the leader was not.
+    /// Time passes: one tick, or more after a gap. Only a small part of a gap counts as silence of
+    /// other nodes, because it was this node that did not listen.
     pub fn tick(&mut self, ticks: u32) {
         if self.is_leader() {
             self.tick_leader(ticks);
             return;
         }
         let ticks = ticks.min(self.config.heartbeat_ticks);
-        if let Role::Follower(follower) = &mut self.role {
-            let overdue = follower.reads.tick(ticks, self.config.election_ticks);
+        if let Role::Follower(Follower { leader: Some(leader), reads, .. }) = &mut self.role {
+            let overdue = reads.tick(ticks, self.timeouts.of_peer(*leader));
             self.read_results.failed.extend(overdue);
         }
         self.tick_timer(ticks);
@@ -191,6 +197,13 @@ impl Raft {
     pub fn step(&mut self, from: NodeId, message: Message) {
         if from == self.config.id || !message.is_within_limits() {
             return;
+        }
+        if let Message::PreVote { term, .. } = message
+            && self.hard_state.term < term
+            && self.leader() == Some(from)
+        {
+            // It has stepped down, so nothing that it sends may hold back an election any more.
+            self.become_follower(self.hard_state.term, None);
         }
         if self.ignores(&message) {
             return self.coverage.mark("a vote is refused while a leader is alive");

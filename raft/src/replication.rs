@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::entry::{ENTRY_HEADER_LEN, EntryKind, EntryMeta};
-use crate::limits::STALLED_ELECTION_TIMEOUTS;
+use crate::limits::{GAPS_PER_TIMEOUT, STALLED_ELECTION_TIMEOUTS};
 use crate::log::LogPositions;
 use crate::message::{Append, AppendOutcome, Message, ReadTag};
 use crate::progress::{NextMessage, Progress, WindowMax};
@@ -76,18 +76,26 @@ impl Raft {
         }
     }
 
-    /// Part of a long append or snapshot has arrived, from `peer` or there. So its process is
-    /// alive, although heartbeats and replies may wait behind the rest. This only affects timers.
-    pub fn append_progress(&mut self, peer: NodeId) {
+    /// Part of a long message from `peer` has arrived. So its process is alive, although heartbeats
+    /// and replies may wait behind the rest. This only affects timers.
+    pub fn part_arrived(&mut self, peer: NodeId) {
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => follower.timer.ticks = 0,
-            Role::Leader(leader) => {
-                if let Some(progress) = leader.progress.get_mut(&peer) {
-                    progress.last_heard = leader.now;
-                    progress.last_progress = leader.now;
-                }
+            Role::Leader(Leader { progress, now, .. }) => {
+                progress.get_mut(&peer).into_iter().for_each(|progress| progress.heard(*now));
             }
             _ => {}
+        }
+    }
+
+    /// `peer` has received part of a long message from this node. Only a leader's timers count
+    /// that. A follower learns nothing from it: the peer would also read if it had stepped down.
+    pub fn part_delivered(&mut self, peer: NodeId) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(progress) = leader.progress.get_mut(&peer)
+        {
+            progress.heard(leader.now);
+            progress.last_progress = leader.now;
         }
     }
 
@@ -113,64 +121,66 @@ impl Raft {
     /// Whether a majority of disks has room, as far as this leader knows. Otherwise nothing can be
     /// committed.
     pub fn majority_has_room(&self) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let election_ticks = u64::from(self.config.election_ticks);
-        let has_room =
-            |peer: &Progress| !peer.disk_full && leader.now - peer.last_heard < election_ticks;
-        self.membership.is_quorum(|voter| match voter == self.config.id {
-            true => !self.disk_full,
-            false => leader.progress.get(&voter).is_some_and(has_room),
-        })
+        self.is_majority(!self.disk_full, Progress::could_lead)
     }
 
     /// Whether a majority has had all entries of this leader, or has got further with them, within
     /// the last election timeout.
     pub fn majority_keeps_up(&self) -> bool {
+        self.majority_has_advanced_within(1)
+    }
+
+    fn majority_has_advanced_within(&self, timeouts: u64) -> bool {
+        let now = self.led_ticks();
+        self.is_majority(true, |peer, ticks| now - peer.last_progress < timeouts * u64::from(ticks))
+    }
+
+    /// Whether this leader has heard a majority within so many ticks, including its own gaps.
+    pub fn has_heard_majority_within(&self, ticks: u32) -> bool {
+        let now = self.led_ticks();
+        self.is_majority(true, |peer, _| now - peer.last_heard < u64::from(ticks))
+    }
+
+    /// Whether this node leads, and the voters for which something holds are a majority. `holds`
+    /// also gets the timeout of the peer, in ticks.
+    fn is_majority(&self, holds_here: bool, holds: impl Fn(&Progress, u32) -> bool) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let keeps_up = |peer: &Progress| {
-            leader.now - peer.last_progress < u64::from(self.config.election_ticks)
-        };
-        self.membership.is_quorum(|voter| {
-            voter == self.config.id || leader.progress.get(&voter).is_some_and(keeps_up)
+        self.membership.is_quorum(|voter| match leader.progress.get(&voter) {
+            Some(peer) => holds(peer, self.timeouts.of_peer(voter)),
+            None => voter == self.config.id && holds_here,
         })
     }
 
-    /// Time passes for a leader, including gaps: after a pause it must not believe that it still
-    /// leads.
+    /// Time passes for a leader. After a gap it asks its followers before it gives up: they could
+    /// not answer heartbeats that it did not send, and often they were stalled, too.
     pub(crate) fn tick_leader(&mut self, ticks: u32) {
+        let listened_ticks = ticks.min(self.election_ticks().div_ceil(GAPS_PER_TIMEOUT));
         let Role::Leader(leader) = &mut self.role else { return };
         leader.now += u64::from(ticks);
         leader.reads.quickest.clear();
-        let (me, now, election_ticks) =
-            (self.config.id, leader.now, u64::from(self.config.election_ticks));
         let last = self.log.last_index();
-        for peer in leader.progress.values_mut() {
+        for (id, peer) in &mut leader.progress {
+            peer.silent_ticks = peer.silent_ticks.saturating_add(listened_ticks);
             if peer.match_index() == last {
-                peer.last_progress = now;
+                peer.last_progress = leader.now;
             }
-            peer.check_catch_up(last, now, election_ticks);
+            peer.check_catch_up(last, leader.now, self.timeouts.of_peer(*id).into());
         }
-        let is_heard = |peer: &Progress| now - peer.last_heard < election_ticks;
-        let is_served =
-            |peer: &Progress| now - peer.last_progress < STALLED_ELECTION_TIMEOUTS * election_ticks;
-        let could_lead = |peer: &Progress| is_heard(peer) && !peer.disk_full;
-        let of_peer = |voter, holds: &dyn Fn(&Progress) -> bool| {
-            leader.progress.get(&voter).is_some_and(holds)
-        };
-        if !self.membership.is_quorum(|voter| voter == me || of_peer(voter, &is_heard)) {
+        if !self.is_majority(true, Progress::is_heard) {
             self.coverage.mark("a leader that no majority answers steps down");
             self.become_follower(self.hard_state.term, None);
             return;
         }
         // Heartbeats may arrive where entries do not. Then nothing can be committed while this node
         // leads, but another leader might succeed.
-        if !self.membership.is_quorum(|voter| voter == me || of_peer(voter, &is_served))
-            && self.membership.is_quorum(|voter| of_peer(voter, &could_lead))
+        if !self.majority_has_advanced_within(STALLED_ELECTION_TIMEOUTS)
+            && self.is_majority(false, Progress::could_lead)
         {
             self.become_follower(self.hard_state.term, None);
             self.stand_after_others();
             return;
         }
+        let Role::Leader(leader) = &mut self.role else { return };
         if u64::from(self.config.heartbeat_ticks) <= leader.now - leader.heartbeat_at {
             leader.heartbeat_at = leader.now;
             leader.heartbeat_due = true;
@@ -335,7 +345,7 @@ impl Raft {
     pub(crate) fn handle_append_reply(&mut self, from: NodeId, outcome: AppendOutcome) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
-        progress.last_heard = leader.now;
+        progress.heard(leader.now);
         match outcome {
             AppendOutcome::Accepted { match_index } if match_index <= self.log.last_index() => {
                 if progress.match_index() < match_index {
@@ -394,7 +404,7 @@ impl Raft {
     ) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
-        progress.last_heard = leader.now;
+        progress.heard(leader.now);
         progress.disk_full = disk_full;
         progress.answered_heartbeat();
         if let Some(tag) = read_tag {

@@ -54,6 +54,7 @@ pub(crate) enum Role {
 pub(crate) struct Timer {
     /// Since a leader was heard, a vote was given, or an attempt began.
     pub(crate) ticks: u32,
+    /// For fast machines: `Raft::stretched` adapts it to the measured timeout.
     pub(crate) timeout_ticks: u32,
     /// The leader's process has ended: the number of quick attempts left.
     pub(crate) quick_attempts_left: Option<u32>,

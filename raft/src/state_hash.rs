@@ -15,6 +15,8 @@ impl Raft {
         // List all fields, so that each new one is considered here.
         let Raft {
             config: _,
+            timeouts: _,
+            yielded_term: _, // it only ends an attempt early, as a timeout may
             rng: _,
             hard_state,
             log,

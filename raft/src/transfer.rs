@@ -46,7 +46,7 @@ impl Raft {
             }
         };
         if let Role::Leader(leader) = &mut self.role {
-            let until = leader.now + u64::from(self.config.election_ticks);
+            let until = leader.now + u64::from(self.timeouts.of_peer(to));
             leader.transfer = (to != me).then_some(Transfer { to, until, is_sent: false });
         }
         Ok(to)

@@ -17,7 +17,7 @@
 //! |    6 | `Reply`         | to a client                                                       |
 //! |    7 | `Raft`          | one message of the algorithm                                      |
 //! |    8 | `Ping`          | asks a node whether the connection is alive; no body              |
-//! |    9 | `Pong`          | answers `Ping`; no body                                           |
+//! |    9 | `Pong`          | answers `Ping`, with `Timings`                                    |
 //! |   10 | `SnapshotFetch` | asks the leader for bytes of a snapshot                           |
 //! |   11 | `SnapshotChunk` | some of those bytes                                               |
 //! |   12 | `StateDigest`   | the digest of a node's state at an index                          |

@@ -11,13 +11,16 @@ use crate::command::user::AccessToken;
 use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame};
 
-/// Version of the protocol. A node speaks only this one.
+/// Version of the protocol of clients. A node speaks only this one.
 pub const PROTOCOL_VERSION: u16 = 3;
+
+/// Version of the protocol between nodes, which can change without affecting clients.
+pub const PEER_PROTOCOL_VERSION: u16 = 4;
 
 const MAGIC: &[u8; 6] = b"kvraft";
 
 encoded! {
-    /// The first frame of the side that dialled, after the magic and `PROTOCOL_VERSION`.
+    /// The first frame of the side that dialled, after the magic and the version of its protocol.
     #[derive(Clone, PartialEq, Eq, Debug)]
     #[expect(clippy::large_enum_variant, reason = "there is one per connection")]
     pub enum Hello {
@@ -54,6 +57,15 @@ encoded! {
         Entries = 2,
         /// Snapshots.
         Snapshot = 3,
+    }
+}
+
+impl Hello {
+    fn protocol_version(&self) -> u16 {
+        match self {
+            Hello::Client { .. } | Hello::Join { .. } => PROTOCOL_VERSION,
+            Hello::Peer { .. } => PEER_PROTOCOL_VERSION,
+        }
     }
 }
 
@@ -235,7 +247,10 @@ impl Refused {
         };
         Refused {
             reason,
-            message: format!("{error}; this node speaks protocol version {PROTOCOL_VERSION}"),
+            message: format!(
+                "{error}; this node speaks protocol version {PROTOCOL_VERSION} with clients, and \
+                 {PEER_PROTOCOL_VERSION} with nodes: install the same version everywhere"
+            ),
         }
     }
 }
@@ -244,7 +259,7 @@ impl Refused {
 pub fn encode_hello(hello: &Hello, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Hello, |out| {
         out.extend_from_slice(MAGIC);
-        u16::write(&PROTOCOL_VERSION, out);
+        u16::write(&hello.protocol_version(), out);
         Hello::write(hello, out);
         write_later_fields(out);
     });
@@ -263,11 +278,14 @@ pub fn decode_hello(frame: Frame<'_>) -> Result<Hello, DecodeError> {
     if reader.take("magic", MAGIC.len())? != MAGIC {
         return Err(DecodeError::NotKvraft);
     }
-    match u16::read(&mut reader, "protocol_version")? {
-        PROTOCOL_VERSION => {}
-        found => return Err(DecodeError::ProtocolVersion { found }),
+    let found = u16::read(&mut reader, "protocol_version")?;
+    if [PROTOCOL_VERSION, PEER_PROTOCOL_VERSION].contains(&found) {
+        let hello = Hello::read(&mut reader, "who")?;
+        if hello.protocol_version() == found {
+            return Ok(hello);
+        }
     }
-    Hello::read(&mut reader, "who")
+    Err(DecodeError::ProtocolVersion { found })
 }
 
 /// Appends the frame.
@@ -401,7 +419,7 @@ mod tests {
         for (purpose, code) in
             [(Purpose::Control, "01"), (Purpose::Entries, "02"), (Purpose::Snapshot, "03")]
         {
-            let bytes = format!("6b7672616674 0300 02 {id} {code} {PEER_FIELDS}");
+            let bytes = format!("6b7672616674 0400 02 {id} {code} {PEER_FIELDS}");
             pinned_hello(&Hello::Peer { cluster_id, purpose, peer: peer() }, &bytes);
         }
     }
@@ -507,14 +525,15 @@ mod tests {
     #[test]
     fn another_protocol_and_another_version_are_distinguished() {
         assert_eq!(read_hello(b"GET / HTTP/1.1"), Err(DecodeError::NotKvraft));
-        let newer = hex("6b7672616674 0400 ff");
+        let newer = hex("6b7672616674 0500 ff");
         let error = read_hello(&newer).unwrap_err();
-        assert_eq!(error, DecodeError::ProtocolVersion { found: 4 });
+        assert_eq!(error, DecodeError::ProtocolVersion { found: 5 });
         let refused = Refused::unreadable(&error);
         assert_eq!(refused.reason, RefusedReason::WrongVersion);
         assert_eq!(
             refused.message,
-            "the greeting is of protocol version 4; this node speaks protocol version 3"
+            "the greeting is of protocol version 5; this node speaks protocol version 3 with \
+             clients, and 4 with nodes: install the same version everywhere"
         );
         assert_eq!(Refused::unreadable(&DecodeError::NotKvraft).reason, RefusedReason::NotHello);
     }
@@ -549,5 +568,12 @@ mod tests {
         assert_eq!(decode_peer_welcome(frame), Ok(Err(refused)));
         let error = DecodeError::WrongKind { expected: Kind::Hello, found: Kind::Refused };
         assert_eq!(decode_hello(frame), Err(error));
+    }
+
+    #[test]
+    fn a_peer_of_an_earlier_protocol_is_refused_by_its_version() {
+        let body = hex(&format!("6b7672616674 0300 02 {} 01 {PEER_FIELDS}", "00".repeat(16)));
+        let decoded = decode_hello(Frame { kind: Kind::Hello, body: &body });
+        assert_eq!(decoded, Err(DecodeError::ProtocolVersion { found: 3 }));
     }
 }

@@ -101,3 +101,7 @@ pub const CHANGED_VALUES_LEN_MAX: usize = 16 << 20;
 pub const USERS_LEN_MAX: usize = 1 << 20;
 /// Members of a cluster, including learners.
 pub const MEMBERS_MAX: usize = 32;
+
+/// A node's election timeout is this many times what a round trip and a sync take. A vote needs up
+/// to three syncs, and may wait for a fourth.
+pub const TIMEOUT_FACTOR: u64 = 5;

@@ -29,7 +29,10 @@ encoded! {
         /// Asks whether the connection is alive. Sent by the side that dialled.
         Ping = 8,
         /// Answers `Ping`.
-        Pong = 9,
+        Pong {
+            /// How fast the sender is.
+            timings: Timings,
+        } = 9,
         /// Requests a part of a snapshot, from `offset` on. A follower sends it to its leader on
         /// the *control* connection: at the start, after each part, and to resume an interrupted
         /// transfer.
@@ -93,6 +96,17 @@ encoded! {
             /// For the client.
             reply: Reply,
         } = 17,
+    }
+
+    /// What a node has measured of itself, in milliseconds. Its peers derive their timeouts from it.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+    pub struct Timings {
+        /// A long sync of the last seconds; 0 if there was no sync.
+        pub recent_sync_ms: u16,
+        /// What its next sync is expected to take, however long ago the last one was.
+        pub next_sync_ms: u16,
+        /// What a commit would take if it were the leader.
+        pub commit_ms: u16,
     }
 
     extern enum Message {
@@ -165,7 +179,7 @@ impl PeerFrame<'_> {
                 last.term
             }
             PeerFrame::Ping
-            | PeerFrame::Pong
+            | PeerFrame::Pong { .. }
             | PeerFrame::Progress
             | PeerFrame::StateDigest { .. }
             | PeerFrame::Moved { .. } => Term(0),
@@ -194,8 +208,8 @@ pub fn encode_ping(out: &mut Vec<u8>) {
 }
 
 /// Appends the frame.
-pub fn encode_pong(out: &mut Vec<u8>) {
-    encode_peer(&PeerFrame::Pong, out);
+pub fn encode_pong(timings: Timings, out: &mut Vec<u8>) {
+    encode_peer(&PeerFrame::Pong { timings }, out);
 }
 
 /// Appends the frame.
@@ -662,19 +676,23 @@ mod tests {
     }
 
     #[test]
-    fn ping_pong_and_progress_have_an_empty_body() {
+    fn ping_and_progress_are_empty_and_a_pong_has_timings() {
         let (mut ping, mut pong, mut progress) = (Vec::new(), Vec::new(), Vec::new());
         encode_ping(&mut ping);
-        encode_pong(&mut pong);
+        let timings = Timings { recent_sync_ms: 1, next_sync_ms: 2, commit_ms: 3 };
+        encode_pong(timings, &mut pong);
         encode_progress(&mut progress);
         assert_eq!(progress, hex("00000000 821f55ed 0d"));
         assert_eq!(decode_peer(Frame { kind: Kind::Progress, body: &[] }), Ok(PeerFrame::Progress));
         assert_eq!(ping, hex("00000000 9e0ba4d8 08"));
-        assert_eq!(pong, hex("00000000 9d88cf2a 09"));
+        assert_eq!(pong[8..], hex("09 0100 0200 0300"));
         assert_eq!(decode_peer(Frame { kind: Kind::Ping, body: &[] }), Ok(PeerFrame::Ping));
-        assert_eq!(decode_peer(Frame { kind: Kind::Pong, body: &[] }), Ok(PeerFrame::Pong));
+        assert_eq!(
+            decode_peer(Frame { kind: Kind::Pong, body: &pong[9..] }),
+            Ok(PeerFrame::Pong { timings })
+        );
         let error = DecodeError::TrailingBytes { offset: 0, count: 1 };
-        assert_eq!(decode_peer(Frame { kind: Kind::Pong, body: &[0] }), Err(error));
+        assert_eq!(decode_peer(Frame { kind: Kind::Ping, body: &[0] }), Err(error));
         let error = DecodeError::WrongKind { expected: Kind::Raft, found: Kind::Request };
         assert_eq!(decode_peer(Frame { kind: Kind::Request, body: &[] }), Err(error));
     }

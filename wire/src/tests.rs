@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 
 use raft::{ClusterId, Index, NodeId};
 
+use crate::client::status::{Measured, RoundTrip};
 use crate::codec::Field;
 use crate::hex::hex;
+use crate::peer::Timings;
 use crate::*;
 
 const DOCUMENT: &str = include_str!("../../docs/reference/protocol.md");
@@ -145,6 +147,7 @@ fn the_tables_match_the_types() {
         HistoryStatus,
         AwaitedSnapshot
     );
+    compare!(Timings, Measured, RoundTrip);
     compare!(Txn<'_>, Compare<'_>, Relation, Operand<'_>, Step<'_>, LeaseKeys);
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);
     compare!(

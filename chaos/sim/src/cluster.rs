@@ -41,7 +41,7 @@ use crate::faults::inject;
 use crate::machine::disk::Process;
 use crate::machine::process;
 use crate::network::{Traffic, peers};
-use crate::plan::network::NetworkPlan;
+use crate::plan::network::{LinkQuality, NetworkPlan};
 use crate::plan::{DiskPlan, Plan};
 use crate::report::Report;
 use crate::report::failure::{self, Broken};
@@ -214,6 +214,16 @@ impl Cluster {
     /// Sets delays and losses from now on.
     pub fn set_conditions(&mut self, conditions: Conditions) {
         self.world.conditions = Some(conditions);
+    }
+
+    /// Round trips from this node to all others take so long from now on. Its messages, unlike its
+    /// pings, have the delays of the conditions on top of that.
+    pub fn set_round_trip_ms(&mut self, node: usize, ms: u64) {
+        let quality = Some((0, LinkQuality { base_us: 500 * ms, ..LinkQuality::GOOD }));
+        for peer in 0..self.size() {
+            self.world.network.set_temporary_quality(node, peer, quality);
+            self.world.network.set_temporary_quality(peer, node, quality);
+        }
     }
 
     /// Cuts a node off from all others and from all clients; its process runs on.

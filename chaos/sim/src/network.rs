@@ -15,13 +15,14 @@ pub(crate) mod peers; // messages between nodes
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use addresses::Address;
 use fastrand::Rng;
 use node::PeerLinks;
 use node::link::LinkAction;
 use wire::Purpose;
+use wire::peer::Timings;
 
 use crate::faults::kind::FaultKind;
 use crate::plan::network::{LinkQuality, NetworkPlan};
@@ -86,7 +87,8 @@ pub(crate) struct Ping {
     pub(crate) read_us: u64,
     /// The delay of the reply.
     pub(crate) back_us: u64,
-    pub(crate) is_answered: bool,
+    /// The content of the reply, once the peer has read the ping.
+    pub(crate) answer: Option<Timings>,
 }
 
 impl Connection {
@@ -202,10 +204,11 @@ impl Network {
         from: usize,
         to: usize,
         purpose: Purpose,
+        timeout: Duration,
         now: Instant,
     ) -> Option<LinkAction> {
         let jitter = self.jitter();
-        self.peer_links(from, to)[purpose].poll(now, jitter)
+        self.peer_links(from, to).poll(purpose, timeout, now, jitter)
     }
 
     pub(crate) fn jitter(&mut self) -> f64 {
@@ -316,12 +319,7 @@ impl Network {
         let (there_us, back_us) = (self.delay_us(from, to), self.delay_us(to, from));
         let connection = self.connection(from, to, purpose);
         let read_us = connection.last_arrival_us.max(now_us + there_us);
-        connection.ping = Some(Ping { read_us, back_us, is_answered: false });
-    }
-
-    /// After a pause of its own process a node restarts the silence timers of its peers.
-    pub(crate) fn reset_silence(&mut self, node: usize, now: Instant) {
-        (0..self.node_count).for_each(|peer| self.peer_links(node, peer).reset_silence(now));
+        connection.ping = Some(Ping { read_us, back_us, answer: None });
     }
 
     /// Sends a message of `len` bytes.

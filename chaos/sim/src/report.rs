@@ -101,8 +101,6 @@ pub struct Report {
     pub slow_syncs: u64,
     /// Receipts for parts of long frames.
     pub receipts: u64,
-    /// Leaders that stepped down because of a slow sync or a full disk.
-    pub resignations: u64,
     /// Connections between nodes that have ended.
     pub breaks: u64,
     /// Turns that handled more than one message or request.

@@ -27,13 +27,12 @@ fn first_seed() -> u64 {
 }
 
 /// Rare paths that a hundred runs take many times.
-const OFTEN_REACHED: [&str; 20] = [
+const OFTEN_REACHED: [&str; 19] = [
     "a call below the eviction horizon is refused",
     "a call that is in the log twice runs once",
     "a deposed leader learns of the newer term",
     "a follower begins again since its position is gone",
     "a late append does not truncate the log",
-    "a leader steps down after a slow sync",
     "a leader that no majority answers steps down",
     "a log conflict reaches back into an older term",
     "a pending write is answered with leadership lost",
@@ -67,7 +66,7 @@ fn run_range(node_count: usize, seeds: u64) {
     );
     let run_seed = |seed| run(&Plan::draw(seed, node_count, Profile::Default));
     let reports: Vec<Report> = (first..first + seeds).map(run_seed).collect();
-    let counts: [(&str, Count); 38] = [
+    let counts: [(&str, Count); 37] = [
         ("acknowledged", |r| r.acknowledged),
         ("reads", |r| r.reads),
         ("scans", |r| r.scans),
@@ -97,7 +96,6 @@ fn run_range(node_count: usize, seeds: u64) {
         ("late_wipes", |r| r.late_wipes),
         ("full_disks", |r| r.full_disks),
         ("slow_syncs", |r| r.slow_syncs),
-        ("resignations", |r| r.resignations),
         ("breaks", |r| r.breaks),
         ("batches", |r| r.batches),
         ("truncations", |r| r.truncations),
@@ -255,6 +253,29 @@ fn overwrites_of_a_large_state_are_done_in_time_while_a_majority_is_healthy() {
         let report = run(&Plan::draw(seed, 3, Profile::Large));
         assert!(report.snapshots > 0, "inconclusive: {report:?}");
     }
+}
+
+/// The profile's own check fails a run in which writes stop for too long.
+fn run_strained(profile: Profile) -> Vec<Report> {
+    let first = first_seed();
+    println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
+    let seeds = (first..first + share(40)).zip([3, 3, 3, 5].into_iter().cycle());
+    seeds.map(|(seed, node_count)| run(&Plan::draw(seed, node_count, profile))).collect()
+}
+
+#[test]
+fn writes_go_on_while_all_disks_are_slow() {
+    assert!(sum(&run_strained(Profile::SlowDisks), |r| r.snapshots) > 0, "inconclusive");
+}
+
+#[test]
+fn writes_go_on_between_far_nodes() {
+    run_strained(Profile::FarNodes);
+}
+
+#[test]
+fn writes_go_on_in_bursts_at_followers() {
+    assert!(sum(&run_strained(Profile::Bursts), |r| r.receipts) > 0, "inconclusive");
 }
 
 #[test]

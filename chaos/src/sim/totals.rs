@@ -101,7 +101,10 @@ impl Totals {
     /// The required events of this profile that never happened.
     pub(crate) fn missing(&self, profile: Profile) -> Vec<&'static str> {
         let has = |kind: FaultKind| profile.has(kind);
-        let has_any = !matches!(profile, Profile::Calm | Profile::SlowDisks | Profile::FarNodes | Profile::Bursts);
+        let has_any = !matches!(
+            profile,
+            Profile::Calm | Profile::SlowDisks | Profile::FarNodes | Profile::Bursts
+        );
         let must = [
             true,
             has(FaultKind::Kills) || has(FaultKind::PowerCuts),

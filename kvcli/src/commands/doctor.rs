@@ -18,7 +18,7 @@ use crate::cli::settings::{Settings, clerk};
 use crate::commands::members::start_line;
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
-use crate::output::{document, say, size};
+use crate::output::{document, election_timeouts, say, size};
 
 /// Time over which clocks are compared.
 const CLOCKS_COMPARED_FOR: Duration = Duration::from_secs(2);
@@ -68,6 +68,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
             .rows
             .iter()
             .filter_map(scrubbed)
+            .chain(election_timeouts(&overview))
             .for_each(|line| _ = writeln!(std::io::stderr(), "{line}"));
     }
     say(|out| match settings.mode {

@@ -349,6 +349,8 @@ struct Node<'a> {
     disk_free_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate_until_s: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    election_timeout_ms: Option<u64>,
 }
 
 impl<'a> Status<'a> {
@@ -409,6 +411,7 @@ impl<'a> Node<'a> {
             disk_free_bytes: status.and_then(|status| status.setup.as_ref()?.disk_free_bytes),
             certificate_until_s: status
                 .and_then(|status| status.setup.as_ref()?.certificate_until_s),
+            election_timeout_ms: super::election_timeout_ms(row),
         }
     }
 }

@@ -26,12 +26,11 @@ pub struct NodeConfig {
     pub first_admin: Option<TokenHash>,
     /// The highest level that the program supports: `LEVEL_MAX`, except in simulation.
     pub level_max: u16,
-    /// The shortest election timeout. The longest is just below twice that.
+    /// The shortest election timeout. Slow disks and links raise it.
     pub election_ticks: u32,
     /// Interval of heartbeats.
     pub heartbeat_ticks: u32,
-    /// Length of a tick in microseconds. Used only to compare the time of a sync with the election
-    /// timeout.
+    /// Length of a tick in microseconds.
     pub tick_us: u64,
     /// Limit of memory for keys and values, in bytes. Writes that would exceed it are refused.
     pub max_data_bytes: Option<u64>,
@@ -44,8 +43,8 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// The shortest election timeout.
-    pub(crate) fn election_us(&self) -> u64 {
+    /// The election timeout while disks and links are fast: see `Replica::election_us`.
+    pub(crate) fn election_us_min(&self) -> u64 {
         u64::from(self.election_ticks) * self.tick_us
     }
 

@@ -11,7 +11,6 @@ use wire::Reply;
 use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
-use crate::event::Event;
 use crate::limits::BACKLOG_WORK_MAX;
 use crate::node::Node;
 use crate::outbox::Outbox;
@@ -144,17 +143,6 @@ impl Node {
         self.counters.synced(sync_us, self.replica.clock.now_us);
         self.replica.saved(id);
         self.role_may_have_changed();
-        // The messages that came during the sync are not handled yet. If there are other voters,
-        // they may have elected a leader.
-        if sync_us > self.replica.config.election_us()
-            && self.replica.raft.is_leader()
-            && !self.replica.is_sole_voter()
-        {
-            self.replica.events.push(Event::SlowSync { sync_us });
-            self.replica.coverage.mark("a leader steps down after a slow sync");
-            self.replica.raft.step_down();
-            self.role_may_have_changed();
-        }
     }
 
     /// Sends the votes and acknowledgements that are on disk, and notes which entries and reads are
@@ -340,7 +328,8 @@ impl Node {
         let led = raft.is_leader();
         raft.applied(applied.index);
         let is_removed = led && !raft.is_leader();
-        if raft.is_leader() {
+        // After a pause another node may lead by now.
+        if raft.has_heard_majority_within(raft.election_ticks()) {
             self.requests.staleness.heard(raft.commit_index(), self.replica.clock.now_us);
         }
         // A new leader knows all committed entries only once one of its own term is committed.

@@ -54,9 +54,17 @@ pub enum Event {
     /// unsaved.
     DiskFull,
     DiskHasRoom,
-    /// A leader's sync took longer than an election timeout.
-    SlowSync {
+    /// The election timeout has doubled or halved.
+    Timeout {
+        timeout_us: u64,
+        /// A long recent sync of this node.
         sync_us: u64,
+    },
+    /// This leader hands over, because a commit takes `own_us` here, and would take `their_us` there.
+    SlowLeader {
+        to: NodeId,
+        own_us: u64,
+        their_us: u64,
     },
     /// The log now names another disk for a greeted peer, or a later start. Its connections must be
     /// closed in both directions. With a later start it greets again, unless it is an old copy.

@@ -370,8 +370,24 @@ pub(crate) const DAY_US: u64 = 24 * 3600 * 1_000_000;
 /// has stopped reading.
 pub const LINK_OUTPUT_BYTES_MAX: usize = 16 << 20;
 
-/// No link may be silent for more than this many election timeouts, however slow it is.
+/// Measurements raise no timeout above this, whatever a peer reports.
+pub const TIMEOUT_US_MAX: u64 = 10_000_000;
+
+/// A leader hands over once another voter has been faster for this long.
+pub(crate) const SLOW_LEADER_US: u64 = 2_000_000;
+
+/// Smaller differences between the commits of two leaders are not worth an election.
+pub(crate) const SLOW_LEADER_MARGIN_US: u64 = 20_000;
+
+/// A node that has not handed over for this long is as quick to do so as the first time.
+pub(crate) const SLOW_LEADER_FORGOTTEN_US: u64 = 600_000_000;
+
+/// Long frames extend the timeout of a link to this many configured election timeouts at most.
 pub const SILENT_ELECTIONS_MAX: u32 = 10;
+
+/// Measurements raise the timeout for connecting to this at most. It waits for no disk, and the
+/// kernel repeats an old attempt ever more rarely.
+pub(crate) const CONNECT_MAX: Duration = Duration::from_millis(2_500);
 
 /// First pause before a link is dialled again. It doubles up to one election timeout.
 pub(crate) const REDIAL_MIN: Duration = Duration::from_millis(20);

@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 use raft::{Incarnation, NodeId};
 use wire::Purpose;
 
-use crate::limits::{REDIAL_MIN, REDIAL_REFUSED, SILENT_ELECTIONS_MAX};
+use crate::limits::{
+    CONNECT_MAX, REDIAL_MIN, REDIAL_REFUSED, SILENT_ELECTIONS_MAX, TIMEOUT_US_MAX,
+};
 use crate::node::Node;
 
 #[derive(Clone, Copy, Debug)]
 pub struct LinkTimeouts {
     /// Interval of pings. The next is sent only after the last was answered.
     pub heartbeat: Duration,
-    /// A connection silent for this long is closed and dialled again. Slow links get more time: see
-    /// `Link::silence_max`.
+    /// The configured election timeout. No pause between two dials is longer.
     pub election: Duration,
 }
 
@@ -73,6 +74,7 @@ pub struct Link {
     timeouts: LinkTimeouts,
     state: State,
     backoff: Duration,
+    polled: Instant,
     /// Time that the last ping or greeting took.
     round_trip: Duration,
     /// Of the process that answered last.
@@ -90,21 +92,24 @@ impl Link {
             timeouts,
             state,
             backoff: REDIAL_MIN,
+            polled: now,
             round_trip: Duration::ZERO,
             incarnation: None,
             ended_by_peer: false,
         }
     }
 
-    /// How long the peer may be silent: one election timeout, plus two round trips, since a lost
-    /// packet costs at least one.
-    fn silence_max(&self, answer_under_way: Duration) -> Duration {
+    /// How long the peer may be silent: its timeout, plus two round trips of this connection, since
+    /// a lost packet costs at least one.
+    fn silence_max(&self, timeout: Duration, answer_under_way: Duration) -> Duration {
         let round_trip = self.round_trip.max(answer_under_way);
-        (self.timeouts.election + 2 * round_trip).min(SILENT_ELECTIONS_MAX * self.timeouts.election)
+        (timeout + 2 * round_trip).min(SILENT_ELECTIONS_MAX * self.timeouts.election).max(timeout)
     }
 
-    /// The next action that is due. Call again until it returns `None`.
-    pub fn poll(&mut self, now: Instant, jitter: f64) -> Option<LinkAction> {
+    fn poll(&mut self, timeout: Duration, now: Instant, jitter: f64) -> Option<LinkAction> {
+        if now.duration_since(std::mem::replace(&mut self.polled, now)) > timeout / 2 {
+            self.reset_silence(now);
+        }
         let (since, answer_under_way, end) = match self.state {
             State::Waiting { until } if until <= now => {
                 self.state = State::Connecting { since: now };
@@ -120,7 +125,11 @@ impl Link {
             }
             State::Up { heard, .. } => (heard, Duration::ZERO, Disconnect::Silent),
         };
-        if now.duration_since(since) >= self.silence_max(answer_under_way) {
+        let timeout = match end {
+            Disconnect::ConnectTimeout => timeout.min(CONNECT_MAX).max(self.timeouts.election),
+            _ => timeout,
+        };
+        if now.duration_since(since) >= self.silence_max(timeout, answer_under_way) {
             self.ended(end, now, jitter);
             return Some(LinkAction::Close(end));
         }
@@ -158,23 +167,21 @@ impl Link {
         }
     }
 
-    pub fn ponged(&mut self, now: Instant) {
-        if let State::Up { heard, pinged, awaits_pong } = &mut self.state {
-            (*heard, *awaits_pong) = (now, false);
-            self.round_trip = now.duration_since(*pinged);
-        }
+    /// Returns how long the ping took, if one was waiting.
+    fn ponged(&mut self, now: Instant) -> Option<Duration> {
+        let State::Up { heard, pinged, awaits_pong: awaits_pong @ true } = &mut self.state else {
+            return None;
+        };
+        (*heard, *awaits_pong) = (now, false);
+        self.round_trip = now.duration_since(*pinged);
+        Some(self.round_trip)
     }
 
-    /// Restarts the timeouts after this process was paused: the peer was not silent, we did not
+    /// Restarts the timeout after this process was paused: the peer was not silent, we did not
     /// read.
-    pub(super) fn reset_silence(&mut self, now: Instant) {
+    fn reset_silence(&mut self, now: Instant) {
         match &mut self.state {
-            State::Up { heard, pinged, awaits_pong } => {
-                *heard = now;
-                if *awaits_pong {
-                    *pinged = now;
-                }
-            }
+            State::Up { heard, .. } => *heard = now,
             State::Greeting { since } | State::Connecting { since } => *since = now,
             State::Waiting { .. } => {}
         }
@@ -246,9 +253,34 @@ impl PeerLinks {
         self.0.iter_mut().for_each(|link| link.dial_now(now));
     }
 
-    /// Restarts all timeouts after this process was paused.
-    pub fn reset_silence(&mut self, now: Instant) {
-        self.0.iter_mut().for_each(|link| link.reset_silence(now));
+    /// The next action that is due. Call it for the links in the order of `Purpose::ALL`, and again
+    /// until it returns `None`. `timeout` is that of `Node::peer_timeout`.
+    pub fn poll(
+        &mut self,
+        purpose: Purpose,
+        timeout: Duration,
+        now: Instant,
+        jitter: f64,
+    ) -> Option<LinkAction> {
+        let is_probe = purpose == Purpose::Snapshot && self.is_in_doubt(timeout, now);
+        let timeout =
+            if is_probe { timeout.max(Duration::from_micros(TIMEOUT_US_MAX)) } else { timeout };
+        self[purpose].poll(timeout, now, jitter)
+    }
+
+    /// Whether the peer does not answer on the control link. It may be cut off, and then frequent
+    /// dials reach it soonest. Or it is far away, and only patience can measure that. So the link
+    /// for snapshots, which is the least urgent, serves as a probe with the longest timeout.
+    fn is_in_doubt(&self, timeout: Duration, now: Instant) -> bool {
+        !matches!(self[Purpose::Control].state, State::Up { heard, .. } if now < heard + timeout / 2)
+    }
+
+    /// A ping was answered. Returns how long that took, for `Node::ponged`, unless the ping may
+    /// have waited behind entries or a snapshot.
+    pub fn ponged(&mut self, purpose: Purpose, now: Instant) -> Option<Duration> {
+        let measuring =
+            if self[Purpose::Control].is_up() { Purpose::Control } else { Purpose::Snapshot };
+        self[purpose].ponged(now).filter(|_| purpose == measuring)
     }
 
     /// Whether a frame of `len` bytes may follow `unsent_len` others on a connection. Otherwise it
@@ -300,9 +332,17 @@ mod tests {
         Duration::from_millis(ms)
     }
 
+    impl Link {
+        /// Polls as a process that was not paused since the last poll.
+        fn poll_awake(&mut self, now: Instant) -> Option<LinkAction> {
+            self.polled = now;
+            self.poll(PACE.election, now, 1.0)
+        }
+    }
+
     fn up(start: Instant) -> Link {
         let mut link = Link::new(PACE, start);
-        assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.poll_awake(start), Some(LinkAction::Dial));
         link.connected(start);
         assert_eq!(link.greeted(ONE, start), None);
         assert!(link.is_up());
@@ -313,20 +353,20 @@ mod tests {
     fn a_new_link_connects_at_once_and_only_once() {
         let start = Instant::now();
         let mut link = Link::new(PACE, start);
-        assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
-        assert_eq!(link.poll(start, 1.0), None);
+        assert_eq!(link.poll_awake(start), Some(LinkAction::Dial));
+        assert_eq!(link.poll_awake(start), None);
     }
 
     #[test]
     fn a_link_pings_once_per_heartbeat_while_it_is_connected() {
         let start = Instant::now();
         let mut link = up(start);
-        assert_eq!(link.poll(start + ms(49), 1.0), None);
-        assert_eq!(link.poll(start + ms(50), 1.0), Some(LinkAction::Ping));
+        assert_eq!(link.poll_awake(start + ms(49)), None);
+        assert_eq!(link.poll_awake(start + ms(50)), Some(LinkAction::Ping));
         link.ponged(start + ms(51));
-        assert_eq!(link.poll(start + ms(99), 1.0), None);
-        assert_eq!(link.poll(start + ms(100), 1.0), Some(LinkAction::Ping));
-        assert_eq!(link.poll(start + ms(300), 1.0), None, "that one is not answered yet");
+        assert_eq!(link.poll_awake(start + ms(99)), None);
+        assert_eq!(link.poll_awake(start + ms(100)), Some(LinkAction::Ping));
+        assert_eq!(link.poll_awake(start + ms(300)), None, "that one is not answered yet");
     }
 
     /// After how many ms without any input the link is closed.
@@ -334,7 +374,7 @@ mod tests {
         (0..)
             .find(|after| {
                 matches!(
-                    link.poll(start + ms(*after), 1.0),
+                    link.poll_awake(start + ms(*after)),
                     Some(LinkAction::Close(Disconnect::Silent))
                 )
             })
@@ -345,11 +385,11 @@ mod tests {
     fn parts_of_a_long_frame_keep_a_link_open_and_extend_its_timeout() {
         let start = Instant::now();
         let mut link = up(start);
-        assert_eq!(link.poll(start + ms(50), 1.0), Some(LinkAction::Ping));
+        assert_eq!(link.poll_awake(start + ms(50)), Some(LinkAction::Ping));
         for n in 2..=80 {
             link.heard(start + ms(50 * n));
             assert_eq!(
-                link.poll(start + ms(50 * n + 49), 1.0),
+                link.poll_awake(start + ms(50 * n + 49)),
                 None,
                 "{n}: the ping waits behind four seconds of entries"
             );
@@ -357,7 +397,7 @@ mod tests {
         assert_eq!(closed_after(&mut link, start + ms(4000)), 3000, "but not for ever");
 
         let mut link = up(start);
-        assert_eq!(link.poll(start + ms(50), 1.0), Some(LinkAction::Ping));
+        assert_eq!(link.poll_awake(start + ms(50)), Some(LinkAction::Ping));
         link.heard(start + ms(250));
         assert_eq!(
             closed_after(&mut link, start + ms(250)),
@@ -372,23 +412,24 @@ mod tests {
         let mut link = up(start);
         for (now, round_trip, closed) in [(1000, 250, 800), (2000, 1, 302)] {
             link.reset_silence(start + ms(now));
-            assert_eq!(link.poll(start + ms(now), 1.0), Some(LinkAction::Ping));
+            assert_eq!(link.poll_awake(start + ms(now)), Some(LinkAction::Ping));
             link.ponged(start + ms(now + round_trip));
             assert_eq!(closed_after(&mut link.clone(), start + ms(now + round_trip)), closed);
         }
     }
 
     #[test]
-    fn round_trips_of_600_ms_need_a_longer_election_timeout() {
+    fn only_one_link_waits_long_for_a_peer_that_may_be_far_away() {
         let start = Instant::now();
-        for (election, connects) in [(300, false), (2000, true)] {
-            let mut link =
-                Link::new(LinkTimeouts { heartbeat: ms(50), election: ms(election) }, start);
-            assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
-            assert_eq!(
-                link.poll(start + ms(600), 1.0),
-                (!connects).then_some(LinkAction::Close(Disconnect::ConnectTimeout))
-            );
+        for (timeout, expected) in [(300, [300, 300, 2_500]), (2_000, [2_000, 2_000, 2_500])] {
+            let mut links = PeerLinks::new(PACE, start);
+            let closed_after = Purpose::ALL.map(|purpose| {
+                (0..20_000).find(|after| {
+                    let action = links.poll(purpose, ms(timeout), start + ms(*after), 1.0);
+                    action == Some(LinkAction::Close(Disconnect::ConnectTimeout))
+                })
+            });
+            assert_eq!(closed_after, expected.map(Some));
         }
     }
 
@@ -397,10 +438,10 @@ mod tests {
         let start = Instant::now();
         let mut link = up(start);
         link.heard(start + ms(100));
-        link.poll(start + ms(399), 1.0);
+        link.poll_awake(start + ms(399));
         assert!(link.is_up());
-        assert_eq!(link.poll(start + ms(400), 1.0), Some(LinkAction::Close(Disconnect::Silent)));
-        assert_eq!(link.poll(start + ms(420), 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.poll_awake(start + ms(400)), Some(LinkAction::Close(Disconnect::Silent)));
+        assert_eq!(link.poll_awake(start + ms(420)), Some(LinkAction::Dial));
         assert_eq!(
             link.ended(Disconnect::ConnectionRefused, start + ms(421), 1.0),
             None,
@@ -412,8 +453,7 @@ mod tests {
     fn a_pause_of_this_process_does_not_count_as_silence_of_the_peer() {
         let start = Instant::now();
         let mut link = up(start);
-        link.reset_silence(start + ms(5000));
-        assert_eq!(link.poll(start + ms(5000), 1.0), Some(LinkAction::Ping));
+        assert_eq!(link.poll(PACE.election, start + ms(5000), 1.0), Some(LinkAction::Ping));
         assert!(link.is_up());
     }
 
@@ -422,13 +462,13 @@ mod tests {
         let start = Instant::now();
         let mut link = up(start);
         assert_eq!(link.ended(Disconnect::ByPeer, start, 1.0), None);
-        assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.poll_awake(start), Some(LinkAction::Dial));
         assert_eq!(
             link.ended(Disconnect::ConnectionRefused, start, 1.0),
             Some(PeerEvent::ProcessGone)
         );
-        assert_eq!(link.poll(start, 1.0), None, "now there is a pause");
-        assert_eq!(link.poll(start + ms(20), 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.poll_awake(start), None, "now there is a pause");
+        assert_eq!(link.poll_awake(start + ms(20)), Some(LinkAction::Dial));
         assert_eq!(
             link.ended(Disconnect::ConnectionRefused, start + ms(20), 1.0),
             None,
@@ -441,12 +481,12 @@ mod tests {
         let start = Instant::now();
         let mut link = up(start);
         link.ended(Disconnect::ByPeer, start, 1.0);
-        link.poll(start, 1.0);
+        link.poll_awake(start);
         assert_eq!(
-            link.poll(start + ms(300), 1.0),
+            link.poll_awake(start + ms(300)),
             Some(LinkAction::Close(Disconnect::ConnectTimeout))
         );
-        assert_eq!(link.poll(start + ms(320), 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.poll_awake(start + ms(320)), Some(LinkAction::Dial));
         assert_eq!(
             link.ended(Disconnect::ConnectionRefused, start + ms(320), 1.0),
             Some(PeerEvent::ProcessGone)
@@ -459,7 +499,7 @@ mod tests {
         let mut link = up(start);
         for (incarnation, news) in [(ONE, None), (TWO, Some(PeerEvent::ProcessGone)), (TWO, None)] {
             link.ended(Disconnect::ByPeer, start, 1.0);
-            assert_eq!(link.poll(start, 1.0), Some(LinkAction::Dial));
+            assert_eq!(link.poll_awake(start), Some(LinkAction::Dial));
             link.connected(start);
             assert_eq!(link.greeted(incarnation, start), news);
         }
@@ -472,7 +512,7 @@ mod tests {
         let mut now = start;
         let mut pauses = Vec::new();
         for _ in 0..7 {
-            assert_eq!(link.poll(now, 1.0), Some(LinkAction::Dial));
+            assert_eq!(link.poll_awake(now), Some(LinkAction::Dial));
             link.ended(Disconnect::ConnectionRefused, now, 1.0);
             let State::Waiting { until } = link.state else { panic!("{:?}", link.state) };
             pauses.push(until.duration_since(now));
@@ -485,10 +525,10 @@ mod tests {
     fn a_connection_without_a_welcome_is_closed() {
         let start = Instant::now();
         let mut link = Link::new(PACE, start);
-        link.poll(start, 1.0);
+        link.poll_awake(start);
         link.connected(start + ms(10));
-        assert_eq!(link.poll(start + ms(309), 1.0), None);
-        assert_eq!(link.poll(start + ms(310), 1.0), Some(LinkAction::Close(Disconnect::Silent)));
+        assert_eq!(link.poll_awake(start + ms(309)), None);
+        assert_eq!(link.poll_awake(start + ms(310)), Some(LinkAction::Close(Disconnect::Silent)));
     }
 
     #[test]
@@ -496,7 +536,7 @@ mod tests {
         let start = Instant::now();
         let mut link = up(start);
         link.ended(Disconnect::Refused, start, 1.0);
-        assert_eq!(link.poll(start + ms(999), 1.0), None);
-        assert_eq!(link.poll(start + ms(1000), 1.0), Some(LinkAction::Dial));
+        assert_eq!(link.poll_awake(start + ms(999)), None);
+        assert_eq!(link.poll_awake(start + ms(1000)), Some(LinkAction::Dial));
     }
 }

@@ -215,6 +215,24 @@ impl Node {
             "How often this node has seen a new leader, which may be itself",
             counters.leader_changes,
         );
+        let measured = replica.measured();
+        metrics.times(
+            "election_timeout_seconds",
+            "The present election timeout, which slow disks and links raise",
+            [(Vec::new(), Duration::from_micros(measured.election_us))].into_iter(),
+        );
+        let round_trips =
+            measured.round_trips.iter().filter(|trip| self.members().contains(trip.peer));
+        metrics.times(
+            "peer_round_trip_seconds",
+            "What pings to the peer steadily take, without the time that they wait for disks",
+            round_trips.map(|trip| {
+                (
+                    vec![("peer", self.name_of(trip.peer).to_owned())],
+                    Duration::from_micros(trip.took_us),
+                )
+            }),
+        );
 
         // The disk.
         metrics.0.register(

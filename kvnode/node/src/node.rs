@@ -470,8 +470,7 @@ impl Node {
     pub fn hand_over(&mut self) -> bool {
         let now_us = self.replica.clock.now_us;
         let is_repairing = self.replica.hurry_repair(&self.state);
-        if *self.stop_at_us.get_or_insert(now_us + 2 * self.replica.config.election_us()) <= now_us
-        {
+        if *self.stop_at_us.get_or_insert(now_us + 2 * self.replica.election_us()) <= now_us {
             return is_repairing;
         }
         let raft = &mut self.replica.raft;
@@ -493,6 +492,12 @@ impl Node {
     /// The leader that this node knows, which may be itself.
     pub fn leader(&self) -> Option<NodeId> {
         self.replica.raft.leader()
+    }
+
+    /// By how much slow disks and links have raised the election timeout. Add it to fixed limits
+    /// that should leave a slow cluster the time to answer.
+    pub fn extra_timeout_us(&self) -> u64 {
+        self.replica.election_us() - self.replica.config.election_us_min()
     }
 
     pub fn raft(&self) -> &Raft {

@@ -4,9 +4,11 @@
 #[cfg(test)]
 mod tests; // tests with frames that no correct member sends
 
+use std::time::Duration;
+
 use raft::{Message, NodeId};
 use wire::hello::{Purpose, Refused, RefusedReason};
-use wire::peer::PeerFrame;
+use wire::peer::{PeerFrame, Timings};
 
 use crate::checked_entry::{CheckedEntry, check_entries};
 use crate::limits::TERM_JUMP_MAX;
@@ -118,7 +120,7 @@ impl Node {
         match frame {
             PeerFrame::SnapshotFetch { last, offset, damaged } => {
                 if offset > 0 {
-                    self.replica.raft.append_progress(from);
+                    self.replica.raft.part_delivered(from);
                 }
                 self.replica.chunk_requested(from, last, offset, damaged);
             }
@@ -139,7 +141,10 @@ impl Node {
                 self.forwarded(from, id, credentials, request)
             }
             PeerFrame::ForwardReply { id, reply } => self.forward_reply(id, reply),
-            PeerFrame::Raft { .. } | PeerFrame::Ping | PeerFrame::Pong | PeerFrame::Progress => {}
+            PeerFrame::Raft { .. }
+            | PeerFrame::Ping
+            | PeerFrame::Pong { .. }
+            | PeerFrame::Progress => {}
         }
     }
 
@@ -177,18 +182,39 @@ impl Node {
         }
     }
 
-    /// Part of a long frame has arrived, here or at the peer. Over a slow link the whole frame may
-    /// take longer than an election timeout.
-    pub fn peer_progress(&mut self, peer: NodeId, purpose: Purpose) {
-        self.replica.prolong_catch_up(peer);
-        match purpose {
-            Purpose::Entries => self.replica.raft.append_progress(peer),
-            Purpose::Snapshot => {
-                self.replica.receiver.progress(peer, self.replica.clock.now_us);
-                self.replica.raft.append_progress(peer);
-            }
-            Purpose::Control => {}
+    /// Part of a long frame from a peer has arrived. Over a slow link the whole frame may take
+    /// longer than an election timeout.
+    pub fn part_arrived(&mut self, peer: NodeId, purpose: Purpose) {
+        if purpose == Purpose::Snapshot {
+            self.replica.receiver.progress(peer, self.replica.clock.now_us);
         }
+        if purpose != Purpose::Control {
+            self.replica.raft.part_arrived(peer);
+        }
+    }
+
+    /// A peer has sent a receipt for part of a long frame.
+    pub fn part_delivered(&mut self, peer: NodeId, purpose: Purpose) {
+        if purpose != Purpose::Control {
+            self.replica.prolong_catch_up(peer);
+            self.replica.raft.part_delivered(peer);
+        }
+    }
+
+    /// What this node says in a pong.
+    pub fn timings(&self) -> Timings {
+        self.replica.timing.own()
+    }
+
+    /// A peer has answered a ping after the time that `PeerLinks::ponged` has returned.
+    pub fn ponged(&mut self, peer: NodeId, took: Duration, timings: Timings, now_us: u64) {
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.replica.timing.ponged(peer, took_us, timings, now_us);
+    }
+
+    /// How long a peer may take to answer, for `PeerLinks::poll`.
+    pub fn peer_timeout(&self, peer: NodeId) -> Duration {
+        Duration::from_micros(self.replica.peer_timeout_us(peer))
     }
 
     /// Whether the holder of a certificate for `name` may greet as `node`. `is_node`: the

@@ -13,8 +13,10 @@ mod level; // the level of the cluster
 pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
 pub(crate) mod repair; // scrubs, repairs and refills
 pub(crate) mod roster; // the members, for a node without its log
+mod samples; // the last durations of syncs or round trips
 mod send_snapshot; // sending a snapshot to a peer
 mod take_snapshot; // taking snapshots of this node's own state, and compaction
+mod timing; // measured timeouts, and slow leaders
 
 use std::collections::BTreeMap;
 
@@ -33,6 +35,7 @@ use raft::{
 use repair::Repairs;
 use send_snapshot::SnapshotSender;
 use take_snapshot::OwnSnapshot;
+use timing::Timing;
 use wire::command::{Announce, Command, Member};
 use wire::hello::{PeerHello, Refused, RefusedReason};
 use wire::limits::MEMBERS_MAX;
@@ -53,6 +56,7 @@ pub struct Replica {
     pub(crate) clock: ClusterClock,
     pub(crate) announcements: Announcements,
     pub(crate) digests: Digests,
+    pub(crate) timing: Timing,
     pub(crate) repairs: Repairs,
     pub(crate) bookkeeping: Bookkeeping,
     own_snapshot: OwnSnapshot,
@@ -122,7 +126,7 @@ impl Replica {
                 membership: state.members.membership(),
             },
         );
-        let election_us = config.election_us();
+        let election_us = config.election_us_min();
         let last_entry_ms = recovered.last_time_ms.max(snapshot.time_ms);
         Replica {
             announcements: Announcements::new(config.hello(raft.term(), raft.log().last())),
@@ -131,6 +135,7 @@ impl Replica {
             store,
             clock: ClusterClock::stopped(last_entry_ms, now_us),
             digests: Digests::default(),
+            timing: Timing::default(),
             repairs: Repairs::default(),
             bookkeeping: Bookkeeping::default(),
             own_snapshot: OwnSnapshot::default(),
@@ -168,8 +173,10 @@ impl Replica {
 
     pub(crate) fn tick(&mut self, ticks: u32, now_us: u64) {
         self.clock.read(now_us);
+        self.adapt_timeouts(ticks);
         self.run_clock_if_serving();
         self.raft.tick(ticks);
+        self.hand_over_if_slow(ticks);
         self.own_snapshot.tick();
         self.sender.tick();
         // The first ticks after a save may have passed during its sync.
@@ -352,7 +359,7 @@ impl Replica {
 
     /// Whether there has been no leader for longer than a transfer of leadership may take.
     pub(crate) fn is_long_without_leader(&self) -> bool {
-        self.ticks_without_leader > self.config.election_ticks
+        self.ticks_without_leader > self.raft.election_ticks()
     }
 
     // Saves.
@@ -362,6 +369,7 @@ impl Replica {
         self.pace_snapshot();
         self.raft.saved(id);
         self.last_save_us = self.store.last_sync_us();
+        self.timing.synced(self.last_save_us, self.clock.now_us);
     }
 
     pub(crate) fn saving(&mut self, entry_count: u64) {

@@ -635,7 +635,11 @@ impl Node {
     pub(crate) fn is_behind(&self) -> bool {
         let age_ms = self.requests.staleness.ms(self.replica.clock.now_us);
         self.replica.raft.leader().is_none()
-            || age_ms.is_none_or(|age_ms| age_ms > limits::BEHIND_MS)
+            || age_ms.is_none_or(|age_ms| age_ms > self.behind_ms())
+    }
+
+    fn behind_ms(&self) -> u64 {
+        limits::BEHIND_MS + self.extra_timeout_us() / 1_000
     }
 
     /// Whether that has lasted for longer than an election usually does.
@@ -645,7 +649,7 @@ impl Node {
             .staleness
             .ms(now_us)
             .unwrap_or(now_us.saturating_sub(self.counters.started_us) / 1000)
-            > limits::BEHIND_MS
+            > self.behind_ms()
     }
 
     fn leases(&self, caller: &Caller, after: u64) -> Reply {

@@ -74,7 +74,7 @@ impl Node {
             refused: replica.announcements.refused.clone().unwrap_or_default(),
             setup: Some(NodeSetup {
                 disk_free_bytes: store.free_bytes(),
-                election_us: config.election_us(),
+                election_us: config.election_us_min(),
                 heartbeat_us: u64::from(config.heartbeat_ticks) * config.tick_us,
                 certificate_until_s: *certificate_until_s,
                 scrub_age_ms: replica
@@ -93,6 +93,7 @@ impl Node {
                 settings: self.settings.clone(),
                 history: self.history_status(),
                 awaited_snapshot: replica.awaited_snapshot(),
+                measured: replica.measured(),
             }),
         }
     }

@@ -16,7 +16,7 @@ pub trait Environment {
     /// Passes the messages of peers to the node.
     fn read_peers(&mut self);
     /// This process has been paused, or has waited for a slow sync: reads everything that peers
-    /// have sent meanwhile, and restarts the timeouts of links.
+    /// have sent meanwhile.
     fn catch_up(&mut self) -> Result<(), Self::Error>;
     /// Passes the requests of clients to the node.
     fn read_clients(&mut self) -> Result<(), Self::Error>;

@@ -313,9 +313,8 @@ pub(crate) struct Tuning {
         value_parser = clap::value_parser!(u32).range(1..=1000)
     )]
     pub(crate) heartbeat_ticks: u32,
-    /// The election timeout: a follower that receives nothing for this long, or up to twice as
-    /// long, starts an election. At least three round trips between the nodes; all other time-outs
-    /// between them follow
+    /// The shortest election timeout: a follower that hears no leader for this long, or up to
+    /// twice as long, starts an election. Nodes raise it by themselves on slow disks and links
     #[arg(
         long,
         value_name = "N",

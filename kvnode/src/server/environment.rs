@@ -83,7 +83,6 @@ impl Environment for Sockets<'_> {
             self.now = Instant::now();
             self.read_peers();
         }
-        self.server.links.reset_silence(self.now);
         Ok(())
     }
 
@@ -121,8 +120,8 @@ impl Environment for Sockets<'_> {
         }
         self.server.close_ended(self.now);
         self.server.resume_replies();
+        self.now = Instant::now(); // the round trip of a ping must not include the syncs before it
         self.server.serve_links(self.now);
-        self.now = Instant::now();
         self.server.node.audit_stalled =
             self.server.network.audit.as_mut().is_some_and(|audit| audit.release_written(self.now));
         self.times.end_step(Step::Send);

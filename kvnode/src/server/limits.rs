@@ -125,10 +125,6 @@ pub(crate) const KEEPALIVE_EVERY_S: u32 = 10;
 /// The kernel drops a connection whose data or probes are not acknowledged for this long.
 pub(crate) const UNACKNOWLEDGED_MS_MAX: u32 = 120_000;
 
-/// An accepted connection of a peer is closed after this silence, or after twice the longest
-/// timeout of a link if that is longer.
-pub(crate) const PEER_SILENT_MIN: Duration = Duration::from_secs(10);
-
 /// Connections of clients, including those not greeted yet. Each needs a file descriptor.
 const CLIENTS_MAX: usize = 16_384;
 

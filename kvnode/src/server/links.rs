@@ -9,13 +9,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use address::Address;
-use node::limits::SILENT_ELECTIONS_MAX;
+use node::limits::{SILENT_ELECTIONS_MAX, TIMEOUT_US_MAX};
 use node::link::{Disconnect, Link, LinkAction, LinkTimeouts, PeerEvent, PeerLinks};
 use raft::{Incarnation, NodeId};
 use wire::Purpose;
 
 use super::connection::{CloseReason, ConnectionKey};
-use super::limits::PEER_SILENT_MIN;
 
 /// A peer that has never answered is reported after this time, or after twice the election timeout
 /// if that is longer.
@@ -93,7 +92,7 @@ impl Links {
 
     /// How long an accepted connection of a peer may be silent. The peer sends pings all the time.
     pub(crate) fn peer_silent_max(&self) -> Duration {
-        PEER_SILENT_MIN.max(2 * SILENT_ELECTIONS_MAX * self.timeouts.election)
+        2 * Duration::from_micros(TIMEOUT_US_MAX).max(SILENT_ELECTIONS_MAX * self.timeouts.election)
     }
 
     /// Updates the list of members. A changed address is used from the next dial on. Returns the
@@ -143,14 +142,22 @@ impl Links {
             .collect()
     }
 
-    pub(crate) fn poll(&mut self, now: Instant, due: &mut Vec<ConnectionAction>) {
+    /// `timeout` says how long a peer may take to answer.
+    pub(crate) fn poll(
+        &mut self,
+        timeout: impl Fn(NodeId) -> Duration,
+        now: Instant,
+        due: &mut Vec<ConnectionAction>,
+    ) {
         if self.polled.is_some_and(|polled| now - polled < POLL_INTERVAL_MIN) {
             return;
         }
         self.polled = Some(now);
         for (&id, peer) in &mut self.peers {
             for (slot, purpose) in peer.slots.iter_mut().zip(Purpose::ALL) {
-                while let Some(action) = peer.links[purpose].poll(now, self.random.f64()) {
+                while let Some(action) =
+                    peer.links.poll(purpose, timeout(id), now, self.random.f64())
+                {
                     match (action, slot.key) {
                         (LinkAction::Dial, _) => {
                             due.push(ConnectionAction::Dial { peer: id, purpose })
@@ -234,10 +241,14 @@ impl Links {
         }
     }
 
-    pub(crate) fn ponged(&mut self, peer: NodeId, purpose: Purpose, now: Instant) {
-        if let Some(link) = self.link(peer, purpose) {
-            link.ponged(now);
-        }
+    /// See `PeerLinks::ponged`.
+    pub(crate) fn ponged(
+        &mut self,
+        peer: NodeId,
+        purpose: Purpose,
+        now: Instant,
+    ) -> Option<Duration> {
+        self.peers.get_mut(&peer)?.links.ponged(purpose, now)
     }
 
     /// A connection has ended or could not be made. Ignored if `key` is not the link's current
@@ -290,11 +301,6 @@ impl Links {
 
     fn first_greeting_max(&self) -> Duration {
         FIRST_GREETING_MIN.max(2 * self.timeouts.election)
-    }
-
-    /// Restarts all timeouts after this process was paused.
-    pub(crate) fn reset_silence(&mut self, now: Instant) {
-        self.peers.values_mut().for_each(|peer| peer.links.reset_silence(now));
     }
 
     pub(crate) fn contains(&self, peer: NodeId) -> bool {
@@ -362,7 +368,7 @@ mod tests {
 
     fn closed(links: &mut Links, now: Instant) -> Vec<Purpose> {
         let mut due = Vec::new();
-        links.poll(now, &mut due);
+        links.poll(|_| PACE.election, now, &mut due);
         due.into_iter()
             .filter_map(|due| {
                 if let ConnectionAction::Close { purpose, .. } = due { Some(purpose) } else { None }
@@ -414,7 +420,8 @@ mod tests {
             }
             assert_eq!(closed(&mut links, at(ms)), [], "after {ms} ms");
         }
-        assert_eq!(closed(&mut links, at(4000 + 3000)), Purpose::ALL);
+        let later = (4_000..15_000).step_by(10).flat_map(|ms| closed(&mut links, at(ms)));
+        assert_eq!(later.collect::<Vec<_>>(), Purpose::ALL);
     }
 
     #[test]
@@ -422,13 +429,13 @@ mod tests {
         let (peer, now, key) = (NodeId(2), Instant::now(), KeyData::from_ffi(1).into());
         let mut links = Links::new(PACE, 1);
         links.set_members(vec![(peer, "n2".into(), "127.0.0.1:7217".into())], now);
-        links.poll(now, &mut Vec::new());
+        links.poll(|_| PACE.election, now, &mut Vec::new());
         links.dialled(peer, Purpose::Control, key);
         links.connected(peer, Purpose::Control, now);
         links.greeted(peer, Purpose::Control, Incarnation(1), now);
         links.ended(peer, Purpose::Control, Some(key), &CloseReason::Link(Disconnect::ByPeer), now);
         let mut due = Vec::new();
-        links.poll(now, &mut due);
+        links.poll(|_| PACE.election, now, &mut due);
         assert!(
             matches!(due[..], [ConnectionAction::Dial { purpose: Purpose::Control, .. }]),
             "{due:?}"
@@ -440,7 +447,7 @@ mod tests {
         let (peer, now) = (NodeId(2), Instant::now());
         let dials = |links: &mut Links| {
             let mut due = Vec::new();
-            links.poll(now, &mut due);
+            links.poll(|_| PACE.election, now, &mut due);
             due.iter().filter(|action| matches!(action, ConnectionAction::Dial { .. })).count()
         };
         let mut links = Links::new(PACE, 1);

@@ -49,13 +49,19 @@ impl Server {
                          it again"
                     );
                 }
-                Event::SlowSync { sync_us } => {
-                    let ms = sync_us / 1_000;
-                    tracing::warn!(
-                        "a sync took {ms} ms, longer than the election timeout: another node may \
-                         lead by now. If this happens often, raise --election-ticks"
-                    );
-                }
+                Event::Timeout { timeout_us, sync_us } => tracing::info!(
+                    "the election timeout is now {} ms, to suit the disks and links of a majority; \
+                     syncs take up to {} ms here",
+                    timeout_us / 1_000,
+                    sync_us / 1_000
+                ),
+                Event::SlowLeader { to, own_us, their_us } => tracing::warn!(
+                    "handing leadership to {}: a commit takes {} ms here, and would take {} ms \
+                     there. `kvcli doctor` names slow disks and links",
+                    self.node.name_of(*to),
+                    own_us / 1_000,
+                    their_us / 1_000
+                ),
                 Event::Refused { .. } => {} // logged when its connections are closed
                 Event::Disk(Notice::TailCut { segment, offset }) => {
                     tracing::warn!(

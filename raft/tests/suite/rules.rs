@@ -53,7 +53,7 @@ fn a_partly_received_append_counts_as_a_heartbeat_for_both_sides() {
         let mut cluster = follower(3);
         for _ in 0..100 {
             cluster.tick(1, 1);
-            cluster.input(1, |raft| raft.append_progress(NodeId(peer)));
+            cluster.input(1, |raft| raft.part_arrived(NodeId(peer)));
         }
         assert_eq!(
             cluster.raft(1).leader(),
@@ -64,11 +64,64 @@ fn a_partly_received_append_counts_as_a_heartbeat_for_both_sides() {
     let mut cluster = settled_leader(3, Start::default());
     for _ in 0..100 {
         cluster.tick(1, 1);
-        cluster.input(1, |raft| raft.append_progress(NodeId(3)));
+        cluster.input(1, |raft| raft.part_delivered(NodeId(3)));
     }
     assert!(cluster.raft(1).is_leader(), "with n3 it is a majority");
-    cluster.tick(1, 10);
+    (0..10).for_each(|_| cluster.tick(1, 1));
     assert!(!cluster.raft(1).is_leader());
+}
+
+/// Ticks until node 1 knows no leader, with `input` before each of them.
+fn ticks_with_leader(cluster: &mut Cluster, input: impl Fn(&mut Raft)) -> Option<u32> {
+    (1..1_000).find(|_| {
+        cluster.input(1, &input);
+        cluster.tick(1, 1);
+        cluster.raft(1).leader().is_none()
+    })
+}
+
+#[test]
+fn receipts_for_its_own_bytes_do_not_keep_a_follower_from_an_election() {
+    let ticks = ticks_with_leader(&mut follower(3), |raft| raft.part_delivered(NodeId(2)));
+    assert!(matches!(ticks, Some(10..20)), "{ticks:?}");
+}
+
+#[test]
+fn a_leader_that_asks_for_pre_votes_holds_back_no_election() {
+    let mut cluster = follower(3);
+    cluster.step(1, 2, pre_vote(1, (9, 1)));
+    assert_eq!(cluster.raft(1).leader(), Some(NodeId(2)), "that was before its election");
+    cluster.step(1, 2, pre_vote(2, (9, 1)));
+    assert_eq!(cluster.raft(1).leader(), None);
+    assert_eq!(sent_messages(&mut cluster), [(2, pre_vote_reply(2, true))]);
+}
+
+#[test]
+fn a_follower_waits_as_long_as_a_majority_needs_however_slow_its_leader_is() {
+    let waits = |majority, leader| {
+        ticks_with_leader(&mut follower(3), |raft| {
+            raft.set_timeouts(majority, [(NodeId(2), leader)])
+        })
+    };
+    assert!(matches!((waits(100, 100), waits(0, 100)), (Some(100..200), Some(10..20))));
+}
+
+#[test]
+fn a_leader_waits_for_each_follower_as_long_as_that_one_needs() {
+    let mut cluster = settled_leader(3, Start::default());
+    let ticks = ticks_with_leader(&mut cluster, |raft| raft.set_timeouts(0, [(NodeId(2), 70)]));
+    assert_eq!(ticks, Some(70));
+}
+
+#[test]
+fn a_pre_candidate_withdraws_once_for_a_lower_id() {
+    let mut cluster = Cluster::build(3, vec![(config(2, 1), start(1, &[], 0))]);
+    let roles = [3, 1, 1].map(|rival| {
+        cluster.input(2, Raft::campaign);
+        cluster.step(2, rival, pre_vote(2, (0, 0)));
+        cluster.raft(2).role()
+    });
+    assert_eq!(roles, [RoleName::PreCandidate, RoleName::Follower, RoleName::PreCandidate]);
 }
 
 #[test]
@@ -314,7 +367,7 @@ fn a_leader_whose_heartbeats_arrive_but_not_its_entries_steps_down() {
     let mut cluster = settled_leader(3, Start::default());
     let slow = |cluster: &mut Cluster| {
         answers(cluster, &[2, 3]);
-        cluster.input(1, |raft| raft.append_progress(NodeId(3)));
+        cluster.input(1, |raft| raft.part_delivered(NodeId(3)));
     };
     assert_eq!(ticks_led(&mut cluster, slow), 1_000, "n3 receives an append, slowly");
 }

@@ -4,8 +4,8 @@
 
 use std::fmt;
 
-use crate::client::status::NodeStatus;
-use crate::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
+use crate::client::status::{Measured, NodeStatus};
+use crate::limits::{KEY_LEN_MAX, TIMEOUT_FACTOR, VALUE_LEN_MAX};
 
 const DAY_S: u64 = 24 * 60 * 60;
 /// Syncs of a good disk take a few milliseconds at most.
@@ -221,7 +221,17 @@ const SLOW_DISK: Rule = Rule {
     summary: "its disk is slow",
     next: &[
         "measure what clients see: kvcli bench",
-        "if it leads, let another member lead: kvcli transfer-leader",
+        "see what else uses the disk, or give the node a faster one: iostat -x 1",
+    ],
+};
+const SLOW_LINK: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "its link to a peer is slow",
+    next: &[
+        "check the network between the peer addresses, and the load of both machines: kvcli member \
+         list",
+        "if the distance is intended, nothing has to change; a minimum timeout of five round trips \
+         ends this warning: kvnode run --election-ticks N",
     ],
 };
 const COPY_ON_WRITE: Rule = Rule {
@@ -302,7 +312,24 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
             )),
         );
     }
-    if SLOW_SYNC_US < node.fsync_us_p99 && SYNCS_COUNT_AFTER_MS <= node.uptime_ms {
+    let Measured { election_us, sync_us, round_trips } = &setup.measured;
+    let takes = |us: u64| {
+        format!("takes {} ms; its election timeout is {} ms", us / 1000, election_us / 1000)
+    };
+    let (far_peers, round_trips_us): (Vec<&str>, Vec<u64>) = round_trips
+        .iter()
+        .filter(|trip| setup.election_us / TIMEOUT_FACTOR < trip.took_us)
+        .filter_map(|trip| {
+            Some((&*node.members.iter().find(|peer| peer.id == trip.peer)?.name, trip.took_us))
+        })
+        .unzip();
+    if let Some(takes) = round_trips_us.into_iter().max().map(takes) {
+        let names = far_peers.join(" and ");
+        add(&SLOW_LINK, Some(format!("its link to {names} is slow: a round trip {takes}")));
+    }
+    if SLOW_SYNC_US < *sync_us {
+        add(&SLOW_DISK, Some(format!("its disk is slow: a sync {}", takes(*sync_us))));
+    } else if SLOW_SYNC_US < node.fsync_us_p99 && SYNCS_COUNT_AFTER_MS <= node.uptime_ms {
         add(
             &SLOW_DISK,
             Some(format!(

@@ -133,6 +133,8 @@ encoded! {
         pub history: Option<HistoryStatus> as Later<Option<HistoryStatus>>,
         /// The snapshot that it needs from its leader. `None`: it needs none.
         pub awaited_snapshot: Option<AwaitedSnapshot> as Later<Option<AwaitedSnapshot>>,
+        /// How fast its disk and its links are at present.
+        pub measured: Measured as Later<Measured>,
     }
 
     /// How far a node is with a snapshot from its leader.
@@ -144,6 +146,29 @@ encoded! {
         pub total_bytes: u64,
         /// Milliseconds since the last bytes arrived, or since the transfer began.
         pub idle_ms: u64,
+    }
+
+    /// What a node has measured in the last seconds, in microseconds.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct Measured {
+        /// Its present election timeout.
+        pub election_us: u64,
+        /// What its syncs steadily take; 0 if there were too few.
+        pub sync_us: u64,
+        /// One for each peer that has answered lately.
+        pub round_trips: Vec<RoundTrip>,
+    }
+
+    /// How far away a peer is.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct RoundTrip {
+        /// The peer.
+        pub peer: NodeId,
+        /// What pings steadily take, without the time that they wait for disks, in microseconds.
+        /// Less than a tick may count as 0.
+        pub took_us: u64,
+        /// How long the node waits for answers of this peer, in microseconds.
+        pub timeout_us: u64,
     }
 
     /// How much of the past a node has.
@@ -309,6 +334,7 @@ mod tests {
             refused: "no".into(),
             setup: Some(NodeSetup {
                 history: None,
+                measured: Measured { election_us: 28, sync_us: 29, round_trips: Vec::new() },
                 disk_free_bytes: Some(23),
                 election_us: 24,
                 heartbeat_us: 25,
@@ -348,7 +374,8 @@ mod tests {
                 01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 \
                  1b00000000000000 # setup
                 00 0200000000000000 0100 78 01 00 0100 0100 79 00 00 # scrub, repairs, damage, \
-                 refilling, audit, settings, history, snapshot"
+                 refilling, audit, settings, history, snapshot
+                1c00000000000000 1d00000000000000 0000 # measured"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -367,9 +394,11 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 66; // without the setup
+        let earlier = bytes.len() - 84; // without the setup
         for len in (0..bytes.len()).filter(|len| {
-            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65].map(|known| earlier + known).contains(len)
+            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65, 66]
+                .map(|known| earlier + known)
+                .contains(len)
         }) {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }

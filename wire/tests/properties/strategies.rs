@@ -578,6 +578,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                             total_bytes: n[1],
                             idle_ms: n[2],
                         }),
+                        measured: Default::default(),
                     }),
                 }
             },
@@ -919,7 +920,9 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
     });
     let bare = prop_oneof![
         Just(PeerFrame::Ping),
-        Just(PeerFrame::Pong),
+        any::<[u16; 3]>().prop_map(|[recent_sync_ms, next_sync_ms, commit_ms]| PeerFrame::Pong {
+            timings: wire::peer::Timings { recent_sync_ms, next_sync_ms, commit_ms }
+        }),
         Just(PeerFrame::Progress),
         (any::<u64>(), option::of(text(NAME_LEN_MAX)), text(NAME_LEN_MAX)).prop_map(
             |(id, certificate, from)| PeerFrame::Forward {

@@ -8,7 +8,6 @@ use crate::faults::effects::Effect;
 use crate::machine::clock::Clock;
 use crate::machine::disk::{Process, WatchedDisk};
 use crate::machine::outgoing::Outgoing;
-use crate::network::Network;
 use crate::report::Report;
 
 /// Where an input comes from.
@@ -32,15 +31,12 @@ pub(crate) enum TurnKind<'a> {
 
 /// A node during one turn.
 pub(crate) struct Simulated<'a, 'k> {
-    /// Its machine.
-    pub(crate) node: usize,
     pub(crate) process: &'a mut Process,
     pub(crate) kind: TurnKind<'k>,
     /// True time.
     pub(crate) now_us: u64,
     pub(crate) clock: &'a mut Clock,
     pub(crate) disk: &'a WatchedDisk,
-    pub(crate) network: &'a mut Network,
     pub(crate) outgoing: Outgoing<'a>,
     pub(crate) checker: &'a mut Checker,
     pub(crate) report: &'a mut Report,
@@ -107,7 +103,6 @@ impl Environment for Simulated<'_, '_> {
     /// The messages that came during a pause were passed in at its end.
     fn catch_up(&mut self) -> Result<(), NodeError> {
         self.report.effects[Effect::LongGap] += 1;
-        self.network.reset_silence(self.node, self.clock.instant(self.now_us));
         Ok(())
     }
 
@@ -121,14 +116,9 @@ impl Environment for Simulated<'_, '_> {
     }
 
     fn drive(&mut self) -> Result<(), NodeError> {
-        let led = self.process.raft().is_leader().then(|| self.process.raft().term());
         let driven = self.process.drive(&mut self.outgoing);
         self.check(); // also if the process ends now: its messages have left already
         self.report.effects[Effect::HalfApplied] += u64::from(self.process.state().is_partial());
-        // Only a slow sync or a full disk can make a leader step down here: messages and ticks were
-        // handled before.
-        self.report.resignations +=
-            u64::from(led == Some(self.process.raft().term()) && !self.process.raft().is_leader());
         driven
     }
 

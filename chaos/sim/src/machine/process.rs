@@ -390,19 +390,16 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let work_before = running.work_done();
     let applied_before = ledger.last_index();
     let outgoing = Outgoing::new(identity.node, disk, ledger, &mut world.sent);
-    let (network, report) = (&mut world.network, &mut world.report);
     let has_input = had_inputs || matches!(kind, TurnKind::Input(..));
     let mut environment = Simulated {
-        node,
         process: running,
         kind,
         now_us,
         clock,
         disk,
-        network,
         outgoing,
         checker,
-        report,
+        report: &mut world.report,
         waits_for_room,
         truncations: 0,
         is_unchecked: has_input,

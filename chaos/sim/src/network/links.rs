@@ -48,9 +48,11 @@ pub(crate) fn serve_links(world: &mut World, node: usize) {
 pub(crate) fn poll_links(world: &mut World, node: usize) {
     let now = world.hosts[node].clock.instant(world.now_us);
     for peer in peers_of(world, node) {
+        let Some(running) = &world.hosts[node].process else { return };
+        let timeout = running.peer_timeout(world.hosts[peer].identity.node);
         for purpose in Purpose::ALL {
             while world.hosts[node].process.is_some()
-                && let Some(want) = world.network.poll(node, peer, purpose, now)
+                && let Some(want) = world.network.poll(node, peer, purpose, timeout, now)
             {
                 match want {
                     LinkAction::Dial => dial_peer(world, node, peer, purpose),
@@ -68,10 +70,11 @@ pub(crate) fn read_pings(world: &mut World, node: usize, listens_since_us: u64) 
     for peer in peers_of(world, node) {
         for purpose in Purpose::ALL {
             if let Some(ping) = &mut world.network.connection(peer, node, purpose).ping
-                && !ping.is_answered
+                && ping.answer.is_none()
                 && ping.read_us <= world.now_us
             {
-                (ping.read_us, ping.is_answered) = (ping.read_us.max(listens_since_us), true);
+                ping.read_us = ping.read_us.max(listens_since_us);
+                ping.answer = world.hosts[node].process.as_ref().map(Process::timings);
             }
             receive_pong(world, node, peer, purpose);
         }
@@ -91,18 +94,24 @@ fn receive_pong(world: &mut World, node: usize, peer: usize, purpose: Purpose) {
     let connection = world.network.connection(node, peer, purpose);
     let (Some(to_incarnation), Some(ping)) = (connection.up, connection.ping) else { return };
     if world.now_us < ping.read_us + ping.back_us
-        || !ping.is_answered && process::is_paused(world, peer)
+        || ping.answer.is_none() && process::is_paused(world, peer)
         || is_silent(world, node, peer)
     {
         return;
     }
     world.network.connection(node, peer, purpose).ping = None;
     let host = &world.hosts[peer];
-    if host.incarnation == to_incarnation && host.process.is_some() {
-        world.network.peer_links(node, peer)[purpose]
-            .ponged(world.hosts[node].clock.instant(world.now_us));
-    } else {
-        link_ended(world, node, peer, purpose, Disconnect::ByPeer);
+    let Some(answering) = host.process.as_ref().filter(|_| host.incarnation == to_incarnation)
+    else {
+        return link_ended(world, node, peer, purpose, Disconnect::ByPeer);
+    };
+    let (member, timings) =
+        (host.identity.node, ping.answer.unwrap_or_else(|| answering.timings()));
+    let host = &mut world.hosts[node];
+    let took =
+        world.network.peer_links(node, peer).ponged(purpose, host.clock.instant(world.now_us));
+    if let (Some(running), Some(took)) = (&mut host.process, took) {
+        running.ponged(member, took, timings, host.clock.micros(world.now_us));
     }
 }
 

@@ -11,6 +11,7 @@ use crate::machine::environment::Source;
 use crate::machine::outgoing::Sent;
 use crate::machine::process;
 use crate::network::{Arrived, Packet, Posted};
+use crate::plan::network::LinkQuality;
 use crate::report::trace::record;
 use crate::report::words::{ShowFrame, on_its_way};
 use crate::world::World;
@@ -51,7 +52,10 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
                 continue;
             }
             (Posted::InTransit(..), Some(conditions)) => {
-                (conditions.delays(sent.is_answer, &mut world.rng), false)
+                let base_us = world.network.quality(node, to).base_us;
+                let extra_us = base_us.saturating_sub(LinkQuality::GOOD.base_us);
+                let delays = conditions.delays(sent.is_answer, &mut world.rng);
+                (delays.map(|delay_us| Some(delay_us? + extra_us)), false)
             }
             (Posted::InTransit(delays, is_lost), None) => (delays, is_lost),
         };
@@ -129,7 +133,7 @@ pub(crate) fn progress(world: &mut World, packet: Packet) {
     let delay_us = world.network.delay_us(to, from);
     world.after(delay_us, Event::Receipt { packet });
     let peer = world.hosts[from].identity.node;
-    process::pass_input(world, to, Source::Peer, |node| node.peer_progress(peer, purpose));
+    process::pass_input(world, to, Source::Peer, |node| node.part_arrived(peer, purpose));
 }
 
 /// The sender of a frame gets the receipt for a part of it.
@@ -147,7 +151,7 @@ pub(crate) fn receipt(world: &mut World, packet: Packet) {
     let now = world.hosts[from].clock.instant(world.now_us);
     world.network.peer_links(from, to).progress(now);
     let peer = world.hosts[to].identity.node;
-    process::pass_input(world, from, Source::Peer, |node| node.peer_progress(peer, purpose));
+    process::pass_input(world, from, Source::Peer, |node| node.part_delivered(peer, purpose));
 }
 
 pub(crate) fn deliver(world: &mut World, packet: Packet) {

@@ -33,7 +33,7 @@ impl Plan {
             });
         } else {
             let count = u32::try_from(self.faulty_us / sync_us).expect("a run is short");
-self.add(SERVES_US, Fault::SlowSyncs { target: Target::All, sync_us, count });
+            self.add(SERVES_US, Fault::SlowSyncs { target: Target::All, sync_us, count });
         }
     }
 

@@ -4,9 +4,8 @@
 
 use std::collections::BTreeMap;
 
-pub const RARE_PATHS: [&str; 55] = [
+pub const RARE_PATHS: [&str; 54] = [
     // Elections.
-    "a leader steps down after a slow sync",
     "a leader that no majority answers steps down",
     "a leader that was removed steps down",
     "a leader with a full disk hands over",

@@ -39,7 +39,7 @@ impl fmt::Display for ShowFrame<'_> {
         match self.0 {
             PeerFrame::Raft { message, .. } => message.fmt(f),
             PeerFrame::Ping => f.write_str("ping"),
-            PeerFrame::Pong => f.write_str("pong"),
+            PeerFrame::Pong { .. } => f.write_str("pong"),
             PeerFrame::Progress => f.write_str("progress"),
             PeerFrame::SnapshotFetch { last, offset, damaged } => {
                 let why = if *damaged { ", the previous one was damaged" } else { "" };

@@ -44,24 +44,6 @@ fn a_single_node_leads_on_however_slow_its_disk_is() {
 }
 
 #[test]
-fn a_leader_steps_down_after_a_sync_that_took_longer_than_an_election_timeout() {
-    for (sync_ms, steps_down) in [(200, false), (310, true)] {
-        let mut cluster = cluster();
-        let leader = cluster.one_leader();
-        cluster.set_sync_ms(leader, sync_ms);
-        let write = write_small(&mut cluster, leader);
-        let reply = reply_within(&mut cluster, sync_ms + 10, write);
-        assert_eq!(
-            (reply == Some(Reply::LeadershipLost), cluster.leads(leader)),
-            (steps_down, !steps_down),
-            "{reply:?}"
-        );
-        // At once, before the next tick shows that it has heard nobody for so long.
-        assert_eq!(cluster.report().resignations, u64::from(steps_down));
-    }
-}
-
-#[test]
 fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     let mut cluster = cluster();
     let (leader, clerk) = (cluster.one_leader(), cluster.clerk());

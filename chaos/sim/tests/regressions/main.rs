@@ -10,6 +10,7 @@ mod leases; // outages and elections
 mod overload; // more writes than a cluster can take at once
 mod requests; // writes and reads that wait
 mod snapshots; // interrupted transfers, and logs that grow too long
+mod timeouts; // slow disks and links, and slow leaders
 
 use sim::{Cluster, Conditions, Limits};
 use wire::{PeerFrame, Request};

@@ -1,11 +1,15 @@
 //! Frames that no correct member sends. None that can be decoded may stop a node.
 
+use std::time::Duration;
+
 use raft::{EntryId, EntryKind, Index, Message, NodeId, TERM_AND_INDEX_LIMIT, Term};
 use wire::limits::FRAME_BODY_LEN_MAX;
+use wire::peer::Timings;
 use wire::{Frame, FrameBuffer, Kind, MemberAddress, PeerFrame, PeerHello, RefusedReason, Reply};
 
 use crate::ClientId;
 use crate::fixture::{INCARNATION, Member, append, entry, request_write};
+use crate::limits::TIMEOUT_US_MAX;
 
 fn heartbeat_at(member: &mut Member, time_ms: u64) {
     let message = Message::Heartbeat { term: Term(5), leader_commit: Index(0), read_tag: None };
@@ -359,5 +363,18 @@ fn a_node_that_lags_accepts_a_name_for_which_a_member_vouches() {
         };
         node.greeted(&hello).unwrap();
         assert_eq!(node.check_peer_name(NodeId(99), "n3", false).is_ok(), is_member);
+    }
+}
+
+#[test]
+fn absurd_timings_count_only_if_the_peer_is_needed_and_only_up_to_the_maximum() {
+    let absurd = Timings { recent_sync_ms: u16::MAX, next_sync_ms: u16::MAX, commit_ms: 0 };
+    for (third, timeout_us) in [(Timings::default(), 300_000), (absurd, TIMEOUT_US_MAX)] {
+        let mut member = Member::leader();
+        member.node.ponged(NodeId(2), Duration::from_secs(3_600), absurd, 0);
+        member.node.ponged(NodeId(3), Duration::ZERO, third, 0);
+        member.tick(1);
+        assert_eq!(member.node.replica.election_us(), timeout_us);
+        assert_eq!(member.node.peer_timeout(NodeId(2)), Duration::from_micros(TIMEOUT_US_MAX));
     }
 }

@@ -101,7 +101,7 @@ impl Replica {
 
     /// Follows the acknowledgements. Returns whether a catch-up has ended.
     pub(super) fn update_catch_ups(&mut self) -> bool {
-        let (now_us, election_us) = (self.clock.now_us, self.config.election_us());
+        let (now_us, election_us) = (self.clock.now_us, self.election_us());
         let (raft, count, full_credit) = (&self.raft, self.catch_ups.len(), self.full_credit());
         self.catch_ups.retain(|peer, catch_up| {
             let progress =

@@ -52,7 +52,7 @@ impl Replica {
             return;
         }
         // The election timeout follows slow disks, so their syncs count in full.
-        let silence_us = (self.config.election_us() / 2).max(self.two_heartbeats_us());
+        let silence_us = (self.election_us() / 2).max(self.two_heartbeats_us());
         let since = self.raft.led_ticks().saturating_sub(silence_us / self.config.tick_us);
         let serves = self.raft.membership().is_quorum(|id| self.raft.has_heard_since(id, since))
             && self.raft.own_term_committed()

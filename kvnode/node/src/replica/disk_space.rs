@@ -98,7 +98,7 @@ impl Replica {
             self.events.push(if disk_full { Event::DiskFull } else { Event::DiskHasRoom });
             // The same entries may fill the other disks. The next heartbeats show that.
             self.hand_over_at_us =
-                self.hand_over_at_us.max(self.clock.now_us + self.config.election_us() / 2);
+                self.hand_over_at_us.max(self.clock.now_us + self.election_us() / 2);
         }
         if !disk_full || !self.raft.is_leader() {
             return false;
@@ -161,12 +161,12 @@ impl Replica {
     }
 
     /// Returns whether a transfer of leadership has begun.
-    fn try_hand_over(&mut self, to: Option<NodeId>) -> bool {
+    pub(super) fn try_hand_over(&mut self, to: Option<NodeId>) -> bool {
         let has_begun =
             self.hand_over_at_us <= self.clock.now_us && self.raft.transfer_leadership(to).is_ok();
         if has_begun {
             self.hand_over_at_us =
-                self.clock.now_us + HAND_OVER_EVERY_ELECTIONS * self.config.election_us();
+                self.clock.now_us + HAND_OVER_EVERY_ELECTIONS * self.election_us();
         }
         has_begun
     }

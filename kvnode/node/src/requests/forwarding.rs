@@ -181,7 +181,7 @@ impl Node {
     /// may have arrived, so their outcome is unknown.
     pub(crate) fn abandon_forwarded(&mut self, lost: Option<NodeId>) {
         let now_us = self.replica.clock.now_us;
-        let timeout_us = FORWARDED_ELECTIONS_MAX * self.replica.config.election_us();
+        let timeout_us = FORWARDED_ELECTIONS_MAX * self.replica.election_us();
         // While this node is busy with entries, the leader is probably busy with them, too.
         let (is_applying, applied) = (self.has_backlog(), self.state.last_applied().index);
         let forwarding = &mut self.requests.forwarding;

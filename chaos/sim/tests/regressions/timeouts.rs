@@ -1,0 +1,175 @@
+//! Timeouts follow the disks and links that a majority needs, and a slow leader hands over.
+
+use sim::Cluster;
+use wire::client::health::{Context, findings};
+use wire::{Op, Reply, Request};
+
+use crate::{GET, cluster};
+
+const PUT: Op<'_> = Op::Put { key: b"k", value: b"v" };
+
+/// Makes the disk or the links of a node take so many milliseconds.
+type Slow = fn(&mut Cluster, usize, u64);
+const DISKS_AND_LINKS: [Slow; 2] = [Cluster::set_sync_ms, Cluster::set_round_trip_ms];
+
+/// Writes one value after the other for so long.
+fn write_for_ms(cluster: &mut Cluster, ms: u64) {
+    let (clerk, end_ms) = (cluster.clerk(), cluster.now_ms() + ms);
+    while cluster.now_ms() < end_ms {
+        cluster.call(clerk, PUT.into(), 20_000).as_ref().expect("writes go on");
+        cluster.run_for_ms(20);
+    }
+}
+
+fn timeout_ms(cluster: &Cluster, node: usize) -> u64 {
+    cluster.status(node).setup.unwrap().measured.election_us / 1_000
+}
+
+fn found(cluster: &Cluster, node: usize) -> String {
+    findings(&cluster.status(node), Context::default()).iter().map(ToString::to_string).collect()
+}
+
+#[track_caller]
+fn assert_fast_failover(cluster: &mut Cluster) {
+    let old = cluster.leader().expect("a leader");
+    cluster.pause(old, 5_000);
+    assert!(cluster.run_until(650, |cluster| cluster.leader().is_some_and(|new| new != old)));
+}
+
+#[test]
+fn timeouts_rise_with_trouble_everywhere_and_fall_after_it_with_or_without_writes() {
+    for (slow, finding) in
+        DISKS_AND_LINKS.into_iter().zip(["its disk is slow", "link to n2 and n3 is slow"])
+    {
+        for (writing_ms, idle_ms) in [(6_000, 0), (0, 17_000)] {
+            let mut cluster = cluster();
+            (0..3).for_each(|node| slow(&mut cluster, node, 400));
+            write_for_ms(&mut cluster, 15_000);
+            assert!(cluster.report().leader_changes <= 2, "one election when the trouble begins");
+            assert!(
+                (1_900..3_000).contains(&timeout_ms(&cluster, 0)),
+                "{}",
+                timeout_ms(&cluster, 0)
+            );
+            assert!(found(&cluster, 0).contains(finding), "{}", found(&cluster, 0));
+            (0..3).for_each(|node| slow(&mut cluster, node, 1));
+            write_for_ms(&mut cluster, writing_ms);
+            cluster.run_for_ms(idle_ms);
+            assert_eq!(found(&cluster, 0), "");
+            assert_fast_failover(&mut cluster);
+        }
+    }
+}
+
+#[test]
+fn one_slow_follower_raises_only_its_own_timeout_until_the_leader_needs_it() {
+    for slow in DISKS_AND_LINKS {
+        let mut cluster = cluster();
+        let leader = cluster.one_leader();
+        let (term, slow_one, other) = (cluster.term(leader), (leader + 1) % 3, (leader + 2) % 3);
+        slow(&mut cluster, slow_one, 500);
+        write_for_ms(&mut cluster, 6_000);
+        assert_eq!([leader, other].map(|node| timeout_ms(&cluster, node)), [300, 300]);
+        let read = cluster.request(slow_one, GET);
+        cluster.run_until(5_000, |cluster| cluster.reply(read).is_some());
+        assert!(matches!(cluster.reply(read), Some(Reply::Value { .. })));
+        cluster.crash(other);
+        write_for_ms(&mut cluster, 5_000);
+        assert!(timeout_ms(&cluster, leader) > 2_000);
+        assert_eq!(cluster.term(leader), term);
+    }
+}
+
+#[test]
+fn rare_writes_to_two_slow_followers_cause_no_further_elections() {
+    let mut cluster = cluster();
+    let fast = cluster.one_leader();
+    (1..3).for_each(|step| cluster.set_sync_ms((fast + step) % 3, 800));
+    write_for_ms(&mut cluster, 20_000);
+    let term = cluster.term(fast);
+    for _ in 0..4 {
+        cluster.run_for_ms(50_000);
+        write_for_ms(&mut cluster, 1);
+    }
+    assert_eq!(cluster.term(fast), term);
+}
+
+#[test]
+fn a_partition_raises_no_timeout() {
+    let mut cluster = cluster();
+    (0..3).for_each(|node| cluster.disconnect(node));
+    cluster.run_for_ms(30_000);
+    assert_eq!([0, 1, 2].map(|node| timeout_ms(&cluster, node)), [300; 3]);
+    cluster.heal();
+    assert!(cluster.run_until(650, |cluster| cluster.leader().is_some()));
+}
+
+#[test]
+fn leaders_that_hang_again_and_again_are_replaced_as_quickly_as_the_first() {
+    let mut cluster = cluster();
+    for _ in 0..8 {
+        write_for_ms(&mut cluster, 5_500);
+        assert_fast_failover(&mut cluster);
+    }
+}
+
+#[test]
+fn a_stall_of_all_nodes_at_once_costs_no_election() {
+    let mut cluster = cluster();
+    let leader = cluster.one_leader();
+    let term = cluster.term(leader);
+    (0..3).for_each(|node| cluster.pause(node, 1_000));
+    write_for_ms(&mut cluster, 3_000);
+    assert_eq!(cluster.term(leader), term);
+}
+
+#[test]
+fn a_leader_that_was_paused_and_cut_off_tells_the_true_age_of_its_state() {
+    let mut cluster = cluster();
+    let leader = cluster.one_leader();
+    cluster.disconnect(leader);
+    cluster.pause(leader, 5_000);
+    cluster.run_for_ms(5_020);
+    let read = cluster.request(leader, Request::GetStale { key: b"k" });
+    let reply = cluster.reply(read);
+    assert!(matches!(reply, Some(Reply::StaleValue { age_ms: Some(5_000..), .. })), "{reply:?}");
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_or_slow_links_hands_over_once() {
+    for slow in DISKS_AND_LINKS {
+        let mut cluster = cluster();
+        let leader = cluster.one_leader();
+        slow(&mut cluster, leader, 100);
+        write_for_ms(&mut cluster, 1_500);
+        assert_eq!(cluster.leader(), Some(leader), "it may be over soon");
+        write_for_ms(&mut cluster, 3_000);
+        assert_ne!(cluster.leader(), Some(leader));
+        write_for_ms(&mut cluster, 20_000);
+        assert_eq!(cluster.report().leader_changes, 2);
+    }
+}
+
+#[test]
+fn a_slow_leader_stays_if_every_majority_is_slow() {
+    let mut cluster = cluster();
+    let leader = cluster.one_leader();
+    (0..2).for_each(|step| cluster.set_sync_ms((leader + step) % 3, 100));
+    write_for_ms(&mut cluster, 20_000);
+    assert_eq!(cluster.report().leader_changes, 1);
+}
+
+#[test]
+fn leadership_moves_ever_more_rarely_if_every_leader_becomes_slow() {
+    let mut cluster = cluster();
+    let changes = [0, 1].map(|_| {
+        for _ in 0..100 {
+            (0..3).for_each(|node| {
+                cluster.set_sync_ms(node, if cluster.leads(node) { 100 } else { 1 })
+            });
+            write_for_ms(&mut cluster, 1_000);
+        }
+        cluster.report().leader_changes
+    });
+    assert!(changes[0] > 3 && changes[1] - changes[0] <= 4, "{changes:?}");
+}

@@ -1,0 +1,92 @@
+//! The last durations of something that repeats: the syncs of a disk, or the round trips to a peer.
+
+use std::collections::VecDeque;
+
+/// Samples that are kept. Under load new ones replace them within moments after trouble has ended.
+const SAMPLES_MAX: usize = 64;
+
+/// A sample counts as recent for this long, so that timeouts also fall while nothing happens.
+const RECENT_US: u64 = 15_000_000;
+
+/// So many of the longest samples are ignored. A process that is paused in a sync measures the
+/// pause, which says nothing about its next sync.
+const OUTLIERS: usize = 2;
+
+/// The median is that of so many of the last samples.
+const MEDIAN_OF: usize = 7;
+
+#[derive(Default)]
+pub(super) struct Samples {
+    /// When each was taken, and its duration, in microseconds. The newest is first.
+    samples: VecDeque<(u64, u64)>,
+}
+
+/// Three answers to the question how long it takes, in microseconds.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(super) struct Estimate {
+    /// The last sample or a longer one, if they are recent.
+    pub(super) recent_us: u64,
+    /// The last sample or the median, whichever is longer, and however old.
+    pub(super) next_us: u64,
+    /// It has taken at least this long lately: both last time, and most of the times before.
+    pub(super) steady_us: u64,
+}
+
+impl Samples {
+    pub(super) fn add(&mut self, duration_us: u64, now_us: u64) {
+        self.samples.truncate(SAMPLES_MAX - 1);
+        self.samples.push_front((now_us, duration_us));
+    }
+
+    pub(super) fn estimate(&self, now_us: u64) -> Estimate {
+        let Some(&(last_at_us, last_us)) = self.samples.front() else { return Estimate::default() };
+        let mut latest: [u64; MEDIAN_OF] =
+            std::array::from_fn(|age| self.samples.get(age).map_or(0, |(_, us)| *us));
+        latest.sort_unstable();
+        let median_us = latest[MEDIAN_OF / 2];
+        let next_us = last_us.max(median_us);
+        let is_recent = |at_us: u64| now_us < at_us + RECENT_US;
+        if !is_recent(last_at_us) {
+            return Estimate { next_us, ..Estimate::default() };
+        }
+        let mut longest = [last_us; OUTLIERS + 1];
+        for &(at_us, duration_us) in &self.samples {
+            if longest[0] < duration_us && is_recent(at_us) {
+                longest[0] = duration_us;
+                longest.sort_unstable();
+            }
+        }
+        Estimate { recent_us: longest[0], next_us, steady_us: last_us.min(median_us) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn estimate(durations: &[u64], now_us: u64) -> [u64; 3] {
+        let mut samples = Samples::default();
+        durations.iter().for_each(|duration| samples.add(*duration, 0));
+        let Estimate { recent_us, next_us, steady_us } = samples.estimate(now_us);
+        [recent_us, next_us, steady_us]
+    }
+
+    #[test]
+    fn one_long_sample_counts_at_once_and_only_until_the_next() {
+        assert_eq!(estimate(&[1, 1, 1, 1, 900], 0), [900, 900, 1]);
+        assert_eq!(estimate(&[1, 1, 1, 1, 900, 1], 0), [1, 1, 1]);
+    }
+
+    #[test]
+    fn long_samples_that_recur_count_until_many_short_ones_have_followed() {
+        let stalls = [900, 1, 1, 800, 1, 1, 700, 1, 1];
+        assert_eq!(estimate(&stalls, 0), [700, 1, 1]);
+        assert_eq!(estimate(&[&stalls[..], &[1; SAMPLES_MAX]].concat(), 0), [1, 1, 1]);
+    }
+
+    #[test]
+    fn old_samples_only_predict_the_next_one() {
+        assert_eq!(estimate(&[900; 4], RECENT_US - 1), [900, 900, 900]);
+        assert_eq!(estimate(&[900; 4], RECENT_US), [0, 900, 0]);
+    }
+}

@@ -1,0 +1,229 @@
+//! How fast the disks and links of the cluster are, and what follows from that: the timeouts, and
+//! whether another node would be a faster leader.
+//!
+//! A node measures its own syncs and its round trips, and each pong tells it the syncs of a peer.
+//! Its election timeout is a multiple of the slowest exchange with the fastest majority that it
+//! belongs to. So one slow node makes nobody else patient, unless the others need it. Only answers
+//! are measured, so a partition raises nothing.
+
+use std::collections::BTreeMap;
+
+use raft::NodeId;
+use wire::client::status::{Measured, RoundTrip};
+use wire::limits::TIMEOUT_FACTOR;
+use wire::peer::Timings;
+
+use super::Replica;
+use super::samples::{Estimate, Samples};
+use crate::event::Event;
+use crate::limits::{
+    SLOW_LEADER_FORGOTTEN_US, SLOW_LEADER_MARGIN_US, SLOW_LEADER_US, TIMEOUT_US_MAX,
+};
+
+#[derive(Default)]
+pub(crate) struct Timing {
+    syncs: Samples,
+    /// As of the last tick or slower sync.
+    sync: Estimate,
+    peers: BTreeMap<NodeId, Peer>,
+    /// What a commit would take with this node as the leader. `None`: it hears no majority.
+    commit_us: Option<u64>,
+    /// The last tick. Frames that came later may have waited for this node.
+    listened_us: u64,
+    /// The election timeout in the last event, and the time of that.
+    logged: Option<(u64, u64)>,
+    /// Grows while another leader would be faster, and shrinks otherwise.
+    outrun_us: u64,
+    /// How often this node has handed over for that reason lately, and when it did so last.
+    hand_overs: u32,
+    handed_over_us: u64,
+}
+
+#[derive(Default)]
+struct Peer {
+    round_trips: Samples,
+    /// As of its last pong.
+    round_trip: Estimate,
+    timings: Timings,
+    /// Ticks since its last pong in which this node has listened.
+    silent_ticks: u32,
+}
+
+/// Durations of one exchange with a peer, which is a round trip and a sync, in microseconds.
+impl Peer {
+    fn recent_us(&self) -> u64 {
+        self.round_trip.recent_us + micros(self.timings.recent_sync_ms)
+    }
+
+    fn next_us(&self) -> u64 {
+        self.round_trip.next_us + micros(self.timings.next_sync_ms)
+    }
+
+    fn steady_us(&self) -> u64 {
+        let Timings { recent_sync_ms, next_sync_ms, .. } = self.timings;
+        self.round_trip.steady_us + micros(recent_sync_ms.min(next_sync_ms))
+    }
+}
+
+impl Timing {
+    pub(crate) fn synced(&mut self, sync_us: u64, now_us: u64) {
+        self.syncs.add(sync_us, now_us);
+        if self.sync.recent_us < sync_us {
+            self.sync = self.syncs.estimate(now_us); // pings are answered before the next tick
+        }
+    }
+
+    /// A ping was answered after `took_us`.
+    pub(crate) fn ponged(&mut self, peer: NodeId, took_us: u64, timings: Timings, now_us: u64) {
+        // The ping may have waited for two syncs of the peer, and the pong for this node.
+        let waited_us =
+            2 * micros(timings.recent_sync_ms) + now_us.saturating_sub(self.listened_us);
+        let peer = self.peers.entry(peer).or_default();
+        peer.round_trips.add(took_us.saturating_sub(waited_us), now_us);
+        peer.round_trip = peer.round_trips.estimate(now_us);
+        (peer.timings, peer.silent_ticks) = (timings, 0);
+    }
+
+    /// What this node says in its pongs.
+    pub(crate) fn own(&self) -> Timings {
+        let millis = |us: u64| u16::try_from(us / 1_000).unwrap_or(u16::MAX);
+        Timings {
+            recent_sync_ms: millis(self.sync.recent_us),
+            next_sync_ms: millis(self.sync.next_us),
+            commit_ms: self.commit_us.map_or(u16::MAX, millis),
+        }
+    }
+}
+
+impl Replica {
+    /// For status and metrics.
+    pub(crate) fn measured(&self) -> Measured {
+        let peers = self.timing.peers.iter().filter(|(id, peer)| self.answers(**id, peer));
+        let round_trips = peers.map(|(id, peer)| RoundTrip {
+            peer: *id,
+            took_us: peer.round_trip.steady_us,
+            timeout_us: self.peer_timeout_us(*id),
+        });
+        Measured {
+            election_us: self.election_us(),
+            sync_us: self.timing.sync.steady_us,
+            round_trips: round_trips.collect(),
+        }
+    }
+
+    /// The present election timeout.
+    pub(crate) fn election_us(&self) -> u64 {
+        u64::from(self.raft.election_ticks()) * self.config.tick_us
+    }
+
+    /// How long this peer may take to answer.
+    pub(crate) fn peer_timeout_us(&self, peer: NodeId) -> u64 {
+        u64::from(self.raft.peer_timeout_ticks(peer)) * self.config.tick_us
+    }
+
+    /// Gives raft the timeouts that follow from the measurements, before it counts these ticks.
+    pub(super) fn adapt_timeouts(&mut self, ticks: u32) {
+        let (now_us, tick_us) = (self.clock.now_us, self.config.tick_us);
+        self.timing.listened_us = now_us;
+        self.timing.sync = self.timing.syncs.estimate(now_us);
+        self.timing.peers.retain(|_, peer| {
+            peer.silent_ticks += ticks.min(self.config.heartbeat_ticks);
+            u64::from(peer.silent_ticks) * tick_us < 2 * TIMEOUT_US_MAX
+        });
+        let own = self.timing.sync;
+        self.timing.commit_us = self.majority_us(own.next_us, Peer::next_us, Self::answers);
+        // Without a majority that answers, expect the one that did to come back.
+        let majority_us = self
+            .majority_us(own.recent_us, Peer::recent_us, Self::answers)
+            .or_else(|| self.majority_us(own.recent_us, Peer::recent_us, |_, _, _| true))
+            .unwrap_or(own.recent_us);
+        let timeout_ticks = |us: u64| {
+            let timeout_us = us.saturating_mul(TIMEOUT_FACTOR).min(TIMEOUT_US_MAX);
+            u32::try_from(timeout_us / tick_us).unwrap_or(u32::MAX)
+        };
+        let peers = self.timing.peers.iter();
+        self.raft.set_timeouts(
+            timeout_ticks(majority_us),
+            peers.map(|(id, peer)| (*id, timeout_ticks(peer.recent_us().max(peer.next_us())))),
+        );
+        if let Some(leader) = self.raft.leader() {
+            self.receiver.election_us = self.peer_timeout_us(leader);
+        }
+        self.log_timeout();
+    }
+
+    /// Whether a peer has sent a pong lately. It stops counting well before its timeout, so that
+    /// the timeouts fit the remaining nodes by then.
+    fn answers(&self, id: NodeId, peer: &Peer) -> bool {
+        peer.silent_ticks <= self.config.heartbeat_ticks + self.raft.peer_timeout_ticks(id) / 2
+    }
+
+    /// The slowest of this node and of the fastest voters that make a majority with it. `None`: too
+    /// few voters count.
+    fn majority_us(
+        &self,
+        own_us: u64,
+        duration_us: fn(&Peer) -> u64,
+        counts: fn(&Replica, NodeId, &Peer) -> bool,
+    ) -> Option<u64> {
+        let voters = &self.raft.membership().voters;
+        if self.is_sole_voter() {
+            return Some(own_us);
+        }
+        // A new member does not know the voters yet.
+        let is_voter = |id| voters.is_empty() || voters.contains(id);
+        let peers =
+            self.timing.peers.iter().filter(|(id, peer)| is_voter(id) && counts(self, **id, peer));
+        let mut durations_us: Vec<u64> = peers.map(|(_, peer)| duration_us(peer)).collect();
+        durations_us.sort_unstable();
+        durations_us.get((voters.len() / 2).saturating_sub(1)).map(|us| own_us.max(*us))
+    }
+
+    /// Reports when the timeout has doubled, and some seconds later when it has halved.
+    fn log_timeout(&mut self) {
+        let (timeout_us, now_us) = (self.election_us(), self.clock.now_us);
+        let (logged_us, at_us) = self.timing.logged.unwrap_or((self.config.election_us_min(), 0));
+        let has_fallen = 2 * timeout_us <= logged_us && at_us + TIMEOUT_US_MAX <= now_us;
+        if (2 * logged_us <= timeout_us || has_fallen) && !self.is_sole_voter() {
+            self.timing.logged = Some((timeout_us, now_us));
+            self.events.push(Event::Timeout { timeout_us, sync_us: self.timing.sync.recent_us });
+        }
+    }
+
+    /// A leader hands over if another voter has been clearly faster for some seconds. Each time it
+    /// waits twice as long, so leadership cannot circle if leading itself makes a node slow.
+    pub(super) fn hand_over_if_slow(&mut self, ticks: u32) {
+        let (faster, now_us) = (self.faster_leader(), self.clock.now_us);
+        let (timing, passed_us) = (&mut self.timing, u64::from(ticks) * self.config.tick_us);
+        let Some((to, own_us, their_us)) = faster else {
+            timing.outrun_us = timing.outrun_us.saturating_sub(passed_us);
+            return;
+        };
+        if timing.handed_over_us + SLOW_LEADER_FORGOTTEN_US <= now_us {
+            timing.hand_overs = 0;
+        }
+        timing.outrun_us += passed_us;
+        if SLOW_LEADER_US << timing.hand_overs <= timing.outrun_us && self.try_hand_over(Some(to)) {
+            let timing = &mut self.timing;
+            (timing.outrun_us, timing.handed_over_us) = (0, now_us);
+            timing.hand_overs += 1;
+            self.events.push(Event::SlowLeader { to, own_us, their_us });
+        }
+    }
+
+    /// The voter that would commit in less than half the time of this leader, and both times.
+    fn faster_leader(&self) -> Option<(NodeId, u64, u64)> {
+        let voters = &self.raft.membership().voters;
+        let fit = self.timing.peers.iter().filter(|(id, peer)| {
+            self.raft.has_caught_up(**id) && voters.contains(id) && self.answers(**id, peer)
+        });
+        let (their_us, to) = fit.map(|(id, peer)| (micros(peer.timings.commit_ms), *id)).min()?;
+        let own_us =
+            self.majority_us(self.timing.sync.steady_us, Peer::steady_us, Self::answers)?;
+        (2 * their_us + SLOW_LEADER_MARGIN_US < own_us).then_some((to, own_us, their_us))
+    }
+}
+
+fn micros(ms: u16) -> u64 {
+    u64::from(ms) * 1_000
+}

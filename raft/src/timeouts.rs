@@ -1,0 +1,54 @@
+//! Timeouts that the embedding has measured. [`Config::election_ticks`](crate::Config) is their
+//! minimum. They decide only when nodes give up waiting: no rule of safety depends on them.
+
+use alloc::vec::Vec;
+
+use crate::raft::Raft;
+use crate::types::NodeId;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Timeouts {
+    min_ticks: u32,
+    /// May be below the minimum.
+    pub(crate) majority_ticks: u32,
+    peer_ticks: Vec<(NodeId, u32)>,
+}
+
+impl Timeouts {
+    pub(crate) fn new(min_ticks: u32) -> Timeouts {
+        Timeouts { min_ticks, majority_ticks: 0, peer_ticks: Vec::new() }
+    }
+
+    pub(crate) fn election_ticks(&self) -> u32 {
+        self.majority_ticks.max(self.min_ticks)
+    }
+
+    pub(crate) fn of_peer(&self, peer: NodeId) -> u32 {
+        let measured = self.peer_ticks.iter().find(|(id, _)| *id == peer);
+        measured.map_or(0, |(_, ticks)| *ticks).max(self.election_ticks())
+    }
+}
+
+impl Raft {
+    /// Sets how many ticks to wait for a majority, and for each single peer. Timers that are
+    /// running follow at once.
+    pub fn set_timeouts(
+        &mut self,
+        majority_ticks: u32,
+        peer_ticks: impl IntoIterator<Item = (NodeId, u32)>,
+    ) {
+        self.timeouts.majority_ticks = majority_ticks;
+        self.timeouts.peer_ticks.clear();
+        self.timeouts.peer_ticks.extend(peer_ticks);
+    }
+
+    /// The present election timeout. Each timer runs for this long, or up to twice as long.
+    pub fn election_ticks(&self) -> u32 {
+        self.timeouts.election_ticks()
+    }
+
+    /// How long this peer may take to answer. It is never less than the election timeout.
+    pub fn peer_timeout_ticks(&self, peer: NodeId) -> u32 {
+        self.timeouts.of_peer(peer)
+    }
+}
