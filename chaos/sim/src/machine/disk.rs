@@ -53,6 +53,8 @@ struct Watch {
     /// The process has ended: the next start shows which pending batches have survived.
     crashed: bool,
     has_started: bool,
+    /// Syncs that have returned at once, unlike those of saves.
+    plain_syncs: u32,
     coverage: CoverageMarks,
 }
 
@@ -184,6 +186,11 @@ impl WatchedDisk {
     /// cut before.
     pub(crate) fn take_holds_less(&self) -> bool {
         std::mem::take(&mut self.watch.borrow_mut().holds_less)
+    }
+
+    /// The number of syncs since the last call, apart from those of saves.
+    pub(crate) fn take_plain_syncs(&self) -> u32 {
+        std::mem::take(&mut self.watch.borrow_mut().plain_syncs)
     }
 
     /// Moves the rare paths that were taken since the last call to `out`.
@@ -552,6 +559,7 @@ impl Disk for WatchedDisk {
     }
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
+        self.watch.borrow_mut().plain_syncs += 1;
         self.disk.sync_dir(dir)
     }
 
@@ -608,6 +616,7 @@ impl File for WatchedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.watch.borrow_mut().plain_syncs += 1;
         self.file.sync()
     }
 

@@ -387,6 +387,14 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     };
     let had_inputs = std::mem::take(&mut host.inputs) > 0;
     world.report.batches += u64::from(had_inputs);
+    // The sync of a save ends with an event. On a slow disk the others count as work of the turn.
+    let sync_us =
+        if host.slow_syncs.0 > 0 { host.slow_syncs.1 } else { host.disk_plan.sync_us_min };
+    let sync_us = if sync_us < TURN_US { 0 } else { sync_us };
+    if !disk.sync_is_finished() {
+        disk.set_sync_us(sync_us);
+    }
+    disk.take_plain_syncs();
     let work_before = running.work_done();
     let applied_before = ledger.last_index();
     let outgoing = Outgoing::new(identity.node, disk, ledger, &mut world.sent);
@@ -409,7 +417,10 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let sent = outgoing.finish();
     let turn_at_us =
         running.next_turn_us().map(|due_us| clock.true_us(due_us).max(now_us + TURN_US));
-    let work_us = ((running.work_done() - work_before) / WORK_PER_US) as u64;
+    let syncs = disk.take_plain_syncs();
+    host.slow_syncs.0 = host.slow_syncs.0.saturating_sub(syncs);
+    let work_us =
+        u64::from(syncs) * sync_us + ((running.work_done() - work_before) / WORK_PER_US) as u64;
     let holds_less = disk.take_holds_less();
     world.report.truncations += truncations;
     world.report.leader_changes = world.checker.leader_changes;
@@ -547,7 +558,6 @@ pub(crate) fn sync_done(
     host.disk.finish_sync();
     if host.after_sync.is_none() {
         turn(world, node, TurnKind::Timer);
-        world.hosts[node].disk.set_sync_us(0);
     } else if host.paused_until_us <= world.now_us + 1 {
         sync_returned(world, node);
     }
@@ -563,7 +573,6 @@ fn sync_returned(world: &mut World, node: usize) {
     peers::carry(world, node, behind);
     turn(world, node, TurnKind::AfterSync);
     let host = &mut world.hosts[node];
-    host.disk.set_sync_us(0);
     host.paused_until_us = host.paused_until_us.max(paused_until_us);
 }
 

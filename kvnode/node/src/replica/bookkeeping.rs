@@ -54,6 +54,9 @@ impl Replica {
             || self.paced(Replica::reach_step)?
             || self.urgent_step(state)?
             || self.paced(Replica::deferrable_step)?;
+        if self.bookkeeping.wants_turn {
+            self.timing.synced(self.store.last_disk_sync_us(), self.clock.now_us);
+        }
 
         self.measure_space(state)?;
         self.store.set_space_short(self.is_space_short(state));
