@@ -29,6 +29,9 @@ use crate::snapshot::SNAPSHOT_DIR;
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
+/// A disk that needs longer to accept a write, without finishing it, is congested.
+const CONGESTED: Duration = Duration::from_millis(20);
+
 #[derive(Debug)]
 pub struct RealDisk {
     dir: PathBuf,
@@ -40,6 +43,8 @@ pub struct RealDisk {
 #[derive(Debug, Default)]
 struct Shared {
     last_duration: Cell<Duration>,
+    /// `write_behind` has blocked, and does nothing until then.
+    congested_until: Cell<Option<Instant>>,
     /// From the last closed segment, for the next one.
     free_buffer: RefCell<WriteBuffer>,
     on_read: RefCell<Option<Weak<dyn Fn()>>>,
@@ -302,10 +307,18 @@ impl File for RealFile {
     )]
     fn write_behind(&self, offset: u64, len: u64) {
         let (Ok(offset), Ok(len)) = (i64::try_from(offset), i64::try_from(len)) else { return };
+        let start = Instant::now();
+        if self.shared.congested_until.get().is_some_and(|until| start < until) {
+            return;
+        }
         // SAFETY: it accesses no memory of this process.
         unsafe {
             libc::sync_file_range(self.file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE)
         };
+        // The call blocks while the queue of the disk is full. Like other work that can wait, it
+        // then gets a tenth of the time.
+        let took = start.elapsed();
+        self.shared.congested_until.set((CONGESTED < took).then(|| start + 10 * took));
     }
 
     fn sync(&self) -> io::Result<()> {
