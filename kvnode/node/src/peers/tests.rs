@@ -57,6 +57,18 @@ fn a_new_leader_takes_no_write_while_a_user_may_have_become_the_first_admin() {
 }
 
 #[test]
+fn a_new_leader_takes_no_write_while_its_backlog_may_hold_the_first_admin() {
+    let mut member = Member::elected();
+    member.node.allow_work(0);
+    member.both_accept();
+    request_write(&mut member.node);
+    assert_eq!(
+        member.node.requests.take_replies()[0].1,
+        Reply::Busy { reason: wire::BusyReason::Uncommitted }
+    );
+}
+
+#[test]
 fn a_new_member_answers_no_read_from_a_state_before_its_own_entry() {
     let Member { mut node, .. } = Member::new();
     node.replica.config.identity.node = NodeId(900);

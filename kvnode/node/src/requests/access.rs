@@ -455,9 +455,10 @@ impl Node {
     /// admin.
     fn may_get_admin(&self) -> bool {
         let raft = &self.replica.raft;
-        !self.state.users.is_empty()
-            && raft.is_leader()
-            && self.state.last_applied().term != raft.term()
+        // The entry that adds the user is committed before that one, but may not be applied yet.
+        let may_have_users =
+            !self.state.users.is_empty() || self.state.last_applied().index < raft.commit_index();
+        may_have_users && raft.is_leader() && self.state.last_applied().term != raft.term()
     }
 
     // The first admin.
