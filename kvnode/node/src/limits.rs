@@ -282,7 +282,13 @@ pub(crate) const CATCH_UP_PACE: u64 = 2;
 /// a sync of a second each.
 pub(crate) const PACED_AFTER_PROGRESS_US: u64 = 2_500_000;
 
-/// While writers are slowed, one write passes at this interval in any case.
+/// Bytes of log that a follower must make up for before long writes pass again.
+pub(crate) const CATCH_UP_DEBT_MAX: i64 = 4 << 20;
+
+/// Longer writes pass only as the follower advances. Otherwise they alone could outrun it.
+pub(crate) const PACED_WRITE_LEN_MAX: usize = 4 << 10;
+
+/// While writers are slowed, one short write passes at this interval in any case.
 pub(crate) const PACED_WRITE_EVERY_US: u64 = 250_000;
 
 /// A limit of the log below this, as the teaching labs set it, also holds while a follower catches

@@ -840,7 +840,7 @@ impl Node {
                 BusyReason::Full
             });
         }
-        (adds_data && replica.pace_write()).then_some(BusyReason::Log)
+        (adds_data && replica.pace_write(command_len)).then_some(BusyReason::Log)
     }
 
     /// Memory of keys and values once this command and all proposed ones are applied.

@@ -9,8 +9,8 @@ use raft::{EntryId, Index, LogPositions, NodeId};
 
 use crate::event::Event;
 use crate::limits::{
-    CATCH_UP_PACE, PACED_AFTER_PROGRESS_US, PACED_WRITE_EVERY_US, TRANSFER_FRAME_US_MAX,
-    TRANSFER_SILENT_ELECTIONS, TRANSFER_SILENT_US_MIN,
+    CATCH_UP_DEBT_MAX, CATCH_UP_PACE, PACED_AFTER_PROGRESS_US, PACED_WRITE_EVERY_US,
+    PACED_WRITE_LEN_MAX, TRANSFER_FRAME_US_MAX, TRANSFER_SILENT_ELECTIONS, TRANSFER_SILENT_US_MIN,
 };
 use crate::replica::Replica;
 
@@ -132,15 +132,15 @@ impl Replica {
 
     /// This leader has appended an entry of this length.
     pub(super) fn charge_catch_ups(&mut self, len: usize) {
-        let debt_max = self.full_credit();
         for catch_up in self.catch_ups.values_mut() {
-            catch_up.credit = catch_up.credit.saturating_sub_unsigned(len as u64).max(-debt_max);
+            catch_up.credit =
+                catch_up.credit.saturating_sub_unsigned(len as u64).max(-CATCH_UP_DEBT_MAX);
         }
     }
 
-    /// Whether to answer a write with *busy*, so that a follower gains on the log. Some writes
-    /// always pass, however slow the follower is.
-    pub(crate) fn pace_write(&mut self) -> bool {
+    /// Whether to answer a write with *busy*, so that a follower gains on the log. Some short
+    /// writes always pass, however slow the follower is.
+    pub(crate) fn pace_write(&mut self, len: usize) -> bool {
         let now_us = self.clock.now_us;
         let mut all = self.catch_ups.iter_mut();
         let Some((peer, catch_up)) =
@@ -151,10 +151,10 @@ impl Replica {
         if !std::mem::replace(&mut catch_up.is_reported, true) {
             self.events.push(Event::WritesSlowed { peer: *peer });
         }
-        let is_early = now_us < self.next_paced_write_us;
-        if !is_early {
+        let must_wait = PACED_WRITE_LEN_MAX < len || now_us < self.next_paced_write_us;
+        if !must_wait {
             self.next_paced_write_us = now_us + PACED_WRITE_EVERY_US;
         }
-        is_early
+        must_wait
     }
 }
