@@ -931,8 +931,9 @@ fn behind_other_writes(
     now_us: u64,
     timeouts: &Timeouts,
 ) -> Option<Phase> {
+    let may_be_queued = call.slot.is_some() && !call.request.is_renewal();
     call.attempts.iter().find_map(|(&request, &Attempt { server, .. })| {
-        let since_us = servers.get(server).wrote_us.filter(|_| call.slot.is_some())?;
+        let since_us = servers.get(server).wrote_us.filter(|_| may_be_queued)?;
         let until_us = since_us + servers.reply_timeout_us(server, since_us, timeouts);
         (now_us < until_us).then_some(Phase::Waiting { request, server, since_us, until_us })
     })

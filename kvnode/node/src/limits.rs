@@ -27,7 +27,7 @@ pub(crate) const FORWARDED_MAX: usize = 32_768;
 pub(crate) const FORWARDED_BYTES_MAX: usize = 4 << 20;
 
 /// A follower gives up a forwarded request that has made no progress for this many election
-/// timeouts. It does not notice if the link for replies breaks.
+/// timeouts.
 pub(crate) const FORWARDED_ELECTIONS_MAX: u64 = 10;
 
 /// Memory for lines of the audit log, from the moment when their write is accepted until they are

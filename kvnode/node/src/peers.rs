@@ -165,6 +165,14 @@ impl Node {
         }
     }
 
+    /// This node has accepted a connection from a peer. Replies that the peer had for it while
+    /// there was none are lost.
+    pub fn link_accepted(&mut self, peer: NodeId, purpose: Purpose) {
+        if purpose == Purpose::Entries {
+            self.abandon_forwarded(Some(peer));
+        }
+    }
+
     /// A connection from this node has ended, or could not be opened.
     pub fn link_closed(&mut self, peer: NodeId, purpose: Purpose) {
         if purpose == Purpose::Entries {

@@ -217,6 +217,8 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
         world.network.peer_links(from, to)[purpose].greeted(Incarnation(to_incarnation), now);
     report_peer_event(world, from, to, event);
     process::pass_input(world, from, Source::Peer, |node| node.link_opened(to_id, purpose));
+    let from_id = world.hosts[from].identity.node;
+    process::pass_input(world, to, Source::Peer, |node| node.link_accepted(from_id, purpose));
     let now = world.hosts[to].clock.instant(world.now_us);
     world.network.peer_links(to, from).peer_dialled(now);
     serve_links(world, to);

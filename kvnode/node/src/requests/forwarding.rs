@@ -182,6 +182,7 @@ impl Node {
     pub(crate) fn abandon_forwarded(&mut self, lost: Option<NodeId>) {
         let now_us = self.replica.clock.now_us;
         let timeout_us = FORWARDED_ELECTIONS_MAX * self.replica.election_us();
+        let is_far_behind = self.is_cut_off();
         // While this node is busy with entries, the leader is probably busy with them, too.
         let (is_applying, applied) = (self.has_backlog(), self.state.last_applied().index);
         let forwarding = &mut self.requests.forwarding;
@@ -196,7 +197,7 @@ impl Node {
         if is_applying || forwarding.applied.0 != applied {
             forwarding.applied = (applied, now_us);
         }
-        let is_stuck = forwarding.applied.1 + timeout_us <= now_us;
+        let is_stuck = is_far_behind || forwarding.applied.1 + timeout_us <= now_us;
         let unapplied = forwarding.decided.extract_if(.., |_, _| is_stuck);
         let unanswered = unanswered.map(|(_, forwarded)| forwarded.request);
         for request in unanswered.chain(unapplied.map(|(_, read)| read.request)) {
@@ -242,6 +243,14 @@ mod tests {
             node.requests.take_replies()[..],
             [(_, Reply::LeadershipLost), (_, Reply::NotLeader { .. })]
         ));
+    }
+
+    #[test]
+    fn a_write_is_unknown_at_once_if_the_link_for_its_reply_was_broken() {
+        let mut node = follower();
+        request_write(&mut node);
+        node.link_accepted(LEADER, Purpose::Entries);
+        assert!(matches!(node.requests.take_replies()[..], [(_, Reply::LeadershipLost)]));
     }
 
     #[test]

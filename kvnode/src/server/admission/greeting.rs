@@ -140,6 +140,7 @@ impl Server {
                     },
                     |out| wire::encode_peer_welcome(&answer, out),
                 );
+                self.node.link_accepted(peer.node, purpose);
                 // A peer that dials again has dropped the older connection.
                 if let Some(older) = self.network.accepted.insert((peer.node, purpose), key) {
                     self.network.remove(older);
