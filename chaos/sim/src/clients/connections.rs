@@ -272,7 +272,13 @@ fn flow_up(world: &mut World, number: u64) {
         connection.up.is_flowing = false;
         return leave_if_empty(world, number);
     }
-    let bytes = take_piece(&mut connection.up, &mut world.clerks.rng, world.calm);
+    let mut bytes = take_piece(&mut connection.up, &mut world.clerks.rng, world.calm);
+    // One read returns everything that has arrived while the node was away.
+    while let Some((_, more)) =
+        connection.up.pieces.pop_front_if(|(at_us, _)| *at_us < world.now_us)
+    {
+        bytes.extend(more);
+    }
     flow_on(world, number, |connection| &mut connection.up, Wire::Up(number));
     if let Some(input) = world.clerks.connections.input(number) {
         let mut taken = std::mem::take(input);

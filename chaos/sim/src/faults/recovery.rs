@@ -4,7 +4,7 @@
 use clerk::Op;
 
 use crate::checks::end;
-use crate::clients::clerks;
+use crate::clients::clerks::{self, Call};
 use crate::faults::effects::Effect;
 use crate::faults::inject::Triggers;
 use crate::faults::{Cut, Target};
@@ -40,13 +40,17 @@ pub(crate) fn check_progress(world: &World) {
 fn check_gaps(world: &World) {
     let Some(gap_us_max) = world.plan.workload.gap_us_max else { return };
     let writes = world.clerks.calls.iter().filter(|call| call.request.is_write());
-    let done = writes.filter(|call| matches!(call.outcome, Some(Ok(_))));
+    let done = writes.clone().filter(|call| matches!(call.outcome, Some(Ok(_))));
     let mut times_us: Vec<u64> = done.filter_map(|call| call.returned_us).collect();
     times_us.sort_unstable();
     // A new cluster gets half as long again, because it has to connect and to form first.
     let mut since_us = gap_us_max / 2;
     for at_us in times_us.into_iter().chain([world.now_us]) {
-        if since_us + gap_us_max < at_us {
+        // The pause after a burst is no gap: some write must have been waiting for that long.
+        let has_waited = |call: &Call| {
+            call.called_us + gap_us_max < at_us && call.returned_us.is_none_or(|us| since_us < us)
+        };
+        if since_us + gap_us_max < at_us && writes.clone().any(has_waited) {
             let [since_ms, at_ms, max_ms] = [since_us, at_us, gap_us_max].map(|us| us / 1_000);
             let detail = format!(
                 "no write succeeded from {since_ms} to {at_ms} ms; the limit is {max_ms} ms\n{}",
