@@ -46,6 +46,7 @@ impl Raft {
                 ticks: 0,
                 timeout_ticks: self.rng.u32(QUICK_RETRY_TICKS),
                 quick_attempts_left: Some(left - 1),
+                is_prompt: false,
             },
             _ => self.normal_timer(),
         };
@@ -71,9 +72,12 @@ impl Raft {
     pub fn leader_lost(&mut self, leader: NodeId) {
         let timeout_ticks = self.rng.u32(QUICK_FIRST_TICKS);
         let timer = match self.disk_full {
-            false => {
-                Timer { ticks: 0, timeout_ticks, quick_attempts_left: Some(QUICK_ATTEMPTS_MAX) }
-            }
+            false => Timer {
+                ticks: 0,
+                timeout_ticks,
+                quick_attempts_left: Some(QUICK_ATTEMPTS_MAX),
+                is_prompt: true,
+            },
             true => self.normal_timer(),
         };
         if matches!(&self.role, Role::Follower(follower) if follower.leader == Some(leader)) {
@@ -200,8 +204,7 @@ impl Raft {
         match (&self.role, timer.quick_attempts_left) {
             // Asking again does no harm, and late answers count for the next attempt.
             (Role::PreCandidate(_), _) => ticks,
-            // Nobody has asked for anything yet.
-            (_, Some(QUICK_ATTEMPTS_MAX)) => ticks,
+            _ if timer.is_prompt => ticks,
             (_, Some(_)) => {
                 let shortest = *QUICK_RETRY_TICKS.start();
                 ticks * u64::from(self.timeouts.majority_ticks.max(shortest)) / u64::from(shortest)
@@ -366,12 +369,11 @@ impl Raft {
             self.become_role(Role::Follower(Follower::new(None, timer)));
         }
         let timeout_ticks = self.rng.u32(QUICK_RETRY_TICKS);
-        if let Some(timer) = self.role.timer_mut()
-            && let Some(left) = timer.quick_attempts_left
-        {
-            // The other node has made the first attempt.
-            let quick_attempts_left = Some(left.min(QUICK_ATTEMPTS_MAX - 1));
-            *timer = Timer { ticks: 0, timeout_ticks, quick_attempts_left };
+        if let Some(timer) = self.role.timer_mut() {
+            timer.is_prompt = false;
+            if timer.quick_attempts_left.is_some() {
+                (timer.ticks, timer.timeout_ticks) = (0, timeout_ticks);
+            }
         }
     }
 
@@ -403,7 +405,7 @@ impl Raft {
             true => 1, // there is no other voter to wait for
             false => self.rng.u32(timeouts * election_ticks..(timeouts + 1) * election_ticks),
         };
-        Timer { ticks: 0, timeout_ticks, quick_attempts_left: None }
+        Timer { timeout_ticks, ..Timer::default() }
     }
 
     fn other_voters(&self) -> alloc::vec::Vec<NodeId> {

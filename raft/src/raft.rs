@@ -146,7 +146,7 @@ impl Raft {
             "the log from {base} to {} does not hold the snapshot's {snapshot}",
             log.last()
         );
-        let timer = Timer { ticks: 0, timeout_ticks: 0, quick_attempts_left: None };
+        let timer = Timer::default();
         let mut raft = Raft {
             rng: fastrand::Rng::with_seed(config.seed),
             timeouts: Timeouts::new(config.election_ticks),

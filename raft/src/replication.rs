@@ -169,6 +169,8 @@ impl Raft {
         if !self.is_majority(true, Progress::is_heard) {
             self.coverage.mark("a leader that no majority answers steps down");
             self.become_follower(self.hard_state.term, None);
+            // If its followers were only slow, they now wait long for it, until it asks for votes.
+            self.role.timer_mut().expect("a follower has one").is_prompt = true;
             return;
         }
         // Heartbeats may arrive where entries do not. Then nothing can be committed while this node

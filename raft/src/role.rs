@@ -50,7 +50,7 @@ pub(crate) enum Role {
 }
 
 /// The election timer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Timer {
     /// Since a leader was heard, a vote was given, or an attempt began.
     pub(crate) ticks: u32,
@@ -58,6 +58,8 @@ pub(crate) struct Timer {
     pub(crate) timeout_ticks: u32,
     /// The leader's process has ended: the number of quick attempts left.
     pub(crate) quick_attempts_left: Option<u32>,
+    /// The leader is known to be gone, so there is no slow message to wait for.
+    pub(crate) is_prompt: bool,
 }
 
 #[derive(Clone, Debug)]

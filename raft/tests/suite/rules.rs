@@ -114,6 +114,15 @@ fn a_leader_waits_for_each_follower_as_long_as_that_one_needs() {
 }
 
 #[test]
+fn a_leader_that_gave_up_on_slow_followers_stands_again_without_the_raised_timeout() {
+    let mut cluster = settled_leader(3, Start::default());
+    assert_eq!(ticks_with_leader(&mut cluster, |_| {}), Some(10));
+    cluster.input(1, |raft| raft.set_timeouts(500, []));
+    (0..20).for_each(|_| cluster.tick(1, 1));
+    assert_eq!(cluster.raft(1).role(), RoleName::PreCandidate);
+}
+
+#[test]
 fn a_pre_candidate_withdraws_once_for_a_lower_id() {
     let mut cluster = Cluster::build(3, vec![(config(2, 1), start(1, &[], 0))]);
     let roles = [3, 1, 1].map(|rival| {
