@@ -117,8 +117,12 @@ impl Cluster {
                 ..Plan::calm(seed, node_count).workload
             },
             // Messages are independent of each other, as in the labs: a cut does not break
-            // connections.
-            network: NetworkPlan { in_order: false, ..NetworkPlan::good(node_count) },
+            // connections, and no part of a lost message arrives.
+            network: NetworkPlan {
+                in_order: false,
+                part_len: u64::MAX,
+                ..NetworkPlan::good(node_count)
+            },
             // In half of the seeds syncs take time, so that a power cut can happen during one; in
             // the others they take none.
             disks: vec![

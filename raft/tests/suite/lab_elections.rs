@@ -371,7 +371,11 @@ fn t24_a_split_vote_is_settled_by_the_next_election() {
     cluster.elect(1);
     cluster.isolate(1);
     cluster.campaign(2);
-    cluster.campaign(3); // at once: both have the other's pre-vote, and each votes for itself
+    cluster.campaign(3);
+    // Both get the other's pre-vote before they see its request, and each votes for itself.
+    cluster.take_sent();
+    cluster.step(2, 3, pre_vote_reply(3, true));
+    cluster.step(3, 2, pre_vote_reply(3, true));
     cluster.settle();
     for node in [2, 3] {
         assert_eq!(

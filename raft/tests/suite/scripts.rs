@@ -357,7 +357,7 @@ scripts! {
     overloaded_follower_ignores_appends
     own_vote_counts_only_after_its_save
     paused_follower_counts_at_most_one_heartbeat_interval
-    paused_leader_counts_the_whole_pause
+    paused_leader_asks_its_followers_before_it_steps_down
     proposals_during_a_save_are_bounded_to_one_more_save
     read_fails_when_leadership_ends
     read_reply_for_an_earlier_incarnation_does_not_count

@@ -97,6 +97,10 @@ fn a_follower_with_a_full_backlog_acknowledges_nothing_until_it_has_applied_more
         receive(&mut follower, count);
         follower.node.allow_work(work);
         follower.node.drive(&mut outbox).unwrap();
+        while follower.node.raft().has_outstanding_save() {
+            follower.node.maintain().unwrap(); // it prepares the next segment
+            follower.node.drive(&mut outbox).unwrap();
+        }
         !outbox.sent.is_empty()
     };
     assert!(acknowledges(BACKLOG_WORK_MAX / CHANGE_WORK, 1));

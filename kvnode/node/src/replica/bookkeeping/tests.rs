@@ -17,9 +17,8 @@ struct Leader {
 impl Leader {
     /// Its directory is not protected yet.
     fn new(sync_us: u64) -> Leader {
-        let mut member = Member::elected();
+        let member = Member::elected();
         member.disk.set_sync_us(sync_us);
-        member.node.replica.config.election_ticks = 10_000;
         Leader { member, sync_us, extra_syncs: 0 }
     }
 
