@@ -131,7 +131,9 @@ impl Replica {
             self.own_snapshot.slice_due = is_small && self.own_snapshot.is_written;
         }
         if self.own_snapshot.is_durable {
-            self.snapshot_had_room();
+            if self.raft.wanted_snapshot().is_none() {
+                self.snapshot_had_room(); // that of the leader may be much larger
+            }
             self.trust_snapshot();
             self.use_newest_snapshot();
             self.compact(state)?;
