@@ -5,7 +5,7 @@
 //! | offset | size | field       | meaning; all integers are little-endian                                        |
 //! |-------:|-----:|-------------|---------------------------------------------------------------------------------|
 //! |      0 |    8 | term        | of the leader that created it                                                   |
-//! |      8 |    8 | time_ms     | cluster time: the last entry's time plus the leader's monotonic time since      |
+//! |      8 |    8 | time_ms     | cluster time: the last entry's time plus the time that leaders have served since |
 //! |     16 |    4 | payload_len | bytes that follow                                                               |
 //! |     20 |    1 | kind        | 1 command, 2 no-op, 3 membership                                                |
 //! |     21 |    3 | zero        | any other value is an error                                                     |

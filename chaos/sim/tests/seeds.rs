@@ -534,7 +534,8 @@ fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
         run(&plan).last_writes_lost > 0
     };
     // About one seed in 250 does. The search begins at one that did when this was written.
-    assert!((266..5_000).any(loses_last_write), "inconclusive");
+    let seed = (266..5_000).find(|seed| loses_last_write(*seed)).expect("inconclusive");
+    println!("seed {seed}");
 }
 
 /// Found by seed 174748761: the memory of views was so small that the end of one lease ended a scan
