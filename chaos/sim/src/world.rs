@@ -164,9 +164,6 @@ impl World {
         match event {
             Event::Tick { node, incarnation } => process::tick(self, node, incarnation),
             Event::TurnDue { node, incarnation } => process::turn_due(self, node, incarnation),
-            Event::Worked { node, incarnation, work_us } => {
-                process::worked(self, node, incarnation, work_us)
-            }
             Event::Wake { node, incarnation } => process::wake(self, node, incarnation),
             Event::Deliver { packet } => peers::deliver(self, packet),
             Event::Resume { from, to } => peers::resume_link(self, from, to),

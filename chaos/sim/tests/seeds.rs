@@ -534,7 +534,7 @@ fn a_last_write_that_is_lost_with_a_removed_node_is_made_again() {
         run(&plan).last_writes_lost > 0
     };
     // About one seed in 250 does. The search begins at one that did when this was written.
-    let seed = (266..5_000).find(|seed| loses_last_write(*seed)).expect("inconclusive");
+    let seed = (380..5_000).find(|seed| loses_last_write(*seed)).expect("inconclusive");
     println!("seed {seed}");
 }
 

@@ -448,11 +448,6 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         let incarnation = host.incarnation;
         world.after(at_us - now_us, Event::TurnDue { node, incarnation });
     }
-    if work_us >= TURN_US {
-        // As an event, so that a process that wakes up reads its clients before it is busy again.
-        let incarnation = world.hosts[node].incarnation;
-        world.after(0, Event::Worked { node, incarnation, work_us });
-    }
     for event in events {
         match event {
             NodeEvent::Installed { .. } => world.report.installs += 1,
@@ -494,18 +489,18 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     }
     if let Err(error) = driven {
         die_of(world, node, &error);
+    } else if work_us >= TURN_US {
+        worked(world, node, work_us);
     }
 }
 
 /// A process handles no event for as long as the work of its last turn takes.
-pub(crate) fn worked(world: &mut World, node: usize, incarnation: u64, work_us: u64) {
+fn worked(world: &mut World, node: usize, work_us: u64) {
     let host = &mut world.hosts[node];
-    if host.incarnation == incarnation && host.process.is_some() {
-        host.paused_until_us = host.paused_until_us.max(world.now_us) + work_us;
-        let for_us = host.paused_until_us - world.now_us;
-        record!(world, "n{} works for {work_us} us", node + 1);
-        world.after(for_us, Event::Wake { node, incarnation });
-    }
+    host.paused_until_us = host.paused_until_us.max(world.now_us) + work_us;
+    let (incarnation, for_us) = (host.incarnation, host.paused_until_us - world.now_us);
+    record!(world, "n{} works for {work_us} us", node + 1);
+    world.after(for_us, Event::Wake { node, incarnation });
 }
 
 /// Draws the duration of a sync, and schedules its end.

@@ -16,12 +16,6 @@ pub(crate) enum Event {
         node: usize,
         incarnation: u64,
     },
-    /// A turn has done work that takes this long.
-    Worked {
-        node: usize,
-        incarnation: u64,
-        work_us: u64,
-    },
     /// The end of a pause, or of a sync that the process waited for.
     Wake {
         node: usize,
