@@ -117,6 +117,8 @@ pub(crate) struct Transfer {
     /// The voter was told to stand for election. Repeated with each heartbeat, since messages can
     /// be lost.
     pub(crate) is_sent: bool,
+    /// It was told at least once.
+    pub(crate) was_sent: bool,
 }
 
 impl Role {

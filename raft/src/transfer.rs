@@ -1,7 +1,7 @@
 //! Leader transfer (dissertation 3.10): the leader stops accepting proposals, waits until
 //! everything is committed and the chosen voter has all of it, and then tells it to stand for
-//! election at once. If that does not succeed within an election timeout, the leader goes on as
-//! before.
+//! election at once. If the wait or the election takes longer than an election timeout, the leader
+//! goes on as before.
 
 use crate::message::Message;
 use crate::raft::Raft;
@@ -47,7 +47,8 @@ impl Raft {
         };
         if let Role::Leader(leader) = &mut self.role {
             let until = leader.now + u64::from(self.timeouts.of_peer(to));
-            leader.transfer = (to != me).then_some(Transfer { to, until, is_sent: false });
+            leader.transfer =
+                (to != me).then_some(Transfer { to, until, is_sent: false, was_sent: false });
         }
         Ok(to)
     }
@@ -78,8 +79,14 @@ impl Raft {
 
     pub(crate) fn push_timeout_now(&mut self) {
         let message = self.timeout_now();
-        if let Role::Leader(Leader { transfer: Some(transfer), .. }) = &mut self.role {
-            transfer.is_sent |= message.is_some();
+        if let Role::Leader(Leader { transfer: Some(transfer), now, .. }) = &mut self.role
+            && message.is_some()
+        {
+            transfer.is_sent = true;
+            // A new entry would cost the candidate its election, and the term its leader.
+            if !core::mem::replace(&mut transfer.was_sent, true) {
+                transfer.until = *now + u64::from(self.timeouts.of_peer(transfer.to));
+            }
         }
         self.outbox.extend(message);
     }

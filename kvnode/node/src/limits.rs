@@ -382,6 +382,9 @@ pub const TIMEOUT_US_MAX: u64 = 10_000_000;
 /// A leader hands over once another voter has been faster for this long.
 pub(crate) const SLOW_LEADER_US: u64 = 2_000_000;
 
+/// It also waits for this many of its turns, because the figures of peers are a few turns old.
+pub(crate) const SLOW_LEADER_TURNS: u64 = 8;
+
 /// Smaller differences between the commits of two leaders are not worth an election.
 pub(crate) const SLOW_LEADER_MARGIN_US: u64 = 20_000;
 

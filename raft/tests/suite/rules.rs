@@ -123,6 +123,23 @@ fn a_leader_that_gave_up_on_slow_followers_stands_again_without_the_raised_timeo
 }
 
 #[test]
+fn the_election_of_a_transfer_gets_a_timeout_of_its_own() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.tick_all();
+    cluster.hold_saves(2);
+    cluster.propose(1).unwrap();
+    cluster.input(1, |raft| raft.transfer_leadership(Some(NodeId(2)))).unwrap();
+    (0..7).for_each(|_| cluster.tick_all());
+    cluster.finish_save(2);
+    cluster.settle();
+    cluster.isolate(2); // it reads nothing during its sync
+    (0..7).for_each(|_| cluster.tick_all());
+    assert_eq!(cluster.raft(2).role(), RoleName::Candidate, "it is saving its vote");
+    assert_eq!(cluster.propose(1), Err(ProposeError::Busy));
+}
+
+#[test]
 fn a_pre_candidate_withdraws_once_for_a_lower_id() {
     let mut cluster = Cluster::build(3, vec![(config(2, 1), start(1, &[], 0))]);
     let roles = [3, 1, 1].map(|rival| {

@@ -17,7 +17,8 @@ use super::Replica;
 use super::samples::{Estimate, Samples};
 use crate::event::Event;
 use crate::limits::{
-    SLOW_LEADER_FORGOTTEN_US, SLOW_LEADER_MARGIN_US, SLOW_LEADER_US, TIMEOUT_US_MAX,
+    SLOW_LEADER_FORGOTTEN_US, SLOW_LEADER_MARGIN_US, SLOW_LEADER_TURNS, SLOW_LEADER_US,
+    TIMEOUT_US_MAX,
 };
 
 #[derive(Default)]
@@ -68,7 +69,7 @@ impl Peer {
 impl Timing {
     pub(crate) fn synced(&mut self, sync_us: u64, now_us: u64) {
         self.syncs.add(sync_us, now_us);
-        if self.sync.recent_us < sync_us {
+        if self.sync.next_us.min(self.sync.recent_us) < sync_us {
             self.sync = self.syncs.estimate(now_us); // pings are answered before the next tick
         }
     }
@@ -90,7 +91,7 @@ impl Timing {
         Timings {
             recent_sync_ms: millis(self.sync.recent_us),
             next_sync_ms: millis(self.sync.next_us),
-            commit_ms: self.commit_us.map_or(u16::MAX, millis),
+            commit_ms: self.commit_us.map_or(u16::MAX, |us| millis(us.max(self.sync.next_us))),
         }
     }
 }
@@ -202,7 +203,7 @@ impl Replica {
         if timing.handed_over_us + SLOW_LEADER_FORGOTTEN_US <= now_us {
             timing.hand_overs = 0;
         }
-        timing.outrun_us += passed_us;
+        timing.outrun_us += passed_us.min(SLOW_LEADER_US / SLOW_LEADER_TURNS);
         if SLOW_LEADER_US << timing.hand_overs <= timing.outrun_us && self.try_hand_over(Some(to)) {
             let timing = &mut self.timing;
             (timing.outrun_us, timing.handed_over_us) = (0, now_us);
