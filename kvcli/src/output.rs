@@ -364,13 +364,12 @@ pub(crate) fn overview(
     match mode {
         Mode::Json | Mode::Jsonl => document(out, &json::Status::new(overview)),
         Mode::Plain | Mode::Raw => {
-            let history = overview.history().map(|kept| format!("; {}", history(kept)));
-            writeln!(
-                out,
-                "{}{}",
-                escape(overview.headline().as_bytes()),
-                history.unwrap_or_default()
-            )?;
+            let mut setups = overview.rows.iter().filter_map(|row| row.status()?.setup.as_ref());
+            let is_slow = setups.any(|setup| setup.election_us < setup.measured.election_us);
+            let headline = Some(escape(overview.headline().as_bytes()));
+            let timeouts = election_timeouts(overview).filter(|_| is_slow);
+            let parts = [headline, overview.history().map(history), timeouts];
+            writeln!(out, "{}", parts.into_iter().flatten().collect::<Vec<_>>().join("; "))?;
             cells(overview).iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
         }
         // The error names all servers.
