@@ -394,12 +394,12 @@ fn absurd_timings_count_only_if_the_peer_is_needed_and_only_up_to_the_maximum() 
 #[test]
 fn a_leader_does_not_hand_over_on_figures_that_are_only_a_few_slow_turns_old() {
     let mut member = Member::leader();
-    member.both_accept();
     let hands_over_in_turn = (1..20).find(|_| {
+        member.drive();
+        member.both_accept();
         (0..4).for_each(|_| member.node.replica.timing.synced(1_000_000, 0));
         for peer in [2, 3] {
             member.node.ponged(NodeId(peer), Duration::ZERO, Timings::default(), 0);
-            member.node.part_delivered(NodeId(peer), wire::Purpose::Entries);
         }
         member.tick(100);
         member.node.raft().transferring_to().is_some()
