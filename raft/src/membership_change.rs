@@ -140,20 +140,6 @@ impl Raft {
         })
     }
 
-    /// Whether a follower lags only by the appends that are in flight, and has the newest
-    /// membership. Under load, a follower whose sync or round trip takes longer than an election
-    /// timeout gets no closer than that.
-    pub fn lags_only_in_flight(&self, peer: NodeId) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        leader.progress.get(&peer).is_some_and(|progress| {
-            progress.is_replicating()
-                && self.membership_index <= progress.match_index()
-                && self.commit_index < progress.next_index()
-                && leader.now - progress.last_progress.min(progress.last_heard)
-                    < u64::from(self.timeouts.of_peer(peer))
-        })
-    }
-
     /// Ticks that this leader has led.
     pub fn led_ticks(&self) -> u64 {
         if let Role::Leader(leader) = &self.role { leader.now } else { 0 }

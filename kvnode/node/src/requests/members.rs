@@ -171,10 +171,7 @@ impl Node {
             return;
         }
         let members = &self.state.members;
-        let is_ready = |id: &NodeId| {
-            (raft.has_caught_up(*id) || raft.lags_only_in_flight(*id))
-                && members.announced(*id).is_some()
-        };
+        let is_ready = |id: &NodeId| raft.has_caught_up(*id) && members.announced(*id).is_some();
         let mut joining = members.iter().filter(|(.., role)| *role == wire::MemberRole::Joining);
         let Some((_, name, ..)) = joining.find(|(id, ..)| is_ready(id)) else { return };
         let promote = MemberChange::Promote { name: name.to_owned(), force: true };
