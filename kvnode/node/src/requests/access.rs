@@ -372,10 +372,14 @@ impl Node {
     /// The reply if this change is not allowed. Only a leader that has applied an entry of its own
     /// term knows all changes of roles.
     pub(super) fn deny_change(&mut self, id: &RequestId, request: &Request<'_>) -> Option<Reply> {
+        let raft = &self.replica.raft;
+        // After a pause another node may lead, and roles, leases and members may have changed.
+        if raft.is_leader() && !raft.has_heard_majority_within(raft.election_ticks()) {
+            return Some(Reply::Busy { reason: BusyReason::Uncommitted });
+        }
         if !self.is_restricted() && !self.may_get_admin() {
             return None;
         }
-        let raft = &self.replica.raft;
         if !raft.is_leader() {
             return self.deny(&id.caller, request).map(|_| self.not_leader());
         }
