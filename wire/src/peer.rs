@@ -98,7 +98,7 @@ encoded! {
         } = 17,
     }
 
-    /// What a node has measured of itself, in milliseconds. Its peers derive their timeouts from it.
+    /// What a node has measured of itself, in milliseconds. The timeouts of its peers follow it.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct Timings {
         /// A long sync of the last seconds; 0 if there was no sync.

@@ -60,7 +60,7 @@ pub enum Event {
         /// A long recent sync of this node.
         sync_us: u64,
     },
-    /// This leader hands over, because a commit takes `own_us` here, and would take `their_us` there.
+    /// This leader hands over: a commit takes `own_us` here, and would take `their_us` there.
     SlowLeader {
         to: NodeId,
         own_us: u64,

@@ -272,7 +272,8 @@ impl PeerLinks {
     /// dials reach it soonest. Or it is far away, and only patience can measure that. So the link
     /// for snapshots, which is the least urgent, serves as a probe with the longest timeout.
     fn is_in_doubt(&self, timeout: Duration, now: Instant) -> bool {
-        !matches!(self[Purpose::Control].state, State::Up { heard, .. } if now < heard + timeout / 2)
+        let control = self[Purpose::Control].state;
+        !matches!(control, State::Up { heard, .. } if now < heard + timeout / 2)
     }
 
     /// A ping was answered. Returns how long that took, for `Node::ponged`, unless the ping may
