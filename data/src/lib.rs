@@ -8,7 +8,7 @@
 //!
 //! After a crash the log has every batch whose sync had returned, and the next one as a whole or
 //! not at all. Damage before the last batch is never cut off: a protected store
-//! ([`Store::protect`]) skips it or asks for a refill, any other reports it
+//! ([`Store::protect_step`]) skips it or asks for a refill, any other reports it
 //! ([`OpenError::Corrupt`]). After a failed write or sync every call on the [`Store`] fails: the
 //! process must stop, and its next start makes the end of the log durable before raft sees it. The
 //! module docs of `recovery` give the reasons, and the one remaining risk.
