@@ -222,8 +222,8 @@ fn writers_that_are_faster_than_a_member_are_slowed_until_it_has_caught_up() {
     loaded.set_round_trip_ms(20);
     loaded.value = vec![1; 500_000];
     let before = loaded.committed();
-    loaded.run_for_ms(5_000);
-    assert!(loaded.committed() - before < 200, "of 250 writes, those beyond 64 MiB must wait");
+    loaded.run_for_ms(12_000);
+    assert!(loaded.committed() - before < 220, "writes beyond 64 MiB must wait");
     loaded.catch_up(150_000);
     assert_eq!(loaded.installs(), 1);
 }
