@@ -92,7 +92,8 @@ pub(crate) fn start(world: &mut World, node: usize) {
     next_tick(world, node, incarnation);
     links::start_links(world, node);
     if world.hosts[node].seed.is_some() {
-        world.after(1_000, Event::GreetSeed { node, incarnation });
+        let busy_us = world.hosts[node].paused_until_us.saturating_sub(now_us);
+        world.after(busy_us + 1_000, Event::GreetSeed { node, incarnation });
     }
     if recovery::rests_paused(world, node) {
         pause(world, node, u64::MAX / 2);
