@@ -29,6 +29,8 @@
 //! bytes in flight are limited. So retries add little to the load that has caused them.
 
 mod call; // one call in flight
+mod choice; // which server a call tries next
+mod connections; // dials, greetings and frames
 mod credentials; // the token of the user
 mod latency; // what timeouts follow
 mod refresh; // keeps the members and the leader up to date
@@ -48,11 +50,11 @@ mod script; // a scripted network for both
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::ClusterId;
+use wire::AccessToken;
 use wire::command::SessionId;
-use wire::limits::{FRAME_BODY_LEN_MAX, WELCOME_BODY_LEN_MAX};
-use wire::{AccessToken, FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Welcome};
 
 use self::call::{Attempt, AttemptKind, Call, Phase};
+use self::choice::behind_other_writes;
 use self::credentials::Credentials;
 pub(crate) use self::latency::ATTEMPT_US_MAX;
 use self::latency::Latency;
@@ -67,15 +69,11 @@ use crate::reason::{Reason, Tried};
 use crate::request::{Range, Request};
 use crate::resume_token::{Purpose, ResumeToken};
 
-/// How long a write waits for a new connection to the leader although another node is connected.
-const LEADER_WAIT_US: u64 = 25_000;
 /// Further writes wait in the client while those in flight have so many bytes. More would only wait
 /// in the connection, where nothing can overtake them, and be sent again after each failure.
 const WINDOW_LEN_MAX: usize = 4 << 20;
 /// An extended call lasts for so many timeouts of a reply.
 const ATTEMPTS_PER_CALL: u64 = 10;
-const HTTP_PORT: &str =
-    "this port speaks HTTP: name the node's port for clients (--listen-client, 7117 by default)";
 
 /// What the caller must do.
 #[derive(Debug)]
@@ -303,21 +301,6 @@ impl Core {
         self.proceed();
     }
 
-    /// A connection is established.
-    pub fn connected(&mut self, now_us: u64, connection: ConnectionId) {
-        let now_us = self.passed(now_us);
-        let Some(id) = self.servers.advanced(connection) else { return };
-        self.measure_connection(id);
-        let buffer = FrameBuffer::new(WELCOME_BODY_LEN_MAX);
-        self.servers.get_mut(id).link =
-            Link::Greeting { connection, since_us: now_us, is_left: false, buffer };
-        let mut bytes = Vec::new();
-        let token = self.credentials.current().clone();
-        self.servers.get_mut(id).token.clone_from(&token);
-        wire::encode_hello(&Hello::Client { cluster_id: self.cluster_id, token }, &mut bytes);
-        self.actions.push(Action::Send { connection, bytes, call: None });
-    }
-
     /// Whether greetings have a token, which must be kept secret.
     pub fn has_token(&self) -> bool {
         self.credentials.token.is_some() || self.credentials.source.is_some()
@@ -330,59 +313,6 @@ impl Core {
         source: impl FnMut() -> Option<AccessToken> + Send + 'static,
     ) {
         self.credentials.source = Some(Box::new(source));
-    }
-
-    /// Whether the token has changed since this server was last greeted.
-    fn has_new_token(&mut self, id: ServerId) -> bool {
-        *self.credentials.current() != self.servers.get(id).token
-    }
-
-    /// How long a server is not dialled again after it has failed. Nodes count wrong tokens, so one
-    /// is not repeated with every sweep.
-    fn redial_us(&mut self, id: ServerId) -> u64 {
-        match self.servers.get(id).failed {
-            Some((_, Reason::Refused(RefusedReason::NoUser, _))) => {
-                if self.has_new_token(id) {
-                    0
-                } else {
-                    self.timeouts.avoid_us
-                }
-            }
-            _ => self.timeouts.redial_us,
-        }
-    }
-
-    /// Any number of bytes has arrived.
-    pub fn received(&mut self, now_us: u64, connection: ConnectionId, bytes: &[u8]) {
-        let now_us = self.passed(now_us);
-        let Some(id) = self.servers.advanced(connection) else { return };
-        self.servers.heard(id, now_us);
-        if !self.servers.get(id).link.is_ready() && bytes.starts_with(b"HTTP/") {
-            self.drop_server(id, Reason::Refused(RefusedReason::NotHello, HTTP_PORT.into()));
-            return self.proceed();
-        }
-        let Some(buffer) = self.servers.get_mut(id).link.buffer() else { return };
-        buffer.push(bytes);
-        self.take_frames(connection, id);
-        self.proceed();
-    }
-
-    /// A connection could not be made, or has ended.
-    pub fn closed(&mut self, now_us: u64, connection: ConnectionId, reason: Reason) {
-        self.passed(now_us);
-        if let Some(id) = self.servers.by_connection(connection) {
-            // A refusal in the handshake of TLS is an answer, however late.
-            if reason.is_refusal() {
-                self.servers.advanced(connection);
-            }
-            if self.servers.get(id).link.connection() == Some(connection) {
-                self.servers.disconnect(id);
-                self.server_failed(id, reason);
-            } else {
-                self.servers.drop_overdue(id);
-            }
-        }
-        self.proceed();
     }
 
     /// Handles timeouts.
@@ -464,21 +394,6 @@ impl Core {
         }
     }
 
-    /// A connection is established or greeted. The time counts only if a call still needs it: a
-    /// node that continues after a pause is not slow.
-    fn measure_connection(&mut self, id: ServerId) {
-        let server = self.servers.get_mut(id);
-        let Some(PendingConnection { since_us, .. }) = server.link.awaited() else { return };
-        for call in self.calls.values() {
-            if call.depends_on(id) || call.reasons.contains_key(&id) {
-                self.latency.record(self.now_us, self.now_us - since_us);
-                if !call.request.is_bound() {
-                    return server.latency.record(self.now_us, self.now_us - since_us);
-                }
-            }
-        }
-    }
-
     /// When `tick` must be called, if nothing else happens before.
     pub fn next_tick_us(&self) -> Option<u64> {
         let links = self.servers.ids().filter_map(|id| {
@@ -539,80 +454,6 @@ impl Core {
         if let Some(call) = self.calls.get_mut(&number) {
             self.timers.set(number, call);
         }
-    }
-
-    fn place(&mut self, number: CallNumber) {
-        let Some(call) = self.calls.get_mut(&number) else { return };
-        let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else {
-            return self.end_sweep(number);
-        };
-        let is_bound = call.request.is_bound();
-        let is_status = matches!(call.request, Request::Status { .. });
-        if let Some(attempt) = call.attempt_at(id) {
-            // It has this request already. If it is alive, another copy does not help; if it has
-            // fallen silent, the connection may be dead.
-            let timeout_us = self.servers.silence_timeout_us(id, attempt.sent_us, &self.timeouts);
-            if self.now_us < attempt.sent_us + timeout_us
-                || self.servers.has_spoken_since(id, self.now_us - timeout_us)
-            {
-                self.with_call(number, |call| call.tried.insert(id));
-                self.choosing.insert(number);
-                return;
-            }
-            self.servers.get_mut(id).failed_requests += 1;
-            self.drop_server(id, Reason::NoReply);
-        }
-        let redial_us = self.redial_us(id);
-        let server = self.servers.get(id);
-        let failed = server
-            .failed
-            .as_ref()
-            .filter(|(_, reason)| !is_status || server.unformed.as_ref() != Some(reason));
-        match (&server.link, failed) {
-            (Link::Ready { .. }, _) if !is_status && let Some(reason) = server.unformed.clone() => {
-                self.with_call(number, |call| call.phase = Phase::Joining(id));
-                return self.drop_server(id, reason);
-            }
-            (Link::Ready { .. }, _) => return self.send(number, id),
-            (Link::Down, Some((at_us, reason)))
-                if !reason.is_silence() && self.now_us < at_us + redial_us =>
-            {
-                let reason = reason.clone();
-                self.with_call(number, |call| call.failed_at(id, reason));
-                self.choosing.insert(number);
-                return;
-            }
-            // The machine may be dead, or unreachable from here for ever. Calls wait for it only
-            // once.
-            (Link::Down, _) if server.failed_connections > 0 && !is_bound => {
-                self.dial(id);
-                self.servers.leave(id);
-                self.choosing.insert(number);
-                return;
-            }
-            (Link::Down, _) => self.dial(id),
-            (link, _) => {
-                // The call has already waited for this server as long as it may.
-                if let Some(PendingConnection { reason, .. }) =
-                    link.awaited().filter(|awaited| awaited.is_left)
-                {
-                    self.with_call(number, |call| call.failed_at(id, reason));
-                    self.choosing.insert(number);
-                    return;
-                }
-            }
-        }
-        let until_us = Some(self.servers.get(id).dialled_us + LEADER_WAIT_US)
-            .filter(|until_us| self.now_us < *until_us && self.servers.leader == Some(id));
-        self.with_call(number, |call| {
-            (call.phase, call.joining_until_us) = (Phase::Joining(id), until_us.unwrap_or(u64::MAX))
-        });
-    }
-
-    fn dial(&mut self, id: ServerId) {
-        let connection = self.servers.dial(id, self.now_us);
-        self.actions
-            .push(Action::Dial { connection, address: self.servers.get(id).address.clone() });
     }
 
     fn with_call<T>(&mut self, number: CallNumber, change: impl FnOnce(&mut Call) -> T) {
@@ -767,133 +608,6 @@ impl Core {
         self.timers.set(number, call);
     }
 
-    fn take_frames(&mut self, connection: ConnectionId, id: ServerId) {
-        // Any frame may end the connection, and with it the buffer.
-        while self.servers.by_connection(connection) == Some(id) {
-            let link = &mut self.servers.get_mut(id).link;
-            let is_ready = link.is_ready();
-            let Some(buffer) = link.buffer() else { return };
-            let frame = match buffer.next() {
-                Ok(None) => return,
-                Ok(Some(frame)) => frame,
-                Err(error) => return self.drop_server(id, Reason::Garbled(error.to_string())),
-            };
-            if is_ready && frame.kind != Kind::Refused {
-                match wire::decode_reply(frame) {
-                    Ok((request, reply)) => self.replied(id, RequestId(request), reply),
-                    Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
-                }
-            } else {
-                match wire::decode_welcome(frame) {
-                    Ok(Ok(welcome)) => self.welcomed(connection, id, welcome),
-                    Ok(Err(Refused { reason: RefusedReason::NoUser, .. }))
-                        if self.has_new_token(id) =>
-                    {
-                        self.drop_server(id, Reason::OldToken)
-                    }
-                    Ok(Err(Refused { reason, message })) => {
-                        self.drop_server(id, Reason::Refused(reason, message))
-                    }
-                    Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
-                }
-            }
-        }
-    }
-
-    fn welcomed(&mut self, connection: ConnectionId, id: ServerId, welcome: Welcome) {
-        let ours = *self.cluster_id.get_or_insert(welcome.cluster_id);
-        if ours != welcome.cluster_id {
-            // If the endpoints belong to two clusters, the first to answer decides.
-            let message = format!("it belongs to cluster {}, not to {ours}", welcome.cluster_id);
-            return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
-        }
-        self.measure_connection(id);
-        let overdue = self.servers.drop_overdue(id);
-        self.close(overdue);
-        let server = self.servers.get_mut(id);
-        server.unformed = match welcome.origin {
-            Origin::Known(origin) if *self.origin.get_or_insert(origin) != origin => {
-                let message = "it belongs to another cluster: the one that this client knew was \
-                               deleted and created again"
-                    .to_owned();
-                return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
-            }
-            Origin::Known(_) | Origin::Unknown => None,
-            Origin::Forming { missing } => Some(Reason::Forming(missing)),
-            Origin::Unavailable { message } => Some(Reason::NotReady(message)),
-        };
-        server.failed = None;
-        server.node = Some(welcome.node);
-        if let Link::Greeting { buffer, since_us, .. } =
-            std::mem::replace(&mut server.link, Link::Down)
-        {
-            // Otherwise the link is slow, and its replies will be slow, too.
-            if self.now_us < since_us + self.timeouts.connect_us {
-                server.failed_connections = 0;
-            }
-            let mut buffer = buffer;
-            buffer.set_body_len_max(FRAME_BODY_LEN_MAX);
-            server.link = Link::Ready { connection, heard_us: self.now_us, buffer };
-        }
-        self.sessions.learn(welcome.applied_index);
-        self.informed(welcome.leader.is_some());
-        let leader = self.servers.learn(id, &welcome.members, welcome.leader);
-        self.servers.leader = self.servers.leader.or(leader);
-        for (number, call) in &mut self.calls {
-            if call.phase == Phase::Joining(id) {
-                call.phase = Phase::Choosing;
-                self.choosing.insert(*number);
-            }
-        }
-    }
-
-    /// Calls that wait for this server try another.
-    fn go_elsewhere(&mut self, id: ServerId, reason: &Reason) {
-        for (number, call) in self.calls.iter_mut().filter(|(_, call)| call.depends_on(id)) {
-            call.failed_at(id, reason.clone());
-            call.phase = Phase::Choosing;
-            self.choosing.insert(*number);
-        }
-    }
-
-    /// Closes the connection from our side.
-    fn drop_server(&mut self, id: ServerId, reason: Reason) {
-        let connection = self.servers.disconnect(id);
-        self.close(connection);
-        self.server_failed(id, reason);
-    }
-
-    fn close(&mut self, connection: Option<ConnectionId>) {
-        self.actions.extend(connection.map(|connection| Action::Close { connection }));
-    }
-
-    /// The connection is gone. Requests sent on it will not be answered.
-    fn server_failed(&mut self, id: ServerId, reason: Reason) {
-        if self.servers.leader == Some(id) {
-            self.servers.leader = None;
-        }
-        if reason.is_silence() {
-            self.servers.silent(id, self.now_us + self.timeouts.avoid_us);
-        } else {
-            // Something answers there, so calls wait for it again, and learn why it fails.
-            self.servers.get_mut(id).failed_connections = 0;
-        }
-        for call in self.calls.values_mut() {
-            let out: Vec<RequestId> = call
-                .attempts
-                .iter()
-                .filter(|(_, attempt)| attempt.server == id)
-                .map(|(request, _)| *request)
-                .collect();
-            for request in out {
-                call.lose(request);
-                self.requests.remove(&request);
-            }
-        }
-        self.go_elsewhere(id, &reason);
-        self.servers.get_mut(id).failed = Some((self.now_us, reason));
-    }
-
     fn tried_by(&self, call: &Call) -> Vec<Tried> {
         let mut reasons = call.reasons.clone();
         match call.phase {
@@ -921,70 +635,6 @@ impl Core {
             .map(|(id, reason)| Tried { address: self.servers.get(id).address.clone(), reason })
             .collect()
     }
-}
-
-/// The further wait of a write whose server still completes other writes. Any other server would
-/// only forward a copy to the same queue.
-fn behind_other_writes(
-    call: &Call,
-    servers: &Servers,
-    now_us: u64,
-    timeouts: &Timeouts,
-) -> Option<Phase> {
-    let may_be_queued = call.slot.is_some() && !call.request.is_renewal();
-    call.attempts.iter().find_map(|(&request, &Attempt { server, .. })| {
-        let since_us = servers.get(server).wrote_us.filter(|_| may_be_queued)?;
-        let until_us = since_us + servers.reply_timeout_us(server, since_us, timeouts);
-        (now_us < until_us).then_some(Phase::Waiting { request, server, since_us, until_us })
-    })
-}
-
-/// The next server for a call. `None`: the sweep is over.
-fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> Option<ServerId> {
-    let is_avoided =
-        |id: ServerId| servers.get(id).avoided_until_us.is_some_and(|until_us| now_us < until_us);
-    let open = |id: &ServerId| !call.tried.contains(id);
-    match &call.request {
-        Request::Status { address } => return servers.find(address).filter(open),
-        Request::ScanNext { cursor } | Request::Backup { cursor: Some(cursor) } => {
-            return servers.by_connection(cursor.connection).filter(open);
-        }
-        _ => {}
-    }
-    let preferred = match &call.request {
-        Request::Watch { .. } | Request::Events(_) => servers.watched,
-        request if request.prefers_leader() => servers.leader,
-        _ => None,
-    };
-    let is_worth_waiting = |leader: ServerId| {
-        let leader = servers.get(leader);
-        let is_redirected =
-            call.reasons.values().any(|reason| matches!(reason, Reason::NotLeader(Some(_))));
-        let is_slow =
-            leader.link.awaited().is_some() && leader.dialled_us + LEADER_WAIT_US <= now_us;
-        let has_other =
-            servers.ids().any(|id| open(&id) && !is_avoided(id) && servers.get(id).link.is_ready());
-        is_redirected || leader.failed.is_none() && !(is_slow && has_other)
-    };
-    if let Some(preferred) = preferred.filter(|id| open(id) && !servers.get(*id).is_silent())
-        && (servers.get(preferred).link.is_ready()
-            || call.request.is_write() && is_worth_waiting(preferred))
-    {
-        return Some(preferred);
-    }
-    let rank = |id: ServerId| {
-        let server = servers.get(id);
-        let failed_lately =
-            server.failed.as_ref().is_some_and(|(at_us, _)| now_us < at_us + timeouts.avoid_us);
-        let is_untried = !server.is_given && server.node.is_none();
-        (server.is_silent(), !server.link.is_ready(), is_untried, failed_lately, id)
-    };
-    let all_shunned = servers.candidates().all(is_avoided);
-    servers
-        .candidates()
-        .filter(open)
-        .filter(|id| all_shunned || !is_avoided(*id))
-        .min_by_key(|id| rank(*id))
 }
 
 /// Identifies a connection. Never reused.

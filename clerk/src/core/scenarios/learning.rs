@@ -2,6 +2,8 @@
 
 use super::super::refresh::MEMBERS_REQUEST;
 use super::*;
+use crate::core::choice::LEADER_WAIT_US;
+use crate::core::connections::HTTP_PORT;
 
 const BALANCER: &str = "balancer:1";
 

@@ -1,0 +1,144 @@
+//! Which server a call tries next.
+
+use super::call::{Attempt, Call, Phase};
+use super::servers::{Link, PendingConnection, ServerId, Servers};
+use super::{CallNumber, Core, Timeouts};
+use crate::reason::Reason;
+use crate::request::Request;
+
+/// How long a write waits for a new connection to the leader although another node is connected.
+pub(super) const LEADER_WAIT_US: u64 = 25_000;
+
+impl Core {
+    pub(super) fn place(&mut self, number: CallNumber) {
+        let Some(call) = self.calls.get_mut(&number) else { return };
+        let Some(id) = choose(call, &self.servers, self.now_us, &self.timeouts) else {
+            return self.end_sweep(number);
+        };
+        let is_bound = call.request.is_bound();
+        let is_status = matches!(call.request, Request::Status { .. });
+        if let Some(attempt) = call.attempt_at(id) {
+            // It has this request already. If it is alive, another copy does not help; if it has
+            // fallen silent, the connection may be dead.
+            let timeout_us = self.servers.silence_timeout_us(id, attempt.sent_us, &self.timeouts);
+            if self.now_us < attempt.sent_us + timeout_us
+                || self.servers.has_spoken_since(id, self.now_us - timeout_us)
+            {
+                self.with_call(number, |call| call.tried.insert(id));
+                self.choosing.insert(number);
+                return;
+            }
+            self.servers.get_mut(id).failed_requests += 1;
+            self.drop_server(id, Reason::NoReply);
+        }
+        let redial_us = self.redial_us(id);
+        let server = self.servers.get(id);
+        let failed = server
+            .failed
+            .as_ref()
+            .filter(|(_, reason)| !is_status || server.unformed.as_ref() != Some(reason));
+        match (&server.link, failed) {
+            (Link::Ready { .. }, _) if !is_status && let Some(reason) = server.unformed.clone() => {
+                self.with_call(number, |call| call.phase = Phase::Joining(id));
+                return self.drop_server(id, reason);
+            }
+            (Link::Ready { .. }, _) => return self.send(number, id),
+            (Link::Down, Some((at_us, reason)))
+                if !reason.is_silence() && self.now_us < at_us + redial_us =>
+            {
+                let reason = reason.clone();
+                self.with_call(number, |call| call.failed_at(id, reason));
+                self.choosing.insert(number);
+                return;
+            }
+            // The machine may be dead, or unreachable from here for ever. Calls wait for it only
+            // once.
+            (Link::Down, _) if server.failed_connections > 0 && !is_bound => {
+                self.dial(id);
+                self.servers.leave(id);
+                self.choosing.insert(number);
+                return;
+            }
+            (Link::Down, _) => self.dial(id),
+            (link, _) => {
+                // The call has already waited for this server as long as it may.
+                if let Some(PendingConnection { reason, .. }) =
+                    link.awaited().filter(|awaited| awaited.is_left)
+                {
+                    self.with_call(number, |call| call.failed_at(id, reason));
+                    self.choosing.insert(number);
+                    return;
+                }
+            }
+        }
+        let until_us = Some(self.servers.get(id).dialled_us + LEADER_WAIT_US)
+            .filter(|until_us| self.now_us < *until_us && self.servers.leader == Some(id));
+        self.with_call(number, |call| {
+            (call.phase, call.joining_until_us) = (Phase::Joining(id), until_us.unwrap_or(u64::MAX))
+        });
+    }
+}
+
+/// The further wait of a write whose server still completes other writes. Any other server would
+/// only forward a copy to the same queue.
+pub(super) fn behind_other_writes(
+    call: &Call,
+    servers: &Servers,
+    now_us: u64,
+    timeouts: &Timeouts,
+) -> Option<Phase> {
+    let may_be_queued = call.slot.is_some() && !call.request.is_renewal();
+    call.attempts.iter().find_map(|(&request, &Attempt { server, .. })| {
+        let since_us = servers.get(server).wrote_us.filter(|_| may_be_queued)?;
+        let until_us = since_us + servers.reply_timeout_us(server, since_us, timeouts);
+        (now_us < until_us).then_some(Phase::Waiting { request, server, since_us, until_us })
+    })
+}
+
+/// The next server for a call. `None`: the sweep is over.
+fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> Option<ServerId> {
+    let is_avoided =
+        |id: ServerId| servers.get(id).avoided_until_us.is_some_and(|until_us| now_us < until_us);
+    let open = |id: &ServerId| !call.tried.contains(id);
+    match &call.request {
+        Request::Status { address } => return servers.find(address).filter(open),
+        Request::ScanNext { cursor } | Request::Backup { cursor: Some(cursor) } => {
+            return servers.by_connection(cursor.connection).filter(open);
+        }
+        _ => {}
+    }
+    let preferred = match &call.request {
+        Request::Watch { .. } | Request::Events(_) => servers.watched,
+        request if request.prefers_leader() => servers.leader,
+        _ => None,
+    };
+    let is_worth_waiting = |leader: ServerId| {
+        let leader = servers.get(leader);
+        let is_redirected =
+            call.reasons.values().any(|reason| matches!(reason, Reason::NotLeader(Some(_))));
+        let is_slow =
+            leader.link.awaited().is_some() && leader.dialled_us + LEADER_WAIT_US <= now_us;
+        let has_other =
+            servers.ids().any(|id| open(&id) && !is_avoided(id) && servers.get(id).link.is_ready());
+        is_redirected || leader.failed.is_none() && !(is_slow && has_other)
+    };
+    if let Some(preferred) = preferred.filter(|id| open(id) && !servers.get(*id).is_silent())
+        && (servers.get(preferred).link.is_ready()
+            || call.request.is_write() && is_worth_waiting(preferred))
+    {
+        return Some(preferred);
+    }
+    let rank = |id: ServerId| {
+        let server = servers.get(id);
+        let failed_lately =
+            server.failed.as_ref().is_some_and(|(at_us, _)| now_us < at_us + timeouts.avoid_us);
+        let is_untried = !server.is_given && server.node.is_none();
+        (server.is_silent(), !server.link.is_ready(), is_untried, failed_lately, id)
+    };
+    let all_shunned = servers.candidates().all(is_avoided);
+    servers
+        .candidates()
+        .filter(open)
+        .filter(|id| all_shunned || !is_avoided(*id))
+        .min_by_key(|id| rank(*id))
+}

@@ -1,0 +1,230 @@
+//! The life of a connection: dial, greeting, frames, and its end.
+
+use wire::limits::{FRAME_BODY_LEN_MAX, WELCOME_BODY_LEN_MAX};
+use wire::{FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Welcome};
+
+use super::call::Phase;
+use super::servers::{Link, PendingConnection, ServerId};
+use super::{Action, ConnectionId, Core, RequestId};
+use crate::reason::Reason;
+
+pub(super) const HTTP_PORT: &str =
+    "this port speaks HTTP: name the node's port for clients (--listen-client, 7117 by default)";
+
+impl Core {
+    /// A connection is established.
+    pub fn connected(&mut self, now_us: u64, connection: ConnectionId) {
+        let now_us = self.passed(now_us);
+        let Some(id) = self.servers.advanced(connection) else { return };
+        self.measure_connection(id);
+        let buffer = FrameBuffer::new(WELCOME_BODY_LEN_MAX);
+        self.servers.get_mut(id).link =
+            Link::Greeting { connection, since_us: now_us, is_left: false, buffer };
+        let mut bytes = Vec::new();
+        let token = self.credentials.current().clone();
+        self.servers.get_mut(id).token.clone_from(&token);
+        wire::encode_hello(&Hello::Client { cluster_id: self.cluster_id, token }, &mut bytes);
+        self.actions.push(Action::Send { connection, bytes, call: None });
+    }
+
+    /// Any number of bytes has arrived.
+    pub fn received(&mut self, now_us: u64, connection: ConnectionId, bytes: &[u8]) {
+        let now_us = self.passed(now_us);
+        let Some(id) = self.servers.advanced(connection) else { return };
+        self.servers.heard(id, now_us);
+        if !self.servers.get(id).link.is_ready() && bytes.starts_with(b"HTTP/") {
+            self.drop_server(id, Reason::Refused(RefusedReason::NotHello, HTTP_PORT.into()));
+            return self.proceed();
+        }
+        let Some(buffer) = self.servers.get_mut(id).link.buffer() else { return };
+        buffer.push(bytes);
+        self.take_frames(connection, id);
+        self.proceed();
+    }
+
+    /// A connection could not be made, or has ended.
+    pub fn closed(&mut self, now_us: u64, connection: ConnectionId, reason: Reason) {
+        self.passed(now_us);
+        if let Some(id) = self.servers.by_connection(connection) {
+            // A refusal in the handshake of TLS is an answer, however late.
+            if reason.is_refusal() {
+                self.servers.advanced(connection);
+            }
+            if self.servers.get(id).link.connection() == Some(connection) {
+                self.servers.disconnect(id);
+                self.server_failed(id, reason);
+            } else {
+                self.servers.drop_overdue(id);
+            }
+        }
+        self.proceed();
+    }
+
+    /// A connection is established or greeted. The time counts only if a call still needs it: a
+    /// node that continues after a pause is not slow.
+    fn measure_connection(&mut self, id: ServerId) {
+        let server = self.servers.get_mut(id);
+        let Some(PendingConnection { since_us, .. }) = server.link.awaited() else { return };
+        for call in self.calls.values() {
+            if call.depends_on(id) || call.reasons.contains_key(&id) {
+                self.latency.record(self.now_us, self.now_us - since_us);
+                if !call.request.is_bound() {
+                    return server.latency.record(self.now_us, self.now_us - since_us);
+                }
+            }
+        }
+    }
+
+    pub(super) fn dial(&mut self, id: ServerId) {
+        let connection = self.servers.dial(id, self.now_us);
+        self.actions
+            .push(Action::Dial { connection, address: self.servers.get(id).address.clone() });
+    }
+
+    fn take_frames(&mut self, connection: ConnectionId, id: ServerId) {
+        // Any frame may end the connection, and with it the buffer.
+        while self.servers.by_connection(connection) == Some(id) {
+            let link = &mut self.servers.get_mut(id).link;
+            let is_ready = link.is_ready();
+            let Some(buffer) = link.buffer() else { return };
+            let frame = match buffer.next() {
+                Ok(None) => return,
+                Ok(Some(frame)) => frame,
+                Err(error) => return self.drop_server(id, Reason::Garbled(error.to_string())),
+            };
+            if is_ready && frame.kind != Kind::Refused {
+                match wire::decode_reply(frame) {
+                    Ok((request, reply)) => self.replied(id, RequestId(request), reply),
+                    Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
+                }
+            } else {
+                match wire::decode_welcome(frame) {
+                    Ok(Ok(welcome)) => self.welcomed(connection, id, welcome),
+                    Ok(Err(Refused { reason: RefusedReason::NoUser, .. }))
+                        if self.has_new_token(id) =>
+                    {
+                        self.drop_server(id, Reason::OldToken)
+                    }
+                    Ok(Err(Refused { reason, message })) => {
+                        self.drop_server(id, Reason::Refused(reason, message))
+                    }
+                    Err(error) => self.drop_server(id, Reason::Garbled(error.to_string())),
+                }
+            }
+        }
+    }
+
+    fn welcomed(&mut self, connection: ConnectionId, id: ServerId, welcome: Welcome) {
+        let ours = *self.cluster_id.get_or_insert(welcome.cluster_id);
+        if ours != welcome.cluster_id {
+            // If the endpoints belong to two clusters, the first to answer decides.
+            let message = format!("it belongs to cluster {}, not to {ours}", welcome.cluster_id);
+            return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
+        }
+        self.measure_connection(id);
+        let overdue = self.servers.drop_overdue(id);
+        self.close(overdue);
+        let server = self.servers.get_mut(id);
+        server.unformed = match welcome.origin {
+            Origin::Known(origin) if *self.origin.get_or_insert(origin) != origin => {
+                let message = "it belongs to another cluster: the one that this client knew was \
+                               deleted and created again"
+                    .to_owned();
+                return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
+            }
+            Origin::Known(_) | Origin::Unknown => None,
+            Origin::Forming { missing } => Some(Reason::Forming(missing)),
+            Origin::Unavailable { message } => Some(Reason::NotReady(message)),
+        };
+        server.failed = None;
+        server.node = Some(welcome.node);
+        if let Link::Greeting { buffer, since_us, .. } =
+            std::mem::replace(&mut server.link, Link::Down)
+        {
+            // Otherwise the link is slow, and its replies will be slow, too.
+            if self.now_us < since_us + self.timeouts.connect_us {
+                server.failed_connections = 0;
+            }
+            let mut buffer = buffer;
+            buffer.set_body_len_max(FRAME_BODY_LEN_MAX);
+            server.link = Link::Ready { connection, heard_us: self.now_us, buffer };
+        }
+        self.sessions.learn(welcome.applied_index);
+        self.informed(welcome.leader.is_some());
+        let leader = self.servers.learn(id, &welcome.members, welcome.leader);
+        self.servers.leader = self.servers.leader.or(leader);
+        for (number, call) in &mut self.calls {
+            if call.phase == Phase::Joining(id) {
+                call.phase = Phase::Choosing;
+                self.choosing.insert(*number);
+            }
+        }
+    }
+
+    /// Calls that wait for this server try another.
+    pub(super) fn go_elsewhere(&mut self, id: ServerId, reason: &Reason) {
+        for (number, call) in self.calls.iter_mut().filter(|(_, call)| call.depends_on(id)) {
+            call.failed_at(id, reason.clone());
+            call.phase = Phase::Choosing;
+            self.choosing.insert(*number);
+        }
+    }
+
+    /// Closes the connection from our side.
+    pub(super) fn drop_server(&mut self, id: ServerId, reason: Reason) {
+        let connection = self.servers.disconnect(id);
+        self.close(connection);
+        self.server_failed(id, reason);
+    }
+
+    pub(super) fn close(&mut self, connection: Option<ConnectionId>) {
+        self.actions.extend(connection.map(|connection| Action::Close { connection }));
+    }
+
+    /// The connection is gone. Requests sent on it will not be answered.
+    pub(super) fn server_failed(&mut self, id: ServerId, reason: Reason) {
+        if self.servers.leader == Some(id) {
+            self.servers.leader = None;
+        }
+        if reason.is_silence() {
+            self.servers.silent(id, self.now_us + self.timeouts.avoid_us);
+        } else {
+            // Something answers there, so calls wait for it again, and learn why it fails.
+            self.servers.get_mut(id).failed_connections = 0;
+        }
+        for call in self.calls.values_mut() {
+            let out: Vec<RequestId> = call
+                .attempts
+                .iter()
+                .filter(|(_, attempt)| attempt.server == id)
+                .map(|(request, _)| *request)
+                .collect();
+            for request in out {
+                call.lose(request);
+                self.requests.remove(&request);
+            }
+        }
+        self.go_elsewhere(id, &reason);
+        self.servers.get_mut(id).failed = Some((self.now_us, reason));
+    }
+
+    /// Whether the token has changed since this server was last greeted.
+    fn has_new_token(&mut self, id: ServerId) -> bool {
+        *self.credentials.current() != self.servers.get(id).token
+    }
+
+    /// How long a server is not dialled again after it has failed. Nodes count wrong tokens, so one
+    /// is not repeated with every sweep.
+    pub(super) fn redial_us(&mut self, id: ServerId) -> u64 {
+        match self.servers.get(id).failed {
+            Some((_, Reason::Refused(RefusedReason::NoUser, _))) => {
+                if self.has_new_token(id) {
+                    0
+                } else {
+                    self.timeouts.avoid_us
+                }
+            }
+            _ => self.timeouts.redial_us,
+        }
+    }
+}
