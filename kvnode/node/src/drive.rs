@@ -38,7 +38,7 @@ impl Node {
             || replica.has_slice_to_take(state)
             || replica.can_install()
             || replica.sender.has_work()
-            || replica.receiver.has_work(replica.raft.wanted_snapshot(), replica.clock.now_us)
+            || replica.receiver.has_work(replica.fetch_timeout_us(), replica.clock.now_us)
     }
 
     /// One pass. Call it until `has_work` returns false, then call `maintain`. The order of its

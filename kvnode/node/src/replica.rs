@@ -126,7 +126,6 @@ impl Replica {
                 membership: state.members.membership(),
             },
         );
-        let election_us = config.election_us_min();
         let last_entry_ms = recovered.last_time_ms.max(snapshot.time_ms);
         Replica {
             announcements: Announcements::new(config.hello(raft.term(), raft.log().last())),
@@ -142,7 +141,7 @@ impl Replica {
             catch_ups: BTreeMap::new(),
             next_paced_write_us: 0,
             sender: SnapshotSender::default(),
-            receiver: SnapshotReceiver::new(election_us),
+            receiver: SnapshotReceiver::default(),
             report_lag_at_us: now_us + limits::BEHIND_LOGGED_AFTER_US,
             space: None,
             files_measured_us: 0,

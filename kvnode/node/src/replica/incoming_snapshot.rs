@@ -8,8 +8,8 @@ use crate::state::State;
 use crate::state::image::Loading;
 
 /// Receives one snapshot at a time.
+#[derive(Default)]
 pub(crate) struct SnapshotReceiver {
-    pub(crate) election_us: u64,
     pub(crate) incoming: Option<IncomingSnapshot>,
     /// The next chunk, not processed yet.
     pub(crate) chunk: Option<Vec<u8>>,
@@ -62,8 +62,8 @@ impl IncomingSnapshot {
     /// Whether to send a request now. Messages are lost only with their connection, so the timeout
     /// grows with each unanswered request: over a slow link a repeated request would bring the same
     /// bytes twice and delay the missing ones.
-    pub(crate) fn is_fetch_due(&self, now_us: u64, election_us: u64) -> bool {
-        let timeout_us = election_us << self.unanswered.min(4);
+    pub(crate) fn is_fetch_due(&self, now_us: u64, timeout_us: u64) -> bool {
+        let timeout_us = timeout_us << self.unanswered.min(4);
         self.complete.is_none()
             && self.asked_us.is_none_or(|asked_us| timeout_us <= now_us.saturating_sub(asked_us))
     }
@@ -97,16 +97,6 @@ pub(crate) enum SnapshotError {
 }
 
 impl SnapshotReceiver {
-    pub(crate) fn new(election_us: u64) -> SnapshotReceiver {
-        SnapshotReceiver {
-            election_us,
-            incoming: None,
-            chunk: None,
-            damaged: None,
-            pause_until_us: 0,
-        }
-    }
-
     /// Whether a snapshot only waits to be installed.
     pub(crate) fn is_complete(&self) -> bool {
         self.incoming.as_ref().is_some_and(|incoming| incoming.complete.is_some())
@@ -141,17 +131,17 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Whether `receive_snapshot` has something to do. `wanted` is the snapshot that raft is
-    /// offered.
-    pub(crate) fn has_work(&self, wanted: Option<(NodeId, EntryId)>, now_us: u64) -> bool {
-        match wanted {
+    /// Whether `receive_snapshot` has something to do. `timeout_us` is that of the peer which
+    /// offers a snapshot, if there is one.
+    pub(crate) fn has_work(&self, timeout_us: Option<u64>, now_us: u64) -> bool {
+        match timeout_us {
             _ if now_us < self.pause_until_us => false,
-            Some(_) => {
+            Some(timeout_us) => {
                 self.chunk.is_some()
                     || self
                         .incoming
                         .as_ref()
-                        .is_none_or(|incoming| incoming.is_fetch_due(now_us, self.election_us))
+                        .is_none_or(|incoming| incoming.is_fetch_due(now_us, timeout_us))
             }
             None => self.chunk.is_some(),
         }
@@ -175,14 +165,14 @@ mod tests {
             asked_us: Some(0),
             ..IncomingSnapshot::new(LAST, SENDER, ClusterId(7), 1, 0)
         };
-        SnapshotReceiver { incoming: Some(incoming), ..SnapshotReceiver::new(ELECTION_US) }
+        SnapshotReceiver { incoming: Some(incoming), ..SnapshotReceiver::default() }
     }
 
     #[test]
     fn a_chunk_is_requested_again_when_no_part_of_it_comes_and_then_less_often() {
         let mut receiver = receiving(0);
         let fetch_is_due_after = |receiver: &SnapshotReceiver, us| {
-            let is_due = |now_us| receiver.has_work(Some((SENDER, LAST)), now_us);
+            let is_due = |now_us| receiver.has_work(Some(ELECTION_US), now_us);
             !is_due(us - 1) && is_due(us)
         };
         assert!(fetch_is_due_after(&receiver, ELECTION_US));

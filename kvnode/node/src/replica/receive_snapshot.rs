@@ -61,9 +61,9 @@ impl Replica {
             self.take_chunk(&chunk)?;
         }
         let is_installed = self.install_complete(state)?;
-        if wanted.is_some()
+        if let Some(timeout_us) = self.fetch_timeout_us()
             && let Some(incoming) = &mut self.receiver.incoming
-            && incoming.is_fetch_due(now_us, self.receiver.election_us)
+            && incoming.is_fetch_due(now_us, timeout_us)
         {
             incoming.unanswered += u32::from(incoming.asked_us.is_some());
             incoming.asked_us = Some(now_us);
@@ -73,6 +73,11 @@ impl Replica {
                 .send_auxiliary(incoming.from, &PeerFrame::SnapshotFetch { last, offset, damaged });
         }
         Ok(is_installed)
+    }
+
+    /// How long the peer that offers a snapshot may take to answer. `None`: there is no offer.
+    pub(crate) fn fetch_timeout_us(&self) -> Option<u64> {
+        self.raft.wanted_snapshot().map(|(from, _)| self.peer_timeout_us(from))
     }
 
     pub(crate) fn awaited_snapshot(&self) -> Option<AwaitedSnapshot> {

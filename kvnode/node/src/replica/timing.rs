@@ -147,9 +147,6 @@ impl Replica {
             timeout_ticks(majority_us),
             peers.map(|(id, peer)| (*id, timeout_ticks(peer.recent_us().max(peer.next_us())))),
         );
-        if let Some(leader) = self.raft.leader() {
-            self.receiver.election_us = self.peer_timeout_us(leader);
-        }
         self.log_timeout();
     }
 
