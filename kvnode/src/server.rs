@@ -493,6 +493,7 @@ impl Server {
             self.closed_log.summarise(now);
             // A slow cluster needs longer to greet, to read and to answer.
             let extra = Duration::from_micros(self.node.extra_timeout_us());
+            self.network.extra_timeout = extra;
             let lenient_now = now.checked_sub(extra).unwrap_or(now);
             self.end_late_requests(lenient_now);
             self.reload_changed(now);

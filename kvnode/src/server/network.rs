@@ -45,6 +45,8 @@ pub(crate) struct Network {
     deferred: BTreeMap<u64, (Rc<Account>, Vec<ConnectionKey>)>,
     /// HTTP requests that are made again at the next tick.
     pub(crate) retries: Vec<ConnectionKey>,
+    /// See `Node::extra_timeout_us`.
+    pub(crate) extra_timeout: Duration,
     /// Memory of connections with TLS that are not authenticated.
     pub(crate) unauthenticated_bytes: usize,
     peer_queues: WorkQueues,
@@ -117,6 +119,7 @@ impl Network {
             client_bytes: [0; 2],
             trace,
             audit: None,
+            extra_timeout: Duration::ZERO,
             now,
         }
     }
@@ -542,7 +545,7 @@ impl Outbox for Network {
             None => wire::encode_reply(request_id, reply, output),
             Some(_) if client.in_flight == 0 => return, // too late
             Some(exchange) => {
-                if exchange.retries(reply, self.now) {
+                if exchange.retries(reply, self.extra_timeout, self.now) {
                     return self.retries.push(key);
                 }
                 exchange.reply(reply, output);

@@ -198,8 +198,8 @@ impl Exchange {
     }
 
     /// Whether to ask the node again instead of responding with this reply. A write keeps its
-    /// session, so it takes effect once.
-    pub(crate) fn retries(&mut self, reply: &Reply, now: Instant) -> bool {
+    /// session, so it takes effect once. `extra`: by how much the election timeout is raised.
+    pub(crate) fn retries(&mut self, reply: &Reply, extra: Duration, now: Instant) -> bool {
         self.may_be_done |= *reply == Reply::LeadershipLost;
         let is_passing = matches!(
             reply,
@@ -210,8 +210,8 @@ impl Exchange {
         );
         let max = match self.ask {
             HttpRequestKind::IsReady => Duration::ZERO,
-            HttpRequestKind::Watch { .. } => HTTP_WATCH_RETRY_MAX,
-            _ => HTTP_RETRY_MAX,
+            HttpRequestKind::Watch { .. } => HTTP_WATCH_RETRY_MAX + extra,
+            _ => HTTP_RETRY_MAX + extra,
         };
         self.failing_since = is_passing.then(|| self.failing_since.unwrap_or(now));
         self.failing_since.is_some_and(|since| now.duration_since(since) < max)
@@ -475,10 +475,25 @@ mod tests {
         let mut exchange = Exchange::new(Instant::now());
         exchange.ask =
             HttpRequestKind::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
-        assert!(earlier.is_none_or(|earlier| exchange.retries(&earlier, Instant::now())));
+        assert!(earlier.is_none_or(|earlier| exchange.retries(
+            &earlier,
+            Duration::ZERO,
+            Instant::now()
+        )));
         let mut out = Vec::new();
         exchange.reply(reply, &mut out);
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn a_request_is_repeated_for_longer_in_a_slow_cluster() {
+        let (start, extra) = (Instant::now(), Duration::from_secs(3));
+        let mut exchange = Exchange::new(start);
+        exchange.ask =
+            HttpRequestKind::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
+        let times = [start, start + HTTP_RETRY_MAX, start + HTTP_RETRY_MAX + extra];
+        let retries = times.map(|now| exchange.retries(&Reply::Replaced, extra, now));
+        assert_eq!(retries, [true, true, false]);
     }
 
     #[test]
