@@ -120,7 +120,7 @@ pub(crate) struct SimArgs {
     )]
     pub(crate) time: Option<Duration>,
     /// What the seeds may draw: default, calm, network, disk, crash, snapshots, clients, sizes,
-    /// bank, registry, caches, storm, damage, large or hostile
+    /// bank, registry, caches, storm, damage, large, hostile, slow-disks, far-nodes or bursts
     #[arg(long, value_name = "NAME", default_value_t)]
     pub(crate) profile: Profile,
     /// If a seed fails, search for a smaller run that violates the same rule, and print its command

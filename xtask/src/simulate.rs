@@ -10,13 +10,16 @@ use crate::{cargo, shell, target_dir};
 /// The default length.
 pub(crate) const SECONDS: u64 = 600;
 /// Number of nodes, profile, and share of the time in tenths.
-const PARTS: [(u32, &str, u32); 6] = [
-    (3, "default", 3),
-    (5, "default", 2),
-    (5, "storm", 2),
+const PARTS: [(u32, &str, u32); 9] = [
+    (3, "default", 2),
+    (5, "default", 1),
+    (5, "storm", 1),
     (3, "snapshots", 1),
     (7, "default", 1),
     (3, "damage", 1),
+    (3, "slow-disks", 1),
+    (3, "far-nodes", 1),
+    (3, "bursts", 1),
 ];
 /// The distance between the first seeds of two parts.
 const SEEDS_APART: u64 = 1_000_000_000;
@@ -64,7 +67,7 @@ mod tests {
         let commands = commands(7, 600);
         assert_eq!(
             commands[0].join(" "),
-            "sim --seeds 7000021.. --for 180s --nodes 3 --profile default --shrink"
+            "sim --seeds 7000021.. --for 120s --nodes 3 --profile default --shrink"
         );
         assert_eq!(commands[4][2], "4007000021..");
         let seconds = |command: &Vec<String>| {
