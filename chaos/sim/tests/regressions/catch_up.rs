@@ -229,6 +229,24 @@ fn writers_that_are_faster_than_a_member_are_slowed_until_it_has_caught_up() {
 }
 
 #[test]
+fn only_short_writes_pass_while_writers_wait_for_a_member() {
+    let (mut loaded, node) = Loaded::receiving();
+    loaded.cluster.set_sync_ms(node, 200);
+    loaded.set_round_trip_ms(20);
+    loaded.value = vec![1; 500_000];
+    loaded.run_for_ms(8_000);
+    loaded.cluster.crash(node);
+    loaded.run_for_ms(200);
+    let passed = [5_000, 100].map(|len| {
+        let before = loaded.committed();
+        loaded.value = vec![1; len];
+        loaded.run_for_ms(320);
+        before < loaded.committed()
+    });
+    assert_eq!(passed, [false, true]);
+}
+
+#[test]
 fn a_new_member_with_a_slow_disk_gets_its_vote_under_load() {
     let (mut loaded, node) = Loaded::receiving();
     loaded.set_round_trip_ms(2);

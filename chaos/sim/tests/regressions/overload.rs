@@ -86,3 +86,15 @@ fn a_forwarded_transaction_is_unknown_at_a_follower_that_gets_no_entries() {
     let read = read_in_transaction(&mut cluster, follower);
     assert_eq!(wait(&mut cluster, read), &Reply::LeadershipLost);
 }
+
+#[test]
+fn a_forwarded_transaction_does_not_wait_at_a_follower_that_is_far_behind() {
+    let (mut cluster, leader, _) = slow_cluster();
+    let follower = (leader + 1) % 3;
+    cluster.lose(move |_, to, frame| to == follower && is_append(frame));
+    upload(&mut cluster, leader, 1);
+    cluster.run_for_ms(10_000);
+    let read = read_in_transaction(&mut cluster, follower);
+    cluster.run_for_ms(500);
+    assert_eq!(cluster.reply(read), Some(&Reply::LeadershipLost));
+}

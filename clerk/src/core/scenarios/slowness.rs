@@ -112,6 +112,18 @@ fn writes_are_not_repeated_while_their_server_completes_others() {
 }
 
 #[test]
+fn a_renewal_is_repeated_elsewhere_although_its_server_completes_other_writes() {
+    let (mut script, _) = with_leader();
+    let lease = wire::LeaseId::granted_at(Index(3));
+    script.submit(wire::Op::Lease(wire::LeaseOp::Keep { lease }).into());
+    script.take();
+    script.pass(400 * MS);
+    write(&mut script, HEALTHY);
+    script.pass(200 * MS);
+    assert!(!script.dialling.is_empty());
+}
+
+#[test]
 fn large_writes_wait_in_the_client_where_a_renewal_overtakes_them() {
     let (mut script, _) = with_leader();
     for _ in 0..6 {
