@@ -40,6 +40,7 @@
 //!     name: "n1".into(),
 //!     disk_id: DiskId(7),
 //!     members: vec![],
+//!     origin: None,
 //! };
 //! let mut disk = FakeDisk::new();
 //! init(&mut disk, &identity, &entry(0, b"the first members"))?;

@@ -415,7 +415,7 @@ impl Server {
                     if frame.kind == Kind::Refused {
                         // The peer has learnt from the log that our disk id is wrong, or it
                         // rejected a message.
-                        return Err(CloseReason::RefusedByPeer(Refused::decode(frame.body)?));
+                        return Err(CloseReason::refused_by_peer(frame.body));
                     }
                     match wire::decode_peer(frame)? {
                         PeerFrame::Pong { timings } => {
@@ -444,7 +444,7 @@ impl Server {
                 let status = connection.read(&mut bytes, |frame, output, _, received| {
                     if frame.kind == Kind::Refused {
                         // The peer rejected our answer to its greeting.
-                        return Err(CloseReason::RefusedByPeer(Refused::decode(frame.body)?));
+                        return Err(CloseReason::refused_by_peer(frame.body));
                     }
                     match wire::decode_peer(frame)? {
                         PeerFrame::Ping => wire::encode_pong(node.timings(), output.buffer()),
@@ -629,15 +629,15 @@ impl Server {
                 self.node.client_gone(client_id(key));
             }
         }
-        let reason = match self.send_refusal(key, reason, now) {
-            Some(reason) => reason,
-            None => return,
-        };
+        let Some(mut reason) = self.send_refusal(key, reason, now) else { return };
         let Some(connection) = self.network.remove(key) else { return };
-        if let CloseReason::RefusedByPeer(refused) = &reason {
-            self.node.refused(refused);
+        if let CloseReason::RefusedByPeer(refused, by) = &mut reason
+            && let Some(peer) = connection.state.peer()
+        {
+            *refused = self.node.refused(peer, refused.clone(), by.as_ref());
         }
-        if let CloseReason::RefusedByPeer(Refused { reason: RefusedReason::Invited, .. }) = &reason
+        if let CloseReason::RefusedByPeer(refused, _) = &reason
+            && refused.reason == RefusedReason::Invited
             && let ConnectionState::Dialled { peer, .. } = connection.state
             && self.node.is_new()
         {
@@ -649,7 +649,7 @@ impl Server {
         tracing::debug!("closed {} ({:?}): {reason}", connection.remote, connection.state);
         if matches!(
             reason,
-            CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(_)
+            CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(..)
         ) && !matches!(connection.state, ConnectionState::Closing { .. })
         {
             self.log_closed(connection.remote, &reason, now);
@@ -664,16 +664,10 @@ impl Server {
 
     /// Closes all connections with a refused peer, in both directions.
     fn close_peer(&mut self, node: NodeId, refused: &Refused, now: Instant) {
-        let is_of = |state: &ConnectionState| match state {
-            ConnectionState::Peer { node: of, .. } | ConnectionState::Dialled { peer: of, .. } => {
-                *of == node
-            }
-            _ => false,
-        };
         let keys: Vec<ConnectionKey> = self
             .network
             .iter()
-            .filter(|(_, connection)| is_of(&connection.state))
+            .filter(|(_, connection)| connection.state.peer() == Some(node))
             .map(|(key, _)| key)
             .collect();
         for key in keys {

@@ -150,6 +150,7 @@ pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8
         http_addr: String::new(),
         max_data_bytes: 0,
         members: Vec::new(),
+        origin: identity.origin,
     };
     let mut hello = Vec::new();
     wire::encode_hello(

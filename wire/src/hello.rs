@@ -120,6 +120,21 @@ encoded! {
         /// The members that it knows. A node that lags learns from them which names are those of
         /// nodes.
         pub members: Vec<MemberAddress> as Later<Vec<MemberAddress>>,
+        /// The [origin](Origin) of its cluster. `None`: it is one of the first members, and has not
+        /// seen the cluster form.
+        pub origin: Option<u64> as Later<Option<u64>>,
+    }
+
+    /// Follows a `Refused` between nodes, so that the receiver can tell whether to believe it. It
+    /// lacks the disk id, which a refused peer must not learn.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Refuser {
+        /// The node that refuses.
+        pub node: NodeId,
+        /// As in its `PeerHello`.
+        pub origin: Option<u64>,
+        /// As in its `PeerHello`.
+        pub starts: Vec<Start>,
     }
 
     /// The answer to a new member's `Hello`: all that it needs to begin with an empty log.
@@ -131,6 +146,9 @@ encoded! {
         pub node: NodeId,
         /// All members, the new one included.
         pub members: Vec<Member>,
+        /// The [origin](Origin) of the cluster. `None`: it is being founded, and the invited node
+        /// is one of its first members.
+        pub origin: Option<u64> as Later<Option<u64>>,
     }
 
     /// The answer to a client's `Hello`.
@@ -227,9 +245,17 @@ encoded! {
         /// The token of the client is wrong, or travels without TLS; or the client has neither a
         /// certificate nor a token.
         NoUser = 12,
-        /// The node cannot invite a member, because it belongs to no formed cluster. It is ready to
-        /// found one.
+        /// The node has no data, and belongs to no formed cluster.
         Fresh = 13,
+    }
+}
+
+impl Refuser {
+    /// Decodes the body of a frame `Refused`. `None`: it does not say who refuses.
+    pub fn decode(body: &[u8]) -> Option<Refuser> {
+        let mut reader = Reader::new(body);
+        Refused::read(&mut reader, "refused").ok()?;
+        Refuser::read(&mut reader, "refuser").ok()
     }
 }
 
@@ -325,6 +351,14 @@ pub fn encode_refused(refused: &Refused, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Refused, |out| Refused::write(refused, out));
 }
 
+/// Appends the frame that refuses another node.
+pub fn encode_peer_refused(refused: &Refused, by: &Refuser, out: &mut Vec<u8>) {
+    encode_frame(out, Kind::Refused, |out| {
+        Refused::write(refused, out);
+        Refuser::write(by, out);
+    });
+}
+
 /// Decodes the answer to a client's `Hello`.
 pub fn decode_welcome(frame: Frame<'_>) -> Result<Result<Welcome, Refused>, DecodeError> {
     match frame.kind {
@@ -368,6 +402,7 @@ mod tests {
             http_addr: "h:3".into(),
             max_data_bytes: 7,
             members: Vec::new(),
+            origin: Some(8),
         }
     }
 
@@ -381,7 +416,8 @@ mod tests {
         0500 302e312e30 # version
         0100 0100 03000000 0400000000000000 # level, starts
         0500000000000000 0600000000000000 0500000000000000 # term, last entry
-        0300 683a33 0700000000000000 0000"; // http addr, max data bytes, members
+        0300 683a33 0700000000000000 0000 # http addr, max data bytes, members
+        01 0800000000000000"; // origin
 
     /// The body of the frame written by `encode`.
     fn body<T>(encode: impl FnOnce(&T, &mut Vec<u8>), message: &T) -> Vec<u8> {
@@ -442,10 +478,14 @@ mod tests {
             name: "n4".into(),
             peer_addr: "p:22".into(),
         };
-        let invitation =
-            Invitation { cluster_id: ClusterId(1), node: NodeId(9), members: vec![member] };
+        let invitation = Invitation {
+            cluster_id: ClusterId(1),
+            node: NodeId(9),
+            members: vec![member],
+            origin: None,
+        };
         let bytes = "01000000000000000000000000000000 0900000000000000 0100 0900000000000000 02 \
-                     0200 6e34 0400 703a3232";
+                     0200 6e34 0400 703a3232 00";
         assert_eq!(body(encode_invitation, &invitation), hex(bytes));
         assert_eq!(
             decode_invitation(Frame { kind: Kind::Invitation, body: &hex(bytes) }),

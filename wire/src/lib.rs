@@ -76,9 +76,9 @@ pub use crc32c::crc32c as checksum;
 pub use frame::kind::Kind;
 pub use frame::{FRAME_HEADER_LEN, Frame, FrameBuffer, FrameError};
 pub use hello::{
-    Hello, Invitation, MemberAddress, Origin, PeerHello, Purpose, Refused, RefusedReason, Welcome,
-    decode_hello, decode_invitation, decode_peer_welcome, decode_welcome, encode_hello,
-    encode_invitation, encode_peer_welcome, encode_refused, encode_welcome,
+    Hello, Invitation, MemberAddress, Origin, PeerHello, Purpose, Refused, RefusedReason, Refuser,
+    Welcome, decode_hello, decode_invitation, decode_peer_welcome, decode_welcome, encode_hello,
+    encode_invitation, encode_peer_refused, encode_peer_welcome, encode_refused, encode_welcome,
 };
 pub use peer::{
     PeerFrame, decode_peer, encode_peer, encode_ping, encode_pong, encode_progress, encode_raft,

@@ -103,6 +103,7 @@ fn the_tables_match_the_types() {
         PeerHello,
         Welcome,
         crate::Origin,
+        crate::Refuser,
         crate::BackupPart,
         MemberAddress,
         Refused,

@@ -117,6 +117,7 @@ impl Host {
             name: members[node].name.clone(),
             disk_id: DiskId(u128::from(rng.u64(..))),
             members: members.to_vec(),
+            origin: None,
         };
         let mut disk = WatchedDisk::new();
         data::init(&mut disk, &identity, &node::first_entry(members))

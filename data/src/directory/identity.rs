@@ -10,6 +10,7 @@
 //! |     36 |   16 | disk_id        | drawn by `init`                                                  |
 //! |     52 |    2 | name_len       | then the name                                                    |
 //! |      - |    2 | member_count   | then for each: id (8), name_len (2), name, addr_len (2), address |
+//! |      - | 0, 8 | origin         | only in a member that has joined a formed cluster                |
 //! |  end-4 |    4 | crc            | CRC-32C of everything before it                                  |
 //!
 //! The file is written as `identity.tmp`, synced and renamed, and the directory is synced. So a
@@ -46,6 +47,8 @@ pub struct Identity {
     pub disk_id: DiskId,
     /// The initial members of the cluster, including this one.
     pub members: Vec<InitialMember>,
+    /// The origin of the cluster, from an invitation. First members learn it from the log.
+    pub origin: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -181,7 +184,8 @@ impl Identity {
             out.write_u64::<LE>(member.id.0)?;
             write_text(out, &member.name)?;
             write_text(out, &member.peer_addr)
-        })
+        })?;
+        self.origin.map_or(Ok(()), |origin| out.write_u64::<LE>(origin))
     }
 
     fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
@@ -222,6 +226,7 @@ impl Identity {
                     })
                 })
                 .collect::<io::Result<_>>()?,
+            origin: (!fields.is_empty()).then(|| fields.read_u64::<LE>()).transpose()?,
         })
     }
 }
@@ -255,6 +260,7 @@ mod tests {
             name: "n2".into(),
             disk_id: DiskId(0xa1a2_a3a4_a5a6_a7a8_a9aa_abac_adae_afb0),
             members: vec![member(1, "n1", "h1:7217"), member(2, "n2", "h2:7217")],
+            origin: None,
         }
     }
 
@@ -291,6 +297,12 @@ mod tests {
         disk.crash_losing_all();
         assert_eq!(read_identity(&mut disk).expect("undamaged data"), Some(identity()));
         assert_eq!(disk.files(), [IDENTITY]);
+    }
+
+    #[test]
+    fn the_origin_of_an_invitation_is_kept() {
+        let joined = Identity { origin: Some(7), ..identity() };
+        assert_eq!(Identity::decode(&joined.encode(FORMAT_VERSION)).expect("intact"), joined);
     }
 
     #[test]

@@ -222,6 +222,7 @@ mod tests {
             name: "n1".into(),
             disk_id: DiskId(number),
             members: vec![],
+            origin: None,
         }
     }
 

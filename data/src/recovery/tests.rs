@@ -77,6 +77,7 @@ fn open_rest(segments: &[Vec<Batch>], snapshot: Option<EntryId>) -> Result<Recov
         name: "n1".into(),
         disk_id: raft::DiskId(1),
         members: Vec::new(),
+        origin: None,
     };
     let mut disk = disk_with(3, segments, snapshot);
     let verified = verify(&mut disk, &identity);

@@ -18,6 +18,7 @@ pub(crate) fn identity() -> Identity {
         name: "n1".into(),
         disk_id: DiskId(0xd15c),
         members: Vec::new(),
+        origin: None,
     }
 }
 

@@ -78,6 +78,7 @@ impl NodeConfig {
             http_addr: self.http_addr.clone(),
             max_data_bytes: self.max_data_bytes.unwrap_or(u64::MAX),
             members: Vec::new(), // `Node::hello` adds them
+            origin: self.identity.origin,
         }
     }
 }

@@ -50,6 +50,7 @@ impl Member {
             name: "n1".into(),
             disk_id: DiskId(1),
             members,
+            origin: None,
         };
         let mut disk = FakeDisk::new();
         data::init(&mut disk, &identity, &first_entry).expect("an empty disk");

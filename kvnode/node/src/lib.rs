@@ -19,6 +19,7 @@ pub mod link; // outgoing connections, without their sockets
 pub mod metrics; // for Prometheus
 mod new_cluster; // the data of one member, or of a backup, as the beginning of a new cluster
 mod node; // the whole node, without sockets
+mod other_clusters; // whom a node believes
 mod outbox; // where a node sends messages and replies
 mod peers; // frames from peers
 mod replica; // one member of a Raft group

@@ -403,3 +403,7 @@ pub(crate) const REDIAL_MIN: Duration = Duration::from_millis(20);
 
 /// Pause after a refusal, which will hardly change within milliseconds.
 pub(crate) const REDIAL_REFUSED: Duration = Duration::from_secs(1);
+
+/// A node of another cluster is reported for this long after the last contact, which is several
+/// times `REDIAL_REFUSED`.
+pub(crate) const FOREIGN_PEER_US: u64 = 4_000_000;

@@ -125,4 +125,5 @@ fn only_member(old: &Members, new: &Identity) -> Members {
         &new.members.iter().map(own).collect::<Vec<_>>(),
         old.removed().to_vec(),
     )
+    .founded_on(new.disk_id)
 }

@@ -3,7 +3,7 @@
 //! clock: the caller passes monotonic time.
 
 use data::{OpenError, Recovered, Store};
-use raft::{ClusterId, EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
+use raft::{EntryKind, HardState, Index, NodeId, Raft, RoleName, Term};
 use wire::Reply;
 use wire::command::{ClusterLevel, Member};
 use wire::hello::{Invitation, PeerHello, Refused, RefusedReason, Welcome};
@@ -12,6 +12,7 @@ use crate::config::NodeConfig;
 use crate::counters::{Counters, Election};
 use crate::error::{NodeError, TooOld};
 use crate::event::Event;
+use crate::other_clusters::ForeignPeers;
 use crate::replica::Replica;
 use crate::replica::announcements::announced_in;
 use crate::replica::roster::Roster;
@@ -46,7 +47,8 @@ pub struct Node {
     /// As in `NodeSetup`.
     pub audit_stalled: bool,
     /// A peer has said that this node is no member any more.
-    is_told_of_removal: bool,
+    pub(crate) is_told_of_removal: bool,
+    pub(crate) foreign_peers: ForeignPeers,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -143,6 +145,7 @@ impl Node {
             unreached: Vec::new(),
             audit_stalled: false,
             is_told_of_removal: false,
+            foreign_peers: ForeignPeers::default(),
             settings: Vec::new(),
         })
     }
@@ -205,17 +208,6 @@ impl Node {
         self.replica.expects_more_writes().then(|| self.replica.gather_us())
     }
 
-    /// Refuses clients and nodes of another cluster, also those of the one that was lost before
-    /// `kvnode recover` made this one.
-    pub fn check_cluster(&self, who: &str, theirs: ClusterId) -> Result<(), Refused> {
-        let ours = self.replica.config.identity.cluster_id;
-        if theirs == ours {
-            return Ok(());
-        }
-        let message = format!("this node is of cluster {ours}, the {who} of cluster {theirs}");
-        Err(Refused { reason: RefusedReason::WrongCluster, message })
-    }
-
     /// A peer has greeted, whichever side dialled. `Err`: close the connection, and send the
     /// refusal if the peer dialled. Call it only after the first turn has applied the committed
     /// part of the log.
@@ -232,19 +224,13 @@ impl Node {
         self.replica.greeted(&self.state.members, hello)
     }
 
-    /// A peer refuses this node. If that is because of its certificate, it is a member all the
-    /// same.
-    pub fn refused(&mut self, refused: &Refused) {
-        self.is_told_of_removal |=
-            matches!(refused.reason, RefusedReason::NotAMember | RefusedReason::Invited);
-        if refused.reason != RefusedReason::Other {
-            self.replica.announcements.refused = Some(refused.message.clone());
-        }
-    }
-
     /// The greeting for a peer: `to` is its id when this node dials, `None` in an answer.
     pub fn hello(&self, to: Option<NodeId>) -> PeerHello {
-        PeerHello { members: self.members().addresses(), ..self.replica.announcements.hello(to) }
+        PeerHello {
+            members: self.members().addresses(),
+            origin: self.known_origin(),
+            ..self.replica.announcements.hello(to)
+        }
     }
 
     // Effects of inputs.
@@ -445,7 +431,7 @@ impl Node {
             .list()
             .into_iter()
             .map(|member| Member { peer_addr: members.peer_addr(member.id).to_owned(), ..member });
-        Ok(Invitation { cluster_id, node, members: members.collect() })
+        Ok(Invitation { cluster_id, node, members: members.collect(), origin: self.known_origin() })
     }
 
     /// Whether the log holds nothing but the first entry, and this node has never voted: nobody

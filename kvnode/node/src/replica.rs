@@ -312,6 +312,7 @@ impl Replica {
             Change::Member(node) => {
                 self.announcements.announced(node);
                 self.disks_changed(members, Some(node));
+                self.refuse_removed(members); // the cluster may have got its origin
             }
             Change::Nothing | Change::Level | Change::Write(..) => {}
         }
@@ -344,15 +345,14 @@ impl Replica {
         self.raft.applied_index().max(self.announcements.applied_index)
     }
 
-    /// Disconnects greeted peers that are no members any more.
+    /// Disconnects greeted peers that are no members of this cluster any more.
     fn refuse_removed(&mut self, members: &Members) {
-        let removed: Vec<NodeId> = self
-            .announcements
-            .heard
-            .keys()
-            .copied()
-            .filter(|node| !members.contains(*node))
-            .collect();
+        let is_removed = |hello: &&PeerHello| {
+            !members.contains(hello.node)
+                || self.announcements.check_origin(members, hello).is_err()
+        };
+        let heard = self.announcements.heard.values();
+        let removed: Vec<NodeId> = heard.filter(is_removed).map(|hello| hello.node).collect();
         removed.into_iter().for_each(|node| self.disks_changed(members, Some(node)));
     }
 

@@ -94,6 +94,8 @@ impl Node {
                 history: self.history_status(),
                 awaited_snapshot: replica.awaited_snapshot(),
                 measured: replica.measured(),
+                origin: self.known_origin(),
+                foreign_peers: self.foreign_peers.at(replica.clock.now_us),
             }),
         }
     }

@@ -286,7 +286,7 @@ impl<W: Write> Printer<W> {
     }
 
     fn identity(&mut self, identity: &Identity) {
-        let Identity { cluster_id, node, name, disk_id, members } = identity;
+        let Identity { cluster_id, node, name, disk_id, members, origin: _ } = identity;
         self.line(format!(
             "identity: {name}, node {} of cluster {cluster_id}, disk {disk_id}",
             node.0

@@ -93,6 +93,7 @@ pub(crate) fn joined(invitation: &Invitation, name: &str, disk_id: DiskId) -> Id
         name: name.to_owned(),
         disk_id,
         members,
+        origin: invitation.origin,
     }
 }
 
@@ -193,7 +194,14 @@ pub(crate) fn wanted(cluster: &Cluster, name: &str, token: &str) -> Result<Ident
     let pairs: Vec<(&str, &str)> =
         members.iter().map(|member| (member.name.as_str(), member.peer_addr.as_str())).collect();
     let cluster_id = data::cluster_id(token, &pairs);
-    Ok(Identity { cluster_id, node, name: name.to_owned(), disk_id: new_disk_id()?, members })
+    Ok(Identity {
+        cluster_id,
+        node,
+        name: name.to_owned(),
+        disk_id: new_disk_id()?,
+        members,
+        origin: None,
+    })
 }
 
 pub(crate) fn new_disk_id() -> Result<DiskId, Failure> {

@@ -189,6 +189,7 @@ pub(crate) fn only_member(
             name: name.to_owned(),
             peer_addr: address.to_string(),
         }],
+        origin: None,
     })
 }
 

@@ -11,7 +11,8 @@ use raft::NodeId;
 use slotmap::new_key_type;
 use tls::Refusal;
 use wire::{
-    DecodeError, Frame, FrameBuffer, FrameError, Purpose, Refused, RefusedReason, RequestError,
+    DecodeError, Frame, FrameBuffer, FrameError, Purpose, Refused, RefusedReason, Refuser,
+    RequestError,
 };
 
 use super::http::exchange::Exchange;
@@ -189,13 +190,33 @@ pub(crate) enum CloseReason {
     /// We refuse the connection; the refusal is sent first.
     Refuse(Refused),
     /// The peer refused us.
-    RefusedByPeer(Refused),
+    RefusedByPeer(Refused, Option<Refuser>),
     /// Our link timed out.
     Link(Disconnect),
     Idle,
 }
 
+impl ConnectionState {
+    /// The node at the other end, whichever side has dialled.
+    pub(crate) fn peer(&self) -> Option<NodeId> {
+        match *self {
+            ConnectionState::Peer { node, .. } | ConnectionState::Dialled { peer: node, .. } => {
+                Some(node)
+            }
+            _ => None,
+        }
+    }
+}
+
 impl CloseReason {
+    /// A peer has sent a frame `Refused` with this body.
+    pub(crate) fn refused_by_peer(body: &[u8]) -> CloseReason {
+        match Refused::decode(body) {
+            Ok(refused) => CloseReason::RefusedByPeer(refused, Refuser::decode(body)),
+            Err(error) => error.into(),
+        }
+    }
+
     /// The reason as `Link` sees it.
     pub(crate) fn disconnect(&self) -> Disconnect {
         match self {
@@ -206,7 +227,7 @@ impl CloseReason {
             }
             CloseReason::Stream(end) if end.by_peer() => Disconnect::ByPeer,
             CloseReason::Stream(_) => Disconnect::Failed,
-            CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(_) => {
+            CloseReason::Violation(_) | CloseReason::Refuse(_) | CloseReason::RefusedByPeer(..) => {
                 Disconnect::Refused
             }
             CloseReason::Link(end) => *end,
@@ -221,7 +242,9 @@ impl std::fmt::Display for CloseReason {
             CloseReason::Stream(end) => end.fmt(f),
             CloseReason::Violation(what) => f.write_str(what),
             CloseReason::Refuse(refused) => write!(f, "refused: {}", refused.message),
-            CloseReason::RefusedByPeer(refused) => write!(f, "refused by it: {}", refused.message),
+            CloseReason::RefusedByPeer(refused, _) => {
+                write!(f, "refused by it: {}", refused.message)
+            }
             CloseReason::Link(Disconnect::ConnectTimeout) => {
                 f.write_str("cannot connect: no answer within the election timeout")
             }

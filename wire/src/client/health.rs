@@ -234,6 +234,17 @@ const SLOW_LINK: Rule = Rule {
          ends this warning: kvnode run --election-ticks N",
     ],
 };
+/// The node has met a node of another cluster, for example one that was restored from a backup.
+pub const OTHER_CLUSTER: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "it meets a node of another cluster",
+    next: &[
+        "delete nothing, since both may have writes that the other lacks. See which has the data \
+         that you want, at each node alone: kvcli --endpoints ADDRESS status",
+        "stop the nodes of the other one, and move their data directories away. Started empty, \
+         they log the command that admits them. Then: kvcli wait --all",
+    ],
+};
 const COPY_ON_WRITE: Rule = Rule {
     severity: Severity::Warning,
     summary: "its data is on a copy-on-write file system, where a full disk can stop it",
@@ -350,6 +361,10 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     }
     if setup.audit_stalled {
         add(&AUDIT_STALLED, None);
+    }
+    if !setup.foreign_peers.is_empty() {
+        let peers = setup.foreign_peers.join(", ");
+        add(&OTHER_CLUSTER, Some(format!("{}: {peers}", OTHER_CLUSTER.summary)));
     }
     if setup.copy_on_write {
         add(&COPY_ON_WRITE, None);

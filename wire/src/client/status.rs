@@ -135,6 +135,10 @@ encoded! {
         pub awaited_snapshot: Option<AwaitedSnapshot> as Later<Option<AwaitedSnapshot>>,
         /// How fast its disk and its links are at present.
         pub measured: Measured as Later<Measured>,
+        /// The [origin](crate::Origin) of its cluster. `None`: it has not seen the cluster form.
+        pub origin: Option<u64> as Later<Option<u64>>,
+        /// The nodes of other clusters that it has met in the last seconds, as `NAME=HOST:PORT`.
+        pub foreign_peers: Vec<String> as Later<Vec<Explanation>>,
     }
 
     /// How far a node is with a snapshot from its leader.
@@ -227,7 +231,12 @@ impl NodeStatus {
             .map(|setting| setting.split_once('=').unwrap_or((setting, "")))
     }
 
-    /// The value of one of these.
+    /// The [origin](crate::Origin) of its cluster, if it knows that.
+    pub fn origin(&self) -> Option<u64> {
+        self.setup.as_ref()?.origin
+    }
+
+    /// The value of a setting.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings().find(|(found, _)| *found == name).map(|(_, value)| value)
     }
@@ -334,6 +343,8 @@ mod tests {
             refused: "no".into(),
             setup: Some(NodeSetup {
                 history: None,
+                origin: None,
+                foreign_peers: Vec::new(),
                 measured: Measured { election_us: 28, sync_us: 29, round_trips: Vec::new() },
                 disk_free_bytes: Some(23),
                 election_us: 24,
@@ -375,7 +386,7 @@ mod tests {
                  1b00000000000000 # setup
                 00 0200000000000000 0100 78 01 00 0100 0100 79 00 00 # scrub, repairs, damage, \
                  refilling, audit, settings, history, snapshot
-                1c00000000000000 1d00000000000000 0000 # measured"
+                1c00000000000000 1d00000000000000 0000 00 0000 # measured, origin, foreign peers"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -394,9 +405,9 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 84; // without the setup
+        let earlier = bytes.len() - 87; // without the setup
         for len in (0..bytes.len()).filter(|len| {
-            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65, 66]
+            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65, 66, 84, 85]
                 .map(|known| earlier + known)
                 .contains(len)
         }) {

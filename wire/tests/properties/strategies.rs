@@ -92,6 +92,7 @@ fn peer_hello() -> impl Strategy<Value = PeerHello> {
                 (level, starts, term, last_entry),
             )| {
                 PeerHello {
+                    origin: to.map(|to| to.0),
                     node,
                     name,
                     to,
@@ -560,6 +561,8 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                     level_max: 1,
                     refused: String::new(),
                     setup: formed.then_some(wire::client::status::NodeSetup {
+                        origin: Some(7),
+                        foreign_peers: vec!["n1=h:1".into()],
                         history: None,
                         disk_free_bytes: Some(n[0]),
                         election_us: n[1],
@@ -971,7 +974,12 @@ pub(crate) fn frame() -> impl Strategy<Value = Vec<u8>> {
         (cluster_id(), node(), membership()).prop_map(move |(cluster_id, node, members)| encoded(
             &|out| {
                 wire::encode_invitation(
-                    &wire::Invitation { cluster_id, node, members: members.clone() },
+                    &wire::Invitation {
+                        cluster_id,
+                        node,
+                        members: members.clone(),
+                        origin: Some(7),
+                    },
                     out,
                 )
             }

@@ -180,6 +180,7 @@ fn join(world: &mut World, node: usize) -> bool {
             stream(world.plan.seed, &format!("join {node} {incarnation}")).u64(..),
         )),
         members: invitation.members.into_iter().map(member).collect(),
+        origin: invitation.origin,
     };
     record!(world, "a new machine joins as n{}, node {}", node + 1, identity.node.0);
     let mut disk = WatchedDisk::new();

@@ -26,7 +26,6 @@ use crate::machine::disk::WatchedDisk;
 use crate::machine::process;
 use crate::machine::process::too_old;
 use crate::plan::stream;
-use crate::report::failure::must;
 use crate::report::trace::record;
 use crate::world::World;
 use crate::world::event::{Death, Event};
@@ -122,6 +121,7 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
             name: old.name.clone(),
             peer_addr: world.hosts[best].address.for_peers(),
         }],
+        origin: None,
         ..old
     };
     let level = survivor.state.level().clone();
@@ -230,18 +230,6 @@ pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
         Some(former) if world.hosts[node].is_former => &mut former.checker,
         _ => &mut world.checker,
     }
-}
-
-/// Nodes of the old cluster and of the new one must not meet.
-pub(crate) fn must_be_of_one_cluster(world: &World, one: usize, other: usize) {
-    let (a, b) = (&world.hosts[one].identity, &world.hosts[other].identity);
-    must!(
-        a.cluster_id == b.cluster_id,
-        "nodes of different clusters refuse each other",
-        "n{} accepts n{}",
-        one + 1,
-        other + 1
-    );
 }
 
 /// What is known of the cluster that was lost.

@@ -676,6 +676,7 @@ mod tests {
             name: "n1".into(),
             disk_id: DiskId(1),
             members,
+            origin: None,
         };
         let mut disk = WatchedDisk::new();
         data::init(&mut disk, &identity, &node::first_entry(&[]))

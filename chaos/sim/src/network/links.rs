@@ -6,10 +6,10 @@ use node::PeerLinks;
 use node::link::{Disconnect, LinkAction, PeerEvent};
 use raft::{Incarnation, NodeId};
 use wire::hello::PeerHello;
-use wire::{Purpose, RefusedReason};
+use wire::{Purpose, Refused, RefusedReason};
 
 use crate::faults::effects::Effect;
-use crate::faults::{lost_majority, moves};
+use crate::faults::moves;
 use crate::machine::disk::Process;
 use crate::machine::environment::Source;
 use crate::machine::{process, programs};
@@ -239,25 +239,68 @@ pub(crate) fn exchange_hellos(
     else {
         return false;
     };
-    let theirs = world.hosts[from].identity.cluster_id;
-    if world.hosts[to]
-        .process
-        .as_ref()
-        .is_some_and(|node| node.check_cluster("node", theirs).is_err())
-    {
-        world.report.effects[Effect::OldMemberRefused] += 1;
+    if world.hosts[from].is_former != world.hosts[to].is_former {
+        greet_other_cluster(world, (from, &hello_from), (to, &hello_to));
         return false;
     }
-    lost_majority::must_be_of_one_cluster(world, from, to);
     accepts_hello(world, to, from, &hello_from) && accepts_hello(world, from, to, &hello_to)
 }
 
-fn accepts_hello(world: &mut World, node: usize, peer: usize, hello: &PeerHello) -> bool {
-    let mut answer = Ok(());
-    process::with_node(world, node, Source::Peer, |node| answer = node.greeted(hello));
-    let Err(refused) = answer else { return world.hosts[node].process.is_some() };
+/// A node of one cluster must refuse one of another, and that must not mind.
+fn greet_other_cluster(world: &mut World, from: (usize, &PeerHello), to: (usize, &PeerHello)) {
+    let complaint = |world: &World, node: usize| {
+        world.hosts[node].process.as_ref().map(|node| node.status().refused).unwrap_or_default()
+    };
+    for ((peer, hello), (node, _)) in [(from, to), (to, from)] {
+        let before = complaint(world, peer);
+        if let Err(Refused { message, .. }) = pass_hello(world, node, peer, hello) {
+            world.report.effects[Effect::OldMemberRefused] += 1;
+            let after = complaint(world, peer);
+            must!(
+                hello.origin.is_none() || after.is_empty() || after == before,
+                "a node believes only its own cluster",
+                "n{} believes n{}: {message}",
+                peer + 1,
+                node + 1
+            );
+            return;
+        }
+    }
+    must!(
+        [from, to].iter().any(|(node, hello)| {
+            hello.origin.is_none() || world.hosts[*node].process.is_none()
+        }),
+        "nodes of different clusters refuse each other",
+        "n{} accepts n{}",
+        to.0 + 1,
+        from.0 + 1
+    );
+}
+
+/// `node` judges the greeting of `peer`, and sends it the refusal, if there is one.
+fn pass_hello(
+    world: &mut World,
+    node: usize,
+    peer: usize,
+    hello: &PeerHello,
+) -> Result<(), Refused> {
+    let (cluster_id, mut refusal) = (world.hosts[peer].identity.cluster_id, None);
+    process::with_node(world, node, Source::Peer, |node| {
+        let answer = node.check_peer(cluster_id, hello).and_then(|()| node.greeted(hello));
+        refusal = answer.err().map(|refused| (refused, node.refuser()));
+    });
+    let Some((refused, by)) = refusal else { return Ok(()) };
     record!(world, "n{} refuses n{}: {}", node + 1, peer + 1, refused.message);
-    process::pass_input(world, peer, Source::Peer, |peer| peer.refused(&refused));
+    process::pass_input(world, peer, Source::Peer, |peer| {
+        peer.refused(hello.to.unwrap_or(by.node), refused.clone(), Some(&by));
+    });
+    Err(refused)
+}
+
+fn accepts_hello(world: &mut World, node: usize, peer: usize, hello: &PeerHello) -> bool {
+    let Err(refused) = pass_hello(world, node, peer, hello) else {
+        return world.hosts[node].process.is_some();
+    };
     // The peer wanted to reach the member that had this address before.
     if refused.reason == RefusedReason::WrongVersion {
         programs::refused_as_too_old(world, peer, &refused.message);

@@ -94,6 +94,24 @@ impl Announcements {
         self.newer_roster().map_or(members, |roster| &roster.members)
     }
 
+    /// The origin of the cluster: that of the invitation, or else that of the log.
+    pub(crate) fn origin(&self, members: &Members) -> Option<u64> {
+        let members = self.known(members);
+        self.own.origin.or(members.origin().filter(|_| members.formed()))
+    }
+
+    /// Refuses a peer of another origin. If it has none, its disk id decides.
+    pub(crate) fn check_origin(&self, members: &Members, hello: &PeerHello) -> Result<(), Refused> {
+        if self.origin(members).zip(hello.origin).is_none_or(|(ours, theirs)| ours == theirs) {
+            return Ok(());
+        }
+        let message = format!(
+            "{} and {} belong to different clusters: one was founded again beside the other",
+            self.own.name, hello.name
+        );
+        Err(Refused { reason: RefusedReason::WrongCluster, message })
+    }
+
     /// The newest address for peers that this node knows of a member; `logged` is the one in the
     /// log.
     pub(crate) fn address(&self, node: NodeId, logged: &str) -> String {
@@ -271,6 +289,7 @@ impl Announcements {
         applied: Index,
         hello: &PeerHello,
     ) -> Result<(), Refused> {
+        self.check_origin(members, hello)?;
         let (members, applied) = self
             .newer_roster()
             .map_or((members, applied), |roster| (&roster.members, roster.index));
@@ -417,7 +436,7 @@ pub(crate) fn last_start(hello: &PeerHello) -> Start {
 
 /// Whether a disk with these starts has had the committed one. It does not keep those before its
 /// first one here.
-fn remembers_start(starts: &[Start], committed: Start) -> bool {
+pub(crate) fn remembers_start(starts: &[Start], committed: Start) -> bool {
     starts.contains(&committed)
         || starts.first().is_some_and(|first| committed.number < first.number)
 }
@@ -494,6 +513,7 @@ mod tests {
             http_addr: String::new(),
             max_data_bytes: 0,
             members: Vec::new(),
+            origin: None,
         }
     }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use data::InitialMember;
-use raft::{EntryHeader, EntryKind, Membership, NodeId, Term};
+use raft::{DiskId, EntryHeader, EntryKind, Membership, NodeId, Term};
 use wire::command::{Announce, Member, MemberRole};
 use wire::hello::MemberAddress;
 use wire::image::{ImageHead, RemovedImage};
@@ -81,15 +81,12 @@ impl Members {
     /// Distinguishes this cluster from others that were initialised with the same arguments: a hash
     /// of the disk id of `FOUNDER`.
     pub(crate) fn origin(&self) -> Option<u64> {
-        let hash = |founder: &Announce| {
-            founder
-                .disk_id
-                .0
-                .to_le_bytes()
-                .into_iter()
-                .fold(0, |hash, byte| mix(hash ^ u64::from(byte)))
-        };
-        self.announced(FOUNDER).map(hash).or(self.kept_origin)
+        self.announced(FOUNDER).map(|founder| origin_of(founder.disk_id)).or(self.kept_origin)
+    }
+
+    /// The members of a new cluster that begins on this disk, whatever the id of its member.
+    pub(crate) fn founded_on(self, disk_id: DiskId) -> Members {
+        Members { kept_origin: (!self.contains(FOUNDER)).then(|| origin_of(disk_id)), ..self }
     }
 
     /// For a snapshot: what is kept of removed members.
@@ -234,6 +231,10 @@ impl Record {
     fn member(&self, id: NodeId) -> Member {
         Member { id, name: self.name.clone(), peer_addr: self.peer_addr.clone(), role: self.role }
     }
+}
+
+fn origin_of(disk_id: DiskId) -> u64 {
+    disk_id.0.to_le_bytes().into_iter().fold(0, |hash, byte| mix(hash ^ u64::from(byte)))
 }
 
 /// The members as raft sees them: a joining member is a learner.

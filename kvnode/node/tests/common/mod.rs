@@ -17,6 +17,7 @@ pub(crate) fn init(disk: &FakeDisk) -> NodeConfig {
         name: "n1".into(),
         disk_id: DiskId(7),
         members: members.clone(),
+        origin: None,
     };
     data::init(&mut disk.clone(), &identity, &node::first_entry(&members))
         .expect("init succeeds on an empty disk");

@@ -115,11 +115,11 @@ impl Server {
                 });
             }
             (Some(Hello::Peer { cluster_id, purpose, peer }), ListenerKind::Peer) => {
+                self.check_certificate(key, &peer.name, None)?;
                 if cluster_id != self.cluster_id && self.node.is_expected_by(&peer) {
-                    self.check_certificate(key, &peer.name, None)?;
                     self.invited_by = Some((peer.peer_addr.clone(), peer.name.clone()));
                 }
-                self.node.check_cluster("node", cluster_id).map_err(CloseReason::Refuse)?;
+                self.node.check_peer(cluster_id, &peer).map_err(CloseReason::Refuse)?;
                 self.check_certificate(key, &peer.name, Some(peer.node))?;
                 self.node
                     .greeted(&peer)
@@ -255,7 +255,8 @@ impl Server {
         let Some(connection) = self.network.get_mut(key) else { return Ok(ReadStatus::Drained) };
         let mut answer: Option<PeerHello> = None;
         let status = connection.read(&mut 0, |frame, _, _, _| {
-            answer = Some(wire::decode_peer_welcome(frame)?.map_err(CloseReason::RefusedByPeer)?);
+            let refused = |_| CloseReason::refused_by_peer(frame.body);
+            answer = Some(wire::decode_peer_welcome(frame)?.map_err(refused)?);
             Ok(ControlFlow::Break(()))
         })?;
         let Some(answer) = answer else { return Ok(status) };
@@ -304,7 +305,11 @@ impl Server {
             self.log_closed(remote, &reason, now);
             return None;
         }
-        wire::encode_refused(refused, connection.stream.output.buffer());
+        let (kind, out) = (connection.kind(), connection.stream.output.buffer());
+        match kind {
+            ListenerKind::Peer => wire::encode_peer_refused(refused, &self.node.refuser(), out),
+            ListenerKind::Client => wire::encode_refused(refused, out),
+        }
         // One small frame always fits into the kernel's empty buffer, unless the connection is
         // broken.
         let _ = connection.stream.send(now);

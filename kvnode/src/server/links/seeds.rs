@@ -133,6 +133,10 @@ fn wrong_address(refused: &Refused) -> Option<&'static str> {
         RefusedReason::WrongCluster => Some("this address belongs to another cluster"),
         RefusedReason::WrongNode => Some("this is the address of this node itself"),
         RefusedReason::NotHello => Some("this address is for clients, not for nodes"),
+        // The links to the members say why, if it is true.
+        RefusedReason::NotAMember | RefusedReason::Invited => {
+            Some("the node at this address does not count this one as a member")
+        }
         _ => None,
     }
 }
