@@ -139,6 +139,9 @@ pub enum Fault {
     /// An operator removes a member, and adds a new one in its place. The removed node runs on for
     /// `away_us`. Skipped like the loss of a machine.
     RemoveMember { node: usize, away_us: u64 },
+    /// n1 loses its disk, and founds a cluster of one with the same id, as if the cluster had grown
+    /// from it. After `for_us` the operator replaces it. Skipped like the loss of a machine.
+    FoundAgain { for_us: u64 },
     /// The first machines of `order`, a majority, are lost for good. After `down_us` the operator
     /// makes a new cluster of the best disk that is left. `come_back`: then the lost machines come
     /// back with their disks. Skipped like the loss of one machine.
@@ -201,6 +204,7 @@ impl Fault {
             | Fault::Wipe { down_us: us, .. }
             | Fault::Stop { down_us: us, .. }
             | Fault::LoseMachine { down_us: us, .. }
+            | Fault::FoundAgain { for_us: us }
             | Fault::LoseMajority { down_us: us, .. }
             | Fault::RemoveMember { away_us: us, .. }
             | Fault::Pause { for_us: us, .. }
@@ -244,7 +248,7 @@ impl Fault {
             Fault::Damage { .. } => FaultKind::Damage,
             Fault::Wipe { .. } => FaultKind::Wipes,
             Fault::TransferLeader { .. } | Fault::Stop { .. } => FaultKind::Transfers,
-            Fault::LoseMachine { .. } => FaultKind::Replacements,
+            Fault::LoseMachine { .. } | Fault::FoundAgain { .. } => FaultKind::Replacements,
             Fault::RemoveMember { .. } => FaultKind::Removals,
             Fault::LoseMajority { .. } => FaultKind::Recoveries,
             Fault::Install { .. } | Fault::PinLevel { .. } => FaultKind::Upgrades,

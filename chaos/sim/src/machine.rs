@@ -84,7 +84,7 @@ pub(crate) struct Host {
     pub(crate) damage: Option<Damage>,
     /// The machine was lost with its disk, and no new one has joined yet.
     pub(crate) is_lost: bool,
-    /// It belongs to the cluster that was lost.
+    /// It belongs to the cluster that was lost, or to one that was founded by mistake.
     pub(crate) is_former: bool,
     /// The first incarnation that used the present disk.
     pub(crate) first_incarnation_on_disk: u64,
@@ -180,7 +180,7 @@ impl Host {
     pub(crate) fn held(&self, member: NodeId, entry: EntryId) -> bool {
         let former = self.former_disks.iter().map(|(node, disk)| (*node, disk));
         former
-            .chain([(self.identity.node, &self.disk)])
+            .chain((!self.is_former).then_some((self.identity.node, &self.disk)))
             .any(|(node, disk)| node == member && disk.holds(entry))
     }
 

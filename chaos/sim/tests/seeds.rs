@@ -472,6 +472,15 @@ fn the_best_disk_that_is_left_begins_a_new_cluster_which_refuses_the_old_members
     }
 }
 
+#[test]
+fn a_founder_that_founds_the_cluster_again_expels_nobody() {
+    for seed in 1..=share(10) {
+        let report = run(&story(seed, [(3_000_000, Fault::FoundAgain { for_us: 2_500_000 })]));
+        assert!(report.effects[Effect::OldMemberRefused] > 0, "{report:?}");
+        assert_eq!(report.effects[Effect::MemberReplaced], 1, "{report:?}");
+    }
+}
+
 /// Found by seed 938528837: the second new cluster of a run had the id of the first one.
 #[test]
 fn a_second_new_cluster_refuses_the_members_of_the_first() {

@@ -223,7 +223,8 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         }
         Err(ClerkError::PositionGone { oldest }) => {
             report.positions_gone += 1;
-            let is_early = ledger.history_from.is_none_or(|from| *oldest <= from);
+            let is_early = ledger.history_from.is_none_or(|from| *oldest <= from)
+                || ledger.renumbered_at.contains(oldest);
             must!(
                 is_early || may_be_cut,
                 "the history keeps what fits its budget",
@@ -472,8 +473,9 @@ pub(crate) fn history(calls: &[Call], ledger: Option<&Ledger>) -> History {
     let has_leases = calls
         .iter()
         .any(|call| call.request.op().is_some_and(|op| op.keys().into_iter().any(is_leased)));
+    let is_renumbered = ledger.is_some_and(|ledger| !ledger.renumbered_at.is_empty());
     for mut operation in calls.iter().filter_map(|call| operation(call, ledger)) {
-        operation.version = operation.version.filter(|_| !has_leases);
+        operation.version = operation.version.filter(|_| !has_leases && !is_renumbered);
         history.push(operation).expect("an operation that can be");
     }
     history

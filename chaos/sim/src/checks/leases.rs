@@ -158,6 +158,12 @@ impl Leases {
         }
     }
 
+    /// A recovered cluster has no claims.
+    pub(crate) fn end_claims(&mut self) {
+        self.claims.clear();
+        self.end_unused();
+    }
+
     /// The client of a cache does not use this claim any more.
     pub(crate) fn end_cache(&mut self, token: Index) {
         self.claims.retain(|(_, known), claim| *known != token || !claim.cache);

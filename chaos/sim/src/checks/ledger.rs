@@ -43,6 +43,8 @@ pub(crate) struct Ledger {
     unseen: BTreeMap<Identity, Index>,
     /// The entry that has raised the level to 5.
     pub(crate) history_from: Option<Index>,
+    /// The positions at which recovered clusters have begun.
+    pub(crate) renumbered_at: Vec<Index>,
     /// Whether any entry has compacted or trimmed the history.
     pub(crate) is_history_cut: bool,
     /// What each full transaction in the log would do, or has done.
@@ -334,6 +336,24 @@ impl Ledger {
         self.levels = Levels::of_new_cluster(new, level, program, self.levels.raised_count);
     }
 
+    /// The new cluster continues at `position`, which is the version of all its keys. Claims end.
+    pub(crate) fn renumber(&mut self, position: Index) {
+        let (term, time_ms) = (raft::Term(0), self.time_ms);
+        let skipped = EntryHeader { term, time_ms, payload_len: 0, kind: EntryKind::NoOp };
+        self.entries.resize(place(position.next()), (skipped.encode().to_vec(), 0));
+        for history in self.keys.values_mut() {
+            if let Some((_, Some(last))) = history.last().cloned() {
+                let value = Value { version: position.0, modified: position, ..last };
+                history.push((position, Some(value)));
+            }
+        }
+        let mut leases = self.leases().cloned().unwrap_or_default();
+        leases.end_claims();
+        self.leases.push((position, leases));
+        self.deleted_version = position.0;
+        self.renumbered_at.push(position);
+    }
+
     /// The last entry up to which both are the same.
     pub(crate) fn common_with(&self, other: &Ledger) -> Index {
         let same = self
@@ -354,7 +374,7 @@ impl Ledger {
         self.time_ms = self.entries.last().map_or(0, |(entry, _)| {
             EntryHeader::decode(entry).expect("what was applied is an entry").time_ms
         });
-        self.deleted_version = 0;
+        self.deleted_version = self.renumbered_at.last().map_or(0, |position| position.0);
         for history in self.keys.values_mut() {
             history.retain(|(since, _)| *since <= last);
             let deleted = history
@@ -416,7 +436,8 @@ impl Ledger {
         self.keys[key].iter().scan(None, |life: &mut Option<Life>, (at, value)| {
             let continued = life.filter(|_| self.history_from.is_some_and(|from| from < *at));
             let Life { created, writes } = continued.unwrap_or(Life { created: *at, writes: 0 });
-            *life = value.as_ref().map(|_| Life { created, writes: writes + 1 });
+            let is_write = continued.is_none() || !self.renumbered_at.contains(at);
+            *life = value.as_ref().map(|_| Life { created, writes: writes + u64::from(is_write) });
             Some((*at, value.as_ref().zip(*life)))
         })
     }

@@ -197,5 +197,5 @@ pub(crate) fn check_acknowledged(world: &World, node: usize) {
 /// Whether the disk of a member would hold an entry after a power cut. A member without its disk
 /// counts with the old one: it cannot vote any more.
 fn is_held(hosts: &[Host], member: NodeId, entry: EntryId) -> bool {
-    hosts.iter().any(|host| !host.is_former && host.held(member, entry))
+    hosts.iter().any(|host| host.held(member, entry))
 }

@@ -3,7 +3,7 @@
 
 use clerk::{ClerkError, Request};
 use data::{Identity, InitialMember};
-use raft::DiskId;
+use raft::{DiskId, NodeId};
 use wire::{Member, MemberChange};
 
 use crate::clients::clerks;
@@ -48,6 +48,29 @@ pub(crate) fn lose_machine(world: &mut World, node: usize, down_us: u64) {
     world.member_change =
         Some(PendingChange { node, effect: Effect::MemberReplaced, step: Step::Request(None) });
     world.after(down_us, Event::Operator);
+}
+
+/// See `Fault::FoundAgain`.
+pub(crate) fn found_again(world: &mut World, for_us: u64) {
+    let (node, old) = (0, world.hosts[0].identity.clone());
+    let is_founder = world.former.is_none() && old.node == NodeId(1);
+    if !world.formed || !is_founder || !inject::may_lose_disk(world, node) {
+        return;
+    }
+    lose(world, node);
+    record!(world, "n1 founds the cluster again");
+    let disk_id = DiskId(stream(world.plan.seed, "found again").u128(..));
+    let identity = Identity { disk_id, members: old.members[..1].to_vec(), ..old };
+    let mut disk = WatchedDisk::new();
+    data::init(&mut disk, &identity, &node::first_entry(&identity.members))
+        .expect("init succeeds on an empty disk");
+    let host = &mut world.hosts[node];
+    host.set_disk(identity, disk);
+    (host.is_former, host.wiped, world.former) = (true, true, Some(Box::default()));
+    world.member_change =
+        Some(PendingChange { node, effect: Effect::MemberReplaced, step: Step::Away });
+    process::start(world, node);
+    world.after(for_us, Event::Operator);
 }
 
 /// The operator removes a member. Its first request names a member that does not exist, and must be
@@ -102,6 +125,9 @@ pub(crate) fn operate(world: &mut World) {
         }
         Step::Away => {
             lose(world, node);
+            if std::mem::take(&mut world.hosts[node].is_former) {
+                world.former = None;
+            }
             Step::Request(None)
         }
         Step::Request(None) => {
@@ -205,7 +231,7 @@ pub(crate) enum Step {
     /// The removal of the member is requested; `None`: the request is due. Its node runs on for
     /// `away_us`.
     Remove { call: Option<usize>, away_us: u64 },
-    /// The removed node still runs.
+    /// The node is removed, or a cluster of its own, and still runs.
     Away,
     /// A majority of the machines is lost. `come_back`: they were only believed to be lost.
     Recover { come_back: bool },

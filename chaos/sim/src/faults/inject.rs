@@ -207,6 +207,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         }
         Fault::LoseMachine { node, down_us } => operator::lose_machine(world, *node, *down_us),
         Fault::RemoveMember { node, away_us } => operator::remove_member(world, *node, *away_us),
+        Fault::FoundAgain { for_us } => operator::found_again(world, *for_us),
         Fault::LoseMajority { order, down_us, come_back } => {
             lost_majority::lose_majority(world, order, *down_us, *come_back)
         }

@@ -6,9 +6,9 @@
 //! are still checked, as members of the old cluster. No client reaches them, and the new cluster
 //! must refuse them.
 //!
-//! All calls are judged before. After that, only what the survivor has counts: the log continues
-//! from its last entry. What the old cluster had acknowledged behind that may be missing, and
-//! nothing else.
+//! All calls are judged before. After that, only what the survivor has counts: it is renumbered,
+//! and its locks and sessions end. What the old cluster had acknowledged after the survivor's last
+//! entry may be missing, and nothing else.
 
 use clerk::{Answer, ClerkError};
 use data::{FakeDisk, Identity, InitialMember, Recovered};
@@ -32,6 +32,9 @@ use crate::world::event::{Death, Event};
 
 /// How long the old members run beside the new cluster before the operator takes the first one.
 const OVERLAP_US: u64 = 500_000;
+
+/// How far a new cluster begins above the last position of the old one.
+const POSITION_GAP: u64 = 100;
 
 /// Loses the first machines of `order`, a majority. After `down_us` the operator makes a new
 /// cluster.
@@ -107,7 +110,9 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let survivor = Survivor::read(disk.clone(), &old, bounds, program, |state, entry, _| {
         ledger.recovers(old.node, state, entry)
     });
-    let survivor = survivor.expect("it was read before");
+    let mut survivor = survivor.expect("it was read before");
+    let kept = survivor.state.last_applied().index;
+    survivor.state.renumber(Index(kept.max(former_ledger.last_index()).0 + POSITION_GAP));
     // A run may need several, and each has its own id.
     let mut rng = stream(
         world.plan.seed,
@@ -128,12 +133,13 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let last = survivor
         .found_cluster(&mut disk, &new, |_, _| ())
         .expect("a disk with room takes the new cluster");
-    ledger.ends_at(last.index, &new, &level, program);
+    ledger.ends_at(kept, &new, &level, program);
     let common = ledger.common_with(&former_ledger);
+    ledger.renumber(last.index);
     record!(
         world,
-        "n{} is the first member of a new cluster with all entries up to {last}, as the old one \
-         had them up to {common}",
+        "n{} is the first member of a new cluster with all entries up to {kept}, as the old one \
+         had them up to {common}; it continues at {last}",
         best + 1
     );
     forget_calls(world, common);
@@ -232,7 +238,8 @@ pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
     }
 }
 
-/// What is known of the cluster that was lost.
+/// What is known of the other cluster: the one that was lost, or one that was founded by mistake.
+#[derive(Default)]
 pub(crate) struct LostCluster {
     pub(crate) checker: Checker,
     pub(crate) ledger: Ledger,

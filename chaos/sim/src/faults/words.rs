@@ -172,6 +172,9 @@ impl Display for Fault {
                     Ms(*away_us)
                 )
             }
+            Fault::FoundAgain { for_us } => {
+                write!(f, "n1 is wiped, and runs as a cluster of its own for {}", Ms(*for_us))
+            }
             Fault::LoseMajority { order, down_us, come_back } => {
                 let lost = nodes(&order[..=order.len() / 2]);
                 let later = if *come_back { ", and they come back" } else { "" };

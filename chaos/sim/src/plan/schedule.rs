@@ -220,6 +220,9 @@ fn draw_one(kind: FaultKind, scope: &Scope, rng: &mut Rng) -> Fault {
             };
             Fault::TransferLeader { to }
         }
+        FaultKind::Replacements if rng.u32(0..3) == 0 => {
+            Fault::FoundAgain { for_us: rng.u64(100_000..1_500_000) }
+        }
         FaultKind::Replacements => Fault::LoseMachine {
             node: rng.usize(0..node_count),
             down_us: rng.u64(10_000..1_000_000),
