@@ -1,4 +1,5 @@
 # Three nodes on one machine: docker compose --file packaging/compose.yaml up --detach
+# The first time only: docker compose --file packaging/compose.yaml exec n1 kvnode found
 # There is no TLS: every user of this machine, and every container of this network, can read and write. See docs/operate/containers.md.
 name: kvraft
 

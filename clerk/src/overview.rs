@@ -102,6 +102,7 @@ impl Row {
         match &self.answer {
             Ok(status) => role_name(status.role),
             Err(Some(Reason::Refused(RefusedReason::Loading, _))) => "loading",
+            Err(Some(Reason::Refused(RefusedReason::Fresh, _))) => "empty",
             Err(_) => "-",
         }
     }
@@ -358,7 +359,7 @@ impl Overview {
             Verdict::Unreachable if self.refusal().is_some() => {
                 format!("{verdict}: this client is refused")
             }
-            Verdict::Unreachable if self.rows.iter().any(|row| row.role() == "loading") => {
+            Verdict::Unreachable if self.rows.iter().any(|row| row.role() != "-") => {
                 format!("{verdict}: no node serves yet")
             }
             Verdict::Unreachable => format!("{verdict}: nobody answers"),

@@ -50,10 +50,10 @@ pub enum Reason {
 impl Reason {
     /// Whether it refuses this client permanently.
     pub fn is_refusal(&self) -> bool {
+        use RefusedReason::{Fresh, Loading, TooManyConnections};
         matches!(
             self,
-            Reason::Refused(reason, _)
-                if !matches!(reason, RefusedReason::TooManyConnections | RefusedReason::Loading)
+            Reason::Refused(reason, _) if !matches!(reason, TooManyConnections | Loading | Fresh)
         )
     }
 
@@ -65,6 +65,7 @@ impl Reason {
                 | Reason::Connect(_)
                 | Reason::ConnectTimeout
                 | Reason::NoGreeting
+                | Reason::Refused(RefusedReason::Fresh, _)
         )
     }
 
@@ -93,6 +94,7 @@ impl fmt::Display for Reason {
                 let details = message.find(": ").map_or("", |at| &message[at..]);
                 write!(f, "loading its data{details}")
             }
+            Reason::Refused(RefusedReason::Fresh, message) => f.write_str(message),
             Reason::Refused(_, message) => write!(f, "refused: {message}"),
             Reason::OldToken => f.write_str("refused the previous token"),
             Reason::Garbled(why) => write!(f, "does not speak our protocol: {why}"),

@@ -109,7 +109,8 @@ fn waiting(clerk: &Driver, call: CallNumber, settings: &Settings) -> String {
 /// Advice when no server answers: the user may have named only one node of the cluster.
 pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     let [Tried { reason, .. }] = error.endpoints() else { return None };
-    if !reason.is_before_greeting() || settings.endpoints.len() > 1 {
+    let is_up = !reason.is_before_greeting() || matches!(reason, clerk::Reason::Refused(..));
+    if is_up || settings.endpoints.len() > 1 {
         return None;
     }
     let others = "other members may be alive; name them, too: --endpoints HOST:PORT,HOST:PORT,... \

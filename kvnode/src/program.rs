@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
 
-use crate::commands::{certs, dev, dump, init, recover, restore, run};
+use crate::commands::{certs, dev, dump, found, init, recover, restore, run};
 use crate::config::file::{ConfigFile, run_flags};
 use crate::config::flags::{Cli, Command, ConfigCommand};
 use crate::config::settings;
@@ -69,6 +69,7 @@ fn run_command() -> Result<ExitCode, Failure> {
         }
         Some(Command::Init(args)) => init::init(&args)?,
         Some(Command::Run(args)) => run::run(&args)?,
+        Some(Command::Found { data_dir }) => found::found(&data_dir)?,
         Some(Command::Config(_)) => {}
         Some(Command::Dev(args)) => dev::dev(&args)?,
         Some(Command::Certs(command)) => certs::certs(&command)?,

@@ -1,4 +1,5 @@
 # Three nodes with TLS. The secrets come from certificates.yaml.
+# The first time only: kubectl exec --namespace kvraft kvraft-0 -- kvnode found
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -49,6 +49,9 @@ compose() {
         create $name $name < <(yq -r ".services.$name.environment | to_entries[] | .key + \"=\" + .value" "$packaging/compose.yaml")
         start $name $(image CMD | jq -r '.[]')
     done
+    soon grep 'kvnode found' n1.log
+    [[ $(ip netns exec n1 chroot --userspec=65534:65534 n1 /programs/kvnode found --data-dir /data/node 2>&1) = *'only root and the user'* ]]
+    inside n1 kvnode found
     soon is_healthy n1 3
     # As on the host, where the names of the services do not resolve.
     "$programs/kvcli" --endpoints "${address[n1]},${address[n2]},${address[n3]}" --timeout "$timeout" put k v
@@ -94,6 +97,7 @@ kubernetes() {
     soon probe kvraft-0 liveness
     if probe kvraft-0 readiness; then false; fi
     for name in kvraft-{1,2}; do start $name $args; done
+    inside kvraft-0 kvnode found
     soon probe kvraft-2 readiness
     inside kvraft-0 kvcli put k v
     inside kvraft-1 kvcli backup - >backup

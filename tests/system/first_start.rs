@@ -21,17 +21,28 @@ fn wait_until_logged(cluster: &Cluster, number: usize, text: &str) {
     wait_until(&format!("its log says {text:?}"), WAIT_MAX, || cluster.log(number).contains(text));
 }
 
+fn found(cluster: &Cluster, number: usize) -> CommandOutput {
+    let dir = cluster.nodes[number].data_dir.to_str().expect("text");
+    CommandOutput::kvnode(["found", "--data-dir", dir])
+}
+
 #[test]
-fn empty_directories_found_a_cluster_only_if_all_are_empty() {
+fn one_start_command_serves_on_the_first_day_and_after_the_loss_of_a_majority() {
     let mut cluster = Cluster::prepare(3);
     for number in 0..3 {
         wipe(&cluster, number);
         cluster.nodes[number].run_args =
             vec![format!("--name=n{}", number + 1), format!("--cluster={}", cluster.members)];
     }
-    cluster.start_all();
+    (0..2).for_each(|number| cluster.start_node(number));
+    wait_until_logged(&cluster, 1, "kvnode found --data-dir");
+    cluster.kvcli(["status"]).expect_code(3).expect_output(&["kvnode found --data-dir"]);
+    found(&cluster, 1).expect_code(0);
+    wait_until_logged(&cluster, 0, "becomes a first member");
+    cluster.start_node(2);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     cluster.wait_equal();
+    found(&cluster, 0).expect_code(78).expect_output(&["already"]);
     (0..3).for_each(|number| assert!(cluster.terminate(number).success()));
 
     // A majority is empty, and the node with the data is down.
@@ -43,7 +54,9 @@ fn empty_directories_found_a_cluster_only_if_all_are_empty() {
     wait_until_logged(&cluster, 2, "It waits for n1");
     cluster.start_node(0);
     wait_until_logged(&cluster, 2, "kvcli member replace n3 n3=");
+    found(&cluster, 2).expect_code(78).expect_output(&["the cluster of n1"]);
     assert!(!cluster.nodes[2].data_dir.join("identity").exists());
+    cluster.kvcli(["doctor"]).expect_code(1).expect_output(&["kvnode recover"]);
     assert!(cluster.terminate(2).success());
 
     cluster.kill(0);
@@ -66,16 +79,19 @@ fn a_wiped_founder_waits_for_members_that_it_does_not_list() {
     let first_day = vec!["--name=n1".to_owned(), format!("--cluster={}", cluster.members)];
     join(&mut cluster, &["add"], "n2");
     wait_for_voters(&cluster, &["n1", "n2"]);
-    cluster.kill(0);
+    cluster.kill_all();
     wipe(&cluster, 0);
     cluster.nodes[0].run_args = first_day;
     cluster.start_node(0);
-    wait_until_logged(&cluster, 0, "waits until the cluster of n2 expects it");
+    wait_until_logged(&cluster, 0, "kvnode found");
+    cluster.start_node(1);
+    wait_until_logged(&cluster, 0, "waits until the cluster of n2 expects it:");
+    found(&cluster, 0).expect_code(78).expect_output(&["the cluster of n2"]);
     assert!(!cluster.nodes[0].data_dir.join("identity").exists());
 }
 
 #[test]
-fn machines_that_run_init_at_every_start_join_a_recovered_cluster() {
+fn machines_that_are_initialised_as_on_the_first_day_join_a_recovered_cluster() {
     let mut cluster = Cluster::start(2);
     cluster.kill_all();
     CommandOutput::run(cluster.nodes[0].recover_command(), b"").expect_code(0);

@@ -146,6 +146,13 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
         Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Loading, _))) => {
             vec!["wait for it: kvcli wait --all".to_owned()]
         }
+        Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Fresh, _))) => {
+            vec![match (&row.member, voters / 2 < up) {
+                (_, false) => "leave it running: it can join once a majority serves".to_owned(),
+                (Some(member), true) if member.announced => format!("admit it again: {replace}"),
+                _ => "run the command that it names, and then: kvcli wait --all".to_owned(),
+            }]
+        }
         Problem::NoAnswer(_) if row.member.is_none() => {
             vec![
                 "correct --endpoints or KVCLI_ENDPOINTS; the members are: kvcli member list"

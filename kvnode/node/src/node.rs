@@ -412,7 +412,8 @@ impl Node {
                 ),
             );
         };
-        if !members.formed() {
+        // After the first vote the cluster may have formed without the knowledge of this node.
+        if !members.formed() && !self.is_new() {
             return refuse(
                 RefusedReason::Fresh,
                 "this cluster was never complete: `kvnode init --cluster` makes its first members"
@@ -420,9 +421,13 @@ impl Node {
             );
         }
         if members.announced(node).is_some() {
+            let condition = match self.leader() {
+                Some(_) => "If that is lost,",
+                None => "If most members have lost theirs, see `kvnode help recover`. Otherwise",
+            };
             let message = format!(
-                "{name} has joined before, with a data directory. If that is lost, replace the \
-                 member: kvcli member replace {name} {name}={}",
+                "{name} has joined before, with a data directory. {condition} replace the member: \
+                 kvcli member replace {name} {name}={}",
                 members.peer_addr(node)
             );
             return refuse(RefusedReason::WrongDisk, message);

@@ -37,6 +37,12 @@ pub(crate) fn invitation(
                 tls,
                 wire::decode_invitation,
             ) {
+                Ok((Ok(Invitation { origin: None, .. }), _)) => {
+                    refusal = Some(format!(
+                        "{member} refuses: this cluster was never complete: `kvnode init \
+                         --cluster` makes its first members"
+                    ))
+                }
                 Ok((Ok(invitation), _)) => return Ok(invitation),
                 Ok((Err(refused), _)) => {
                     refusal = Some(format!("{member} refuses: {}", refused.message))

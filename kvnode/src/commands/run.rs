@@ -100,8 +100,8 @@ pub(crate) fn existing_identity(dir: &Path) -> Result<Identity, Failure> {
         let init = format!("kvnode init --data-dir {} --name NAME", dir.display());
         Exit::Config.with_message(format!(
             "{} was never initialised; make it a node first: {init} --cluster NAME=HOST:PORT,... \
-             for a new cluster, or {init} --join HOST:PORT for a cluster that runs. `kvnode run` \
-             does either by itself if it has --name and --cluster",
+             for a new cluster, or {init} --join HOST:PORT for a cluster that runs. With --name \
+             and --cluster, `kvnode run` waits to be invited instead",
             dir.display()
         ))
     })

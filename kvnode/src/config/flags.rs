@@ -48,12 +48,19 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Make DIR a node of a new cluster, or with --join a new member of a running one. Repeating
-    /// the command changes nothing
+    /// Make DIR a node of a new cluster, or with --join a new member of a running one. Run it
+    /// once, and never from a start script
     Init(InitArgs),
     /// Run the node whose data is in DIR until SIGTERM or SIGINT
     #[command(args_override_self = true)]
     Run(Box<RunArgs>),
+    /// Tell the node that waits in an empty DIR to found its cluster. Run it once, for one member.
+    /// It refuses if a member that the node can reach has data
+    Found {
+        /// The data directory of the waiting node
+        #[arg(long, value_name = "DIR", env = "KVNODE_DATA_DIR")]
+        data_dir: PathBuf,
+    },
     /// Check or show the settings of `kvnode run`
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -210,8 +217,8 @@ pub(crate) struct FirstStartArgs {
     /// With --cluster: the name of this member
     #[arg(long, value_name = "NAME", env = "KVNODE_NAME", value_parser = parse_name)]
     pub(crate) name: Option<String>,
-    /// Instead of `kvnode init`. An empty directory joins these members if they expect it, founds a
-    /// cluster with them if all are new, and otherwise waits. An initialised one starts as it is
+    /// The first members. With an empty directory the node joins them if they expect it, and
+    /// otherwise waits, on the first day for `kvnode found`. An initialised one starts as it is
     #[arg(
         long,
         value_name = "n1=HOST:PORT,...",

@@ -189,7 +189,10 @@ fn join(world: &mut World, node: usize) -> bool {
     let awake = (0..world.hosts.len())
         .filter(|peer| !process::is_paused(world, *peer) && !world.hosts[*peer].is_former)
         .filter_map(|peer| world.hosts[peer].process.as_ref());
-    let Some(invitation) = awake.filter_map(|peer| peer.invite(&name).ok()).next() else {
+    let Some(invitation) = awake
+        .filter_map(|peer| peer.invite(&name).ok())
+        .find(|invitation| invitation.origin.is_some())
+    else {
         return false;
     };
     let member = |member: Member| InitialMember {

@@ -1,10 +1,9 @@
 //! `kvnode run --cluster` with an empty directory. The node asks the listed members for an
-//! invitation, and writes nothing until one invites it, or all are as new as itself. So one command
-//! serves on the first day, after a lost disk, and after a restore.
+//! invitation, and writes nothing until it has one, or an operator runs `kvnode found`. So one
+//! command serves on the first day, after a lost disk, and after a restore.
 //!
-//! The safety of an existing cluster does not depend on this decision: members refuse a disk that
-//! is not in their log (`replica/announcements.rs`). But members that were added later may have the
-//! data while all listed ones are empty. So this node also asks every peer that connects to it.
+//! Members that were added later may have the data while all listed ones are empty. So this node
+//! also asks every peer that connects to it, and takes part in no founding while one has data.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::ops::ControlFlow;
@@ -15,11 +14,13 @@ use address::Address;
 use data::Identity;
 use mio::net::{TcpListener, TcpStream};
 use node::first_entry;
+use raft::ClusterId;
 use tls::Socket;
 use wire::limits::HELLO_BODY_LEN_MAX;
-use wire::{FrameBuffer, Hello, Invitation, Refused, RefusedReason};
+use wire::{FrameBuffer, Hello, Invitation, PeerHello, Refused, RefusedReason};
 
 use crate::commands::first_admin;
+use crate::commands::found::{self, FoundListener, FoundRequest};
 use crate::commands::init::{
     create_disk, description, joined, lock, new_disk_id, open_disk, read_identity, wanted, write,
 };
@@ -36,12 +37,12 @@ use crate::server::signals::{OnHangup, Signals};
 /// The pause between two questions to a member grows from the first to the second.
 const ASK_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 
-/// Before it founds a cluster, a node listens for unlisted members this much longer than an
+/// Before a founding, a node listens for unlisted members this much longer than an
 /// election timeout, the longest pause between their dials.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
 
-/// Time between two looks at the sockets.
-const TURN_MS: u16 = 20;
+/// Time between two looks at the sockets. A client that tries this node first waits for so long.
+const TURN_MS: u16 = 2;
 
 /// Connections that have not greeted yet. One more closes the oldest.
 const CALLERS_MAX: usize = 64;
@@ -50,6 +51,8 @@ const CALLERS_MAX: usize = 64;
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Answer {
     Invited(Invitation),
+    /// An operator has founded this cluster, and it waits for its first members.
+    Founding(ClusterId),
     /// It belongs to no formed cluster.
     Fresh,
     /// Its cluster does not expect this disk. The text has the command that changes this.
@@ -58,10 +61,29 @@ enum Answer {
     Unknown(String),
 }
 
-enum Decision {
+/// Why a node no longer waits.
+enum Decision<T> {
     Join(Invitation),
-    Found,
+    /// What the caller has made of the answers.
+    Other(T),
     Stop,
+}
+
+/// A member that is asked for an invitation.
+struct Asked {
+    name: String,
+    address: Address,
+    answer: Option<Answer>,
+    /// When it last dialled this node as a member of a formed cluster.
+    dialled_at: Option<Instant>,
+}
+
+/// What is known once a member with data is found, or all have answered or failed to, and unlisted
+/// ones have had the time to dial.
+struct Survey<'a> {
+    members: &'a [Asked],
+    /// A member that has data, and what it says.
+    occupied: Option<String>,
 }
 
 /// Initialises the directory if it is empty and `--cluster` is given. `Break`: a signal has asked
@@ -91,21 +113,77 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
     let others = cluster.0.iter().filter(|(listed, _)| listed != name).cloned();
     let members: Vec<_> =
         others.chain(args.addresses.peer.iter().map(|seed| (seed.host(), seed.clone()))).collect();
-    let may_found =
-        |answers: &[Answer]| own.is_some() && answers.iter().all(|answer| *answer == Answer::Fresh);
-    match decide(args, name, own, &members, signals, may_found)? {
+    let token = cluster_token.as_deref().unwrap_or_default();
+    let founder = own.map(|_| wanted(cluster, name, token)).transpose()?;
+    // If that fails, the node can still join.
+    let requests = FoundListener::bind(dir);
+    let command = match &requests {
+        Ok(_) => found::command(dir),
+        Err(error) => format!("kvnode init, since `kvnode found` cannot reach it ({error})"),
+    };
+    let judge = |survey: &Survey<'_>| {
+        let request = requests.as_ref().ok().and_then(FoundListener::accept);
+        founding(survey, name, founder.as_ref(), request, &command)
+    };
+    match decide(args, name, own, &members, signals, judge)? {
         Decision::Stop => return Ok(ControlFlow::Break(())),
         Decision::Join(invitation) => {
-            write(dir, &mut disk, &joined(&invitation, name, new_disk_id()?), None)?
+            write(dir, &mut disk, &joined(&invitation, name, new_disk_id()?), None)?;
         }
-        Decision::Found => {
-            tracing::info!("all members are new: founds a cluster");
-            let identity = wanted(cluster, name, cluster_token.as_deref().unwrap_or_default())?;
+        Decision::Other((identity, request)) => {
+            tracing::info!("becomes a first member of cluster {}", identity.cluster_id);
             admin_token_file.iter().try_for_each(|file| first_admin::keep(dir, file).map(drop))?;
-            write(dir, &mut disk, &identity, Some(&first_entry(&identity.members)))?
+            if write(dir, &mut disk, &identity, Some(&first_entry(&identity.members)))?
+                && let Some(request) = request
+            {
+                request.confirm(&identity);
+            }
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Whether this node becomes a first member, or else why it waits. `founder`: its identity then, if
+/// it is in `--cluster`.
+fn founding(
+    survey: &Survey<'_>,
+    name: &str,
+    founder: Option<&Identity>,
+    request: Option<FoundRequest>,
+    command: &str,
+) -> ControlFlow<(Identity, Option<FoundRequest>), String> {
+    let founded = survey.members.iter().find_map(|member| match member.answer {
+        Some(Answer::Founding(id)) => Some((&member.name, id)),
+        _ => None,
+    });
+    let why = match (&survey.occupied, founder, founded) {
+        (Some(occupied), ..) => occupied.clone(),
+        (None, None, _) => format!(
+            "{name} is not in --cluster, and waits. Once that cluster runs: kvcli member add \
+             {name}=HOST:PORT"
+        ),
+        (None, Some(identity), Some((member, id))) if id != identity.cluster_id => format!(
+            "{name} has no data, and {member} was founded with another --cluster or \
+             --cluster-token. Give {name} the same ones"
+        ),
+        (None, Some(identity), _) if founded.is_some() || request.is_some() => {
+            return ControlFlow::Break((identity.clone(), request));
+        }
+        (None, Some(_), _) => {
+            let silent =
+                survey.members.iter().filter_map(|Asked { name, address, answer, .. }| {
+                    let Some(Answer::Unknown(why)) = answer else { return None };
+                    Some(format!(" It waits for {name} at {address}: {why}."))
+                });
+            format!(
+                "{name} has no data, and reaches no member that has.{} Only if this is a new \
+                 cluster, run once: {command}",
+                silent.collect::<String>()
+            )
         }
     };
-    Ok(ControlFlow::Continue(()))
+    request.into_iter().for_each(|request| request.refuse(&why));
+    ControlFlow::Continue(why)
 }
 
 /// The directory was initialised as on the first day and never used, but the member with this
@@ -120,10 +198,12 @@ pub(crate) fn join_anew(
         Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
     let members =
         [(member.clone(), address.parse().map_err(|error| Exit::Internal.with_message(error))?)];
-    let is_gone = |answers: &[Answer]| !matches!(answers, [Answer::Uninvited(_), ..]);
-    let invitation = match decide(args, &identity.name, None, &members, &signals, is_gone)? {
+    let until_gone = |survey: &Survey<'_>| {
+        survey.occupied.clone().map_or(ControlFlow::Break(()), ControlFlow::Continue)
+    };
+    let invitation = match decide(args, &identity.name, None, &members, &signals, until_gone)? {
         Decision::Join(invitation) => invitation,
-        Decision::Found => return Ok(ControlFlow::Continue(())),
+        Decision::Other(()) => return Ok(ControlFlow::Continue(())),
         Decision::Stop => return Ok(ControlFlow::Break(())),
     };
     let (dir, joined) = (&args.data_dir, joined(&invitation, &identity.name, identity.disk_id));
@@ -139,25 +219,27 @@ pub(crate) fn join_anew(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Asks the members until one invites this node, or `may_found` holds for the answers of all.
-/// `own`: its address in `--cluster`.
-fn decide(
+/// Asks the members until one invites this node, or `judge` breaks. Otherwise that says why the
+/// node waits. `own`: its address in `--cluster`.
+fn decide<T>(
     args: &RunArgs,
     name: &str,
     own: Option<&Address>,
     members: &[(String, Address)],
     signals: &Signals,
-    may_found: impl Fn(&[Answer]) -> bool,
-) -> Result<Decision, Failure> {
+    judge: impl Fn(&Survey<'_>) -> ControlFlow<T, String>,
+) -> Result<Decision<T>, Failure> {
     let RunArgs { data_dir, addresses, tuning, .. } = args;
     let _lock = lock(data_dir)?;
     let log = Log::start(name, &tuning.logging).map_err(|error| Exit::Io.with_message(error))?;
     let certificates = Certificates::given(&tuning.tls, name, tuning.insecure)?;
     let own = addresses.listen_peer.as_ref().or(own);
-    let (mut peers, mut http) = (None, None);
-    for (who, address, socket) in
-        [("peer", own, &mut peers), ("http", addresses.listen_http.as_ref(), &mut http)]
-    {
+    let (mut clients, mut peers, mut http) = (None, None, None);
+    for (who, address, socket) in [
+        ("client", Some(&addresses.listen_client), &mut clients),
+        ("peer", own, &mut peers),
+        ("http", addresses.listen_http.as_ref(), &mut http),
+    ] {
         if let Some(address) = address {
             let Some((listener, _)) = listen(who, address, None, signals, &log)? else {
                 return Ok(Decision::Stop);
@@ -172,57 +254,64 @@ fn decide(
     notify::ready(&probes.message);
 
     let (sender, received) = channel();
-    let ask = |(place, member)| {
-        let tls = certificates.as_ref().map(|certificates| certificates.client().clone());
-        let (question, sender) = (
-            Question { member, name: name.to_owned(), tls, or_plain: tuning.insecure },
-            sender.clone(),
-        );
-        let thread = std::thread::Builder::new().name("join".to_owned());
+    let ask = |(place, (member, address)): (usize, (String, Address))| {
+        let question = Question {
+            member: (member.clone(), address.clone()),
+            name: name.to_owned(),
+            tls: certificates.as_ref().map(|certificates| certificates.client().clone()),
+            or_plain: tuning.insecure,
+        };
+        let (thread, sender) =
+            (std::thread::Builder::new().name("join".to_owned()), sender.clone());
         thread
             .spawn(move || question.repeat(place, &sender))
             .or_exit(Exit::Io, || "cannot start a thread")
-            .map(drop)
+            .map(|_| Asked { name: member, address, answer: None, dialled_at: None })
     };
-    members.iter().cloned().enumerate().try_for_each(ask)?;
-    let (mut members, began) = (members.to_vec(), Instant::now());
+    let mut members: Vec<Asked> =
+        members.iter().cloned().enumerate().map(ask).collect::<Result<_, _>>()?;
+    let (began, listen_time) = (Instant::now(), LISTEN_TIME + tuning.tick * tuning.election_ticks);
     let peer_addr = addresses
         .advertise_peer
         .as_ref()
         .or(own)
         .map_or("HOST:PORT".to_owned(), Address::to_string);
-    let (mut answers, mut callers, mut watchdog) =
-        (vec![None; members.len()], Vec::new(), Watchdog::new(Instant::now()));
+    let mut clients = Callers { listener: clients, accept: tls::Node::accept_anyone, open: vec![] };
+    let mut peers = Callers { listener: peers, accept: tls::Node::accept, open: vec![] };
+    let mut watchdog = Watchdog::new(began);
     while !signals.ask_to_stop() {
         for (place, answer) in received.try_iter() {
             if let Answer::Invited(invitation) = answer {
                 tracing::info!("joins the cluster as node {}", invitation.node.0);
                 return Ok(Decision::Join(invitation));
             }
-            answers[place] = Some(answer);
+            members[place].answer = Some(answer);
         }
-        if let Some(answers) = answers.iter().cloned().collect::<Option<Vec<Answer>>>() {
-            if may_found(&answers)
-                && began.elapsed() >= LISTEN_TIME + tuning.tick * tuning.election_ticks
-            {
-                return Ok(Decision::Found);
+        for hello in peers.answer(certificates.as_ref(), &probes.message) {
+            let Ok(address) = hello.peer_addr.parse() else { continue };
+            let place = members.iter().take_while(|member| member.name != hello.name).count();
+            if place == members.len() && place < CALLERS_MAX {
+                members.push(ask((place, (hello.name, address)))?);
             }
-            let message = why_waiting(name, &members, &answers).replace("HOST:PORT", &peer_addr);
-            if message != probes.message && !may_found(&answers) {
+            if let Some(member) = members.get_mut(place).filter(|_| hello.origin.is_some()) {
+                member.dialled_at = Some(Instant::now());
+            }
+        }
+        let occupied = occupied(name, &members, listen_time);
+        let occupied = occupied.map(|why| why.replace("HOST:PORT", &peer_addr));
+        let has_all = members.iter().all(|member| member.answer.is_some());
+        if occupied.is_some() || has_all && listen_time <= began.elapsed() {
+            let message = match judge(&Survey { members: &members, occupied }) {
+                ControlFlow::Break(decision) => return Ok(Decision::Other(decision)),
+                ControlFlow::Continue(why) => why.replace("HOST:PORT", &peer_addr),
+            };
+            if message != probes.message {
                 tracing::warn!("{message}");
                 notify::status(&message);
                 probes.message = message;
             }
         }
-        for member in
-            peers.iter().flat_map(|peers| answer_peers(peers, certificates.as_ref(), &mut callers))
-        {
-            if members.len() < CALLERS_MAX && members.iter().all(|(known, _)| *known != member.0) {
-                ask((members.len(), member.clone()))?;
-                members.push(member);
-                answers.push(None);
-            }
-        }
+        clients.answer(certificates.as_ref(), &probes.message);
         probes.answer();
         watchdog.ping(Instant::now());
         log.flush();
@@ -231,29 +320,24 @@ fn decide(
     Ok(Decision::Stop)
 }
 
-fn why_waiting(name: &str, members: &[(String, Address)], answers: &[Answer]) -> String {
-    let mut silent = Vec::new();
-    for ((member, address), answer) in members.iter().zip(answers) {
-        match answer {
-            Answer::Uninvited(why) => {
-                return format!(
-                    "{name} has no data, and waits until the cluster of {member} expects it: {why}"
-                );
-            }
-            Answer::Unknown(why) => silent.push(format!("{member} at {address}: {why}")),
-            Answer::Fresh | Answer::Invited(_) => {}
+/// Why the node `name` waits, if a member has data. One that dials may be unreachable from here.
+fn occupied(name: &str, members: &[Asked], listen_time: Duration) -> Option<String> {
+    let refusing = members.iter().find_map(|member| match &member.answer {
+        Some(Answer::Uninvited(why)) => Some((member, format!(": {why}"))),
+        _ => None,
+    });
+    let dials = |member: &&Asked| member.dialled_at.is_some_and(|at| at.elapsed() < listen_time);
+    let dialling = members.iter().find(dials).map(|member| match &member.answer {
+        Some(Answer::Unknown(why)) => {
+            (member, format!(". It cannot ask {}: {why}", member.address))
         }
-    }
-    match silent.is_empty() {
-        true => format!(
-            "{name} is not in --cluster, and waits. Once that cluster runs: kvcli member add \
-             {name}=HOST:PORT"
-        ),
-        false => format!(
-            "{name} has no data, and founds a cluster only if all members are new. It waits for {}",
-            silent.join("; ")
-        ),
-    }
+        _ => (member, String::new()),
+    });
+    let (member, why) = refusing.or(dialling)?;
+    Some(format!(
+        "{name} has no data, and waits until the cluster of {} expects it{why}",
+        member.name
+    ))
 }
 
 /// A request for an invitation. It blocks, so each has a thread.
@@ -295,6 +379,9 @@ impl Question {
             tls,
             wire::decode_invitation,
         ) {
+            Ok((Ok(Invitation { origin: None, cluster_id, .. }), _)) => {
+                Answer::Founding(cluster_id)
+            }
             Ok((Ok(invitation), _)) => Answer::Invited(invitation),
             Ok((Err(Refused { reason, message }), _)) => match reason {
                 RefusedReason::Fresh => Answer::Fresh,
@@ -306,46 +393,46 @@ impl Question {
     }
 }
 
-/// Tells other new nodes that this one is new, too. Returns the names and addresses of members that
-/// have greeted. Never blocks.
-fn answer_peers(
-    listener: &TcpListener,
-    certificates: Option<&Certificates>,
-    callers: &mut Vec<(Socket<TcpStream>, FrameBuffer)>,
-) -> Vec<(String, Address)> {
-    let mut greeted = Vec::new();
-    for (stream, _) in std::iter::from_fn(|| listener.accept().ok()).take(CALLERS_MAX) {
-        let socket = match certificates {
-            Some(certificates) => certificates.accept(stream, tls::Node::accept),
-            None => Ok(Socket::Plain(stream)),
-        };
-        callers.extend(socket.map(|socket| (socket, FrameBuffer::new(HELLO_BODY_LEN_MAX))));
+/// A port of a waiting node, with the connections that have not greeted yet.
+struct Callers {
+    listener: Option<TcpListener>,
+    accept: fn(&tls::Node, TcpStream) -> Result<Socket<TcpStream>, tls::Refusal>,
+    open: Vec<(Socket<TcpStream>, FrameBuffer)>,
+}
+
+impl Callers {
+    /// Tells clients and other empty nodes why this one waits. Returns the greetings of members.
+    /// Never blocks.
+    fn answer(&mut self, certificates: Option<&Certificates>, why: &str) -> Vec<PeerHello> {
+        let Callers { listener, accept, open } = self;
+        let accepted = std::iter::from_fn(|| listener.as_ref()?.accept().ok());
+        for (stream, _) in accepted.take(CALLERS_MAX) {
+            let socket = match certificates {
+                Some(certificates) => certificates.accept(stream, *accept),
+                None => Ok(Socket::Plain(stream)),
+            };
+            open.extend(socket.map(|socket| (socket, FrameBuffer::new(HELLO_BODY_LEN_MAX))));
+        }
+        open.drain(..open.len().saturating_sub(CALLERS_MAX));
+        let mut greeted = Vec::new();
+        open.retain_mut(|(socket, buffer)| {
+            match socket.read(buffer.space()) {
+                Ok(count @ 1..) => buffer.filled(count),
+                other => return other.is_err_and(|error| error.kind() == ErrorKind::WouldBlock),
+            }
+            let Some(frame) = buffer.next().transpose() else { return true };
+            match frame.map(wire::decode_hello) {
+                Ok(Ok(Hello::Peer { peer, .. })) => greeted.push(peer),
+                Ok(Ok(Hello::Join { .. } | Hello::Client { .. })) => {
+                    let refused = Refused { reason: RefusedReason::Fresh, message: why.to_owned() };
+                    let mut answer = Vec::new();
+                    wire::encode_refused(&refused, &mut answer);
+                    let _ = socket.write_all(&answer); // if it is lost, the other side asks again
+                }
+                _ => {}
+            }
+            false
+        });
+        greeted
     }
-    callers.drain(..callers.len().saturating_sub(CALLERS_MAX));
-    callers.retain_mut(|(socket, buffer)| {
-        match socket.read(buffer.space()) {
-            Ok(count @ 1..) => buffer.filled(count),
-            other => return other.is_err_and(|error| error.kind() == ErrorKind::WouldBlock),
-        }
-        let Some(frame) = buffer.next().transpose() else { return true };
-        match frame.map(wire::decode_hello) {
-            Ok(Ok(Hello::Join { .. })) => {
-                let mut answer = Vec::new();
-                wire::encode_refused(
-                    &Refused {
-                        reason: RefusedReason::Fresh,
-                        message: "this node has no data yet".to_owned(),
-                    },
-                    &mut answer,
-                );
-                let _ = socket.write_all(&answer); // if it is lost, the other node asks again
-            }
-            Ok(Ok(Hello::Peer { peer, .. })) => {
-                greeted.extend(peer.peer_addr.parse().map(|address| (peer.name, address)))
-            }
-            _ => {}
-        }
-        false
-    });
-    greeted
 }
