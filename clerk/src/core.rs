@@ -30,6 +30,7 @@
 
 mod call; // one call in flight
 mod choice; // which server a call tries next
+mod cluster; // checks that the endpoints are one cluster
 mod connections; // dials, greetings and frames
 mod credentials; // the token of the user
 mod latency; // what timeouts follow
@@ -55,6 +56,7 @@ use wire::command::SessionId;
 
 use self::call::{Attempt, AttemptKind, Call, Phase};
 use self::choice::behind_other_writes;
+pub(crate) use self::cluster::ClusterName;
 use self::credentials::Credentials;
 pub(crate) use self::latency::ATTEMPT_US_MAX;
 use self::latency::Latency;
@@ -136,9 +138,10 @@ pub struct Core {
     /// The sum of `Call::sent_len`.
     window_len: usize,
     credentials: Credentials,
+    /// `None`: not decided yet.
     cluster_id: Option<ClusterId>,
-    /// Of the first server that has told it.
-    origin: Option<u64>,
+    /// Of the first server of that cluster that has told it.
+    pub(crate) origin: Option<u64>,
     servers: Servers,
     refresh: Refresh,
     sessions: Sessions,
@@ -255,7 +258,7 @@ impl Core {
         number
     }
 
-    /// The expected cluster, or that of the first server that answered.
+    /// The expected cluster, or the one that was chosen for the first call other than a status.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id
     }

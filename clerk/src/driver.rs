@@ -168,7 +168,7 @@ impl Driver {
     pub fn overview(&mut self) -> Result<Overview, ClerkError> {
         let mut answers = Answers::new();
         self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
-        Ok(Overview::new(answers, None))
+        Ok(Overview::behind(&self.endpoints, answers, None))
     }
 
     /// Like `overview`, but members that lack committed entries are asked again for a second, or
@@ -176,7 +176,7 @@ impl Driver {
     pub fn health(&mut self) -> Result<Overview, ClerkError> {
         let mut answers = Answers::new();
         let grace = self.ask_status(self.endpoints.iter().cloned().collect(), &mut answers)?;
-        let goal = Overview::new(answers.clone(), None).committed();
+        let goal = Overview::behind(&self.endpoints, answers.clone(), None).committed();
         let timeout = CATCH_UP_MAX.max(grace).min(self.options.timeout);
         let until = Instant::now() + timeout;
         loop {
@@ -186,7 +186,7 @@ impl Driver {
                 answers.iter().filter(|(_, answer)| answer.as_deref().is_ok_and(is_behind));
             let behind: BTreeSet<String> = behind.map(|(address, _)| address.clone()).collect();
             if behind.is_empty() || until <= Instant::now() {
-                return Ok(self.confirm(Overview::new(answers, goal), timeout));
+                return Ok(self.confirm(Overview::behind(&self.endpoints, answers, goal), timeout));
             }
             self.step(LOOK_AGAIN)?;
             self.ask_status(behind, &mut answers)?;
@@ -252,6 +252,7 @@ impl Driver {
         if Overview::known_addresses(&first).any(|address| address == endpoint) {
             return Ok(());
         }
+        let (cluster_id, origin) = (Some(first.cluster_id), first.origin());
         let mut missing = first.members;
         missing.retain(|member| {
             !member.client_addr.is_empty()
@@ -259,7 +260,7 @@ impl Driver {
         });
         let mut vain = 0;
         while !missing.is_empty() && vain < BALANCER_TRIES {
-            let options = Options { cluster_id: self.cluster_id(), ..self.options.clone() };
+            let options = Options { cluster_id, origin, ..self.options.clone() };
             let Ok(status) = Self::new([endpoint], options)?.status(endpoint) else { break };
             match missing.iter().position(|member| member.id == status.id) {
                 Some(at) => {
@@ -321,7 +322,7 @@ impl Driver {
         self.transport.core_mut(0).leave_session(next_digest)
     }
 
-    /// The expected cluster, or that of the first server that answered.
+    /// The expected cluster, or the one that was chosen for the first call other than a status.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.transport.core(0).cluster_id()
     }

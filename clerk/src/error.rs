@@ -129,6 +129,13 @@ pub enum ClerkError {
 }
 
 impl ClerkError {
+    /// The reasons say which endpoint belongs to which cluster.
+    pub(crate) fn two_clusters(endpoints: Vec<Tried>) -> ClerkError {
+        let message = "these endpoints belong to two clusters. Name only those of one, or see \
+                       `kvcli doctor`";
+        ClerkError::Refused { message: message.to_owned(), resume: None, endpoints }
+    }
+
     /// Every endpoint tried, and why it did not help.
     pub fn endpoints(&self) -> &[Tried] {
         match self {

@@ -29,6 +29,8 @@ pub struct Options {
     pub timeouts: Timeouts,
     /// The expected cluster. Nodes of another one refuse the connection.
     pub cluster_id: Option<ClusterId>,
+    /// With `cluster_id`: its [origin](wire::Origin), which differs if it was founded again.
+    pub origin: Option<u64>,
     /// The certificates for TLS. `None`: without TLS.
     pub tls: Option<Tls>,
     /// The token of the user, if it has one. It is only sent with TLS, and to nodes on this
@@ -49,6 +51,7 @@ impl Default for Options {
             default_timeout_max: DEFAULT_TIMEOUT_MAX,
             timeouts: Timeouts::default(),
             cluster_id: None,
+            origin: None,
             tls: None,
             token: None,
             token_file: None,
@@ -85,6 +88,7 @@ pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkEr
         token: options.token.clone(),
         timeouts: options.timeouts,
     });
+    core.origin = options.origin;
     core.refresh_while_idle();
     core.extend_default_timeout(micros(DEFAULT_TIMEOUT), micros(options.default_timeout_max));
     if let Some(path) = options.token_file.clone() {

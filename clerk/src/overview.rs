@@ -1,5 +1,7 @@
 //! The status of a cluster, combined from that of its members.
 
+mod clusters; // if nodes of several answer
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::UNIX_EPOCH;
@@ -9,6 +11,7 @@ use wire::client::health::{Context, Finding, Severity, findings};
 use wire::client::status::MemberStatus;
 use wire::{MemberRole, NodeStatus, RefusedReason, RoleName};
 
+use crate::error::ClerkError;
 use crate::reason::{Reason, Tried};
 
 /// The overall state of a cluster.
@@ -25,6 +28,8 @@ pub enum Verdict {
     NoQuorum,
     /// Not all members have been up together yet, so the cluster does not serve.
     Forming,
+    /// The endpoints belong to more than one cluster.
+    TwoClusters,
     /// No server answers.
     Unreachable,
 }
@@ -38,6 +43,7 @@ impl Verdict {
             Verdict::Partial => "partial",
             Verdict::NoQuorum => "no-quorum",
             Verdict::Forming => "forming",
+            Verdict::TwoClusters => "two-clusters",
             Verdict::Unreachable => "unreachable",
         }
     }
@@ -175,7 +181,34 @@ pub struct Overview {
 }
 
 impl Overview {
-    /// Combines the answers. Members that have not applied `goal` are behind.
+    /// Like `new`, for answers that may come from several clusters.
+    pub(crate) fn behind(endpoints: &[String], mut answers: Answers, goal: Option<Index>) -> Self {
+        clusters::keep_one(&mut answers, endpoints);
+        let mut failures = endpoints.iter().filter_map(|one| answers.get(one)?.clone().err()?);
+        let has_other = failures.any(|reason| reason.is_other_cluster());
+        let mut overview = Overview::new(answers, goal);
+        if has_other && overview.verdict < Verdict::Forming {
+            overview.verdict = Verdict::TwoClusters;
+        }
+        overview
+    }
+
+    /// Fails if the endpoints belong to two clusters, and says which belongs to which.
+    pub fn check_one_cluster(&self) -> Result<(), ClerkError> {
+        if self.verdict != Verdict::TwoClusters {
+            return Ok(());
+        }
+        let tried = self.rows.iter().filter_map(|row| {
+            let reason = match &row.answer {
+                Ok(status) => Reason::NotReady(format!("belongs to {}", clusters::name_of(status))),
+                Err(reason) => reason.clone()?,
+            };
+            Some(Tried { address: row.address.clone(), reason })
+        });
+        Err(ClerkError::two_clusters(tried.collect()))
+    }
+
+    /// Combines the answers of one cluster. Members that have not applied `goal` are behind.
     pub fn new(answers: Answers, goal: Option<Index>) -> Overview {
         // The node with the newest state has the latest list of members.
         let newest = answers
@@ -355,6 +388,19 @@ impl Overview {
                 let missing =
                     if missing.is_empty() { "its first leader".into() } else { missing.join(", ") };
                 format!("{verdict}: {up}/{voters} voters, waits for {missing}")
+            }
+            Verdict::TwoClusters => {
+                let addresses = |is_listed: fn(&&Row) -> bool| {
+                    let rows = self.rows.iter().filter(is_listed);
+                    rows.map(|row| &*row.address).collect::<Vec<_>>().join(", ")
+                };
+                format!(
+                    "{verdict}: {up}/{voters} voters of one at {}, and another at {}",
+                    addresses(|row| row.answer.is_ok()),
+                    addresses(
+                        |row| matches!(&row.answer, Err(Some(why)) if why.is_other_cluster())
+                    )
+                )
             }
             Verdict::Unreachable if self.refusal().is_some() => {
                 format!("{verdict}: this client is refused")

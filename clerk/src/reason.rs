@@ -57,6 +57,11 @@ impl Reason {
         )
     }
 
+    /// Whether it serves another cluster.
+    pub fn is_other_cluster(&self) -> bool {
+        matches!(self, Reason::Refused(RefusedReason::WrongCluster, _))
+    }
+
     /// Whether it never got a request.
     pub fn is_before_greeting(&self) -> bool {
         matches!(
@@ -94,7 +99,9 @@ impl fmt::Display for Reason {
                 let details = message.find(": ").map_or("", |at| &message[at..]);
                 write!(f, "loading its data{details}")
             }
-            Reason::Refused(RefusedReason::Fresh, message) => f.write_str(message),
+            Reason::Refused(RefusedReason::Fresh | RefusedReason::WrongCluster, message) => {
+                f.write_str(message)
+            }
             Reason::Refused(_, message) => write!(f, "refused: {message}"),
             Reason::OldToken => f.write_str("refused the previous token"),
             Reason::Garbled(why) => write!(f, "does not speak our protocol: {why}"),

@@ -253,6 +253,7 @@ fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let interrupts = Interrupts::catch()?;
     loop {
         let overview = clerk.health().map_err(plainly)?;
+        overview.check_one_cluster().map_err(plainly)?;
         // Not the verdict: members whose memory is full must be restarted one by one, to raise
         // their limit.
         let is_missing = |row: &Row| {

@@ -380,7 +380,7 @@ pub(crate) fn overview(
             let colour = match overview.verdict {
                 Verdict::Healthy => AnsiColor::Green,
                 Verdict::Degraded | Verdict::Partial | Verdict::Forming => AnsiColor::Yellow,
-                Verdict::NoQuorum | Verdict::Unreachable => AnsiColor::Red,
+                Verdict::NoQuorum | Verdict::TwoClusters | Verdict::Unreachable => AnsiColor::Red,
             };
             let headline = escape(overview.headline().as_bytes());
             let (verdict, rest) = headline.split_at(overview.verdict.name().len());

@@ -91,6 +91,39 @@ fn a_wiped_founder_waits_for_members_that_it_does_not_list() {
 }
 
 #[test]
+fn a_cluster_that_is_founded_again_harms_nobody_and_is_reported_by_all() {
+    let mut cluster = Cluster::start(1);
+    join(&mut cluster, &["add"], "n2");
+    join(&mut cluster, &["add"], "n3");
+    wait_for_voters(&cluster, &["n1", "n2", "n3"]);
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
+    cluster.kill(0);
+    wipe(&cluster, 0);
+    cluster.init(0).expect_code(0);
+    cluster.start_node(0);
+    // Its positions pass the ids of the others, so it takes them for removed.
+    for _ in 0..20 {
+        cluster.kvcli_at([0], ["put", "other", "x"]).expect_code(0);
+    }
+    let says = |output: CommandOutput, text: &str| output.to_string().contains(text);
+    for number in [0, 1] {
+        wait_until("it reports the other cluster", WAIT_MAX, || {
+            says(cluster.kvcli_at([number], ["doctor"]), "meets a node of another cluster")
+        });
+    }
+    assert_eq!(cluster.kvcli_at([1, 2], ["get", "k"]).expect_code(0).stdout, b"v");
+    // On a busy machine a client may not wait for every endpoint.
+    for (order, command, text) in [
+        ([0, 1, 2], &["get", "k"][..], "belong to two clusters"),
+        ([1, 2, 0], &["wait"], "belong to two clusters"),
+        ([0, 1, 2], &["status"], "two-clusters: 2/3 voters"),
+        ([0, 1, 2], &["doctor"], "n1: belongs to another cluster"),
+    ] {
+        wait_until(text, WAIT_MAX, || says(cluster.kvcli_at(order, command), text));
+    }
+}
+
+#[test]
 fn machines_that_are_initialised_as_on_the_first_day_join_a_recovered_cluster() {
     let mut cluster = Cluster::start(2);
     cluster.kill_all();

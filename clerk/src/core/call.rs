@@ -29,6 +29,8 @@ pub(super) struct Call {
     pub(super) phase: Phase,
     /// In `Phase::Joining`: when it chooses a server again.
     pub(super) joining_until_us: u64,
+    /// When it began to wait for the greetings of further endpoints.
+    pub(super) compares_since_us: Option<u64>,
     /// Sent and not answered: each may take effect. At most one per connection.
     pub(super) attempts: BTreeMap<RequestId, Attempt>,
     /// Some attempt may have taken effect, or may yet, and will never be answered.
@@ -90,6 +92,7 @@ impl Call {
             resumed: None,
             phase: Phase::Choosing,
             joining_until_us: u64::MAX,
+            compares_since_us: None,
             attempts: BTreeMap::new(),
             lost: false,
             tried_after: None,

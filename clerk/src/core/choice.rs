@@ -42,6 +42,9 @@ impl Core {
                 self.with_call(number, |call| call.phase = Phase::Joining(id));
                 return self.drop_server(id, reason);
             }
+            (Link::Ready { .. }, _) if !is_status && self.cluster_id.is_none() => {
+                return self.choose_cluster(number, id);
+            }
             (Link::Ready { .. }, _) => return self.send(number, id),
             (Link::Down, Some((at_us, reason)))
                 if !reason.is_silence() && self.now_us < at_us + redial_us =>

@@ -115,23 +115,11 @@ impl Core {
     }
 
     fn welcomed(&mut self, connection: ConnectionId, id: ServerId, welcome: Welcome) {
-        let ours = *self.cluster_id.get_or_insert(welcome.cluster_id);
-        if ours != welcome.cluster_id {
-            // If the endpoints belong to two clusters, the first to answer decides.
-            let message = format!("it belongs to cluster {}, not to {ours}", welcome.cluster_id);
-            return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
-        }
         self.measure_connection(id);
         let overdue = self.servers.drop_overdue(id);
         self.close(overdue);
         let server = self.servers.get_mut(id);
-        server.unformed = match welcome.origin {
-            Origin::Known(origin) if *self.origin.get_or_insert(origin) != origin => {
-                let message = "it belongs to another cluster: the one that this client knew was \
-                               deleted and created again"
-                    .to_owned();
-                return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
-            }
+        server.unformed = match welcome.origin.clone() {
             Origin::Known(_) | Origin::Unknown => None,
             Origin::Forming { missing } => Some(Reason::Forming(missing)),
             Origin::Unavailable { message } => Some(Reason::NotReady(message)),
@@ -149,16 +137,26 @@ impl Core {
             buffer.set_body_len_max(FRAME_BODY_LEN_MAX);
             server.link = Link::Ready { connection, heard_us: self.now_us, buffer };
         }
-        self.sessions.learn(welcome.applied_index);
-        self.informed(welcome.leader.is_some());
-        let leader = self.servers.learn(id, &welcome.members, welcome.leader);
-        self.servers.leader = self.servers.leader.or(leader);
+        if server.unformed.is_some() {
+            server.welcome = None;
+            self.learn_members(id, &welcome);
+        } else {
+            server.welcome = Some(welcome);
+            self.take_welcome(id);
+        }
         for (number, call) in &mut self.calls {
-            if call.phase == Phase::Joining(id) {
+            // Any greeting may decide the cluster.
+            if matches!(call.phase, Phase::Joining(at) if at == id || self.cluster_id.is_none()) {
                 call.phase = Phase::Choosing;
                 self.choosing.insert(*number);
             }
         }
+    }
+
+    pub(super) fn learn_members(&mut self, id: ServerId, welcome: &Welcome) {
+        self.informed(welcome.leader.is_some());
+        let leader = self.servers.learn(id, &welcome.members, welcome.leader);
+        self.servers.leader = self.servers.leader.or(leader);
     }
 
     /// Calls that wait for this server try another.

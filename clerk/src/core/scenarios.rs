@@ -1,5 +1,6 @@
 //! Tests of the core in single situations.
 
+mod clusters;
 mod credentials;
 mod finding;
 mod learning;

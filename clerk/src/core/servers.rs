@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raft::NodeId;
 use wire::hello::MemberAddress;
 use wire::limits::MEMBERS_MAX;
-use wire::{AccessToken, FrameBuffer};
+use wire::{AccessToken, FrameBuffer, Welcome};
 
 use super::latency::{ATTEMPT_US_MAX, Latency};
 use super::timeouts::Timeouts;
@@ -49,6 +49,8 @@ pub(super) struct Server {
     /// Why its last greeting could not tell which cluster it serves. That connection is good only
     /// for its status.
     pub(super) unformed: Option<Reason>,
+    /// Its last greeting, if that could tell.
+    pub(super) welcome: Option<Welcome>,
     /// When and how it last failed.
     pub(super) failed: Option<(u64, Reason)>,
     /// Consecutive connections without a greeting in time. Reset when it greets within the usual
@@ -246,6 +248,7 @@ impl Servers {
             wrote_us: None,
             token: None,
             unformed: None,
+            welcome: None,
             failed: None,
             failed_connections: 0,
             failed_requests: 0,

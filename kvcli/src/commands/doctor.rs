@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clerk::overview::{Problem, Row};
 use clerk::{Driver, Overview, Reason, Verdict};
 use serde::Serialize;
-use wire::client::health::{NO_LEADER, Rule, SHARED_SETTINGS};
+use wire::client::health::{NO_LEADER, OTHER_CLUSTER, Rule, SHARED_SETTINGS};
 use wire::client::status::NodeSetup;
 use wire::{NodeStatus, RefusedReason};
 
@@ -109,6 +109,13 @@ fn scrubbed(row: &Row) -> Option<String> {
 fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         overview.rows.iter().filter_map(|row| problem(overview, row, has_tls)).collect();
+    if overview.verdict == Verdict::TwoClusters {
+        let own = overview.rows.iter().filter(|row| row.answer.is_ok()).map(|row| &*row.address);
+        let endpoints = own.collect::<Vec<_>>().join(",");
+        let next = format!("give clients only one of them: kvcli --endpoints {endpoints} status");
+        findings
+            .insert(0, Finding { member: None, finding: overview.headline(), next: vec![next] });
+    }
     if overview.verdict == Verdict::NoQuorum {
         findings.push(Finding {
             member: None,
@@ -146,6 +153,7 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
         Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Loading, _))) => {
             vec!["wait for it: kvcli wait --all".to_owned()]
         }
+        Problem::NoAnswer(Some(reason)) if reason.is_other_cluster() => steps(row, &OTHER_CLUSTER),
         Problem::NoAnswer(Some(Reason::Refused(RefusedReason::Fresh, _))) => {
             vec![match (&row.member, voters / 2 < up) {
                 (_, false) => "leave it running: it can join once a majority serves".to_owned(),

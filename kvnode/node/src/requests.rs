@@ -58,7 +58,11 @@ impl Node {
         cluster_id: Option<ClusterId>,
         credentials: Credentials,
     ) -> Result<Welcome, Refused> {
-        cluster_id.map_or(Ok(()), |theirs| self.check_cluster("client", theirs))?;
+        // A node that only waits for its first members is no other cluster yet, and says so.
+        let is_waiting = self.is_new() && self.members().count() > 1;
+        if let Some(theirs) = cluster_id.filter(|_| !is_waiting) {
+            self.check_cluster("client", theirs)?;
+        }
         self.identify(client, credentials)?;
         Ok(self.welcome())
     }

@@ -188,31 +188,6 @@ fn one_endpoint_of_another_cluster_does_not_matter() {
 }
 
 #[test]
-fn with_endpoints_of_two_clusters_the_first_to_answer_is_used() {
-    let mut script = Script::new(&["n1:1", "n2:1"]);
-    let asks = ["n1:1", "n2:1"].map(|address| Request::Status { address: address.into() });
-    let [first, second] = asks.map(|request| script.submit(request));
-    let (n1, n2) = (script.accept("n1:1"), script.accept("n2:1"));
-    script.greet(n1, None, 10);
-    let seen = script.take();
-    script.reply(&seen, &status_at(10));
-    script.outcome(first).unwrap();
-    let other = wire::Welcome {
-        origin: wire::Origin::Unknown,
-        cluster_id: ClusterId(9),
-        node: raft::NodeId(2),
-        applied_index: Index(1),
-        leader: None,
-        members: Vec::new(),
-        version: String::new(),
-    };
-    let mut bytes = Vec::new();
-    wire::encode_welcome(&other, &mut bytes);
-    script.bytes(n2, &bytes);
-    assert!(matches!(script.outcome(second), Err(ClerkError::Refused { .. })));
-}
-
-#[test]
 fn a_status_request_is_sent_once_to_one_node() {
     let mut script = Script::new(&["n1:1", "n2:1"]);
     let silent = script.submit_for(Request::Status { address: "n1:1".into() }, 3_000 * MS);

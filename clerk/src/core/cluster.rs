@@ -1,0 +1,129 @@
+//! Which cluster a client uses. Until that is decided it sends only requests for the status, and
+//! afterwards it leaves every node of another cluster.
+//!
+//! Usually the first greeting decides, because its members account for all endpoints. Otherwise the
+//! other endpoints are asked, too. They may be other names of the same nodes, or the majority that
+//! a restored copy knows nothing of.
+
+use std::cmp::Ordering;
+use std::fmt;
+
+use raft::ClusterId;
+use wire::{Origin, RefusedReason, Welcome};
+
+use super::call::Phase;
+use super::servers::{Link, ServerId};
+use super::{CallNumber, Core};
+use crate::error::ClerkError;
+use crate::reason::{Reason, Tried};
+
+/// How long a call waits for the last endpoints if most are known to be one cluster.
+const MINORITY_WAIT_US: u64 = 10_000;
+
+/// Tells a formed cluster from all others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct ClusterName {
+    pub(crate) id: ClusterId,
+    pub(crate) origin: Option<u64>,
+}
+
+impl ClusterName {
+    fn of(welcome: &Welcome) -> ClusterName {
+        let origin = if let Origin::Known(origin) = welcome.origin { Some(origin) } else { None };
+        ClusterName { id: welcome.cluster_id, origin }
+    }
+}
+
+impl fmt::Display for ClusterName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cluster {}", self.id)?;
+        self.origin.map_or(Ok(()), |origin| write!(f, " (origin {:08x})", origin >> 32))
+    }
+}
+
+impl Core {
+    /// A call has chosen `first`, a connected node of a formed cluster. Decides for that cluster,
+    /// refuses the call, or lets it wait for other endpoints.
+    pub(super) fn choose_cluster(&mut self, number: CallNumber, first: ServerId) {
+        let (Some(welcome), Some(call)) =
+            (self.welcome(first).cloned(), self.calls.get_mut(&number))
+        else {
+            return;
+        };
+        let since_us = *call.compares_since_us.get_or_insert(self.now_us);
+        let name = ClusterName::of(&welcome);
+        let is_listed = |id: ServerId| {
+            welcome.members.iter().any(|member| member.client_addr == self.servers.get(id).address)
+        };
+        let (mut agreeing_count, mut missing, mut is_split) = (0, Vec::new(), false);
+        for id in self.servers.ids().filter(|id| self.servers.get(*id).is_given) {
+            match self.welcome(id) {
+                Some(other) if ClusterName::of(other) != name => is_split = true,
+                None if !is_listed(id) => missing.extend(self.may_greet(id).then_some(id)),
+                _ => agreeing_count += 1,
+            }
+        }
+        let until_us = since_us
+            + match missing.len().cmp(&agreeing_count) {
+                Ordering::Less => MINORITY_WAIT_US,
+                Ordering::Equal => self.timeouts.connect_us,
+                Ordering::Greater => self.timeouts.connect_max_us,
+            };
+        match missing.first().filter(|_| self.now_us < until_us) {
+            Some(&awaited) => {
+                missing.retain(|id| matches!(self.servers.get(*id).link, Link::Down));
+                missing.into_iter().for_each(|id| self.dial(id));
+                self.with_call(number, |call| {
+                    (call.phase, call.joining_until_us) = (Phase::Joining(awaited), until_us)
+                });
+            }
+            None if is_split => self.finish(number, Err(self.two_clusters())),
+            None => {
+                (self.cluster_id, self.origin) = (Some(name.id), name.origin);
+                self.servers.ids().for_each(|id| self.take_welcome(id));
+                self.choosing.insert(number);
+            }
+        }
+    }
+
+    /// Uses the greeting of a formed node, once the cluster is decided.
+    pub(super) fn take_welcome(&mut self, id: ServerId) {
+        let (Some(cluster_id), Some(welcome)) = (self.cluster_id, self.welcome(id).cloned()) else {
+            return;
+        };
+        let theirs = ClusterName::of(&welcome);
+        let ours = ClusterName { id: cluster_id, origin: self.origin.or(theirs.origin) };
+        if theirs != ours {
+            let message = format!("it belongs to another cluster: {theirs}, not {ours}");
+            return self.drop_server(id, Reason::Refused(RefusedReason::WrongCluster, message));
+        }
+        self.origin = ours.origin;
+        self.sessions.learn(welcome.applied_index);
+        self.learn_members(id, &welcome);
+    }
+
+    fn welcome(&self, id: ServerId) -> Option<&Welcome> {
+        let server = self.servers.get(id);
+        server.welcome.as_ref().filter(|_| server.link.is_ready())
+    }
+
+    /// A node that accepts a connection and says nothing may only be slow.
+    fn may_greet(&self, id: ServerId) -> bool {
+        let server = self.servers.get(id);
+        !server.link.is_ready()
+            && server.failed.as_ref().is_none_or(|(at_us, reason)| {
+                *reason == Reason::NoGreeting || at_us + self.timeouts.avoid_us <= self.now_us
+            })
+    }
+
+    fn two_clusters(&self) -> ClerkError {
+        let tried = |id: ServerId| {
+            let welcome = self.welcome(id)?;
+            let names: Vec<&str> = welcome.members.iter().map(|member| &*member.name).collect();
+            let text = format!("belongs to {} of {}", ClusterName::of(welcome), names.join(", "));
+            let reason = Reason::Refused(RefusedReason::WrongCluster, text);
+            Some(Tried { address: self.servers.get(id).address.clone(), reason })
+        };
+        ClerkError::two_clusters(self.servers.ids().filter_map(tried).collect())
+    }
+}

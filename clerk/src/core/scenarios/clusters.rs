@@ -1,0 +1,73 @@
+//! Endpoints that may belong to several clusters.
+
+use super::*;
+
+const ENDPOINTS: [&str; 3] = ["n1:1", "n2:1", "n3:1"];
+
+/// A write has reached n1, which is the only member of another cluster.
+fn at_lone_copy() -> (Script, CallNumber, ConnectionId) {
+    let mut script = Script::new(&ENDPOINTS);
+    let (call, mut bytes) = (script.submit(put("k")), Vec::new());
+    let welcome = wire::Welcome {
+        origin: wire::Origin::Known(9),
+        cluster_id: CLUSTER,
+        node: raft::NodeId(1),
+        applied_index: Index(1_000_000),
+        leader: Some(raft::NodeId(1)),
+        members: vec![member(1)],
+        version: String::new(),
+    };
+    wire::encode_welcome(&welcome, &mut bytes);
+    let n1 = script.accept("n1:1");
+    script.bytes(n1, &bytes);
+    (script, call, n1)
+}
+
+#[test]
+fn nothing_is_sent_to_two_clusters_until_one_is_stopped() {
+    let (mut script, call, n1) = at_lone_copy();
+    let slow = ["n2:1", "n3:1"].map(|address| script.accept(address));
+    script.pass(200 * MS);
+    slow.into_iter().for_each(|connection| script.greet(connection, Some(2), 10));
+    let Err(ClerkError::Refused { endpoints, .. }) = script.outcome(call) else { panic!() };
+    let is_lone = endpoints.iter().map(|tried| tried.to_string().ends_with("of n1"));
+    assert!(is_lone.eq([true, false, false]) && script.asked.is_empty(), "{endpoints:?}");
+    script.end(n1);
+    script.submit(put("k"));
+    assert_eq!(call_of(&script.take()).birth_index, Index(10));
+}
+
+#[test]
+fn a_slow_majority_of_the_endpoints_is_not_taken_for_down() {
+    let (mut script, ..) = at_lone_copy();
+    while script.now_us < 2_000 * MS {
+        for (_, address) in script.dialling.clone() {
+            script.accept(&address);
+        }
+        script.pass(100 * MS);
+    }
+    assert!(script.asked.is_empty());
+}
+
+#[test]
+fn endpoints_that_are_down_are_not_waited_for() {
+    let (mut script, ..) = at_lone_copy();
+    script.refuse("n3:1");
+    script.refuse("n2:1");
+    script.take();
+
+    let mut script = Script::new(&["n1:1", "n2:1", "n9:1"]);
+    script.submit(get("k"));
+    script.welcome("n1:1", Some(1));
+    script.pass(10 * MS);
+    script.take();
+}
+
+#[test]
+fn endpoints_that_the_first_node_lists_are_not_asked() {
+    let mut script = Script::new(&ENDPOINTS);
+    script.submit(get("k"));
+    script.welcome("n1:1", Some(1));
+    script.take();
+    assert!(script.dialling.is_empty());
+}
