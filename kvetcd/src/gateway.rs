@@ -5,10 +5,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use clerk::{Answer, AsyncClerk, NodeStatus, Request};
+use clerk::{Answer, AsyncClerk, ClerkError, NodeStatus, Reason, Request};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use crate::errors::{Error, Result};
@@ -37,6 +37,18 @@ pub(crate) struct Gateway {
     /// Whether the last read has found no leader for the whole timeout.
     pub(crate) is_cut_off: watch::Sender<bool>,
     pub(crate) is_stopping: watch::Sender<bool>,
+    /// Another cluster has taken the place of this one.
+    pub(crate) replaced: Notify,
+}
+
+/// Only a restart can cure this: revisions, watches and tokens all belong to the old cluster.
+#[derive(Debug)]
+pub(crate) struct Replaced;
+
+impl std::fmt::Display for Replaced {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("another cluster has replaced the one of this gateway; start it again")
+    }
 }
 
 impl Gateway {
@@ -52,6 +64,7 @@ impl Gateway {
             node: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
             is_stopping: watch::Sender::new(false),
+            replaced: Notify::new(),
         })
     }
 
@@ -101,43 +114,73 @@ impl Gateway {
 
     /// Keeps `node` up to date. Each node is asked at its own pace, so a dead one delays no other.
     pub(crate) async fn poll_nodes(&self) {
+        // Any call but a status makes the client choose a cluster. This one needs no leader.
+        let read = || Request::GetMany { keys: Vec::new(), stale: true };
+        while self.clerk.submit(read(), self.options.timeout).await.is_err() {
+            sleep(RETRY_PAUSE).await;
+        }
         let (mut asked, mut polls) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut foreign = BTreeSet::new();
         loop {
             let due = self.addresses().into_iter().filter(|address| asked.insert(address.clone()));
             polls.extend(due.map(|address| self.poll_node(address)));
-            let Some(address) = polls.next().await else { return };
+            let Some((address, is_foreign)) = polls.next().await else { return };
             asked.remove(&address);
+            if !is_foreign {
+                foreign.remove(&address);
+            } else if foreign.insert(address.clone()) {
+                log(format_args!("{address} belongs to another cluster, and is not used"));
+            }
         }
     }
 
-    /// Asks for one status. Returns the address when the next one is due.
-    async fn poll_node(&self, address: String) -> String {
+    /// Asks for one status. When the next one is due, returns the address, and whether another
+    /// cluster has answered.
+    async fn poll_node(&self, address: String) -> (String, bool) {
         let rank = |node: &NodeStatus| (node.term, node.leader == Some(node.id));
         let request = Request::Status { address: address.clone() };
-        if let Ok(Answer::Status(new)) = self.clerk.submit(request, self.options.timeout).await
+        let answer = self.clerk.submit(request, self.options.timeout).await;
+        let is_foreign = answer.as_ref().is_err_and(meets_only_others);
+        if let Ok(Answer::Status(new)) = answer
+            && new.formed
             && self.node.borrow().as_ref().is_none_or(|old| rank(old) <= rank(&new))
         {
             self.node.send_replace(Some(new));
         }
         let is_led = self.node.borrow().as_ref().is_some_and(|node| node.leader.is_some());
         sleep(if is_led { POLL } else { RETRY_PAUSE }).await;
-        address
+        (address, is_foreign)
     }
 
-    /// Keeps `is_cut_off` up to date.
+    /// Keeps `is_cut_off` up to date, and notices when the cluster is replaced.
     pub(crate) async fn poll_leader(&self) {
+        let mut logged = None;
         loop {
+            let has_cluster = self.node.borrow().is_some();
             let error = self.clerk.submit(Request::WhoAmI, self.options.timeout).await.err();
-            if *self.is_cut_off.borrow() != error.is_some() {
+            let meets_others = error.as_ref().map(meets_only_others);
+            if std::mem::replace(&mut logged, meets_others) != meets_others {
                 self.is_cut_off.send_replace(error.is_some());
                 match &error {
                     Some(error) => log(format_args!("the cluster does not answer: {error}")),
                     None => log("the cluster answers again"),
                 }
+                let tried = error.iter().flat_map(ClerkError::endpoints);
+                tried.filter(|tried| tried.reason.is_other_cluster()).for_each(log);
+            }
+            if has_cluster && meets_others == Some(true) {
+                self.replaced.notify_one();
             }
             sleep(if error.is_some() { RETRY_PAUSE } else { POLL }).await;
         }
     }
+}
+
+/// Whether a call has met another cluster, and no node of its own, not even one that hangs.
+fn meets_only_others(error: &ClerkError) -> bool {
+    let ClerkError::Refused { endpoints, .. } = error else { return false };
+    endpoints.iter().any(|tried| tried.reason.is_other_cluster())
+        && endpoints.iter().all(|tried| tried.reason != Reason::NoGreeting)
 }
 
 /// All gateways compute the same id for a URL. It is never 0.

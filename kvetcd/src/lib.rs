@@ -29,7 +29,7 @@ use clap::{CommandFactory as _, Parser as _};
 
 // Exit codes, the same as those of `kvnode`.
 const USAGE: u8 = 64;
-const IN_USE: u8 = 75;
+const TRY_AGAIN: u8 = 75;
 const CONFIG: u8 = 78;
 
 /// Runs the program until it gets SIGTERM or SIGINT.
@@ -44,7 +44,8 @@ pub fn main() -> ExitCode {
     let Err(error) = server::run(options) else { return ExitCode::SUCCESS };
     log(format_args!("{error:#}"));
     match error.downcast_ref().map(std::io::Error::kind) {
-        Some(std::io::ErrorKind::AddrInUse) => IN_USE.into(),
+        Some(std::io::ErrorKind::AddrInUse) => TRY_AGAIN.into(),
+        _ if error.is::<gateway::Replaced>() => TRY_AGAIN.into(),
         _ => CONFIG.into(),
     }
 }

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, sleep, timeout};
 
 use self::certificates::Certificates;
-use crate::gateway::{Gateway, RETRY_PAUSE};
+use crate::gateway::{Gateway, RETRY_PAUSE, Replaced};
 use crate::limits::{
     CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, NEW_CONNECTIONS_MAX, OPEN_BYTES_MAX,
     PROBE_AFTER_S, STREAMS_MAX,
@@ -78,7 +78,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     tokio::spawn(server.clone().keep_up());
 
     let mut connections = JoinSet::new();
-    loop {
+    let end = loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((socket, _)) => drop(connections.spawn(server.clone().admit(socket))),
@@ -87,15 +87,16 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             Some(ended) = connections.join_next() => if let Ok(None) = ended {
                 gateway.metrics.refused.inc();
             },
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
+            _ = terminate.recv() => break Ok(()),
+            _ = interrupt.recv() => break Ok(()),
+            () = gateway.replaced.notified() => break Err(anyhow::Error::msg(Replaced)),
         }
-    }
+    };
     drop(listener);
     log("stopping");
     gateway.is_stopping.send_replace(true);
     while connections.join_next().await.is_some() {}
-    Ok(())
+    end
 }
 
 /// Accepted sockets inherit its options.

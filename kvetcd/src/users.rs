@@ -153,7 +153,9 @@ impl Users {
         // By token, so that what a revoked one still holds does not count for its successor.
         let memory = self.memory.account(format!("{:?}", token.hash()));
         let cluster_id = gateway.node.borrow().as_ref().map(|node| node.cluster_id);
-        let settings = clerk::Options { token: Some(token), cluster_id, ..self.settings.clone() };
+        let origin = gateway.node.borrow().as_ref().and_then(|node| node.origin());
+        let settings =
+            clerk::Options { token: Some(token), cluster_id, origin, ..self.settings.clone() };
         let clerk = AsyncClerk::new(gateway.addresses(), settings)?;
         match clerk.submit(Request::WhoAmI, gateway.options.timeout).await? {
             Answer::Caller { user: Some(user), .. } => {

@@ -107,3 +107,15 @@ fn a_repeated_lock_that_is_abandoned_leaves_the_key_of_the_call_that_has_won() {
     other.put("after the withdrawal", "").unwrap();
     assert_eq!(one.call("kv/range", json!({"key": "e/2"})).unwrap()["count"], 1);
 }
+
+#[test]
+fn a_gateway_exits_for_a_restart_when_another_cluster_has_replaced_its_own() {
+    let (mut cluster, mut gateway) = start("");
+    gateway.put("k", "v").unwrap();
+    cluster.kill(0);
+    std::fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
+    cluster.init(0).expect_code(0);
+    cluster.start_node(0);
+    let exit = || gateway.process.try_wait().unwrap().ok_or("it runs".to_owned());
+    assert_eq!(wait_for("it exits", WAIT_MAX, exit).code(), Some(75));
+}
