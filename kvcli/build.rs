@@ -17,7 +17,7 @@ fn main() {
         println!("cargo::rerun-if-changed={log}");
     }
     if let Some(commit) = git(&["rev-parse", "--short=12", "HEAD"]) {
-        println!("cargo::rustc-env=KVCLI_COMMIT={commit}");
+        println!("cargo::rustc-env=KVRAFT_COMMIT={commit}");
     }
 }
 

@@ -85,7 +85,7 @@ Examples:
   kvcli help put";
 
 /// With the commit, if it was built from one.
-static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("KVCLI_COMMIT") {
+static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("KVRAFT_COMMIT") {
     Some(commit) => format!("{} ({commit})", env!("CARGO_PKG_VERSION")),
     None => env!("CARGO_PKG_VERSION").into(),
 });

@@ -5,8 +5,9 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use crate::calls::shared_clerk::SharedClerk;
-use crate::cli::{self, Cli, Command, parse};
-use crate::{commands, demo, exit, shell, supervisor};
+use crate::cli::settings::VARIABLES;
+use crate::cli::{self, Cli, Command, Mode, parse};
+use crate::{commands, demo, exit, output, shell, supervisor};
 
 /// The command line, for manual pages and completions.
 pub fn definition() -> clap::Command {
@@ -25,6 +26,10 @@ pub fn main() -> ExitCode {
         Ok(Cli { command: Command::Demo(args), .. }) => demo::run(&args, shell::run_in_demo),
         Ok(cli) => {
             let global = cli.global.clone();
+            let is_json = exit::is_json(global.output.as_deref());
+            for warning in text::unknown_variables("KVCLI_", &VARIABLES) {
+                output::warn(if is_json { Mode::Json } else { Mode::Plain }, &warning);
+            }
             exit::run(cli, &SharedClerk::default(), |command, settings| match command {
                 Command::Shell => shell::run(&global, settings),
                 command => commands::run(command, settings).map(|()| 0),

@@ -7,9 +7,9 @@ use clap::FromArgMatches as _;
 
 use crate::commands::{certs, dev, dump, found, init, recover, restore, run};
 use crate::config::file::{ConfigFile, run_flags};
-use crate::config::flags::{Cli, Command, ConfigCommand};
+use crate::config::flags::{Cli, Command, ConfigCommand, unknown_variables};
 use crate::config::settings;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, warn};
 use crate::logs::logging;
 
 /// The command line, for manual pages and completions.
@@ -33,6 +33,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run_command() -> Result<ExitCode, Failure> {
+    unknown_variables().into_iter().for_each(warn);
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let file = ConfigFile::named_by(&arguments)?;
     let matches = crate::config::flags::definition(|flag| file.complete(flag))

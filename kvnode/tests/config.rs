@@ -211,3 +211,15 @@ fn an_empty_variable_is_unset_and_the_stronger_source_chooses_the_files_for_tls(
     assert!(shown(&[], &variables, "tls = \"all\"").contains("#tls = "));
     assert!(shown(&["--tls=all"], &variables, "").contains("#tls-cert = "));
 }
+
+#[test]
+fn a_misspelt_variable_is_named_but_not_that_of_another_subcommand() {
+    let variables = [("KVNODE_AUDITLOG", "a"), ("KVNODE_CERTS_DIR", "c"), ("KVNODE_EMPTY", "")];
+    let output = kvnode("", &["config", "check"], &variables);
+    assert!(output.status.success());
+    assert_eq!(
+        String::from_utf8(output.stderr).unwrap(),
+        "kvnode: warning: the unknown variable KVNODE_AUDITLOG is ignored (did you mean \
+         KVNODE_AUDIT_LOG?)\n"
+    );
+}

@@ -17,6 +17,19 @@ use crate::failure::Failure;
 const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7117";
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// All variables that `given` reads.
+pub(crate) const VARIABLES: [&str; 9] = [
+    "KVCLI_ENDPOINTS",
+    "KVCLI_TIMEOUT",
+    "KVCLI_OUTPUT",
+    "KVCLI_NAMESPACE",
+    "KVCLI_TLS",
+    "KVCLI_TLS_CA",
+    "KVCLI_TLS_CERT",
+    "KVCLI_TLS_KEY",
+    "KVCLI_TOKEN_FILE",
+];
+
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
@@ -139,6 +152,7 @@ fn given(
     variable: &'static str,
     env: &impl Fn(&str) -> Option<OsString>,
 ) -> Result<Option<Setting>, Failure> {
+    debug_assert!(VARIABLES.contains(&variable), "{variable} would be called unknown");
     if let Some(text) = flag {
         return Ok(Some(Setting { text: text.clone(), origin: flag_name }));
     }

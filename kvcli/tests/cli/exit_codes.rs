@@ -71,7 +71,7 @@ fn help_and_version_are_printed_to_standard_output() {
         assert!(!ran.stdout.is_empty() && ran.stderr.is_empty(), "{args:?}");
     }
     let version = format!("kvcli {}", env!("CARGO_PKG_VERSION"));
-    match option_env!("KVCLI_COMMIT") {
+    match option_env!("KVRAFT_COMMIT") {
         Some(commit) => assert_eq!(run(["-V"]).text(), format!("{version} ({commit})\n")),
         None => assert_eq!(run(["-V"]).text(), format!("{version}\n")),
     }

@@ -78,3 +78,10 @@ impl Drop for Server {
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }
+
+#[test]
+fn a_misspelt_variable_is_named() {
+    let mut command = kvetcd("--version");
+    command.env("KVETCD_LENDTO", "app");
+    tests::CommandOutput::run(command, b"").expect_output(&["KVETCD_LENDTO", "KVETCD_LEND_TO?"]);
+}

@@ -476,6 +476,15 @@ pub(crate) fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
     )
 }
 
+/// A warning for each `KVNODE_` variable that no subcommand reads.
+pub(crate) fn unknown_variables() -> Vec<String> {
+    fn known(command: &clap::Command) -> Vec<&str> {
+        let own = command.get_arguments().filter_map(|flag| flag.get_env()?.to_str());
+        own.chain(command.get_subcommands().flat_map(known)).collect()
+    }
+    text::unknown_variables("KVNODE_", &known(&Cli::command()))
+}
+
 /// Ways to say one thing, which exclude each other. The way of the stronger source counts: flags,
 /// then variables, then the file.
 const ALTERNATIVES: [[&[&str]; 2]; 2] = [

@@ -1,0 +1,18 @@
+//! Finds misspelt environment variables.
+
+/// A warning for each variable of this process that begins with `prefix`, is not empty, and is none
+/// of the `known` ones.
+pub fn unknown_variables(prefix: &str, known: &[impl AsRef<str>]) -> Vec<String> {
+    let known = || known.iter().map(AsRef::as_ref);
+    let letters = |name: &str| name.replace('_', "").to_uppercase();
+    std::env::vars_os()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, _)| name.to_string_lossy().into_owned())
+        .filter(|name| name.starts_with(prefix) && known().all(|known| known != name))
+        .map(|name| {
+            let similar = known().find(|known| letters(known) == letters(&name));
+            let hint = similar.map(|known| format!(" (did you mean {known}?)")).unwrap_or_default();
+            format!("the unknown variable {name} is ignored{hint}")
+        })
+        .collect()
+}
