@@ -4,6 +4,7 @@ mod commands; // the subcommands
 mod config; // flags, the configuration file, and their defaults
 mod exit; // exit codes
 mod logs; // what a node writes for operators: log lines, the audit log and the apply trace
+mod owner; // root acts as the owner of a data directory
 mod program; // subcommands and exit codes
 mod server; // the event loop
 

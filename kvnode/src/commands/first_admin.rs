@@ -11,6 +11,7 @@ use wire::limits::TOKEN_LEN_MAX;
 use wire::{AccessToken, TokenHash};
 
 use crate::exit::{Exit, Failure, OrExit};
+use crate::owner::ActingAs;
 
 /// In the data directory.
 const FILE: &str = "first-admin";
@@ -35,6 +36,7 @@ pub(crate) fn keep(dir: &Path, file: &Path) -> Result<TokenHash, Failure> {
 }
 
 fn read_or_make(file: &Path) -> Result<AccessToken, Failure> {
+    let _caller = ActingAs::caller();
     let shown = format!("--admin-token-file {}", file.display());
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(file) {
         Ok(mut new) => {

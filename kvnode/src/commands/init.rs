@@ -15,6 +15,7 @@ use crate::commands::first_admin;
 use crate::commands::join::invitation;
 use crate::config::flags::{Cluster, InitArgs};
 use crate::exit::{Exit, Failure, OrExit, say};
+use crate::owner::ActingAs;
 use crate::server::Certificates;
 
 /// A file that exists in a data directory while `kvnode restore` writes to it. No node starts
@@ -25,6 +26,7 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let Some(cluster) = &args.cluster else { return join(args) };
     let identity = wanted(cluster, &args.name, &args.cluster_token)?;
+    let _owner = ActingAs::owner_of(dir);
     let mut disk = create_disk(dir)?;
     if let Some(present) = read_identity(dir, &mut disk)? {
         return compare(dir, &present, &identity);
@@ -51,6 +53,7 @@ fn join(args: &InitArgs) -> Result<(), Failure> {
     let certificates = Certificates::given(&args.tls, &args.name, false)?;
     let invitation =
         invitation(&members, &args.name, certificates.as_ref().map(Certificates::client));
+    let _owner = ActingAs::owner_of(dir);
     let mut disk = create_disk(dir)?;
     if let Some(present) = read_identity(dir, &mut disk)? {
         let is_other = invitation.is_ok_and(|invitation| {

@@ -19,6 +19,7 @@ use crate::commands::run::{existing_identity, load_failure, open_failure};
 use crate::config::flags::RecoverArgs;
 use crate::exit::{Exit, Failure, OrExit, say, warn};
 use crate::logs::apply_trace::ApplyTrace;
+use crate::owner::ActingAs;
 
 pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failure> {
     match (&args.new_cluster, args.data_dir.as_slice()) {
@@ -68,6 +69,7 @@ impl fmt::Display for Copy<'_> {
 fn compare(dirs: &[PathBuf]) -> Result<(), Failure> {
     let (mut copies, mut damaged) = (Vec::new(), Vec::new());
     for dir in dirs {
+        let _owner = ActingAs::owner_of(dir);
         let (identity, _lock) = stopped(dir)?;
         say(format_args!("{}: {}", dir.display(), description(&identity)));
         let mut disk = RealDisk::open_read_only(dir)
@@ -136,6 +138,7 @@ fn make_cluster(
     address: &Address,
     args: &RecoverArgs,
 ) -> Result<(), Failure> {
+    let _owner = ActingAs::owner_of(dir);
     let (old, _lock) = stopped(dir)?;
     // The last entries may take effect only now.
     let mut trace = args.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;

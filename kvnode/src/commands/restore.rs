@@ -18,6 +18,7 @@ use crate::commands::recover::{found, next_steps, only_member};
 use crate::commands::{first_admin, first_position};
 use crate::config::flags::RestoreArgs;
 use crate::exit::{Exit, Failure, OrExit, say, warn};
+use crate::owner::ActingAs;
 
 pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let (dir, (name, address)) = (&args.data_dir, &args.new_cluster);
@@ -28,6 +29,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         summary.position,
         Duration::from_millis(summary.time_ms),
     )?;
+    let _owner = ActingAs::owner_of(dir);
     let mut disk = create_disk(dir)?;
     let _lock = lock_unused(dir)?;
     let admin =

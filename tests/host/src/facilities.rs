@@ -77,6 +77,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "promtool" => ("promtool", succeeds("promtool --version")),
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
         "redis" => ("Redis and python3", succeeds("redis-server -v; redis-cli -v; python3 -V")),
+        "setuid" => ("root and util-linux", succeeds("setpriv --reuid=65534 --clear-groups true")),
         "systemd" => (
             "root, systemd, dpkg, iproute2, overlayfs and writable control groups",
             succeeds(SYSTEMD),

@@ -1,0 +1,57 @@
+//! Lets root act as the owner of a data directory, so that the node can use the files that an
+//! offline command leaves, even if that command is killed.
+
+use std::ffi::CString;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use nix::unistd::{Gid, Uid, User, getgrouplist, setegid, seteuid, setgroups};
+
+/// Restores the previous effective user and group when it is dropped. If root has not started this
+/// process, it changes nothing.
+#[must_use]
+pub(crate) struct ActingAs(Uid, Gid);
+
+impl ActingAs {
+    /// The owner of the data in `dir`, or else of `dir` or its nearest existing parent. Root stays
+    /// root if that user cannot reach it, as with a copy in `/root`.
+    pub(crate) fn owner_of(dir: &Path) -> ActingAs {
+        let previous = ActingAs::caller();
+        let identity = std::path::absolute(dir.join("identity")).unwrap_or_default();
+        let nearest = identity.ancestors().find_map(|path| Some((path, path.metadata().ok()?)));
+        if let Some((path, file)) = nearest.filter(|(_, file)| file.uid() != 0)
+            && Uid::current().is_root()
+        {
+            let user = User::from_uid(file.uid().into()).ok().flatten();
+            let group = user.as_ref().map_or(file.gid().into(), |user| user.gid);
+            let groups =
+                user.and_then(|user| getgrouplist(&CString::new(user.name).ok()?, group).ok());
+            let _ = setgroups(&groups.unwrap_or_default());
+            switch(file.uid().into(), group);
+            if !path.exists() {
+                switch(previous.0, previous.1);
+            }
+        }
+        previous
+    }
+
+    /// The user who has started this process, for the other files that its command line names.
+    pub(crate) fn caller() -> ActingAs {
+        let previous = ActingAs(Uid::effective(), Gid::effective());
+        switch(Uid::current(), Gid::current());
+        previous
+    }
+}
+
+impl Drop for ActingAs {
+    fn drop(&mut self) {
+        switch(self.0, self.1);
+    }
+}
+
+/// In a container, root may lack the capability or the user. It then stays root.
+fn switch(user: Uid, group: Gid) {
+    if Uid::current().is_root() && user != Uid::effective() {
+        let _ = seteuid(Uid::current()).and_then(|()| setegid(group)).and_then(|()| seteuid(user));
+    }
+}

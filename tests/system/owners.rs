@@ -1,0 +1,30 @@
+//! Offline commands that root runs for a node of another user.
+
+use tests::{Cluster, CommandOutput, host, programs};
+
+/// Runs a script in a directory of root's that everybody can reach. `lib` in it belongs to another
+/// user, and `$1` is `kvnode`.
+fn run_as_root(script: &str, stdin: &[u8]) -> CommandOutput {
+    let start = r#"dir=$(mktemp -dp /tmp); trap 'rm -r "$dir"' EXIT; cd "$dir"; chmod 755 .
+        umask 077; install -d -o 65534 -g 65534 -m 700 lib"#;
+    let mut command = programs::command("sh");
+    command.args(["-ec", &format!("{start}\n{script}"), "sh"]).arg(programs::kvnode());
+    CommandOutput::run(command, stdin)
+}
+
+#[test]
+fn root_reads_its_own_files_and_writes_data_as_the_owner_of_the_directory() {
+    let name = "root_reads_its_own_files_and_writes_data_as_the_owner_of_the_directory";
+    if host::lacks("setuid", name) {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
+    let script = r#"cat > backup
+        "$1" init --data-dir lib/a --name a --cluster a=h:1 --admin-token-file token >&2
+        "$1" restore --backup backup --data-dir lib/b --new-cluster b=h:1 >&2
+        "$1" recover --data-dir lib/b --new-cluster b=h:2 >&2
+        find lib token ! -uid 65534"#;
+    let backup = cluster.kvcli(["backup", "-"]).expect_code(0).stdout;
+    assert_eq!(run_as_root(script, &backup).expect_code(0).stdout, b"token\n");
+}
