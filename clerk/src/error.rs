@@ -241,8 +241,9 @@ fn rejected(reason: RejectedReason) -> String {
         RejectedReason::Version => {
             "rejected: the node speaks another version of the protocol".into()
         }
-        RejectedReason::Level => "rejected: not all members of the cluster know this operation \
-                                  yet: upgrade them, and see `kvcli cluster level`"
+        RejectedReason::Level => "rejected: the level of the cluster is too low for this \
+                                  operation. `kvcli cluster level` shows whether it is pinned, or \
+                                  whether members need an upgrade"
             .into(),
         RejectedReason::TooLarge => {
             let (kib, values) = (TRANSACTION_LEN_MAX >> 10, VALUES_LEN_MAX >> 20);

@@ -95,7 +95,7 @@ impl From<ClerkError> for Error {
             ClerkError::NotDone { .. } => Error::NoLeader,
             ClerkError::Refused { .. } if is_no_user => Error::InvalidToken,
             ClerkError::Refused { .. } => {
-                Error::Other(Code::Unavailable, format!("kvetcd: {error}"))
+                Error::Other(Code::Unavailable, format!("kvetcd: {}", explain(&error)))
             }
             ClerkError::PositionGone { oldest } => Error::Compacted(oldest.0),
             ClerkError::Denied { .. } => Error::Denied,
@@ -118,9 +118,22 @@ impl From<ClerkError> for Error {
     }
 }
 
+/// The nodes and `clerk` advise the options of `kvcli`. Those of the gateway have other names,
+/// because its `--tls` is for its own clients.
+pub(crate) fn explain(error: &ClerkError) -> String {
+    error.to_string().replace("--tls-", "--cluster-").replace("--tls", "--cluster-tls")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn advice_names_the_options_for_the_cluster() {
+        let message = "set --tls-ca or --tls".to_owned();
+        let text = explain(&ClerkError::Refused { message, resume: None, endpoints: Vec::new() });
+        assert!(text.contains("set --cluster-ca or --cluster-tls"), "{text}");
+    }
 
     #[test]
     fn an_unknown_outcome_is_a_timeout_whatever_the_last_node_has_said() {

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use crate::errors::{Error, Result};
+use crate::errors::{Error, Result, explain};
 use crate::log;
 use crate::messages::ResponseHeader;
 use crate::metrics::Metrics;
@@ -162,7 +162,7 @@ impl Gateway {
             if std::mem::replace(&mut logged, meets_others) != meets_others {
                 self.is_cut_off.send_replace(error.is_some());
                 match &error {
-                    Some(error) => log(format_args!("the cluster does not answer: {error}")),
+                    Some(error) => log(format!("the cluster does not answer: {}", explain(error))),
                     None => log("the cluster answers again"),
                 }
                 let tried = error.iter().flat_map(ClerkError::endpoints);

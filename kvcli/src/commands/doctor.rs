@@ -15,7 +15,7 @@ use crate::calls;
 use crate::calls::interrupts::Interrupts;
 use crate::cli::Mode;
 use crate::cli::settings::{Settings, clerk};
-use crate::commands::members::start_line;
+use crate::commands::members::{service, start_line};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{document, election_timeouts, say, size};
@@ -62,6 +62,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
         .into_iter()
         .chain(clocks)
         .chain(warnings(&overview))
+        .map(|finding| for_service(&overview, finding))
         .collect();
     if !matches!(settings.mode, Mode::Json | Mode::Jsonl) {
         overview
@@ -91,6 +92,14 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     } else {
         Err(Failure::NotHealthy(format!("{} findings", findings.len())))
     }
+}
+
+/// Gives the steps in terms of `systemctl` and the package's paths, if the package runs the member.
+fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
+    if let Some(service) = service(overview, finding.member.as_deref().unwrap_or("NAME")) {
+        finding.next.iter_mut().for_each(|step| *step = service.advice(step));
+    }
+    finding
 }
 
 /// When a member has last checked its files, and how often it has repaired them.
@@ -416,6 +425,23 @@ mod tests {
                 more => panic!("{more:?}"),
             }
         }
+    }
+
+    #[test]
+    fn the_advice_for_a_packaged_cluster_uses_its_services() {
+        let mut third = status(3, RoleName::Follower, Some(2));
+        let setup = third.setup.get_or_insert_default();
+        setup.service = Some("db".into());
+        setup.settings = vec!["tls=/etc/kvnode/n3.pem".into(), "insecure".into()];
+        let overview = seen(Ok(third));
+        for (member, command) in [("n3", "kvnode@db"), ("n4", "kvnode@n4"), ("n1", "DIR")] {
+            let finding = Finding::of(member, String::new(), &["a: kvnode run --data-dir DIR"]);
+            assert!(for_service(&overview, finding).next[0].ends_with(command), "{member}");
+        }
+        let line = start_line(&overview, "n4", "h:7217", true);
+        let end = "'tls = \"/etc/kvnode/n4.pem\"' 'insecure = true'; do echo \"$line\"; done > \
+                   /etc/kvnode/n4.toml; systemctl enable --now kvnode@n4";
+        assert!(line.contains("'name = \"n4\"' 'cluster = ") && line.ends_with(end), "{line}");
     }
 
     #[test]

@@ -6,8 +6,8 @@ use address::Address;
 use clerk::overview::Row;
 use clerk::{Answer, MemberChange, MemberRole, Overview, Request, Verdict};
 use serde::Serialize;
-use text::table;
 use text::words::quote;
+use text::{Service, table};
 use wire::NodeStatus;
 
 use crate::calls;
@@ -211,43 +211,71 @@ pub(crate) fn start_line(
         Some(peer) => free_address(&peer, others, default, &mut taken).to_string(),
         None => format!("HOST:{default}"),
     };
-    let mut run = format!(" --listen-client {}", listen(&clients, CLIENT_PORT));
+    let mut settings = vec![("listen-client", listen(&clients, CLIENT_PORT))];
     if !http.is_empty() {
-        run += &format!(" --listen-http {}", listen(&http, HTTP_PORT));
+        settings.push(("listen-http", listen(&http, HTTP_PORT)));
     }
 
-    let mut tls = String::new();
     // The member that was given most is the least likely to lack something.
     if let Some(model) = nodes.iter().rev().max_by_key(|node| node.settings().count()) {
         for (setting, value) in model.settings().filter(|(setting, _)| {
             !setting.starts_with("listen-") && !setting.starts_with("advertise-")
         }) {
-            let is_tls = setting.starts_with("tls");
-            let value = if is_tls || setting == "audit-log" {
+            let value = if setting.starts_with("tls") || setting == "audit-log" {
                 renamed(value, &model.name, name)
             } else {
                 value.to_owned()
             };
-            let words = [format!("--{setting}"), value].into_iter().filter(|word| !word.is_empty());
-            if is_tls { &mut tls } else { &mut run }
-                .extend(words.map(|word| format!(" {}", quote(word.as_bytes()))));
+            settings.push((setting, value));
         }
+    }
+    let cluster: Vec<String> =
+        members().map(|member| format!("{}={}", member.name, member.peer_addr)).collect();
+    if let Some(service) = service(overview, name) {
+        settings.splice(..0, [("name", name.to_owned()), ("cluster", cluster.join(","))]);
+        return service_start_line(&service, settings);
+    }
+
+    let (mut run, mut tls) = (String::new(), String::new());
+    for (setting, value) in settings {
+        let words = [format!("--{setting}"), value].into_iter().filter(|word| !word.is_empty());
+        if setting.starts_with("tls") { &mut tls } else { &mut run }
+            .extend(words.map(|word| format!(" {}", quote(word.as_bytes()))));
     }
     if has_tls && tls.is_empty() {
         tls = format!(" --tls certs/node-{name}.pem");
     }
     let how = match overview.verdict {
-        Verdict::Forming => {
-            let members: Vec<String> =
-                members().map(|member| format!("{}={}", member.name, member.peer_addr)).collect();
-            format!("--cluster {}", members.join(","))
-        }
+        Verdict::Forming => format!("--cluster {}", cluster.join(",")),
         _ => format!("--join {}{tls}", nodes.first().map_or("HOST:PORT", |node| &node.peer_addr)),
     };
     format!(
         "kvnode init --data-dir {name} --name {name} {how} && kvnode run --data-dir \
          {name}{run}{tls}"
     )
+}
+
+/// The service that runs a member. If the member does not answer, it is assumed to run as the
+/// others do.
+pub(crate) fn service(overview: &Overview, name: &str) -> Option<Service> {
+    let nodes = || overview.rows.iter().filter_map(Row::status);
+    match nodes().find(|node| node.name == name) {
+        Some(node) => node.service().map(Service),
+        None => nodes().find_map(NodeStatus::service).map(|_| Service(name.to_owned())),
+    }
+}
+
+/// Writes the configuration file, unless the machine has kept one, and starts the service.
+fn service_start_line(service: &Service, settings: Vec<(&str, String)>) -> String {
+    let line = |(key, value): (&str, String)| {
+        // A string of JSON is also one of TOML.
+        let value = if value.is_empty() { true.into() } else { serde_json::Value::from(value) };
+        quote(format!("{key} = {value}").as_bytes())
+    };
+    let lines = settings.into_iter().map(line).collect::<Vec<_>>().join(" ");
+    let (file, start) = (service.config_file(), service.systemctl("enable --now"));
+    // No backslash for `printf`: `doctor` would escape it.
+    format!("test -e {file} || for line in {lines}; do echo \"$line\"; done > {file}; {start}")
 }
 
 /// An address on the host of `peer` for what the other members serve at `others`. It has their

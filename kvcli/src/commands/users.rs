@@ -177,8 +177,8 @@ fn new_token(
         })) => {
             if users(settings)?.iter().any(|user| user.name == name && !user.tokens.is_empty()) {
                 return Err(Failure::No(
-                    "below level 4 a user has only one token: add --replace, or upgrade all \
-                     members first"
+                    "below level 4 a user has only one token: add --replace, or see why the level \
+                     is so low: kvcli cluster level"
                         .to_owned(),
                 ));
             }

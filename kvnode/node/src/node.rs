@@ -45,6 +45,8 @@ pub struct Node {
     /// As in `NodeSetup`.
     pub settings: Vec<String>,
     /// As in `NodeSetup`.
+    pub service: Option<String>,
+    /// As in `NodeSetup`.
     pub audit_stalled: bool,
     /// A peer has said that this node is no member any more.
     pub(crate) is_told_of_removal: bool,
@@ -143,6 +145,7 @@ impl Node {
             answering: WorkMeter::default(),
             certificate_until_s: None,
             unreached: Vec::new(),
+            service: None,
             audit_stalled: false,
             is_told_of_removal: false,
             foreign_peers: ForeignPeers::default(),

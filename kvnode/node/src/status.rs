@@ -91,6 +91,7 @@ impl Node {
                 unreached: self.unreached.clone(),
                 audit_stalled: self.audit_stalled,
                 settings: self.settings.clone(),
+                service: self.service.clone(),
                 history: self.history_status(),
                 awaited_snapshot: replica.awaited_snapshot(),
                 measured: replica.measured(),

@@ -10,6 +10,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _,
 };
+use text::Service;
 use time::{Duration, OffsetDateTime};
 
 use crate::config::flags::{CertsArgs, CertsCommand, Cluster};
@@ -57,6 +58,11 @@ fn node(args: &CertsArgs, name: &str, hosts: &[String]) -> Result<(), Failure> {
     let names = [vec![name.to_owned()], hosts].concat();
     let file = sign(args, &format!("node-{name}"), name, names, NODE_PURPOSES.to_vec())?;
     say(format_args!("  kvnode run --tls {file} ..."));
+    if Service::of(&Path::new(Service::STATE_DIR).join(name)).is_some() {
+        say(format_args!(
+            "  or for kvnode@{name}: install -m 0640 -g kvnode {file} /etc/kvnode/{name}.pem"
+        ));
+    }
     Ok(())
 }
 

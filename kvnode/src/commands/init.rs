@@ -9,6 +9,7 @@ use data::{
 };
 use node::first_entry;
 use raft::{DiskId, NodeId};
+use text::Service;
 use wire::{Invitation, Member};
 
 use crate::commands::first_admin;
@@ -166,6 +167,10 @@ pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<I
 /// Locks the directory for this process.
 pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
     data::lock(dir).map_err(|error| match error {
+        LockError::Held { pid } if let Some(service) = Service::of(dir) => {
+            let (dir, stop) = (dir.display(), service.systemctl("stop"));
+            Exit::InUse.with_message(format!("{dir} is in use by process {pid}. First run: {stop}"))
+        }
         LockError::Held { pid } => Exit::InUse.with_message(format!(
             "{} is in use by process {pid}: stop it first, or choose another --data-dir",
             dir.display()

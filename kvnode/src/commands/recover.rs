@@ -10,7 +10,7 @@ use data::{Identity, InitError, InitialMember, LockGuard, RealDisk, Recovered};
 use node::Survivor;
 use node::limits::Bounds;
 use raft::{ClusterId, DiskId, EntryId, Index, NodeId};
-use text::Progress;
+use text::{Progress, Service};
 use wire::LEVEL_MAX;
 
 use crate::commands::first_position;
@@ -225,11 +225,14 @@ pub(crate) fn found(
 }
 
 pub(crate) fn next_steps(dir: &Path, Index(position): Index) -> String {
+    let start = match Service::of(dir) {
+        Some(service) => service.systemctl("start"),
+        None => format!("kvnode run --data-dir {}", dir.display()),
+    };
     format!(
         "Positions, fencing tokens and versions continue at {position}. Restart the clients of \
-         the old cluster.\nRun it, with its usual settings: kvnode run --data-dir {}\nAdd other \
-         members:               kvcli member add NAME=HOST:PORT",
-        dir.display()
+         the old cluster.\nRun it, with its usual settings: {start}\nAdd other \
+         members:               kvcli member add NAME=HOST:PORT"
     )
 }
 

@@ -17,6 +17,7 @@ use loading::Loading;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use node::{Bounds, ImageError, MaxLogBytes, Node, NodeConfig, NodeError};
 use raft::Incarnation;
+use text::Service;
 use wire::{DecodeError, LEVEL_MAX, SessionId};
 
 use crate::commands::first_admin;
@@ -288,6 +289,7 @@ pub(crate) fn start(
     let mut node =
         Node::new(config, recovered, store, 0).map_err(|error| load_failure(dir, &error))?;
     node.settings.clone_from(&tuning.reported);
+    node.service = Service::of(dir).map(|Service(name)| name);
     if audit.is_some() {
         node.keep_audit();
     }

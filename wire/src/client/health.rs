@@ -150,11 +150,11 @@ const NO_SOURCE: Rule = Rule {
     severity: Severity::Unfit,
     summary: "it has lost entries, and waits for a leader that has them",
     next: &[
-        "start all other members, and keep its data directory: kvnode run --data-dir DIR",
+        "start all other members, and keep its data directory: kvnode run --data-dir THEIR_DIR",
         "if they elect no leader, stop them and find the best intact copy: kvnode recover \
          --data-dir DIR",
-        "if no copy is intact: kvnode restore --backup FILE --data-dir NEW_DIR --new-cluster \
-         NAME=HOST:PORT",
+        "if no copy is intact, move its directory away: kvnode restore --backup FILE --data-dir \
+         DIR --new-cluster NAME=HOST:PORT",
     ],
 };
 const DAMAGED: Rule = Rule {

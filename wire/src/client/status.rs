@@ -139,6 +139,8 @@ encoded! {
         pub origin: Option<u64> as Later<Option<u64>>,
         /// The nodes of other clusters that it has met in the last seconds, as `NAME=HOST:PORT`.
         pub foreign_peers: Vec<String> as Later<Vec<Explanation>>,
+        /// The instance of `kvnode@.service` that has its data directory. `None`: there is none.
+        pub service: Option<String> as Later<Option<Explanation>>,
     }
 
     /// How far a node is with a snapshot from its leader.
@@ -239,6 +241,11 @@ impl NodeStatus {
     /// The value of a setting.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings().find(|(found, _)| *found == name).map(|(_, value)| value)
+    }
+
+    /// As in [`NodeSetup`].
+    pub fn service(&self) -> Option<String> {
+        self.setup.as_ref()?.service.clone()
     }
 
     /// Appends the fields.
@@ -359,6 +366,7 @@ mod tests {
                 unreached: vec![NodeId(27)],
                 audit_stalled: false,
                 awaited_snapshot: None,
+                service: None,
             }),
         }
     }
@@ -386,7 +394,8 @@ mod tests {
                  1b00000000000000 # setup
                 00 0200000000000000 0100 78 01 00 0100 0100 79 00 00 # scrub, repairs, damage, \
                  refilling, audit, settings, history, snapshot
-                1c00000000000000 1d00000000000000 0000 00 0000 # measured, origin, foreign peers"
+                1c00000000000000 1d00000000000000 0000 00 0000 # measured, origin, foreign peers
+                00 # service"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -405,9 +414,9 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 87; // without the setup
+        let earlier = bytes.len() - 88; // without the setup
         for len in (0..bytes.len()).filter(|len| {
-            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65, 66, 84, 85]
+            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65, 66, 84, 85, 87]
                 .map(|known| earlier + known)
                 .contains(len)
         }) {

@@ -576,6 +576,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                         copy_on_write: disk_full,
                         unreached: leader.into_iter().collect(),
                         audit_stalled: true,
+                        service: voter.then(|| "n1".into()),
                         awaited_snapshot: voter.then_some(wire::AwaitedSnapshot {
                             received_bytes: n[0],
                             total_bytes: n[1],

@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use node::metrics::{CONTENT_TYPE, Metrics};
+use text::Service;
 use wire::Purpose;
 use wire::client::health::{Rule, SHARED_SETTINGS};
 
@@ -33,7 +34,8 @@ impl Server {
         );
         let status = self.node.status();
         let advice = |summary: &str, next: &str| {
-            vec![("summary", summary.to_owned()), ("next", next.to_owned())]
+            let next = status.service().map_or(next.to_owned(), |name| Service(name).advice(next));
+            vec![("summary", summary.to_owned()), ("next", next)]
         };
         let steps = findings.iter().flat_map(|finding| {
             finding

@@ -1,0 +1,79 @@
+//! A node that the package runs as `kvnode@NAME`: its paths, and advice in its terms.
+
+use std::path::Path;
+
+const UNIT: &str = "/usr/lib/systemd/system/kvnode@.service";
+
+/// The name of the instance, which is usually that of the member.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Service(pub String);
+
+impl Service {
+    /// It belongs to the user of all services.
+    pub const STATE_DIR: &str = "/var/lib/kvnode";
+
+    /// The service on this machine that has this data directory or configuration file.
+    pub fn of(path: &Path) -> Option<Service> {
+        let path = std::path::absolute(path).ok()?;
+        let service = Service(path.file_name()?.to_str()?.trim_end_matches(".toml").to_owned());
+        let is_own = path == service.data_dir() || path == service.config_file();
+        (is_own && Path::new(UNIT).exists()).then_some(service)
+    }
+
+    pub fn data_dir(&self) -> String {
+        format!("{}/{}", Service::STATE_DIR, self.0)
+    }
+
+    pub fn config_file(&self) -> String {
+        format!("/etc/kvnode/{}.toml", self.0)
+    }
+
+    pub fn environment_file(&self) -> String {
+        format!("/etc/kvnode/{}.env", self.0)
+    }
+
+    pub fn systemctl(&self, verb: &str) -> String {
+        format!("systemctl {verb} kvnode@{}", self.0)
+    }
+
+    /// Rewrites a step for a node that is started by hand. A step is `TEXT: COMMAND`, in which
+    /// `DIR` stands for the data directory.
+    pub fn advice(&self, step: &str) -> String {
+        let Some((text, command)) = step.rsplit_once(": ") else { return step.to_owned() };
+        let (file, dir) = (self.config_file(), format!(" {}", self.data_dir()));
+        match command.split(' ').collect::<Vec<_>>()[..] {
+            ["kvnode", "run", "--data-dir", "DIR"] => {
+                format!("{text}: {}", self.systemctl("start"))
+            }
+            ["kvnode", "run", "--data-dir", _] => format!("{text}: systemctl start kvnode.target"),
+            ["kvnode", "run", flag, value] => {
+                let (key, restart) = (flag.trim_start_matches('-'), self.systemctl("restart"));
+                format!("{text} ({key} = \"{value}\" in {file}): {restart}")
+            }
+            ["kvnode", "config", _] => format!("{step} --config {file}"),
+            _ => step.replace(" DIR", &dir),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_names_the_unit_and_the_files_of_the_service() {
+        for (step, expected) in [
+            ("a: kvnode run --data-dir DIR", "a: systemctl start kvnode@n1"),
+            ("a: kvnode run --data-dir THEIR_DIR", "a: systemctl start kvnode.target"),
+            (
+                "a: kvnode run --audit-log FILE",
+                "a (audit-log = \"FILE\" in /etc/kvnode/n1.toml): systemctl restart kvnode@n1",
+            ),
+            ("a: kvnode config show", "a: kvnode config show --config /etc/kvnode/n1.toml"),
+            ("a: kvnode dump DIR", "a: kvnode dump /var/lib/kvnode/n1"),
+            ("a: kvcli wait --all", "a: kvcli wait --all"),
+        ] {
+            assert_eq!(Service("n1".into()).advice(step), expected);
+        }
+    }
+}
