@@ -8,7 +8,7 @@ use clap::FromArgMatches as _;
 use crate::commands::{certs, dev, dump, found, init, recover, restore, run};
 use crate::config::file::{ConfigFile, run_flags};
 use crate::config::flags::{Cli, Command, ConfigCommand, unknown_variables};
-use crate::config::settings;
+use crate::config::{check, service, settings};
 use crate::exit::{Exit, Failure, warn};
 use crate::logs::logging;
 
@@ -52,11 +52,14 @@ fn run_command() -> Result<ExitCode, Failure> {
         }
     };
     if let Some(flags) = run_flags(&matches) {
+        if matches!(cli.command, Some(Command::Config(_))) {
+            service::enter(flags, &file)?;
+        }
         settings::check(flags, &file)?;
         match &mut cli.command {
             Some(Command::Run(args)) => args.tuning.reported = settings::reported(flags, &file),
             Some(Command::Config(ConfigCommand::Check)) => {
-                settings::check_certificates(flags)?;
+                check::check(flags, &file)?;
                 settings::say_valid(&file);
             }
             Some(Command::Config(ConfigCommand::Show)) => settings::show(flags, &file),

@@ -223,3 +223,22 @@ fn a_misspelt_variable_is_named_but_not_that_of_another_subcommand() {
          KVNODE_AUDIT_LOG?)\n"
     );
 }
+
+#[test]
+fn a_check_finds_what_would_stop_a_start_although_the_settings_are_valid() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = [("KVNODE_DATA_DIR", dir.path().to_str().unwrap())];
+    let check = |text: &str, code: i32, said: &str| {
+        let output = kvnode(text, &["config", "check", "--config", FILE], &data);
+        let errors = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.code() == Some(code) && errors.contains(said), "{text}\n{errors}");
+    };
+    check("", 78, "never initialised");
+    check("name = 'n1'\ncluster = 'n1=h:1'", 0, "");
+    assert!(kvnode("", &["init", "--name=n1", "--cluster=n1=127.0.0.1:1"], &data).status.success());
+    check("audit-log = 'audit'", 0, "");
+    check("audit-log = 'missing/audit'", 78, "cannot use missing/audit");
+    check("apply-trace = '/dev/null'", 78, "not a regular file");
+    check("name = 'n2'\ncluster = 'n2=h:1'", 78, "the data of n1, not of n2");
+    check("listen-client = '203.0.113.9:1'\ninsecure = true", 78, "cannot listen on");
+}

@@ -28,3 +28,19 @@ fn root_reads_its_own_files_and_writes_data_as_the_owner_of_the_directory() {
     let backup = cluster.kvcli(["backup", "-"]).expect_code(0).stdout;
     assert_eq!(run_as_root(script, &backup).expect_code(0).stdout, b"token\n");
 }
+
+#[test]
+fn root_checks_settings_with_the_rights_of_the_node() {
+    if host::lacks("setuid", "root_checks_settings_with_the_rights_of_the_node") {
+        return;
+    }
+    let prepare = r#"export KVNODE_DATA_DIR=lib/a KVNODE_CLUSTER=a=127.0.0.1:1
+        "$1" init --name a; "$1" certs init; install -m 600 -o 65534 certs/node-a.pem a.pem"#;
+    let check = |change: &str| {
+        run_as_root(&format!("{prepare}; {change}; \"$1\" config check --name a --tls a.pem"), b"")
+    };
+    check("true").expect_code(0);
+    for file in ["a.pem", "lib/a/lock"] {
+        check(&format!("chown 0 {file}")).expect_code(78).expect_output(&[file, "denied"]);
+    }
+}

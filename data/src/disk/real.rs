@@ -51,6 +51,10 @@ struct Shared {
 }
 
 impl RealDisk {
+    /// The files and folders that a node keeps in its directory.
+    pub const OWN_NAMES: [&str; 8] =
+        [IDENTITY, IDENTITY_COPY, PROMISED[0], PROMISED[1], LOCK, LOG_DIR, SNAPSHOT_DIR, STARTS];
+
     /// Opens an existing directory.
     pub fn open(dir: &Path) -> io::Result<RealDisk> {
         RealDisk::at(dir, true)
@@ -88,27 +92,17 @@ impl RealDisk {
     /// Removes the permissions of other users that an older version has left. Returns whether there
     /// were any.
     pub fn restrict(&self) -> io::Result<bool> {
-        const OURS: [&str; 8] = [
-            IDENTITY,
-            IDENTITY_COPY,
-            PROMISED[0],
-            PROMISED[1],
-            LOCK,
-            LOG_DIR,
-            SNAPSHOT_DIR,
-            STARTS,
-        ];
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             names.push(entry?.file_name());
         }
-        let mut open: Vec<PathBuf> = OURS
+        let mut open: Vec<PathBuf> = RealDisk::OWN_NAMES
             .iter()
             .filter(|name| names.iter().any(|there| there == *name))
             .map(|name| self.path(name))
             .collect();
         // If the directory has other files, it is not only for this node.
-        if names.iter().all(|name| OURS.iter().any(|ours| name == ours)) {
+        if names.iter().all(|name| RealDisk::OWN_NAMES.iter().any(|ours| name == ours)) {
             open.push(self.dir.clone());
         }
         let mut restricted = false;

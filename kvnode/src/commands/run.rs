@@ -7,7 +7,7 @@ pub(crate) mod port_owner; // which process uses a port
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
@@ -162,13 +162,14 @@ fn advice(dir: &Path, identity: &Identity) -> String {
 /// Replaces this process by a new one with the same arguments. Returns only if that fails.
 fn restart() -> Failure {
     logging::finish();
-    // The path keeps the name of the process, but an upgrade may have replaced its file.
-    let program = std::env::current_exe()
-        .ok()
-        .filter(|path| path.exists())
-        .unwrap_or_else(|| "/proc/self/exe".into());
-    let error = Command::new(program).args(std::env::args_os().skip(1)).exec();
+    let error = Command::new(own_program()).args(std::env::args_os().skip(1)).exec();
     Exit::Io.with_error(anyhow::Error::new(error).context("cannot start again; start this node"))
+}
+
+/// The path keeps the name of the process, but an upgrade may have replaced its file.
+pub(crate) fn own_program() -> PathBuf {
+    let path = std::env::current_exe().ok().filter(|path| path.exists());
+    path.unwrap_or_else(|| "/proc/self/exe".into())
 }
 
 pub(crate) fn start(

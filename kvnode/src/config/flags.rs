@@ -85,8 +85,8 @@ pub(crate) enum Command {
 /// Both have the flags of `run`, none of them required: see `definition`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
-    /// Check the configuration file, the environment and these flags as `kvnode run` would. Exits
-    /// 78 and names file, line and correction if something is wrong
+    /// Check the configuration file, the environment, these flags and the files that they name, as
+    /// the node's user would see them. Exits 78 and says what to correct if something is wrong
     Check,
     /// Print all settings with their origin: default, file, environment or flag. The output is a
     /// configuration file
@@ -469,11 +469,9 @@ pub(crate) fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
     let command = Cli::command().mut_subcommand("run", |run| run.mut_args(change));
     let run = command.find_subcommand("run").expect("it is defined above");
     let flags: Vec<Arg> = run.get_arguments().map(|flag| flag.clone().required(false)).collect();
-    without_void_variables(
-        command.mut_subcommand("config", |config| {
-            config.mut_subcommands(|action| action.args(&flags))
-        }),
-    )
+    without_void_variables(command.mut_subcommand("config", |config| {
+        config.mut_subcommands(|action| action.args(&flags).args_override_self(true))
+    }))
 }
 
 /// A warning for each `KVNODE_` variable that no subcommand reads.

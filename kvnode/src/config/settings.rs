@@ -1,13 +1,11 @@
 //! `kvnode config`, and the rules that several settings must keep together.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use address::Address;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, FromArgMatches as _};
 
-use crate::commands::init::{open_disk, read_identity};
 use crate::config::file::{ConfigFile, assignment, example, settings};
 use crate::config::flags::{AddressArgs, FirstStartArgs, Tuning};
 use crate::exit::{Exit, Failure, say};
@@ -51,23 +49,6 @@ pub(crate) fn reported(flags: &ArgMatches, file: &ConfigFile) -> Vec<String> {
     };
     // no list of the protocol is longer
     settings().iter().filter_map(setting).take(wire::limits::MEMBERS_MAX).collect()
-}
-
-/// `kvnode config check`: fails if the certificate cannot be loaded, or if peers would refuse it.
-pub(crate) fn check_certificates(flags: &ArgMatches) -> Result<(), Failure> {
-    let tuning =
-        Tuning::from_arg_matches(flags).map_err(|error| Exit::Internal.with_error(error))?;
-    let Ok(Some(files)) = tuning.tls.files() else { return Ok(()) };
-    let dir = flags.get_one::<PathBuf>("data_dir").filter(|dir| dir.is_dir());
-    let identity = dir.and_then(|dir| read_identity(dir, &mut open_disk(dir).ok()?).ok()?);
-    let name = identity.as_ref().map(|identity| identity.name.as_str());
-    let (node, warnings) =
-        tls::Node::load(&files, name).map_err(|error| Exit::Config.with_message(error))?;
-    if node.valid_until_s.is_none() {
-        return Err(Exit::Config.with_message(warnings.join("\n")));
-    }
-    warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));
-    Ok(())
 }
 
 /// Whether a name is one of a setting such as `--http-hosts`. One `*` in a pattern stands for any

@@ -1,0 +1,120 @@
+//! `kvnode config check`: what a start needs besides valid settings. It changes no file and takes
+//! no lock, so it can run beside the node. It does not read the log, which the scrub checks.
+
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+
+use address::Address;
+use clap::{ArgMatches, FromArgMatches as _};
+use data::{Identity, IdentityError, RealDisk};
+use nix::fcntl::{AT_FDCWD, AtFlags};
+use nix::unistd::{AccessFlags, faccessat};
+use text::Service;
+
+use crate::commands::init::RESTORING;
+use crate::config::file::ConfigFile;
+use crate::config::flags::{AddressArgs, FirstStartArgs, Tuning};
+use crate::config::service;
+use crate::config::settings::exposed;
+use crate::exit::{Exit, Failure, OrExit, say};
+use crate::owner::ActingAs;
+
+const READ_WRITE: AccessFlags = AccessFlags::R_OK.union(AccessFlags::W_OK);
+
+pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure> {
+    let cannot = |error: clap::Error| Exit::Internal.with_error(error);
+    let tuning = Tuning::from_arg_matches(flags).map_err(cannot)?;
+    let addresses = AddressArgs::from_arg_matches(flags).map_err(cannot)?;
+    let first_start = FirstStartArgs::from_arg_matches(flags).map_err(cannot)?;
+    let dir = flags.get_one::<PathBuf>("data_dir");
+    let _owner = dir.filter(|_| !service::is_run_by_node()).map(|dir| {
+        ActingAs::owner_of(Service::of(dir).map_or(dir, |_| Path::new(Service::STATE_DIR)))
+    });
+
+    file.path.iter().try_for_each(|path| needs(path, access(path, AccessFlags::R_OK)))?;
+    let identity = dir.map(|dir| check_directory(dir, &first_start)).transpose()?.flatten();
+    for path in tuning.audit_log.iter().chain(&tuning.apply_trace) {
+        // The start creates the data directory first.
+        if dir.is_none_or(|dir| dir.exists() || path.parent() != Some(dir)) {
+            needs(path, can_append(path))?;
+        }
+    }
+    // Without data, these may be the settings for another machine.
+    if let Some(identity) = &identity {
+        check_addresses(identity, addresses, &tuning)?;
+    }
+    check_certificate(&tuning, identity.map(|identity| identity.name).or(first_start.name))
+}
+
+fn check_directory(dir: &Path, args: &FirstStartArgs) -> Result<Option<Identity>, Failure> {
+    let own = RealDisk::OWN_NAMES.map(|name| dir.join(name));
+    let below = own.iter().flat_map(|path| path.read_dir()).flatten().flatten();
+    for path in [dir.to_owned()].into_iter().chain(own.clone()).chain(below.map(|it| it.path())) {
+        match access(&path, READ_WRITE) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            outcome => needs(&path, outcome)?,
+        }
+    }
+    let identity = match RealDisk::open_read_only(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        disk => data::read_identity(&mut needs(dir, disk)?),
+    };
+    let refuse = |why: &str| Err(Exit::Config.with_message(format!("{}{why}", dir.display())));
+    match (identity, args.cluster.as_ref().and(args.name.as_ref())) {
+        (Err(IdentityError::Unfinished), _) => Ok(None), // the start finishes it
+        (Err(error), _) => refuse(&format!("/{error}")),
+        _ if dir.join(RESTORING).exists() => refuse(": `kvnode restore` has not finished"),
+        (Ok(None), None) => refuse(" was never initialised: set name and cluster"),
+        (Ok(Some(present)), Some(name)) if present.name != *name => {
+            refuse(&format!(" holds the data of {}, not of {name}", present.name))
+        }
+        (Ok(identity), _) => Ok(identity),
+    }
+}
+
+/// The node itself may use the ports, and a name may resolve again by the next start, so neither is
+/// an error.
+fn check_addresses(identity: &Identity, args: AddressArgs, tuning: &Tuning) -> Result<(), Failure> {
+    let own = identity.members.iter().find(|member| member.id == identity.node);
+    let peer = args.listen_peer.or_else(|| own?.peer_addr.parse().ok());
+    let addresses = [Some(args.listen_client), peer, args.listen_http];
+    let sockets: Vec<SocketAddr> = addresses.iter().flatten().flat_map(Address::look_up).collect();
+    for socket in &sockets {
+        let mut any_port = *socket;
+        any_port.set_port(0);
+        TcpListener::bind(any_port)
+            .or_exit(Exit::Config, || format!("cannot listen on {socket}"))?;
+    }
+    exposed(sockets, matches!(tuning.tls.files(), Ok(Some(_))), tuning.insecure)
+        .map_or(Ok(()), |message| Err(Exit::Config.with_message(message)))
+}
+
+/// Fails if the certificate cannot be loaded, or if peers would refuse it.
+fn check_certificate(tuning: &Tuning, name: Option<String>) -> Result<(), Failure> {
+    let Ok(Some(files)) = tuning.tls.files() else { return Ok(()) };
+    let (node, warnings) = tls::Node::load(&files, name.as_deref())
+        .map_err(|error| Exit::Config.with_message(error))?;
+    if node.valid_until_s.is_none() {
+        return Err(Exit::Config.with_message(warnings.join("\n")));
+    }
+    warnings.iter().for_each(|warning| say(format_args!("warning: {warning}")));
+    Ok(())
+}
+
+fn can_append(path: &Path) -> io::Result<()> {
+    match path.metadata() {
+        Ok(file) if file.is_file() => access(path, READ_WRITE),
+        Ok(_) => Err(io::Error::other("it is not a regular file")),
+        Err(_) => access(&path.with_file_name("."), AccessFlags::W_OK),
+    }
+}
+
+/// With the rights of the effective user.
+fn access(path: &Path, mode: AccessFlags) -> io::Result<()> {
+    Ok(faccessat(AT_FDCWD, path, mode, AtFlags::AT_EACCESS)?)
+}
+
+fn needs<T>(path: &Path, outcome: io::Result<T>) -> Result<T, Failure> {
+    outcome.or_exit(Exit::Config, || format!("the node cannot use {}", path.display()))
+}
