@@ -57,7 +57,10 @@ fn run_command() -> Result<ExitCode, Failure> {
         }
         settings::check(flags, &file)?;
         match &mut cli.command {
-            Some(Command::Run(args)) => args.tuning.reported = settings::reported(flags, &file),
+            Some(Command::Run(args)) => {
+                args.tuning.reported = settings::reported(flags, &file);
+                args.tuning.config_files = Some(Vec::from_iter(file.path.clone()));
+            }
             Some(Command::Config(ConfigCommand::Check)) => {
                 check::check(flags, &file)?;
                 settings::say_valid(&file);

@@ -15,6 +15,7 @@ mod network; // all connections and their output
 pub(crate) mod notify; // messages to the service manager
 mod rate_limited_log; // log lines about closed connections
 mod reporting; // what the node has noticed, in the log
+mod self_check; // whether the node would start again
 pub(crate) mod signals; // signals as events
 mod slow_turns; // where the slowest turns spent their time
 mod stream; // a socket with its buffers
@@ -55,6 +56,7 @@ use node::{Event, Node, NodeError};
 use notify::Watchdog;
 use raft::{ClusterId, NodeId};
 use rate_limited_log::RateLimitedLog;
+pub(crate) use self_check::SelfCheck;
 use signals::{Request, Signals};
 use slow_turns::SlowTurns;
 use stream::{Stream, StreamEnd};
@@ -84,6 +86,7 @@ pub(crate) struct Parts {
     pub(crate) certificates: Option<Certificates>,
     pub(crate) trace: Option<ApplyTrace>,
     pub(crate) audit: Option<AuditLog>,
+    pub(crate) self_check: Option<SelfCheck>,
     /// The patterns of `--node-names` and `--http-hosts`.
     pub(crate) node_names: Vec<String>,
     pub(crate) http_hosts: Vec<String>,
@@ -145,6 +148,7 @@ pub(crate) struct Server {
     request_bytes: usize,
     slow_turns: SlowTurns,
     next_check: Instant,
+    self_check: Option<SelfCheck>,
     watchdog: Watchdog,
     due: Vec<ConnectionAction>,
     /// The cluster has given the place of a lost member to this new disk. This member has said so:
@@ -163,6 +167,7 @@ impl Server {
             certificates,
             trace,
             audit,
+            self_check,
             node_names,
             http_hosts,
             name,
@@ -229,6 +234,7 @@ impl Server {
             request_bytes: 0,
             slow_turns: SlowTurns::default(),
             next_check: start,
+            self_check,
             watchdog: Watchdog::new(start),
             due: Vec::new(),
             invited_by: None,
@@ -497,6 +503,9 @@ impl Server {
             let lenient_now = now.checked_sub(extra).unwrap_or(now);
             self.end_late_requests(lenient_now);
             self.reload_changed(now);
+            if let Some(check) = &mut self.self_check {
+                check.poll(&mut self.node, now);
+            }
             self.recheck_unknown_peers();
             self.close_timed_out(lenient_now);
             self.update_members(now);

@@ -48,7 +48,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.summary }}"
-          description: The node refuses requests, or could not replace another one. `kvcli doctor` says what to do.
+          description: The node refuses requests, would not start again, or could not replace another one. `kvcli doctor` says what to do.
 
       - alert: KvnodeDown
         expr: up{job="kvnode"} == 0

@@ -2,7 +2,51 @@
 //! full.
 
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, wait_for};
+use tests::{Cluster, CommandOutput, wait_for};
+
+use crate::tls::Secure;
+
+fn wait_for_finding(text: &str, is_expected: bool, doctor: impl Fn() -> CommandOutput) {
+    wait_for(&format!("{text:?} is found: {is_expected}"), WAIT_MAX, || {
+        let ran = doctor();
+        let is_found = String::from_utf8_lossy(&ran.stdout).contains(text);
+        if ran.code <= 1 && is_found == is_expected { Ok(()) } else { Err(ran) }
+    });
+}
+
+#[test]
+fn a_file_that_would_stop_the_next_start_is_a_finding_until_it_is_corrected() {
+    let mut secure = Secure::prepare(1);
+    let config = secure.cluster.path().join("n1.toml");
+    std::fs::write(&config, "").expect("a file");
+    secure.cluster.nodes[0].run_args.push(format!("--config={}", config.display()));
+    secure.cluster.start_all();
+    secure.kvcli(&["wait"]).expect_code(0);
+    for file in [config, secure.certs.join("node-n1.key")] {
+        let (good, doctor) = (std::fs::read(&file).expect("a file"), || secure.kvcli(&["doctor"]));
+        std::fs::write(&file, "nonsense").expect("a file");
+        wait_for_finding(&format!("would not start again: {}", file.display()), true, doctor);
+        secure.kvcli(&["status"]).expect_code(1);
+        secure.kvcli(&["put", "k", "v"]).expect_code(0);
+        std::fs::write(&file, good).expect("a file");
+        wait_for_finding("would not start again", false, doctor);
+    }
+}
+
+#[test]
+fn optional_tls_and_users_without_an_admin_are_findings() {
+    let mut secure = Secure::prepare(1);
+    secure.cluster.nodes[0].run_args.push("--insecure".to_owned());
+    secure.cluster.start_all();
+    let doctor = || secure.kvcli(&["doctor"]);
+    secure.kvcli(&["wait"]).expect_code(0);
+    wait_for_finding("makes TLS optional", true, doctor);
+    wait_for_finding("no admin", false, doctor);
+    secure.kvcli(&["user", "add", "alice"]).expect_code(0);
+    wait_for_finding("no admin", true, doctor);
+    secure.kvcli(&["user", "grant", "alice", "admin", "--all"]).expect_code(0);
+    wait_for_finding("no admin", false, doctor);
+}
 
 #[test]
 fn another_election_timeout_and_a_lost_member_are_found() {

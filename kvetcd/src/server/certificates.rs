@@ -56,7 +56,9 @@ impl Certificates {
                     self.loaded.send_replace(loaded);
                     log("certificates reloaded");
                 }
-                Err(error) => log(format_args!("keeping the old certificates: {error}")),
+                Err(error) => {
+                    log(format_args!("keeping the old certificates; a restart would fail: {error}"))
+                }
             }
         }
     }

@@ -47,6 +47,10 @@ pub struct Node {
     /// As in `NodeSetup`.
     pub service: Option<String>,
     /// As in `NodeSetup`.
+    pub start_error: String,
+    /// As in `NodeSetup`.
+    pub warnings: String,
+    /// As in `NodeSetup`.
     pub audit_stalled: bool,
     /// A peer has said that this node is no member any more.
     pub(crate) is_told_of_removal: bool,
@@ -146,6 +150,8 @@ impl Node {
             certificate_until_s: None,
             unreached: Vec::new(),
             service: None,
+            start_error: String::new(),
+            warnings: String::new(),
             audit_stalled: false,
             is_told_of_removal: false,
             foreign_peers: ForeignPeers::default(),

@@ -31,7 +31,7 @@ use crate::logs::audit_log::AuditLog;
 use crate::logs::logging;
 use crate::logs::logging::Log;
 use crate::server::signals::{OnHangup, Signals};
-use crate::server::{Certificates, Listener, Parts, Server, fatal, notify};
+use crate::server::{Certificates, Listener, Parts, SelfCheck, Server, fatal, notify};
 
 /// Interval of retries while this machine does not have the listen address yet.
 const LISTEN_RETRY_MS: u16 = 1000;
@@ -187,6 +187,7 @@ pub(crate) fn start(
     let trace = tuning.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;
     let audit = tuning.audit_log.as_deref().map(AuditLog::open).transpose()?;
     let descriptors = raise_descriptor_limit();
+    let self_check = SelfCheck::new(dir, tuning, descriptors);
     let client = listen(
         "client",
         &addresses.listen_client,
@@ -312,6 +313,7 @@ pub(crate) fn start(
         certificates,
         trace,
         audit,
+        self_check,
         node_names: tuning.node_names.clone(),
         http_hosts: tuning.http_hosts.clone(),
         name: identity.name.clone(),

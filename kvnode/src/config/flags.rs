@@ -366,6 +366,9 @@ pub(crate) struct Tuning {
     /// For the status of the node: see `wire::client::status::NodeSetup::settings`.
     #[arg(skip)]
     pub(crate) reported: Vec<String>,
+    /// The configuration files that `kvnode run` has read. `None` for other commands.
+    #[arg(skip)]
+    pub(crate) config_files: Option<Vec<PathBuf>>,
 }
 
 /// The options for logging.

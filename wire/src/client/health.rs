@@ -27,6 +27,8 @@ pub enum Severity {
     Unfit,
     /// The node counts for a majority, but refuses some requests.
     Refusing,
+    /// The node serves, but its next restart would be an outage.
+    AtRisk,
     /// Nothing fails yet.
     Warning,
 }
@@ -37,6 +39,7 @@ impl Severity {
         match self {
             Severity::Unfit => "unfit",
             Severity::Refusing => "refusing",
+            Severity::AtRisk => "at-risk",
             Severity::Warning => "warning",
         }
     }
@@ -209,6 +212,21 @@ const CERTIFICATE_REFUSED: Rule = Rule {
     severity: Severity::Refusing,
     summary: "others refuse its certificate; its log says why",
     next: RENEW,
+};
+const WOULD_NOT_START: Rule = Rule {
+    severity: Severity::AtRisk,
+    summary: "it would not start again",
+    next: &["keep it running, correct that, and check its settings: kvnode config check"],
+};
+const DOUBTFUL_SETTINGS: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "a setting is unsafe or ignored",
+    next: &["correct that, and restart it if a setting has changed: kvnode config show"],
+};
+const NO_ADMIN: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "the cluster has users but no admin, so every client may do everything",
+    next: &["choose a user whose token or certificate you have: kvcli user grant USER admin --all"],
 };
 const CERTIFICATE_EXPIRES: Rule =
     Rule { severity: Severity::Warning, summary: "its certificate expires soon", next: RENEW };
@@ -386,7 +404,19 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
             )),
         );
     }
-    match setup.certificate_until_s.map(|until_s| until_s.saturating_sub(context.now_s)) {
+    if !setup.warnings.is_empty() {
+        add(&DOUBTFUL_SETTINGS, Some(setup.warnings));
+    }
+    // All members have the same users, so one finding is enough.
+    if setup.lacks_admin && node.leader == Some(node.id) {
+        add(&NO_ADMIN, None);
+    }
+    let valid_s = setup.certificate_until_s.map(|until_s| until_s.saturating_sub(context.now_s));
+    // The check also fails for a certificate that others refuse, which has a rule of its own.
+    if !setup.start_error.is_empty() && valid_s != Some(0) {
+        add(&WOULD_NOT_START, Some(format!("{}: {}", WOULD_NOT_START.summary, setup.start_error)));
+    }
+    match valid_s {
         Some(0) => add(&CERTIFICATE_REFUSED, None),
         Some(left_s) if left_s < 30 * DAY_S => add(
             &CERTIFICATE_EXPIRES,

@@ -141,6 +141,12 @@ encoded! {
         pub foreign_peers: Vec<String> as Later<Vec<Explanation>>,
         /// The instance of `kvnode@.service` that has its data directory. `None`: there is none.
         pub service: Option<String> as Later<Option<Explanation>>,
+        /// Why it would not start again. Empty: no reason is known.
+        pub start_error: String as Later<Explanation>,
+        /// What is unsafe in its settings, or ignored. Empty: nothing.
+        pub warnings: String as Later<Explanation>,
+        /// Whether there are users, but no admin of all keys, so that no role is enforced.
+        pub lacks_admin: bool as Later<bool>,
     }
 
     /// How far a node is with a snapshot from its leader.
@@ -367,6 +373,9 @@ mod tests {
                 audit_stalled: false,
                 awaited_snapshot: None,
                 service: None,
+                start_error: "e".into(),
+                warnings: "w".into(),
+                lacks_admin: true,
             }),
         }
     }
@@ -395,7 +404,7 @@ mod tests {
                 00 0200000000000000 0100 78 01 00 0100 0100 79 00 00 # scrub, repairs, damage, \
                  refilling, audit, settings, history, snapshot
                 1c00000000000000 1d00000000000000 0000 00 0000 # measured, origin, foreign peers
-                00 # service"
+                00 0100 65 0100 77 01 # service, start error, warnings, lacks admin"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -414,9 +423,9 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 88; // without the setup
+        let earlier = bytes.len() - 95; // without the setup
         for len in (0..bytes.len()).filter(|len| {
-            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65, 66, 84, 85, 87]
+            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65, 66, 84, 85, 87, 88, 91, 94]
                 .map(|known| earlier + known)
                 .contains(len)
         }) {

@@ -577,6 +577,9 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                         unreached: leader.into_iter().collect(),
                         audit_stalled: true,
                         service: voter.then(|| "n1".into()),
+                        start_error: "a file".into(),
+                        warnings: String::new(),
+                        lacks_admin: voter,
                         awaited_snapshot: voter.then_some(wire::AwaitedSnapshot {
                             received_bytes: n[0],
                             total_bytes: n[1],

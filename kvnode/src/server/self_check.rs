@@ -1,0 +1,114 @@
+//! Finds out whether this node would start again, while there is still time to correct that.
+//!
+//! The node runs `kvnode config check` with its own flags. A child process has the node's user and
+//! sandbox, and may wait for files and name lookups without holding up the event loop.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use node::Node;
+use text::Service;
+
+use super::limits::DESCRIPTORS_MIN;
+use crate::commands::run::own_program;
+use crate::config::flags::{Tuning, unknown_variables};
+use crate::config::service::{RUN_BY_NODE, variables};
+
+/// Between two checks while no watched file changes. Also the time that a check may take.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// The same after a failed check, because the operator may correct a file that is not watched.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(crate) struct SelfCheck {
+    /// Settings and certificates. A change causes a check at once.
+    watched: Vec<PathBuf>,
+    versions: Vec<Option<(u64, i64, i64)>>,
+    /// The variables that the environment file had at the start. It may have lost them since.
+    from_file: Vec<(String, String)>,
+    /// The warnings that last as long as this process.
+    warnings: Vec<String>,
+    key: Option<PathBuf>,
+    child: Option<Child>,
+    due: Instant,
+}
+
+impl SelfCheck {
+    /// `None`: the start cannot be repeated, because it was not `kvnode run`, or has read a pipe.
+    pub(crate) fn new(dir: &Path, tuning: &Tuning, descriptors: u64) -> Option<SelfCheck> {
+        let (mut watched, tls) = (tuning.config_files.clone()?, tuning.tls.files().ok()?);
+        watched.extend(tls.iter().flat_map(|tls| [&tls.cert, &tls.key, &tls.ca]).cloned());
+        if watched.iter().flat_map(|path| path.metadata()).any(|file| !file.is_file()) {
+            return None;
+        }
+        let service = Service::of(dir);
+        watched.extend(service.iter().map(|service| service.environment_file().into()));
+        let mut warnings = unknown_variables();
+        if tls.is_some() && tuning.insecure {
+            warnings.push("it has a certificate, but --insecure makes TLS optional".to_owned());
+        }
+        if descriptors < DESCRIPTORS_MIN {
+            warnings.push(format!("it may open only {descriptors} files"));
+        }
+        Some(SelfCheck {
+            versions: versions(&watched),
+            watched,
+            from_file: service.iter().flat_map(variables).flatten().collect(),
+            warnings,
+            key: tls.map(|tls| tls.key),
+            child: None,
+            due: Instant::now() + INTERVAL,
+        })
+    }
+
+    /// Call it once a second.
+    pub(super) fn poll(&mut self, node: &mut Node, now: Instant) {
+        let exposed_key = self.key.as_deref().and_then(tls::exposed_key);
+        node.warnings = [&self.warnings, exposed_key.as_slice()].concat().join("; ");
+        if let Some(error) = self.take_outcome() {
+            if !error.is_empty() {
+                self.due = now + RETRY_INTERVAL;
+                if error != node.start_error {
+                    tracing::error!("this node would not start again: {error}");
+                }
+            }
+            node.start_error = error;
+        }
+        let versions = versions(&self.watched);
+        match &mut self.child {
+            Some(child) if self.due <= now => _ = child.kill(),
+            None if self.due <= now || versions != self.versions => {
+                (self.child, self.versions, self.due) = (self.spawn(), versions, now + INTERVAL);
+            }
+            _ => {}
+        }
+    }
+
+    fn spawn(&self) -> Option<Child> {
+        let mut command = Command::new(own_program());
+        command.args(["config", "check"]).args(std::env::args_os().skip(2)).env(RUN_BY_NODE, "1");
+        self.from_file.iter().for_each(|(name, _)| _ = command.env_remove(name));
+        let child =
+            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
+        child.inspect_err(|error| tracing::warn!("cannot run `kvnode config check`: {error}")).ok()
+    }
+
+    /// The first error of a check that has ended by itself, or an empty text if it has passed.
+    fn take_outcome(&mut self) -> Option<String> {
+        let ended = self.child.take_if(|child| !matches!(child.try_wait(), Ok(None)))?;
+        let output = ended.wait_with_output().ok()?;
+        if output.status.code()? == 0 {
+            return Some(String::new());
+        }
+        let text = String::from_utf8_lossy(&output.stderr);
+        let mut lines = text.lines().map(|line| line.trim_start_matches("kvnode: "));
+        lines.find(|line| !line.starts_with("warning: ")).map(str::to_owned)
+    }
+}
+
+/// Differs after a file was replaced, written, or given other permissions.
+fn versions(paths: &[PathBuf]) -> Vec<Option<(u64, i64, i64)>> {
+    let version = |file: std::fs::Metadata| (file.ino(), file.ctime(), file.ctime_nsec());
+    paths.iter().map(|path| path.metadata().ok().map(version)).collect()
+}
