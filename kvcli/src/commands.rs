@@ -119,6 +119,9 @@ fn delete(key: OsString, must_exist: bool, settings: &Settings) -> Result<(), Fa
     arguments += &operand(&key);
     let name = escape(key.as_bytes());
     let written = calls::settle(settings, Op::Delete { key: &stored }, "delete", &arguments)?;
+    if written.outcome == WriteOutcome::NotFound {
+        prefixes::suggest_prefix(key.as_bytes(), settings);
+    }
     if must_exist && written.outcome == WriteOutcome::NotFound {
         return Err(Failure::No(format!("no such key: {name}")));
     }

@@ -421,3 +421,25 @@ fn the_examples_of_the_guide_work() {
     let letters = |text: &str| text.replace(|c: char| c.is_ascii_digit() || c == ' ', "");
     assert_eq!(letters(&printed), letters(&expected), "{printed}");
 }
+
+#[test]
+fn a_command_that_cannot_do_what_was_meant_says_so() {
+    let cluster = Cluster::start(1);
+    let position = after(&cluster, &["put app/a 1", "put dir/ 1", "user add app"]);
+    for (line, hint) in [
+        ("delete app/", "did you mean --prefix=app/?"),
+        (&format!("revert app/* --to {position} --yes"), "did you mean --prefix=app/?"),
+        ("delete --prefix app/*", "did you mean app/?"),
+        ("user grant app write web/*", "did you mean web/?"),
+        ("user grant app write web/", "no role is enforced"),
+    ] {
+        run(&cluster, 0, line).expect_output(&[hint]);
+    }
+    assert_eq!(run(&cluster, 0, "delete dir/").stderr, "");
+    let mut get = cluster.kvcli_command(&cluster.endpoints(), ["get", "app/a"]);
+    get.env("KVCLI_NAME_SPACE", "app");
+    CommandOutput::run(get, b"").expect_code(0).expect_output(&["did you mean KVCLI_NAMESPACE?"]);
+    CommandOutput::kvnode(["recover", "--data-dir=d", "--new-cluster=a=h:1,b=h:2"])
+        .expect_code(64)
+        .expect_output(&["one member"]);
+}

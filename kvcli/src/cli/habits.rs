@@ -1,4 +1,4 @@
-//! Hints for users of etcdctl.
+//! Hints for users of etcdctl, and for common slips.
 
 use std::ffi::OsString;
 
@@ -17,6 +17,7 @@ const HABITS: &[(&str, &str, &str)] = &[
     ("get", "--count-only", "scan PREFIX --count"),
     ("get", "--order", "scan PREFIX --reverse"),
     ("diff", "--prefix", "diff PREFIX --at POSITION"),
+    ("revert", "--at", "revert KEY --to POSITION"),
     ("scan", "--prefix", "scan PREFIX"),
     ("watch", "--prefix", "watch PREFIX"),
     ("watch", "--rev", "watch PREFIX --since POSITION"),
@@ -35,6 +36,8 @@ const HABITS: &[(&str, &str, &str)] = &[
     ("", "version", "--version"),
 ];
 
+const NODE_COMMANDS: [&str; 6] = ["init", "found", "restore", "recover", "certs", "config"];
+
 /// A better message for a command line that was not understood.
 pub(crate) fn hint(error: &clap::Error, words: &[OsString]) -> Option<String> {
     let unknown = match error.kind() {
@@ -44,6 +47,11 @@ pub(crate) fn hint(error: &clap::Error, words: &[OsString]) -> Option<String> {
     };
     let matches = cli::definition().ignore_errors(true).try_get_matches_from(words).ok()?;
     let command = matches.subcommand_name().unwrap_or_default();
+    if command.is_empty() && NODE_COMMANDS.contains(&unknown.as_str()) {
+        return Some(format!(
+            "kvcli has no `{unknown}`; on a node's machine, use: kvnode {unknown}"
+        ));
+    }
     let (_, _, instead) =
         HABITS.iter().find(|(known, word, _)| *known == command && *word == unknown)?;
     Some(format!(

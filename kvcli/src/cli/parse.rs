@@ -170,6 +170,8 @@ mod tests {
             ("endpoint health", "kvcli status"),
             ("move-leader 1", "kvcli transfer-leader"),
             ("lease keep-alive 1", "kvcli lease keep"),
+            ("restore monday.backup", "kvnode restore"),
+            ("revert k --at 2s", "--to POSITION"),
             ("stauts", "'status'"),
         ] {
             let error = parse_line(line).unwrap_err();

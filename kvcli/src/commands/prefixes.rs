@@ -48,6 +48,9 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         };
         ((count, written.position), "deleted")
     };
+    if keys == 0 {
+        warn_of_wildcard(prefix.as_bytes(), settings);
+    }
     if args.must_exist && keys == 0 {
         return Err(Failure::No(format!("no such keys: {}", escape(prefix.as_bytes()))));
     }
@@ -88,5 +91,23 @@ pub(crate) fn option(prefix: &[u8], all: bool, command: &str) -> Result<String, 
              {command} --all"
         ))),
         _ => Ok(format!("--prefix={}", quote(prefix))),
+    }
+}
+
+/// For a command that has found nothing to do for a key such as `app/` or `app/*`.
+pub(crate) fn suggest_prefix(key: &[u8], settings: &Settings) {
+    if let [.., b'/' | b':' | b'*'] = key {
+        let prefix = key.strip_suffix(b"*").unwrap_or(key);
+        let meant = option(prefix, prefix.is_empty(), "").unwrap_or_default();
+        let key = escape(key);
+        warn(settings.mode, &format!("nothing to do for the one key {key}; did you mean {meant}?"));
+    }
+}
+
+/// Only a warning, because a key may contain any bytes.
+pub(crate) fn warn_of_wildcard(prefix: &[u8], settings: &Settings) {
+    if let Some(start) = prefix.strip_suffix(b"*") {
+        let meant = if start.is_empty() { "--all".to_owned() } else { quote(start) };
+        warn(settings.mode, &format!("* is no wildcard in a prefix; did you mean {meant}?"));
     }
 }

@@ -20,9 +20,10 @@ use wire::{Grant, Op, Role, User, UserError, UserOp};
 use crate::calls;
 use crate::cli::Mode;
 use crate::cli::settings::{Settings, clerk};
+use crate::commands::prefixes;
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
-use crate::output::{document, say};
+use crate::output::{document, say, warn};
 
 #[derive(Args, Debug)]
 pub(crate) struct UserArgs {
@@ -133,11 +134,7 @@ pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failu
         UserCommand::RevokeTokens { name } => {
             change(UserOp::RevokeTokens { name: &name }, "revoke-tokens", settings)
         }
-        UserCommand::Grant(args) => change(
-            UserOp::Grant { name: &args.name, role: role(&args), prefix: prefix(&args)? },
-            "grant",
-            settings,
-        ),
+        UserCommand::Grant(args) => grant(&args, settings),
         UserCommand::Revoke(args) => change(
             UserOp::Revoke { name: &args.name, role: role(&args), prefix: prefix(&args)? },
             "revoke",
@@ -147,6 +144,21 @@ pub(crate) fn run(command: UserCommand, settings: &Settings) -> Result<(), Failu
             new_token(&name, file.as_deref(), replace, settings)
         }
     }
+}
+
+fn grant(args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
+    let (role, prefix) = (role(args), prefix(args)?);
+    change(UserOp::Grant { name: &args.name, role, prefix }, "grant", settings)?;
+    prefixes::warn_of_wildcard(prefix, settings);
+    if !(role == Role::Admin && args.all)
+        && let Ok(Answer::Caller { enforced: false, .. }) = clerk(settings)?.call(Request::WhoAmI)
+    {
+        warn(
+            settings.mode,
+            "no role is enforced until there is an admin: kvcli user grant NAME admin --all",
+        );
+    }
+    Ok(())
 }
 
 fn new_token(

@@ -6,6 +6,9 @@ use crate::Address;
 
 /// Parses `NAME=HOST:PORT`. The error says what is wrong and how to write it.
 pub fn parse_member(text: &str) -> Result<(String, Address), String> {
+    if text.contains(',') {
+        return Err("name only one member, and then add each other one: kvcli member add".into());
+    }
     let (name, address) = text
         .split_once('=')
         .ok_or_else(|| format!("{text:?}: a member is written NAME=HOST:PORT"))?;

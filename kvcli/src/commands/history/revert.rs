@@ -82,6 +82,10 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         Differences::open(keys, [At::Now, args.target.unwrap_or_default()], settings)?;
     let [seen, Index(target)] = differences.positions();
     let (steps, expired) = make_plan(differences, args, settings)?;
+    if steps.is_empty() && expired == 0 {
+        prefixes::suggest_prefix(args.key.as_deref().unwrap_or_default().as_bytes(), settings);
+        prefixes::warn_of_wildcard(args.prefix.as_deref().unwrap_or_default().as_bytes(), settings);
+    }
     let mut outcome = Outcome { expired, ..Outcome::default() };
     let transactions = plan::batches(&steps).count();
     if transactions > 1 {
