@@ -443,3 +443,32 @@ fn a_command_that_cannot_do_what_was_meant_says_so() {
         .expect_code(64)
         .expect_output(&["one member"]);
 }
+
+#[test]
+fn a_load_shows_its_changes_in_a_dry_run_and_prints_an_undo_that_works() {
+    let cluster = Cluster::start(1);
+    let file = cluster.path().join("backup").display().to_string();
+    after(&cluster, &["put app/a 1", "put app/b 2", "put app/c 3", "put other 4"]);
+    after(&cluster, &[&format!("backup {file}"), "delete app/a", "put app/b new", "put other 5"]);
+    let (before, load) = (text(&cluster, "dump"), format!("load {file} --prefix app/"));
+    let ran = run(&cluster, 0, &format!("{load} --dry-run"));
+    assert_eq!(ran.stdout, b"added\tapp/a\t\t1\nchanged\tapp/b\tnew\t2\n");
+    ran.expect_output(&["1 to add, 1 to change, 1 equal"]);
+    assert_eq!(text(&cluster, "dump"), before);
+
+    let said = run(&cluster, 0, &load).expect_output(&["to undo it: ", "--prefix=app/\n"]).stderr;
+    assert_eq!(text(&cluster, "get app/b"), "2");
+    let (_, undo) = said.trim_end().rsplit_once(" revert ").expect("a command");
+    text(&cluster, &format!("revert {undo} --yes"));
+    assert_eq!(text(&cluster, "dump"), before);
+}
+
+#[test]
+fn a_dry_run_compares_more_values_than_fit_into_one_reply() {
+    let cluster = Cluster::start(1);
+    for key in ["a", "b", "c"] {
+        cluster.kvcli_reading(&vec![b'x'; 1 << 20], ["put", key, "-"]).expect_code(0);
+    }
+    let ran = cluster.kvcli_reading(b"a\t1\nb\t2\nc\t3\n", ["load", "--dry-run"]);
+    ran.expect_code(0).expect_output(&["3 to change"]);
+}

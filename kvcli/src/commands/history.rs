@@ -193,8 +193,8 @@ fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
     Ok(fits_into(HISTORY_BYTES_MIN)? || fits_into(status(settings)?.budget_bytes)?)
 }
 
-/// Whether the delete of this prefix at `position` can be undone. `None`: the cluster does not
-/// tell.
+/// Whether the changes of this prefix from `position` on can be undone. `None`: the cluster does
+/// not tell.
 pub(crate) fn can_undo(prefix: &[u8], position: Index, settings: &Settings) -> Option<bool> {
     let keys = RangeRead::prefix(settings.namespace.key(prefix)).at(position.prev());
     let read = RangeRead { limit: Some(0), ..keys };

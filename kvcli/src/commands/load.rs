@@ -3,6 +3,7 @@
 
 mod args; // its options
 mod converted; // other formats as lines
+mod dry_run; // `--dry-run`
 mod exports; // the JSON documents of etcd and Consul
 mod format; // recognises the format
 mod redis; // the strings that redis-cli prints
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 use anyhow::Context;
-use clerk::{Answer, CallNumber, ClerkError, Driver, Request, ResumeToken};
+use clerk::{Answer, CallNumber, ClerkError, Driver, Index, Request, ResumeToken};
 use nix::sys::signal::Signal;
 use text::Progress;
 use wire::limits::SESSION_WINDOW;
@@ -19,8 +20,9 @@ use wire::limits::SESSION_WINDOW;
 pub(crate) use self::args::LoadArgs;
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
-use crate::cli::settings::{Settings, clerk, finish_line};
-use crate::commands::backups;
+use crate::cli::Mode;
+use crate::cli::settings::{Settings, clerk, command_line, finish_line};
+use crate::commands::{backups, history, prefixes};
 use crate::failure::{Failure, Unsettled, plainly};
 use crate::input::byte_order_mark;
 use crate::input::line_reader::{Line, LineReader, ReaderMessage};
@@ -38,6 +40,10 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     let reader = LineReader::new(move || format::open(input, &options), args.from_line)
         .context("cannot begin to read")
         .map_err(Failure::Local)?;
+    if args.dry_run {
+        drop(interrupts);
+        return dry_run::run(&reader, args, settings);
+    }
     let mut clerk = clerk(settings)?;
     clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     clerk.watch_descriptor(&*reader.bell).map_err(plainly)?;
@@ -65,7 +71,8 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     load.clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     let left = load.clerk.leave_session(load.outcomes.next_digest());
     let unsettled = load.fence.map(|fence| fence.token).or(left);
-    let outcomes = load.outcomes;
+    let mut outcomes = load.outcomes;
+    let written = outcomes.written.take();
     let (done, lines, position) = (outcomes.done(), outcomes.acknowledged, outcomes.position);
     let why = match interrupted {
         Err(failure) => Some(failure),
@@ -101,12 +108,38 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
                 );
             }
             say(|out| output::loaded(out, settings.mode, lines, position))?;
-            Ok(output::summary(
-                &mut io::stderr(),
-                settings.mode,
-                &output::rate(lines, progress.elapsed()),
-            )?)
+            let rate = output::rate(lines, progress.elapsed());
+            output::summary(&mut io::stderr(), settings.mode, &rate)?;
+            drop(clerk); // the next call uses its connection
+            // A continued load does not know where the first part began.
+            let is_whole = args.from_line == 1 && settings.resume.is_none();
+            match written.filter(|_| is_whole) {
+                Some((first, prefix)) => offer_undo(first, &prefix, settings),
+                None => Ok(()),
+            }
         }
+    }
+}
+
+/// Also without a terminal, because nothing else tells the position before the first write.
+fn offer_undo(first: Index, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
+    if matches!(settings.mode, Mode::Json | Mode::Jsonl) {
+        return Ok(());
+    }
+    let keys = prefixes::option(prefix, prefix.is_empty(), "revert")?;
+    let revert = command_line(settings, &format!("revert --to {} {keys}", first.prev().0));
+    let text = match history::can_undo(prefix, first, settings) {
+        Some(true) => format!("to undo it: {revert}"),
+        Some(false) => "this load is too large to be undone".to_owned(),
+        None => return Ok(()),
+    };
+    Ok(output::summary(&mut io::stderr(), settings.mode, &text)?)
+}
+
+fn unreadable(error: io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::InvalidData => Failure::Usage(error.to_string()),
+        _ => Failure::Local(anyhow::Error::new(error).context("cannot read the rest of the input")),
     }
 }
 
@@ -250,14 +283,7 @@ impl Load<'_> {
                     byte_order_mark::SKIPPED,
                 );
             }
-            Some(ReaderMessage::Failed(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                self.end = Some(Err(Failure::Usage(error.to_string())));
-            }
-            Some(ReaderMessage::Failed(error)) => {
-                self.end = Some(Err(Failure::Local(
-                    anyhow::Error::new(error).context("cannot read the rest of the input"),
-                )));
-            }
+            Some(ReaderMessage::Failed(error)) => self.end = Some(Err(unreadable(error))),
             Some(ReaderMessage::End(lines)) => {
                 let first = self.outcomes.first;
                 self.end = Some(match lines + 1 < first {
@@ -291,6 +317,8 @@ struct LineOutcomes {
     busy: BTreeSet<Vec<u8>>,
     acknowledged: u64,
     position: Option<u64>,
+    /// The position of the first write, and the longest prefix of all written keys.
+    written: Option<(Index, Vec<u8>)>,
     failed: BTreeMap<u64, (Sent, ClerkError)>,
 }
 
@@ -304,6 +332,7 @@ impl LineOutcomes {
             busy,
             acknowledged: 0,
             position: None,
+            written: None,
             failed,
         }
     }
@@ -321,6 +350,10 @@ impl LineOutcomes {
             Ok(Answer::Written(written)) => {
                 self.acknowledged += 1;
                 self.position = self.position.max(Some(written.position.0));
+                let (first, prefix) =
+                    self.written.get_or_insert_with(|| (written.position, sent.key.clone()));
+                *first = written.position.min(*first);
+                prefix.truncate(prefix.iter().zip(&sent.key).take_while(|(a, b)| a == b).count());
             }
             Ok(_) => unreachable!("a write is answered by what it did"),
             Err(error) => drop(self.failed.insert(sent.number, (sent, error))),

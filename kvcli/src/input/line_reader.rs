@@ -75,6 +75,11 @@ impl LineReader {
         Ok(LineReader { fed, bell })
     }
 
+    /// Waits for the next message.
+    pub(crate) fn wait(&self) -> ReaderMessage {
+        self.fed.recv().unwrap_or_else(|_| ReaderMessage::Failed(ErrorKind::BrokenPipe.into()))
+    }
+
     /// The next message, without waiting. Wait for the event only after `None`.
     pub(crate) fn next(&self) -> Option<ReaderMessage> {
         let _ = self.bell.read(); // nothing has come

@@ -51,17 +51,17 @@ pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
 }
 
 /// A key whose value or lease differs. At least one record is present.
-pub(super) struct Difference {
-    pub(super) before: Option<KeyRecord>,
-    pub(super) after: Option<KeyRecord>,
+pub(crate) struct Difference {
+    pub(crate) before: Option<KeyRecord>,
+    pub(crate) after: Option<KeyRecord>,
 }
 
 impl Difference {
-    pub(super) fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         self.before.as_ref().or(self.after.as_ref()).map_or(&[], |record| &record.key)
     }
 
-    pub(super) fn values(&self) -> [Option<&[u8]>; 2] {
+    pub(crate) fn values(&self) -> [Option<&[u8]>; 2] {
         [&self.before, &self.after].map(|record| record.as_ref().map(|record| &record.value[..]))
     }
 
@@ -119,14 +119,14 @@ impl<'a> Differences<'a> {
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Counts {
-    pub(super) added: u64,
-    pub(super) changed: u64,
-    pub(super) removed: u64,
+pub(crate) struct Counts {
+    pub(crate) added: u64,
+    pub(crate) changed: u64,
+    pub(crate) removed: u64,
 }
 
 impl Counts {
-    pub(super) fn add(&mut self, difference: &Difference) {
+    pub(crate) fn add(&mut self, difference: &Difference) {
         match difference.values() {
             [None, _] => self.added += 1,
             [_, None] => self.removed += 1,
@@ -150,13 +150,13 @@ struct Line<'a> {
     previous_lease: Option<u64>,
 }
 
-pub(super) struct Printer {
+pub(crate) struct Printer {
     mode: Mode,
     terminal: Terminal,
 }
 
 impl Printer {
-    pub(super) fn new(mode: Mode) -> Printer {
+    pub(crate) fn new(mode: Mode) -> Printer {
         Printer { mode, terminal: Terminal { width: output::line_width(), ..Terminal::now() } }
     }
 
@@ -165,7 +165,7 @@ impl Printer {
         Printer { mode: Mode::Table, terminal: Terminal::now() }
     }
 
-    pub(super) fn write(&self, out: &mut impl Write, difference: &Difference) -> io::Result<()> {
+    pub(crate) fn write(&self, out: &mut impl Write, difference: &Difference) -> io::Result<()> {
         let (change, key, values) = (difference.name(), difference.key(), difference.values());
         match self.mode {
             Mode::Json | Mode::Jsonl => {

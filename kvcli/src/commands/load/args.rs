@@ -38,6 +38,9 @@ pub(crate) struct LoadArgs {
     /// Load only the keys that begin with P.
     #[arg(long, value_name = "P")]
     pub(crate) prefix: Option<OsString>,
+    /// Print every value that would be added or overwritten, and write nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     /// Keys with a lease of etcd or a session of Consul expire after this time. Otherwise they
     /// never do: exports have no TTLs.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]

@@ -1,0 +1,76 @@
+//! `load --dry-run`: compares each record of the input with the present value of its key.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use clerk::{Answer, ClerkError, KeyRecord, Request};
+use wire::RejectedReason;
+use wire::limits::KEYS_MAX;
+
+use super::{LoadArgs, unreadable};
+use crate::cli::settings::Settings;
+use crate::commands::history::diff::{Counts, Difference, Printer};
+use crate::commands::history::reads::ask;
+use crate::failure::Failure;
+use crate::input::line_reader::{Line, LineReader, ReaderMessage};
+use crate::input::lines::Pair;
+use crate::output::{self, say};
+
+pub(super) fn run(
+    reader: &LineReader,
+    args: &LoadArgs,
+    settings: &Settings,
+) -> Result<(), Failure> {
+    let (mut counts, mut total) = (Counts::default(), 0);
+    loop {
+        match reader.wait() {
+            ReaderMessage::Lines(lines) => {
+                let pair = |Line { number, pair }| {
+                    pair.map_err(|why| Failure::Usage(format!("line {number}: {why}")))
+                };
+                let mut pairs = lines.into_iter().map(pair).collect::<Result<Vec<_>, _>>()?;
+                pairs.retain(|pair| pair.key.starts_with(args.prefix()));
+                total += pairs.len() as u64;
+                pairs.chunks(KEYS_MAX).try_for_each(|some| compare(some, &mut counts, settings))?;
+            }
+            ReaderMessage::Warning(warning) => output::warn(settings.mode, &warning),
+            ReaderMessage::SkippedMark => {}
+            ReaderMessage::Failed(error) => return Err(unreadable(error)),
+            ReaderMessage::End(_) => break,
+        }
+    }
+    let Counts { added, changed, .. } = counts;
+    let summary = format!("{added} to add, {changed} to change, {} equal", total - added - changed);
+    Ok(output::summary(&mut io::stderr(), settings.mode, &summary)?)
+}
+
+/// Prints and counts the pairs that differ from the cluster.
+fn compare(pairs: &[Pair], counts: &mut Counts, settings: &Settings) -> Result<(), Failure> {
+    let keys = pairs.iter().map(|pair| settings.namespace.key(&pair.key)).collect();
+    let mut items = match ask(Request::GetMany { keys, stale: false }, settings) {
+        Ok(Answer::Page { page, .. }) => page.items,
+        Ok(_) => unreachable!("a read of several keys is answered by a page"),
+        Err(Failure::Clerk {
+            error: ClerkError::Rejected { reason: RejectedReason::TooLarge },
+            ..
+        }) if pairs.len() > 1 => {
+            let mut halves = pairs.chunks(pairs.len().div_ceil(2));
+            return halves.try_for_each(|half| compare(half, counts, settings));
+        }
+        Err(failure) => return Err(failure),
+    };
+    settings.namespace.strip(&mut items);
+    let present: BTreeMap<_, _> = items.into_iter().map(|item| (item.key, item.value)).collect();
+    let mut differing = pairs.iter().filter(|pair| present.get(&pair.key) != Some(&pair.value));
+    let printer = Printer::new(settings.mode);
+    say(|out| {
+        differing.try_for_each(|Pair { key, value, .. }| {
+            let [before, after] = [present.get(key), Some(value)].map(|value| {
+                Some(KeyRecord { key: key.clone(), value: value?.clone(), ..KeyRecord::default() })
+            });
+            let difference = Difference { before, after };
+            counts.add(&difference);
+            printer.write(out, &difference)
+        })
+    })
+}
