@@ -63,7 +63,7 @@ impl Machine {
         let machine = Machine::start();
         // As on the page, but in less time than `apt install` takes.
         machine.run("dpkg --install /srv/kvraft_*.deb");
-        let [once, on_each, ..] = operate_md()[..] else { panic!("there are more commands") };
+        let [once, on_each, found, ..] = operate_md()[..] else { panic!("too few commands") };
         let once = once
             .strip_prefix("apt install ./kvraft_*.deb\n")
             .expect("the first block begins with that");
@@ -75,6 +75,7 @@ impl Machine {
             );
             machine.run(&format!("cd /srv; {commands}"));
         }
+        machine.run(found);
         machine.wait_healthy();
         machine
     }
@@ -165,8 +166,12 @@ pub fn operate_md() -> Vec<&'static str> {
         include_str!("../../docs/operate/monitoring.md"),
         include_str!("../../docs/operate/access.md"),
     ];
-    let blocks = pages.into_iter().flat_map(|page| page.split("```sh\n").skip(1));
-    blocks.map(|rest| rest.split("```").next().expect("a text")).collect()
+    pages.into_iter().flat_map(shell_blocks).collect()
+}
+
+/// The blocks of commands in a part of a page.
+pub fn shell_blocks(text: &str) -> impl Iterator<Item = &str> {
+    text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().expect("a text"))
 }
 
 /// The sources.

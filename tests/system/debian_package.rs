@@ -2,7 +2,7 @@
 //! with its own systemd.
 
 use tests::host;
-use tests::machine::{Machine, operate_md};
+use tests::machine::{Machine, operate_md, shell_blocks};
 use tests::wait::{WAIT_MAX, wait_until};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
@@ -38,14 +38,8 @@ fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_w
         "the journal has fields"
     );
 
-    machine.run(
-        "install -m 0640 -g kvetcd $KVCLI_TLS /etc/kvetcd/own.pem
-        printf 'KVETCD_%s\\n' ENDPOINTS=10.0.0.1 CLUSTER_TLS=/etc/kvetcd/own.pem TIMEOUT=60s \
-            LEND_TO_LOOPBACK=true > /etc/kvetcd/kvetcd.env
-        systemctl start kvetcd",
-    );
-    let range = r#"curl -sS --noproxy '*' 127.0.0.1:2379/v3/kv/range -d '{"key": "Y2l0eQ=="}'"#;
-    assert!(machine.run(range).contains("VHVyaW4="), "the gateway serves Turin");
+    start_gateway(&machine);
+    wait_until_the_gateway_serves_turin(&machine);
 
     // From now on a client writes, one increment after the other.
     machine.run(&format!(
@@ -99,6 +93,61 @@ fn three_services_serve_while_one_is_killed_one_hangs_and_one_reloads_and_stop_w
     assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
 }
 
+fn start_gateway(machine: &Machine) {
+    machine.run(
+        "install -m 0640 -g kvetcd $KVCLI_TLS /etc/kvetcd/own.pem
+        printf 'KVETCD_%s\\n' ENDPOINTS=10.0.0.1 CLUSTER_TLS=/etc/kvetcd/own.pem TIMEOUT=60s \
+            LEND_TO_LOOPBACK=true > /etc/kvetcd/kvetcd.env
+        systemctl start kvetcd",
+    );
+}
+
+fn wait_until_the_gateway_serves_turin(machine: &Machine) {
+    let range = r#"curl -sS --noproxy '*' 127.0.0.1:2379/v3/kv/range -d '{"key": "Y2l0eQ=="}'"#;
+    wait_until("the gateway serves Turin", WAIT_MAX, || {
+        machine.run(&format!("{range} || true")).contains("VHVyaW4=")
+    });
+}
+
+#[test]
+fn the_documented_commands_restore_a_cluster_with_its_gateway() {
+    if host::lacks("systemd", "the_documented_commands_restore_a_cluster_with_its_gateway") {
+        return;
+    }
+    let machine = Machine::with_services();
+    start_gateway(&machine);
+    machine.run(&format!("{KVCLI} put greeting hello; {KVCLI} put city Turin"));
+    wait_until_the_gateway_serves_turin(&machine);
+    machine.run(&format!("{KVCLI} backup /srv/monday.backup; {KVCLI} put city Rome"));
+    let mut sections = include_str!("../../docs/operate/backup.md").split("\n## ");
+    let section = sections.find(|text| text.starts_with("Restore the whole")).expect("a section");
+    let said = machine.run(&format!("cd /srv; {}", shell_blocks(section).collect::<String>()));
+    assert!(said.contains("systemctl start kvnode@n1") && !said.contains("kvnode run"), "{said}");
+    machine.wait_healthy();
+    wait_until_the_gateway_serves_turin(&machine);
+}
+
+#[test]
+fn checks_and_advice_use_the_files_and_the_user_of_the_service() {
+    if host::lacks("systemd", "checks_and_advice_use_the_files_and_the_user_of_the_service") {
+        return;
+    }
+    let machine = Machine::with_services();
+    let check = "kvnode config check --config /etc/kvnode/n1.toml";
+    machine.run("echo KVNODE_TLS=/srv/certs/node-n1.pem > /etc/kvnode/n1.env");
+    machine.try_run(check).expect("it runs").expect_code(78).expect_output(&["denied"]);
+    machine.run("systemctl stop kvnode@n3");
+    wait_until("doctor advises on both", WAIT_MAX, || {
+        let said = machine.run(&format!("{KVCLI} doctor || true"));
+        said.contains(check) && said.contains("systemctl start kvnode@n3")
+    });
+    machine
+        .run(&format!("rm -r /etc/kvnode/n1.env /etc/kvnode/n3.toml /var/lib/kvnode/n3; {check}"));
+    let said = machine.run(&format!("{KVCLI} member replace n3 n3=10.0.0.3:7217"));
+    machine.run(said.lines().last().expect("a command"));
+    machine.wait_healthy();
+}
+
 /// After this signal systemd must start the node again, and then all are well.
 fn systemd_restarts(machine: &Machine, name: &str, signal: &str) {
     let unit = format!("kvnode@{name}");
@@ -142,7 +191,7 @@ fn the_commands_for_operators_work_on_the_installed_package() {
     let machine = Machine::with_services();
     make_next_version(&machine);
     // In one shell, as an operator would. `apt` asks nothing, because it has no terminal.
-    let commands = operate_md()[2..].concat() + "systemctl stop kvnode.target\n";
+    let commands = operate_md()[3..].concat() + "systemctl stop kvnode.target\n";
     let text = machine.run(&format!(
         "unset KVCLI_TLS; exec bash -euxc 'cd /srv\n{}' 2>&1",
         commands.replace('\'', r"'\''")
