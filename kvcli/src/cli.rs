@@ -254,6 +254,7 @@ pub(crate) enum Command {
     /// ends.
     ///
     /// A lease ends when its TTL has passed since it was granted or last renewed, never earlier.
+    /// Time in which the cluster has no leader does not count.
     #[command(
         after_help = "Examples:\n  lease=$(kvcli lease grant 10s) && kvcli put --lease $lease \
                       web/$HOSTNAME up\n  kvcli lease keep $lease --every 3s",
@@ -535,7 +536,8 @@ pub(crate) enum LeaseCommand {
         /// As printed by `grant`.
         #[arg(value_name = "ID", value_parser = parse_lease)]
         lease: LeaseId,
-        /// Renew at this interval until Ctrl-C (130). A third of the TTL is a good choice.
+        /// Renew at this interval until Ctrl-C (130), or until no renewal has succeeded for a whole
+        /// TTL (3 or 4). A third of the TTL is a good choice.
         #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
         every: Option<Duration>,
     },

@@ -369,7 +369,12 @@ pub(crate) fn overview(
             let headline = Some(escape(overview.headline().as_bytes()));
             let timeouts = election_timeouts(overview).filter(|_| is_slow);
             let parts = [headline, overview.history().map(history), timeouts];
-            writeln!(out, "{}", parts.into_iter().flatten().collect::<Vec<_>>().join("; "))?;
+            let causes = overview.problems().filter(|_| is_slow).map(|one| escape(one.as_bytes()));
+            writeln!(
+                out,
+                "{}",
+                parts.into_iter().flatten().chain(causes).collect::<Vec<_>>().join("; ")
+            )?;
             cells(overview).iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
         }
         // The error names all servers.

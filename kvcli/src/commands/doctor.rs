@@ -389,7 +389,7 @@ mod tests {
             (|node| node.data_bytes = 5 << 30, "n3: keys and values take 5120MiB of 5120MiB"),
             (
                 |node| node.fsync_us_p99 = 80_000,
-                "n3: its disk is slow: one sync in a hundred takes 80 ms",
+                "n3: its disk was slow at times in the last ten minutes: one sync in a hundred",
             ),
             (
                 |node| node.version = "0.2.0".into(),

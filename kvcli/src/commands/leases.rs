@@ -114,7 +114,16 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
         }
     };
     clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
-    Err(ended)
+    Err(match ended {
+        Failure::Clerk { error, finish, .. } => {
+            let hint = format!(
+                "lease {lease} may have expired, and is no longer renewed. It survives an outage \
+                 of the whole cluster: run this command again to keep it"
+            );
+            Failure::Clerk { error, finish, hint: Some(hint) }
+        }
+        other => other,
+    })
 }
 
 fn keys(lease: LeaseId, settings: &Settings) -> Result<(), Failure> {

@@ -50,8 +50,8 @@ impl Server {
                     );
                 }
                 Event::Timeout { timeout_us, sync_us } => tracing::info!(
-                    "the election timeout is now {} ms, to suit the disks and links of a majority; \
-                     syncs take up to {} ms here",
+                    "the election timeout is now {} ms, to suit this disk and the fastest \
+                     majority; syncs take up to {} ms here",
                     timeout_us / 1_000,
                     sync_us / 1_000
                 ),

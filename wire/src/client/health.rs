@@ -248,8 +248,8 @@ const SLOW_LINK: Rule = Rule {
     next: &[
         "check the network between the peer addresses, and the load of both machines: kvcli member \
          list",
-        "if the distance is intended, nothing has to change; a minimum timeout of five round trips \
-         ends this warning: kvnode run --election-ticks N",
+        "if the distance is intended, nothing has to change; a minimum timeout of five round trips, \
+         in ticks of 10 ms, ends this warning: kvnode run --election-ticks N",
     ],
 };
 /// The node has met a node of another cluster, for example one that was restored from a backup.
@@ -362,7 +362,8 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         add(
             &SLOW_DISK,
             Some(format!(
-                "its disk is slow: one sync in a hundred takes {} ms or longer",
+                "its disk was slow at times in the last ten minutes: one sync in a hundred took {} \
+                 ms or longer",
                 node.fsync_us_p99 / 1000
             )),
         );
