@@ -248,8 +248,8 @@ const SLOW_LINK: Rule = Rule {
     next: &[
         "check the network between the peer addresses, and the load of both machines: kvcli member \
          list",
-        "if the distance is intended, nothing has to change; a minimum timeout of five round trips, \
-         in ticks of 10 ms, ends this warning: kvnode run --election-ticks N",
+        "if the distance is intended, nothing has to change; a minimum timeout of five round \
+         trips, in ticks of 10 ms, ends this warning: kvnode run --election-ticks N",
     ],
 };
 /// The node has met a node of another cluster, for example one that was restored from a backup.
