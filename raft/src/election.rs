@@ -116,6 +116,24 @@ impl Raft {
         }
     }
 
+    /// Whether this reply deposes a leader in a slow cluster. Its sender may be a candidate that
+    /// began during a stall, and that the others ignore because they hear the leader again.
+    pub(crate) fn may_contest(&self, message: &Message) -> bool {
+        matches!(message, Message::AppendReply { .. } | Message::HeartbeatReply { .. })
+            && message.term() == Some(self.hard_state.term.next())
+            && self.config.election_ticks < self.election_ticks()
+            && self.is_leader()
+            && self.transferring_to().is_none()
+            && self.may_stand()
+    }
+
+    /// Stands in the term that has deposed this leader, instead of waiting out a long timeout. That
+    /// needs no pre-vote: the term exists already, so its leader, if it has one, stays.
+    pub(crate) fn contest(&mut self) {
+        let timer = self.normal_timer();
+        self.become_candidate(timer, ElectionReason::Silence);
+    }
+
     pub(crate) fn handle_pre_vote(&mut self, from: NodeId, term: Term, last: EntryId) {
         let vote_granted = self.hard_state.term < term && self.is_up_to_date(last);
         if vote_granted {

@@ -198,7 +198,7 @@ impl Raft {
         if from == self.config.id || !message.is_within_limits() {
             return;
         }
-        if let Message::PreVote { term, .. } = message
+        if let Message::PreVote { term, .. } | Message::RequestVote { term, .. } = message
             && self.hard_state.term < term
             && self.leader() == Some(from)
         {
@@ -210,6 +210,7 @@ impl Raft {
         }
         match message.term() {
             Some(term) if term < self.hard_state.term => return self.answer_stale(from, message),
+            Some(_) if self.may_contest(&message) => return self.contest(),
             Some(term) if self.hard_state.term < term => self.become_follower(term, None),
             _ => {}
         }

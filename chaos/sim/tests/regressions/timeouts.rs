@@ -173,3 +173,18 @@ fn leadership_moves_ever_more_rarely_if_every_leader_becomes_slow() {
     });
     assert!(changes[0] > 3 && changes[1] - changes[0] <= 4, "{changes:?}");
 }
+
+#[test]
+fn disks_that_turn_slow_just_after_the_leaders_cost_one_term() {
+    for later_ms in [20, 100, 200] {
+        let mut cluster = cluster();
+        let leader = cluster.one_leader();
+        let term = cluster.term(leader);
+        cluster.set_sync_ms(leader, 1_000);
+        cluster.write(leader, &PUT);
+        cluster.run_for_ms(later_ms);
+        (0..3).for_each(|node| cluster.set_sync_ms(node, 1_000));
+        write_for_ms(&mut cluster, 30_000);
+        assert_eq!(cluster.term(leader), term.map(raft::Term::next));
+    }
+}
