@@ -128,7 +128,9 @@ impl fmt::Display for Reason {
             Reason::Busy(BusyReason::Unwanted) => {
                 f.write_str("busy: writers are waiting for this cache's claim to end")
             }
-            Reason::Busy(BusyReason::Log) => f.write_str("busy: its log waits to be compacted"),
+            Reason::Busy(BusyReason::Log) => {
+                f.write_str("busy: its log waits to be compacted, or for a member to catch up")
+            }
             Reason::Busy(BusyReason::NoSpace) => {
                 write!(
                     f,

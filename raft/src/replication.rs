@@ -210,11 +210,13 @@ impl Raft {
     /// Whether the leader has anything to send now.
     pub(crate) fn has_leader_messages(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let (last, max) = (self.log.last_index(), window_max(&self.config));
-        let is_sendable = |peer: &Progress| peer.sending(last, max) != NextMessage::Nothing;
+        let is_sendable = |(peer, progress): (&NodeId, &Progress)| {
+            let max = window_max(&self.config, self.timeouts.slowness(*peer));
+            progress.sending(self.log.last_index(), max) != NextMessage::Nothing
+        };
         leader.heartbeat_due
             || leader.commit_update_due
-            || leader.progress.values().any(is_sendable)
+            || leader.progress.iter().any(is_sendable)
             || self.timeout_now().is_some()
     }
 
@@ -246,14 +248,13 @@ impl Raft {
                 ));
                 progress.commit_sent = progress.commit_sent.max(committed_there);
             }
-            if progress.sending(self.log.last_index(), window_max(&self.config))
-                == NextMessage::Offer
-            {
+            let max = window_max(&self.config, self.timeouts.slowness(*peer));
+            if progress.sending(self.log.last_index(), max) == NextMessage::Offer {
                 self.outbox
                     .push((*peer, Message::InstallSnapshot { term, last_included: self.snapshot }));
                 progress.offered();
             }
-            while let Some((prev, entries)) = next_append(progress, &self.log, &self.config) {
+            while let Some((prev, entries)) = next_append(progress, &self.log, &self.config, max) {
                 let last = Index(prev.index.0 + entries.len() as u64);
                 progress.commit_sent = progress.commit_sent.max(commit_index.min(last));
                 let (prev_log_index, prev_log_term) = (prev.index, prev.term);
@@ -463,8 +464,9 @@ impl Raft {
     }
 }
 
-fn window_max(config: &Config) -> WindowMax {
-    WindowMax { appends: config.inflight_appends_max, bytes: config.inflight_bytes_max }
+fn window_max(config: &Config, slowness: u32) -> WindowMax {
+    let bytes = config.inflight_bytes_max.saturating_mul(slowness as usize);
+    WindowMax { appends: config.inflight_appends_max, bytes }
 }
 
 /// The next append for a follower: the entry before, and the entries. Call it until it returns
@@ -473,8 +475,9 @@ fn next_append(
     progress: &mut Progress,
     log: &LogPositions,
     config: &Config,
+    max: WindowMax,
 ) -> Option<(EntryId, Vec<EntryMeta>)> {
-    let sending = progress.sending(log.last_index(), window_max(config));
+    let sending = progress.sending(log.last_index(), max);
     if !matches!(sending, NextMessage::Empty | NextMessage::Entries) {
         return None;
     }

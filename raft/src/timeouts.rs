@@ -6,6 +6,9 @@ use alloc::vec::Vec;
 use crate::raft::Raft;
 use crate::types::NodeId;
 
+/// See [`Raft::peer_slowness`].
+const SLOWNESS_MAX: u32 = 4;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Timeouts {
     min_ticks: u32,
@@ -27,6 +30,10 @@ impl Timeouts {
         let measured = self.peer_ticks.iter().find(|(id, _)| *id == peer);
         measured.map_or(0, |(_, ticks)| *ticks).max(self.election_ticks())
     }
+
+    pub(crate) fn slowness(&self, peer: NodeId) -> u32 {
+        (self.of_peer(peer) / self.min_ticks).min(SLOWNESS_MAX)
+    }
 }
 
 impl Raft {
@@ -45,6 +52,12 @@ impl Raft {
     /// The present election timeout. Each timer runs for this long, or up to twice as long.
     pub fn election_ticks(&self) -> u32 {
         self.timeouts.election_ticks()
+    }
+
+    /// How many times the minimum this peer's timeout is, from 1 to 4. It takes in one window of
+    /// bytes per sync and round trip, so its window grows by this factor.
+    pub fn peer_slowness(&self, peer: NodeId) -> u32 {
+        self.timeouts.slowness(peer)
     }
 
     /// How long this peer may take to answer. It is never less than the election timeout.

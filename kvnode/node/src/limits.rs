@@ -91,7 +91,8 @@ pub const APPEND_BYTES_MAX: usize = 1 << 20;
 pub const INFLIGHT_APPENDS_MAX: usize = 256;
 
 /// Bytes of entries in flight to one follower. They may become one batch and one sync there, and
-/// its replies to heartbeats and reads wait for that.
+/// its replies to heartbeats and reads wait for that. A slow follower gets up to four times as
+/// many, or it would fall ever further behind.
 pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 
 /// Capacity that an empty queue keeps. Long queues are freed, since the allocator cannot return the
@@ -260,6 +261,11 @@ pub const LONG_SLICE_SLICES: usize = 16;
 
 /// Pause before the next snapshot, after one that found the disk full.
 pub const SNAPSHOT_PAUSE_US: u64 = 1_000_000;
+
+/// Chunks of a snapshot that are under way to a slow peer, and their bytes. Others get one.
+pub(crate) const SNAPSHOT_WINDOW_CHUNKS_MAX: usize = 16;
+pub(crate) const SNAPSHOT_WINDOW_BYTES_MAX: usize =
+    SNAPSHOT_WINDOW_CHUNKS_MAX * SNAPSHOT_CHUNK_LEN_MAX;
 
 /// Snapshot chunks sent per tick to all peers together: 50 MB/s with ticks of 10 ms, which does not
 /// delay entries.

@@ -8,7 +8,8 @@ use raft::{Incarnation, NodeId};
 use wire::Purpose;
 
 use crate::limits::{
-    CONNECT_MAX, REDIAL_MIN, REDIAL_REFUSED, SILENT_ELECTIONS_MAX, TIMEOUT_US_MAX,
+    CONNECT_MAX, REDIAL_MIN, REDIAL_REFUSED, SILENT_ELECTIONS_MAX, SNAPSHOT_WINDOW_BYTES_MAX,
+    TIMEOUT_US_MAX,
 };
 use crate::node::Node;
 
@@ -292,8 +293,9 @@ impl PeerLinks {
         len: usize,
         unsent_len_max: usize,
     ) -> bool {
-        // On a slow link a second chunk of a snapshot would only delay the first.
-        unsent_len == 0 || purpose != Purpose::Snapshot && unsent_len + len <= unsent_len_max
+        // More of a snapshot would be repetitions, which only delay the rest on a slow link.
+        let is_repeated = purpose == Purpose::Snapshot && SNAPSHOT_WINDOW_BYTES_MAX <= unsent_len;
+        unsent_len == 0 || !is_repeated && unsent_len + len <= unsent_len_max
     }
 }
 

@@ -39,13 +39,11 @@ use timing::Timing;
 use wire::command::{Announce, Command, Member};
 use wire::hello::{PeerHello, Refused, RefusedReason};
 use wire::limits::MEMBERS_MAX;
-use wire::peer::PeerFrame;
 
 use crate::checked_entry::CheckedEntry;
 use crate::config::NodeConfig;
 use crate::event::Event;
 use crate::limits;
-use crate::outbox::Outbox;
 use crate::state::members::{Members, membership_of};
 use crate::state::{Applied, Change, State};
 
@@ -494,47 +492,6 @@ impl Replica {
         if known.refused_start != Some(start) {
             self.announce(members, Announce { refused_start: Some(start), ..known.clone() });
         }
-    }
-
-    /// Sends the requested chunks, up to the limit per tick.
-    pub(crate) fn send_snapshots(
-        &mut self,
-        state: &State,
-        outbox: &mut impl Outbox,
-    ) -> Result<(), StoreError> {
-        if self.update_catch_ups() {
-            self.compact(state)?;
-        }
-        let mut bytes = Vec::new();
-        while self.sender.chunks_left > 0
-            && let Some((peer, (last, offset))) = self.sender.asked.pop_front()
-        {
-            bytes.clear();
-            // If the snapshot is gone, send nothing: the next heartbeat offers a newer one.
-            if let Some(file_len) = self.store.read_snapshot(
-                last,
-                offset,
-                self.config.bounds.chunk_bytes_max,
-                &mut bytes,
-            )? {
-                // For an offset after the end, send the end. The peer has bytes of another file,
-                // and will start again.
-                outbox.send_auxiliary(
-                    peer,
-                    &PeerFrame::SnapshotChunk {
-                        last,
-                        file_len,
-                        offset: offset.min(file_len),
-                        bytes: &bytes,
-                    },
-                );
-                self.sender.chunks_left -= 1;
-            } else {
-                self.coverage.mark("a requested snapshot no longer exists");
-                self.withdraw_snapshot(last);
-            }
-        }
-        Ok(())
     }
 }
 

@@ -146,6 +146,19 @@ fn an_offered_snapshot_is_kept_until_the_first_request_for_it_arrives() {
 }
 
 #[test]
+fn a_far_member_gets_many_chunks_in_one_round_trip() {
+    let mut loaded = Loaded::new(3);
+    loaded.set_round_trip_ms(500);
+    loaded.run_for_ms(10_000);
+    let node = loaded.behind[0];
+    loaded.cluster.start(node);
+    loaded.run_until(20_000, |loaded| {
+        loaded.cluster.status(node).setup.unwrap().awaited_snapshot.is_some()
+    });
+    loaded.run_until(2_000, |loaded| loaded.installs() == 1);
+}
+
+#[test]
 fn a_lost_acknowledgement_of_a_snapshot_does_not_cause_another_transfer() {
     let (mut loaded, node) = Loaded::receiving();
     loaded.cluster.lose(move |from, _, frame| {

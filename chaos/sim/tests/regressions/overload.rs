@@ -98,3 +98,17 @@ fn a_forwarded_transaction_does_not_wait_at_a_follower_that_is_far_behind() {
     cluster.run_for_ms(500);
     assert_eq!(cluster.reply(read), Some(&Reply::LeadershipLost));
 }
+
+#[test]
+fn a_follower_with_slow_syncs_keeps_up_with_some_megabytes_a_second() {
+    let mut cluster = cluster();
+    let leader = cluster.one_leader();
+    let slow = (leader + 1) % 3;
+    cluster.set_sync_ms(slow, 500);
+    for _ in 0..60 {
+        upload(&mut cluster, leader, 1);
+        cluster.run_for_ms(300);
+    }
+    cluster.run_for_ms(4_000);
+    assert_eq!(cluster.status(slow).last_log_index, cluster.status(leader).last_log_index);
+}

@@ -1,9 +1,12 @@
 //! The progress of a snapshot from a peer.
 
+use std::collections::BTreeMap;
+
 use data::SnapshotDecoder;
 use raft::{ClusterId, EntryId, NodeId};
 
 use crate::error::ImageError;
+use crate::limits::{SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_WINDOW_CHUNKS_MAX};
 use crate::state::State;
 use crate::state::image::Loading;
 
@@ -11,7 +14,7 @@ use crate::state::image::Loading;
 #[derive(Default)]
 pub(crate) struct SnapshotReceiver {
     pub(crate) incoming: Option<IncomingSnapshot>,
-    /// The next chunk, not processed yet.
+    /// The next chunks, not processed yet.
     pub(crate) chunk: Option<Vec<u8>>,
     /// This snapshot was damaged when it last came.
     pub(crate) damaged: Option<EntryId>,
@@ -27,6 +30,8 @@ pub(crate) struct IncomingSnapshot {
     pub(crate) file_len: u64,
     /// When bytes last arrived, or the transfer began.
     pub(crate) arrived_us: u64,
+    /// Chunks that have overtaken an earlier one, by offset.
+    early: BTreeMap<u64, Vec<u8>>,
     decoder: SnapshotDecoder,
     loading: Loading,
     /// When the last request was sent, or part of its answer came. `None`: send a request now.
@@ -51,6 +56,7 @@ impl IncomingSnapshot {
             received: 0,
             file_len: 0,
             arrived_us: now_us,
+            early: BTreeMap::new(),
             decoder: SnapshotDecoder::new(cluster_id),
             loading: Loading::new(level_max),
             asked_us: None,
@@ -111,7 +117,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// A chunk has arrived. Only the requested one counts; repeated and late ones are dropped.
+    /// A chunk has arrived. Repeated ones are dropped, and so is more than a window.
     pub(crate) fn chunk(&mut self, last: EntryId, file_len: u64, offset: u64, bytes: &[u8]) {
         let Some(incoming) = self
             .incoming
@@ -120,9 +126,18 @@ impl SnapshotReceiver {
         else {
             return;
         };
-        if incoming.received == offset && !bytes.is_empty() {
+        let waiting_len = self.chunk.as_ref().map_or(0, Vec::len);
+        let mut next = incoming.received + waiting_len as u64;
+        if next <= offset && !bytes.is_empty() && waiting_len < SNAPSHOT_WINDOW_BYTES_MAX {
             incoming.file_len = file_len;
-            self.chunk = Some(bytes.to_vec());
+            incoming.early.insert(offset, bytes.to_vec());
+            while let Some(bytes) = incoming.early.remove(&next) {
+                next += bytes.len() as u64;
+                self.chunk.get_or_insert_default().extend(bytes);
+            }
+            if SNAPSHOT_WINDOW_CHUNKS_MAX < incoming.early.len() {
+                incoming.early.pop_last();
+            }
         } else if file_len <= incoming.received {
             // The sender's file ends before what we have, so it is another file. `check` will
             // report it.

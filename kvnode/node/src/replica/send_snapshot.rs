@@ -1,26 +1,47 @@
-//! Sends snapshots to peers that need older entries than the log has. The peer requests each chunk,
-//! which is the flow control and lets it resume after any break. This side only limits what is sent
-//! per tick.
+//! Sends snapshots to peers that need older entries than the log has. The peer asks for its first
+//! missing byte after each chunk, which is the flow control and lets it resume after any break. A
+//! slow peer is sent some chunks ahead.
 
 use std::collections::VecDeque;
 
+use data::StoreError;
 use raft::{EntryId, NodeId};
+use wire::PeerFrame;
 
 use crate::limits::{CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US};
+use crate::outbox::Outbox;
 use crate::replica::Replica;
+use crate::state::State;
 
 /// Transfers to peers.
 #[derive(Default)]
 pub(crate) struct SnapshotSender {
-    /// The last request of each peer that is not answered yet: snapshot and offset. Peers take
-    /// turns.
-    pub(crate) asked: VecDeque<(NodeId, (EntryId, u64))>,
+    /// Peers take turns.
+    transfers: VecDeque<Transfer>,
     /// A peer has reported this snapshot as damaged.
     suspect: Option<EntryId>,
     /// Such reports are ignored until then: the snapshot has just been taken again.
     trusted_until_us: u64,
     /// Chunks that may still be sent in this tick.
-    pub(crate) chunks_left: u32,
+    chunks_left: u32,
+}
+
+struct Transfer {
+    peer: NodeId,
+    last: EntryId,
+    /// That of its last request.
+    asked_offset: u64,
+    /// That of the next chunk. It is never before the request.
+    next_offset: u64,
+    is_at_end: bool,
+    /// How far chunks may be ahead of the request.
+    window_bytes: u64,
+}
+
+impl Transfer {
+    fn is_due(&self) -> bool {
+        !self.is_at_end && self.next_offset - self.asked_offset < self.window_bytes
+    }
 }
 
 impl Replica {
@@ -33,10 +54,17 @@ impl Replica {
         damaged: bool,
     ) {
         let (sender, now_us) = (&mut self.sender, self.clock.now_us);
-        match sender.asked.iter_mut().find(|(other, _)| *other == peer) {
-            Some((_, request)) => *request = (last, offset),
-            None => sender.asked.push_back((peer, (last, offset))),
-        }
+        let place = sender.transfers.iter().take_while(|other| other.peer != peer).count();
+        // A request that is no further than the last one means that chunks were lost.
+        let earlier = sender.transfers.remove(place);
+        let (next_offset, is_at_end) = earlier
+            .filter(|one| one.last == last && one.asked_offset < offset && offset < one.next_offset)
+            .map_or((offset, false), |earlier| (earlier.next_offset, earlier.is_at_end));
+        let chunk_count = u64::from(self.raft.peer_slowness(peer).pow(2));
+        let window_bytes = chunk_count * self.config.bounds.chunk_bytes_max as u64;
+        let transfer =
+            Transfer { peer, last, asked_offset: offset, next_offset, is_at_end, window_bytes };
+        sender.transfers.insert(place, transfer);
         if damaged && sender.trusted_until_us <= now_us {
             sender.suspect = Some(last);
         }
@@ -48,6 +76,52 @@ impl Replica {
                 self.catch_ups.remove(&peer);
             }
         }
+    }
+
+    /// Sends the requested chunks, up to the limit per tick.
+    pub(crate) fn send_snapshots(
+        &mut self,
+        state: &State,
+        outbox: &mut impl Outbox,
+    ) -> Result<(), StoreError> {
+        if self.update_catch_ups() {
+            self.compact(state)?;
+        }
+        let mut bytes = Vec::new();
+        while self.sender.chunks_left > 0
+            && let Some(place) = self.sender.transfers.iter().position(Transfer::is_due)
+            && let Some(transfer) = self.sender.transfers.remove(place)
+        {
+            let Transfer { peer, last, next_offset: offset, .. } = transfer;
+            bytes.clear();
+            // If the snapshot is gone, send nothing: the next heartbeat offers a newer one.
+            if let Some(file_len) = self.store.read_snapshot(
+                last,
+                offset,
+                self.config.bounds.chunk_bytes_max,
+                &mut bytes,
+            )? {
+                // For an offset after the end, send the end. The peer has bytes of another file,
+                // and will start again.
+                outbox.send_auxiliary(
+                    peer,
+                    &PeerFrame::SnapshotChunk {
+                        last,
+                        file_len,
+                        offset: offset.min(file_len),
+                        bytes: &bytes,
+                    },
+                );
+                self.sender.chunks_left -= 1;
+                let next_offset = offset + bytes.len() as u64;
+                let is_at_end = bytes.is_empty() || file_len <= next_offset;
+                self.sender.transfers.push_back(Transfer { next_offset, is_at_end, ..transfer });
+            } else {
+                self.coverage.mark("a requested snapshot no longer exists");
+                self.withdraw_snapshot(last);
+            }
+        }
+        Ok(())
     }
 
     /// A new snapshot was written. If the peer cannot use this one either, the fault is the peer's.
@@ -71,6 +145,6 @@ impl SnapshotSender {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        !self.asked.is_empty() && self.chunks_left > 0
+        self.transfers.iter().any(Transfer::is_due) && self.chunks_left > 0
     }
 }

@@ -21,7 +21,9 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
         Reply::Busy { reason: BusyReason::NoSpace } => {
             unavailable("disk full, on this node or on too many others; reads still work")
         }
-        Reply::Busy { reason: BusyReason::Log } => unavailable("the log waits to be compacted"),
+        Reply::Busy { reason: BusyReason::Log } => {
+            unavailable("the log waits to be compacted, or for a member to catch up")
+        }
         Reply::Busy { reason: BusyReason::Audit } => unavailable("the audit log cannot be written"),
         Reply::Busy { .. } => too_many(),
         Reply::PositionGone { oldest, .. } => Response::text(
