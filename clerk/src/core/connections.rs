@@ -1,6 +1,6 @@
 //! The life of a connection: dial, greeting, frames, and its end.
 
-use wire::limits::{FRAME_BODY_LEN_MAX, WELCOME_BODY_LEN_MAX};
+use wire::limits::{FRAME_BODY_LEN_MAX, TIMEOUT_FACTOR, WELCOME_BODY_LEN_MAX};
 use wire::{FrameBuffer, Hello, Kind, Origin, Refused, RefusedReason, Welcome};
 
 use super::call::Phase;
@@ -116,6 +116,10 @@ impl Core {
 
     fn welcomed(&mut self, connection: ConnectionId, id: ServerId, welcome: Welcome) {
         self.measure_connection(id);
+        // A node may greet at once, between two slow syncs.
+        for latency in [&mut self.latency, &mut self.servers.get_mut(id).latency] {
+            latency.record(self.now_us, welcome.extra_timeout_us / TIMEOUT_FACTOR);
+        }
         let overdue = self.servers.drop_overdue(id);
         self.close(overdue);
         let server = self.servers.get_mut(id);

@@ -52,6 +52,8 @@ pub(super) struct Script {
     pub(super) refreshing: Vec<ConnectionId>,
     pub(super) finished: BTreeMap<CallNumber, Result<Answer, ClerkError>>,
     pub(super) closed_count: usize,
+    /// What nodes say in their greetings.
+    pub(super) extra_timeout_us: u64,
 }
 
 pub(super) fn put(key: &str) -> Request {
@@ -111,6 +113,7 @@ impl Script {
             refreshing: Vec::new(),
             finished: BTreeMap::new(),
             closed_count: 0,
+            extra_timeout_us: 0,
         }
     }
 
@@ -184,6 +187,7 @@ impl Script {
         let members = (1..=3).map(member);
         let welcome = Welcome {
             origin: wire::Origin::Unknown,
+            extra_timeout_us: self.extra_timeout_us,
             cluster_id: CLUSTER,
             node: node.expect("a node's address"),
             applied_index: Index(applied_index),

@@ -320,6 +320,7 @@ impl Fake {
         };
         Welcome {
             origin: wire::Origin::Unknown,
+            extra_timeout_us: 0,
             cluster_id: CLUSTER,
             node: NodeId(shared.id),
             applied_index: Index(shared.applied_index),

@@ -366,6 +366,7 @@ impl Node {
             leader: self.leader(),
             members: self.members().addresses(),
             origin: self.origin(),
+            extra_timeout_us: self.extra_timeout_us(),
             version: self.replica.config.version.clone(),
         }
     }

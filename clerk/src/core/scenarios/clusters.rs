@@ -10,6 +10,7 @@ fn at_lone_copy() -> (Script, CallNumber, ConnectionId) {
     let (call, mut bytes) = (script.submit(put("k")), Vec::new());
     let welcome = wire::Welcome {
         origin: wire::Origin::Known(9),
+        extra_timeout_us: 0,
         cluster_id: CLUSTER,
         node: raft::NodeId(1),
         applied_index: Index(1_000_000),

@@ -70,6 +70,12 @@ fn a_new_client_of_a_slow_cluster_succeeds_and_then_sends_each_write_once() {
 }
 
 #[test]
+fn a_new_client_waits_for_a_node_that_greets_at_once_and_says_that_it_is_slow() {
+    let mut script = Script { extra_timeout_us: 4_700 * MS, ..Script::new(&["n1:1"]) };
+    write(&mut script, Delays { reply_us: 6 * SECOND, ..HEALTHY });
+}
+
+#[test]
 fn the_timeout_of_an_attempt_has_a_maximum_and_falls_with_time_and_with_fast_writes() {
     let slowed = || {
         let mut script = Script::new(&["n1:1"]);
