@@ -205,6 +205,11 @@ impl Raft {
         timer.ticks = timer.ticks.saturating_add(ticks);
         let timer = timer.clone();
         if self.stretched(&timer) > u64::from(timer.ticks) {
+            // In a slow cluster a lost request or vote would cost a whole raised timeout.
+            let is_saved = self.saves.saved_hard_state() == self.hard_state;
+            if is_saved && timer.ticks % (2 * self.config.election_ticks) < ticks {
+                self.request_votes();
+            }
             return;
         }
         if self.may_stand() {
@@ -275,7 +280,15 @@ impl Raft {
     pub(crate) fn become_candidate(&mut self, timer: Timer, reason: ElectionReason) {
         self.enter_term(self.hard_state.term.next(), Some(self.config.id));
         self.become_role(Role::Candidate(VoteTally { answers: BTreeMap::new(), timer, reason }));
-        let transfer = reason == ElectionReason::Transfer;
+        self.request_votes();
+    }
+
+    /// A candidate asks the voters that have not answered.
+    fn request_votes(&mut self) {
+        let Role::Candidate(tally) = &self.role else { return };
+        let mut silent = self.other_voters();
+        silent.retain(|voter| !tally.answers.contains_key(voter));
+        let transfer = tally.reason == ElectionReason::Transfer;
         let EntryId { index: last_log_index, term: last_log_term } = self.log.last();
         let message = Message::RequestVote {
             term: self.hard_state.term,
@@ -283,7 +296,7 @@ impl Raft {
             last_log_term,
             transfer,
         };
-        for peer in self.other_voters() {
+        for peer in silent {
             self.promise(peer, message.clone());
         }
     }

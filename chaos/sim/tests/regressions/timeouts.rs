@@ -1,8 +1,9 @@
 //! Timeouts follow the disks and links that a majority needs, and a slow leader hands over.
 
+use raft::Message;
 use sim::Cluster;
 use wire::client::health::{Context, findings};
-use wire::{Op, Reply, Request};
+use wire::{Op, PeerFrame, Reply, Request};
 
 use crate::{GET, cluster};
 
@@ -187,4 +188,21 @@ fn disks_that_turn_slow_just_after_the_leaders_cost_one_term() {
         write_for_ms(&mut cluster, 30_000);
         assert_eq!(cluster.term(leader), term.map(raft::Term::next));
     }
+}
+
+/// Found by seed 5919 of `slow-disks`: the link of the voter was not up yet.
+#[test]
+fn a_lost_vote_does_not_cost_a_slow_cluster_another_term() {
+    let mut cluster = cluster();
+    (0..3).for_each(|node| cluster.set_sync_ms(node, 1_000));
+    write_for_ms(&mut cluster, 20_000);
+    let (old, has_lost) = (cluster.leader().expect("a leader"), std::cell::Cell::new(false));
+    let term = cluster.term(old);
+    cluster.lose(move |_, _, frame| {
+        matches!(frame, PeerFrame::Raft { message: Message::RequestVoteReply { .. }, .. })
+            && !has_lost.replace(true)
+    });
+    cluster.crash(old);
+    assert!(cluster.run_until(40_000, |cluster| cluster.leader().is_some()));
+    assert_eq!(cluster.term((old + 1) % 3), term.map(raft::Term::next));
 }
