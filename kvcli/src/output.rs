@@ -15,6 +15,7 @@ use escape::escape;
 use raft::Index;
 use serde::Serialize;
 use terminal::Terminal;
+use wire::client::health::{Finding, OTHER_CLUSTER, Severity};
 use wire::{HistoryStatus, NodeStatus};
 
 use crate::cli::Mode;
@@ -369,7 +370,14 @@ pub(crate) fn overview(
             let headline = Some(escape(overview.headline().as_bytes()));
             let timeouts = election_timeouts(overview).filter(|_| is_slow);
             let parts = [headline, overview.history().map(history), timeouts];
-            let causes = overview.problems().filter(|_| is_slow).map(|one| escape(one.as_bytes()));
+            // The rows have no place for findings.
+            let is_cause = |Finding { rule, .. }: &&Finding| {
+                is_slow || rule.severity < Severity::Warning || **rule == OTHER_CLUSTER
+            };
+            let causes = overview.rows.iter().flat_map(|row| {
+                let found = row.findings.iter().filter(is_cause);
+                found.map(|found| escape(format!("{}: {found}", row.name()).as_bytes()))
+            });
             writeln!(
                 out,
                 "{}",

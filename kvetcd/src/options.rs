@@ -16,7 +16,8 @@ const EXAMPLES: &str = "Examples:
   kvetcd --listen 0.0.0.0:2379 --tls server-gateway.pem --advertise https://db1:2379 \\
       --endpoints db1,db2,db3 --cluster-tls client-gateway.pem
 
-Exit codes: 0 stopped by a signal, 64 wrong usage, 75 address in use, 78 unusable setting";
+Exit codes: 0 stopped by a signal, 64 wrong usage, 75 address in use or cluster replaced,
+78 unusable setting";
 
 /// Serves etcd's v3 API from a kvraft cluster, over gRPC and as JSON
 #[derive(Parser, Debug)]

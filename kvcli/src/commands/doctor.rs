@@ -187,7 +187,9 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
             vec![node, "if yours is: kvnode certs client NAME, and kvcli --tls FILE".to_owned()]
         }
         Problem::NoAnswer(_) => {
-            let start = "start it on its machine: kvnode run --data-dir DIR".to_owned();
+            let start =
+                "start it on its machine, with its usual settings: kvnode run --data-dir DIR"
+                    .to_owned();
             let check =
                 "if it ends at once, see whether its data is damaged: kvnode dump DIR".to_owned();
             // Only a majority can change the members. It may be electing a leader just now.

@@ -129,7 +129,10 @@ fn offer_undo(first: Index, prefix: &[u8], settings: &Settings) -> Result<(), Fa
     let keys = prefixes::option(prefix, prefix.is_empty(), "revert")?;
     let revert = command_line(settings, &format!("revert --to {} {keys}", first.prev().0));
     let text = match history::can_undo(prefix, first, settings) {
-        Some(true) => format!("to undo it: {revert}"),
+        Some(true) => format!(
+            "an undo also takes back other writes to this range, and lists them first\n\
+             to undo it: {revert}"
+        ),
         Some(false) => "this load is too large to be undone".to_owned(),
         None => return Ok(()),
     };

@@ -78,7 +78,11 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
     say(|out| match settings.mode {
         Mode::Json | Mode::Jsonl => document(out, &Changed { position, start }),
         _ => match start {
-            Some(start) => writeln!(out, "{done}. On its machine, run:\n  {start}"),
+            Some(start) => writeln!(
+                out,
+                "{done}. A node that waits there joins by itself. Otherwise run on its \
+                 machine:\n  {start}"
+            ),
             None => writeln!(out, "{done}"),
         },
     })

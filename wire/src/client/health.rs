@@ -216,7 +216,9 @@ const CERTIFICATE_REFUSED: Rule = Rule {
 const WOULD_NOT_START: Rule = Rule {
     severity: Severity::AtRisk,
     summary: "it would not start again",
-    next: &["keep it running, correct that, and check its settings: kvnode config check"],
+    next: &[
+        "keep it running, and correct that. This finding then ends within seconds: kvcli doctor",
+    ],
 };
 const DOUBTFUL_SETTINGS: Rule = Rule {
     severity: Severity::Warning,
@@ -257,10 +259,11 @@ pub const OTHER_CLUSTER: Rule = Rule {
     severity: Severity::Warning,
     summary: "it meets a node of another cluster",
     next: &[
-        "delete nothing, since both may have writes that the other lacks. See which has the data \
-         that you want, at each node alone: kvcli --endpoints ADDRESS status",
-        "stop the nodes of the other one, and move their data directories away. Started empty, \
-         they log the command that admits them. Then: kvcli wait --all",
+        "delete nothing, since both may have writes that the other lacks. A lone member was \
+         probably restored or initialised by mistake; high positions do not mean newer data. Save \
+         and compare the keys of each: kvcli --endpoints ADDRESS dump --stale",
+        "stop the nodes of the cluster that you give up, and move their data directories away. \
+         Started empty, they log the command that admits them. Then: kvcli wait --all",
     ],
 };
 const COPY_ON_WRITE: Rule = Rule {

@@ -176,8 +176,9 @@ fn founding(
                     Some(format!(" It waits for {name} at {address}: {why}."))
                 });
             format!(
-                "{name} has no data, and reaches no member that has.{} Only if this is a new \
-                 cluster, run once: {command}",
+                "{name} has no data, and reaches no member that has.{} After a disaster, see \
+                 `kvnode help recover` and `kvnode help restore`. Only if this is a new cluster, \
+                 run once: {command}",
                 silent.collect::<String>()
             )
         }
