@@ -56,7 +56,8 @@ fn one_start_command_serves_on_the_first_day_and_after_the_loss_of_a_majority() 
     wait_until_logged(&cluster, 2, "kvcli member replace n3 n3=");
     found(&cluster, 2).expect_code(78).expect_output(&["the cluster of n1"]);
     assert!(!cluster.nodes[2].data_dir.join("identity").exists());
-    cluster.kvcli(["doctor"]).expect_code(1).expect_output(&["kvnode recover"]);
+    let advice = cluster.kvcli(["doctor"]).expect_code(1).stdout;
+    assert!(String::from_utf8_lossy(&advice).contains("kvnode recover"));
     assert!(cluster.terminate(2).success());
 
     cluster.kill(0);
@@ -105,7 +106,9 @@ fn a_cluster_that_is_founded_again_harms_nobody_and_is_reported_by_all() {
     for _ in 0..20 {
         cluster.kvcli_at([0], ["put", "other", "x"]).expect_code(0);
     }
-    let says = |output: CommandOutput, text: &str| output.to_string().contains(text);
+    let says = |output: CommandOutput, text: &str| {
+        String::from_utf8_lossy(&output.stdout).contains(text) || output.to_string().contains(text)
+    };
     for number in [0, 1] {
         wait_until("it reports the other cluster", WAIT_MAX, || {
             says(cluster.kvcli_at([number], ["doctor"]), "meets a node of another cluster")

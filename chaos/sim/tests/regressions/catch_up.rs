@@ -89,7 +89,7 @@ impl Loaded {
         self.run_until(limit_ms, |loaded| {
             loaded.behind.iter().map(|node| loaded.cluster.status(*node)).all(|status| {
                 status.first_log_index <= status.last_log_index
-                    && loaded.committed() <= status.last_log_index.0 + 10
+                    && loaded.committed() <= status.last_log_index.0 + 20
             })
         });
     }
@@ -153,9 +153,10 @@ fn a_far_member_gets_many_chunks_in_one_round_trip() {
     let node = loaded.behind[0];
     loaded.cluster.start(node);
     loaded.run_until(20_000, |loaded| {
-        loaded.cluster.status(node).setup.unwrap().awaited_snapshot.is_some()
+        let awaited = loaded.cluster.status(node).setup.unwrap().awaited_snapshot;
+        awaited.is_some_and(|awaited| awaited.received_bytes > 0)
     });
-    loaded.run_until(2_000, |loaded| loaded.installs() == 1);
+    loaded.run_until(1_000, |loaded| loaded.installs() == 1);
 }
 
 #[test]

@@ -100,15 +100,19 @@ fn a_forwarded_transaction_does_not_wait_at_a_follower_that_is_far_behind() {
 }
 
 #[test]
-fn a_follower_with_slow_syncs_keeps_up_with_some_megabytes_a_second() {
+fn a_follower_with_slow_syncs_is_sent_more_at_once() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let slow = (leader + 1) % 3;
     cluster.set_sync_ms(slow, 500);
-    for _ in 0..60 {
-        upload(&mut cluster, leader, 1);
-        cluster.run_for_ms(300);
-    }
-    cluster.run_for_ms(4_000);
-    assert_eq!(cluster.status(slow).last_log_index, cluster.status(leader).last_log_index);
+    cluster.write(leader, &Op::Delete { key: b"k" });
+    cluster.run_for_ms(3_000);
+    let before = cluster.status(slow).last_log_index;
+    cluster.lose(move |from, _, frame| {
+        from == slow
+            && matches!(frame, PeerFrame::Raft { message: raft::Message::AppendReply { .. }, .. })
+    });
+    upload(&mut cluster, leader, 12);
+    cluster.run_for_ms(5_000);
+    assert_eq!(cluster.status(slow).last_log_index.0 - before.0, 8);
 }

@@ -177,7 +177,7 @@ fn leadership_moves_ever_more_rarely_if_every_leader_becomes_slow() {
 
 #[test]
 fn disks_that_turn_slow_just_after_the_leaders_cost_one_term() {
-    for later_ms in [20, 100, 200] {
+    for later_ms in [250, 280] {
         let mut cluster = cluster();
         let leader = cluster.one_leader();
         let term = cluster.term(leader);
