@@ -127,6 +127,28 @@ fn a_cluster_that_is_founded_again_harms_nobody_and_is_reported_by_all() {
 }
 
 #[test]
+fn a_copy_from_the_time_when_its_member_was_alone_stops_serving() {
+    let mut cluster = Cluster::start(1);
+    cluster.kvcli(["put", "k", "old"]).expect_code(0);
+    let (dir, copy) = (cluster.nodes[0].data_dir.clone(), cluster.path().join("copy"));
+    cluster.kill(0);
+    let copied = std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status();
+    assert!(copied.expect("cp starts").success());
+    cluster.start_node(0);
+    join(&mut cluster, &["add"], "n2");
+    join(&mut cluster, &["add"], "n3");
+    wait_for_voters(&cluster, &["n1", "n2", "n3"]);
+    cluster.kvcli(["put", "k", "new"]).expect_code(0);
+    cluster.kill(0);
+    wipe(&cluster, 0);
+    std::fs::rename(copy, dir).expect("the same file system");
+    cluster.start_node(0);
+    wait_until_logged(&cluster, 0, "is an old copy, from before");
+    cluster.kvcli_at([0], ["get", "k"]).expect_code(5).expect_output(&["member replace n1"]);
+    assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"new");
+}
+
+#[test]
 fn machines_that_are_initialised_as_on_the_first_day_join_a_recovered_cluster() {
     let mut cluster = Cluster::start(2);
     cluster.kill_all();

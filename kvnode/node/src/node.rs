@@ -55,6 +55,8 @@ pub struct Node {
     /// A peer has said that this node is no member any more.
     pub(crate) is_told_of_removal: bool,
     pub(crate) foreign_peers: ForeignPeers,
+    /// The message for clients, once a peer has shown that this directory is an old copy.
+    pub(crate) old_copy: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -155,6 +157,7 @@ impl Node {
             audit_stalled: false,
             is_told_of_removal: false,
             foreign_peers: ForeignPeers::default(),
+            old_copy: None,
             settings: Vec::new(),
         })
     }
@@ -221,6 +224,7 @@ impl Node {
     /// refusal if the peer dialled. Call it only after the first turn has applied the committed
     /// part of the log.
     pub fn greeted(&mut self, hello: &PeerHello) -> Result<(), Refused> {
+        self.check_own_age(hello)?;
         let ClusterLevel { level, version, .. } = self.level();
         if hello.level < *level {
             let message = format!(
@@ -327,8 +331,11 @@ impl Node {
     }
 
     /// The reply of a node that knows of its removal. It serves nothing, since it will never hear
-    /// that a user has lost a role.
+    /// that a user has lost a role. Neither does an old copy.
     pub(crate) fn if_removed(&self) -> Option<Reply> {
+        if let Some(message) = self.old_copy.clone() {
+            return Some(Reply::Unavailable { message });
+        }
         let name = &self.replica.config.identity.name;
         (self.is_told_of_removal || self.has_applied_own_removal()).then(|| Reply::Unavailable {
             message: format!(

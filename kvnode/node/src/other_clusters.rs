@@ -2,7 +2,7 @@
 //!
 //! A restored or recovered cluster has another id. One that was founded again with the same
 //! arguments has the same id, but another origin. An old copy of a member that was once alone has
-//! both, but does not remember the later starts of that member.
+//! both. It does not know the later members, and stops serving as soon as one of them greets it.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +51,29 @@ impl Node {
             self.report_foreign(format!("{}={}", hello.name, hello.peer_addr));
         }
         checked
+    }
+
+    /// A sole voter knows every member that its cluster ever had. If another one greets it, its
+    /// directory was put back to an earlier day. Call it once the peer is authenticated.
+    pub(crate) fn check_own_age(&mut self, hello: &PeerHello) -> Result<(), Refused> {
+        let (members, me) = (self.members(), &self.replica.announcements.own);
+        let may_be_known = members.named(&hello.name).is_some()
+            || members.removed().contains(&hello.name)
+            || members.removed().len() == MEMBERS_MAX;
+        let is_of_own_cluster = hello.origin.is_some() && hello.origin == self.known_origin();
+        let is_alone = self.raft().membership().is_sole_voter(me.node)
+            && self.raft().membership_index() <= self.state.last_applied().index;
+        if is_of_own_cluster && is_alone && !may_be_known {
+            self.old_copy = Some(format!(
+                "the data directory of {name} is an old copy, from before {} joined, so it serves \
+                 nothing. Move it away, and: kvcli member replace {name} {name}={}",
+                hello.name,
+                me.peer_addr,
+                name = me.name,
+            ));
+        }
+        let Some(message) = self.old_copy.clone() else { return Ok(()) };
+        Err(Refused { reason: RefusedReason::WrongCluster, message })
     }
 
     /// What this node adds when it refuses a peer.

@@ -63,6 +63,9 @@ impl Node {
         if let Some(theirs) = cluster_id.filter(|_| !is_waiting) {
             self.check_cluster("client", theirs)?;
         }
+        if let Some(message) = self.old_copy.clone() {
+            return Err(Refused { reason: wire::RefusedReason::OldCopy, message });
+        }
         self.identify(client, credentials)?;
         Ok(self.welcome())
     }
