@@ -118,6 +118,7 @@ fn a_cluster_that_is_founded_again_harms_nobody_and_is_reported_by_all() {
     // On a busy machine a client may not wait for every endpoint.
     for (order, command, text) in [
         ([0, 1, 2], &["get", "k"][..], "belong to two clusters"),
+        ([1, 2, 0], &["get", "k"], "belong to two clusters"),
         ([1, 2, 0], &["wait"], "belong to two clusters"),
         ([0, 1, 2], &["status"], "two-clusters: 2/3 voters"),
         ([0, 1, 2], &["doctor"], "n1: belongs to another cluster"),

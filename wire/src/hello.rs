@@ -170,6 +170,8 @@ encoded! {
         pub origin: Origin as Later<Origin>,
         /// By how much slow disks and links have raised its election timeout, in microseconds.
         pub extra_timeout_us: u64 as Later<u64>,
+        /// Whether it has met a node of another cluster in the last seconds.
+        pub has_foreign_peers: bool as Later<bool>,
     }
 
     /// The id of a cluster follows from the arguments of `kvnode init`, so a cluster that was
@@ -508,6 +510,7 @@ mod tests {
             ],
             version: "0.1.0".into(),
             origin: Origin::Known(6),
+            has_foreign_peers: false,
             extra_timeout_us: 0,
         };
         let bytes = "01000000000000000000000000000000 # cluster id
@@ -518,7 +521,7 @@ mod tests {
             0200 # members
             0200000000000000 0200 6e32 0300 633a31
             0500000000000000 0200 6e35 0000
-            01 0600000000000000 0000000000000000 # origin, extra timeout";
+            01 0600000000000000 0000000000000000 00 # origin, extra timeout, foreign peers";
         assert_eq!(body(encode_welcome, &welcome), hex(bytes));
         assert_eq!(
             decode_welcome(Frame { kind: Kind::Welcome, body: &hex(bytes) }),
@@ -596,6 +599,7 @@ mod tests {
             leader: Some(NodeId(1)),
             members: vec![member; MEMBERS_MAX],
             origin: Origin::Known(1),
+            has_foreign_peers: false,
             extra_timeout_us: 0,
             version: longest(VERSION_LEN_MAX),
         };

@@ -254,6 +254,7 @@ fn the_example_matches_the_encoder() {
     };
     let welcome = Welcome {
         origin: crate::Origin::Known(7),
+        has_foreign_peers: false,
         extra_timeout_us: 0,
         cluster_id: ClusterId(0x5c8e_1f0b_7a3d_4926_b1e0_d7c4_938a_2f61),
         node: NodeId(1),

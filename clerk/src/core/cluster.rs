@@ -3,7 +3,7 @@
 //!
 //! Usually the first greeting decides, because its members account for all endpoints. Otherwise the
 //! other endpoints are asked, too. They may be other names of the same nodes, or the majority that
-//! a restored copy knows nothing of.
+//! a restored copy knows nothing of. All are asked if the first node has met another cluster.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -17,7 +17,7 @@ use super::{CallNumber, Core};
 use crate::error::ClerkError;
 use crate::reason::{Reason, Tried};
 
-/// How long a call waits for the last endpoints if most are known to be one cluster.
+/// How long a call waits at least for the last endpoints if most are known to be one cluster.
 const MINORITY_WAIT_US: u64 = 10_000;
 
 /// Tells a formed cluster from all others.
@@ -59,15 +59,21 @@ impl Core {
         for id in self.servers.ids().filter(|id| self.servers.get(*id).is_given) {
             match self.welcome(id) {
                 Some(other) if ClusterName::of(other) != name => is_split = true,
-                None if !is_listed(id) => missing.extend(self.may_greet(id).then_some(id)),
+                None if welcome.has_foreign_peers || !is_listed(id) => {
+                    missing.extend(self.may_greet(id).then_some(id))
+                }
                 _ => agreeing_count += 1,
             }
         }
+        // The first endpoint is another name of a member, so the missing ones may be, too.
+        let may_be_aliases =
+            !is_listed(first) && agreeing_count + missing.len() <= welcome.members.len();
         let until_us = since_us
             + match missing.len().cmp(&agreeing_count) {
-                Ordering::Less => MINORITY_WAIT_US,
-                Ordering::Equal => self.timeouts.connect_us,
+                _ if welcome.has_foreign_peers => self.timeouts.connect_max_us,
                 Ordering::Greater => self.timeouts.connect_max_us,
+                Ordering::Equal if !may_be_aliases => self.timeouts.connect_us,
+                _ => self.servers.get(first).latency.timeout_us(since_us, MINORITY_WAIT_US),
             };
         match missing.first().filter(|_| self.now_us < until_us) {
             Some(&awaited) => {

@@ -54,6 +54,7 @@ pub(super) struct Script {
     pub(super) closed_count: usize,
     /// What nodes say in their greetings.
     pub(super) extra_timeout_us: u64,
+    pub(super) has_foreign_peers: bool,
 }
 
 pub(super) fn put(key: &str) -> Request {
@@ -113,6 +114,7 @@ impl Script {
             refreshing: Vec::new(),
             finished: BTreeMap::new(),
             closed_count: 0,
+            has_foreign_peers: false,
             extra_timeout_us: 0,
         }
     }
@@ -187,6 +189,7 @@ impl Script {
         let members = (1..=3).map(member);
         let welcome = Welcome {
             origin: wire::Origin::Unknown,
+            has_foreign_peers: self.has_foreign_peers,
             extra_timeout_us: self.extra_timeout_us,
             cluster_id: CLUSTER,
             node: node.expect("a node's address"),

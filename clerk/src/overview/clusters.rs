@@ -13,15 +13,22 @@ pub(super) fn name_of(status: &NodeStatus) -> ClusterName {
 }
 
 /// Chooses among the clusters behind the endpoints, and replaces the status of every node of
-/// another one by a description. Lone and empty clusters come last, since a slip makes those.
+/// another one by a description. A slip makes lone and nearly empty clusters, so one with several
+/// members and keys that serves beats any lone one, and otherwise the keys count first.
 pub(super) fn keep_one(answers: &mut Answers, endpoints: &[String]) {
+    let given = endpoints.iter().filter_map(|endpoint| answers.get(endpoint)?.as_deref().ok());
+    let mut given: Vec<&NodeStatus> = given.filter(|status| status.formed).collect();
+    if given.iter().any(|one| one.members.len() > 1 && one.keys > 0 && one.leader.is_some()) {
+        given.retain(|status| status.members.len() > 1);
+    }
+    let keys_max = given.iter().map(|status| status.keys).max().unwrap_or(0);
     let rank = |status: &&NodeStatus| {
         let same = answers.values().flatten().filter(|other| name_of(other) == name_of(status));
         let answering: BTreeSet<_> = same.map(|other| other.id).collect();
-        (status.members.len() > 1, status.keys > 0, answering.len(), status.members.len())
+        let has_data = keys_max.div_ceil(2) <= status.keys;
+        (has_data, status.leader.is_some(), answering.len(), status.members.len())
     };
-    let given = endpoints.iter().filter_map(|endpoint| answers.get(endpoint)?.as_deref().ok());
-    let Some(chosen) = given.filter(|status| status.formed).max_by_key(rank).map(name_of) else {
+    let Some(chosen) = given.into_iter().max_by_key(rank).map(name_of) else {
         return;
     };
     for answer in answers.values_mut() {

@@ -121,7 +121,10 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
     if overview.verdict == Verdict::TwoClusters {
         let own = overview.rows.iter().filter(|row| row.answer.is_ok()).map(|row| &*row.address);
         let endpoints = own.collect::<Vec<_>>().join(",");
-        let next = format!("give clients only one of them: kvcli --endpoints {endpoints} status");
+        let next = format!(
+            "decide which one stays. The findings below are about this one: kvcli --endpoints \
+             {endpoints} status"
+        );
         findings
             .insert(0, Finding { member: None, finding: overview.headline(), next: vec![next] });
     }

@@ -320,6 +320,7 @@ impl Fake {
         };
         Welcome {
             origin: wire::Origin::Unknown,
+            has_foreign_peers: false,
             extra_timeout_us: 0,
             cluster_id: CLUSTER,
             node: NodeId(shared.id),

@@ -373,6 +373,7 @@ impl Node {
             leader: self.leader(),
             members: self.members().addresses(),
             origin: self.origin(),
+            has_foreign_peers: !self.foreign_peers.at(self.replica.clock.now_us).is_empty(),
             extra_timeout_us: self.extra_timeout_us(),
             version: self.replica.config.version.clone(),
         }

@@ -166,6 +166,7 @@ pub(crate) fn welcome() -> impl Strategy<Value = Result<Welcome, Refused>> {
             members,
             version,
             origin: wire::Origin::Known(node.0),
+            has_foreign_peers: false,
             extra_timeout_us: 0,
         });
     prop_oneof![welcome.prop_map(Ok), refused().prop_map(Err)]

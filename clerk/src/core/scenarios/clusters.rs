@@ -10,6 +10,7 @@ fn at_lone_copy() -> (Script, CallNumber, ConnectionId) {
     let (call, mut bytes) = (script.submit(put("k")), Vec::new());
     let welcome = wire::Welcome {
         origin: wire::Origin::Known(9),
+        has_foreign_peers: false,
         extra_timeout_us: 0,
         cluster_id: CLUSTER,
         node: raft::NodeId(1),
@@ -71,4 +72,16 @@ fn endpoints_that_the_first_node_lists_are_not_asked() {
     script.welcome("n1:1", Some(1));
     script.take();
     assert!(script.dialling.is_empty());
+}
+
+#[test]
+fn all_endpoints_are_awaited_if_the_first_node_has_met_another_cluster() {
+    let mut script = Script { has_foreign_peers: true, ..Script::new(&ENDPOINTS) };
+    script.submit(get("k"));
+    script.welcome("n1:1", Some(1));
+    script.welcome("n2:1", Some(1));
+    script.pass(200 * MS);
+    assert!(script.asked.is_empty());
+    script.welcome("n3:1", Some(1));
+    script.take();
 }
