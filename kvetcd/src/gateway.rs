@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clerk::{Answer, AsyncClerk, ClerkError, NodeStatus, Reason, Request};
 use futures_util::StreamExt as _;
@@ -19,6 +19,8 @@ use crate::options::Options;
 
 /// How often the nodes are asked for their status.
 const POLL: Duration = Duration::from_secs(1);
+/// For so long all nodes of the cluster may be down while a minority of the endpoints is another.
+const GONE_AFTER: Duration = Duration::from_secs(10);
 /// The pause after a failure, which may have come at once.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -131,6 +133,11 @@ impl Gateway {
             } else if foreign.insert(address.clone()) {
                 log(format_args!("{address} belongs to another cluster, and is not used"));
             }
+            // It may have started while only a lone copy ran. The next start sees both clusters.
+            let endpoints = &self.options.endpoints;
+            if endpoints.len() < 2 * endpoints.iter().filter(|one| foreign.contains(*one)).count() {
+                self.replaced.notify_one();
+            }
         }
     }
 
@@ -154,7 +161,7 @@ impl Gateway {
 
     /// Keeps `is_cut_off` up to date, and notices when the cluster is replaced.
     pub(crate) async fn poll_leader(&self) {
-        let mut logged = None;
+        let (mut logged, mut last_seen) = (None, Instant::now());
         loop {
             let has_cluster = self.node.borrow().is_some();
             let error = self.clerk.submit(Request::WhoAmI, self.options.timeout).await.err();
@@ -168,7 +175,9 @@ impl Gateway {
                 let tried = error.iter().flat_map(ClerkError::endpoints);
                 tried.filter(|tried| tried.reason.is_other_cluster()).for_each(log);
             }
-            if has_cluster && meets_others == Some(true) {
+            if !has_cluster || meets_others != Some(true) {
+                last_seen = Instant::now();
+            } else if GONE_AFTER <= last_seen.elapsed() {
                 self.replaced.notify_one();
             }
             sleep(if error.is_some() { RETRY_PAUSE } else { POLL }).await;
