@@ -149,6 +149,8 @@ encoded! {
         /// The [origin](Origin) of the cluster. `None`: it is being founded, and the invited node
         /// is one of its first members.
         pub origin: Option<u64> as Later<Option<u64>>,
+        /// Whether the node was given `--admin-token-file`. All first members must agree on that.
+        pub has_first_admin: bool as Later<bool>,
     }
 
     /// The answer to a client's `Hello`.
@@ -487,9 +489,10 @@ mod tests {
             node: NodeId(9),
             members: vec![member],
             origin: None,
+            has_first_admin: true,
         };
         let bytes = "01000000000000000000000000000000 0900000000000000 0100 0900000000000000 02 \
-                     0200 6e34 0400 703a3232 00";
+                     0200 6e34 0400 703a3232 00 01";
         assert_eq!(body(encode_invitation, &invitation), hex(bytes));
         assert_eq!(
             decode_invitation(Frame { kind: Kind::Invitation, body: &hex(bytes) }),

@@ -454,7 +454,13 @@ impl Node {
             .list()
             .into_iter()
             .map(|member| Member { peer_addr: members.peer_addr(member.id).to_owned(), ..member });
-        Ok(Invitation { cluster_id, node, members: members.collect(), origin: self.known_origin() })
+        Ok(Invitation {
+            cluster_id,
+            node,
+            members: members.collect(),
+            origin: self.known_origin(),
+            has_first_admin: self.replica.config.first_admin.is_some(),
+        })
     }
 
     /// Whether the log holds nothing but the first entry, and this node has never voted: nobody

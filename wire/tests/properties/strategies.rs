@@ -985,6 +985,7 @@ pub(crate) fn frame() -> impl Strategy<Value = Vec<u8>> {
                         node,
                         members: members.clone(),
                         origin: Some(7),
+                        has_first_admin: true,
                     },
                     out,
                 )

@@ -14,7 +14,6 @@ use address::Address;
 use data::Identity;
 use mio::net::{TcpListener, TcpStream};
 use node::first_entry;
-use raft::ClusterId;
 use tls::Socket;
 use wire::limits::HELLO_BODY_LEN_MAX;
 use wire::{FrameBuffer, Hello, Invitation, PeerHello, Refused, RefusedReason};
@@ -52,11 +51,13 @@ const CALLERS_MAX: usize = 64;
 enum Answer {
     Invited(Invitation),
     /// An operator has founded this cluster, and it waits for its first members.
-    Founding(ClusterId),
+    Founding(Invitation),
     /// It belongs to no formed cluster.
     Fresh,
     /// Its cluster does not expect this disk. The text has the command that changes this.
     Uninvited(String),
+    /// It runs, but hangs or refuses the question, for this reason.
+    Unclear(String),
     /// No answer, for this reason.
     Unknown(String),
 }
@@ -123,7 +124,7 @@ pub(crate) fn prepare(args: &RunArgs, signals: &Signals) -> Result<ControlFlow<(
     };
     let judge = |survey: &Survey<'_>| {
         let request = requests.as_ref().ok().and_then(FoundListener::accept);
-        founding(survey, name, founder.as_ref(), request, &command)
+        founding(survey, name, founder.as_ref(), admin_token_file.is_some(), request, &command)
     };
     match decide(args, name, own, &members, signals, judge)? {
         Decision::Stop => return Ok(ControlFlow::Break(())),
@@ -149,11 +150,16 @@ fn founding(
     survey: &Survey<'_>,
     name: &str,
     founder: Option<&Identity>,
+    has_first_admin: bool,
     request: Option<FoundRequest>,
     command: &str,
 ) -> ControlFlow<(Identity, Option<FoundRequest>), String> {
-    let founded = survey.members.iter().find_map(|member| match member.answer {
-        Some(Answer::Founding(id)) => Some((&member.name, id)),
+    let founded = survey.members.iter().find_map(|member| match &member.answer {
+        Some(Answer::Founding(invitation)) => Some((&member.name, invitation)),
+        _ => None,
+    });
+    let unclear = survey.members.iter().find_map(|member| match &member.answer {
+        Some(Answer::Unclear(why)) => Some((&member.name, why)),
         _ => None,
     });
     let why = match (&survey.occupied, founder, founded) {
@@ -162,9 +168,18 @@ fn founding(
             "{name} is not in --cluster, and waits. Once that cluster runs: kvcli member add \
              {name}=HOST:PORT"
         ),
-        (None, Some(identity), Some((member, id))) if id != identity.cluster_id => format!(
-            "{name} has no data, and {member} was founded with another --cluster or \
-             --cluster-token. Give {name} the same ones"
+        (None, Some(identity), Some((member, theirs)))
+            if (theirs.cluster_id, theirs.has_first_admin)
+                != (identity.cluster_id, has_first_admin) =>
+        {
+            format!(
+                "{name} has no data, and {member} was founded with another --cluster, \
+                 --cluster-token or --admin-token-file. Give {name} the same ones"
+            )
+        }
+        (None, Some(_), _) if let Some((member, why)) = unclear => format!(
+            "{name} has no data, and waits for {member}, which runs but does not say whether it \
+             has any: {why}"
         ),
         (None, Some(identity), _) if founded.is_some() || request.is_some() => {
             return ControlFlow::Break((identity.clone(), request));
@@ -329,7 +344,7 @@ fn occupied(name: &str, members: &[Asked], listen_time: Duration) -> Option<Stri
     });
     let dials = |member: &&Asked| member.dialled_at.is_some_and(|at| at.elapsed() < listen_time);
     let dialling = members.iter().find(dials).map(|member| match &member.answer {
-        Some(Answer::Unknown(why)) => {
+        Some(Answer::Unknown(why) | Answer::Unclear(why)) => {
             (member, format!(". It cannot ask {}: {why}", member.address))
         }
         _ => (member, String::new()),
@@ -356,7 +371,9 @@ impl Question {
         let [mut pause, pause_max] = ASK_PAUSES;
         loop {
             let answer = match self.ask(self.tls.as_ref()) {
-                Answer::Unknown(_) if self.or_plain && self.tls.is_some() => self.ask(None),
+                Answer::Unknown(_) | Answer::Unclear(_) if self.or_plain && self.tls.is_some() => {
+                    self.ask(None)
+                }
                 answer => answer,
             };
             let send = || answers.send((place, answer.clone())).is_ok();
@@ -380,15 +397,22 @@ impl Question {
             tls,
             wire::decode_invitation,
         ) {
-            Ok((Ok(Invitation { origin: None, cluster_id, .. }), _)) => {
-                Answer::Founding(cluster_id)
+            Ok((Ok(invitation @ Invitation { origin: None, .. }), _)) => {
+                Answer::Founding(invitation)
             }
             Ok((Ok(invitation), _)) => Answer::Invited(invitation),
             Ok((Err(Refused { reason, message }), _)) => match reason {
                 RefusedReason::Fresh => Answer::Fresh,
                 RefusedReason::NotAMember | RefusedReason::WrongDisk => Answer::Uninvited(message),
-                _ => Answer::Unknown(message),
+                _ => Answer::Unclear(message),
             },
+            Err(error)
+                if error.downcast_ref().is_some_and(|error: &std::io::Error| {
+                    error.kind() == ErrorKind::WouldBlock || tls::Refusal::of(error).is_some()
+                }) =>
+            {
+                Answer::Unclear(format!("{error:#}"))
+            }
             Err(error) => Answer::Unknown(format!("{error:#}")),
         }
     }
@@ -435,5 +459,33 @@ impl Callers {
             false
         });
         greeted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::flags::Cluster;
+
+    #[test]
+    fn a_node_follows_a_founder_only_with_the_same_settings_and_without_doubts() {
+        let address: Address = "h:1".parse().unwrap();
+        let own = wanted(&Cluster(vec![("n1".into(), address.clone())]), "n1", "").unwrap();
+        let follows = |cluster_id, has_first_admin, third| {
+            let (node, members, origin) = (own.node, Vec::new(), None);
+            let invitation = Invitation { cluster_id, node, members, origin, has_first_admin };
+            let members = [Answer::Founding(invitation), third].map(|answer| Asked {
+                name: "other".into(),
+                address: address.clone(),
+                answer: Some(answer),
+                dialled_at: None,
+            });
+            let survey = Survey { members: &members, occupied: None };
+            founding(&survey, "n1", Some(&own), false, None, "").is_break()
+        };
+        assert!(follows(own.cluster_id, false, Answer::Unknown("down".into())));
+        assert!(!follows(own.cluster_id, false, Answer::Unclear("another CA".into())));
+        assert!(!follows(own.cluster_id, true, Answer::Fresh));
+        assert!(!follows(raft::ClusterId(1), false, Answer::Fresh));
     }
 }
