@@ -238,6 +238,10 @@ fn a_check_finds_what_would_stop_a_start_although_the_settings_are_valid() {
     assert!(kvnode("", &["init", "--name=n1", "--cluster=n1=127.0.0.1:1"], &data).status.success());
     check("audit-log = 'audit'", 0, "");
     check("audit-log = 'missing/audit'", 78, "cannot use missing/audit");
+    check("listen-http = '127.0.0.1:7117'", 78, "two --listen settings");
+    let link = dir.path().join("link");
+    std::os::unix::fs::symlink("missing/audit", &link).unwrap();
+    check(&format!("audit-log = '{}'", link.display()), 78, "cannot use");
     check("apply-trace = '/dev/null'", 78, "not a regular file");
     check("name = 'n2'\ncluster = 'n2=h:1'", 78, "the data of n1, not of n2");
     check("listen-client = '203.0.113.9:1'\ninsecure = true", 78, "cannot listen on");

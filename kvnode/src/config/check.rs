@@ -80,7 +80,10 @@ fn check_addresses(identity: &Identity, args: AddressArgs, tuning: &Tuning) -> R
     let peer = args.listen_peer.or_else(|| own?.peer_addr.parse().ok());
     let addresses = [Some(args.listen_client), peer, args.listen_http];
     let sockets: Vec<SocketAddr> = addresses.iter().flatten().flat_map(Address::look_up).collect();
-    for socket in &sockets {
+    for (place, socket) in sockets.iter().enumerate() {
+        if socket.port() != 0 && sockets[..place].contains(socket) {
+            return Err(Exit::Config.with_message(format!("two --listen settings name {socket}")));
+        }
         let mut any_port = *socket;
         any_port.set_port(0);
         TcpListener::bind(any_port)
@@ -106,7 +109,10 @@ fn can_append(path: &Path) -> io::Result<()> {
     match path.metadata() {
         Ok(file) if file.is_file() => access(path, READ_WRITE),
         Ok(_) => Err(io::Error::other("it is not a regular file")),
-        Err(_) => access(&path.with_file_name("."), AccessFlags::W_OK),
+        Err(_) => {
+            let target = path.read_link().map_or(path.to_owned(), |to| path.with_file_name(to));
+            access(&target.with_file_name("."), AccessFlags::W_OK)
+        }
     }
 }
 
