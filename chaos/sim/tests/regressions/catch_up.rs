@@ -148,15 +148,15 @@ fn an_offered_snapshot_is_kept_until_the_first_request_for_it_arrives() {
 #[test]
 fn a_far_member_gets_many_chunks_in_one_round_trip() {
     let mut loaded = Loaded::new(3);
-    loaded.set_round_trip_ms(500);
-    loaded.run_for_ms(10_000);
+    loaded.set_round_trip_ms(2);
+    loaded.cluster.set_round_trip_ms(loaded.behind[0], 500);
     let node = loaded.behind[0];
     loaded.cluster.start(node);
     loaded.run_until(20_000, |loaded| {
         let awaited = loaded.cluster.status(node).setup.unwrap().awaited_snapshot;
         awaited.is_some_and(|awaited| awaited.received_bytes > 0)
     });
-    loaded.run_until(1_000, |loaded| loaded.installs() == 1);
+    loaded.run_until(2_000, |loaded| loaded.installs() == 1);
 }
 
 #[test]

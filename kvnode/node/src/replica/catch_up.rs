@@ -27,8 +27,8 @@ pub(super) struct CatchUp {
     receipt_us: u64,
     /// Bytes that may be appended before writers are slowed.
     credit: i64,
-    /// Writers are slowed only until then, so that they do not wait for a dead follower.
-    paces_until_us: u64,
+    /// It has made progress at all.
+    has_advanced: bool,
     /// The log has said that writers are slowed.
     is_reported: bool,
 }
@@ -37,7 +37,7 @@ impl CatchUp {
     fn advance(&mut self, bytes: u64, now_us: u64) {
         self.credit = self.credit.saturating_add_unsigned(bytes / CATCH_UP_PACE);
         self.progress_us = now_us;
-        self.paces_until_us = now_us + PACED_AFTER_PROGRESS_US;
+        self.has_advanced = true;
     }
 
     pub(super) fn fetched(&mut self, offset: u64, now_us: u64) {
@@ -75,7 +75,7 @@ impl Replica {
                 progress_us: self.clock.now_us,
                 receipt_us: 0,
                 credit: self.full_credit(),
-                paces_until_us: 0,
+                has_advanced: false,
                 is_reported: false,
             };
             self.catch_ups.insert(peer, catch_up);
@@ -142,9 +142,14 @@ impl Replica {
     /// writes always pass, however slow the follower is.
     pub(crate) fn pace_write(&mut self, len: usize) -> bool {
         let now_us = self.clock.now_us;
+        // Writers do not wait for a dead follower, but a slow one needs longer for each step.
+        let is_advancing = |peer: NodeId, catch_up: &CatchUp| {
+            let step_us = PACED_AFTER_PROGRESS_US * u64::from(self.raft.peer_slowness(peer));
+            catch_up.has_advanced && now_us < catch_up.progress_us + step_us
+        };
         let mut all = self.catch_ups.iter_mut();
         let Some((peer, catch_up)) =
-            all.find(|(_, catch_up)| catch_up.credit < 0 && now_us < catch_up.paces_until_us)
+            all.find(|(peer, catch_up)| catch_up.credit < 0 && is_advancing(**peer, catch_up))
         else {
             return false;
         };
