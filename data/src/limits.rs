@@ -30,6 +30,8 @@ pub const PREPARE_SLICE_LEN_MAX: u64 = 2 << 20;
 /// While batches have this length, the next segment is only allocated. Their syncs then write some
 /// blocks of metadata, too, which is less than as many zeros as data.
 pub const LONG_BATCH_LEN: u64 = 128 << 10;
+/// Only a slow follower gets longer batches. Its segments are then four times as long.
+pub const HUGE_BATCH_LEN: u64 = 4 << 20;
 /// The preparation of the next segment stays ahead of the current one's use by this fraction of its
 /// length: one eighth.
 pub const PREPARE_LEAD: u64 = 8;

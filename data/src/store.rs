@@ -28,8 +28,8 @@ use crate::disk::garbage::Garbage;
 use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
 use crate::error::{OpenError, StoreError};
 use crate::limits::{
-    BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, LOG_BYTES_DEFAULT,
-    PROTECTED_SEGMENT_LEN_MIN, READ_AHEAD_LEN_MAX, READ_LEN_MAX,
+    BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, HUGE_BATCH_LEN, LOG_BYTES_DEFAULT,
+    PROTECTED_SEGMENT_LEN_MIN, READ_AHEAD_LEN_MAX, READ_LEN_MAX, SEGMENT_LEN_MAX,
 };
 use crate::log::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::log::cache::Cache;
@@ -691,7 +691,8 @@ impl Store {
         if !self.is_segment_recorded() {
             return self.record_step().map(|()| true);
         }
-        if !self.with_spare(|store| store.spare.reserve(&mut *store.disk, batch_len))? {
+        let room_len = self.room_len(batch_len);
+        if !self.with_spare(|store| store.spare.reserve(&mut *store.disk, room_len))? {
             return Ok(false);
         }
         if self.spare.is_ready() {
@@ -703,6 +704,16 @@ impl Store {
             }
             store.advance_spare(batch_len)
         })
+    }
+
+    /// How much room the next segment should have if this batch does not fit into the current one.
+    /// A new segment costs six syncs, so a slow follower must not need one for every batch.
+    fn room_len(&self, batch_len: u64) -> u64 {
+        let long_len = (4 * self.segment_len).min(SEGMENT_LEN_MAX) - SEGMENT_HEADER_LEN as u64;
+        let is_worth_it = HUGE_BATCH_LEN < batch_len
+            && !self.spare.is_ready_for(batch_len)
+            && self.disk.free_bytes().is_none_or(|free| 16 * long_len < free);
+        if is_worth_it { long_len.max(batch_len) } else { batch_len }
     }
 
     /// `Some` if a free segment can become the next one now.

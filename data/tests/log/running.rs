@@ -487,3 +487,22 @@ fn a_fake_disk_can_keep_names_without_content_and_can_be_full() {
     disk.crash_losing_all();
     assert!(disk.files().is_empty());
 }
+
+#[test]
+fn huge_batches_share_a_longer_segment_if_the_disk_has_plenty_of_space() {
+    for (space, added_count) in [(None, 1), (Some(100 << 20), 3)] {
+        let disk = new_disk();
+        disk.set_space(space);
+        let options = Options { max_log_bytes: Some(16 << 20), ..Options::default() };
+        let (mut store, _) = open_with(&disk, options).unwrap();
+        let (before, entries) = (disk.files().len(), vec![entry(1, &vec![7; 1 << 20]); 5]);
+        for first in [2, 7, 12] {
+            assert_eq!(
+                save(&mut store, vote(1, 0), 1, first, &entries).unwrap(),
+                SaveStatus::Synced
+            );
+        }
+        assert_eq!(disk.files().len() - before, added_count);
+        assert_eq!(open_with(&disk, options).unwrap().1.last_index(), 16);
+    }
+}
