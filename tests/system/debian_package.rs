@@ -139,7 +139,7 @@ fn checks_and_advice_use_the_files_and_the_user_of_the_service() {
     machine.run("systemctl stop kvnode@n3");
     wait_until("doctor advises on both", WAIT_MAX, || {
         let said = machine.run(&format!("{KVCLI} doctor || true"));
-        said.contains(check) && said.contains("systemctl start kvnode@n3")
+        said.contains("n1: it would not start again") && said.contains("systemctl start kvnode@n3")
     });
     machine
         .run(&format!("rm -r /etc/kvnode/n1.env /etc/kvnode/n3.toml /var/lib/kvnode/n3; {check}"));
