@@ -205,7 +205,7 @@ fn fault_kind(text: &str) -> Result<FaultKind, String> {
     let names = || FaultKind::ALL.map(FaultKind::name).join(", ");
     FaultKind::ALL
         .into_iter()
-        .find(|kind| kind.name() == sim::names::canonical(text))
+        .find(|kind| kind.name() == text)
         .ok_or_else(|| format!("there are {}", names()))
 }
 

@@ -55,7 +55,7 @@ const LOCK_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const PID: &str = "pid";
 /// The polling interval for events without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The same if each poll starts processes.
+/// The polling interval if each poll starts processes.
 pub(crate) const COMMAND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Nodes, their network, and the active faults. All of it ends with this process.
@@ -109,8 +109,8 @@ impl Cluster {
         Cluster::start_system(options, None, false)
     }
 
-    /// The same for any system; `None`: kvraft. With `adjustable_clocks`, clocks can jump without a
-    /// restart.
+    /// Starts a cluster of any system; `None`: kvraft. With `adjustable_clocks`, clocks can jump
+    /// without a restart.
     pub(crate) fn start_system(
         mut options: Options,
         system: Option<System>,
@@ -264,7 +264,7 @@ impl Cluster {
         self.clerk_for(STATUS_TIMEOUT)
     }
 
-    /// The same with this timeout.
+    /// A new clerk with this timeout.
     fn clerk_for(&self, timeout: Duration) -> Result<Driver, Failure> {
         let endpoints = self.nodes.iter().map(|node| node.client_addr.as_str());
         let options =

@@ -133,10 +133,9 @@ const DRAWS: u64 = 16;
 impl Fault {
     pub(crate) fn parse<W: AsRef<str>>(words: &[W]) -> Result<Fault, ParseFaultError> {
         let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
-        let Some((name, rest)) = words.split_first() else {
+        let Some((&name, rest)) = words.split_first() else {
             return Err(ParseFaultError("no fault is given, for example `kill leader`".into()));
         };
-        let name = names::canonical(name);
         let Some((_, usage)) = ALL.iter().find(|(known, _)| *known == name) else {
             let known: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
             return Err(ParseFaultError(format!(
@@ -304,7 +303,7 @@ impl Fault {
         }
     }
 
-    /// The same fault with other targets.
+    /// This fault with other targets.
     pub(crate) fn map_targets(&self, mut map: impl FnMut(&Target) -> Target) -> Fault {
         match self {
             Fault::Process(fault, who) => Fault::Process(*fault, map(who)),
@@ -318,7 +317,7 @@ impl Fault {
         }
     }
 
-    /// The same fault for a system without a leader: any node stands for a role.
+    /// This fault for a system without a leader: any node stands for a role.
     pub(crate) fn without_roles(&self) -> Fault {
         self.map_targets(|who| if who.needs_leader() { Target::One } else { who.clone() })
     }
@@ -512,7 +511,6 @@ mod tests {
         }
         assert_eq!(parse("rate 64KiB").unwrap().to_string(), "rate 65536 all");
         assert_eq!(parse("truncate n2").unwrap().to_string(), "truncate n2 512");
-        assert_eq!(parse("cuts n2"), parse("partition n2"));
         for (name, usage) in ALL {
             assert!(usage.starts_with(name), "{usage}");
         }

@@ -8,6 +8,7 @@ mod applied; // the nodes' traces of applied writes
 mod args; // the flags
 pub(crate) mod artifacts; // the files of a run
 mod clients; // a thread and a Clerk each
+mod etcd; // a client of etcd's API
 mod events; // what clients did and saw besides the history
 mod findings; // problems outside the history
 mod finish; // the checks after the last fault
@@ -22,6 +23,7 @@ mod plan; // the schedule of faults
 mod program; // the client program of a system file
 mod scenario; // the settings of a run
 mod verdict; // the result of a run
+mod watches; // whether watches kept etcd's guarantees
 mod workload; // the calls of the clients
 
 use std::io::{self, IsTerminal as _, Write};
@@ -207,7 +209,11 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     // Also after an error the faults are healed and the records are kept.
     let healed = execution.heal_all().and_then(|()| execution.settle(&clients, &mut artifacts));
     // A client program keeps to one node.
-    let asked = if options.programs.is_some() { scenario.clients } else { scenario.nodes };
+    let asked = if options.programs.is_some() {
+        scenario.clients.div_ceil(scenario.workload.clients_per_program())
+    } else {
+        scenario.nodes
+    };
     let periods = gap::periods_with_majority(
         execution.cluster.connectivity(),
         began..Instant::now(),
@@ -245,6 +251,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         Workload::Locks => {
             artifacts.lines("locks.jsonl", &events).map_err(cannot)?;
             writeln!(execution.out, "{}", locks::judge(&events, &mut found))?;
+        }
+        Workload::Kubernetes => {
+            let mut judge = options.judge();
+            writeln!(execution.out, "{}", judge.finish(&mut found))?;
+            if !found.0.is_empty() {
+                artifacts.lines("watches.jsonl", &judge.evidence()).map_err(cannot)?;
+            }
         }
         _ => {}
     }
@@ -359,6 +372,7 @@ fn client_options(
             errors: Arc::default(),
         }),
         workload: scenario.workload,
+        judge: Arc::default(),
         endpoints,
         clients: scenario.clients,
         rate: Some(scenario.rate).filter(|rate| *rate > 0),

@@ -129,7 +129,7 @@ impl System {
         Ok(())
     }
 
-    /// The same for a fault with its targets.
+    /// Fails if this fault is not possible here with its targets.
     pub(crate) fn check(&self, fault: &Fault) -> Result<(), Failure> {
         if self.leader.is_none() && fault.without_roles() != *fault {
             return Err(Exit::Usage.with_message(format!(

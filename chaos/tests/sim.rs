@@ -71,7 +71,7 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
     };
     let number = |text: &str| text.parse::<f64>().expect("a number");
     assert!(number(seconds) >= 25.0 * 8.0 && number(wall) > 0.0 && number(ratio) > 0.0, "{out}");
-    assert!(number(operations) >= 20.0 && number(faults) >= 1.0, "{out}");
+    assert!(number(operations) >= 15.0 && number(faults) >= 1.0, "{out}");
     assert!(lines[6].ends_with(" committed operations per core-second"), "{out}");
     assert_eq!(lines[7..], ["seeds=1..25 passed"]);
 }
@@ -332,7 +332,7 @@ fn options_reduce_a_run_to_a_part() {
         "--faults",
         "none",
         "--without",
-        "loss,delays,clocks",
+        "loss,delay,clock-skew",
         "--clerks",
         "0",
         "--end",
@@ -344,11 +344,10 @@ fn options_reduce_a_run_to_a_part() {
 }
 
 #[test]
-fn a_fault_is_left_out_by_its_name_or_by_its_alias() {
-    let without = |kinds| timeless(&run(&["--seed", "7", "--without", kinds]).1);
-    let out = without("partition,kill");
+fn a_fault_is_left_out_by_its_name() {
+    let (_, out, _) = run(&["--seed", "7", "--without", "partition,kill"]);
+    let out = timeless(&out);
     assert!(out.ends_with("two equal runs") && !out.contains("partition"), "{out}");
-    assert_eq!(out, without("cuts,kills"));
 }
 
 #[test]

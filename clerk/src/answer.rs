@@ -1,10 +1,16 @@
 //! The results of calls.
 
 use raft::{Index, NodeId};
-use wire::{Change, ClaimState, LeaseStatus, LockClaim, NodeStatus, Page, User, Value, Written};
+use wire::{
+    ClaimState, KeyRecord, LeaseStatus, LockClaim, NodeStatus, Query, RangePage, User,
+    WriteOutcome, Written,
+};
 
+use crate::cache::Listing;
 use crate::core::ConnectionId;
+use crate::error::{ClerkError, effective};
 use crate::lists::Listed;
+use crate::request::Request;
 
 /// The result of a call that succeeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -12,53 +18,39 @@ pub enum Answer {
     /// The result of a write.
     Written(Written),
     /// The result of a `Get`.
-    Value {
-        /// `None`: the key does not exist.
-        value: Option<Value>,
-        /// The log index at which it was read.
+    Records {
+        /// The log index at which they were read.
         position: Index,
-    },
-    /// The result of a `GetStale`.
-    StaleValue {
-        /// `None`: the key does not exist.
-        value: Option<Value>,
-        /// The log index at which it was read.
-        position: Index,
-        /// Milliseconds since the node was up to date with its leader. `None`: not since it
-        /// started.
+        /// For a stale read: milliseconds since the node was up to date with its leader, if it has
+        /// been since its start.
         age_ms: Option<u64>,
+        /// The keys that exist, in the order of the request.
+        records: Vec<KeyRecord>,
     },
-    /// The result of a `Scan`, `ScanNext` or `GetMany`. For `GetMany` it is the only page.
-    Page {
+    /// The result of a `Range`, or a later page of it.
+    Range {
         /// The keys and their position.
-        page: Page,
+        page: RangePage,
         /// Requests the next page. `None`: this is the last.
-        next: Option<Cursor>,
+        next: Option<Request>,
     },
     /// The result of a `Backup`.
     Backup {
         /// The records and their position.
         part: wire::BackupPart,
         /// Requests the next part. `None`: this is the last.
-        next: Option<Cursor>,
+        next: Option<Request>,
     },
-    /// The result of a `Watch`.
-    Changes {
-        /// There are no other changes up to here.
-        position: Index,
-        /// In the order of the log.
-        changes: Vec<Change>,
-    },
-    /// The result of a `Range`.
-    Range(wire::RangePage),
     /// The result of an `Events`.
     Events(wire::EventsPage),
     /// The result of a `LeaseKeys`.
     LeaseKeys(wire::LeaseKeys),
-    /// The result of a full transaction that has taken effect. One that has not gives `Written`.
+    /// The result of a transaction that has read keys. Any other gives `Written`.
     Transacted(Transacted),
     /// The result of a `Leases`.
     Leases {
+        /// The log index at which they were read.
+        position: Index,
         /// By id.
         leases: Vec<Listed<LeaseStatus>>,
         /// Whether there are no more.
@@ -66,7 +58,7 @@ pub enum Answer {
     },
     /// The result of a `Users`, by name.
     Users(Vec<User>),
-    /// The result of a `WhoAmI`.
+    /// The result of a `WhoAmI` or `WhoIs`.
     Caller {
         /// `None`: this client is not a user.
         user: Option<User>,
@@ -77,6 +69,8 @@ pub enum Answer {
     Claim(ClaimState),
     /// The result of a `Locks`.
     Locks {
+        /// The log index at which they were read.
+        position: Index,
         /// By name, those of a lock by token.
         claims: Vec<Listed<LockClaim>>,
         /// Whether there are no more.
@@ -97,6 +91,19 @@ pub enum Answer {
 }
 
 impl Answer {
+    /// The result of a transaction, with or without reads. Fails if a chosen step was impossible.
+    ///
+    /// # Panics
+    /// If the call was no write.
+    pub fn transacted(self) -> Result<Transacted, ClerkError> {
+        if let Answer::Transacted(done) = self {
+            return Ok(done);
+        }
+        let written = self.written();
+        let unknown = || ClerkError::Unknown { resume: None, endpoints: Vec::new() };
+        Transacted::of(written).ok_or_else(|| effective(written).err().unwrap_or_else(unknown))
+    }
+
     pub(crate) fn written(self) -> Written {
         match self {
             Answer::Written(written) => written,
@@ -105,26 +112,41 @@ impl Answer {
         }
     }
 
-    pub(crate) fn page(self) -> (Page, Option<Cursor>) {
-        let Answer::Page { page, next } = self else {
+    pub(crate) fn reading(self) -> Reading {
+        let Listing { mut items, position } = self.listing();
+        Reading { value: items.pop(), position }
+    }
+
+    pub(crate) fn listing(self) -> Listing {
+        match self {
+            Answer::Records { position, records, .. }
+            | Answer::Range { page: RangePage { position, records, .. }, .. } => {
+                Listing { items: records, position }
+            }
+            _ => unreachable!("the core answers what was asked"),
+        }
+    }
+
+    pub(crate) fn page(self) -> (RangePage, Option<Request>) {
+        let Answer::Range { page, next } = self else {
             unreachable!("the core answers what was asked")
         };
         (page, next)
     }
 }
 
-/// The position of an open scan. It is valid only on the connection on which the scan began.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The rest of a scan or a backup. It is valid only on the connection on which that began.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cursor {
     pub(crate) connection: ConnectionId,
-    pub(crate) scan: u64,
+    pub(crate) query: Query,
 }
 
 /// The result of [`Clerk::get`](crate::Clerk::get).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reading {
     /// `None`: the key does not exist.
-    pub value: Option<Value>,
+    pub value: Option<KeyRecord>,
     /// The log index at which it was read.
     pub position: Index,
 }
@@ -133,7 +155,7 @@ pub struct Reading {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StaleReading {
     /// `None`: the key does not exist.
-    pub value: Option<Value>,
+    pub value: Option<KeyRecord>,
     /// The log index at which it was read. Later writes are not included.
     pub position: Index,
     /// Milliseconds since the node was up to date with its leader. `None`: not since it started.
@@ -151,7 +173,7 @@ pub struct Stored {
 
 impl Stored {
     pub(crate) fn of(written: Written) -> Stored {
-        Stored { version: written.version, position: written.position }
+        Stored { version: written.version().unwrap_or(0), position: written.position }
     }
 }
 
@@ -175,7 +197,7 @@ pub struct Incremented {
     pub position: Index,
 }
 
-/// A full transaction has taken effect.
+/// A transaction has taken effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transacted {
     /// Its log index.
@@ -189,19 +211,35 @@ pub struct Transacted {
     pub deleted: u32,
     /// A page for each read that was taken, in order. `None`: they are gone from the history, as
     /// after a late retry.
-    pub reads: Option<Vec<wire::RangePage>>,
+    pub reads: Option<Vec<RangePage>>,
 }
 
 impl Transacted {
+    /// From a reply without reads. `None`: the transaction has failed.
+    fn of(written: Written) -> Option<Transacted> {
+        let (branches, deleted, has_reads, revision) = match written.outcome {
+            WriteOutcome::Decided { branches, deleted, has_reads, revision } => {
+                (branches, deleted, has_reads, revision)
+            }
+            WriteOutcome::CheckFailed { revision, .. } => (0, 0, false, revision),
+            _ => return None,
+        };
+        let reads = (!has_reads).then(Vec::new);
+        Some(Transacted { position: written.position, revision, branches, deleted, reads })
+    }
+
     /// Whether the outermost compares held.
     pub fn succeeded(&self) -> bool {
         self.branches & 1 == 1
     }
 
-    /// The same without the reads, as a session keeps it.
+    /// The result as a `Decided` outcome, without the reads.
     pub fn written(&self) -> Written {
-        let outcome =
-            wire::WriteOutcome::Decided { branches: self.branches, deleted: self.deleted };
-        Written { outcome, version: self.revision.0, position: self.position }
+        let Transacted { position, revision, branches, deleted, ref reads } = *self;
+        let has_reads = reads.as_ref().is_none_or(|pages| !pages.is_empty());
+        Written {
+            outcome: WriteOutcome::Decided { branches, deleted, has_reads, revision },
+            position,
+        }
     }
 }

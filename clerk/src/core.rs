@@ -44,7 +44,7 @@ mod timers; // when each call needs attention
 #[cfg(test)]
 mod random_networks; // a call always finishes once, with a true outcome
 #[cfg(test)]
-mod scenarios; // single situations
+pub(crate) mod scenarios; // single situations
 #[cfg(test)]
 mod script; // a scripted network for both
 
@@ -68,7 +68,7 @@ use self::timers::Timers;
 pub use crate::answer::{Answer, Cursor};
 use crate::error::ClerkError;
 use crate::reason::{Reason, Tried};
-use crate::request::{Range, Request};
+use crate::request::Request;
 use crate::resume_token::{Purpose, ResumeToken};
 
 /// Further writes wait in the client while those in flight have so many bytes. More would only wait
@@ -491,104 +491,10 @@ impl Core {
                 self.window_len = self.window_len - call.sent_len + bytes.len();
                 call.sent_len = bytes.len();
             }
-            (Request::Get { key }, ..) => {
-                wire::encode_request(request.0, &wire::Request::Get { key }, &mut bytes)
+            _ => {
+                let message = call.message(self.sessions.known_index());
+                wire::encode_request(request.0, &message, &mut bytes);
             }
-            (Request::GetStale { key }, ..) => {
-                wire::encode_request(request.0, &wire::Request::GetStale { key }, &mut bytes)
-            }
-            (Request::GetMany { keys, stale }, ..) => {
-                let keys = keys.iter().map(Vec::as_slice).collect();
-                wire::encode_request(
-                    request.0,
-                    &wire::Request::GetMany { stale: *stale, keys },
-                    &mut bytes,
-                );
-            }
-            (Request::Scan(Range { from, to, limit, keys_only, stale }), ..) => {
-                let (stale, keys_only, to, limit) = (*stale, *keys_only, to.as_deref(), *limit);
-                wire::encode_request(
-                    request.0,
-                    &wire::Request::Scan(wire::Scan { stale, keys_only, from, to, limit }),
-                    &mut bytes,
-                );
-            }
-            (Request::Watch { range, since, .. }, ..) => {
-                let Range { from, to, keys_only, .. } = range;
-                let (to, wait_ms) = (to.as_deref(), call.wait_ms());
-                let watch = wire::Watch { from, to, since: *since, keys_only: *keys_only, wait_ms };
-                wire::encode_request(request.0, &wire::Request::Watch(watch), &mut bytes);
-            }
-            (Request::Range { read, stale }, ..) => {
-                let range = wire::Request::Range { stale: *stale, read: read.clone() };
-                wire::encode_request(request.0, &range, &mut bytes);
-            }
-            (Request::Events(read), ..) => {
-                let since =
-                    read.since.map(|since| since.min(raft::Index(raft::TERM_AND_INDEX_LIMIT - 1)));
-                let read = wire::EventsRead { since, wait_ms: call.wait_ms(), ..read.clone() };
-                wire::encode_request(request.0, &wire::Request::Events(read), &mut bytes);
-            }
-            (Request::LeaseKeys { lease, from }, ..) => {
-                let keys = wire::Request::LeaseKeys { lease: *lease, from: from.as_deref() };
-                wire::encode_request(request.0, &keys, &mut bytes);
-            }
-            (Request::ChangeMembers(change), ..) => {
-                let before = *call.tried_after.get_or_insert(self.sessions.known_index());
-                let request_body = wire::Request::ChangeMembers {
-                    tried_after: call.maybe().then_some(before),
-                    change: change.clone(),
-                };
-                wire::encode_request(request.0, &request_body, &mut bytes);
-            }
-            (Request::WaitLock { name, token, unused, .. }, ..) => {
-                let wait = wire::Request::WaitLock {
-                    name,
-                    token: *token,
-                    wait_ms: call.wait_ms(),
-                    unused: *unused,
-                };
-                wire::encode_request(request.0, &wait, &mut bytes);
-            }
-            (Request::Locks { from, after }, ..) => wire::encode_request(
-                request.0,
-                &wire::Request::Locks { from, after: *after },
-                &mut bytes,
-            ),
-            (Request::Leases { after }, ..) => wire::encode_request(
-                request.0,
-                &wire::Request::Leases { after: *after },
-                &mut bytes,
-            ),
-            (Request::WhoAmI, ..) => {
-                wire::encode_request(request.0, &wire::Request::WhoAmI, &mut bytes)
-            }
-            (Request::Backup { cursor }, ..) => {
-                wire::encode_request(
-                    request.0,
-                    &wire::Request::Backup { part: cursor.map_or(0, |cursor| cursor.scan) },
-                    &mut bytes,
-                );
-            }
-            (Request::Users, ..) => {
-                wire::encode_request(request.0, &wire::Request::Users, &mut bytes)
-            }
-            (Request::PinLevel { level }, ..) => wire::encode_request(
-                request.0,
-                &wire::Request::PinLevel { level: *level },
-                &mut bytes,
-            ),
-            (Request::TransferLeader { to }, ..) => wire::encode_request(
-                request.0,
-                &wire::Request::TransferLeader { to: to.clone() },
-                &mut bytes,
-            ),
-            (Request::ScanNext { cursor }, ..) => wire::encode_request(
-                request.0,
-                &wire::Request::ScanNext { scan: cursor.scan },
-                &mut bytes,
-            ),
-            _ => wire::encode_request(request.0, &wire::Request::Status, &mut bytes),
         }
         self.await_reply(number, request, id, AttemptKind::Call);
         self.actions.push(Action::Send { connection, bytes, call: Some(number) });

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::time::{Duration, Instant};
 
 use raft::{ClusterId, Index, NodeId};
-use wire::{LeaseStatus, LockClaim, MemberChange, NodeStatus};
+use wire::{LeaseStatus, LockClaim, MemberChange, NodeStatus, Query};
 
 use crate::core::{ATTEMPT_US_MAX, Answer, CallNumber, Core};
 use crate::error::{ClerkError, effective, local};
@@ -16,7 +16,7 @@ use crate::lists;
 use crate::lists::Listed;
 use crate::options::{Options, new_core};
 use crate::overview::{Answers, Overview, Verdict};
-use crate::reason::Tried;
+use crate::reason::{Reason, Tried};
 use crate::request::Request;
 use crate::resume_token::ResumeToken;
 use crate::transport::{Finished, Transport, micros};
@@ -225,6 +225,10 @@ impl Driver {
                         Ok(status)
                     }
                     Some(Ok(_)) => unreachable!("the core answers what was asked"),
+                    Some(Err(error @ ClerkError::Rejected { .. })) => Err(Some(Reason::Refused(
+                        wire::RefusedReason::WrongVersion,
+                        error.to_string(),
+                    ))),
                     Some(Err(error)) => {
                         Err(error.endpoints().last().map(|tried| tried.reason.clone()))
                     }
@@ -278,7 +282,7 @@ impl Driver {
         let (voters, answering) = overview.voters();
         let leader = overview.rows.iter().find_map(|row| row.status()?.leader);
         if overview.verdict == Verdict::NoQuorum && answering < voters && leader.is_some() {
-            let call = self.submit(Request::GetMany { keys: Vec::new(), stale: false }, timeout);
+            let call = self.submit(Request::Read(Query::position(false)), timeout);
             if self.wait(call).is_ok() {
                 overview.verdict = Verdict::Partial;
             }
@@ -448,7 +452,7 @@ impl Driver {
 
 /// How long other members may take to answer, judging by this one.
 fn reported_delay(status: &NodeStatus) -> Duration {
-    let Some(setup) = &status.setup else { return Duration::ZERO };
+    let setup = &status.setup;
     let timeouts_us = setup.measured.round_trips.iter().map(|peer| peer.timeout_us);
     // A configured timeout says nothing about the speed of a member.
     let raised_us = timeouts_us.filter(|us| setup.election_us < *us).max().unwrap_or(0);

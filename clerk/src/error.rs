@@ -3,13 +3,12 @@
 use std::io;
 
 use raft::Index;
-use wire::client::WriteError;
 use wire::limits::{
     CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX, EXAMINED_MAX, HISTORY_BYTES_MAX, HISTORY_BYTES_MIN,
     KEY_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TTL_MS_MIN, TXN_DEPTH_MAX, VALUE_LEN_MAX,
     VALUES_LEN_MAX,
 };
-use wire::{RejectedReason, WriteOutcome, Written};
+use wire::{RejectedReason, WriteError, WriteOutcome, Written};
 
 use crate::reason::Tried;
 use crate::resume_token::ResumeToken;
@@ -166,44 +165,31 @@ pub fn local(doing: &'static str) -> impl FnOnce(std::io::Error) -> ClerkError {
 /// Fails if the write has changed nothing.
 pub fn effective(written: Written) -> Result<Written, ClerkError> {
     use WriteOutcome as W;
+    let rejected = |reason| ClerkError::Rejected { reason };
     Err(match written.outcome {
         W::Done
+        | W::Stored { .. }
+        | W::Swapped { .. }
+        | W::Incremented { .. }
         | W::Deleted
-        | W::DeletedMany(_)
-        | W::Swapped
-        | W::Incremented(_)
-        | W::Committed
         | W::Decided { .. }
         | W::Waiting => return Ok(written),
+        W::NotFound => ClerkError::KeyNotFound,
+        W::NotSwapped { version } => ClerkError::NotSwapped { version },
+        W::Failed { error, .. } => match error {
+            WriteError::KeyNotFound => ClerkError::KeyNotFound,
+            WriteError::NotANumber => ClerkError::NotANumber,
+            WriteError::Overflow => ClerkError::Overflow,
+            WriteError::LeaseNotFound => ClerkError::LeaseNotFound,
+            WriteError::PositionGone { oldest } => ClerkError::PositionGone { oldest },
+            WriteError::ValueTooLong => rejected(RejectedReason::ValueTooLong),
+            WriteError::KeyWrittenTwice => rejected(RejectedReason::KeyWrittenTwice),
+            WriteError::TooLarge => rejected(RejectedReason::TooLarge),
+            WriteError::NoSuchPosition => rejected(RejectedReason::NoSuchPosition),
+        },
         W::LeaseExists => ClerkError::LeaseExists,
-        W::WriteFailed { error: WriteError::PositionGone, .. } => {
-            ClerkError::PositionGone { oldest: Index(written.version) }
-        }
-        W::WriteFailed { error: WriteError::KeyWrittenTwice, .. } => {
-            ClerkError::Rejected { reason: RejectedReason::KeyWrittenTwice }
-        }
-        W::WriteFailed { error: WriteError::TooLarge, .. } => {
-            ClerkError::Rejected { reason: RejectedReason::TooLarge }
-        }
-        W::WriteFailed { error: WriteError::NoSuchPosition, .. } => {
-            ClerkError::Rejected { reason: RejectedReason::NoSuchPosition }
-        }
-        W::NotFound | W::WriteFailed { error: WriteError::KeyNotFound, .. } => {
-            ClerkError::KeyNotFound
-        }
-        W::NotSwapped => ClerkError::NotSwapped { version: written.version },
-        W::NotANumber | W::WriteFailed { error: WriteError::NotANumber, .. } => {
-            ClerkError::NotANumber
-        }
-        W::Overflow | W::WriteFailed { error: WriteError::Overflow, .. } => ClerkError::Overflow,
-        W::LeaseNotFound | W::WriteFailed { error: WriteError::LeaseNotFound, .. } => {
-            ClerkError::LeaseNotFound
-        }
-        W::ValueTooLong | W::WriteFailed { error: WriteError::ValueTooLong, .. } => {
-            ClerkError::Rejected { reason: RejectedReason::ValueTooLong }
-        }
         W::ClaimNotFound => ClerkError::LockLost,
-        W::CheckFailed(_) => ClerkError::Conflict { attempts: 1 },
+        W::CheckFailed { .. } => ClerkError::Conflict { attempts: 1 },
         W::UserUnchanged(_) => ClerkError::Declined { message: "the user is unchanged".into() },
     })
 }
@@ -239,7 +225,10 @@ fn rejected(reason: RejectedReason) -> String {
             format!("rejected: the value is, or would become, longer than {VALUE_LEN_MAX} bytes")
         }
         RejectedReason::Version => {
-            "rejected: the node speaks another version of the protocol".into()
+            format!(
+                "rejected: the node speaks another version of the protocol. {}",
+                wire::hello::MOVING_DATA
+            )
         }
         RejectedReason::Level => "rejected: the level of the cluster is too low for this \
                                   operation. `kvcli cluster level` shows whether it is pinned, or \
@@ -261,7 +250,9 @@ fn rejected(reason: RejectedReason) -> String {
         ),
         RejectedReason::KeyWrittenTwice => "rejected: the transaction writes a key twice".into(),
         RejectedReason::NoSuchPosition => {
-            "rejected: the cluster's log has not reached the position: see `kvcli status`".into()
+            "rejected: the cluster's log has not reached the position, or the time is in the \
+             future: see `kvcli status`, or add the date"
+                .into()
         }
         RejectedReason::Ttl => {
             format!(

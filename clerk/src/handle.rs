@@ -2,11 +2,11 @@
 
 pub(crate) mod blocking; // waits for a future
 pub(crate) mod guard; // locks and leases
-mod history; // reads of the past, and full transactions
+mod history; // reads of the past, and transactions with reads
 pub(crate) mod scan; // reading many keys, page by page
 pub(crate) mod transaction; // several keys at once, all or nothing
 pub(crate) mod watch; // changes of keys, as they happen
-pub(crate) mod worker; // the thread behind a clerk
+pub(crate) mod worker; // the event loop behind a clerk
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,8 +14,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use blocking::block_on;
-use wire::{Expect, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, WriteOutcome, Written};
-use worker::{Order, Pending, Worker, locked};
+use wire::{
+    Condition, LeaseId, LeaseOp, LeaseStatus, LockClaim, NewLease, Op, OwnedOp, Query, TxnBuilder,
+    WriteOutcome, Written,
+};
+use worker::{EventLoop, Order, Pending, Worker, locked};
 
 use crate::answer::{Answer, Deleted, Incremented, Reading, StaleReading, Stored};
 use crate::cache::Listing;
@@ -122,6 +125,17 @@ impl AsyncClerk {
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         options: Options,
     ) -> Result<AsyncClerk, ClerkError> {
+        let (clerk, event_loop) = AsyncClerk::without_thread(endpoints, options)?;
+        clerk.worker.run_in_thread(event_loop)?;
+        Ok(clerk)
+    }
+
+    /// Like `new`, but the caller runs the event loop, which saves each call two switches between
+    /// threads. Guards are then renewed only while the caller's executor is not blocked.
+    pub fn without_thread(
+        endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+        options: Options,
+    ) -> Result<(AsyncClerk, EventLoop), ClerkError> {
         let invalid = |why: String| {
             local("reading the endpoints")(io::Error::new(io::ErrorKind::InvalidInput, why))
         };
@@ -131,11 +145,12 @@ impl AsyncClerk {
         if endpoints.is_empty() {
             return Err(invalid("there is none: name a node, as in 127.0.0.1:7117".into()));
         }
-        Ok(AsyncClerk {
-            timeout: options.timeout,
-            worker: Arc::new(Worker::start(endpoints, options.with_token()?)?),
-            unsettled: Arc::default(),
-        })
+        let timeout = options.timeout;
+        let (worker, event_loop) = Worker::new(endpoints, options.with_token()?)?;
+        Ok((
+            AsyncClerk { worker: Arc::new(worker), timeout, unsettled: Arc::default() },
+            event_loop,
+        ))
     }
 
     /// A clone that blocks.
@@ -171,8 +186,8 @@ impl AsyncClerk {
         self.worker.order(|reply| Order::Sleep(time, reply))
     }
 
-    pub(crate) async fn attempt(&self, op: Op<'_>) -> Result<Written, ClerkError> {
-        self.call_write(|| op.into()).await.map(Answer::written)
+    pub(crate) async fn attempt(&self, transaction: TxnBuilder) -> Result<Written, ClerkError> {
+        self.call_write(|| transaction.build().into()).await.map(Answer::written)
     }
 
     /// Keeps the write for `settle` if its outcome is unknown.
@@ -185,7 +200,7 @@ impl AsyncClerk {
     }
 
     async fn write(&self, op: Op<'_>) -> Result<Written, ClerkError> {
-        effective(self.attempt(op).await?)
+        effective(self.call_write(|| op.into()).await?.written())
     }
 }
 
@@ -220,18 +235,15 @@ use operations;
 operations! {
     /// Reads `key`, with the effects of all calls that finished before this one began.
     async fn get(&self, key: impl AsRef<[u8]>) -> Reading {
-        match self.call(Request::Get { key: key.as_ref().to_vec() }).await? {
-            Answer::Value { value, position } => Ok(Reading { value, position }),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(Request::Read(Query::get(key))).await.map(Answer::reading)
     }
 
     /// Reads what any one node has applied under `key`, even without a leader. The result says how
     /// old it may be.
     async fn get_stale(&self, key: impl AsRef<[u8]>) -> StaleReading {
-        match self.call(Request::GetStale { key: key.as_ref().to_vec() }).await? {
-            Answer::StaleValue { value, position, age_ms } =>
-                Ok(StaleReading { value, position, age_ms }),
+        match self.call(Request::Read(Query::get_stale(key))).await? {
+            Answer::Records { position, age_ms, mut records } =>
+                Ok(StaleReading { value: records.pop(), position, age_ms }),
             _ => unreachable!("the core answers what was asked"),
         }
     }
@@ -239,14 +251,12 @@ operations! {
     /// Reads up to 1,024 keys at one position. Returns those that exist, in the order of the
     /// request.
     async fn get_many(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Listing {
-        let keys = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
-        let (page, _) = self.call(Request::GetMany { keys, stale: false }).await?.page();
-        Ok(Listing { items: page.items, position: page.position })
+        self.call(Request::Read(Query::get_many(keys, false))).await.map(Answer::listing)
     }
 
     /// Sets the value of `key`.
     async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Stored {
-        self.write(Op::Put { key: key.as_ref(), value: value.as_ref() }).await.map(Stored::of)
+        self.write(Op::put(key.as_ref(), value.as_ref())).await.map(Stored::of)
     }
 
     /// Sets the value of `key`, which is deleted when the lease ends: a guard, a [`LeaseId`], or a
@@ -254,9 +264,7 @@ operations! {
     async fn put_leased(
         &self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: impl Into<NewLease>
     ) -> Stored {
-        let op = Op::PutLeased {
-            key: key.as_ref(), expect: None, lease: lease.into(), value: value.as_ref()
-        };
+        let op = Op::put_leased(key.as_ref(), value.as_ref(), lease.into());
         self.write(op).await.map(Stored::of)
     }
 
@@ -265,24 +273,22 @@ operations! {
     /// # Errors
     /// [`ClerkError::Rejected`] if the value would become longer than 1.5 MiB.
     async fn append(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Stored {
-        self.write(Op::Append { key: key.as_ref(), value: value.as_ref() }).await.map(Stored::of)
+        self.write(Op::append(key.as_ref(), value.as_ref())).await.map(Stored::of)
     }
 
     /// Sets the value of `key` if it is as expected, and fails with [`ClerkError::NotSwapped`]
     /// otherwise.
     async fn cas(
-        &self, key: impl AsRef<[u8]>, expect: Expect<'_>, value: impl AsRef<[u8]>
+        &self, key: impl AsRef<[u8]>, expect: Condition<'_>, value: impl AsRef<[u8]>
     ) -> Stored {
-        self.write(
-            Op::Cas { key: key.as_ref(), expect, value: value.as_ref() }
-        ).await.map(Stored::of)
+        self.write(Op::cas(key.as_ref(), expect, value.as_ref())).await.map(Stored::of)
     }
 
     /// Adds `amount` to the number in decimal text under `key`. A missing key counts as 0. Fails
     /// with [`ClerkError::NotANumber`] or [`ClerkError::Overflow`] if there is no sum.
     async fn incr(&self, key: impl AsRef<[u8]>, amount: i64) -> Incremented {
-        match self.write(Op::Incr { key: key.as_ref(), amount }).await? {
-            Written { outcome: WriteOutcome::Incremented(value), version, position } =>
+        match self.write(Op::incr(key.as_ref(), amount)).await? {
+            Written { outcome: WriteOutcome::Incremented { sum: value, version }, position } =>
                 Ok(Incremented { value, version, position }),
             _ => unreachable!("the core answers what was asked"),
         }
@@ -292,18 +298,16 @@ operations! {
     async fn delete(&self, key: impl AsRef<[u8]>) -> Deleted {
         Ok(
             Deleted {
-                count: 1, position: self.write(Op::Delete { key: key.as_ref() }).await?.position
+                count: 1, position: self.write(Op::delete(key.as_ref())).await?.position
             }
         )
     }
 
     /// Deletes all keys that begin with `prefix`, at one position. Their number may be 0.
     async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Deleted {
-        match self.write(Op::DeletePrefix { prefix: prefix.as_ref() }).await? {
-            Written { outcome: WriteOutcome::DeletedMany(count), position, .. } =>
-                Ok(Deleted { count, position }),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        let op = OwnedOp::delete_prefix(prefix.as_ref());
+        let done = self.call_write(|| op.clone().into()).await?.transacted()?;
+        Ok(Deleted { count: done.deleted.into(), position: done.position })
     }
 
     /// Grants a lease that the caller renews. It ends `ttl` after its last renewal, never earlier.
@@ -351,5 +355,16 @@ operations! {
         let written = self.submit_resumed(token, request, self.timeout).await?.written();
         locked(&self.unsettled).retain(|(kept, _)| *kept != token);
         effective(written)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_write_has_a_method() {
+        for write in wire::Write::kinds() {
+            let method = format!("async fn {}(", write.traits().name);
+            assert!(include_str!("handle.rs").contains(&method), "`operations!` lacks `{method}`");
+        }
     }
 }

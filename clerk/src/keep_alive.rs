@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 use raft::Index;
-use wire::{ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, Op, WriteOutcome};
+use wire::{ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, Op, Query, WriteOutcome};
 
 use crate::answer::Answer;
 use crate::backoff::Backoff;
@@ -187,12 +187,12 @@ impl KeepAlive {
                 let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
                 (
                     Job::Wait,
-                    Request::WaitLock {
+                    Request::Read(Query::WaitLock {
                         name: name.clone(),
                         token: self.token,
                         wait_ms,
                         unused: false,
-                    },
+                    }),
                     wait + timeout.min(self.interval),
                 )
             }
@@ -295,11 +295,7 @@ mod tests {
         assert!(matches!(kept.next(began * SECOND, Duration::MAX, Duration::MAX), Step::Call(..)));
         kept.finished(
             ended * SECOND,
-            Ok(Answer::Written(wire::Written {
-                outcome,
-                version: 0,
-                position: Index(ended.into()),
-            })),
+            Ok(Answer::Written(wire::Written { outcome, position: Index(ended.into()) })),
         )
         .unwrap();
     }

@@ -14,6 +14,7 @@ mod keep_alive; // acquires and renews a lock or lease
 mod lists; // lists that come in several replies
 pub mod namespace; // prefixes that separate users of a cluster
 pub mod overview; // the status of a whole cluster
+mod partial; // changes of one position that take several replies
 pub mod reason; // why a server did not help
 pub mod request; // calls and their limits
 pub mod resume_token; // settles a write of unknown outcome
@@ -48,6 +49,8 @@ pub use handle::transaction::Transaction;
 #[cfg(feature = "async")]
 pub use handle::watch::AsyncWatch;
 pub use handle::watch::{Update, Watch, WatchOptions, WatchState};
+#[cfg(feature = "async")]
+pub use handle::worker::EventLoop;
 pub use handle::worker::Pending;
 pub use keep_alive::{KeepAlive, since_boot};
 pub use lists::Listed;
@@ -62,9 +65,9 @@ pub use tls::{Client as Tls, FileError as TlsError};
 /// The protocol, with the types inside of [`Op`] and [`NodeStatus`].
 pub use wire;
 pub use wire::{
-    AccessToken, At, BusyReason, Change, ChangeKind, ClaimState, Compare, EventsPage, EventsRead,
-    Expect, Item, KeyEvent, KeyLease, KeyRecord, KeyWrite, LeaseId, LeaseKeys, LeaseStatus,
-    LockClaim, MemberChange, MemberRole, NewLease, NodeStatus, Op, Operand, OwnedOp, Page,
-    RangePage, RangeRead, RefusedReason, RejectedReason, Relation, SessionId, Step, Txn, User,
-    Value, WriteOutcome, Written,
+    AccessToken, At, BusyReason, Change, ChangeKind, ClaimState, Compare, Condition, EventsPage,
+    EventsRead, KeyEvent, KeyLease, KeyRecord, LeaseId, LeaseKeys, LeaseStatus, LockClaim,
+    MemberChange, MemberRole, NewLease, NodeStatus, Op, Operand, OwnedOp, Query, RangePage,
+    RangeRead, RefusedReason, RejectedReason, Relation, SessionId, Step, Txn, User, Write,
+    WriteError, WriteOutcome, Written,
 };

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use raft::Index;
-use wire::{Holder, LeaseStatus, LockClaim};
+use wire::{Holder, LeaseStatus, LockClaim, Query};
 
 use crate::answer::Answer;
 use crate::error::ClerkError;
@@ -16,7 +16,9 @@ pub(crate) async fn leases<F: Future<Output = Result<Answer, ClerkError>>>(
     let mut all: Vec<Listed<LeaseStatus>> = Vec::new();
     loop {
         let after = all.last().map_or(0, |last| last.lease.0.get());
-        let Answer::Leases { leases, last } = call(Request::Leases { after }).await? else {
+        let Answer::Leases { leases, last, .. } =
+            call(Request::Read(Query::Leases { after })).await?
+        else {
             unreachable!("the core answers what was asked")
         };
         all.extend(leases);
@@ -33,7 +35,9 @@ pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
     let (mut all, mut from, mut after) =
         (Vec::<Listed<LockClaim>>::new(), prefix.to_vec(), Index(0));
     loop {
-        let Answer::Locks { claims, last } = call(Request::Locks { from, after }).await? else {
+        let Answer::Locks { claims, last, .. } =
+            call(Request::Read(Query::Locks { from, after })).await?
+        else {
             unreachable!("the core answers what was asked")
         };
         let Some(end) = claims.last().filter(|end| !last && end.name.starts_with(prefix)) else {
@@ -45,8 +49,7 @@ pub(crate) async fn locks<F: Future<Output = Result<Answer, ClerkError>>>(
     }
 }
 
-/// A lease or a claim, and who has made it. It dereferences to the former. A cluster below level 4
-/// does not record the holder.
+/// A lease or a claim, and who has made it. It dereferences to the former.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listed<T> {
     /// The lease or the claim.

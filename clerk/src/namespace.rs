@@ -3,7 +3,7 @@
 //! Key `k` of namespace `users` is stored as `users/k`. So a scan of `users` returns no key of
 //! `users2`, but `users/old` lies inside `users`.
 
-use wire::{Item, RejectedReason};
+use wire::{KeyRecord, RejectedReason};
 
 use crate::request::Range;
 
@@ -42,7 +42,7 @@ impl Namespace {
         Ok(stored)
     }
 
-    /// The same range, within the namespace.
+    /// The range of stored keys that `range` stands for within the namespace.
     pub fn range(&self, range: Range) -> Range {
         let to = match &range.to {
             Some(to) => Some(self.key(to)),
@@ -52,7 +52,7 @@ impl Namespace {
     }
 
     /// Removes the prefix from the keys that a scan returned.
-    pub fn strip(&self, items: &mut [Item]) {
+    pub fn strip(&self, items: &mut [KeyRecord]) {
         for item in items {
             debug_assert!(item.key.starts_with(&self.prefix), "a scan stays within its range");
             item.key.drain(..self.prefix.len());
@@ -108,15 +108,7 @@ mod tests {
             prop_assert_eq!(
                 contains(&one.range(range.clone()), &one.key(&key)), contains(&range, &key)
             );
-            let mut items = [
-                Item {
-                    key: one.key(&key),
-                    value: Vec::new(),
-                    version: 1,
-                    modified: raft::Index(1),
-                    lease: None
-                }
-            ];
+            let mut items = [KeyRecord { key: one.key(&key), ..KeyRecord::default() }];
             one.strip(&mut items);
             prop_assert_eq!(&items[0].key, &key);
         }

@@ -337,10 +337,10 @@ impl Overview {
     }
 
     /// The history of the keys, according to the node with the newest state. `None`: no node
-    /// answers, or the cluster is below level 5.
+    /// answers.
     pub fn history(&self) -> Option<wire::HistoryStatus> {
         let statuses = self.rows.iter().filter_map(Row::status);
-        statuses.max_by_key(|status| status.applied_index)?.setup.as_ref()?.history
+        statuses.max_by_key(|status| status.applied_index).map(|status| status.setup.history)
     }
 
     /// The state and its cause, in one line.

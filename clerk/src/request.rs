@@ -1,7 +1,6 @@
 //! The calls that a clerk can make, and the checks of their limits.
 
-use raft::Index;
-use wire::{LeaseOp, MemberChange, Op, OwnedOp, RejectedReason};
+use wire::{LeaseOp, MemberChange, Op, OwnedOp, Query, RangeRead, RejectedReason};
 
 use crate::answer::Cursor;
 
@@ -9,93 +8,13 @@ use crate::answer::Cursor;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// A write of keys, leases, locks or users. Make it from an [`Op`]:
-    /// `Op::Delete { key }.into()`.
+    /// `Op::delete(key).into()`.
     Write(OwnedOp),
-    /// Lists leases by id.
-    Leases {
-        /// Only those with a higher id; 0: all.
-        after: u64,
-    },
-    /// Waits until a claim holds its lock, or until the claim of a cache is unwanted, which only
-    /// the leader knows.
-    WaitLock {
-        /// The name of the lock.
-        name: Vec<u8>,
-        /// The claim's token.
-        token: Index,
-        /// If nothing has changed after this time, the answer says so.
-        wait_ms: u32,
-        /// For the claim of a cache: the client no longer uses it, so that the leader may end it.
-        unused: bool,
-    },
-    /// Lists the claims of locks by name, those of a lock by token.
-    Locks {
-        /// The name of the first lock.
-        from: Vec<u8>,
-        /// Only those of this lock with a higher token; 0: all.
-        after: Index,
-    },
-    /// Lists the users. Only an admin of all keys may do that.
-    Users,
-    /// Asks which user this client is.
-    WhoAmI,
-    /// Reads several keys at one position. Those that exist are returned, in the order of this
-    /// list.
-    GetMany {
-        /// The keys.
-        keys: Vec<Vec<u8>>,
-        /// Read what any one node has applied, leader or not. The values may be old.
-        stale: bool,
-    },
-    /// Reads a key (linearizable).
-    Get {
-        /// The key.
-        key: Vec<u8>,
-    },
-    /// Reads what any one node has applied, leader or not. The value may be old.
-    GetStale {
-        /// The key.
-        key: Vec<u8>,
-    },
-    /// Reads many keys as of one log position. Returns the first page.
-    Scan(Range),
-    /// Reads the next page. Only the node that returned the last one has it, so no other is asked,
-    /// and it may take the whole timeout.
-    ScanNext {
-        /// From the last page.
-        cursor: Cursor,
-    },
-    /// Reads a part of the whole state, with users and leases. Only an admin of all keys may do
-    /// that.
-    Backup {
-        /// From the last part, as for `ScanNext`. `None` begins a backup.
-        cursor: Option<Cursor>,
-    },
-    /// Waits for changes of keys. Any node can answer.
-    Watch {
-        /// The keys. Only the ends and `keys_only` matter.
-        range: Range,
-        /// The position up to which all changes are known.
-        since: Index,
-        /// If there is no change for this long, the answer has none.
-        wait_ms: u32,
-    },
-    /// Reads a page of a range of keys, now or in the past.
-    Range {
-        /// The keys.
-        read: wire::RangeRead,
-        /// Read what any one node has applied, leader or not. The values may be old.
-        stale: bool,
-    },
-    /// Reads or awaits changes with their records. Any node can answer.
-    Events(wire::EventsRead),
-    /// Reads a lease and a page of its keys.
-    LeaseKeys {
-        /// Its id.
-        lease: wire::LeaseId,
-        /// The first key, included. `None`: no keys are wanted.
-        from: Option<Vec<u8>>,
-    },
+    /// A read. Any node can answer it.
+    Read(Query),
+    /// The next page of a scan or part of a backup, from the answer with the last one. Only that
+    /// node has it, so no other is asked, and it may take the whole timeout.
+    Next(Cursor),
     /// The status of the node at this address. Any failure but silence ends the call.
     Status {
         /// `HOST:PORT`.
@@ -121,6 +40,12 @@ impl From<Op<'_>> for Request {
     }
 }
 
+impl From<OwnedOp> for Request {
+    fn from(op: OwnedOp) -> Request {
+        Request::Write(op)
+    }
+}
+
 impl Request {
     /// Whether it changes anything. Only then can its outcome be unknown.
     pub fn is_write(&self) -> bool {
@@ -138,6 +63,14 @@ impl Request {
         if let Request::Write(op) = self { op.borrow() } else { None }
     }
 
+    /// What it reads.
+    pub fn query(&self) -> Option<&Query> {
+        match self {
+            Request::Read(query) | Request::Next(Cursor { query, .. }) => Some(query),
+            _ => None,
+        }
+    }
+
     /// Whether it renews a lease, and so must not wait behind other writes.
     pub(crate) fn is_renewal(&self) -> bool {
         matches!(self.op(), Some(Op::Lease(LeaseOp::Keep { .. })))
@@ -145,35 +78,19 @@ impl Request {
 
     /// Whether it should go to the leader. Any node can answer a stale read or a watch.
     pub(crate) fn prefers_leader(&self) -> bool {
-        !matches!(
-            self,
-            Request::GetStale { .. }
-                | Request::Watch { .. }
-                | Request::Events(_)
-                | Request::Range { stale: true, .. }
-                | Request::GetMany { stale: true, .. }
-                | Request::Scan(Range { stale: true, .. })
-        )
+        !self.query().is_some_and(|query| query.is_stale() || matches!(query, Query::Events(_)))
     }
 
     /// Whether only one node can answer it, so that any failure there ends it.
     pub(crate) fn is_bound(&self) -> bool {
-        matches!(
-            self,
-            Request::ScanNext { .. } | Request::Backup { cursor: Some(_) } | Request::Status { .. }
-        )
+        matches!(self, Request::Next(_) | Request::Status { .. })
     }
 
     /// Checks the limits that nodes enforce, so that nothing too large is sent.
     pub(crate) fn check(&self) -> Result<(), RejectedReason> {
         match self {
             Request::Write(op) => op.validate(),
-            Request::Range { read, .. } => wire::validate_range(&read.from, read.to.as_deref()),
-            Request::Events(read) => wire::validate_range(&read.from, read.to.as_deref()),
-            Request::Get { key } | Request::GetStale { key } => wire::validate_key(key),
-            Request::GetMany { keys, .. } => {
-                wire::validate_keys(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>())
-            }
+            Request::Read(query) => query.validate(),
             _ => Ok(()),
         }
     }
@@ -199,5 +116,19 @@ impl Range {
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Range {
         let from = prefix.as_ref().to_vec();
         Range { to: wire::prefix_end(&from), from, ..Range::default() }
+    }
+}
+
+impl From<Range> for RangeRead {
+    fn from(Range { from, to, limit, keys_only, stale: _ }: Range) -> RangeRead {
+        RangeRead { from, to, limit, keys_only, ..RangeRead::default() }
+    }
+}
+
+/// The first page of a scan.
+impl From<Range> for Request {
+    fn from(range: Range) -> Request {
+        let stale = range.stale;
+        Request::Read(Query::scan(range.into(), stale))
     }
 }

@@ -165,7 +165,7 @@ fn text_len() -> usize {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use wire::{Expect, Op};
+    use wire::{Condition, Op};
 
     use super::*;
 
@@ -258,15 +258,15 @@ mod tests {
     #[test]
     fn different_writes_have_different_digests() {
         let ops = [
-            Op::Put { key: b"k", value: b"v" },
-            Op::Append { key: b"k", value: b"v" },
-            Op::Put { key: b"kv", value: b"" },
-            Op::Put { key: b"", value: b"kv" },
-            Op::Delete { key: b"k" },
-            Op::Cas { key: b"k", expect: Expect::Absent, value: b"v" },
-            Op::Cas { key: b"k", expect: Expect::Value(b""), value: b"v" },
-            Op::Cas { key: b"k", expect: Expect::Version(0), value: b"v" },
-            Op::Incr { key: b"k", amount: 1 },
+            Op::put(b"k", b"v"),
+            Op::append(b"k", b"v"),
+            Op::put(b"kv", b""),
+            Op::put(b"", b"kv"),
+            Op::delete(b"k"),
+            Op::cas(b"k", Condition::Absent, b"v"),
+            Op::cas(b"k", Condition::Value(b""), b"v"),
+            Op::cas(b"k", Condition::Version(0), b"v"),
+            Op::incr(b"k", 1),
         ];
         for (i, a) in ops.iter().enumerate() {
             for (j, b) in ops.iter().enumerate() {

@@ -5,7 +5,7 @@ pub(crate) mod resolve; // name lookups without blocking
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -142,6 +142,21 @@ impl Transport {
         self.poll.registry().deregister(&mut SourceFd(&fd))
     }
 
+    /// It becomes readable when a turn has events to handle.
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.poll.registry().as_fd()
+    }
+
+    /// The time after which a turn has work even without an event.
+    pub(crate) fn until_due(&self) -> Duration {
+        let may_have_more_events = self.events.iter().count() == self.events.capacity();
+        if may_have_more_events || !self.changed.is_empty() || !self.unread.is_empty() {
+            return Duration::ZERO;
+        }
+        let due_us = self.timers.first().map_or(u64::MAX, |(due_us, _)| *due_us);
+        Duration::from_micros(due_us.saturating_sub(self.now_us()))
+    }
+
     /// Carries out pending actions, then waits for events for at most `wait`. Returns whether a
     /// watched descriptor is readable.
     pub fn turn(&mut self, wait: Duration, finished: &mut OnFinished<'_>) -> io::Result<bool> {
@@ -149,15 +164,7 @@ impl Transport {
         for client in std::mem::take(&mut self.changed) {
             is_any_over |= self.act(client, self.now_us(), finished);
         }
-        let until_tick = self
-            .timers
-            .first()
-            .map(|(due_us, _)| Duration::from_micros(due_us.saturating_sub(self.now_us())));
-        let wait = if is_any_over || !self.unread.is_empty() {
-            Duration::ZERO
-        } else {
-            until_tick.unwrap_or(wait).min(wait)
-        };
+        let wait = if is_any_over { Duration::ZERO } else { self.until_due().min(wait) };
         match self.poll.poll(&mut self.events, Some(wait)) {
             Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
             _ => {}

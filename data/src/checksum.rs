@@ -51,7 +51,7 @@ mod tests {
             cluster_id: ClusterId(1),
             segment: SegmentName(2),
             offset: 3,
-            salt: Salt::default(),
+            salt: Salt::new(0),
         };
         let place =
             [&1_u128.to_le_bytes()[..], &2_u64.to_le_bytes(), &3_u64.to_le_bytes()].concat();
@@ -65,7 +65,7 @@ mod tests {
             cluster_id: ClusterId(1),
             segment: SegmentName(2),
             offset: 3,
-            salt: Salt::default(),
+            salt: Salt::new(0),
         };
         let others = [
             Seed { cluster_id: ClusterId(9), ..seed },

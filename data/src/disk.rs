@@ -67,12 +67,12 @@ pub trait File: Debug {
     /// Writes all of `bytes`. Extends the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Writes all parts, one after the other, at the end of a log: the bytes after them may become
-    /// zeros. `offset` is within the file.
+    /// zeros. `offset` is the beginning of a block within the file.
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         self.write_at(offset, &parts.concat())
     }
-    /// Reserves space for `from..to`, which holds only zeros or lies beyond the end. Afterwards it
-    /// reads as zeros, but they need not have been written.
+    /// Reserves space for `from..to`, if possible without writing it. Bytes that are there already
+    /// may become zeros.
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
         write_zeros(self, from, to)
     }
@@ -120,16 +120,12 @@ pub(crate) fn create_anew(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn
     }
 }
 
-/// Reads a whole file of at most `len_max` bytes. Of a longer one it reads `len_max + 1`, so that
-/// the caller can tell.
-pub(crate) fn read_all(file: &dyn File, len_max: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
-    let len = usize::try_from(file.size()?.min(len_max)).map_err(io::Error::other)?;
-    // The old content is overwritten, so only the extension must be cleared. One more byte finds
-    // the end of the file.
-    bytes.resize(len + 1, 0);
-    let read = file.read_at(0, bytes)?;
-    bytes.truncate(read);
-    Ok(())
+/// The names in a directory. A missing one is empty.
+pub(crate) fn list_existing(disk: &mut dyn Disk, dir: &str) -> io::Result<Vec<String>> {
+    match disk.list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        names => names,
+    }
 }
 
 /// Whether an error says that data is lost: the file is gone, or the disk or its file system cannot
@@ -193,22 +189,6 @@ pub(crate) fn remove_existing(disk: &mut dyn Disk, path: &str) -> io::Result<()>
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// Whether a file contains only zeros from `from` on. Stops at the first other byte.
-pub(crate) fn is_zero_from(file: &dyn File, from: u64) -> io::Result<bool> {
-    let (mut at, mut piece) = (from, vec![0; ZERO_PIECE_LEN]);
-    loop {
-        let read = file.read_at(at, &mut piece)?;
-        if nonzero_len(&piece[..read]) > 0 {
-            return Ok(false);
-        }
-        if read < piece.len() {
-            return Ok(true);
-        }
-        at += read as u64;
-        piece.resize((2 * piece.len()).min(ZEROS.len()), 0);
-    }
-}
-
 /// Bytes compared at once.
 const ZERO_PIECE_LEN: usize = 512;
 
@@ -234,37 +214,4 @@ pub(crate) fn write_zeros(file: &(impl File + ?Sized), from: u64, to: u64) -> io
         at += piece as u64;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::FakeDisk;
-
-    #[test]
-    fn a_nonzero_byte_is_found_at_any_offset_after_the_start() {
-        const LEN: u64 = 200_000;
-        for at in [64, 575, 576, 577, 2_111, 2_112, 130_000, LEN - 1] {
-            let mut disk = FakeDisk::new();
-            let file = disk.create("file").unwrap();
-            write_zeros(&*file, 0, LEN).unwrap();
-            file.write_at(0, &[1; 64]).unwrap();
-            assert!(is_zero_from(&*file, 64).unwrap());
-            file.write_at(at, &[1]).unwrap();
-            assert!(!is_zero_from(&*file, 64).unwrap(), "the byte at {at}");
-            assert!(is_zero_from(&*file, at + 1).unwrap(), "behind the byte at {at}");
-        }
-    }
-
-    #[test]
-    fn a_file_is_read_up_to_one_byte_past_the_maximum() {
-        let mut disk = FakeDisk::new();
-        let file = disk.create("file").unwrap();
-        let mut bytes = vec![7; 9_000];
-        file.write_at(0, b"12345").unwrap();
-        for (len_max, read) in [(9, "12345"), (5, "12345"), (4, "12345"), (2, "123")] {
-            read_all(&*file, len_max, &mut bytes).unwrap();
-            assert_eq!(bytes, read.as_bytes(), "of at most {len_max}");
-        }
-    }
 }

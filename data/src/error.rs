@@ -14,7 +14,7 @@ pub enum InitError {
     /// It has an identity already. Read that to compare it.
     #[error("identity: the directory is already initialised")]
     AlreadyInitialised,
-    /// It has a log that a node has written to, but no identity: the file was lost.
+    /// It has a log, but no identity: the file was lost.
     #[error(
         "{segment}: holds a log, but there is no identity: restore the file, or empty the \
          directory to give up this copy of the data"
@@ -39,7 +39,14 @@ pub enum IdentityError {
     Corrupt { offset: u64, damage: &'static str },
     #[error("identity: the file is missing")]
     Missing,
-    /// The file has the format of another version.
+    #[error(
+        "identity: the directory was written by an earlier build of kvnode, whose format this one \
+         cannot read; nothing was changed. To move the data, run the cluster with the earlier \
+         build, and save it with that build's `kvcli backup FILE`. Then use this build: kvnode \
+         restore --backup FILE --data-dir NEW_DIR --new-cluster NAME=HOST:PORT"
+    )]
+    EarlierBuild,
+    /// The file has the format of a later version.
     #[error("identity: format version {version} is unknown to this program")]
     Version { version: u32 },
     /// The content of the directory was being replaced: call `finish_replacement`.
@@ -55,7 +62,7 @@ pub enum IdentityError {
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A protected log has lost entries, and is not refilled. Nothing was changed.
+    /// The log has lost entries, and is not refilled. Nothing was changed.
     #[error("{damage}. {missing}")]
     Lost { damage: String, missing: Missing },
     #[error(
@@ -63,8 +70,6 @@ pub enum OpenError {
          promised"
     )]
     Promised,
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
     /// Synced data is missing or damaged. Nothing was changed.
     #[error("{segment}: {}", damage.message(*offset))]
     Corrupt {
@@ -121,7 +126,7 @@ impl From<StoreError> for OpenError {
 /// What is wrong with a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Damage {
-    /// A segment is missing, as a later one or an earlier batch proves.
+    /// A segment is missing, as a later one or `promised` proves.
     #[error("the file is missing")]
     Missing,
     /// The segment's header has a wrong checksum or magic.
@@ -138,24 +143,9 @@ pub enum Damage {
         /// According to the header.
         expected: u64,
     },
-    /// A bad batch, or bytes where there should be zeros or an end mark, with valid data after it.
-    #[error("{batch}")]
-    Batch {
-        batch: BatchDamage,
-        /// The segment with the valid data.
-        next: SegmentName,
-        /// The offset of the valid data.
-        next_offset: u64,
-    },
-    /// Batches are bad or missing in a protected log.
+    /// Batches are bad or missing.
     #[error("{0}")]
-    Gap(BatchDamage),
-    /// A segment without any batch, though a later one proves that it had some.
-    #[error("no batch")]
-    Empty,
-    /// The whole log has no valid batch. A finished `init` has synced one, so this is damage.
-    #[error("no good batch in the whole log")]
-    NoBatch,
+    Batch(BatchDamage),
     /// The log begins after the end of the newest snapshot, so entries are missing.
     #[error("the log begins at {first}, {}; what was before is missing", match .snapshot {
         Some(last) => format!("and the newest snapshot ends with {last}"),
@@ -173,19 +163,10 @@ pub enum Damage {
 }
 
 impl Damage {
-    /// The full message: what, where, and why it is not a torn write.
+    /// The full message: what is wrong, and where.
     fn message(&self, offset: u64) -> String {
         match self {
             Damage::Missing | Damage::Hole { .. } => self.to_string(),
-            Damage::Batch { next, next_offset, .. } => {
-                format!(
-                    "{self} at offset {offset}; it was synced, because valid data follows it, at \
-                     offset {next_offset} of {next}"
-                )
-            }
-            Damage::Empty => {
-                format!("{self} at offset {offset}; a later segment proves that there was one")
-            }
             _ => format!("{self} at offset {offset}"),
         }
     }
@@ -199,7 +180,7 @@ pub enum BatchDamage {
     /// The body's checksum is wrong. The header still tells which entries it had.
     #[error("bad batch body")]
     Body,
-    /// Bytes after the last batch, where there should be zeros or an end mark.
+    /// Bytes after the last batch, where there should be an end mark.
     #[error("bytes that are not a batch")]
     Garbage,
 }
@@ -242,8 +223,7 @@ pub enum StoreError {
         what: &'static str,
         source: io::Error,
     },
-    /// An entry that was read back has a wrong checksum. A protected store stays usable after this
-    /// one error.
+    /// An entry that was read back has a wrong checksum. The store stays usable after this error.
     #[error("{segment}: entry {index} at offset {offset} is damaged")]
     Corrupt { segment: SegmentName, offset: u64, index: Index },
     /// A save is too long for one batch.

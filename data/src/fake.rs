@@ -190,7 +190,7 @@ impl FakeDisk {
         state.stop_at = Some(state.steps + steps);
     }
 
-    /// The same, counted from the next rename.
+    /// Like `stop_after`, but counted from the next rename.
     pub fn stop_behind_rename(&self, steps: u64) {
         self.state().stop_behind_rename = Some(steps);
     }

@@ -4,13 +4,15 @@ use std::io;
 
 use raft::{ClusterId, EntryHeader, Index};
 
-use crate::directory::identity::{Identity, bad_copies, is_protected, read_identity};
+use crate::directory::identity::{Identity, bad_copies, read_identity};
 use crate::directory::promised::{PROMISED, Promised};
-use crate::disk::{Disk, nonzero_len, salvage};
+use crate::disk::{Disk, list_existing, nonzero_len, salvage};
 use crate::error::{BatchDamage, Damage, IdentityError, Inconsistency, OpenError};
 use crate::limits::SEGMENT_LEN_MAX;
-use crate::log::batch::{self, BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches_from};
-use crate::log::segment::{HeaderError, LOG_DIR, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
+use crate::log::batch::{self, BATCH_HEADER_LEN, BatchHeader, SegmentBatches, read_batches};
+use crate::log::segment::{
+    HeaderError, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName, list_segments,
+};
 use crate::snapshot::files::{DAMAGED, load};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotMeta, parse_snapshot_name};
 
@@ -19,7 +21,7 @@ use crate::snapshot::{SNAPSHOT_DIR, SnapshotMeta, parse_snapshot_name};
 pub enum Record<'a> {
     Identity(&'a Identity),
     Promised(&'a Promised),
-    /// One of the files that a protected directory has twice is damaged.
+    /// One of the files that a directory has twice is damaged.
     BadCopy(&'static str),
     /// The identity is missing (`None`) or unreadable.
     NoIdentity(Option<IdentityError>),
@@ -108,11 +110,7 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
         }
         Err(_) => see(Record::NoIdentity(identity.err())),
     }
-    let mut names: Vec<SegmentName> = match disk.list(LOG_DIR) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        other => other?.iter().filter_map(|name| SegmentName::parse(name)).collect(),
-    };
-    names.sort_unstable();
+    let names = list_segments(disk)?;
     let has_snapshot = snapshots(disk, cluster_id, see)?;
     let mut expected = SegmentName::FIRST;
     for name in names {
@@ -128,10 +126,7 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
         // The first segments are deleted once a snapshot covers their entries, or if they never had
         // any.
         let is_first = expected == SegmentName::FIRST;
-        let may_be_first = is_first
-            && (has_snapshot
-                || cluster_id
-                    .is_some_and(|cluster_id| begins_with_first_entry(&bytes, cluster_id, name)));
+        let may_be_first = is_first && (has_snapshot || begins_with_first_entry(&bytes));
         if expected < name && !may_be_first {
             see(Record::Bad { segment: expected, offset: 0, what: Bad::Segment(Damage::Missing) });
         }
@@ -141,21 +136,19 @@ pub fn inspect(disk: &mut dyn Disk, see: &mut impl FnMut(Record<'_>)) -> io::Res
             continue;
         }
         // Without an identity, use the cluster id of the log.
-        cluster_id = cluster_id.or(SegmentHeader::cluster_of(&bytes));
+        cluster_id =
+            cluster_id.or(SegmentHeader::decode_any(&bytes).ok().map(|header| header.cluster_id));
         segment(name, &bytes, cluster_id, see);
     }
     Ok(())
 }
 
-/// Checks the small files of a protected directory.
+/// Checks the files that have a copy.
 fn copies(
     disk: &mut dyn Disk,
     identity: &Identity,
     see: &mut impl FnMut(Record<'_>),
 ) -> io::Result<Option<Promised>> {
-    if !is_protected(disk).map_err(io::Error::other)? {
-        return Ok(None);
-    }
     let copies = Promised::read_copies(disk, identity)?;
     let bad =
         PROMISED.into_iter().zip(&copies).filter(|(_, copy)| copy.is_none()).map(|(path, _)| path);
@@ -167,9 +160,9 @@ fn copies(
         .inspect(|promised| see(Record::Promised(promised))))
 }
 
-fn begins_with_first_entry(segment: &[u8], cluster_id: ClusterId, name: SegmentName) -> bool {
-    let SegmentBatches { batches, .. } =
-        read_batches_from(segment, SEGMENT_HEADER_LEN, cluster_id, name);
+fn begins_with_first_entry(bytes: &[u8]) -> bool {
+    let Ok(segment) = SegmentHeader::decode_any(bytes) else { return false };
+    let SegmentBatches { batches, .. } = read_batches(bytes, SEGMENT_HEADER_LEN, &segment);
     batches.first().is_some_and(|(_, header)| header.first_index == Index(1))
 }
 
@@ -179,10 +172,7 @@ fn snapshots(
     cluster_id: Option<ClusterId>,
     see: &mut impl FnMut(Record<'_>),
 ) -> io::Result<bool> {
-    let mut names = match disk.list(SNAPSHOT_DIR) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        other => other?,
-    };
+    let mut names = list_existing(disk, SNAPSHOT_DIR)?;
     names.sort_unstable();
     let newest = names.iter().filter_map(|name| parse_snapshot_name(name)).max();
     for name in names {
@@ -238,9 +228,11 @@ fn segment(
         }
         _ => {}
     }
+    // Batches cannot be checked without the salt in the header.
+    let Ok(segment) = SegmentHeader::decode_head(bytes, cluster_id, name) else { return };
     let mut from = SEGMENT_HEADER_LEN;
     loop {
-        let SegmentBatches { batches, end, bad } = read_batches_from(bytes, from, cluster_id, name);
+        let SegmentBatches { batches, end, bad } = read_batches(bytes, from, &segment);
         for (offset, header) in batches {
             see(Record::Batch { offset, header, intact: true });
             let body = usize::try_from(offset).map_or(0, |offset| offset + BATCH_HEADER_LEN);

@@ -7,11 +7,11 @@
 //! [`Disk`] trait, which [`fake::FakeDisk`] simulates with its faults.
 //!
 //! After a crash the log has every batch whose sync had returned, and the next one as a whole or
-//! not at all. Damage before the last batch is never cut off: a protected store
-//! ([`Store::protect_step`]) skips it or asks for a refill, any other reports it
-//! ([`OpenError::Corrupt`]). After a failed write or sync every call on the [`Store`] fails: the
-//! process must stop, and its next start makes the end of the log durable before raft sees it. The
-//! module docs of `recovery` give the reasons, and the one remaining risk.
+//! not at all. Damage before the last batch is never cut off: the store skips it, or asks for a
+//! refill. Term, vote and the reach of the log are also kept outside the log, in [`Promised`].
+//! After a failed write or sync every call on the [`Store`] fails: the process must stop, and its
+//! next start makes the end of the log durable before raft sees it. The module docs of `recovery`
+//! give the reasons, and the one remaining risk.
 //!
 //! A snapshot is a file that gets its name only when it is complete and synced. Its content is up
 //! to the caller. The log can be compacted only up to the end of a snapshot. A full disk may abort
@@ -27,7 +27,7 @@
 //! let entry = |term, payload: &[u8]| {
 //!     let header = EntryHeader {
 //!         term: Term(term),
-//!         time_ms: 0,
+//!         time_ms: 0, wall_ms: 0,
 //!         payload_len: payload.len() as u32,
 //!         kind: EntryKind::Command,
 //!     };
@@ -79,9 +79,7 @@ pub mod fake;
 mod header; // the header of segments and snapshots
 pub mod limits;
 
-pub use directory::identity::{
-    Identity, InitialMember, cluster_id, read_identity, replace_identity,
-};
+pub use directory::identity::{Identity, InitialMember, cluster_id, read_identity};
 pub use directory::init::{has_state, init, init_empty, undo_init};
 pub use directory::lock::{LockError, LockGuard, lock};
 pub use directory::promised::{Promised, Roster};
@@ -94,7 +92,6 @@ pub use error::{
 pub use fake::{FakeDisk, FakeError};
 pub use inspect::{Bad, Record, SnapshotState, inspect};
 pub use log::batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
-pub use log::free_segments::Recycling;
 pub use log::salt::Salt;
 pub use log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 pub use recovery::{Recovered, verify};

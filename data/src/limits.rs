@@ -3,11 +3,9 @@
 /// Longest body of a batch, in bytes, and so the longest save. kvnode gathers up to 16 MiB
 /// (`UNSAVED_BYTES_MAX`) and one more append while another save is running; the rest is reserve.
 pub const BATCH_BODY_LEN_MAX: u32 = 32 << 20;
-/// Smallest segment, in bytes, for tests with tiny logs.
-pub const SEGMENT_LEN_MIN: u64 = 4 << 10;
-/// Smallest segment of a protected log, in bytes. Each batch takes a block, and each new segment
-/// some syncs.
-pub const PROTECTED_SEGMENT_LEN_MIN: u64 = 64 << 10;
+/// Smallest segment, in bytes: each batch takes a block, and each new segment some syncs. The first
+/// segment has this length, so that `init` is fast.
+pub const SEGMENT_LEN_MIN: u64 = 64 << 10;
 /// Largest segment, in bytes. It must hold the largest batch, and recovery reads a whole segment
 /// into memory.
 pub const SEGMENT_LEN_MAX: u64 = 64 << 20;
@@ -15,8 +13,6 @@ const _: () = assert!(
     BATCH_BODY_LEN_MAX as u64 + (64 << 10) < SEGMENT_LEN_MAX,
     "the longest batch fits in a segment"
 );
-/// Length of the first segment, in bytes. It is short so that `init` is fast.
-pub const FIRST_SEGMENT_LEN: u64 = 64 << 10;
 /// How many times longer than the last segment the next may be. The next one is filled while the
 /// current one is used up: with 16 MiB after 64 KiB a new node would have to write zeros in every
 /// turn.
@@ -30,7 +26,7 @@ pub const PREPARE_SLICE_LEN_MAX: u64 = 2 << 20;
 /// While batches have this length, the next segment is only allocated. Their syncs then write some
 /// blocks of metadata, too, which is less than as many zeros as data.
 pub const LONG_BATCH_LEN: u64 = 128 << 10;
-/// Only a slow follower gets longer batches. Its segments are then four times as long.
+/// Only a slow follower gets longer batches. Its segments are then at least four times as long.
 pub const HUGE_BATCH_LEN: u64 = 4 << 20;
 /// The preparation of the next segment stays ahead of the current one's use by this fraction of its
 /// length: one eighth.
@@ -57,7 +53,7 @@ pub const PROMISED_LEN_MAX: u64 = 64 << 10;
 /// Bytes that the scrub reads at once: about a millisecond on an ordinary disk.
 pub const SCRUB_SLICE_LEN: u64 = 256 << 10;
 /// Highest sequence number of a segment, so that the place of an entry fits into 16 bytes. With
-/// segments of 4 KiB this is 16 TiB of log.
+/// segments of 64 KiB this is 256 TiB of log.
 pub const SEQUENCE_MAX: u64 = u32::MAX as u64;
 /// Bytes of adjacent entries that one call reads at most.
 pub const READ_LEN_MAX: usize = 1 << 20;

@@ -233,20 +233,27 @@ impl SnapshotDecoder {
     }
 
     /// Adds the next bytes of the file.
-    pub fn push(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotDamage> {
-        while self.damage.is_none() && !bytes.is_empty() {
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotDamage> {
+        if !self.push_until_complete(bytes)?.is_empty() {
+            let what = SnapshotFault::TrailingBytes;
+            self.damage = Some(SnapshotDamage { offset: self.offset, what });
+        }
+        self.damage.map_or(Ok(()), Err)
+    }
+
+    /// Adds the bytes up to the end of the last chunk, and returns the rest.
+    pub fn push_until_complete<'a>(
+        &mut self,
+        mut bytes: &'a [u8],
+    ) -> Result<&'a [u8], SnapshotDamage> {
+        while self.damage.is_none() && !self.complete && !bytes.is_empty() {
             // `pending` never has more than one header or chunk.
             let (now, later) = bytes.split_at(bytes.len().min(self.wanted() - self.pending.len()));
             self.pending.extend_from_slice(now);
             bytes = later;
-            self.damage = match self.complete {
-                true => {
-                    Some(SnapshotDamage { offset: self.offset, what: SnapshotFault::TrailingBytes })
-                }
-                false => self.take_whole().err(),
-            };
+            self.damage = self.take_whole().err();
         }
-        self.damage.map_or(Ok(()), Err)
+        self.damage.map_or(Ok(bytes), Err)
     }
 
     /// The file has ended. Fails if the snapshot is incomplete.

@@ -4,7 +4,7 @@
 //! steps with one sync each, and the caller decides when to take them.
 
 mod compaction; // snapshots and compaction
-mod protection; // term, vote and reach in `promised`
+mod recording; // term, vote and reach in `promised`
 mod repair; // the scrub, and repairs
 pub(crate) mod scrub; // finds damage while the node runs
 
@@ -12,15 +12,14 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
-use protection::{Protecting, Recorded};
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveId,
     Start, Terms,
 };
+use recording::Recorded;
 pub use repair::Notice;
 pub(crate) use repair::Repairs;
 
-use crate::checksum::Seed;
 use crate::directory::identity::Identity;
 use crate::directory::promised::Promised;
 use crate::directory::starts;
@@ -29,16 +28,15 @@ use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
 use crate::error::{OpenError, StoreError};
 use crate::limits::{
     BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, HUGE_BATCH_LEN, LOG_BYTES_DEFAULT,
-    PROTECTED_SEGMENT_LEN_MIN, READ_AHEAD_LEN_MAX, READ_LEN_MAX, SEGMENT_LEN_MAX,
+    READ_AHEAD_LEN_MAX, READ_LEN_MAX, SEGMENT_LEN_MAX,
 };
 use crate::log::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::log::cache::Cache;
-use crate::log::free_segments::{FreeSegments, Recycling};
-use crate::log::segment::{
-    Place, SEGMENT_HEADER_LEN, Segment, SegmentName, next_segment_len, segment_len,
-};
+use crate::log::free_segments::FreeSegments;
+use crate::log::salt::Salt;
+use crate::log::segment::{Place, Segment, SegmentName, segment_len};
 use crate::log::spare::Spare;
-use crate::recovery::{Recovered, Recovery, recover, recover_protected};
+use crate::recovery::{Recovered, Recovery, recover};
 use crate::snapshot::files::{Snapshots, is_no_space};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 
@@ -72,11 +70,8 @@ pub enum SaveStatus {
 pub struct Store {
     disk: Box<dyn Disk>,
     identity: Identity,
-    /// `None`: the directory is not protected.
-    promised: Option<Promised>,
+    promised: Promised,
     recorded: Recorded,
-    /// `None`: nothing is left to do.
-    protecting: Option<Protecting>,
     repairs: Repairs,
     segment_len: u64,
     current: Segment,
@@ -87,7 +82,8 @@ pub struct Store {
     last_sync_us: u64,
     spare: Spare,
     free: FreeSegments,
-    recycling: Option<Recycling>,
+    /// Limit for the total length of free segments. `None`: none are kept.
+    free_bytes_max: Option<u64>,
     /// The first segment that was not deleted.
     oldest: SegmentName,
     snapshots: Snapshots,
@@ -154,10 +150,7 @@ impl Store {
             mut coverage,
             promised,
             repairs,
-        } = match recover_protected(&mut disk, identity, segment_len)? {
-            Some(recovery) => recovery,
-            None => recover(&mut disk, identity.cluster_id, segment_len)?,
-        };
+        } = recover(&mut disk, identity, segment_len)?;
         if recovered.snapshot.is_some() && !holds_snapshot {
             coverage.mark("an interrupted installation is finished at start");
         }
@@ -168,14 +161,9 @@ impl Store {
         let mut store = Store {
             last_sync_us: disk.last_sync_us(),
             disk: Box::new(disk),
-            recorded: Recorded::default(),
-            protecting: promised.is_none().then_some(Protecting::WriteIdentity),
+            recorded: Recorded::up_to_date(&promised),
             identity: identity.clone(),
-            segment_len: if promised.is_some() {
-                segment_len.max(PROTECTED_SEGMENT_LEN_MIN)
-            } else {
-                segment_len
-            },
+            segment_len,
             promised,
             repairs,
             current,
@@ -183,7 +171,7 @@ impl Store {
             last_batch_len: 0,
             spare,
             free,
-            recycling: None,
+            free_bytes_max: None,
             oldest,
             snapshots,
             garbage: None,
@@ -216,7 +204,10 @@ impl Store {
             }
             _ => store.count_below_snapshot(),
         }
-        store.record_reach()?;
+        if store.has_unrecorded_reach() || store.promised.floor.is_some() {
+            store.record_reach()?;
+        }
+        store.record_vote()?;
         Ok((store, recovered))
     }
 
@@ -227,15 +218,8 @@ impl Store {
         committed: Option<Start>,
         incarnation: Incarnation,
     ) -> Result<Vec<Start>, StoreError> {
-        if let Some(mut starts) = self.promised.as_ref().map(|promised| promised.starts.clone()) {
-            starts::add(&mut starts, committed, incarnation);
-            return self.record(|promised| promised.starts.clone_from(&starts)).map(|()| starts);
-        }
-        starts::record(&mut *self.disk, committed, incarnation).map_err(|source| StoreError::Io {
-            what: "recording this start",
-            file: "starts".to_owned(),
-            source,
-        })
+        self.record(|promised| starts::add(&mut promised.starts, committed, incarnation))?;
+        Ok(self.promised.starts.clone())
     }
 
     /// Adds an encoded entry, given in parts, that raft has accepted or appended. It replaces the
@@ -289,7 +273,7 @@ impl Store {
         }
         let entries_len = save.entries.iter().map(EntryMeta::encoded_len).sum::<usize>() as u64;
         let is_too_long = u64::from(BATCH_BODY_LEN_MAX) < entries_len;
-        if is_too_long || self.has_room(self.batch_len(entries_len)) {
+        if is_too_long || self.has_room(batch::padded_len(entries_len)) {
             return self.write_save(save);
         }
         let mut entries = Cache::default();
@@ -358,7 +342,7 @@ impl Store {
             return Ok(None);
         }
         let finished = self.poison_on_error(|store| {
-            let name = store.current.name;
+            let name = store.current.header.name;
             store.disk.sync_finished().map_err(io_error(name, "write or sync"))
         })?;
         let Some(id) = self.pending.take_if(|_| finished) else { return Ok(None) };
@@ -380,20 +364,19 @@ impl Store {
         !self.poisoned && self.waiting.is_some() && self.has_room(self.next_batch_len())
     }
 
-    /// Whether nothing proves yet that the last batch was synced: see `recovery`. On a full disk
-    /// there is no seal.
+    /// Whether the log does not end with a seal yet, and can get one now.
     pub fn needs_seal(&self) -> bool {
         !self.sealed
             && self.is_idle()
             && !self.poisoned
-            && (!self.no_space || self.fits(self.batch_len(0)))
+            && (!self.no_space || self.fits(batch::padded_len(0)))
     }
 
-    /// Writes and syncs the seal, an empty batch that repeats the hard state. Call it when a log
-    /// without `promised` is idle.
+    /// Writes and syncs the seal, an empty batch that repeats the hard state. It proves that the
+    /// batch before it was synced.
     pub fn seal(&mut self) -> Result<(), StoreError> {
         let fields = self.empty_batch();
-        if !self.make_room(self.batch_len(0))? {
+        if !self.make_room(batch::padded_len(0))? {
             return Ok(());
         }
         self.poison_on_error(|store| {
@@ -402,7 +385,7 @@ impl Store {
                 "a seal while a save is under way"
             );
             store.put_batch(&fields, 0)?;
-            store.current.file.sync().map_err(io_error(store.current.name, "sync"))
+            store.current.file.sync().map_err(io_error(store.current.header.name, "sync"))
         })?;
         self.sealed = true;
         Ok(())
@@ -410,16 +393,14 @@ impl Store {
 
     /// Whether the next segment needs work. Call `prepare_slice` once per turn while it does.
     pub fn needs_prepare(&self) -> bool {
-        // Not while a save is pending: until the first batch of a segment is synced, no later data
-        // may look like a proof of that.
         self.pending.is_none()
             && !self.poisoned
-            && self.spare.is_behind(self.used, self.current.size)
+            && self.spare.is_behind(self.used, self.current.header.size)
     }
 
     /// Whether the next `prepare_slice` makes a sync.
     pub fn prepare_will_sync(&self) -> bool {
-        self.due_recycling().is_some() || !self.spare.is_filling()
+        self.can_recycle() || !self.spare.is_filling()
     }
 
     /// Takes one step of preparing the next segment. A full disk is not a failure yet: see
@@ -436,7 +417,7 @@ impl Store {
     pub fn make_room_step(&mut self) -> Result<bool, StoreError> {
         let batch_len = self.next_batch_len();
         let must_leave =
-            !self.has_room(batch_len) || self.repairs.leaving == Some(self.current.name);
+            !self.has_room(batch_len) || self.repairs.leaving == Some(self.current.header.name);
         Ok(must_leave && self.pending.is_none() && self.next_segment_step(batch_len)?)
     }
 
@@ -530,12 +511,6 @@ impl Store {
         self.pending.is_none() && self.waiting.is_none()
     }
 
-    /// The space that a batch takes whose entries have this length.
-    fn batch_len(&self, entries_len: u64) -> u64 {
-        let len = batch::BATCH_HEADER_LEN as u64 + batch::body_len(entries_len);
-        if self.promised.is_some() { len.next_multiple_of(BLOCK_LEN as u64) } else { len }
-    }
-
     /// A batch that changes nothing.
     fn empty_batch(&self) -> BatchFields {
         BatchFields {
@@ -566,7 +541,8 @@ impl Store {
     ) -> Result<SyncStatus, StoreError> {
         assert!(self.pending.is_none(), "a save while another is under way");
         self.put_batch(fields, entry_count)?;
-        let status = self.current.file.start_sync().map_err(io_error(self.current.name, "sync"))?;
+        let status =
+            self.current.file.start_sync().map_err(io_error(self.current.header.name, "sync"))?;
         if status == SyncStatus::Pending && self.used <= BLOCK_LEN as u64 + self.last_batch_len {
             self.coverage.mark("the first batch of a segment is not durable yet");
         }
@@ -594,7 +570,7 @@ impl Store {
              behind {log_end:?}"
         );
 
-        let batch_len = self.batch_len(body_len);
+        let batch_len = batch::padded_len(body_len);
         if !self.fits(batch_len) {
             self.roll(batch_len)?;
         }
@@ -602,24 +578,13 @@ impl Store {
         while !self.is_segment_recorded() {
             self.record_step()?;
         }
-        let Segment { name, size, salt, file } = &self.current;
-        let (name, seed) = (
-            *name,
-            Seed {
-                cluster_id: self.identity.cluster_id,
-                segment: *name,
-                offset: self.used,
-                salt: *salt,
-            },
-        );
+        let name = self.current.header.name;
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
         let entries = source
             .range(fields.first_index, last_index)
             .expect("they were staged, and are not saved yet");
-        let (header, padding) =
-            batch::header_and_padding(&seed, fields, count, entries, self.promised.is_some());
-        let end_mark = salt.end_mark(size - self.used - batch_len);
-        file.write_tail(self.used, &[&header, entries, padding, end_mark])
+        self.current
+            .write_batch(self.used, fields, count, entries)
             .map_err(io_error(name, "write"))?;
 
         if fields.kind == BatchKind::Base {
@@ -657,15 +622,12 @@ impl Store {
 
     /// Whether the current segment has room for a batch of this length.
     fn fits(&self, batch_len: u64) -> bool {
-        self.used + batch_len <= self.current.size
+        self.used + batch_len <= self.current.header.size
     }
 
     /// Whether a batch of this length can be written without another sync before it.
     fn has_room(&self, batch_len: u64) -> bool {
-        match self.promised {
-            Some(_) => self.fits(batch_len) && self.is_segment_recorded(),
-            None => self.fits(batch_len) || self.spare.is_ready_for(batch_len),
-        }
+        self.fits(batch_len) && self.is_segment_recorded()
     }
 
     /// Until both files of `promised` name the current segment, a start may ignore it.
@@ -675,7 +637,7 @@ impl Store {
 
     /// The length of the save that waits, or else of the shortest batch.
     fn next_batch_len(&self) -> u64 {
-        self.batch_len(self.waiting.as_ref().map_or(0, |waiting| waiting.entries_len))
+        batch::padded_len(self.waiting.as_ref().map_or(0, |waiting| waiting.entries_len))
     }
 
     /// Makes room for a batch of this length, and waits as long as necessary. Returns false if the
@@ -707,29 +669,27 @@ impl Store {
     }
 
     /// How much room the next segment should have if this batch does not fit into the current one.
-    /// A new segment costs six syncs, so a slow follower must not need one for every batch.
+    /// A new segment costs five syncs, so a slow follower must not need one for every batch.
     fn room_len(&self, batch_len: u64) -> u64 {
-        let long_len = (4 * self.segment_len).min(SEGMENT_LEN_MAX) - SEGMENT_HEADER_LEN as u64;
-        let is_worth_it = HUGE_BATCH_LEN < batch_len
+        let long_len =
+            (4 * self.segment_len.max(batch_len)).min(SEGMENT_LEN_MAX) - BLOCK_LEN as u64;
+        let is_worth_it = HUGE_BATCH_LEN.min(self.segment_len) < batch_len
             && !self.spare.is_ready_for(batch_len)
             && self.disk.free_bytes().is_none_or(|free| 16 * long_len < free);
-        if is_worth_it { long_len.max(batch_len) } else { batch_len }
+        if is_worth_it { long_len } else { batch_len }
     }
 
-    /// `Some` if a free segment can become the next one now.
-    fn due_recycling(&self) -> Option<Recycling> {
-        self.recycling
-            .filter(|_| self.free.count() > 0 && self.spare.is_replaceable(self.segment_len))
+    /// Whether a free segment can become the next one now.
+    fn can_recycle(&self) -> bool {
+        self.free.count() > 0 && self.spare.is_replaceable(self.segment_len)
     }
 
     fn advance_spare(&mut self, batch_len: u64) -> io::Result<()> {
-        let cluster_id = self.identity.cluster_id;
-        let Some(recycling) = self.due_recycling() else {
-            return self.spare.prepare_slice(&mut *self.disk, cluster_id, batch_len);
-        };
+        if !self.can_recycle() {
+            return self.spare.prepare_slice(&mut *self.disk, batch_len);
+        }
         self.coverage.mark("a segment is recycled");
-        let salt = recycling.salt(self.spare.segment.name);
-        self.spare.recycle(&mut *self.disk, cluster_id, &mut self.free, salt)
+        self.spare.recycle(&mut *self.disk, &mut self.free)
     }
 
     /// Works on the next segment. Returns false if the disk is full.
@@ -737,7 +697,7 @@ impl Store {
         &mut self,
         act: impl FnOnce(&mut Store) -> io::Result<()>,
     ) -> Result<bool, StoreError> {
-        let name = self.spare.segment.name;
+        let name = self.spare.name;
         self.no_space = self.poison_on_error(|store| match act(store) {
             Err(error) if is_no_space(&error) => Ok(true),
             done => done.map(|()| false).map_err(io_error(name, "preparing")),
@@ -748,21 +708,18 @@ impl Store {
         Ok(!self.no_space)
     }
 
-    /// Switches to the next segment. A protected log must record it before the next batch.
+    /// Switches to the next segment. `promised` must name it before the next batch.
     fn roll(&mut self, batch_len: u64) -> Result<(), StoreError> {
-        let name = self.spare.segment.name;
-        self.spare
-            .make_ready(&mut *self.disk, self.identity.cluster_id, batch_len)
-            .map_err(io_error(name, "preparing"))?;
-        let spare_len = next_segment_len(self.segment_len, self.spare.segment.size);
-        self.spare.take(spare_len, &mut self.current);
-        self.used = SEGMENT_HEADER_LEN as u64;
-        let Some(promised) = &self.promised else { return Ok(()) };
-        self.current
-            .begin(self.identity.cluster_id, promised.secret(&self.identity), &self.empty_batch())
+        let name = self.spare.name;
+        self.spare.make_ready(&mut *self.disk, batch_len).map_err(io_error(name, "preparing"))?;
+        let salt = Salt::derive(self.identity.disk_id, self.promised.sequence);
+        self.current = self
+            .spare
+            .begin(self.identity.cluster_id, salt, &self.empty_batch())
             .map_err(io_error(name, "write"))?;
+        self.spare = Spare::after(&self.current.header, self.segment_len);
         self.used = BLOCK_LEN as u64;
-        let end = (self.current.header(self.identity.cluster_id), self.used);
+        let end = (self.current.header, self.used);
         self.recorded.segment =
             self.change_record(|promised| (promised.segment, promised.offset) = end);
         Ok(())
@@ -815,7 +772,7 @@ impl Store {
         let (segment, offset) = (places[0].segment(), places[0].offset());
         let io = io_error(segment, "read");
         let file = match self.reader.take() {
-            _ if segment == self.current.name => &self.current.file,
+            _ if segment == self.current.header.name => &self.current.file,
             Some((name, file)) if name == segment => &self.reader.insert((name, file)).1,
             _ => match self.disk.open(&segment.path()) {
                 Err(error) if is_lost(&error) => return Ok(()),
@@ -837,11 +794,10 @@ impl Store {
         Ok(())
     }
 
-    /// The error for a damaged entry. Only a protected store can repair it.
+    /// Notes a damaged entry for the repair, and returns its error.
     fn unreadable(&mut self, index: Index) -> StoreError {
         let place = self.places[self.position(index)];
         let error = StoreError::Corrupt { segment: place.segment(), offset: place.offset(), index };
-        self.poisoned |= self.promised.is_none();
         self.repairs.entry = self.repairs.entry.max(index);
         self.repairs.found_in_log(place.segment(), error.to_string());
         error

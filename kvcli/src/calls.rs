@@ -7,7 +7,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use clerk::{
-    Answer, CallNumber, ClerkError, Driver, Op, Overview, Request, ResumeToken, Tried, Written,
+    Answer, CallNumber, ClerkError, Driver, Overview, Request, ResumeToken, Tried, Written,
 };
 use interrupts::Interrupts;
 
@@ -76,11 +76,11 @@ pub(crate) fn run(
 /// settles it.
 pub(crate) fn settle(
     settings: &Settings,
-    op: Op<'_>,
+    op: impl Into<Request>,
     name: &str,
     arguments: &str,
 ) -> Result<Written, Failure> {
-    let request = Request::from(op);
+    let request = op.into();
     if let Some(token) = settings.resume
         && !token.is_of(&request)
     {

@@ -4,6 +4,7 @@ pub(crate) mod habits; // hints for commands of other tools
 pub(crate) mod parse; // refuses options in place of values
 pub(crate) mod settings; // options and environment variables
 pub(crate) mod tls_files; // `--tls-ca`, `--token-file` and the like
+mod when; // positions, ages and times
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -14,11 +15,13 @@ use address::{Address, parse_member};
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clerk::ResumeToken;
 use tls_files::TlsArgs;
+pub(crate) use when::parse_at;
 use wire::limits::{HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, TTL_MS_MAX, TTL_MS_MIN};
 use wire::{At, LeaseId, NewLease};
 
 use crate::commands::backups::BackupArgs;
 use crate::commands::bench::BenchArgs;
+use crate::commands::history::changes::HistoryArgs;
 use crate::commands::history::diff::DiffArgs;
 use crate::commands::history::revert::RevertArgs;
 use crate::commands::load::LoadArgs;
@@ -46,7 +49,7 @@ Data:
   backup FILE          save everything in a file, for `kvnode restore`
 
 History:
-  history KEY          print the changes of a key
+  history KEY          print the changes of a key, or of a prefix
   diff [PREFIX]        compare keys with an earlier state
   revert KEY           undo the changes of a key, or of a prefix
   compact POSITION     drop the history before a position
@@ -155,7 +158,8 @@ impl Global {
 pub(crate) fn uses(command: &str, option: &str) -> bool {
     match option {
         "resume" => {
-            ["put", "append", "delete", "cas", "incr", "txn", "lease", "load"].contains(&command)
+            ["cas", "txn", "lease", "load"].contains(&command)
+                || wire::Write::kinds().iter().any(|write| write.traits().name == command)
         }
         "namespace" => ![
             "backup",
@@ -221,8 +225,9 @@ pub(crate) enum Command {
         /// printed on standard error.
         #[arg(long)]
         stale: bool,
-        /// Read the past: a position, or an age such as 10m. Exits 7 if it is no longer kept.
-        #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at)]
+        /// Read the past: a position, an age such as 10m, or a time such as 14:30.
+        /// Exits 7 if it is no longer kept.
+        #[arg(long, value_name = "WHEN", value_parser = parse_at)]
         at: Option<At>,
     },
     /// Remove KEY, or all keys that begin with PREFIX, and wait until a majority has that on disk.
@@ -312,8 +317,9 @@ pub(crate) enum Command {
         /// printed on standard error.
         #[arg(long)]
         stale: bool,
-        /// Read the past: a position, or an age such as 10m. Exits 7 if it is no longer kept.
-        #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at)]
+        /// Read the past: a position, an age such as 10m, or a time such as 14:30.
+        /// Exits 7 if it is no longer kept.
+        #[arg(long, value_name = "WHEN", value_parser = parse_at)]
         at: Option<At>,
     },
     /// Write a key and its value for each line of FILE, up to 64 at a time, and wait until a
@@ -338,13 +344,10 @@ pub(crate) enum Command {
     /// Print the changes of KEY that are kept, the oldest first. Exits 1 if it did not exist in
     /// that time.
     ///
-    /// A line is the position, the age, the event, the version, and the new value or what was
+    /// A line has the position, the time, the event, the version, and the new value or what was
     /// appended. `exists` is the key at the beginning of the history.
-    #[command(after_help = "Examples:\n  kvcli history app/port\n  kvcli history app/port -o json")]
-    History {
-        /// Any bytes, at most 64 KiB.
-        key: OsString,
-    },
+    #[command(after_help = "Examples:\n  kvcli history app/port\n  kvcli history --prefix app/")]
+    History(HistoryArgs),
     /// Print the keys whose value or lease differs from an earlier state. Exits 7 if that is no
     /// longer kept.
     #[command(
@@ -367,7 +370,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  kvcli compact 4711\n  kvcli delete app/password && \
                             kvcli compact now")]
     Compact {
-        /// The oldest state that stays readable: a position, an age such as 1h, or `now`.
+        /// The oldest state that stays readable: a position, an age such as 1h, a time, or `now`.
         #[arg(value_name = "POSITION", value_parser = parse_at)]
         oldest: At,
     },
@@ -568,12 +571,15 @@ pub(crate) enum ClusterCommand {
         #[arg(value_name = "N|none", value_parser = parse_pin)]
         level: Pin,
     },
-    /// Print how far back the history of the keys reaches, or set its size.
+    /// Print how far back the history of the keys reaches, or set its size and age.
     History {
         /// The memory that it may take on each node, from 4MiB to 1GiB; 0 keeps it out of
-        /// snapshots. A smaller size drops the oldest changes at once.
+        /// snapshots. Small machines lower it further.
         #[arg(value_parser = parse_budget)]
         bytes: Option<u64>,
+        /// For how long all changes are kept if they fit. A new cluster keeps them for 10m.
+        #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+        age: Option<Duration>,
     },
 }
 
@@ -595,10 +601,6 @@ fn parse_budget(text: &str) -> Result<u64, String> {
                 HISTORY_BYTES_MAX >> 30
             )
         })
-}
-
-pub(crate) fn parse_at(text: &str) -> Result<At, &'static str> {
-    At::parse(text, |age| humantime::parse_duration(age).ok())
 }
 
 fn parse_pin(text: &str) -> Result<Pin, String> {
@@ -683,7 +685,7 @@ impl LeaseArgs {
         self.ttl.map(NewLease::from).or(self.lease.map(NewLease::from))
     }
 
-    /// The same options, followed by a space.
+    /// These options as they are typed, followed by a space.
     pub(crate) fn repeat(self) -> String {
         match self {
             LeaseArgs { ttl: Some(ttl), .. } => format!("--ttl={} ", one_word(ttl)),
@@ -740,8 +742,9 @@ pub(crate) struct ScanArgs {
     /// on standard error.
     #[arg(long)]
     pub(crate) stale: bool,
-    /// Read the past: a position, or an age such as 10m. Exits 7 if it is no longer kept.
-    #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at)]
+    /// Read the past: a position, an age such as 10m, or a time such as 14:30.
+    /// Exits 7 if it is no longer kept.
+    #[arg(long, value_name = "WHEN", value_parser = parse_at)]
     pub(crate) at: Option<At>,
     /// Begin with the last key.
     #[arg(long, conflicts_with = "stale")]
@@ -814,7 +817,7 @@ impl Command {
             Command::Dump { .. } => "dump",
             Command::Load(_) => "load",
             Command::Backup(_) => "backup",
-            Command::History { .. } => "history",
+            Command::History(_) => "history",
             Command::Diff(_) => "diff",
             Command::Revert(_) => "revert",
             Command::Compact { .. } => "compact",
@@ -921,6 +924,19 @@ mod tests {
             assert_eq!(listed, 1, "{} in the help", command.get_name());
             let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             assert_eq!(examples.matches("\n  ").count(), 2, "examples of {}", command.get_name());
+        }
+    }
+
+    #[test]
+    fn every_write_has_a_command() {
+        for write in wire::Write::kinds() {
+            let name = write.traits().name;
+            assert!(Cli::command().find_subcommand(name).is_some(), "`Command` lacks {name}");
+
+            if write.traits().value.is_some() {
+                let command = Cli::try_parse_from(["kvcli", name, "1", "2"]).map(|cli| cli.command);
+                assert!(command.iter().all(|it| it.write().is_some()), "`write` lacks {name}");
+            }
         }
     }
 

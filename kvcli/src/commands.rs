@@ -24,9 +24,11 @@ use std::time::{Duration, Instant};
 
 use bench::{BenchArgs, BenchError, BenchOp};
 use clerk::overview::Row;
-use clerk::{Answer, ClerkError, Expect, Reading, Request, Verdict, WriteOutcome, Written};
+use clerk::{
+    Answer, ClerkError, Condition, Query, Reading, Request, Verdict, WriteOutcome, Written,
+};
 use text::words::quote;
-use wire::{MemberRole, Op};
+use wire::{MemberRole, Op, WriteError};
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
@@ -43,15 +45,16 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> {
     match command {
-        Command::Put { lease, write } => put(write, lease, settings, "put"),
-        Command::Append(write) => put(write, LeaseArgs::default(), settings, "append"),
+        Command::Put { lease, write } => {
+            put(write, lease, settings, |value| wire::Write::Put { lease: lease.chosen(), value })
+        }
+        Command::Append(write) => {
+            put(write, LeaseArgs::default(), settings, |value| wire::Write::Append { value })
+        }
         Command::Get { keys, stale, at: Some(at) } => {
             history::reads::get(&keys, at, stale, settings)
         }
-        Command::Get { keys, stale, at: None } => match <[OsString; 1]>::try_from(keys) {
-            Ok([key]) => get(key, stale, settings),
-            Err(keys) => get_many(&keys, stale, settings),
-        },
+        Command::Get { keys, stale, at: None } => get(&keys, stale, settings),
         Command::Delete(DeleteArgs { key: Some(key), must_exist, .. }) => {
             delete(key, must_exist, settings)
         }
@@ -64,7 +67,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Scan(args) => scans::scan(args, settings),
         Command::Watch(args) => watch::run(args, settings),
         Command::Dump { stale, at } => scans::dump(stale, at, settings),
-        Command::History { key } => history::of_key(&key, settings),
+        Command::History(args) => history::changes::run(&args, settings),
         Command::Diff(args) => history::diff::run(args, settings),
         Command::Revert(args) => history::revert::run(&args, settings),
         Command::Compact { oldest } => history::compact(oldest, settings),
@@ -75,8 +78,8 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Doctor => doctor::run(settings),
         Command::Wait { all } => wait(all, settings),
         Command::Member { command } => members::run(command, settings),
-        Command::Cluster { command: ClusterCommand::History { bytes } } => {
-            history::budget(bytes, settings)
+        Command::Cluster { command: ClusterCommand::History { bytes, age } } => {
+            history::limits(bytes, age, settings)
         }
         Command::Cluster { command } => levels::run(&command, settings),
         Command::User(args) => users::run(args.command, settings),
@@ -86,25 +89,27 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
     }
 }
 
-/// `put` and `append`.
-fn put(write: Write, lease: LeaseArgs, settings: &Settings, name: &str) -> Result<(), Failure> {
+/// A command with a key and a value, from which `with_value` makes the write.
+fn put(
+    write: Write,
+    lease: LeaseArgs,
+    settings: &Settings,
+    with_value: impl Fn(&[u8]) -> wire::Write<'_>,
+) -> Result<(), Failure> {
     let key = &stored_key(settings, &write.key)?; // check the key before reading the value
     let source = Source::of(&write);
     let value = &source.read()?;
     let arguments = format!("{}{}", lease.repeat(), source.repeat(&write.key, value));
-    let op = match (name, lease.chosen()) {
-        ("append", _) => Op::Append { key, value },
-        (_, Some(lease)) => Op::PutLeased { key, expect: None, lease, value },
-        (_, None) => Op::Put { key, value },
-    };
-    let written = calls::settle(settings, op, name, &arguments)?;
+    let write = with_value(value);
+    let op = Op::Key { key, only_if: None, write };
+    let written = calls::settle(settings, op, write.traits().name, &arguments)?;
     has_lease(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))
 }
 
 /// Fails if the lease of a write did not exist.
 fn has_lease(written: &Written, args: LeaseArgs) -> Result<(), Failure> {
-    match args.lease.filter(|_| written.outcome == WriteOutcome::LeaseNotFound) {
+    match args.lease.filter(|_| written.outcome == WriteError::LeaseNotFound.into()) {
         Some(lease) => Err(leases::not_found(lease)),
         None => Ok(()),
     }
@@ -118,7 +123,7 @@ fn delete(key: OsString, must_exist: bool, settings: &Settings) -> Result<(), Fa
     }
     arguments += &operand(&key);
     let name = escape(key.as_bytes());
-    let written = calls::settle(settings, Op::Delete { key: &stored }, "delete", &arguments)?;
+    let written = calls::settle(settings, Op::delete(&stored), "delete", &arguments)?;
     if written.outcome == WriteOutcome::NotFound {
         prefixes::suggest_prefix(key.as_bytes(), settings);
     }
@@ -137,29 +142,27 @@ fn cas(
     let key = &stored_key(settings, &write.key)?;
     let (expect, mut arguments) = match &expected {
         Expected { expect: Some(value), .. } => {
-            (Expect::Value(value.as_bytes()), format!("--expect={}", quote(value.as_bytes())))
+            (Condition::Value(value.as_bytes()), format!("--expect={}", quote(value.as_bytes())))
         }
         Expected { version: Some(version), .. } => {
-            (Expect::Version(*version), format!("--version {version}"))
+            (Condition::Version(*version), format!("--version {version}"))
         }
-        Expected { .. } => (Expect::Absent, "--absent".into()),
+        Expected { .. } => (Condition::Absent, "--absent".into()),
     };
     let source = Source::of(&write);
     let value = &source.read()?;
     arguments = format!("{arguments} {}{}", lease.repeat(), source.repeat(&write.key, value));
     let name = escape(write.key.as_bytes());
-    let op = match lease.chosen() {
-        Some(lease) => Op::PutLeased { key, expect: Some(expect), lease, value },
-        None => Op::Cas { key, expect, value },
-    };
+    let write = wire::Write::Put { lease: lease.chosen(), value };
+    let op = Op::Key { key, only_if: Some(expect), write };
     let written = calls::settle(settings, op, "cas", &arguments)?;
     has_lease(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))?;
-    match (written.outcome, written.version) {
-        (WriteOutcome::NotSwapped, 0) => {
+    match written.outcome {
+        WriteOutcome::NotSwapped { version: 0 } => {
             Err(Failure::No(format!("not swapped: no such key: {name}")))
         }
-        (WriteOutcome::NotSwapped, version) => {
+        WriteOutcome::NotSwapped { version } => {
             Err(Failure::No(format!("not swapped: {name} is at version {version}")))
         }
         _ => Ok(()),
@@ -169,11 +172,13 @@ fn cas(
 fn incr(key: &OsStr, amount: i64, settings: &Settings) -> Result<(), Failure> {
     let stored = stored_key(settings, key)?;
     let arguments = format!("{} {amount}", operand(key));
-    let written = calls::settle(settings, Op::Incr { key: &stored, amount }, "incr", &arguments)?;
+    let written = calls::settle(settings, Op::incr(&stored, amount), "incr", &arguments)?;
     let name = escape(key.as_bytes());
     match written.outcome {
-        WriteOutcome::Incremented(_) => say(|out| output::written(out, settings.mode, &written)),
-        WriteOutcome::Overflow => {
+        WriteOutcome::Incremented { .. } => {
+            say(|out| output::written(out, settings.mode, &written))
+        }
+        WriteOutcome::Failed { error: WriteError::Overflow, .. } => {
             Err(Failure::No(format!("not incremented: {name} would not fit in 64 bits")))
         }
         _ => Err(Failure::No(format!(
@@ -182,43 +187,27 @@ fn incr(key: &OsStr, amount: i64, settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-fn get(key: OsString, stale: bool, settings: &Settings) -> Result<(), Failure> {
-    let stored = stored_key(settings, &key)?;
-    let request =
-        if stale { Request::GetStale { key: stored } } else { Request::Get { key: stored } };
-    let mut clerk = clerk(settings)?;
-    let (value, position) = match calls::run(&mut clerk, request, settings, |_| String::new())? {
-        Answer::Value { value, position } => (value, position),
-        Answer::StaleValue { value, position, age_ms } => {
-            output::age(&mut io::stderr(), settings.mode, position, age_ms)?;
-            (value, position)
-        }
-        _ => unreachable!("a get is answered by a value"),
-    };
-    let reading = Reading { value, position };
-    if reading.value.is_none() {
-        return Err(Failure::No(format!("no such key: {}", escape(key.as_bytes()))));
-    }
-    say(|out| output::reading(out, settings.mode, key.as_bytes(), &reading))
-}
-
-/// Prints the keys that exist like a scan does. All must exist.
-fn get_many(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failure> {
+/// Prints the value of one key, or several keys like a scan does. All must exist.
+fn get(keys: &[OsString], stale: bool, settings: &Settings) -> Result<(), Failure> {
     let stored = keys.iter().map(|key| stored_key(settings, key)).collect::<Result<Vec<_>, _>>()?;
-    let mut clerk = clerk(settings)?;
-    let Answer::Page { mut page, .. } =
-        calls::run(&mut clerk, Request::GetMany { keys: stored, stale }, settings, |_| {
-            String::new()
-        })?
+    let Answer::Records { position, age_ms, mut records } =
+        history::reads::ask(Request::Read(Query::get_many(stored, stale)), settings)?
     else {
-        unreachable!("a read of several keys is answered by a page")
+        unreachable!("the core answers what was asked")
     };
     if stale {
-        output::age(&mut io::stderr(), settings.mode, page.position, page.age_ms)?;
+        output::age(&mut io::stderr(), settings.mode, position, age_ms)?;
     }
-    settings.namespace.strip(&mut page.items);
-    say(|out| output::Items::new(settings.mode, false).write(out, &page.items))?;
-    all_found(keys, |key| page.items.iter().any(|item| item.key == key))
+    settings.namespace.strip(&mut records);
+    let outcome = all_found(keys, |key| records.iter().any(|record| record.key == key));
+    say(|out| match keys {
+        [key] => {
+            let reading = Reading { value: records.pop(), position };
+            output::reading(out, settings.mode, key.as_bytes(), &reading)
+        }
+        _ => output::Items::new(settings.mode, false).write(out, &records),
+    })?;
+    outcome
 }
 
 /// Fails with the names of the missing keys.
@@ -250,9 +239,7 @@ fn status(settings: &Settings) -> Result<(), Failure> {
 fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(settings)?;
-    calls::run(&mut clerk, Request::GetMany { keys: Vec::new(), stale: false }, settings, |_| {
-        String::new()
-    })?;
+    calls::run(&mut clerk, Request::Read(Query::position(false)), settings, |_| String::new())?;
     let interrupts = Interrupts::catch()?;
     loop {
         let overview = clerk.health().map_err(plainly)?;

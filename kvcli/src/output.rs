@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::builder::styling::AnsiColor;
 use clerk::overview::Row;
-use clerk::{Item, KeyRecord, Overview, Reading, Verdict, WriteOutcome, Written};
+use clerk::{KeyRecord, Overview, Reading, Verdict, WriteOutcome, Written};
 use escape::escape;
 use raft::Index;
 use serde::Serialize;
@@ -35,12 +35,12 @@ const DISPENSABLE: [&str; 10] =
 pub(crate) fn written(out: &mut impl Write, mode: Mode, written: &Written) -> io::Result<()> {
     match (mode, written.outcome) {
         (Mode::Json | Mode::Jsonl, _) => document(out, &json::Written::new(written)),
-        (_, WriteOutcome::Incremented(sum)) => writeln!(out, "{sum}"),
+        (_, WriteOutcome::Incremented { sum, .. }) => writeln!(out, "{sum}"),
         (
             _,
-            WriteOutcome::NotSwapped
-            | WriteOutcome::CheckFailed(_)
-            | WriteOutcome::WriteFailed { .. },
+            WriteOutcome::NotSwapped { .. }
+            | WriteOutcome::CheckFailed { .. }
+            | WriteOutcome::Failed { .. },
         ) => Ok(()),
         (Mode::Table, _) => writeln!(out, "OK"),
         _ => Ok(()),
@@ -180,17 +180,17 @@ impl Items {
     pub(crate) fn write_records(
         &mut self,
         out: &mut impl Write,
-        records: Vec<KeyRecord>,
+        records: &[KeyRecord],
     ) -> io::Result<()> {
         match self.mode {
             Mode::Json | Mode::Jsonl => records.iter().try_for_each(|record| {
                 document(out, &json::Record::new(record, self.keys_only, None))
             }),
-            _ => self.write(out, &Vec::from_iter(records.into_iter().map(item))),
+            _ => self.write(out, records),
         }
     }
 
-    pub(crate) fn write(&mut self, out: &mut impl Write, items: &[Item]) -> io::Result<()> {
+    pub(crate) fn write(&mut self, out: &mut impl Write, items: &[KeyRecord]) -> io::Result<()> {
         match self.mode {
             Mode::Table => self.rows(out, items),
             Mode::Plain | Mode::Raw if self.keys_only => {
@@ -205,7 +205,7 @@ impl Items {
         }
     }
 
-    fn rows(&mut self, out: &mut impl Write, items: &[Item]) -> io::Result<()> {
+    fn rows(&mut self, out: &mut impl Write, items: &[KeyRecord]) -> io::Result<()> {
         let keys: Vec<String> = items.iter().map(|item| escape(&item.key)).collect();
         let widths =
             keys.iter().map(|key| key.chars().count()).filter(|width| *width <= KEY_WIDTH_MAX);
@@ -236,11 +236,6 @@ impl Items {
     }
 }
 
-/// It has no lease, since a record does not tell the remaining time.
-pub(crate) fn item(KeyRecord { key, value, version, modified, .. }: KeyRecord) -> Item {
-    Item { key, value, version, modified, lease: None }
-}
-
 /// The characters that fit into a line of standard output. Only a terminal has a limit.
 pub(crate) fn line_width() -> usize {
     if io::IsTerminal::is_terminal(&io::stdout()) { Terminal::now().width } else { usize::MAX }
@@ -252,10 +247,14 @@ pub(crate) fn key_count(count: u64) -> String {
 }
 
 /// How far back the history reaches.
-pub(crate) fn history(
-    HistoryStatus { oldest, age_ms, bytes, budget_bytes }: HistoryStatus,
-) -> String {
-    let budget = if budget_bytes == 0 { "memory only".to_owned() } else { size(budget_bytes) };
+pub(crate) fn history(status: HistoryStatus) -> String {
+    let HistoryStatus { oldest, age_ms, bytes, budget_bytes, limited_by, .. } = status;
+    let wanted = humantime::format_duration(std::time::Duration::from_millis(status.wanted_age_ms));
+    let budget = match (budget_bytes, limited_by) {
+        (0, _) => "memory only".to_owned(),
+        (_, wire::HistoryLimit::Setting) => format!("{}, age {wanted}", size(budget_bytes)),
+        _ => format!("{}, age {wanted}, limited by {limited_by}", size(budget_bytes)),
+    };
     let (age, used) = (rough_time(age_ms), size(bytes));
     format!("history: back to position {} ({age} ago), {used} of {budget}", oldest.0)
 }
@@ -365,7 +364,7 @@ pub(crate) fn overview(
     match mode {
         Mode::Json | Mode::Jsonl => document(out, &json::Status::new(overview)),
         Mode::Plain | Mode::Raw => {
-            let mut setups = overview.rows.iter().filter_map(|row| row.status()?.setup.as_ref());
+            let mut setups = overview.rows.iter().filter_map(|row| Some(&row.status()?.setup));
             let is_slow = setups.any(|setup| setup.election_us < setup.measured.election_us);
             let headline = Some(escape(overview.headline().as_bytes()));
             let timeouts = election_timeouts(overview).filter(|_| is_slow);
@@ -427,7 +426,7 @@ pub(crate) fn election_timeouts(overview: &Overview) -> Option<String> {
 }
 
 fn election_timeout_ms(row: &Row) -> Option<u64> {
-    Some(row.status()?.setup.as_ref()?.measured.election_us / 1000)
+    Some(row.status()?.setup.measured.election_us / 1000)
 }
 
 /// Prints as many columns as fit.
@@ -533,7 +532,7 @@ pub(crate) mod tests {
     use clerk::Reason;
     use raft::{ClusterId, NodeId, Term};
     use wire::client::status::MemberStatus;
-    use wire::{RefusedReason, RoleName, Value};
+    use wire::{KeyRecord, RefusedReason, RoleName};
 
     use super::*;
 
@@ -549,12 +548,12 @@ pub(crate) mod tests {
 
     #[test]
     fn a_table_cuts_long_values_to_the_width_of_the_terminal() {
-        let item = |len| Item {
+        let item = |len| KeyRecord {
             key: b"k".into(),
             value: vec![b'v'; len],
             version: 1,
             modified: raft::Index(1),
-            lease: None,
+            ..KeyRecord::default()
         };
         let mut out = Vec::new();
         Items { line_width: 32, ..Items::new(Mode::Table, false) }
@@ -569,10 +568,10 @@ pub(crate) mod tests {
 
     #[test]
     fn a_write_prints_ok_on_a_terminal_and_nothing_in_a_pipe() {
-        let result = Written { outcome: WriteOutcome::Done, version: 3, position: Index(12) };
+        let result = Written { outcome: WriteOutcome::Stored { version: 3 }, position: Index(12) };
         let json = "{\"version\":3,\"position\":12}\n";
         assert_eq!(shown(|out, mode| written(out, mode, &result)), ["OK\n", "", "", json, json]);
-        let result = Written { outcome: WriteOutcome::Deleted, version: 0, position: Index(13) };
+        let result = Written { outcome: WriteOutcome::Deleted, position: Index(13) };
         let json = "{\"existed\":true,\"position\":13}\n";
         assert_eq!(shown(|out, mode| written(out, mode, &result)), ["OK\n", "", "", json, json]);
         let result = Written { outcome: WriteOutcome::NotFound, ..result };
@@ -584,10 +583,10 @@ pub(crate) mod tests {
 
     #[test]
     fn a_failed_cas_prints_a_result_only_in_json() {
-        let result = Written { outcome: WriteOutcome::Swapped, version: 3, position: Index(12) };
+        let result = Written { outcome: WriteOutcome::Swapped { version: 3 }, position: Index(12) };
         let json = "{\"swapped\":true,\"version\":3,\"position\":12}\n";
         assert_eq!(shown(|out, mode| written(out, mode, &result)), ["OK\n", "", "", json, json]);
-        let result = Written { outcome: WriteOutcome::NotSwapped, ..result };
+        let result = Written { outcome: WriteOutcome::NotSwapped { version: 3 }, ..result };
         let json = "{\"swapped\":false,\"version\":3,\"position\":12}\n";
         assert_eq!(shown(|out, mode| written(out, mode, &result)), ["", "", "", json, json]);
     }
@@ -595,11 +594,11 @@ pub(crate) mod tests {
     #[test]
     fn a_value_is_raw_in_a_pipe_and_escaped_on_a_terminal() {
         let found = |value: &[u8]| Reading {
-            value: Some(Value {
+            value: Some(KeyRecord {
                 value: value.to_vec(),
                 version: 2,
                 modified: Index(7),
-                lease: None,
+                ..KeyRecord::default()
             }),
             position: Index(9),
         };
@@ -626,12 +625,12 @@ pub(crate) mod tests {
 
     #[test]
     fn items_are_printed_as_table_rows_lines_or_json() {
-        let item = |key: &[u8], value: &[u8]| Item {
+        let item = |key: &[u8], value: &[u8]| KeyRecord {
             key: key.to_vec(),
             value: value.to_vec(),
             version: 2,
             modified: Index(1),
-            lease: None,
+            ..KeyRecord::default()
         };
         let pages =
             [vec![item(b"a\t", b"1\x1b")], vec![item(b"longer", b""), item(b"\xff", b"\xfe")]];
@@ -718,10 +717,10 @@ pub(crate) mod tests {
             members: (1..=3).map(member).collect(),
             disk_full: false,
             max_data_bytes: Some(5 << 30),
-            level: wire::ClusterLevel::first(),
-            level_max: 1,
+            level: wire::ClusterLevel::default(),
+            level_max: wire::LEVEL_MAX,
             refused: String::new(),
-            setup: None,
+            setup: Default::default(),
         })
     }
 
@@ -753,10 +752,7 @@ pub(crate) mod tests {
             // The other members refuse a wiped node, so it answers clients but has no leader.
             (third(|status| status.leader = None), "knows no leader"),
             (third(|status| status.leader = Some(NodeId(1))), "follows another leader"),
-            (
-                third(|status| status.setup.get_or_insert_default().unreached = vec![NodeId(1)]),
-                "it cannot reach n1",
-            ),
+            (third(|status| status.setup.unreached = vec![NodeId(1)]), "it cannot reach n1"),
             (third(|status| status.disk_full = true), "its disk is full"),
             (third(|status| status.applied_index = Index(3)), "15 entries behind"),
             (refused(RefusedReason::Loading), "loading its data"),
@@ -784,7 +780,10 @@ pub(crate) mod tests {
              NODE  ADDRESS  ROLE      TERM  COMMIT  APPLIED  LOG    KEYS  DATA  SYNC P99  UP\n\
              n1    h1:7117  follower  7     19      18       19KiB  4     99B   1.8ms     61s\n\
              n2    h2:7117  leader    7     19      18       19KiB  4     99B   1.8ms     61s\n\
-             n3    h3:7117  -         -     -       -        -      -     -     -         -\n"
+             n3    h3:7117  -         -     -       -        -      -     -     -         -\n\
+             \n\
+             election timeout: n1 0 ms, n2 0 ms\n\
+             history: back to position 0 (0s ago), 0B of memory only\n"
         );
         assert_eq!(
             plain.lines().nth(3),
@@ -807,7 +806,7 @@ pub(crate) mod tests {
             overview(&mut table, Mode::Table, Terminal { width, ..SCREEN }, &degraded()).unwrap();
             let table = String::from_utf8(table).unwrap();
             assert!(
-                table.lines().skip(4).all(|line| line.len() <= width
+                table.lines().skip(4).take(4).all(|line| line.len() <= width
                     && line.contains("h1:7117") == line.starts_with("n1")),
                 "{table}"
             );
@@ -827,8 +826,9 @@ pub(crate) mod tests {
                      snapshot_index\":0,\"log_bytes\":20000,\"snapshot_bytes\":0,\"keys\":4,\"\
                      data_bytes\":99,\"sessions\":2,\"state_digest\":\"000000000000feed\",\"\
                      digest_index\":18,\"peer_messages_received\":5,\"peer_bytes\":6,\"\
-                     fsync_us_p99\":1870,\"uptime_ms\":61000,\"version\":\"0.1.0\",\"disk_full\":\
-                     false,\"max_data_bytes\":5368709120,\"level\":1,\"disk_free_bytes\":null},";
+                     fsync_us_p99\":1870,\"uptime_ms\":61000,\"version\":\"0.1.0\",\"repairs\":0,\
+                     \"disk_full\":false,\"max_data_bytes\":5368709120,\"level\":5,\
+                     \"disk_free_bytes\":null,\"election_timeout_ms\":0},";
         assert!(json.starts_with(first), "{json}");
         let last = "{\"name\":\"n3\",\"id\":3,\"client_addr\":\"h3:7117\",\"peer_addr\":\"h3:7217\
                     \",\"reachable\":false,\"reason\":\"connection \
@@ -863,10 +863,8 @@ pub(crate) mod tests {
     #[test]
     fn status_warns_of_an_expired_certificate() {
         let mut third = status(3, RoleName::Follower, Some(2));
-        third.setup = Some(wire::client::status::NodeSetup {
-            certificate_until_s: Some(1),
-            ..Default::default()
-        });
+        third.setup =
+            wire::client::status::NodeSetup { certificate_until_s: Some(1), ..Default::default() };
         let [table, ..] = shown(|out, mode| overview(out, mode, SCREEN, &seen(Ok(third.clone()))));
         assert!(
             table.contains(

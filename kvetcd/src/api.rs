@@ -1,9 +1,11 @@
 //! What each call does, and the conversions that several need.
 
 pub(crate) mod cluster; // members, status, alarms and health
+pub(crate) mod counts; // how many keys a paged list has left
 pub(crate) mod election; // locks and elections
 pub(crate) mod lease; // leases
 pub(crate) mod range; // reads, and compaction
+pub(crate) mod snapshot; // backups
 pub(crate) mod txn; // writes
 pub(crate) mod watch; // streams of changes
 

@@ -23,6 +23,8 @@ pub(crate) enum Error {
     TtlTooLarge,
     NoSpace,
     TooManyRequests,
+    /// A response must wait for memory: see `Buffer::recover`.
+    NoRoom,
     NoLeader,
     /// The only error of a write that may have taken effect.
     TimedOut,
@@ -64,7 +66,7 @@ impl From<Error> for Status {
             Error::LeaseExists => (FailedPrecondition, "lease already exists"),
             Error::TtlTooLarge => (OutOfRange, "too large lease TTL"),
             Error::NoSpace => (ResourceExhausted, "mvcc: database space exceeded"),
-            Error::TooManyRequests => (ResourceExhausted, "too many requests"),
+            Error::TooManyRequests | Error::NoRoom => (ResourceExhausted, "too many requests"),
             Error::NoLeader => (Code::Unavailable, "no leader"),
             Error::TimedOut => (Code::Unavailable, "request timed out"),
             Error::Stopped => (Code::Unavailable, "server stopped"),

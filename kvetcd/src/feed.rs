@@ -1,64 +1,83 @@
-//! One watch at the cluster for many watchers.
+//! One watch at the cluster for all watchers of the same keys.
 //!
-//! A *feed* follows all keys of a prefix that its user may read, and keeps the latest events. A
-//! *watcher* is only a range and a position: it has no queue. It reads from the feed, or from the
-//! cluster if it is further behind. So a slow one costs no memory, and delays no other.
+//! A *feed* follows a range, and keeps the latest events until its watchers have them. A *watcher*
+//! is only a position: it has no queue. It reads from the feed, or from the cluster if it is
+//! further behind. So a slow one costs little memory, and delays no other.
 //!
-//! A watcher is either *parked* at a feed, which moves its position past the changes of other keys,
-//! or *due*: in the queue of its owner, who calls `step`.
+//! A watcher is either *parked* at its feed, which moves its position while nothing changes, or
+//! *due*: in the queue of its owner, who calls `step`.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, Instant};
 
-use clerk::{EventsRead, Index, KeyEvent, RangeRead};
+use clerk::{EventsPage, EventsRead, Index, KeyEvent, RangeRead};
 use tokio::sync::mpsc::UnboundedSender;
-use wire::Role;
+use tokio::time::sleep;
 
-use crate::api::contains;
+use crate::buffers::{Buffer, Buffered};
 use crate::errors::{Error, Result};
 use crate::gateway::RETRY_PAUSE;
-use crate::limits::{FEED_BYTES_MAX, WATCHER_BYTES};
+use crate::limits::{
+    CHUNK_LEN, FEED_BYTES, FEED_EVENTS_BYTES_MAX, FEED_PAGES_BYTES_MAX, WATCHER_BYTES,
+};
 use crate::locked;
 use crate::shares::Share;
-use crate::users::User;
+use crate::users::{Caller, User};
 
 /// How long a node may wait for a change. One that has fallen silent is left soon after that.
-const WAIT_MS: u32 = 1_000;
-/// A feed ends after this time without watchers.
-const LINGER: Duration = Duration::from_secs(10);
+const WAIT_MS_MIN: u32 = 1_000;
+/// Many idle feeds wait longer, a millisecond for each, so that they ask no more than a few do.
+const WAIT_MS_MAX: u32 = 5_000;
+
+pub(crate) type Events = Buffered<Vec<KeyEvent>>;
+
+/// The events that a reader wants.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Topic {
+    from: Vec<u8>,
+    to: Option<Vec<u8>>,
+    /// Whether it needs the values that changes have replaced.
+    pub(crate) prev_kv: bool,
+}
 
 pub(crate) struct Watcher {
     /// For its owner.
     pub(crate) id: i64,
-    pub(crate) keys: RangeRead,
+    feed: Arc<Feed>,
     /// Its owner has all its events up to this position.
     since: AtomicU64,
-    /// Whether its owner needs the values that changes have replaced.
-    pub(crate) prev_kv: bool,
-    user: Arc<User>,
+    caller: Caller,
     due: UnboundedSender<Weak<Watcher>>,
     _memory: Share,
 }
 
-/// The feeds of one user. The lock is held while one is started.
-#[derive(Default)]
-pub(crate) struct Feeds(tokio::sync::Mutex<Vec<Arc<Mutex<Feed>>>>);
+/// The feeds of one user.
+pub(crate) type Feeds = Mutex<HashMap<Topic, Weak<Feed>>>;
 
-struct Feed {
-    keys: RangeRead,
+/// It is owned by its watchers, and by its task while that runs.
+pub(crate) struct Feed {
+    topic: Topic,
+    user: Arc<User>,
+    /// The last revision of the cluster that it has heard of.
+    revision: AtomicU64,
+    /// `None`: its task does not run.
+    state: Mutex<Option<Following>>,
+    _memory: Share,
+}
+
+#[derive(Default)]
+struct Following {
     position: u64,
     /// Without gaps, up to `position`.
-    batches: VecDeque<Arc<Batch>>,
+    batches: VecDeque<Batch>,
     bytes: usize,
     /// None of them is behind `position`.
     parked: Vec<Weak<Watcher>>,
-    has_ended: bool,
 }
 
-/// All events of a range after `since` and up to `position`.
+/// All events after `since` and up to `position`.
 struct Batch {
     since: u64,
     position: u64,
@@ -66,27 +85,72 @@ struct Batch {
     memory: Share,
 }
 
-impl Watcher {
-    /// A new watcher is due.
-    pub(crate) fn new(
-        user: &Arc<User>,
-        id: i64,
-        keys: RangeRead,
+impl Topic {
+    pub(crate) fn new(RangeRead { from, to, .. }: RangeRead, prev_kv: bool) -> Topic {
+        Topic { from, to, prev_kv }
+    }
+
+    pub(crate) fn keys(&self) -> RangeRead {
+        RangeRead { from: self.from.clone(), to: self.to.clone(), ..RangeRead::default() }
+    }
+
+    fn after(&self, since: u64) -> EventsRead {
+        let Topic { from, to, prev_kv: previous_values } = self.clone();
+        EventsRead { from, to, since: Some(Index(since)), previous_values, ..Default::default() }
+    }
+
+    /// Reads one page after `since`, or as many as its first revision needs. Returns the events,
+    /// which are complete only up to the position that comes with them.
+    pub(crate) async fn read(
+        &self,
+        user: &User,
         since: u64,
-        prev_kv: bool,
+        buffer: &mut Buffer,
+    ) -> Result<(Vec<KeyEvent>, u64)> {
+        let (mut read, mut events) = (self.after(since), Vec::new());
+        loop {
+            let page = user.clerk.events(read.clone()).await?;
+            read = read.after(&page);
+            buffer.grow(memory_of(&page.events))?;
+            events.extend(page.events);
+            if page.cursor.is_none() || since < page.position.0 {
+                return Ok((events, page.position.0));
+            }
+        }
+    }
+}
+
+impl Watcher {
+    /// A new watcher is due. Its feed runs at once, so that no compaction falls between the
+    /// position `present` and the first request.
+    pub(crate) fn new(
+        caller: &Caller,
+        id: i64,
+        topic: Topic,
+        since: u64,
+        present: u64,
         due: UnboundedSender<Weak<Watcher>>,
     ) -> Result<Arc<Watcher>> {
-        let keys_len = keys.from.len() + keys.to.as_ref().map_or(0, Vec::len);
-        let (_memory, user) = (user.memory.take(WATCHER_BYTES + keys_len)?, user.clone());
-        user.gateway.metrics.watchers.inc();
-        let watcher =
-            Arc::new(Watcher { id, keys, since: since.into(), prev_kv, user, due, _memory });
+        let _memory = caller.memory.watchers.child(caller.peer.id).take(WATCHER_BYTES)?;
+        let (feed, caller) = (Feed::find(caller, topic)?, caller.clone());
+        feed.start(present);
+        caller.gateway.metrics.watchers.inc();
+        let watcher = Arc::new(Watcher { id, feed, since: since.into(), caller, due, _memory });
         watcher.wake();
         Ok(watcher)
     }
 
+    pub(crate) fn topic(&self) -> &Topic {
+        &self.feed.topic
+    }
+
     pub(crate) fn since(&self) -> u64 {
         self.since.load(Relaxed)
+    }
+
+    /// The latest revision up to which its owner is known to have all events.
+    pub(crate) fn progress(&self) -> u64 {
+        self.since().min(self.feed.revision.load(Relaxed))
     }
 
     fn wake(self: &Arc<Watcher>) {
@@ -94,170 +158,215 @@ impl Watcher {
     }
 
     /// For one that is due: returns its next events, if any. Then it is parked, or due again.
-    pub(crate) async fn step(self: &Arc<Watcher>) -> Result<Vec<KeyEvent>> {
-        let feed = self.feed().await?;
-        let is_behind = self.since() < locked(&feed).position;
-        let events = if is_behind { self.read(u64::MAX).await? } else { Vec::new() };
-        let mut feed = locked(&feed);
-        if feed.has_ended || self.since() < feed.position {
-            self.wake();
-        } else {
-            feed.parked.push(Arc::downgrade(self));
+    pub(crate) async fn step(self: &Arc<Watcher>) -> Result<Events> {
+        let events = match self.feed.position().await? {
+            position if self.since() < position => self.read(u64::MAX).await?,
+            _ => self.caller.event_buffer().with(Vec::new()),
+        };
+        match &mut *locked(&self.feed.state) {
+            Some(feed) if feed.position <= self.since() => {
+                feed.parked.push(Arc::downgrade(self));
+                feed.forget_what_all_have(&self.feed);
+            }
+            _ => self.wake(),
         }
         Ok(events)
     }
 
     /// Its next events up to the position `end`, in whole revisions. It does not wait for new ones.
-    pub(crate) async fn read(&self, end: u64) -> Result<Vec<KeyEvent>> {
-        let feed = self.feed().await?;
-        let kept = locked(&feed).batch_after(self.since());
-        match kept {
-            Some(batch) => Ok(self.take(&batch, end)),
-            None => self.read_from_cluster(end).await,
-        }
-    }
-
-    /// The same without the feed, which does not know of compactions.
-    pub(crate) async fn read_from_cluster(&self, end: u64) -> Result<Vec<KeyEvent>> {
-        let batch =
-            patiently(|| Batch::read(&self.user, &self.keys, self.since(), self.prev_kv, 0))
-                .await?;
-        Ok(self.take(&batch, end))
-    }
-
-    fn take(&self, batch: &Batch, end: u64) -> Vec<KeyEvent> {
-        let since = self.since.fetch_max(batch.position.min(end), Relaxed);
-        let is_wanted = |event: &&KeyEvent| {
-            (since + 1..=end).contains(&event.position.0) && contains(&self.keys, event.key())
-        };
-        batch.events.iter().filter(is_wanted).cloned().collect()
-    }
-
-    /// Finds or starts a feed with all its keys.
-    async fn feed(&self) -> Result<Arc<Mutex<Feed>>> {
-        let (user, RangeRead { from, to, .. }) = (&self.user, &self.keys);
-        let covers = |wider: &RangeRead| {
-            wider.from <= *from && (wider.to.is_none() || to.is_some() && *to <= wider.to)
-        };
-        let mut feeds = user.feeds.0.lock().await;
-        feeds.retain(|feed| !locked(feed).has_ended);
-        if let Some(feed) = feeds.iter().find(|feed| covers(&locked(feed).keys)) {
-            return Ok(feed.clone());
-        }
-        let widest = match patiently(|| user.identity()).await? {
-            (_, false) => Some(RangeRead::default()),
-            (who, true) => {
-                who.and_then(|who| who.granted(Role::Read, from).min().map(RangeRead::prefix))
+    pub(crate) async fn read(&self, end: u64) -> Result<Events> {
+        let mut buffer = self.caller.event_buffer();
+        loop {
+            let since = self.since();
+            if end <= since {
+                return Ok(buffer.with(Vec::new()));
             }
-        };
-        let keys = widest.filter(covers).ok_or(Error::Denied)?;
-        let position = patiently(|| user.probe(&keys)).await?.position.0;
-        let (batches, parked) = Default::default();
-        let feed = Feed { keys, position, batches, bytes: 0, parked, has_ended: false };
-        let feed = Arc::new(Mutex::new(feed));
-        tokio::spawn(follow(user.clone(), feed.clone()));
-        feeds.push(feed.clone());
-        Ok(feed)
+            let read = match self.feed.copy_after(since, &mut buffer) {
+                Some(copied) => copied,
+                None => self.topic().read(&self.caller, since, &mut buffer).await,
+            };
+            match read {
+                Ok((mut events, position)) => {
+                    let end = end.min(position);
+                    let since = self.since.fetch_max(end, Relaxed);
+                    events.retain(|event| (since + 1..=end).contains(&event.position.0));
+                    return Ok(buffer.with(events));
+                }
+                // The request of the feed was at the node before the compaction, and survives it.
+                Err(Error::Compacted(_)) if self.feed.will_cover(self.since()) => {
+                    sleep(RETRY_PAUSE).await;
+                }
+                Err(Error::NoLeader) => sleep(RETRY_PAUSE).await,
+                Err(error) => buffer.recover(error).await?,
+            }
+        }
+    }
+
+    /// Fails if its next events are compacted. The feed may still have them.
+    pub(crate) async fn check_start(&self) -> Result<()> {
+        // Keys alone do, since only the error matters.
+        let read = EventsRead { keys_only: true, ..self.topic().after(self.since()) };
+        patiently(|| async { Ok(self.caller.clerk.events(read.clone()).await?) }).await.map(drop)
     }
 }
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.user.gateway.metrics.watchers.dec();
+        self.caller.gateway.metrics.watchers.dec();
     }
-}
-
-/// Runs a feed. After an error each of its watchers finds out whether that concerns its own keys.
-async fn follow(user: Arc<User>, feed: Arc<Mutex<Feed>>) {
-    let (keys, mut used) = (locked(&feed).keys.clone(), Instant::now());
-    user.gateway.metrics.feeds.inc();
-    while used.elapsed() < LINGER {
-        let since = locked(&feed).position;
-        let Ok(batch) = patiently(|| Batch::read(&user, &keys, since, true, WAIT_MS)).await else {
-            break;
-        };
-        let mut feed = locked(&feed);
-        if !feed.parked.is_empty() {
-            used = Instant::now();
-        }
-        feed.push(batch);
-    }
-    user.gateway.metrics.feeds.dec();
-    let mut feed = locked(&feed);
-    feed.has_ended = true;
-    feed.batches.clear();
-    feed.parked.drain(..).filter_map(|parked| parked.upgrade()).for_each(|one| one.wake());
 }
 
 impl Feed {
-    fn push(&mut self, batch: Batch) {
-        let mut changed: Vec<&[u8]> = batch.events.iter().map(KeyEvent::key).collect();
-        changed.sort_unstable();
-        self.parked.retain(|parked| {
-            let Some(watcher) = parked.upgrade() else { return false };
-            let first = changed.get(changed.partition_point(|key| **key < *watcher.keys.from));
-            let is_concerned = first.is_some_and(|key| contains(&watcher.keys, key));
-            if is_concerned {
-                watcher.wake();
-            } else {
-                watcher.since.fetch_max(batch.position, Relaxed);
-            }
-            !is_concerned
-        });
-        while self.bytes > FEED_BYTES_MAX
-            && let Some(oldest) = self.batches.pop_front()
-        {
-            self.bytes -= oldest.memory.amount();
+    fn find(caller: &Caller, topic: Topic) -> Result<Arc<Feed>> {
+        let mut feeds = locked(&caller.feeds);
+        if let Some(feed) = feeds.get(&topic).and_then(Weak::upgrade) {
+            return Ok(feed);
         }
-        self.bytes += batch.memory.amount();
-        self.position = batch.position;
-        self.batches.push_back(Arc::new(batch));
+        // The table, the feed and the clerk each have the keys.
+        let keys_len = 3 * (topic.from.len() + topic.to.as_ref().map_or(0, Vec::len));
+        let _memory = caller.memory.watchers.child(caller.peer.id).take(FEED_BYTES + keys_len)?;
+        let (revision, state) = Default::default();
+        let feed = Arc::new(Feed { topic, user: caller.user.clone(), revision, state, _memory });
+        feeds.insert(feed.topic.clone(), Arc::downgrade(&feed));
+        caller.gateway.metrics.feeds.inc();
+        Ok(feed)
     }
 
-    fn batch_after(&self, since: u64) -> Option<Arc<Batch>> {
-        let first = self.batches.partition_point(|batch| batch.position <= since);
-        self.batches.get(first).filter(|batch| batch.since <= since).cloned()
+    /// After an error it starts again at the present.
+    async fn position(self: &Arc<Feed>) -> Result<u64> {
+        if let Some(feed) = &*locked(&self.state) {
+            return Ok(feed.position);
+        }
+        let keys = self.topic.keys();
+        Ok(self.start(patiently(|| self.user.probe(&keys)).await?.position.0))
+    }
+
+    /// Starts its task at this position, unless that runs. Returns its position.
+    fn start(self: &Arc<Feed>, position: u64) -> u64 {
+        let begin = || {
+            tokio::spawn(self.clone().follow(position));
+            Following { position, ..Following::default() }
+        };
+        locked(&self.state).get_or_insert_with(begin).position
+    }
+
+    /// After an error each watcher finds out whether that concerns its own position.
+    async fn follow(self: Arc<Feed>, mut since: u64) {
+        let mut is_behind = false;
+        while Arc::strong_count(&self) > 1 {
+            let feeds = self.user.gateway.metrics.feeds.get().try_into().unwrap_or(u32::MAX);
+            let wait_ms = Some(if is_behind { 0 } else { feeds.clamp(WAIT_MS_MIN, WAIT_MS_MAX) });
+            let bytes_max = Some(FEED_PAGES_BYTES_MAX / feeds);
+            let read = EventsRead { wait_ms, bytes_max, ..self.topic.after(since) };
+            match self.user.clerk.events(read).await.map_err(Error::from) {
+                Ok(page) => (is_behind, since) = (!page.is_last(), self.push(page)),
+                Err(error) => {
+                    sleep(RETRY_PAUSE).await;
+                    if error != Error::NoLeader {
+                        break;
+                    }
+                }
+            }
+        }
+        locked(&self.state).take().iter_mut().for_each(Following::wake_all);
+    }
+
+    /// Takes the next page, and returns the new position.
+    fn push(self: &Arc<Feed>, page: EventsPage) -> u64 {
+        self.revision.fetch_max(page.revision.0, Relaxed);
+        let mut state = locked(&self.state);
+        let feed = state.as_mut().expect("its task runs");
+        let EventsPage { position: Index(position), events, revision, .. } = page;
+        let since = std::mem::replace(&mut feed.position, position);
+        let is_too_long = position <= since && position < revision.0;
+        let memory = self.user.memory.events.child("feeds").take(memory_of(&events));
+        if !events.is_empty() || is_too_long {
+            feed.wake_all();
+        }
+        feed.parked.retain(|parked| {
+            parked.upgrade().map(|watcher| watcher.since.fetch_max(position, Relaxed)).is_some()
+        });
+        match (memory, feed.batches.back_mut()) {
+            // Watchers read these events from the cluster, each within its own share of memory.
+            _ if is_too_long => *feed = Following { position: since + 1, ..Following::default() },
+            (Err(_), _) => *feed = Following { position, ..Following::default() },
+            (_, Some(last)) if events.is_empty() && last.events.is_empty() => {
+                last.position = position;
+            }
+            (Ok(memory), _) => {
+                feed.keep_at_most(FEED_EVENTS_BYTES_MAX);
+                feed.bytes += memory.amount();
+                feed.batches.push_back(Batch { since, position, events, memory });
+            }
+        }
+        feed.forget_what_all_have(self);
+        feed.position
+    }
+
+    /// Like `Topic::read`. `None`: the feed does not have the next events.
+    fn copy_after(&self, since: u64, buffer: &mut Buffer) -> Option<Result<(Vec<KeyEvent>, u64)>> {
+        let state = locked(&self.state);
+        let batches = &state.as_ref()?.batches;
+        let first = batches.partition_point(|batch| batch.position <= since);
+        batches.get(first).filter(|batch| batch.since <= since)?;
+        // Short ones go together, so that a watcher that lags catches up.
+        let (mut events, mut position, mut bytes) = (Vec::new(), since, 0);
+        for batch in batches.range(first..) {
+            bytes += batch.memory.amount();
+            if since < position && CHUNK_LEN < bytes {
+                break;
+            }
+            if let Err(error) = buffer.grow(batch.memory.amount()) {
+                return Some(Err(error));
+            }
+            position = batch.position;
+            events.extend(batch.events.iter().filter(|one| one.position.0 <= position).cloned());
+        }
+        Some(Ok((events, position)))
+    }
+
+    /// Whether it has the events after this position, or is waiting for them.
+    fn will_cover(&self, since: u64) -> bool {
+        let start = |feed: &Following| feed.batches.front().map_or(feed.position, |one| one.since);
+        locked(&self.state).as_ref().is_some_and(|feed| start(feed) <= since)
     }
 }
 
-impl Batch {
-    /// Reads one page, or as many as its first revision needs.
-    async fn read(
-        user: &User,
-        keys: &RangeRead,
-        since: u64,
-        previous_values: bool,
-        wait_ms: u32,
-    ) -> Result<Batch> {
-        let mut read = EventsRead {
-            from: keys.from.clone(),
-            to: keys.to.clone(),
-            since: Some(Index(since)),
-            previous_values,
-            wait_ms,
-            ..EventsRead::default()
-        };
-        let (mut events, mut memory) = (Vec::new(), user.memory.charge(2 * size_of::<Batch>()));
-        loop {
-            let page = user.clerk.events(read.clone()).await?;
-            read = read.after(&page);
-            if !page.events.is_empty() {
-                memory.grow(page.events.iter().map(KeyEvent::encoded_len).sum())?;
-            }
-            events.extend(page.events);
-            if page.cursor.is_none() || since < page.position.0 {
-                events.retain(|event| event.position <= page.position);
-                return Ok(Batch { since, position: page.position.0, events, memory });
-            }
+impl Drop for Feed {
+    fn drop(&mut self) {
+        locked(&self.user.feeds).remove(&self.topic);
+        self.user.gateway.metrics.feeds.dec();
+    }
+}
+
+impl Following {
+    fn wake_all(&mut self) {
+        self.parked.drain(..).filter_map(|parked| parked.upgrade()).for_each(|one| one.wake());
+    }
+
+    fn forget_what_all_have(&mut self, feed: &Arc<Feed>) {
+        let watcher_count = Arc::strong_count(feed) - 1;
+        if watcher_count <= self.parked.len() {
+            self.keep_at_most(0);
         }
     }
+
+    fn keep_at_most(&mut self, bytes: usize) {
+        while let Some(oldest) = self.batches.pop_front_if(|_| self.bytes > bytes) {
+            self.bytes -= oldest.memory.amount();
+        }
+    }
+}
+
+fn memory_of(events: &[KeyEvent]) -> usize {
+    size_of_val(events) + events.iter().map(KeyEvent::encoded_len).sum::<usize>()
 }
 
 /// Repeats a read for as long as the cluster has no leader.
 pub(crate) async fn patiently<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
     loop {
         match read().await {
-            Err(Error::NoLeader) => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(Error::NoLeader) => sleep(RETRY_PAUSE).await,
             result => return result,
         }
     }

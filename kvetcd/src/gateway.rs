@@ -1,17 +1,23 @@
 //! What all connections share: the settings, and what the gateway knows of its cluster.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, AsyncClerk, ClerkError, NodeStatus, Reason, Request};
+use clerk::{Answer, AsyncClerk, ClerkError, NodeStatus, Query, Reason, Request};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::{Notify, watch};
+use tokio::net::unix::pipe;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::sleep;
 
+use crate::buffers::Buffers;
 use crate::errors::{Error, Result, explain};
+use crate::limits::{SNAPSHOTS_MAX, UNREAD_EVENTS_MAX};
 use crate::log;
 use crate::messages::ResponseHeader;
 use crate::metrics::Metrics;
@@ -29,6 +35,9 @@ pub(crate) struct Gateway {
     pub(crate) metrics: Metrics,
     /// It has the gateway's own credentials.
     pub(crate) clerk: AsyncClerk,
+    pub(crate) replies: Arc<Buffers>,
+    pub(crate) events: Arc<Buffers>,
+    pub(crate) snapshots: Semaphore,
     pub(crate) member_id: u64,
     /// The highest revision that a client was told.
     revision: AtomicU64,
@@ -57,7 +66,11 @@ impl Gateway {
     pub(crate) fn new(options: Options) -> anyhow::Result<Gateway> {
         let name = options.advertise.first().cloned().unwrap_or(options.listen.to_string());
         Ok(Gateway {
-            clerk: AsyncClerk::new(&options.endpoints, options.clerk()?)?,
+            clerk: start_clerk(&options.endpoints, options.clerk()?)?,
+            // Unread replies give way early enough for those that wait behind them.
+            replies: Buffers::new(options.client_timeout, options.client_timeout / 3),
+            events: Buffers::new(options.client_timeout, UNREAD_EVENTS_MAX),
+            snapshots: Semaphore::new(SNAPSHOTS_MAX),
             options,
             metrics: Metrics::new(),
             member_id: member_id(&name),
@@ -104,6 +117,19 @@ impl Gateway {
         members.chain(&self.options.endpoints).filter(|one| !one.is_empty()).cloned().collect()
     }
 
+    /// Another client of the same cluster, with connections of its own.
+    pub(crate) fn connect(&self, settings: clerk::Options) -> Result<AsyncClerk> {
+        let cluster_id = self.node.borrow().as_ref().map(|node| node.cluster_id);
+        let origin = self.node.borrow().as_ref().and_then(|node| node.origin());
+        start_clerk(self.addresses(), clerk::Options { cluster_id, origin, ..settings })
+            .map_err(|error| Error::Other(tonic::Code::Unavailable, format!("kvetcd: {error:#}")))
+    }
+
+    /// Whether the cluster answers.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.node.borrow().is_some() && !*self.is_cut_off.borrow()
+    }
+
     /// Waits until a stream must end, and returns why.
     pub(crate) async fn interruption(&self, needs_leader: bool) -> Error {
         let [mut is_stopping, mut is_cut_off] =
@@ -117,7 +143,7 @@ impl Gateway {
     /// Keeps `node` up to date. Each node is asked at its own pace, so a dead one delays no other.
     pub(crate) async fn poll_nodes(&self) {
         // Any call but a status makes the client choose a cluster. This one needs no leader.
-        let read = || Request::GetMany { keys: Vec::new(), stale: true };
+        let read = || Request::Read(Query::position(true));
         while self.clerk.submit(read(), self.options.timeout).await.is_err() {
             sleep(RETRY_PAUSE).await;
         }
@@ -152,6 +178,9 @@ impl Gateway {
             && new.formed
             && self.node.borrow().as_ref().is_none_or(|old| rank(old) <= rank(&new))
         {
+            if new.leader.is_some() {
+                self.metrics.count_leader(new.term.0);
+            }
             self.node.send_replace(Some(new));
         }
         let is_led = self.node.borrow().as_ref().is_some_and(|node| node.leader.is_some());
@@ -164,7 +193,8 @@ impl Gateway {
         let (mut logged, mut last_seen) = (None, Instant::now());
         loop {
             let has_cluster = self.node.borrow().is_some();
-            let error = self.clerk.submit(Request::WhoAmI, self.options.timeout).await.err();
+            let error =
+                self.clerk.submit(Request::Read(Query::WhoAmI), self.options.timeout).await.err();
             let meets_others = error.as_ref().map(meets_only_others);
             if std::mem::replace(&mut logged, meets_others) != meets_others {
                 self.is_cut_off.send_replace(error.is_some());
@@ -183,6 +213,38 @@ impl Gateway {
             sleep(if error.is_some() { RETRY_PAUSE } else { POLL }).await;
         }
     }
+}
+
+/// A client of the cluster whose event loop is a task of this thread.
+fn start_clerk(
+    endpoints: impl IntoIterator<Item = impl AsRef<str>>,
+    settings: clerk::Options,
+) -> anyhow::Result<AsyncClerk> {
+    let (clerk, mut event_loop) = AsyncClerk::without_thread(endpoints, settings)?;
+    // It is no pipe, and is never read. But tokio has no other safe way to wait for a descriptor.
+    let events = pipe::Receiver::from_owned_fd_unchecked(event_loop.as_fd().try_clone_to_owned()?)?;
+    tokio::spawn(async move {
+        let mut timer = std::pin::pin!(sleep(Duration::ZERO));
+        while let Some(wait) = event_loop.turn(Duration::ZERO) {
+            if wait.is_zero() {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            // Moving a timer forward costs a system call, and an early turn does no harm.
+            let due = tokio::time::Instant::now() + wait;
+            if timer.is_elapsed() || due + Duration::from_millis(1) < timer.deadline() {
+                timer.as_mut().reset(due);
+            }
+            tokio::select! {
+                _ = events.readable() => {
+                    // This clears the readiness.
+                    let _ = events.try_io::<()>(|| Err(ErrorKind::WouldBlock.into()));
+                }
+                () = &mut timer => {}
+            }
+        }
+    });
+    Ok(clerk)
 }
 
 /// Whether a call has met another cluster, and no node of its own, not even one that hangs.

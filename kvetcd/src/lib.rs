@@ -10,8 +10,9 @@
 //! ```
 
 mod api; // what each call does
+mod buffers; // memory for replies and events
 mod errors; // etcd's codes and messages
-mod feed; // one watch at the cluster for many watchers
+mod feed; // one watch at the cluster for all watchers of the same keys
 mod gateway; // what all connections share
 mod limits; // limits, with their reasons
 pub mod messages; // requests and responses

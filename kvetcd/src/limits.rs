@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-/// Longest request in its binary encoding, in bytes. It is etcd's default.
-pub(crate) const REQUEST_LEN_MAX: usize = 3 << 19;
+/// The highest `--max-request-bytes`. The nodes take no longer transaction.
+pub(crate) const REQUEST_LEN_MAX: usize = wire::limits::VALUE_LEN_MAX + wire::limits::KEY_LEN_MAX;
 /// Longest request as it arrives, in bytes. JSON needs a third more for its values.
 pub(crate) const MESSAGE_LEN_MAX: usize = 2 * REQUEST_LEN_MAX;
-/// The same for calls that need no credentials. None has more than a name and a token.
+/// Longest request that needs no credentials, in bytes. None has more than a name and a token.
 pub(crate) const OPEN_MESSAGE_LEN_MAX: usize = 4 << 10;
-/// Items in a list of a transaction, less those of the lists around it. It is etcd's default.
-pub(crate) const TXN_OPS_MAX: usize = 128;
 /// Values in a request as JSON. Each takes up to 700 bytes when parsed. It is enough for the
 /// largest transaction with all its fields.
 pub(crate) const JSON_VALUES_MAX: usize = 16 * wire::limits::TXN_ITEMS_MAX;
@@ -29,20 +27,37 @@ pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
 /// A silent client is probed after this time, to find out whether its machine is gone.
 pub(crate) const PROBE_AFTER_S: u32 = 60;
 
-/// What a call counts with besides its messages, in bytes. A reply of this length is always sent.
+/// What a call counts with besides long messages, in bytes.
 pub(crate) const CALL_BYTES: usize = 16 << 10;
+/// A message of this length is covered by `CALL_BYTES`, and so never waits for memory.
+pub(crate) const SHORT_LEN_MAX: usize = 4 << 10;
+/// A long response is encoded in chunks of about this length, as its client reads them.
+pub(crate) const CHUNK_LEN: usize = 64 << 10;
+/// Memory of a response outside `--max-buffer-bytes`. etcd sends 2 GiB at most, which take more
+/// before they are encoded.
+pub(crate) const OVERSIZE_BYTES_MAX: usize = 3 << 30;
+/// For so long events may stay unread while others wait for memory. It is short, because a client
+/// resumes its watches without loss.
+pub(crate) const UNREAD_EVENTS_MAX: Duration = Duration::from_secs(1);
+/// What a feed counts with besides its keys, in bytes. So by default a token has fewer feeds than a
+/// node has places for watches.
+pub(crate) const FEED_BYTES: usize = 8 << 10;
 /// What a watcher counts with besides its keys, in bytes.
 pub(crate) const WATCHER_BYTES: usize = 1 << 10;
 /// Memory for all calls that need no credentials, in bytes. It is divided by address.
 pub(crate) const OPEN_BYTES_MAX: usize = 32 << 20;
 /// The latest events that a feed keeps, in bytes. Watchers further behind read from the cluster.
-pub(crate) const FEED_BYTES_MAX: usize = 1 << 20;
+pub(crate) const FEED_EVENTS_BYTES_MAX: usize = 1 << 20;
+/// The replies that all feeds together wait for, in bytes. They arrive whether clients read or not.
+pub(crate) const FEED_PAGES_BYTES_MAX: u32 = 128 << 20;
+/// Paged lists of one token whose number of remaining keys is remembered.
+pub(crate) const COUNTS_MAX: usize = 64;
+/// Snapshots that are sent at the same time. A node serves no more.
+pub(crate) const SNAPSHOTS_MAX: usize = 3;
 
-/// Tokens in use at the same time. Each needs a thread, and connections to the nodes.
+/// Tokens in use at the same time. Each needs connections to the nodes.
 pub(crate) const TOKENS_MAX: usize = 256;
-/// New tokens that are checked at the same time. Those from one address take turns.
-pub(crate) const TOKEN_CHECKS_MAX: usize = 16;
-/// The pause before each check. A node locks out an address with 200 wrong tokens in a second.
-pub(crate) const TOKEN_CHECK_PAUSE: Duration = Duration::from_millis(100);
+/// Tokens that are checked at the same time for a connection whose last one was wrong.
+pub(crate) const GUESSES_MAX: usize = 4;
 /// How often the cluster is asked whether the known tokens are still valid.
 pub(crate) const TOKEN_RECHECK: Duration = Duration::from_secs(2);

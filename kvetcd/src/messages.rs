@@ -2,18 +2,36 @@
 //! on the wire. Fields that the gateway neither reads nor sets are left out.
 
 pub(crate) mod json; // the second encoding
+pub(crate) mod parts; // encodes a long response while it is sent
 
 pub use json::Json;
 
-/// A field is `NAME [as NAME_IN_JSON]: TYPE = (ENCODING) [in ENUM]`.
+/// A field is `NAME [as NAME_IN_JSON]: TYPE = (ENCODING) [in ENUM]`. The fields that may be very
+/// long follow the name of their message in brackets, each with its number.
 macro_rules! messages {
-    ($($(#[$doc:meta])* $name:ident {
+    ($($(#[$doc:meta])* $name:ident $([$($long:ident $tag:literal),*])? {
         $($field:ident $(as $json:literal)?: $type:ty = $encoding:tt $(in $enum:ident)?,)*
     })*) => {$(
         $(#[$doc])*
         #[derive(Clone, PartialEq, prost::Message)]
         pub struct $name {
             $(#[prost $encoding] pub $field: $type,)*
+        }
+
+        impl parts::Response for $name {
+            fn encoded_len(&self) -> usize {
+                prost::Message::encoded_len(self)
+            }
+
+            fn encode(&self, format: parts::Format, out: &mut Vec<u8>) {
+                format.encode(self, out);
+            }
+
+            fn take_long_field(&mut self) -> Option<parts::LongField> {
+                None $($(.or_else(|| {
+                    parts::LongField::take(&mut self.$long, stringify!($long), $tag)
+                }))*)?
+            }
         }
 
         impl Json for $name {
@@ -69,6 +87,10 @@ enums! {
     EventKind { Put "PUT", Delete "DELETE" }
     AlarmAction { Get "GET", Activate "ACTIVATE", Deactivate "DEACTIVATE" }
     Alarm { None "NONE", NoSpace "NOSPACE", Corrupt "CORRUPT" }
+    Health {
+        Unknown "UNKNOWN", Serving "SERVING", NotServing "NOT_SERVING",
+        ServiceUnknown "SERVICE_UNKNOWN"
+    }
 }
 
 messages! {
@@ -106,11 +128,14 @@ messages! {
         min_create_revision: i64 = (int64, tag = 12),
         max_create_revision: i64 = (int64, tag = 13),
     }
-    RangeResponse {
+    RangeResponse [kvs 2] {
         header: Option<ResponseHeader> = (message, tag = 1),
         kvs: Vec<KeyValue> = (message, repeated, tag = 2),
         more: bool = (bool, tag = 3),
         count: i64 = (int64, tag = 4),
+    }
+    RangeStreamResponse [range_response 1] {
+        range_response: Option<RangeResponse> = (message, tag = 1),
     }
     PutRequest {
         key: Vec<u8> = (bytes, tag = 1),
@@ -129,7 +154,7 @@ messages! {
         range_end: Vec<u8> = (bytes, tag = 2),
         prev_kv: bool = (bool, tag = 3),
     }
-    DeleteRangeResponse {
+    DeleteRangeResponse [prev_kvs 3] {
         header: Option<ResponseHeader> = (message, tag = 1),
         deleted: i64 = (int64, tag = 2),
         prev_kvs: Vec<KeyValue> = (message, repeated, tag = 3),
@@ -143,7 +168,7 @@ messages! {
         success: Vec<RequestOp> = (message, repeated, tag = 2),
         failure: Vec<RequestOp> = (message, repeated, tag = 3),
     }
-    TxnResponse {
+    TxnResponse [responses 3] {
         header: Option<ResponseHeader> = (message, tag = 1),
         succeeded: bool = (bool, tag = 2),
         responses: Vec<ResponseOp> = (message, repeated, tag = 3),
@@ -168,7 +193,7 @@ messages! {
         request_txn: Option<Box<TxnRequest>> = (message, boxed, tag = 4),
     }
     /// One of its fields is present.
-    ResponseOp {
+    ResponseOp [response_range 1, response_delete_range 3, response_txn 4] {
         response_range: Option<RangeResponse> = (message, tag = 1),
         response_put: Option<PutResponse> = (message, tag = 2),
         response_delete_range: Option<DeleteRangeResponse> = (message, tag = 3),
@@ -193,7 +218,7 @@ messages! {
     WatchCancelRequest {
         watch_id: i64 = (int64, tag = 1),
     }
-    WatchResponse {
+    WatchResponse [events 11] {
         header: Option<ResponseHeader> = (message, tag = 1),
         watch_id: i64 = (int64, tag = 2),
         created: bool = (bool, tag = 3),
@@ -312,6 +337,17 @@ messages! {
     AlarmResponse {
         header: Option<ResponseHeader> = (message, tag = 1),
         alarms: Vec<AlarmMember> = (message, repeated, tag = 2),
+    }
+    SnapshotResponse {
+        header: Option<ResponseHeader> = (message, tag = 1),
+        remaining_bytes: u64 = (uint64, tag = 2),
+        blob: Vec<u8> = (bytes, tag = 3),
+    }
+    HealthCheckRequest {
+        service: String = (string, tag = 1),
+    }
+    HealthCheckResponse {
+        status: i32 = (int32, tag = 1) in Health,
     }
 
     AuthenticateRequest {

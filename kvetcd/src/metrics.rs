@@ -1,21 +1,82 @@
-//! What Prometheus reads at `/metrics`.
+//! What Prometheus reads at `/metrics`. Where etcd has a series for the same fact, it has that
+//! name, too, so that alerts and dashboards for etcd keep working.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use prometheus_client::metrics::counter::Counter;
+use nix::sys::resource::{Resource, getrlimit};
+use nix::time::ClockId;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use tonic::Code;
+use tonic::{Code, Status};
+
+use crate::api::cluster::leading_member;
+use crate::gateway::Gateway;
+use crate::locked;
+
+/// The labels of a method of gRPC.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MethodName {
+    pub(crate) method: &'static str,
+    pub(crate) service: &'static str,
+    pub(crate) kind: &'static str,
+}
+
+impl MethodName {
+    pub(crate) fn is_unary(self) -> bool {
+        self.kind == "unary"
+    }
+}
+
+/// Counts a call when it is dropped, so also one whose client has given up.
+pub(crate) struct CallTimer {
+    gateway: Arc<Gateway>,
+    /// `None`: the path is no method.
+    name: Option<MethodName>,
+    start: Instant,
+    code: OnceLock<Code>,
+}
+
+impl CallTimer {
+    pub(crate) fn start(gateway: Arc<Gateway>, name: Option<MethodName>) -> Arc<CallTimer> {
+        Arc::new(CallTimer { gateway, name, start: Instant::now(), code: OnceLock::new() })
+    }
+
+    pub(crate) fn finish<T>(&self, result: &Result<T, Status>) {
+        self.code.get_or_init(|| result.as_ref().map_or_else(Status::code, |_| Code::Ok));
+    }
+}
+
+impl Drop for CallTimer {
+    fn drop(&mut self) {
+        let code = self.code.take().unwrap_or(Code::Cancelled);
+        self.gateway.metrics.count_call(self.name, code, self.start.elapsed());
+    }
+}
+
+type Labels = Vec<(&'static str, String)>;
 
 pub(crate) struct Metrics {
-    seconds: Family<[(&'static str, &'static str); 1], Histogram>,
-    failed: Family<[(&'static str, String); 2], Counter>,
+    seconds: Family<Labels, Histogram>,
+    handled: Family<Labels, Counter>,
+    /// The members of these two by method and code, since labels take long to make.
+    series: Mutex<BTreeMap<(MethodName, i32), (Histogram, Counter)>>,
+    failed: Family<Labels, Counter>,
     pub(crate) watchers: Gauge,
     pub(crate) feeds: Gauge,
     pub(crate) stalled: Counter,
     pub(crate) refused: Counter,
+    pub(crate) counted: Counter,
+    leader_changes: Counter,
+    /// The last term in which a leader was seen.
+    led_term: AtomicU64,
+    start_s: u64,
 }
 
 impl Metrics {
@@ -23,37 +84,119 @@ impl Metrics {
         let histogram = || Histogram::new(exponential_buckets(0.000_25, 2.0, 16));
         Metrics {
             seconds: Family::new_with_constructor(histogram),
+            handled: Family::default(),
+            series: Mutex::default(),
             failed: Family::default(),
             watchers: Gauge::default(),
             feeds: Gauge::default(),
             stalled: Counter::default(),
             refused: Counter::default(),
+            counted: Counter::default(),
+            leader_changes: Counter::default(),
+            led_term: AtomicU64::new(0),
+            start_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
         }
     }
 
-    pub(crate) fn count_call(&self, method: &'static str, error: Option<Code>, took: Duration) {
-        self.seconds.get_or_create(&[("method", method)]).observe(took.as_secs_f64());
-        if let Some(code) = error {
-            let labels = [("method", method.to_owned()), ("code", format!("{code:?}"))];
-            self.failed.get_or_create(&labels).inc();
+    fn count_call(&self, name: Option<MethodName>, code: Code, took: Duration) {
+        // Clients end their streams by hanging up.
+        let is_stream = name.is_some_and(|name| !name.is_unary());
+        if code != Code::Ok && !(is_stream && code == Code::Cancelled) {
+            let method = name.map_or("other", |name| name.method).to_owned();
+            self.failed
+                .get_or_create(&vec![("method", method), ("code", format!("{code:?}"))])
+                .inc();
+        }
+        let Some(name @ MethodName { method, service, kind }) = name else { return };
+        let mut series = locked(&self.series);
+        let (seconds, handled) = series.entry((name, code as i32)).or_insert_with(|| {
+            let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)];
+            let mut labels = labels.map(|(label, value)| (label, value.to_owned())).to_vec();
+            let seconds = self.seconds.get_or_create_owned(&labels);
+            let as_in_go = format!("{code:?}").replace("Ok", "OK").replace("Cancelled", "Canceled");
+            labels.insert(0, ("grpc_code", as_in_go));
+            (seconds, self.handled.get_or_create_owned(&labels))
+        });
+        seconds.observe(took.as_secs_f64());
+        handled.inc();
+    }
+
+    /// A node has a leader in this term.
+    pub(crate) fn count_leader(&self, term: u64) {
+        if self.led_term.fetch_max(term, Relaxed) < term {
+            self.leader_changes.inc();
         }
     }
 
     /// `gauges` are further ones, each with its name, help and value.
-    pub(crate) fn encode(&self, gauges: &[(&str, &str, u64)]) -> String {
-        let mut all = Registry::with_prefix("kvetcd");
-        all.register("call_seconds", "Time until a response begins", self.seconds.clone());
+    pub(crate) fn encode(&self, gateway: &Gateway, gauges: &[(&str, &str, u64)]) -> String {
+        let mut all = Registry::default();
+        self.add_own(all.sub_registry_with_prefix("kvetcd"), gauges);
+        self.add_etcd(all.sub_registry_with_prefix("etcd"), gateway);
+        self.add_process(all.sub_registry_with_prefix("process"));
+        let grpc = all.sub_registry_with_prefix("grpc_server");
+        grpc.register("handling_seconds", "Duration of calls", self.seconds.clone());
+        grpc.register("handled", "Calls that have ended", self.handled.clone());
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &all)
+            .expect("writing to a String cannot fail");
+        text
+    }
+
+    fn add_own(&self, all: &mut Registry, gauges: &[(&str, &str, u64)]) {
         all.register("failed_calls", "Calls that got an error", self.failed.clone());
         all.register("watchers", "Watchers, also those of waiting locks", self.watchers.clone());
         all.register("feeds", "Watches at the cluster, which watchers share", self.feeds.clone());
         all.register("stalled_streams", "Streams ended as nobody read them", self.stalled.clone());
         all.register("refused_connections", "Over a limit, or bad TLS", self.refused.clone());
-        for &(name, help, value) in gauges {
-            all.register(name, help, ConstGauge::new(value.cast_signed()));
+        all.register("counted_keys", "Keys counted beyond a list's limit", self.counted.clone());
+        gauges.iter().for_each(|&(name, help, value)| gauge(all, name, help, value));
+    }
+
+    fn add_etcd(&self, all: &mut Registry, gateway: &Gateway) {
+        let has_leader = gateway.has_leader();
+        let is_leader = has_leader && leading_member(gateway) == gateway.member_id;
+        gauge(all, "server_has_leader", "1 if the cluster answers", u64::from(has_leader));
+        gauge(all, "server_is_leader", "1 if Status names this member", u64::from(is_leader));
+        all.register(
+            "server_leader_changes_seen",
+            "Terms with a leader",
+            self.leader_changes.clone(),
+        );
+        all.register("debugging_mvcc_watcher_total", "Watchers", self.watchers.clone());
+        let Some(node) = &*gateway.node.borrow() else { return };
+        gauge(all, "server_proposals_committed_total", "Commit index", node.commit_index.0);
+        gauge(all, "server_proposals_applied_total", "Applied index", node.applied_index.0);
+        gauge(all, "server_quota_backend_bytes", "The nodes' limit of data", node.max_data_bytes);
+        gauge(all, "mvcc_db_total_size_in_bytes", "Data of a node", node.data_bytes);
+        gauge(all, "mvcc_db_total_size_in_use_in_bytes", "Data of a node", node.data_bytes);
+        gauge(all, "debugging_mvcc_keys_total", "Keys", node.keys);
+    }
+
+    /// It reads only `/proc/self`, since the systemd unit hides the rest.
+    fn add_process(&self, all: &mut Registry) {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let bytes = |field| {
+            let kib = status.split_whitespace().skip_while(|word| *word != field).nth(1)?;
+            Some(kib.parse::<u64>().ok()? << 10)
+        };
+        let open = std::fs::read_dir("/proc/self/fd").ok().map(|open| open.count() as u64);
+        let open_max = getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft);
+        gauge(all, "resident_memory_bytes", "Memory in use", bytes("VmRSS:"));
+        gauge(all, "virtual_memory_bytes", "Address space in use", bytes("VmSize:"));
+        gauge(all, "open_fds", "Open file descriptors", open);
+        gauge(all, "max_fds", "The limit of these", open_max);
+        gauge(all, "start_time_seconds", "When it started, since 1970", self.start_s);
+        if let Ok(time) = ClockId::CLOCK_PROCESS_CPUTIME_ID.now() {
+            let seconds = ConstCounter::new(Duration::from(time).as_secs_f64());
+            all.register("cpu_seconds", "Processor time", seconds);
         }
-        let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &all)
-            .expect("writing to a String cannot fail");
-        text
+    }
+}
+
+/// A value that is not known has no series.
+fn gauge(all: &mut Registry, name: &str, help: &str, value: impl Into<Option<u64>>) {
+    if let Some(value) = value.into() {
+        all.register(name, help, ConstGauge::new(value.cast_signed()));
     }
 }

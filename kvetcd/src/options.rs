@@ -8,6 +8,9 @@ use anyhow::{Result, ensure};
 use bytesize::ByteSize;
 use clap::{ArgGroup, Parser};
 use hyper::Uri;
+use wire::limits::TXN_ITEMS_MAX;
+
+use crate::limits::REQUEST_LEN_MAX;
 
 const EXAMPLES: &str = "Examples:
   kvetcd --endpoints 127.0.0.1:7117
@@ -15,6 +18,8 @@ const EXAMPLES: &str = "Examples:
 
   kvetcd --listen 0.0.0.0:2379 --tls server-gateway.pem --advertise https://db1:2379 \\
       --endpoints db1,db2,db3 --cluster-tls client-gateway.pem
+
+docs/guide/etcd.md translates etcd's options.
 
 Exit codes: 0 stopped by a signal, 64 wrong usage, 75 address in use or cluster replaced,
 78 unusable setting";
@@ -89,18 +94,31 @@ pub(crate) struct Options {
     #[arg(long, env = "KVETCD_TIMEOUT", value_name = "TIME", value_parser = time)]
     #[arg(default_value = "5s")]
     pub(crate) timeout: Duration,
-    /// How long a client may take to send a request, or to read from a watch
+    /// How long a client may take to send a request or to read from a watch, and how long a
+    /// reply waits for memory
     #[arg(long, env = "KVETCD_CLIENT_TIMEOUT", value_name = "TIME", value_parser = time)]
     #[arg(default_value = "30s")]
     pub(crate) client_timeout: Duration,
     /// How often an idle watcher with progress_notify is told the revision
     #[arg(long, env = "KVETCD_PROGRESS_INTERVAL", value_name = "TIME", value_parser = time)]
-    #[arg(default_value = "10m")]
+    #[arg(default_value = "5s")]
     pub(crate) progress_interval: Duration,
-    /// Memory for requests, replies and watchers. One user gets half of it at most
+    /// Memory for requests, replies and watchers. A single larger reply may exceed it
     #[arg(long, env = "KVETCD_MAX_BUFFER_BYTES", value_name = "SIZE", value_parser = size)]
     #[arg(default_value = "1GiB")]
     pub(crate) max_buffer_bytes: usize,
+    /// The most operations in each list of a transaction. All its lists together have 2048 at most
+    #[arg(long, env = "KVETCD_MAX_TXN_OPS", value_name = "N", value_parser = txn_ops)]
+    #[arg(default_value = "128")]
+    pub(crate) max_txn_ops: usize,
+    /// The longest request, after decompression. At most 1600KiB; a value has 1.5MiB at most
+    #[arg(long, env = "KVETCD_MAX_REQUEST_BYTES", value_name = "SIZE", value_parser = request_size)]
+    #[arg(default_value = "1536KiB")]
+    pub(crate) max_request_bytes: usize,
+    /// The version of etcd that clients are told. It changes no behaviour of the gateway
+    #[arg(long, env = "KVETCD_ETCD_VERSION", value_name = "X.Y.Z", value_parser = version)]
+    #[arg(default_value = "3.6.5")]
+    pub(crate) etcd_version: String,
 }
 
 impl Options {
@@ -167,4 +185,28 @@ fn size(text: &str) -> Result<usize> {
     let size: ByteSize = text.parse().map_err(anyhow::Error::msg)?;
     ensure!(ByteSize::mib(16) <= size, "the largest request needs 16MiB");
     Ok(size.0.try_into()?)
+}
+
+fn request_size(text: &str) -> Result<usize> {
+    let size = text.parse::<ByteSize>().map_err(anyhow::Error::msg)?.0.try_into()?;
+    ensure!(
+        (1024..=REQUEST_LEN_MAX).contains(&size),
+        "choose 1024 to {REQUEST_LEN_MAX} bytes, which is the limit of the nodes"
+    );
+    Ok(size)
+}
+
+fn txn_ops(text: &str) -> Result<usize> {
+    let count = text.parse()?;
+    ensure!(
+        (1..=TXN_ITEMS_MAX).contains(&count),
+        "choose 1 to {TXN_ITEMS_MAX}, which is the limit of the nodes"
+    );
+    Ok(count)
+}
+
+fn version(text: &str) -> Result<String> {
+    let are_numbers = text.split('.').map(|part| part.parse::<u16>().is_ok());
+    ensure!(are_numbers.eq([true; 3]), "write three numbers, such as 3.5.24");
+    Ok(text.to_owned())
 }

@@ -2,11 +2,13 @@
 
 mod certificates; // TLS, from files that may change
 mod exchange; // the messages of one call, as gRPC or JSON
+mod requests; // frames, gzip and JSON
 mod routes; // which path does what
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context as _, Result};
@@ -29,7 +31,7 @@ use crate::limits::{
     PROBE_AFTER_S, STREAMS_MAX,
 };
 use crate::options::Options;
-use crate::shares::{Pool, Share};
+use crate::shares::{Account, Share};
 use crate::users::{Peer, Users};
 use crate::{locked, log};
 
@@ -38,15 +40,20 @@ struct Server {
     users: Users,
     certificates: Option<Certificates>,
     http: auto::Builder<TokioExecutor>,
-    connections: Arc<Pool>,
-    new_connections: Arc<Pool>,
+    connections: Arc<Account>,
+    new_connections: Arc<Account>,
     /// For calls that need no credentials.
-    open_memory: Arc<Pool>,
+    open_memory: Arc<Account>,
 }
 
 struct Connection {
     server: Arc<Server>,
-    peer: Peer,
+    peer: Arc<Peer>,
+    /// Its part of the memory for calls that need no credentials.
+    open_memory: Arc<Account>,
+    gzip_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Whether the last token that was checked for it was wrong.
+    is_suspect: AtomicBool,
     /// Until its first call as a user.
     as_new: Mutex<Option<Share>>,
 }
@@ -64,9 +71,9 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         users: Users::new(&gateway)?,
         certificates: gateway.options.served_files().map(Certificates::load).transpose()?,
         http: http(),
-        connections: Pool::new(CONNECTIONS_MAX.min((files_max / 4 * 3).try_into()?)),
-        new_connections: Pool::new(NEW_CONNECTIONS_MAX),
-        open_memory: Pool::new(OPEN_BYTES_MAX),
+        connections: Account::root(CONNECTIONS_MAX.min((files_max / 4 * 3).try_into()?)),
+        new_connections: Account::root(NEW_CONNECTIONS_MAX),
+        open_memory: Account::root(OPEN_BYTES_MAX),
     });
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -77,11 +84,14 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     tokio::spawn(server.clone().keep_up());
 
-    let mut connections = JoinSet::new();
+    let (mut connections, mut last_id) = (JoinSet::new(), 0);
     let end = loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((socket, _)) => drop(connections.spawn(server.clone().admit(socket))),
+                Ok((socket, _)) => {
+                    last_id += 1;
+                    connections.spawn(server.clone().admit(socket, last_id));
+                }
                 Err(_) => sleep(RETRY_PAUSE).await, // descriptors may become free
             },
             Some(ended) = connections.join_next() => if let Ok(None) = ended {
@@ -136,30 +146,45 @@ impl Server {
             self.gateway.poll_nodes(),
             self.gateway.poll_leader(),
             self.users.poll_tokens(),
+            self.gateway.replies.close_unread(),
+            self.gateway.events.close_unread(),
             reload
         );
     }
 
     /// Serves a connection until it ends. `None`: it was refused.
-    async fn admit(self: Arc<Server>, socket: TcpStream) -> Option<()> {
+    async fn admit(self: Arc<Server>, socket: TcpStream, id: u64) -> Option<()> {
         let (ip, local) = (socket.peer_addr().ok()?.ip().to_canonical(), socket.local_addr().ok()?);
-        let _place = self.connections.account(ip).take(1).ok()?;
-        let as_new = Mutex::new(Some(self.new_connections.account(ip).take(1).ok()?));
+        let _place = self.connections.child(ip).take(1).ok()?;
+        let as_new = Mutex::new(Some(self.new_connections.child(ip).take(1).ok()?));
         let reached = SocketAddr::new(local.ip().to_canonical(), local.port());
-        let peer = Peer { ip, reached, is_encrypted: self.certificates.is_some(), name: None };
-        let mut connection = Connection { server: self.clone(), peer, as_new };
+        let connection = |name| {
+            let (close, is_encrypted) = (Default::default(), self.certificates.is_some());
+            let peer = Arc::new(Peer { id, close, ip, reached, is_encrypted, name });
+            let open_memory = self.open_memory.child(ip).child(id);
+            let (gzip_turn, is_suspect) = Default::default();
+            Arc::new(Connection {
+                server: self.clone(),
+                peer,
+                open_memory,
+                gzip_turn,
+                is_suspect,
+                as_new,
+            })
+        };
         let Some(certificates) = &self.certificates else {
-            Arc::new(connection).serve(Box::new(socket)).await;
+            connection(None).serve(Box::new(socket)).await;
             return Some(());
         };
         let handshake = Box::pin(certificates.acceptor().accept(socket));
         let socket = Box::new(timeout(HANDSHAKE_MAX, handshake).await.ok()?.ok()?);
         let chain = socket.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        if let Some(own) = chain.first() {
-            connection.peer.name = tls::Certificate::parse(own)?.user().ok()?.map(str::to_owned);
-        }
+        let name = match chain.first() {
+            Some(own) => tls::Certificate::parse(own)?.user().ok()?.map(str::to_owned),
+            None => None,
+        };
         tokio::select! {
-            () = Arc::new(connection).serve(socket) => Some(()),
+            () = connection(name).serve(socket) => Some(()),
             () = certificates.revocation(&chain) => None,
         }
     }
@@ -183,6 +208,10 @@ impl Connection {
         };
         tokio::select! {
             _ = &mut serving => return,
+            () = self.peer.close.notified() => {
+                gateway.metrics.stalled.inc();
+                return;
+            }
             _ = gateway.interruption(false) => {}
             true = stays_new => {}
         }

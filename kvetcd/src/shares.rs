@@ -1,7 +1,8 @@
-//! Divides a bounded resource. An account may hold only as much as stays free, so the first gets
-//! half at most, the next a quarter, and there is always some left for another.
+//! Divides a bounded resource. An account may hold only as much as its parent has left, so the
+//! first gets half at most, the next a quarter, and there is always some left for another.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher as _, Hash};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
@@ -9,58 +10,73 @@ use std::sync::{Arc, Mutex, Weak};
 use crate::errors::{Error, Result};
 use crate::locked;
 
-pub(crate) struct Pool {
-    max: usize,
-    used: AtomicUsize,
-    accounts: Mutex<HashMap<String, Weak<Account>>>,
+/// A whole resource, or the part of a token, an address or a connection.
+pub(crate) struct Account {
+    limit: Limit,
+    /// Including what its children hold.
+    held: AtomicUsize,
+    children: Mutex<HashMap<u64, Weak<Account>>>,
 }
 
-/// A token, or the address of a client.
-pub(crate) struct Account {
-    pool: Arc<Pool>,
-    name: String,
-    held: AtomicUsize,
+enum Limit {
+    Total(usize),
+    PartOf { parent: Arc<Account>, name: u64 },
 }
 
 /// A part of the resource. Dropping it gives it back.
 pub(crate) struct Share {
-    account: Arc<Account>,
+    pub(crate) account: Arc<Account>,
     amount: usize,
 }
 
-impl Pool {
-    pub(crate) fn new(max: usize) -> Arc<Pool> {
-        Arc::new(Pool { max, used: AtomicUsize::new(0), accounts: Mutex::default() })
+impl Account {
+    pub(crate) fn root(total: usize) -> Arc<Account> {
+        Account::new(Limit::Total(total))
     }
 
-    pub(crate) fn used(&self) -> usize {
-        self.used.load(Relaxed)
+    fn new(limit: Limit) -> Arc<Account> {
+        Arc::new(Account { limit, held: 0.into(), children: Mutex::default() })
     }
 
-    pub(crate) fn account(self: &Arc<Pool>, name: impl ToString) -> Arc<Account> {
-        let (name, mut accounts) = (name.to_string(), locked(&self.accounts));
-        accounts.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let account = Arc::new(Account { pool: self.clone(), name, held: 0.into() });
-            accounts.insert(account.name.clone(), Arc::downgrade(&account));
-            account
+    pub(crate) fn child(self: &Arc<Account>, name: impl Hash) -> Arc<Account> {
+        let mut children = locked(&self.children);
+        let name = children.hasher().hash_one(name);
+        children.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let child = Account::new(Limit::PartOf { parent: self.clone(), name });
+            children.insert(name, Arc::downgrade(&child));
+            child
         })
     }
-}
 
-impl Account {
-    pub(crate) fn has_room(&self, amount: usize) -> bool {
-        self.held.load(Relaxed) + amount <= self.pool.max.saturating_sub(self.pool.used() + amount)
+    pub(crate) fn held(&self) -> usize {
+        self.held.load(Relaxed)
+    }
+
+    /// How much more it may take.
+    pub(crate) fn room(&self) -> usize {
+        match &self.limit {
+            Limit::Total(total) => total.saturating_sub(self.held()),
+            Limit::PartOf { parent, .. } => parent.room().saturating_sub(self.held()) / 2,
+        }
     }
 
     pub(crate) fn take(self: &Arc<Account>, amount: usize) -> Result<Share> {
-        self.has_room(amount).then(|| self.charge(amount)).ok_or(Error::TooManyRequests)
+        (amount <= self.room()).then(|| self.charge(amount)).ok_or(Error::TooManyRequests)
     }
 
-    /// Counts what exists already, even beyond the limit.
+    /// Takes an amount even beyond the limit.
     pub(crate) fn charge(self: &Arc<Account>, amount: usize) -> Share {
-        self.held.fetch_add(amount, Relaxed);
-        self.pool.used.fetch_add(amount, Relaxed);
+        for account in self.with_ancestors() {
+            account.held.fetch_add(amount, Relaxed);
+        }
         Share { account: self.clone(), amount }
+    }
+
+    fn with_ancestors(&self) -> impl Iterator<Item = &Account> {
+        std::iter::successors(Some(self), |account| match &account.limit {
+            Limit::Total(_) => None,
+            Limit::PartOf { parent, .. } => Some(parent),
+        })
     }
 }
 
@@ -69,22 +85,28 @@ impl Share {
         self.amount
     }
 
-    pub(crate) fn grow(&mut self, amount: usize) -> Result<()> {
-        self.amount += std::mem::take(&mut self.account.take(amount)?.amount);
+    /// Makes it at least this large.
+    pub(crate) fn grow_to(&mut self, amount: usize) -> Result<()> {
+        if self.amount < amount {
+            self.amount += std::mem::take(&mut self.account.take(amount - self.amount)?.amount);
+        }
         Ok(())
     }
 }
 
 impl Drop for Account {
     fn drop(&mut self) {
-        locked(&self.pool.accounts).remove(&self.name);
+        if let Limit::PartOf { parent, name } = &self.limit {
+            locked(&parent.children).remove(name);
+        }
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.account.held.fetch_sub(self.amount, Relaxed);
-        self.account.pool.used.fetch_sub(self.amount, Relaxed);
+        for account in self.account.with_ancestors() {
+            account.held.fetch_sub(self.amount, Relaxed);
+        }
     }
 }
 
@@ -94,15 +116,15 @@ mod tests {
 
     #[test]
     fn each_account_gets_half_of_what_the_others_leave() {
-        let pool = Pool::new(64);
-        let greedy = |name| {
-            let mut share = pool.account(name).charge(0);
-            while share.grow(1).is_ok() {}
-            share
-        };
-        let shares = ["a", "a", "b", "c"].map(greedy);
-        assert_eq!(shares.each_ref().map(Share::amount), [32, 0, 16, 8]);
-        drop(shares);
-        assert_eq!((pool.used(), locked(&pool.accounts).len()), (0, 0));
+        let pool = Account::root(64);
+        let greedy = |account: Arc<Account>| account.take(account.room()).unwrap();
+        let users = ["a", "a", "b", "c"].map(|name| greedy(pool.child(name)));
+        assert_eq!(users.each_ref().map(Share::amount), [32, 0, 16, 8]);
+        assert!(pool.child("a").take(1).is_err());
+        drop(users);
+        let connections = [1, 2].map(|id| greedy(pool.child("a").child(id)));
+        assert_eq!(connections.each_ref().map(Share::amount), [16, 8]);
+        drop(connections);
+        assert_eq!((pool.held(), locked(&pool.children).len()), (0, 0));
     }
 }

@@ -4,27 +4,31 @@
 //! ends when the cluster revokes it.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use clerk::{AccessToken, Answer, AsyncClerk, Op, RangePage, RangeRead, Request};
+use clerk::{AccessToken, Answer, AsyncClerk, Op, Query, RangePage, RangeRead, Request};
 use futures_util::future::join_all;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use wire::TokenHash;
-use wire::limits::TOKEN_LEN_MAX;
 
+use crate::api::counts::Counts;
+use crate::buffers::Buffer;
 use crate::errors::{Error, Result};
 use crate::feed::Feeds;
 use crate::gateway::Gateway;
-use crate::limits::{TOKEN_CHECK_PAUSE, TOKEN_CHECKS_MAX, TOKEN_RECHECK, TOKENS_MAX};
+use crate::limits::{TOKEN_RECHECK, TOKENS_MAX};
 use crate::locked;
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
-use crate::shares::{Account, Pool};
+use crate::shares::Account;
 
 /// The other side of a connection.
 pub(crate) struct Peer {
+    /// The number of the connection.
+    pub(crate) id: u64,
+    /// Closes the connection at once.
+    pub(crate) close: Notify,
     pub(crate) ip: IpAddr,
     /// The address of the gateway that it has reached.
     pub(crate) reached: SocketAddr,
@@ -33,63 +37,60 @@ pub(crate) struct Peer {
     pub(crate) name: Option<String>,
 }
 
+/// A user on one connection. Connections divide the memory of their user.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) user: Arc<User>,
+    pub(crate) peer: Arc<Peer>,
+}
+
 /// All callers with the same credentials.
 pub(crate) struct User {
     pub(crate) gateway: Arc<Gateway>,
-    /// Empty for the gateway's own.
-    name: String,
+    /// `token` is `None` for the gateway's own user.
+    pub(crate) settings: clerk::Options,
     pub(crate) clerk: AsyncClerk,
-    pub(crate) memory: Arc<Account>,
+    pub(crate) memory: Memory,
     pub(crate) feeds: Feeds,
+    pub(crate) counts: Counts,
     is_revoked: watch::Sender<bool>,
+}
+
+/// Each purpose has its own account, so that unread events, for example, keep out no write.
+pub(crate) struct Memory {
+    pub(crate) calls: Arc<Account>,
+    pub(crate) watchers: Arc<Account>,
+    replies: Arc<Account>,
+    pub(crate) events: Arc<Account>,
 }
 
 pub(crate) struct Users {
     pub(crate) own: Arc<User>,
-    pub(crate) memory: Arc<Pool>,
-    /// For the clients of callers. A token takes precedence over the gateway's certificate.
-    settings: clerk::Options,
+    pub(crate) memory: Arc<Account>,
     /// With the time of the last call.
     known: Mutex<BTreeMap<TokenHash, (Arc<User>, Instant)>>,
-    /// Indexed by the hash of an address.
-    checks: [tokio::sync::Mutex<()>; TOKEN_CHECKS_MAX],
-    hasher: RandomState,
 }
 
 impl Users {
     pub(crate) fn new(gateway: &Arc<Gateway>) -> anyhow::Result<Users> {
-        let memory = Pool::new(gateway.options.max_buffer_bytes);
-        Ok(Users {
-            own: User::new(gateway, String::new(), gateway.clerk.clone(), memory.account("")),
-            memory,
-            settings: clerk::Options { token_file: None, ..gateway.options.clerk()? },
-            known: Mutex::default(),
-            checks: Default::default(),
-            hasher: RandomState::new(),
-        })
+        let memory = Account::root(gateway.options.max_buffer_bytes);
+        let own = User::new(gateway, gateway.options.clerk()?, gateway.clerk.clone(), &memory);
+        Ok(Users { own, memory, known: Mutex::default() })
     }
 
     pub(crate) fn token_count(&self) -> usize {
         locked(&self.known).len()
     }
 
-    /// The user of a call that needs no check at the cluster. `None`: see `check`.
-    pub(crate) fn find(&self, peer: &Peer, token: Option<&str>) -> Result<Option<Arc<User>>> {
-        let Some(token) = token else { return self.without_token(peer).map(Some) };
-        if !peer.is_encrypted && !peer.ip.is_loopback() {
-            return Err(Error::invalid(
-                "a token came without TLS, so others may know it now. Start the gateway with \
-                 --tls, and make a new one: kvcli user token NAME",
-            ));
-        }
-        let hash = AccessToken(token.to_owned()).hash();
-        Ok(locked(&self.known).get_mut(&hash).map(|(user, used)| {
-            *used = Instant::now();
-            user.clone()
-        }))
+    /// The user of a token that needs no check at the cluster. `None`: see `check`.
+    pub(crate) fn find(&self, peer: &Peer, token: &AccessToken) -> Option<Arc<User>> {
+        let mut known = locked(&self.known);
+        let (user, used) = known.get_mut(&token.hash()).filter(|_| peer.is_private())?;
+        *used = Instant::now();
+        Some(user.clone())
     }
 
-    fn without_token(&self, peer: &Peer) -> Result<Arc<User>> {
+    pub(crate) fn without_token(&self, peer: &Peer) -> Result<Arc<User>> {
         let options = &self.own.gateway.options;
         let is_lent = options.lend_to_loopback
             || peer.name.as_ref().is_some_and(|name| options.lend_to.contains(name));
@@ -100,27 +101,35 @@ impl Users {
         if is_lent || is_anonymous { Ok(self.own.clone()) } else { Err(Error::NoUser) }
     }
 
-    /// Asks the cluster whose token this is, unless that is known.
-    pub(crate) async fn check(&self, peer: &Peer, token: &str) -> Result<Arc<User>> {
-        if let Some(user) = self.find(peer, Some(token))? {
+    /// Asks the cluster whose token this is. A wrong one costs no more than a read.
+    pub(crate) async fn check(&self, peer: &Peer, token: AccessToken) -> Result<Arc<User>> {
+        self.name_of(peer, &token).await?;
+        if let Some(user) = self.find(peer, &token) {
             return Ok(user);
         }
-        let turn = usize::from(self.hasher.hash_one(peer.ip).to_le_bytes()[0]) % TOKEN_CHECKS_MAX;
-        let _turn = self.checks[turn].lock().await;
-        if let Some(user) = self.find(peer, Some(token))? {
-            return Ok(user);
-        }
-        // The pause comes first, since a caller could hang up before a later one.
-        tokio::time::sleep(TOKEN_CHECK_PAUSE).await;
-        let token = AccessToken(token.to_owned());
-        let (hash, user) = (token.hash(), self.connect(token).await?);
         let mut known = locked(&self.known);
         if known.len() >= TOKENS_MAX {
             let idle = known.iter().filter(|(_, (user, _))| Arc::strong_count(user) == 1);
             let oldest = *idle.min_by_key(|(_, (_, used))| used).ok_or(Error::TooManyRequests)?.0;
             known.remove(&oldest);
         }
-        Ok(known.entry(hash).or_insert((user, Instant::now())).0.clone())
+        // A token takes precedence over the gateway's certificate.
+        let (hash, User { gateway, settings, .. }) = (token.hash(), &*self.own);
+        let settings = clerk::Options { token: Some(token), token_file: None, ..settings.clone() };
+        let user = User::new(gateway, settings.clone(), gateway.connect(settings)?, &self.memory);
+        known.insert(hash, (user.clone(), Instant::now()));
+        Ok(user)
+    }
+
+    async fn name_of(&self, peer: &Peer, token: &AccessToken) -> Result<String> {
+        match self.own.identity(Query::WhoIs { token: token.hash() }).await? {
+            (_, false) => Err(Error::AuthNotEnabled),
+            _ if !peer.is_private() => Err(Error::invalid(
+                "a token came without TLS, so others may know it now. Start the gateway with \
+                 --tls, and make a new one: kvcli user token NAME",
+            )),
+            (user, true) => Ok(user.ok_or(Error::InvalidToken)?.name),
+        }
     }
 
     /// Forgets the tokens that the cluster revokes, and ends their streams.
@@ -136,32 +145,9 @@ impl Users {
     }
 
     async fn recheck(&self, hash: TokenHash, user: Arc<User>) {
-        if matches!(user.identity().await, Ok((None, _)) | Err(Error::InvalidToken)) {
+        if matches!(user.identity(Query::WhoAmI).await, Ok((None, _)) | Err(Error::InvalidToken)) {
             locked(&self.known).remove(&hash);
             user.is_revoked.send_replace(true);
-        }
-    }
-
-    async fn connect(&self, token: AccessToken) -> Result<Arc<User>> {
-        let gateway = &self.own.gateway;
-        if !self.own.are_users_enforced().await? {
-            return Err(Error::AuthNotEnabled);
-        }
-        if !(1..=TOKEN_LEN_MAX).contains(&token.0.len()) {
-            return Err(Error::InvalidToken);
-        }
-        // By token, so that what a revoked one still holds does not count for its successor.
-        let memory = self.memory.account(format!("{:?}", token.hash()));
-        let cluster_id = gateway.node.borrow().as_ref().map(|node| node.cluster_id);
-        let origin = gateway.node.borrow().as_ref().and_then(|node| node.origin());
-        let settings =
-            clerk::Options { token: Some(token), cluster_id, origin, ..self.settings.clone() };
-        let clerk = AsyncClerk::new(gateway.addresses(), settings)?;
-        match clerk.submit(Request::WhoAmI, gateway.options.timeout).await? {
-            Answer::Caller { user: Some(user), .. } => {
-                Ok(User::new(gateway, user.name, clerk, memory))
-            }
-            _ => Err(Error::InvalidToken),
         }
     }
 
@@ -170,9 +156,8 @@ impl Users {
         peer: &Peer,
         AuthenticateRequest { name, password: token }: AuthenticateRequest,
     ) -> Result<AuthenticateResponse> {
-        // A known token may have been revoked since.
-        match async { self.check(peer, &token).await?.identity().await }.await {
-            Ok((Some(user), _)) if user.name == name => {
+        match self.name_of(peer, &AccessToken(token.clone())).await {
+            Ok(owner) if owner == name => {
                 let gateway = &self.own.gateway;
                 Ok(AuthenticateResponse { header: gateway.header(gateway.revision()), token })
             }
@@ -182,15 +167,53 @@ impl Users {
     }
 }
 
+impl Peer {
+    /// Whether nobody on the network can read what it sends.
+    fn is_private(&self) -> bool {
+        self.is_encrypted || self.ip.is_loopback()
+    }
+}
+
+impl Caller {
+    pub(crate) fn reply_buffer(&self) -> Buffer {
+        self.gateway.replies.open(&self.memory.replies, &self.peer)
+    }
+
+    pub(crate) fn event_buffer(&self) -> Buffer {
+        self.gateway.events.open(&self.memory.events, &self.peer)
+    }
+}
+
+impl std::ops::Deref for Caller {
+    type Target = User;
+
+    fn deref(&self) -> &User {
+        &self.user
+    }
+}
+
 impl User {
     fn new(
         gateway: &Arc<Gateway>,
-        name: String,
+        settings: clerk::Options,
         clerk: AsyncClerk,
-        memory: Arc<Account>,
+        all_memory: &Arc<Account>,
     ) -> Arc<User> {
-        let (gateway, is_revoked) = (gateway.clone(), watch::Sender::new(false));
-        Arc::new(User { gateway, name, clerk, memory, feeds: Feeds::default(), is_revoked })
+        // By token, so that what a revoked one still holds does not count for its successor.
+        let token = settings.token.as_ref().map(|token| &token.0);
+        let [calls, watchers, replies, events] =
+            std::array::from_fn(|purpose| all_memory.child((token, purpose)));
+        let memory = Memory { calls, watchers, replies, events };
+        let (feeds, counts, is_revoked) = Default::default();
+        Arc::new(User {
+            gateway: gateway.clone(),
+            settings,
+            clerk,
+            memory,
+            feeds,
+            counts,
+            is_revoked,
+        })
     }
 
     /// Waits until its token is known to be revoked.
@@ -201,7 +224,7 @@ impl User {
 
     /// A caller without credentials is told that it needs some.
     pub(crate) fn explain(&self, error: Error) -> Error {
-        let is_anonymous = self.name.is_empty() && !self.gateway.options.has_credentials();
+        let is_anonymous = self.settings.token.is_none() && !self.gateway.options.has_credentials();
         if is_anonymous && error == Error::Denied { Error::NoUser } else { error }
     }
 
@@ -210,29 +233,30 @@ impl User {
     }
 
     /// Unlike the methods of the clerk, it keeps no copy of a write whose outcome is unknown.
-    pub(crate) async fn write(&self, op: impl Into<clerk::OwnedOp>) -> Result<Answer> {
-        match self.call(Request::Write(op.into())).await? {
-            Answer::Written(written) => Ok(Answer::Written(clerk::error::effective(written)?)),
-            other => Ok(other),
-        }
+    pub(crate) async fn txn(&self, txn: &clerk::Txn<'_>) -> Result<clerk::Transacted> {
+        Ok(self.call(Request::Write(txn.into())).await?.transacted()?)
     }
 
     /// Makes a write that is no transaction, and returns its position.
     pub(crate) async fn apply(&self, op: Op<'_>) -> Result<u64> {
-        let Answer::Written(done) = self.write(op).await? else { return Err(Error::TimedOut) };
-        Ok(done.position.0)
+        let Answer::Written(done) = self.call(op.into()).await? else {
+            return Err(Error::TimedOut);
+        };
+        Ok(clerk::error::effective(done)?.position.0)
     }
 
-    pub(crate) async fn page(&self, read: RangeRead, stale: bool) -> Result<RangePage> {
-        match self.call(Request::Range { read, stale }).await? {
-            Answer::Range(page) => Ok(page),
+    /// A page of a range, and the request for the next one.
+    pub(crate) async fn page(&self, request: Request) -> Result<(RangePage, Option<Request>)> {
+        match self.call(request).await? {
+            Answer::Range { page, next } => Ok((page, next)),
             _ => unreachable!("the clerk answers what was asked"),
         }
     }
 
     /// A page without records: the present revision and position, if the user may read the keys.
     pub(crate) async fn probe(&self, keys: &RangeRead) -> Result<RangePage> {
-        self.page(RangeRead { limit: Some(0), ..keys.clone() }, false).await
+        let read = RangeRead { limit: Some(0), ..keys.clone() };
+        Ok(self.page(Request::Read(Query::range(read, false))).await?.0)
     }
 
     /// The present revision. The user must be allowed to write some key, or to read all.
@@ -241,15 +265,71 @@ impl User {
         Ok(self.clerk.lease_keys(unused, None).await?.revision.0)
     }
 
-    /// Who it is now, and whether roles are enforced.
-    pub(crate) async fn identity(&self) -> Result<(Option<wire::User>, bool)> {
-        match self.call(Request::WhoAmI).await? {
+    /// The user that a `WhoAmI` or `WhoIs` finds, and whether roles are enforced.
+    async fn identity(&self, query: Query) -> Result<(Option<wire::User>, bool)> {
+        match self.call(Request::Read(query)).await? {
             Answer::Caller { user, enforced } => Ok((user, enforced)),
             _ => unreachable!("the clerk answers what was asked"),
         }
     }
 
     pub(crate) async fn are_users_enforced(&self) -> Result<bool> {
-        Ok(self.identity().await?.1)
+        Ok(self.identity(Query::WhoAmI).await?.1)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use clap::Parser as _;
+    use wire::{Role, UserOp};
+
+    use super::*;
+
+    pub(crate) fn peer(ip: [u8; 4]) -> Peer {
+        let (close, reached) = (Notify::new(), SocketAddr::from((ip, 1)));
+        Peer { id: 1, close, ip: ip.into(), reached, is_encrypted: false, name: None }
+    }
+
+    fn token(number: usize) -> AccessToken {
+        AccessToken(format!("u{number}"))
+    }
+
+    /// A cluster with so many users, of whom the first is an admin.
+    async fn start(count: usize) -> (::tests::Cluster, Users) {
+        let cluster = ::tests::Cluster::start(1);
+        let args =
+            ["", "--endpoints", &cluster.endpoints(), "--timeout", ::tests::cli::LONG_TIMEOUT];
+        let gateway = Gateway::new(crate::options::Options::parse_from(args)).unwrap();
+        let users = Users::new(&Arc::new(gateway)).unwrap();
+        for token in (0..count).map(token) {
+            let (name, token) = (&token.0, token.hash());
+            for op in [UserOp::Add { name }, UserOp::AddToken { name, token }] {
+                users.own.apply(Op::User(op)).await.unwrap();
+            }
+        }
+        let admin = UserOp::Grant { name: "u0", role: Role::Admin, prefix: b"" };
+        users.own.apply(Op::User(admin)).await.unwrap();
+        (cluster, users)
+    }
+
+    #[tokio::test]
+    async fn a_token_from_another_machine_needs_tls_even_if_it_is_known() {
+        let ((_cluster, users), remote) = (start(1).await, peer([192, 0, 2, 1]));
+        users.check(&peer([127, 0, 0, 1]), token(0)).await.unwrap();
+        assert!(users.find(&remote, &token(0)).is_none());
+        assert!(users.check(&remote, token(0)).await.is_err());
+        assert!(users.find(&Peer { is_encrypted: true, ..remote }, &token(0)).is_some());
+    }
+
+    #[tokio::test]
+    async fn one_token_too_many_replaces_only_an_idle_one() {
+        ::tests::connections::allow_connections(5 * TOKENS_MAX);
+        let ((_cluster, users), local) = (start(TOKENS_MAX + 1).await, peer([127, 0, 0, 1]));
+        let check = |number| users.check(&local, token(number));
+        let mut in_use = join_all((0..TOKENS_MAX).map(check)).await;
+        assert_eq!(check(TOKENS_MAX).await.err(), Some(Error::TooManyRequests));
+        in_use.pop();
+        assert!(check(TOKENS_MAX).await.is_ok());
+        assert_eq!(users.token_count(), TOKENS_MAX);
     }
 }

@@ -35,6 +35,21 @@ impl ActingAs {
         previous
     }
 
+    /// The owner for new data in `dir`. If root has made that directory in one of another user, and
+    /// it is still empty, it is given to that user, as if the command itself had made it.
+    pub(crate) fn owner_of_new(dir: &Path) -> ActingAs {
+        if let Ok(own) = dir.symlink_metadata()
+            && own.is_dir()
+            && own.uid() == 0
+            && dir.read_dir().is_ok_and(|mut files| files.next().is_none())
+            && let Ok(parent) = dir.join("..").metadata()
+            && parent.uid() != 0
+        {
+            let _ = std::os::unix::fs::lchown(dir, Some(parent.uid()), Some(parent.gid()));
+        }
+        ActingAs::owner_of(dir)
+    }
+
     /// The user who has started this process, for the other files that its command line names.
     pub(crate) fn caller() -> ActingAs {
         let previous = ActingAs(Uid::effective(), Gid::effective());

@@ -64,6 +64,7 @@ use wire::limits::WELCOME_BODY_LEN_MAX;
 use wire::{Hello, Kind, PeerFrame, Purpose, Refused, RefusedReason, SessionId};
 use work_queues::work_for;
 
+use crate::config::memory::Releaser;
 use crate::exit::{Exit, Failure, OrExit};
 use crate::logs::apply_trace::ApplyTrace;
 use crate::logs::audit_log::AuditLog;
@@ -140,6 +141,7 @@ pub(crate) struct Server {
     name: String,
     cluster_id: ClusterId,
     clock: Clock,
+    releaser: Releaser,
     /// The role that was logged last.
     leads: bool,
     /// Every write over HTTP is a session of its own. The first is drawn at random.
@@ -227,6 +229,7 @@ impl Server {
             name,
             cluster_id,
             clock: Clock::new(tick, start),
+            releaser: Releaser::default(),
             node_names,
             http_hosts,
             leads: false,

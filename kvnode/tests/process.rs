@@ -10,8 +10,8 @@ use nix::sys::signal::Signal;
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, NodeId, Term};
 use wire::limits::{FRAME_BODY_LEN_MAX, VALUE_LEN_MAX};
 use wire::{
-    CallId, FrameBuffer, Hello, Op, PeerHello, Purpose, Refused, RefusedReason, Reply, Request,
-    SessionId, WriteOutcome,
+    CallId, FrameBuffer, Hello, Op, PeerHello, Purpose, Query, Refused, RefusedReason, Reply,
+    Request, SessionId, WriteOutcome, Written,
 };
 
 /// The time limit of all waits; only a failed node takes that long.
@@ -181,7 +181,7 @@ impl Client {
             first_unanswered: self.seq,
         };
         let mut command = Vec::new();
-        wire::encode_write(&call, &Op::Put { key, value }, &mut command);
+        wire::encode_write(&call, &Op::put(key, value), &mut command);
         // A cluster of one that has just started is without a leader for a moment.
         let start = Instant::now();
         loop {
@@ -196,9 +196,9 @@ impl Client {
     }
 
     fn get(&mut self, key: &[u8]) -> Option<Vec<u8>> {
-        self.send(0, &Request::Get { key });
+        self.send(0, &Request::Read(Query::get(key)));
         match self.reply() {
-            (_, Reply::Value { value, .. }) => value.map(|value| value.value),
+            (_, Reply::Records { mut records, .. }) => records.pop().map(|value| value.value),
             (_, other) => panic!("{other:?}"),
         }
     }
@@ -218,7 +218,7 @@ fn wait_until(failure: &str, is_done: impl Fn() -> bool) {
 
 fn expect_done(reply: Reply) {
     assert!(
-        matches!(&reply, Reply::Written(written) if written.outcome == WriteOutcome::Done),
+        matches!(&reply, Reply::Written(Written { outcome: WriteOutcome::Stored { .. }, .. })),
         "{reply:?}"
     );
 }
@@ -276,7 +276,7 @@ fn a_client_that_does_not_read_uses_bounded_memory_and_delays_no_other() {
 
     let mut greedy = Client::connect(&node);
     for id in 1..=ASKED {
-        greedy.send(id, &Request::Get { key: b"large" });
+        greedy.send(id, &Request::Read(Query::get(b"large")));
     }
     for _ in 0..200 {
         assert_eq!(other.get(b"small").as_deref(), Some(&b"s"[..]));
@@ -290,9 +290,7 @@ fn a_client_that_does_not_read_uses_bounded_memory_and_delays_no_other() {
     // The client was slow, but not wrong: it must still get every reply.
     let mut answered: Vec<u64> = (0..ASKED)
         .map(|_| match greedy.reply() {
-            (id, Reply::Value { value: Some(value), .. }) if value.value.len() == VALUE_LEN_MAX => {
-                id
-            }
+            (id, Reply::Records { records, .. }) if records[0].value.len() == VALUE_LEN_MAX => id,
             (id, other) => panic!("{id}: {other:?}"),
         })
         .collect();
@@ -308,7 +306,7 @@ fn requests_may_be_pipelined_or_arrive_byte_by_byte() {
     expect_done(client.put(b"k", b"v"));
     let mut out = Vec::new();
     for id in 0..500 {
-        wire::encode_request(id, &Request::Get { key: b"k" }, &mut out);
+        wire::encode_request(id, &Request::Read(Query::get(b"k")), &mut out);
     }
     client.socket.write_all(&out).unwrap();
     let mut seen: Vec<u64> = (0..500).map(|_| client.reply().0).collect();
@@ -317,7 +315,7 @@ fn requests_may_be_pipelined_or_arrive_byte_by_byte() {
 
     client.socket.set_nodelay(true).unwrap();
     let mut one = Vec::new();
-    wire::encode_request(7, &Request::Get { key: b"k" }, &mut one);
+    wire::encode_request(7, &Request::Read(Query::get(b"k")), &mut one);
     for byte in one {
         client.socket.write_all(&[byte]).unwrap();
     }
@@ -335,7 +333,7 @@ fn n2() -> PeerHello {
         client_addr: "127.0.0.1:1".to_owned(),
         peer_addr: "127.0.0.1:2".to_owned(),
         version: "0.1.0".to_owned(),
-        level: 1,
+        level: wire::LEVEL_MAX,
         starts: Vec::new(),
         term: Term(0),
         last_entry: EntryId { index: Index(0), term: Term(0) },
@@ -406,11 +404,9 @@ fn too_many_clients_are_refused_and_connected_ones_are_still_served() {
 fn a_node_without_free_descriptors_still_serves() {
     let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
     let node = Node::start_by(&dir, with_descriptors(20));
-    // A new node opens files until its directory is protected.
-    wait_until("there is no identity.copy", || dir.path().join("n1/identity.copy").exists());
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
-    // It also opens files to record its level, and how far its log reaches.
+    // It opens files to record how far its log reaches.
     let age = || {
         dir.path()
             .join("n1/promised")

@@ -153,3 +153,16 @@ tests:
       - expr: *firing
         eval_time: 85m
         exp_samples: []
+
+  - name: the history stays short across a change of the leader
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x20}
+      - {series: 'kvnode_has_leader{job="kvnode", instance="n1"}', values: 1x20}
+      - {series: 'kvnode_finding{job="kvnode", instance="n1", severity="warning", summary="the history of the busiest keys is shorter than its age"}', values: 1x5 stale}
+      - {series: 'kvnode_finding{job="kvnode", instance="n2", severity="warning", summary="the history of the busiest keys is shorter than its age"}', values: _x5 1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="KvnodeHistoryShort", severity="warning"}', value: 1}

@@ -129,6 +129,14 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory for keys and values"
           description: Above the limit writes are refused. Delete keys, or raise --max-data-bytes on all members. With log_full, see whether a member is behind.
 
+      - alert: KvnodeHistoryShort
+        expr: max by (job) (kvnode_finding{summary="the history of the busiest keys is shorter than its age"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The history of the busiest keys of {{ $labels.job }} is shorter than its age"
+          description: Their watches and paged lists may have to start again. `kvcli doctor` says what limits the history.
+
       - alert: KvnodeConnectionsNearlyFull
         expr: sum without (kind) (kvnode_connections{kind!="peer"}) / kvnode_max_clients > 0.9
         for: 10m

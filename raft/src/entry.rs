@@ -5,10 +5,10 @@
 //! | offset | size | field       | meaning; all integers are little-endian                                        |
 //! |-------:|-----:|-------------|---------------------------------------------------------------------------------|
 //! |      0 |    8 | term        | of the leader that created it                                                   |
-//! |      8 |    8 | time_ms     | cluster time: the last entry's time plus the time that leaders have served since |
-//! |     16 |    4 | payload_len | bytes that follow                                                               |
-//! |     20 |    1 | kind        | 1 command, 2 no-op, 3 membership                                                |
-//! |     21 |    3 | zero        | any other value is an error                                                     |
+//! |      8 |    6 | time_ms     | cluster time: the last entry's time plus the time that leaders have served since |
+//! |     14 |    6 | wall_ms     | the leader's wall time, since 1970                                              |
+//! |     20 |    3 | payload_len | bytes that follow                                                               |
+//! |     23 |    1 | kind        | 1 command, 2 no-op, 3 membership                                                |
 //!
 //! The header has no checksum, since the batch or frame around it does.
 
@@ -60,7 +60,9 @@ pub struct EntryHeader {
     pub term: Term,
     /// Cluster time in milliseconds. It never decreases from one entry to the next.
     pub time_ms: u64,
-    /// Length of the payload after the header.
+    /// The leader's wall time in milliseconds since 1970. It is only a label, and may fall.
+    pub wall_ms: u64,
+    /// Length of the payload after the header, below 16 MiB.
     pub payload_len: u32,
     /// Its kind.
     pub kind: EntryKind,
@@ -73,18 +75,19 @@ pub enum EntryHeaderError {
     Short,
     /// This version does not know the kind.
     Kind(u8),
-    /// Bytes that must be zero are not.
-    Padding,
 }
 
 impl EntryHeader {
-    /// Encodes the header.
+    /// Encodes the header. Times stop at 2^48 milliseconds, which are some 8,900 years.
     pub fn encode(&self) -> [u8; ENTRY_HEADER_LEN] {
         let mut bytes = [0; ENTRY_HEADER_LEN];
         bytes[0..8].copy_from_slice(&self.term.0.to_le_bytes());
-        bytes[8..16].copy_from_slice(&self.time_ms.to_le_bytes());
-        bytes[16..20].copy_from_slice(&self.payload_len.to_le_bytes());
-        bytes[20] = match self.kind {
+        let time = |ms: u64| ms.min((1 << 48) - 1).to_le_bytes();
+        bytes[8..14].copy_from_slice(&time(self.time_ms)[..6]);
+        bytes[14..20].copy_from_slice(&time(self.wall_ms)[..6]);
+        bytes[20..24].copy_from_slice(&self.payload_len.to_le_bytes());
+        assert_eq!(bytes[23], 0, "a payload is shorter than 16 MiB");
+        bytes[23] = match self.kind {
             EntryKind::Command => 1,
             EntryKind::NoOp => 2,
             EntryKind::Membership => 3,
@@ -97,19 +100,17 @@ impl EntryHeader {
         let (header, _) =
             bytes.split_first_chunk::<ENTRY_HEADER_LEN>().ok_or(EntryHeaderError::Short)?;
         let u64_at = |at: usize| u64::from_le_bytes(core::array::from_fn(|i| header[at + i]));
-        let kind = match header[20] {
+        let kind = match header[23] {
             1 => EntryKind::Command,
             2 => EntryKind::NoOp,
             3 => EntryKind::Membership,
             other => return Err(EntryHeaderError::Kind(other)),
         };
-        if header[21..24] != [0; 3] {
-            return Err(EntryHeaderError::Padding);
-        }
         Ok(EntryHeader {
             term: Term(u64_at(0)),
-            time_ms: u64_at(8),
-            payload_len: u32::from_le_bytes(core::array::from_fn(|i| header[16 + i])),
+            time_ms: u64_at(6) >> 16,
+            wall_ms: u64_at(12) >> 16,
+            payload_len: u32::from_le_bytes([header[20], header[21], header[22], 0]),
             kind,
         })
     }
@@ -129,10 +130,11 @@ mod tests {
         let header = EntryHeader {
             term: Term(0x0102),
             time_ms: 0x0304,
+            wall_ms: 0x0708,
             payload_len: 0x0506,
             kind: EntryKind::Membership,
         };
-        let bytes = [2, 1, 0, 0, 0, 0, 0, 0, 4, 3, 0, 0, 0, 0, 0, 0, 6, 5, 0, 0, 3, 0, 0, 0];
+        let bytes = [2, 1, 0, 0, 0, 0, 0, 0, 4, 3, 0, 0, 0, 0, 8, 7, 0, 0, 0, 0, 6, 5, 0, 3];
         assert_eq!(header.encode(), bytes);
         assert_eq!(EntryHeader::decode(&bytes), Ok(header));
         assert_eq!(EntryHeader::decode(&bytes[..23]), Err(EntryHeaderError::Short));

@@ -34,20 +34,31 @@ check() {
     if wait $!; then echo "ok $1"; else echo "FAILED $1"; tail -n 40 "$1.out" | sed 's/^/    /'; fi
 }
 
+export node_flags=--max-log-bytes=16MiB gateway_flags=--timeout=60s
+
 # store HOST: starts the nodes, and a gateway at HOST:2379.
 store() {
     local n
     export KVCLI_ENDPOINTS=$1:7111,$1:7112,$1:7113
     for n in 1 2 3; do
         kvnode init --name n$n --data-dir n$n --cluster "n1=$1:7211,n2=$1:7212,n3=$1:7213" &> n$n.log
-        kvnode run --data-dir n$n --listen-client "$1:711$n" --max-log-bytes 16MiB 2> n$n.log &
-        echo $! > n$n.pid
+        start_node "$1" $n
     done
     gateway "$1" "$KVCLI_ENDPOINTS"
 }
 
+start_node() {
+    kvnode run --data-dir "n$2" --listen-client "$1:711$2" $node_flags 2>> "n$2.log" &
+    echo $! > "n$2.pid"
+}
+
+# Prints the number of the leading node.
+leader() {
+    jq -enr 'first(input.nodes[] | select(.role == "leader")).name[1:]' <(kvcli status -o json)
+}
+
 gateway() {
-    kvetcd --listen "$1:2379" --endpoints "$2" --timeout 60s 2> "gateway-$1.log" &
+    kvetcd --listen "$1:2379" --endpoints "$2" $gateway_flags 2>> "gateway-$1.log" &
     echo $! > "gateway-$1.pid"
     soon get "$1:2379/health"
 }
@@ -98,14 +109,21 @@ judge_etcdctl() {
     }
     try_endpoint() {
         etcdctl endpoint health --cluster
-        says 3.5.16 etcdctl endpoint status
+        says 3.6.5 etcdctl endpoint status
         says http://127.0.0.1:2379 etcdctl member list
+    }
+    try_defrag() { etcdctl defrag --cluster; }
+    try_snapshot() {
+        etcdctl --endpoints 127.0.0.1:2379 snapshot save saved.db
+        kvnode restore --backup saved.db --data-dir restored --new-cluster n1=127.0.0.9:7217
     }
     try_demo() {
         sleep 600 | script -qfc 'kvcli demo --etcd' /dev/null > demo.log &
         says greeting $(soon grep -o 'etcdctl .* greeting' demo.log)
     }
-    for name in put get del txn watch lease lock elect compaction endpoint demo; do check $name; done
+    for name in put get del txn watch lease lock elect compaction endpoint defrag snapshot demo; do
+        check $name
+    done
 }
 
 # The commands of the guide, from a real etcd to a gateway with TLS and users.
@@ -171,9 +189,10 @@ judge_rust() {
     for program in "$installed"/rust/*.test; do
         for name in $("$program" --list | sed -n 's/: test$//p'); do
             case ${name#test_} in
-                auth* | role | user | cluster | defragment | hash* | snapshot | move_leader | get_stream*)
+                auth* | role | user | cluster | hash* | move_leader)
                     echo "excluded $name unimplemented" ;;
-                *) check "$name" says '1 passed' timeout 120 "$program" --exact "$name" ;;
+                *) check "$name" says '1 passed' \
+                    timeout 120 "$program" --include-ignored --exact "$name" ;;
             esac
         done
     done
@@ -200,18 +219,43 @@ judge_go() {
     for lane in "${lanes[@]}"; do wait "$lane"; done
 }
 
+kubernetes_version() { echo "version $(kube-apiserver --version | grep -oP 'v\K[0-9.]+')"; }
+
 judge_kubernetes() {
-    echo "version $(kube-apiserver --version | grep -oP 'v\K[0-9.]+')"
+    kubernetes_version
     store 127.0.0.1
     gateway 127.0.0.2 "$KVCLI_ENDPOINTS"
     kill_leader_and_gateway() {
-        local leader
-        leader=$(kvcli status -o json | jq -er 'first(.nodes[] | select(.role == "leader")).name') &&
-            kill -9 "$(cat "$leader.pid")" "$(cat gateway-127.0.0.2.pid)" && [ -e "$leader.pid" ]
+        n=$(leader) && kill -9 "$(cat "n$n.pid")" && kill -9 "$(cat gateway-127.0.0.2.pid)"
     }
-    export -f kill_leader_and_gateway
+    export -f leader kill_leader_and_gateway
     CONTROLLERS=1 FAULT=kill_leader_and_gateway "$here/kubernetes.sh" 127.0.0.1:2379,127.0.0.2:2379
 }
+
+# Each node has a gateway, and all have their default settings.
+judge_kubernetes_load() {
+    kubernetes_version
+    node_flags= gateway_flags=
+    store 127.0.0.1
+    for n in 2 3; do gateway 127.0.0.$n "$KVCLI_ENDPOINTS"; done
+    pause_leader() {
+        pid=$(cat "n$(soon leader).pid")
+        kill -STOP "$pid"
+        sleep 5
+        kill -CONT "$pid"
+    }
+    kill_leader() {
+        n=$(soon leader)
+        kill -9 "$(cat "n$n.pid")" "$(cat "gateway-127.0.0.$n.pid")"
+        sleep 5
+        start_node 127.0.0.1 "$n"
+        gateway "127.0.0.$n" "$KVCLI_ENDPOINTS"
+    }
+    export -f soon get leader start_node gateway pause_leader kill_leader
+    PAUSE=pause_leader KILL=kill_leader python3 -u "$here/kubernetes-load.py" 127.0.0.{1,2,3}:2379
+}
+
+judge_kubernetes_load_uncached() { CACHE=0 judge_kubernetes_load; }
 
 judge_patroni() {
     echo "version $(patroni --version | cut -d ' ' -f 2)"

@@ -40,15 +40,15 @@ impl Cluster {
         cluster
     }
 
-    /// The same, but there are no elections and no disconnected links, however busy the machine is:
-    /// see [`Cluster::start_all_calm`].
+    /// A formed cluster without elections and disconnected links, however busy the machine is: see
+    /// [`Cluster::start_all_calm`].
     pub fn start_calm(size: usize) -> Cluster {
         let mut cluster = Cluster::prepare(size);
         cluster.start_all_calm(CALM_TICKS);
         cluster
     }
 
-    /// The same, with this limit of the log.
+    /// A formed cluster with this limit of the log.
     pub fn start_with_log(size: usize, bytes_max: u64) -> Cluster {
         let mut cluster = Cluster::prepare(size);
         cluster.run_args = vec!["--max-log-bytes".into(), bytes_max.to_string()];
@@ -65,7 +65,7 @@ impl Cluster {
         }))
     }
 
-    /// The same with IPv6 addresses.
+    /// Initialised directories for nodes with IPv6 addresses.
     pub fn prepare_on_ipv6(size: usize) -> Cluster {
         let addresses =
             free_addresses(Ipv6Addr::LOCALHOST.into(), 2 * size).expect("free ports of [::1]");

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use wire::{Hello, Reply, Request};
+use wire::{Hello, Query, Reply, Request};
 
 use crate::Cluster;
 use crate::process::memory_kib;
@@ -37,12 +37,12 @@ impl IdleClients {
     /// All clients send a read at the same time, and each must get a reply.
     pub fn expect_answers(&mut self) {
         for (id, raw) in (0..).zip(&mut self.clients) {
-            raw.request(id, &Request::Get { key: b"crowd" });
+            raw.request(id, &Request::Read(Query::get(b"crowd")));
         }
         for (id, raw) in (0..).zip(&mut self.clients) {
             match raw.reply() {
-                (of, Reply::Value { value: Some(value), .. }) if of == id => {
-                    assert_eq!(value.value, b"v")
+                (of, Reply::Records { records, .. }) if of == id => {
+                    assert_eq!(records[0].value, b"v")
                 }
                 other => panic!("connection {id}: {other:?}"),
             }
@@ -73,7 +73,8 @@ pub fn burst(address: &str, count: usize) {
     });
 }
 
-fn allow_connections(count: usize) {
+/// Raises the limit of open files, which must leave room for so many connections.
+pub fn allow_connections(count: usize) {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     assert!(
         hard > count as u64 + 300,

@@ -22,9 +22,7 @@ impl Dumps {
         // A session has at most 64 pending calls; more would only wait inside the clerk.
         let numbers: Vec<usize> = (0..keys).collect();
         for some in numbers.chunks(1000) {
-            let put = |number: &usize| {
-                Op::Put { key: &dumps.key(*number), value: &value(*number) }.into()
-            };
+            let put = |number: &usize| Op::put(&dumps.key(*number), &value(*number)).into();
             let calls: Vec<_> =
                 some.iter().map(|number| clerk.submit(put(number), WAIT_MAX)).collect();
             calls.into_iter().for_each(|call| drop(call.wait().expect("a put is done")));

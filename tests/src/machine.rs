@@ -57,8 +57,8 @@ impl Machine {
         machine
     }
 
-    /// The same with the services kvnode@n1 to kvnode@n3, installed by the commands of
-    /// docs/operate/install.md, and healthy.
+    /// A machine with the healthy services kvnode@n1 to kvnode@n3, installed by the commands of
+    /// docs/operate/install.md.
     pub fn with_services() -> Machine {
         let machine = Machine::start();
         // As on the page, but in less time than `apt install` takes.
@@ -100,7 +100,7 @@ impl Machine {
         String::from_utf8(ran.stdout).expect("text").trim_end().to_owned()
     }
 
-    /// The same with any exit code.
+    /// Runs a script there as root. It may end with any exit code.
     pub fn try_run(&self, script: &str) -> Result<CommandOutput, String> {
         let pid = self.first_process()?.to_string();
         let mut command = programs::command("nsenter");

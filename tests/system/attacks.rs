@@ -13,8 +13,8 @@ use tests::{Cluster, process, raw, unique};
 use tls::Socket;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    AccessToken, CallId, FrameBuffer, Hello, Kind, MemberChange, Op, Reply, Request, Scan,
-    SessionId, UserOp,
+    AccessToken, CallId, FrameBuffer, Hello, Kind, MemberChange, Op, Query, RangeRead, Reply,
+    Request, SessionId, UserOp,
 };
 
 use crate::tls::Secure;
@@ -93,7 +93,7 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
         peer_addr: "127.0.0.1:9".to_owned(),
         learner: true,
     };
-    let all_keys = Scan { stale: true, keys_only: false, from: b"", to: None, limit: None };
+    let all_keys = Query::scan(RangeRead::default(), true);
     [
         to_peer("greeting as a member", greeting.clone(), Target::Answer),
         raft(
@@ -125,9 +125,9 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
         ),
         raft("offer of a snapshot", Message::InstallSnapshot { term, last_included: far }),
         raft("order to stand for election", Message::TimeoutNow { term }),
-        client("read of a key", None, Request::Get { key: b"secret" }),
-        client("scan of all keys", None, Request::Scan(all_keys)),
-        write("write of a key", 1, Op::Put { key: b"secret", value: b"of an outsider" }),
+        client("read of a key", None, Request::Read(Query::get(b"secret"))),
+        client("scan of all keys", None, Request::Read(all_keys)),
+        write("write of a key", 1, Op::put(b"secret", b"of an outsider")),
         write("new user", 2, Op::User(UserOp::Add { name: "outsider" })),
         client("new member", None, Request::ChangeMembers { tried_after: None, change: n4 }),
         to_peer("request to join as that member", join, Target::Answer),
@@ -142,7 +142,7 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
             Target::Harm,
         ),
         to_peer("recorded handshake, repeated", client_hello.to_owned(), Target::Harm),
-        client("guessed token", Some("guess"), Request::Get { key: b"secret" }),
+        client("guessed token", Some("guess"), Request::Read(Query::get(b"secret"))),
     ]
 }
 
@@ -207,10 +207,10 @@ fn is_accepted(answer: &[u8]) -> Option<bool> {
             Kind::Welcome => {}
             Kind::Reply => {
                 let (_, reply) = wire::decode_reply(frame).expect("a reply");
-                use Reply::{Changed, Page, Transferred, Value, Written};
+                use Reply::{Changed, Range, Records, Transferred, Written};
                 return Some(matches!(
                     reply,
-                    Written(_) | Value { .. } | Page(_) | Changed { .. } | Transferred { .. }
+                    Written(_) | Records { .. } | Range(_) | Changed { .. } | Transferred { .. }
                 ));
             }
             kind => return Some(kind != Kind::Refused),

@@ -7,7 +7,7 @@ use tests::process::memory_kib;
 use tests::raw::{self, Raw};
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, host, wait_until};
-use wire::{Kind, RejectedReason, Reply, Request, Scan};
+use wire::{Kind, Query, RangeRead, RejectedReason, Reply, Request};
 
 const MIB: usize = 1 << 20;
 
@@ -46,7 +46,8 @@ fn askers(cluster: &Cluster, count: usize, request: &Request<'_>) -> Vec<Raw> {
 fn a_client_that_requests_64_large_values_at_once_gets_all_and_uses_little_memory() {
     let cluster = node_with_values();
     let before = resident_mib(&cluster);
-    for request in [Request::Get { key: b"large" }, Request::GetStale { key: b"large" }] {
+    for request in [Request::Read(Query::get(b"large")), Request::Read(Query::get_stale(b"large"))]
+    {
         let raws = askers(&cluster, 8, &request);
         // A later client is answered, so the node has handled the earlier requests.
         cluster.kvcli(["get", "small"]).expect_code(0);
@@ -54,12 +55,8 @@ fn a_client_that_requests_64_large_values_at_once_gets_all_and_uses_little_memor
             let mut ids: Vec<u64> = Vec::new();
             while ids.len() < 64 {
                 match raw.reply() {
-                    (
-                        id,
-                        Reply::Value { value: Some(value), .. }
-                        | Reply::StaleValue { value: Some(value), .. },
-                    ) => {
-                        assert_eq!(value.value.len(), MIB);
+                    (id, Reply::Records { records, .. }) => {
+                        assert_eq!(records[0].value.len(), MIB);
                         ids.push(id);
                     }
                     other => panic!("{other:?}"),
@@ -80,7 +77,7 @@ fn a_client_that_requests_64_large_values_at_once_gets_all_and_uses_little_memor
 fn clients_that_do_not_read_hold_limited_memory_and_others_are_served() {
     let cluster = node_with_values();
     let before = resident_mib(&cluster);
-    let stalled = askers(&cluster, 150, &Request::Get { key: b"large" });
+    let stalled = askers(&cluster, 150, &Request::Read(Query::get(b"large")));
     // Small replies are sent at once, large ones when the stalled clients have reached their time
     // limit.
     cluster.kvcli(["get", "small"]).expect_code(0);
@@ -134,8 +131,7 @@ fn waiting_scans_of_disconnected_clients_are_not_opened() {
     }
     let others = || (0..3).filter(move |number| *number != leader);
     others().for_each(|number| cluster.pause(number));
-    let scan =
-        Request::Scan(Scan { stale: false, keys_only: false, from: b"", to: None, limit: None });
+    let scan = Request::Read(Query::scan(RangeRead::default(), false));
     for _ in 0..300 {
         let (mut raw, _) = Raw::client(&cluster.nodes[leader].client_addr);
         raw.request(1, &scan);
@@ -143,7 +139,7 @@ fn waiting_scans_of_disconnected_clients_are_not_opened() {
     // When the node answers a later client, it has handled the earlier requests and the ends of
     // their connections.
     let (mut last, _) = Raw::client(&cluster.nodes[leader].client_addr);
-    last.request(1, &Request::GetStale { key: b"a" });
+    last.request(1, &Request::Read(Query::get_stale(b"a")));
     last.reply();
     others().for_each(|number| cluster.resume(number));
     let dump = cluster.kvcli_at([leader], ["dump"]).expect_code(0);
@@ -157,6 +153,6 @@ fn a_request_of_an_unknown_type_is_rejected_and_the_next_one_served() {
     let unknown = [&7_u64.to_le_bytes()[..], &[200], b"whatever a later version sends"].concat();
     raw.send(&raw::frame(Kind::Request, &unknown));
     assert_eq!(raw.reply(), (7, Reply::Rejected { reason: RejectedReason::Version }));
-    raw.request(8, &Request::Get { key: b"small" });
-    assert!(matches!(raw.reply(), (8, Reply::Value { value: Some(_), .. })));
+    raw.request(8, &Request::Read(Query::get(b"small")));
+    assert!(matches!(raw.reply(), (8, Reply::Records { records, .. }) if records.len() == 1));
 }

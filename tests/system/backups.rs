@@ -10,7 +10,7 @@ use wire::{CallId, Op, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
 
-fn restore(file: &Path, dir: &Path, member: &str) -> CommandOutput {
+pub(crate) fn restore(file: &Path, dir: &Path, member: &str) -> CommandOutput {
     let [file, dir] = [file, dir].map(|path| path.display().to_string());
     CommandOutput::kvnode([
         "restore",
@@ -83,7 +83,7 @@ fn a_restored_cluster_has_all_keys_and_leases_but_no_sessions_and_grows() {
         seq: 1,
         first_unanswered: 1,
     };
-    wire::encode_write(&call, &Op::Append { key: b"a", value: b"3" }, &mut command);
+    wire::encode_write(&call, &Op::append(b"a", b"3"), &mut command);
     let file = backup(&old, "all");
     let expected = keys(&old);
     old.kvcli_reading("later\tv\n".repeat(50).as_bytes(), ["load"]).expect_code(0);
@@ -222,21 +222,11 @@ fn positions_and_versions_rise_through_restores_and_recoveries_and_locks_end() {
 }
 
 #[test]
-fn a_backup_of_an_older_version_is_restored_with_a_warning() {
-    let (mut writer, mut record, mut bytes) =
-        (backup::Writer::new(raft::ClusterId(1), raft::Index(9), 0, None), Vec::new(), Vec::new());
-    wire::image::KeyImage {
-        life: None,
-        version: 1,
-        modified: raft::Index(9),
-        key: b"k",
-        value: b"v",
-    }
-    .encode(None, &mut record);
-    writer.push(&record, &mut bytes).and_then(|()| writer.finish(&mut bytes)).expect("a backup");
-    let dir = unique::directory();
-    let file = dir.path().join("old");
-    std::fs::write(&file, bytes).expect("a file");
+fn a_backup_without_users_is_restored_with_a_warning() {
+    let (cluster, dir) = (Cluster::start(1), unique::directory());
+    let file = dir.path().join("all");
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
+    cluster.kvcli(["backup", &file.display().to_string()]).expect_code(0);
     restore(&file, &dir.path().join("n1"), "n1=127.0.0.1:7217")
         .expect_code(0)
         .expect_output(&["no users", "--admin-token-file"]);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, CacheOptions, Cached, Clerk, Op, Range, Request};
+use clerk::{Answer, CacheOptions, Cached, Clerk, Op, Query, Range, Request};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -96,19 +96,13 @@ fn number(value: Option<Vec<u8>>) -> u64 {
 
 /// The numbers under two keys at one position.
 fn both(clerk: &Clerk) -> [u64; 2] {
-    let call = clerk.submit(
-        Request::GetMany { keys: vec![b"app/a".to_vec(), b"app/b".to_vec()], stale: false },
-        WAIT_MAX,
-    );
-    let Answer::Page { page, .. } = call.wait().expect("it serves") else {
+    let call = clerk.submit(Request::Read(Query::get_many(["app/a", "app/b"], false)), WAIT_MAX);
+    let Answer::Records { records, .. } = call.wait().expect("it serves") else {
         panic!("a page answers it")
     };
     ["app/a", "app/b"].map(|key| {
         number(
-            page.items
-                .iter()
-                .find(|item| item.key == key.as_bytes())
-                .map(|item| item.value.clone()),
+            records.iter().find(|item| item.key == key.as_bytes()).map(|item| item.value.clone()),
         )
     })
 }

@@ -17,7 +17,7 @@ fn run(data_dir: &Path, args: &[&str]) -> CommandOutput {
 }
 
 /// Every file below a directory, with its bytes.
-fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
+pub(crate) fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).expect("a directory") {
         let entry = entry.expect("an entry");

@@ -196,7 +196,8 @@ fn the_commands_for_operators_work_on_the_installed_package() {
         "unset KVCLI_TLS; exec bash -euxc 'cd /srv\n{}' 2>&1",
         commands.replace('\'', r"'\''")
     ));
-    for words in ["Unpacking kvraft", "n3 is replaced", "added n4", "level 5 ", "exit code 5"] {
+    for words in ["Unpacking kvraft", "n3 is replaced", "added n4", "(needs version", "exit code 5"]
+    {
         assert!(text.contains(words), "no {words:?} in\n{text}");
     }
 }

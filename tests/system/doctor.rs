@@ -34,6 +34,28 @@ fn a_file_that_would_stop_the_next_start_is_a_finding_until_it_is_corrected() {
 }
 
 #[test]
+fn a_port_of_another_program_and_a_bad_first_admin_would_stop_the_start() {
+    let (cluster, other) =
+        (Cluster::prepare(1), std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let (dir, used) =
+        (&cluster.nodes[0].data_dir, other.local_addr().expect("an address").to_string());
+    let check = |address| {
+        CommandOutput::kvnode([
+            "config",
+            "check",
+            "--data-dir",
+            &dir.to_string_lossy(),
+            "--listen-client",
+            address,
+        ])
+    };
+    check(&cluster.nodes[0].client_addr).expect_code(0);
+    check(&used).expect_code(78).expect_output(&[&format!("uses {used}")]);
+    std::fs::write(dir.join("first-admin"), "nonsense").expect("a file");
+    check(&cluster.nodes[0].client_addr).expect_code(65).expect_output(&["first-admin"]);
+}
+
+#[test]
 fn optional_tls_and_users_without_an_admin_are_findings() {
     let mut secure = Secure::prepare(1);
     secure.cluster.nodes[0].run_args.push("--insecure".to_owned());

@@ -174,7 +174,7 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
         wait_until("it answers", WAIT_MAX, || clerk.status(&cluster.nodes[0].client_addr).is_ok());
         cluster.start_node(1);
         cluster.wait_healthy();
-        let call = clerk.submit(Op::Put { key: b"k", value: b"old" }.into(), WAIT_MAX);
+        let call = clerk.submit(Op::put(b"k", b"old").into(), WAIT_MAX);
         clerk.wait(call)
     };
     connect_and_put(&mut cluster).expect("its own cluster");
@@ -189,8 +189,7 @@ fn clients_and_tokens_are_refused_by_a_cluster_that_was_created_again() {
     assert!(matches!(refused, Err(ClerkError::Refused { .. })), "{refused:?}");
 
     let Origin::Known(origin) = welcome.origin else { panic!("{welcome:?}") };
-    let op_digest =
-        ResumeToken::digest_of(&Op::Put { key: b"k", value: b"old" }.into()).expect("a write");
+    let op_digest = ResumeToken::digest_of(&Op::put(b"k", b"old").into()).expect("a write");
     let (cluster_id, origin, birth_index) = (welcome.cluster_id, Some(origin), raft::Index(1));
     let token = ResumeToken {
         purpose: Purpose::Write,
@@ -245,4 +244,13 @@ fn a_successor_gets_the_settings_and_keeps_the_origin() {
     cluster.start_all();
     cluster.wait_healthy();
     assert_eq!(origin(&cluster), first);
+}
+
+#[test]
+fn a_cluster_forms_although_a_member_has_lost_its_log_before_the_first_election() {
+    let mut cluster = tests::Cluster::prepare(3);
+    std::fs::remove_file(cluster.nodes[2].data_dir.join("log/0000000000000001.seg"))
+        .expect("a file");
+    cluster.start_all();
+    cluster.wait_healthy();
 }

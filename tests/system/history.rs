@@ -3,17 +3,13 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
 
-use clerk::{Clerk, Index, KeyWrite, Options, Range, Step, Txn, Update, Watch, WatchOptions};
+use clerk::{Clerk, Index, Options, Range, Step, Txn, Update, Watch, WatchOptions, Write};
 use serde_json::{Value, json};
 use tests::cli::LONG_TIMEOUT;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, process, programs, wait_until};
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
-
-use crate::members::{join, start_load, wait_for_voters};
-use crate::recorded::recorded_node;
 
 /// Runs `kvcli` with the words of this line, and expects the exit code.
 #[track_caller]
@@ -47,7 +43,7 @@ pub(crate) fn fill(cluster: &Cluster, prefix: &str, count: usize, value_len: usi
         .collect();
     for some in pairs.chunks(1000) {
         let then =
-            some.iter().map(|[key, value]| Step::Write(KeyWrite::Put { key, value })).collect();
+            some.iter().map(|[key, value]| Step::Write { key, write: Write::put(value) }).collect();
         clerk.txn(&Txn { then, ..Txn::default() }).expect("a transaction");
     }
     after(cluster, &[])
@@ -130,9 +126,51 @@ fn a_position_that_is_gone_or_in_the_future_is_refused() {
         run(&cluster, 6, &format!("{line} {}", u64::MAX));
         run(&cluster, 2, &format!("{line} yesterday"));
     }
-    assert_eq!(text(&cluster, "history k"), format!("{oldest}\t-\texists\t2\tpublic\n"));
+    assert_eq!(text(&cluster, "history k"), format!("{oldest}\t-\texists\t2\tpublic\t-\n"));
     assert_eq!(document(&cluster, "status")["history"]["oldest"], oldest);
     assert!(["status", "status -otable"].iter().all(|line| text(&cluster, line).contains(&named)));
+}
+
+#[test]
+fn the_times_that_the_history_of_a_prefix_shows_lead_to_its_changes() {
+    let mut cluster = Cluster::start(1);
+    after(&cluster, &["put n/app/a 1", "put n/other 1"]);
+    cluster.kill_all();
+    cluster.start_all();
+    after(&cluster, &["put n/app/b 2"]);
+    let lines = text(&cluster, "--namespace n history --prefix app/");
+    let rows: Vec<Vec<_>> = lines.lines().map(|line| line.split('\t').collect()).collect();
+    assert_eq!(rows.iter().map(|row| row[6]).collect::<Vec<_>>(), ["app/a", "app/b"]);
+    for (time, count) in [("1y", 0), ("2020-01-01", 0), (rows[0][5], 1), (rows[1][5], 2)] {
+        assert_eq!(text(&cluster, &format!("scan n/app/ --at {time}")).lines().count(), count);
+    }
+    run(&cluster, 6, "scan --at 2999-01-01");
+    run(&cluster, 1, "history --prefix none/");
+}
+
+#[test]
+fn memory_comes_back_when_the_history_shrinks() {
+    let cluster = Cluster::start_with_log(1, 1 << 30);
+    for _ in 0..100 {
+        fill(&cluster, "k/", 1000, 1500);
+    }
+    let resident = || process::memory_kib(cluster.pid(0), "VmRSS:") << 10;
+    let history = document(&cluster, "cluster history")["bytes"].as_u64().expect("a size");
+    let expected = resident() - history.saturating_sub(64 << 20) + (8 << 20);
+    text(&cluster, "cluster history 4MiB");
+    wait_until("memory is given back", WAIT_MAX, || resident() < expected);
+}
+
+#[test]
+fn doctor_says_when_the_history_is_shorter_than_its_age() {
+    let cluster = Cluster::start(1);
+    let is_short = || cluster.kvcli_reading(b"", ["doctor"]).to_string().contains("busiest keys");
+    assert_eq!(document(&cluster, "cluster history 4MiB --age 1h")["wanted_age_ms"], 3_600_000);
+    assert!(!is_short());
+    fill(&cluster, "k/", 20_000, 0);
+    assert!(is_short());
+    text(&cluster, "cluster history --age 0s");
+    assert!(!is_short());
 }
 
 #[test]
@@ -144,15 +182,14 @@ fn a_delete_says_whether_it_can_be_undone() {
     let before = fill(&cluster, "k/", 3072, 752);
     assert_eq!(run(&cluster, 0, "delete --prefix k/ --dry-run").stderr, "");
     let offer = run(&cluster, 0, "delete --prefix k/ -otable").stderr;
-    // With these, the revert pushes its own target out of the history.
-    fill(&cluster, "other/", 3000, 0);
+    // The revert pushes its own target out of the history.
     let revert = offer[offer.find("revert").expect("a command")..].trim_end();
     assert_eq!(text(&cluster, &format!("{revert} --yes")), "3072\n");
     run(&cluster, 7, &format!("scan k/ --at {before}"));
     text(&cluster, "append k/000000 +");
-    for line in ["delete --prefix k/ --dry-run", "delete --prefix k/"] {
-        run(&cluster, 0, line).expect_output(&["too large to be undone"]);
-    }
+    run(&cluster, 0, "delete --prefix k/ --dry-run").expect_output(&["too large to be undone"]);
+    fill(&cluster, "k/", 4100, 752);
+    run(&cluster, 0, "delete --prefix k/").expect_output(&["too large to be undone"]);
 }
 
 /// Reverts all keys on a terminal, and runs other commands while it asks. It must exit with 1.
@@ -367,38 +404,6 @@ fn a_watch_over_http_gets_a_position_that_fills_many_replies_with_one_id() {
     );
     text(&cluster, "put later 1");
     assert!(lines.find(is_event).expect("it continues").contains("later"));
-}
-
-#[test]
-fn a_cluster_of_level_4_gets_a_history_while_it_serves() {
-    let mut cluster = recorded_node(&Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/0.3.0"));
-    cluster.start_node(0);
-    text(&cluster, "cluster pin-level 4");
-    let level = |cluster: &Cluster| document(cluster, "cluster level")["level"].take();
-    wait_until("it has level 4", WAIT_MAX, || level(&cluster) == 4);
-    for voters in [&["n1", "n3"][..], &["n1", "n3", "n4"]] {
-        join(&mut cluster, &["add"], voters[voters.len() - 1]);
-        wait_for_voters(&cluster, voters);
-    }
-    for line in ["get a --at now", "history a", "cluster history"] {
-        run(&cluster, 5, line).expect_output(&["cluster level"]);
-    }
-    assert_eq!(run(&cluster, 0, "delete --prefix b -otable").stderr, "");
-    let (load, clerk) = (start_load(&cluster, None), cluster.clerk());
-    let incr = || clerk.incr("n", 1).expect("an incr");
-    let first = incr().position;
-    let mut watch = watch_at(&cluster, 1, first);
-    incr();
-    expect_sums(&mut watch, 2..=2);
-    watch.next_within(Duration::ZERO).expect("it waits at the node");
-    text(&cluster, "cluster pin-level none");
-    wait_until("it has level 5", WAIT_MAX, || incr().value > 5 && level(&cluster) == 5);
-    let then = incr();
-    expect_sums(&mut watch, 3..=incr().value);
-    load.finish_without_errors(&cluster.endpoints());
-    assert_eq!(text(&cluster, &format!("get n --at {}", then.position.0)), then.value.to_string());
-    run(&cluster, 7, &format!("get n --at {}", first.0));
-    cluster.wait_equal();
 }
 
 #[test]

@@ -16,7 +16,7 @@ pub(crate) fn start(size: usize) -> Cluster {
     cluster
 }
 
-/// The same with three nodes, of which one leads until it is killed.
+/// Three nodes that serve HTTP, of which one leads until it is killed.
 fn start_calm() -> Cluster {
     let mut cluster = Cluster::prepare(3);
     cluster.serve_http();
@@ -65,6 +65,19 @@ fn a_node_without_a_majority_wants_no_clients_and_no_restart() {
         (status, _) if status == "200" => Ok(()),
         answer => Err(format!("{answer:?}")),
     });
+}
+
+#[test]
+fn a_past_that_is_gone_gets_410_and_the_oldest_position() {
+    if host::lacks("curl", "a_past_that_is_gone_gets_410_and_the_oldest_position") {
+        return;
+    }
+    let cluster = start(1);
+    crate::history::after(&cluster, &["put k v", "compact now"]);
+    for path in ["/kv/k?at=1d", "/kv/?at=1"] {
+        let (status, response) = curl(&cluster, 0, path, &["--include"]);
+        assert!(status == "410" && response.contains("Kvraft-Oldest: "), "{response}");
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use raft::{DiskId, NodeId};
 use tests::raw::{self, Raw};
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, host, process, wait_until};
-use wire::{Hello, Kind, RefusedReason};
+use wire::{Hello, Kind, Query, RefusedReason};
 
 /// Sends bytes to a listener of n1 and expects the end of the connection and at most one line about
 /// it.
@@ -105,8 +105,8 @@ fn a_client_may_be_idle_for_long_after_the_handshake() {
     let cluster = Cluster::start(1);
     let (mut raw, _) = Raw::client(&cluster.nodes[0].client_addr);
     tests::wait::let_pass(Duration::from_secs(6));
-    raw.request(1, &wire::Request::Get { key: b"k" });
-    assert!(matches!(raw.reply(), (1, wire::Reply::Value { value: None, .. })));
+    raw.request(1, &wire::Request::Read(Query::get(b"k")));
+    assert!(matches!(raw.reply(), (1, wire::Reply::Records { records, .. }) if records.is_empty()));
 }
 
 #[test]

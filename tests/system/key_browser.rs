@@ -140,6 +140,7 @@ fn browse_the_past_and_leases(cluster: &Cluster, browser: &mut Browser) {
     browser.click("Keys").click("app/").click("port").shows(&["second", "delete", "first"]);
     browser.click(&first).shows(&["As of position"]);
     browser.click("app/").shows(&["port\tfirst"]);
+    clerk.compact(clerk::Index(first.parse().expect("a position"))).expect("a compaction");
     browser.enter("at", "1d").click("List").shows(&["the history goes back only to position"]);
 
     let (lease, hour) = (LeaseId(std::num::NonZeroU64::MAX), Duration::from_secs(3600));

@@ -16,7 +16,7 @@ use tests::raw::Raw;
 use tests::values::{value, value_lines};
 use tests::wait::{WAIT_MAX, let_pass, repeat};
 use tests::{Cluster, CommandOutput, host, wait_until};
-use wire::{BusyReason, CallId, Op, Reply, Request, Scan, SessionId, Watch};
+use wire::{BusyReason, CallId, EventsRead, Op, Query, RangeRead, Reply, Request, SessionId};
 
 /// Writes values of this length to numbered keys until one is refused. Returns the number of
 /// successful puts and the message of the refusal.
@@ -286,13 +286,11 @@ fn a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up() {
     wait_until("it sends clients that watch to another node", WAIT_MAX, || {
         raw.request(
             1,
-            &Request::Watch(Watch {
-                from: b"k00099",
-                to: None,
+            &Request::Read(Query::Events(EventsRead::watch(
+                RangeRead { from: b"k00099".into(), keys_only: true, ..RangeRead::default() },
                 since,
-                keys_only: true,
-                wait_ms: 50,
-            }),
+                50,
+            ))),
         );
         matches!(raw.reply().1, Reply::NotLeader { .. })
     });
@@ -356,7 +354,7 @@ fn resume_all_but(cluster: &mut Cluster, leader: usize) {
 fn put_command(session: u128, birth_index: Index, key: &[u8], value: &[u8]) -> Vec<u8> {
     let call = CallId { session: SessionId(session), birth_index, seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
-    wire::encode_write(&call, &Op::Put { key, value }, &mut command);
+    wire::encode_write(&call, &Op::put(key, value), &mut command);
     command
 }
 
@@ -462,13 +460,13 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     // Only reads that were requested before the others were stopped could be answered.
     for raw in &mut raws {
         for id in 0..64 {
-            raw.request(id, &Request::Get { key: b"k" });
+            raw.request(id, &Request::Read(Query::get(b"k")));
         }
     }
     // The node may not have read all of them yet: send more until the table is full.
     let (mut extra, _) = Raw::client(&cluster.nodes[leader].client_addr);
     let is_full = (0..64).any(|id| {
-        extra.request(id, &Request::Get { key: b"k" });
+        extra.request(id, &Request::Read(Query::get(b"k")));
         matches!(
             extra.reply_within(Duration::from_secs(1)),
             Some((_, Reply::Busy { reason: BusyReason::Waiting }))
@@ -486,9 +484,7 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     for _ in 0..64 {
         for raw in &mut raws {
             match raw.reply().1 {
-                Reply::Value { value: Some(value), .. } => {
-                    served += usize::from(value.value == b"v")
-                }
+                Reply::Records { records, .. } => served += usize::from(records[0].value == b"v"),
                 Reply::Busy { reason: BusyReason::Waiting } => {}
                 other => panic!("{other:?}\n{}", cluster.log(leader)),
             }
@@ -505,8 +501,7 @@ fn while_256_scans_are_open_others_get_busy_and_are_served_when_one_ends() {
     for number in 0..4 {
         client.put(&format!("k{number:05}"), value(number, 200_000)).expect("enough space");
     }
-    let scan =
-        Request::Scan(Scan { stale: false, keys_only: false, from: b"", to: None, limit: None });
+    let scan = Request::Read(Query::scan(RangeRead::default(), false));
     // Eight scans each, because a single client gets *busy* at its ninth.
     let mut busy = 0;
     let raws: Vec<Raw> = (0..=32)
@@ -515,7 +510,7 @@ fn while_256_scans_are_open_others_get_busy_and_are_served_when_one_ends() {
             for id in 0..if number == 0 { 9 } else { 8 } {
                 raw.request(id, &scan);
                 match raw.reply().1 {
-                    Reply::Page(page) => assert!(!page.last, "it is still open"),
+                    Reply::Range(page) => assert!(page.scan.is_some(), "it is still open"),
                     Reply::Busy { reason: BusyReason::Waiting } => busy += 1,
                     other => panic!("{other:?}"),
                 }
@@ -604,7 +599,7 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     idle.put("k", "v").expect("a majority");
     let (mut first, welcome) = Raw::client(&cluster.nodes[leader].client_addr);
     pause_all_but(&mut cluster, leader);
-    first.request(100, &Request::Get { key: b"k" });
+    first.request(100, &Request::Read(Query::get(b"k")));
     const SOURCES: usize = 8; // more than have room
     let said = |cluster: &Cluster, what: &str| cluster.log(leader).matches(what).count();
     let addresses = [&cluster.nodes[leader].peer_addr, &cluster.nodes[leader].client_addr];
@@ -621,7 +616,7 @@ fn with_few_descriptors_new_connections_replace_only_idle_clients() {
         });
     }
     resume_all_but(&mut cluster, leader);
-    assert!(matches!(first.reply(), (100, Reply::Value { value: Some(_), .. })));
+    assert!(matches!(first.reply(), (100, Reply::Records { records, .. }) if records.len() == 1));
     assert_eq!(
         idle.get("k"),
         Ok(Some(b"v".to_vec())),

@@ -19,7 +19,7 @@ const IN_FLIGHT: usize = 2_000;
 /// Sends a put whose value is the id of the request.
 fn put(raw: &mut Raw, id: u64, call: &CallId) {
     let mut command = Vec::new();
-    wire::encode_write(call, &Op::Put { key: b"k", value: &id.to_le_bytes() }, &mut command);
+    wire::encode_write(call, &Op::put(b"k", &id.to_le_bytes()), &mut command);
     raw.request(id, &Request::Write { command: &command });
 }
 
@@ -39,7 +39,9 @@ fn put_all(raw: &mut Raw, known: Index, mut random: fastrand::Rng) -> Vec<(CallI
             calls.push((call, Index(0)));
         }
         match raw.reply() {
-            (id, Reply::Written(written)) if written.outcome == WriteOutcome::Done => {
+            (id, Reply::Written(written))
+                if matches!(written.outcome, WriteOutcome::Stored { .. }) =>
+            {
                 calls[usize::try_from(id).expect("few")].1 = written.position;
                 known = known.max(written.position);
             }

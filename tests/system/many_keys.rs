@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::Stdio;
 use std::thread;
 
-use clerk::{Clerk, ClerkError, Expect, Op, Options, Range};
+use clerk::{Clerk, ClerkError, Condition, Op, Options, Range};
 use tests::dumps::Dumps;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, process, wait_until};
@@ -21,7 +21,7 @@ fn put_all(cluster: &Cluster, pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)
     let clerk = clerk(cluster);
     let calls: Vec<_> = pairs
         .into_iter()
-        .map(|(key, value)| clerk.submit(Op::Put { key: &key, value: &value }.into(), WAIT_MAX))
+        .map(|(key, value)| clerk.submit(Op::put(&key, &value).into(), WAIT_MAX))
         .collect();
     for call in calls {
         call.wait().expect("a put is done");
@@ -316,23 +316,23 @@ fn without_a_majority_a_stale_read_works_and_reports_its_age() {
 
 #[test]
 fn a_scan_whose_node_dies_midway_returns_the_error_scan_lost() {
-    let mut cluster = Cluster::start_calm(3); // who leads when the scan begins leads when it dies
+    let mut cluster = Cluster::start(3);
     put_all(
         &cluster,
         (0..10_000u32).map(|number| (number.to_be_bytes().to_vec(), vec![b'v'; 200])),
     );
-    let leader = cluster.leader();
     let clerk = clerk(&cluster);
     clerk.put("z", "last").expect("a put");
     let mut scan = clerk.scan(Range::default()).expect("a first page");
     assert!(scan.next().is_some_and(|item| item.is_ok()));
-    cluster.kill(leader);
+    cluster.kill_all(); // any node may serve the scan
     let error = scan.find_map(Result::err);
     assert!(matches!(error, Some(ClerkError::ScanLost { .. })), "{error:?}");
     drop(scan);
+    cluster.start_all();
     let again = clerk.scan(Range { keys_only: true, ..Range::default() }).expect("a new leader");
     assert_eq!(again.filter(|item| item.is_ok()).count(), 10_001, "the same clerk begins again");
-    clerk.cas("z", Expect::Value(b"last"), "over").expect("a cas");
+    clerk.cas("z", Condition::Value(b"last"), "over").expect("a cas");
 }
 
 #[test]

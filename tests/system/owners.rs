@@ -22,6 +22,7 @@ fn root_reads_its_own_files_and_writes_data_as_the_owner_of_the_directory() {
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let script = r#"cat > backup
         "$1" init --data-dir lib/a --name a --cluster a=h:1 --admin-token-file token >&2
+        mkdir lib/b
         "$1" restore --backup backup --data-dir lib/b --new-cluster b=h:1 >&2
         "$1" recover --data-dir lib/b --new-cluster b=h:2 >&2
         find lib token ! -uid 65534"#;

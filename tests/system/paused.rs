@@ -8,7 +8,7 @@ use tests::cluster::CALM_TICKS;
 use tests::load::Load;
 use tests::raw::Raw;
 use tests::wait::let_pass;
-use wire::{Reply, Request};
+use wire::{Query, Reply, Request};
 
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -28,12 +28,12 @@ fn a_leader_paused_for_5_s_under_load_answers_nothing_stale() {
     cluster.kvcli_at(others, ["put", "register", "new"]).expect_code(0);
     // Sent after that put was acknowledged. The request waits in the paused node's socket, and is
     // one of the first inputs after the pause.
-    by_hand.request(1, &Request::Get { key: b"register" });
+    by_hand.request(1, &Request::Read(Query::get(b"register")));
     cluster.resume(leader);
 
     match by_hand.reply() {
-        (1, Reply::Value { value: Some(value), .. }) => {
-            assert_eq!(String::from_utf8_lossy(&value.value), "new", "a stale read")
+        (1, Reply::Records { records, .. }) => {
+            assert_eq!(String::from_utf8_lossy(&records[0].value), "new", "a stale read")
         }
         (1, Reply::NotLeader { .. } | Reply::LeadershipLost | Reply::Busy { .. }) => {}
         other => panic!("an unexpected answer: {other:?}"),
@@ -63,10 +63,10 @@ fn a_deposed_leader_that_is_resumed_alone_answers_no_read() {
     cluster.kvcli_at(others.clone(), ["put", "register", "new"]).expect_code(0);
     // No node can tell it that it was deposed, so only the missing majority can prevent an answer.
     others.iter().for_each(|number| cluster.pause(*number));
-    by_hand.request(1, &Request::Get { key: b"register" });
+    by_hand.request(1, &Request::Read(Query::get(b"register")));
     cluster.resume(leader);
     let answer = by_hand.reply_within(Duration::from_millis(1500));
-    assert!(!matches!(answer, Some((_, Reply::Value { .. }))), "it answered alone: {answer:?}");
+    assert!(!matches!(answer, Some((_, Reply::Records { .. }))), "it answered alone: {answer:?}");
     others.iter().for_each(|number| cluster.resume(*number));
     let ran = cluster.kvcli_at([leader], ["get", "register"]).expect_code(0);
     assert_eq!(ran.stdout, b"new", "a stale read\n{ran}");

@@ -229,9 +229,9 @@ fn the_commands_of_the_dockerfile_start_a_node_and_find_it_healthy() {
     let check = [&node[..], &["config", "check"].map(str::to_owned)].concat();
     let client_addr = format!("{address}:{}", unique::CLIENT_PORT);
     let mut check = command(&check);
-    check.env("KVNODE_ADVERTISE_CLIENT", &client_addr);
-    CommandOutput::run(check, b"").expect_code(0);
     // Other tests use the port, too.
+    check.env("KVNODE_ADVERTISE_CLIENT", &client_addr).env("KVNODE_LISTEN_CLIENT", "0.0.0.0:117");
+    CommandOutput::run(check, b"").expect_code(0);
     let mut run = command(&[&node[..], &words("CMD ")].concat());
     run.env("KVNODE_LISTEN_CLIENT", client_addr);
     run.stdout(Stdio::null()).stderr(Stdio::null());

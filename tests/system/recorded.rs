@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use clerk::{Purpose, ResumeToken};
-use tests::client::Client;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput};
@@ -78,7 +77,7 @@ fn record(dir: &Path) {
     cluster.kvcli(["put", "--ttl", "9y", "leased", "1"]).expect_code(0);
     cluster.kvcli(["lease", "grant", "9y"]).expect_code(0);
     cluster.kvcli(["user", "revoke", "app", "write", "app/"]).expect_code(0);
-    cluster.kvcli(["cluster", "pin-level", "2"]).expect_code(0);
+    cluster.kvcli(["cluster", "pin-level", &wire::LEVEL_MAX.to_string()]).expect_code(0);
     join(&mut cluster, &["add"], "n2");
     wait_for_voters(&cluster, &["n1", "n2"]);
     cluster.kvcli(["member", "remove", "n2"]).expect_code(0);
@@ -94,7 +93,7 @@ fn record(dir: &Path) {
         first_unanswered: 1,
     };
     let mut command = Vec::new();
-    wire::encode_write(&call, &Op::Incr { key: b"visits", amount: 3 }, &mut command);
+    wire::encode_write(&call, &Op::incr(b"visits", 3), &mut command);
     raw.request(1, &Request::Write { command: &command });
     assert!(matches!(raw.reply(), (1, Reply::Written(_))));
     let token = ResumeToken {
@@ -104,8 +103,7 @@ fn record(dir: &Path) {
         session: call.session,
         birth_index: call.birth_index,
         seq: call.seq,
-        op_digest: ResumeToken::digest_of(&Op::Incr { key: b"visits", amount: 3 }.into())
-            .expect("it is a write"),
+        op_digest: ResumeToken::digest_of(&Op::incr(b"visits", 3).into()).expect("it is a write"),
     };
     let dump = cluster.kvcli(["dump"]).expect_code(0).stdout;
     assert!(cluster.terminate(0).success());
@@ -119,7 +117,7 @@ fn record(dir: &Path) {
 }
 
 /// A node with a copy of the recorded directory. It does not run yet.
-pub(crate) fn recorded_node(version: &Path) -> Cluster {
+fn recorded_node(version: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(1);
     let node = &mut cluster.nodes[0];
     std::fs::remove_dir_all(&node.data_dir).expect("its directory");
@@ -133,29 +131,6 @@ fn dump_files(cluster: &Cluster) -> String {
         .expect_code(0)
         .stdout;
     String::from_utf8(printed).expect("a text")
-}
-
-#[test]
-fn segments_are_recycled_only_above_the_level_of_the_first_version() {
-    let mut cluster = recorded_node(&Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/0.2.0"));
-    cluster.run_args = ["--max-log-bytes", "64KiB"].map(String::from).into();
-    for (pinned, is_recycled) in [("1", false), ("none", true)] {
-        cluster.start_node(0);
-        cluster.wait_healthy();
-        cluster.kvcli(["cluster", "pin-level", pinned]).expect_code(0);
-        let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
-        // Unneeded files are freed at ticks, and each round has some.
-        for _ in 0..5 {
-            for _ in 0..40 {
-                client.put("key", pinned.repeat(4000 / pinned.len())).expect("a put");
-            }
-            cluster.wait_healthy();
-        }
-        assert!(cluster.terminate(0).success());
-        assert_eq!(dump_files(&cluster).contains(" recycled\n"), is_recycled, "pinned at {pinned}");
-    }
-    cluster.start_node(0);
-    assert!(cluster.kvcli(["get", "key"]).expect_code(0).stdout.starts_with(b"nonenone"));
 }
 
 #[test]
@@ -186,13 +161,13 @@ fn data_of_every_version_is_read() {
             " members ",
             " no-op",
             " session ",
+            " lease of ",
+            " grant a lease ",
+            " user app write prefix=app/",
+            " user app: revoke ",
+            "snapshot/",
         ];
-        let since_0_3: &[&str] = if version.ends_with("0.2.0") {
-            &[]
-        } else {
-            &[" lease of ", " grant a lease ", " user app write prefix=app/", " user app: revoke "]
-        };
-        for kind in kinds.iter().chain(&["snapshot/"]).chain(since_0_3) {
+        for kind in kinds {
             assert!(printed.contains(kind), "no{kind}in {}:\n{printed}", version.display());
         }
         assert!(!printed.contains("unreadable"), "{printed}");

@@ -24,7 +24,7 @@ fn incr(client_addr: &str, birth_index: Index) -> Reply {
     let (mut raw, _) = Raw::client(client_addr);
     let (mut command, call) =
         (Vec::new(), CallId { session: SessionId(7), birth_index, seq: 1, first_unanswered: 1 });
-    wire::encode_write(&call, &Op::Incr { key: b"visits", amount: 1 }, &mut command);
+    wire::encode_write(&call, &Op::incr(b"visits", 1), &mut command);
     raw.request(1, &Request::Write { command: &command });
     raw.reply().1
 }
@@ -143,13 +143,13 @@ fn a_running_node_and_a_missing_or_damaged_directory_are_refused_with_the_reason
             .expect_code(78)
             .expect_output(&["n9 was never initialised"]);
     }
-    let segment = dir.join("log/0000000000000002.seg");
-    let mut bytes = std::fs::read(&segment).expect("the first protected segment");
-    let at = bytes.windows(8).position(|window| window == b"value-10").expect("it is in the log");
+    let segment = dir.join("log/0000000000000001.seg");
+    let mut bytes = std::fs::read(&segment).expect("the first segment");
+    let at = bytes.windows(7).position(|window| window == b"value-2").expect("it is in the log");
     bytes[at] ^= 1;
     std::fs::write(&segment, &bytes).expect("damaged");
     for args in [&action[..], &[]] {
-        recover(&[&dir], args).expect_code(65).expect_output(&["0000000000000002.seg", "offset"]);
+        recover(&[&dir], args).expect_code(65).expect_output(&["0000000000000001.seg", "offset"]);
         assert_eq!(std::fs::read(&segment).expect("it exists"), bytes, "nothing was changed");
     }
 }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use clerk::{
-    AsyncClerk, CacheOptions, ClerkError, Expect, LeaseId, Options, Range, Transaction, Update,
+    AsyncClerk, CacheOptions, ClerkError, Condition, LeaseId, Options, Range, Transaction, Update,
     WatchOptions,
 };
 use futures_core::Stream as _;
@@ -38,7 +38,7 @@ fn a_write_that_did_nothing_is_an_error() -> Done {
     let lease = clerk.lease(HOUR)?;
     let (id, stored) = (lease.id(), clerk.put_leased("k", "text", &lease)?);
     assert!(matches!(
-        clerk.cas("k", Expect::Absent, ""),
+        clerk.cas("k", Condition::Absent, ""),
         Err(ClerkError::NotSwapped { version }) if version == stored.version
     ));
     assert!(matches!(clerk.incr("k", 1), Err(ClerkError::NotANumber)));

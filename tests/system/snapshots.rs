@@ -10,7 +10,7 @@ use tests::load::Load;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, host, wait_for, wait_until};
-use wire::{Reply, Request, Scan};
+use wire::{Query, RangeRead, Reply, Request};
 
 const KIB: usize = 1024;
 
@@ -129,10 +129,12 @@ fn a_scan_of_a_state_replaced_by_a_snapshot_is_lost_and_gets_no_page_of_another_
         reader.request(1, request);
         reader.reply().1
     };
-    let scan =
-        Request::Scan(Scan { stale: true, keys_only: false, from: b"long", to: None, limit: None });
+    let scan = Request::Read(Query::scan(
+        RangeRead { from: b"long".into(), ..RangeRead::default() },
+        true,
+    ));
     let page = |reply: Reply| match reply {
-        Reply::Page(page) => page,
+        Reply::Range(page) => page,
         other => panic!("{other:?} answers no scan"),
     };
     let before = page(asked(&scan));
@@ -149,14 +151,14 @@ fn a_scan_of_a_state_replaced_by_a_snapshot_is_lost_and_gets_no_page_of_another_
         if before.scan <= read.scan {
             break read;
         }
-        while !read.last {
-            read = page(asked(&Request::ScanNext { scan: read.scan }));
+        while let Some(scan) = read.scan {
+            read = page(asked(&Request::Read(Query::ScanNext { scan })));
         }
     };
-    assert!(!before.last && !after.last, "both go on");
-    assert_eq!(asked(&Request::ScanNext { scan: before.scan }), Reply::ScanLost);
-    let next = page(asked(&Request::ScanNext { scan: after.scan }));
-    assert_eq!((next.position, &next.items[0].key[..]), (after.position, &b"long 3"[..]));
+    let [lost, open] = [before.scan, after.scan].map(|scan| scan.expect("both go on"));
+    assert_eq!(asked(&Request::Read(Query::ScanNext { scan: lost })), Reply::ScanLost);
+    let next = page(asked(&Request::Read(Query::ScanNext { scan: open })));
+    assert_eq!((next.position, &next.records[0].key[..]), (after.position, &b"long 3"[..]));
 }
 
 #[test]

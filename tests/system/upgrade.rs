@@ -28,7 +28,7 @@ fn levels(cluster: &Cluster) -> (Value, Value) {
     (level["level"].take(), level["supported"].take())
 }
 
-/// Asks the leader for an operation that needs level 6, and that this program does not know.
+/// Asks the leader for an operation that needs the next level, and that this program does not know.
 fn touch(cluster: &Cluster, seq: u64) -> Reply {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[cluster.leader()].client_addr);
     let call = CallId {
@@ -38,9 +38,9 @@ fn touch(cluster: &Cluster, seq: u64) -> Reply {
         first_unanswered: seq,
     };
     let mut command = Vec::new();
-    wire::encode_write(&call, &Op::Delete { key: b"k" }, &mut command);
-    // The operation is a byte in front of the key, which has its length in 4 bytes.
-    let op_at = command.len() - (1 + 4 + 1);
+    wire::encode_write(&call, &Op::delete(b"k"), &mut command);
+    // The code of the write is the last byte.
+    let op_at = command.len() - 1;
     assert_eq!(command[op_at], 3, "delete");
     command[op_at] = 250;
     raw.request(1, &Request::Write { command: &command });
@@ -52,26 +52,29 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     let (old, new) = (programs::kvnode(), programs::kvnode_next());
     let mut cluster = Cluster::start(3);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
-    wait_until("the cluster has the level of this version", WAIT_MAX, || levels(&cluster).0 == 5);
+    let (this, next) = (wire::LEVEL_MAX, wire::LEVEL_MAX + 1);
+    wait_until("the cluster has the level of this version", WAIT_MAX, || {
+        levels(&cluster).0 == this
+    });
     cluster
-        .kvcli(["cluster", "pin-level", "9"])
+        .kvcli(["cluster", "pin-level", "999"])
         .expect_code(1)
-        .expect_output(&["there is no level 9 yet"]);
-    cluster.kvcli(["cluster", "pin-level", "5"]).expect_code(0);
+        .expect_output(&["there is no level 999 yet"]);
+    cluster.kvcli(["cluster", "pin-level", &this.to_string()]).expect_code(0);
     let load = start_load(&cluster, None);
     restart_with(&mut cluster, 0..3, &new);
-    assert_eq!(levels(&cluster), (5.into(), 6.into()));
+    assert_eq!(levels(&cluster), (this.into(), next.into()));
     assert_eq!(touch(&cluster, 1), Reply::Rejected { reason: RejectedReason::Level });
     restart_with(&mut cluster, 0..2, &old);
-    assert_eq!(levels(&cluster), (5.into(), 5.into()));
+    assert_eq!(levels(&cluster), (this.into(), this.into()));
     restart_with(&mut cluster, 0..2, &new);
     cluster.kvcli(["cluster", "pin-level", "none"]).expect_code(0);
-    wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == 6);
+    wait_until("the level rises", WAIT_MAX, || levels(&cluster).0 == next);
     load.finish_without_errors(&cluster.endpoints());
 
     assert!(matches!(
         touch(&cluster, 2),
-        Reply::Written(written) if written.outcome == WriteOutcome::Done && written.version == 2
+        Reply::Written(written) if written.outcome == WriteOutcome::Stored { version: 2 }
     ));
     cluster.wait_equal();
     // Now the old program is too old. Nothing is lost: the new one goes on.
@@ -79,11 +82,11 @@ fn a_cluster_is_upgraded_node_by_node_and_back_until_its_level_rises() {
     cluster.nodes[0].kvnode.clone_from(&old);
     cluster.start_node(0);
     assert_eq!(cluster.wait_end(0).code(), Some(78));
-    assert!(cluster.log(0).contains("level 6"), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains(&format!("level {next}")), "{}", cluster.log(0));
     // So is it for a new member.
     let old_member = crate::members::join(&mut cluster, &["add"], "n4");
     wait_until("the old program is refused", WAIT_MAX, || {
-        cluster.log(old_member).contains("supports up to 5: install version")
+        cluster.log(old_member).contains(&format!("supports up to {this}: install version"))
     });
     cluster.kill(old_member);
     cluster.nodes.truncate(old_member);

@@ -8,7 +8,7 @@ use tests::cli::CommandOutput;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, unique};
-use wire::{AccessToken, Hello, Kind, Refused, RefusedReason};
+use wire::{AccessToken, Hello, Kind, Query, Refused, RefusedReason};
 
 /// Runs `kvcli` as the user with this token.
 fn kvcli_as(cluster: &Cluster, token: &Path, args: &[&str]) -> CommandOutput {
@@ -203,7 +203,7 @@ fn the_audit_log_says_who_has_changed_what() {
     txn.arg(&ann).arg("txn");
     CommandOutput::run(txn, b"check app/x exists\ndelete app/x\nput app/y 3\n").expect_code(0);
     kvcli_as(&cluster, &root, &["member", "add", "n9=127.0.0.1:9"]).expect_code(0);
-    kvcli_as(&cluster, &root, &["cluster", "pin-level", "5"]).expect_code(0);
+    kvcli_as(&cluster, &root, &["cluster", "pin-level", "none"]).expect_code(0);
     cluster.terminate(0);
 
     let text = std::fs::read_to_string(&file).expect("the file");
@@ -247,7 +247,7 @@ fn the_audit_log_says_who_has_changed_what() {
         "-ann delete app/x committed",
         "-ann put app/y committed",
         "-root member add n9=127.0.0.1:9 done",
-        "-root pin-level 5 done",
+        "-root pin-level none done",
         "stopped- - - -",
     ];
     assert_eq!(told, expected, "{text}");
@@ -393,7 +393,7 @@ fn a_removed_member_serves_nothing() {
         });
         wait_until("it refuses stale reads", WAIT_MAX, || {
             let (mut raw, _) = Raw::client(&cluster.nodes[number].client_addr);
-            raw.request(1, &wire::Request::GetStale { key: b"k" });
+            raw.request(1, &wire::Request::Read(Query::get_stale(b"k")));
             matches!(
                 raw.reply().1,
                 wire::Reply::Unavailable { message } if message.contains("was removed")

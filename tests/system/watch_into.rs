@@ -53,10 +53,7 @@ fn a_directory_is_correct_after_a_kill_at_any_moment() {
                 let done = match random.u8(..4) {
                     0 => clerk.append(key, "+").map(drop),
                     1 => clerk.put(key, random.u64(..).to_string()).map(drop),
-                    _ => clerk
-                        .submit(Op::Delete { key: key.as_bytes() }.into(), WAIT_MAX)
-                        .wait()
-                        .map(drop),
+                    _ => clerk.submit(Op::delete(key.as_bytes()).into(), WAIT_MAX).wait().map(drop),
                 };
                 done.expect("it serves");
             }

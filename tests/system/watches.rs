@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use clerk::{Change, ChangeKind, Clerk, ClerkError, Item, Options, Range, Update, WatchOptions};
+use clerk::{
+    Change, ChangeKind, Clerk, ClerkError, KeyRecord, Options, Range, Update, WatchOptions,
+};
 use raft::Index;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, wait_until};
@@ -61,7 +63,7 @@ impl View {
                 self.keys.extend(
                     items
                         .into_iter()
-                        .map(|Item { key, version, value, .. }| (key, (version, value))),
+                        .map(|KeyRecord { key, version, value, .. }| (key, (version, value))),
                 );
                 self.position = position;
             }
@@ -206,7 +208,6 @@ fn a_watch_from_now_on_begins_with_its_position() {
         key: b"watched/1".to_vec(),
         version: 1,
         value: Vec::new(),
-        leased: false,
     };
     assert_eq!(
         watch.next().expect("it never ends").expect("an update"),

@@ -15,12 +15,7 @@ pub(crate) fn decoders(body: &[u8]) {
         let mut again = Vec::new();
         if let Some(open_ended) = encode_again(Frame { kind, body }, &mut again) {
             let again = &again[FRAME_HEADER_LEN..];
-            // An earlier version ends before the fields that were added since. They are written
-            // with their defaults, which are zeros.
-            let (same, added) =
-                again.split_at(if open_ended { again.len().min(body.len()) } else { again.len() });
-            assert_eq!(same, &body[..if open_ended { same.len() } else { body.len() }], "{kind:?}");
-            assert!(added.iter().all(|byte| *byte == 0), "{kind:?}: {added:?}");
+            assert!(body.starts_with(again) && (open_ended || again == body), "{kind:?}");
         }
     }
     if let Ok(command) = Command::decode(body) {
@@ -36,13 +31,7 @@ pub(crate) fn decoders(body: &[u8]) {
     if let Ok(status) = NodeStatus::decode(body) {
         let mut again = Vec::new();
         status.encode(&mut again);
-        assert!(
-            again
-                .iter()
-                .zip(body.iter().chain(std::iter::repeat(&0)))
-                .all(|(ours, theirs)| ours == theirs),
-            "status"
-        );
+        assert!(body.starts_with(&again), "status");
     }
 }
 

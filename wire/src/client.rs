@@ -1,31 +1,28 @@
 //! Messages between clients and nodes. Each request has an id; replies may come in any order.
 
 pub mod health; // what is wrong with a node
-pub mod page; // keys with their values, as of one position
+pub mod query; // reads
 pub mod range; // reads of the present and the past
 pub mod reasons; // why a node refuses a request
 pub mod status; // the status of a node
 pub mod watch; // changes of keys
 
-use page::{BackupPart, Page};
+use query::{BackupPart, Query};
 use raft::{Index, NodeId};
 use reasons::{BusyReason, RejectedReason};
 use status::NodeStatus;
-use watch::{Change, Watch};
 
-use crate::codec::{
-    Address, DecodeError, Explanation, Field, Later, Many, Name, Reader, Reason, Rest, Variants,
-};
+use crate::codec::{Address, DecodeError, Explanation, Field, Many, Name, Reader, Reason, Rest};
 use crate::command::CallId;
-use crate::command::lease::{KeyLease, LeaseStatus};
+use crate::command::lease::LeaseStatus;
 use crate::command::lock::{ClaimState, LockClaim};
 use crate::command::owned_op::OwnedOp;
 use crate::command::user::{Holder, User, UserError};
 use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame};
 use crate::hello::{MemberAddress, write_later_fields};
-use crate::limits::{COMMAND_LEN_MAX, KEY_LEN_MAX};
-use crate::{EventsPage, EventsRead, LeaseId, LeaseKeys, RangePage, RangeRead, validate_range};
+use crate::limits::COMMAND_LEN_MAX;
+use crate::{EventsPage, KeyRecord, LeaseKeys, RangePage};
 
 encoded! {
     /// A request of a client.
@@ -36,27 +33,12 @@ encoded! {
             /// Encoded by `encode_write`.
             command: &'a [u8] as Rest,
         } = 1,
-        /// A linearizable read of one key, from any node.
-        Get {
-            /// The key.
-            key: &'a [u8],
-        } = 2,
+        /// A read, which any node can answer.
+        Read(Query) = 2,
         /// The status of the node.
         Status = 3,
         /// The leader and the members that the node knows.
         Members = 4,
-        /// A read of what this node has applied. The value may be old.
-        GetStale {
-            /// The key.
-            key: &'a [u8],
-        } = 5,
-        /// Reads keys in byte order, as of one point in time. The reply is the first page.
-        Scan(Scan<'a>) = 6,
-        /// Reads the next page of a scan.
-        ScanNext {
-            /// From the last page.
-            scan: u64,
-        } = 7,
         /// Changes the membership. Only the leader can.
         ChangeMembers {
             /// If an earlier attempt may have made the change: a log index from before it. Then it
@@ -75,68 +57,6 @@ encoded! {
             /// `None`: the leader raises the level when all members support the next one.
             level: Option<u16>,
         } = 10,
-        /// Reads several keys at one position. The reply is a `Page` with those that exist, in the
-        /// order of the request.
-        GetMany {
-            /// Whether to read what this node has applied; otherwise the read is linearizable.
-            stale: bool,
-            /// The keys, at most `KEYS_MAX`.
-            keys: Vec<&'a [u8]> as Keys,
-        } = 11,
-        /// Waits for changes of keys. The reply is `Changes` or `PositionGone`.
-        Watch(Watch<'a>) = 12,
-        /// Lists leases by id: all for a user who may read all keys, otherwise its own.
-        Leases {
-            /// Only those with a higher id; 0: all.
-            after: u64,
-        } = 13,
-        /// Waits until a claim holds its lock. For that of a cache, the leader replies when it is
-        /// unwanted or has ended. The reply is `Claim`.
-        WaitLock {
-            /// The name of the lock.
-            name: &'a [u8],
-            /// The token of the claim.
-            token: Index,
-            /// If nothing has changed after this time, the node replies all the same. It may do so
-            /// earlier.
-            wait_ms: u32,
-            /// For that of a cache: the client reads no more under it, and never will again, so
-            /// that the leader may end it.
-            unused: bool,
-        } = 14,
-        /// Lists the claims of locks by name, those of a lock by token.
-        Locks {
-            /// The name of the first lock, included.
-            from: &'a [u8],
-            /// Only those of this lock with a higher token; 0: all.
-            after: Index,
-        } = 15,
-        /// Lists the users by name.
-        Users = 16,
-        /// Asks which user this client is. It is a linearizable read. The reply is `Caller`.
-        WhoAmI = 17,
-        /// Reads the whole state at one position, part by part. A connection has one backup at a
-        /// time.
-        Backup {
-            /// 0 begins a backup. Each further request has the next number.
-            part: u64,
-        } = 20,
-        /// Reads a range of keys, now or in the past. The reply is `Range` or `PositionGone`.
-        Range {
-            /// Whether to read what this node has applied; otherwise the read is linearizable.
-            stale: bool,
-            /// The keys.
-            read: RangeRead,
-        } = 21,
-        /// Reads or awaits changes with their records. The reply is `Events` or `PositionGone`.
-        Events(EventsRead) = 22,
-        /// Reads a lease and its keys.
-        LeaseKeys {
-            /// Its id.
-            lease: LeaseId,
-            /// The first key, included. `None`: no keys are wanted.
-            from: Option<&'a [u8]>,
-        } = 23,
     }
 
     /// A change of the membership. Members are named, because people make such changes.
@@ -179,33 +99,21 @@ encoded! {
         } = 4,
     }
 
-    /// The keys to read, and how.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct Scan<'a> {
-        /// Whether to read what this node has applied; otherwise the scan is linearizable.
-        pub stale: bool,
-        /// Whether to leave values empty.
-        pub keys_only: bool,
-        /// The start of the range, included.
-        pub from: &'a [u8],
-        /// The end of the range, excluded. `None`: no end.
-        pub to: Option<&'a [u8]>,
-        /// The maximum number of keys.
-        pub limit: Option<u64>,
-    }
-
     /// A reply of a node.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Reply {
         /// The write was executed at this position. A lost cas and the like is an outcome, too.
         /// Every retry of the call gets the same reply.
         Written(Written) = 1,
-        /// The value of a key.
-        Value {
-            /// The log index at which it was read.
+        /// The reply to a `Get`.
+        Records {
+            /// The log index at which they were read.
             position: Index,
-            /// `None`: the key does not exist.
-            value: Option<Value>,
+            /// For a stale read: milliseconds since the node was up to date with its leader, if it
+            /// has been since its start.
+            age_ms: Option<u64>,
+            /// The keys that exist, in the order of the request.
+            records: Vec<KeyRecord> as Many,
         } = 2,
         /// The status of this node.
         Status(Box<NodeStatus>) = 3,
@@ -252,18 +160,6 @@ encoded! {
             /// The reason.
             reason: RejectedReason as Reason,
         } = 11,
-        /// The value of a key, as this node has applied it.
-        StaleValue {
-            /// Milliseconds since the node was up to date with its leader. `None`: not since it
-            /// started.
-            age_ms: Option<u64>,
-            /// The log index at which it was read.
-            position: Index,
-            /// `None`: the key does not exist.
-            value: Option<Value>,
-        } = 12,
-        /// A page of a scan.
-        Page(Page) = 13,
         /// The node has dropped this scan: its client was too slow, or the node was restarted.
         /// Start a new one.
         ScanLost = 14,
@@ -283,27 +179,19 @@ encoded! {
             /// For people: why, and what to do.
             message: String as Explanation,
             /// Whether the reason is that no role of the user allows it.
-            denied: bool as Later<bool>,
+            denied: bool,
         } = 17,
         /// Not done, nothing appended. This node cannot serve; others may.
         Unavailable {
             /// For people: why, and what to do.
             message: String as Explanation,
         } = 18,
-        /// The changes of the watched keys after the position in the request.
-        Changes {
-            /// There are no others up to here, so this is the position for the next request.
-            position: Index,
-            /// In the order of the log. Those of one position are never divided between two
-            /// replies.
-            changes: Vec<Change> as Many,
-        } = 19,
         /// This node no longer has the changes after the position in the request.
         PositionGone {
             /// It has those after this one.
             oldest: Index,
             /// Whether other nodes would say the same.
-            everywhere: bool as Later<bool>,
+            everywhere: bool,
         } = 20,
         /// Some leases.
         Leases {
@@ -314,9 +202,9 @@ encoded! {
             /// By id.
             leases: Vec<LeaseStatus> as Many,
             /// The holder of each, in the same order.
-            holders: Vec<Holder> as Later<Many>,
+            holders: Vec<Holder> as Many,
             /// The present cluster time, in milliseconds.
-            time_ms: u64 as Later<u64>,
+            time_ms: u64,
         } = 21,
         /// What has become of a claim.
         Claim {
@@ -334,9 +222,9 @@ encoded! {
             /// By name, those of a lock by token.
             claims: Vec<LockClaim> as Many,
             /// The holder of each, in the same order.
-            holders: Vec<Holder> as Later<Many>,
+            holders: Vec<Holder> as Many,
             /// The present cluster time, in milliseconds.
-            time_ms: u64 as Later<u64>,
+            time_ms: u64,
         } = 23,
         /// All users.
         Users {
@@ -360,7 +248,7 @@ encoded! {
         Events(EventsPage) = 30,
         /// A lease and its keys.
         LeaseKeys(LeaseKeys) = 31,
-        /// A full transaction has taken effect. Every retry gets the same reads, or none.
+        /// A transaction with reads has taken effect. Every retry gets the same reads, or none.
         Transacted {
             /// Its outcome is `Decided`.
             written: Written,
@@ -374,9 +262,6 @@ encoded! {
     pub struct Written {
         /// Whether it has changed anything, and if not, why.
         pub outcome: WriteOutcome,
-        /// The key's version afterwards; 0 if the key does not exist. With `Decided`: the position
-        /// of the last change of any key. With the error `PositionGone`: the oldest position.
-        pub version: u64,
         /// The log index of the write.
         pub position: Index,
     }
@@ -385,61 +270,74 @@ encoded! {
     /// codes never change.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum WriteOutcome {
-        /// Put, append: done.
+        /// A lease, a lock, a user or the history was changed.
         Done = 1,
-        /// Delete: the key is gone.
-        Deleted = 2,
-        /// Delete: the key did not exist.
-        NotFound = 3,
-        /// Cas: swapped.
-        Swapped = 4,
-        /// Cas: not as expected, nothing changed.
-        NotSwapped = 5,
-        /// Append: the value would become too long, nothing changed.
-        ValueTooLong = 6,
-        /// Incr: the sum, which is the new value.
-        Incremented(i64) = 7,
-        /// Incr: the value is not a 64-bit number, nothing changed.
-        NotANumber = 8,
-        /// Incr: the sum does not fit into 64 bits, nothing changed.
-        Overflow = 9,
-        /// Transaction: all checks held, and all writes have taken effect.
-        Committed = 10,
-        /// Transaction: this check did not hold, counted from 0. Nothing changed.
-        CheckFailed(u16) = 11,
-        /// Transaction or compaction: a step is impossible, so nothing changed.
-        WriteFailed {
-            /// Which one, counted from 0.
-            write: u16,
-            /// What made it impossible.
-            error: WriteError,
-        } = 12,
-        /// The lease does not exist, or has ended. Nothing changed.
-        LeaseNotFound = 13,
-        /// Keys with a prefix: so many are gone.
-        DeletedMany(u64) = 14,
-        /// Lock: others hold it, so the claim waits. `Done`: it holds the lock.
-        Waiting = 15,
-        /// Lock: there is no claim with this token. Nothing changed.
-        ClaimNotFound = 16,
-        /// User: nothing changed.
-        UserUnchanged(UserError) = 17,
-        /// Full transaction: the chosen steps have taken effect.
+        /// The key was written.
+        Stored {
+            /// Its new version.
+            version: u64,
+        } = 2,
+        /// The condition held, and the key was written.
+        Swapped {
+            /// Its new version.
+            version: u64,
+        } = 3,
+        /// The condition of the key did not hold. Nothing changed.
+        NotSwapped {
+            /// Its present version; 0 if it does not exist.
+            version: u64,
+        } = 4,
+        /// The number in the key was changed.
+        Incremented {
+            /// Its new value.
+            sum: i64,
+            /// Its new version.
+            version: u64,
+        } = 5,
+        /// The key was deleted.
+        Deleted = 6,
+        /// The key to delete did not exist.
+        NotFound = 7,
+        /// The chosen steps of a transaction have taken effect.
         Decided {
             /// A bit for each transaction that was reached, in order from the lowest: whether its
             /// compares held.
             branches: u64,
             /// The number of keys that it has deleted.
             deleted: u32,
-        } = 18,
+            /// Whether any chosen step is a read. Then the reply is `Transacted`.
+            has_reads: bool,
+            /// The log index of the last change of any key.
+            revision: Index,
+        } = 8,
+        /// A compare of a transaction without an `otherwise` list did not hold. Nothing changed.
+        CheckFailed {
+            /// The first such compare, counted from 0.
+            check: u16,
+            /// The log index of the last change of any key.
+            revision: Index,
+        } = 9,
+        /// The operation is impossible. Nothing changed.
+        Failed {
+            /// In a transaction: which of the chosen steps, counted from 0.
+            step: Option<u16>,
+            /// What made it impossible.
+            error: WriteError,
+        } = 10,
+        /// Lock: others hold it, so the claim waits. `Done`: it holds the lock.
+        Waiting = 11,
+        /// Lock: there is no claim with this token. Nothing changed.
+        ClaimNotFound = 12,
+        /// User: nothing changed.
+        UserUnchanged(UserError) = 13,
         /// A lease with the chosen id exists. Nothing changed.
-        LeaseExists = 19,
+        LeaseExists = 14,
     }
 
-    /// Why a write of a transaction is impossible.
+    /// Why an operation, or a step of a transaction, is impossible.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum WriteError {
-        /// Append: the value would become too long.
+        /// The value would become too long.
         ValueTooLong = 1,
         /// Incr: the value is not a 64-bit number.
         NotANumber = 2,
@@ -455,22 +353,12 @@ encoded! {
         /// or reach more than 64 transactions.
         TooLarge = 7,
         /// The history no longer has the position.
-        PositionGone = 8,
+        PositionGone {
+            /// The oldest one that it has.
+            oldest: Index,
+        } = 8,
         /// The log has not reached the position.
         NoSuchPosition = 9,
-    }
-
-    /// A value with its version.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct Value {
-        /// Grows by one with every write. A deleted and recreated key repeats no version.
-        pub version: u64,
-        /// The log index of the last write.
-        pub modified: Index,
-        /// The bytes.
-        pub value: Vec<u8>,
-        /// Its lease, if it has one.
-        pub lease: Option<KeyLease> as Later<Option<KeyLease>>,
     }
 }
 
@@ -478,68 +366,27 @@ impl Request<'_> {
     /// The memory of its keys and values, in bytes.
     pub fn content_len(&self) -> usize {
         match self {
-            Request::GetMany { keys, .. } => {
-                keys.iter().map(|key| size_of::<&[u8]>() + key.len()).sum()
-            }
-            Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
-                from.len() + to.map_or(0, <[u8]>::len)
-            }
-            Request::Range { read: RangeRead { from, to, .. }, .. }
-            | Request::Events(EventsRead { from, to, .. }) => {
-                from.len() + to.as_ref().map_or(0, Vec::len)
-            }
+            Request::Read(query) => query.content_len(),
             Request::Write { command } => command.len(),
-            request => Request::longest_bytes(request),
+            _ => 0,
         }
     }
 
     /// Checks the lengths of its fields, except those that decoding has checked. For the operation
     /// of a write see `Op::validate`.
     pub fn validate(&self) -> Result<(), RejectedReason> {
-        let at_most = |len, max, reason| if len <= max { Ok(()) } else { Err(reason) };
         match self {
-            Request::Get { key } | Request::GetStale { key } => crate::validate_key(key),
-            Request::GetMany { keys, .. } => crate::validate_keys(keys),
-            Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
-                validate_range(from, *to)
+            Request::Read(query) => query.validate(),
+            Request::Write { command } if command.len() > COMMAND_LEN_MAX => {
+                Err(RejectedReason::ValueTooLong)
             }
-            Request::Range { read: RangeRead { from, to, .. }, .. }
-            | Request::Events(EventsRead { from, to, .. }) => validate_range(from, to.as_deref()),
-            Request::LeaseKeys { from, .. } => validate_range(b"", *from),
-            Request::WaitLock { name, .. } | Request::Locks { from: name, .. } => {
-                at_most(name.len(), KEY_LEN_MAX, RejectedReason::KeyTooLong)
-            }
-            Request::Write { command } => {
-                at_most(command.len(), COMMAND_LEN_MAX, RejectedReason::ValueTooLong)
-            }
-            Request::Status
+            Request::Write { .. }
+            | Request::Status
             | Request::Members
-            | Request::Users
-            | Request::WhoAmI
-            | Request::ScanNext { .. }
-            | Request::Backup { .. }
-            | Request::Leases { .. } => Ok(()),
-            Request::ChangeMembers { .. }
+            | Request::ChangeMembers { .. }
             | Request::TransferLeader { .. }
             | Request::PinLevel { .. } => Ok(()),
         }
-    }
-}
-
-/// Keys to read.
-struct Keys;
-
-impl<'a> Field<'a, Vec<&'a [u8]>> for Keys {
-    #[cfg(test)]
-    const TYPE_NAME: &'static str = "count 2, then that many bytes";
-
-    fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Vec<&'a [u8]>, DecodeError> {
-        (0..u16::read(reader, what)?).map(|_| <&[u8]>::read(reader, what)).collect()
-    }
-
-    fn write(keys: &Vec<&'a [u8]>, out: &mut Vec<u8>) {
-        u16::write(&u16::try_from(keys.len()).expect("the client has checked their number"), out);
-        keys.iter().for_each(|key| <&[u8]>::write(key, out));
     }
 }
 
@@ -551,8 +398,8 @@ pub enum RequestError {
     Unknown {
         /// For the reply.
         request_id: u64,
-        /// The type of the request.
-        code: u8,
+        /// The type of the request, or of its query.
+        code: u64,
     },
     /// The frame is invalid. Close the connection.
     #[error(transparent)]
@@ -581,11 +428,16 @@ pub fn encode_write_request(request_id: u64, call: &CallId, op: &OwnedOp, out: &
 pub fn decode_request(frame: Frame<'_>) -> Result<(u64, Request<'_>), RequestError> {
     let mut reader = Reader::new(frame.expect(Kind::Request)?);
     let request_id = u64::read(&mut reader, "request_id")?;
-    let code = reader.u8("request type")?;
-    let request = Request::read_variant(code, &mut reader)?
-        .ok_or(RequestError::Unknown { request_id, code })?;
-    reader.finish()?;
-    Ok((request_id, request))
+    match Request::read(&mut reader, "request type") {
+        Ok(request) => {
+            reader.finish()?;
+            Ok((request_id, request))
+        }
+        Err(DecodeError::Unknown { found: code, .. }) => {
+            Err(RequestError::Unknown { request_id, code })
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Appends the frame.
@@ -605,29 +457,50 @@ pub fn decode_reply(frame: Frame<'_>) -> Result<(u64, Reply), DecodeError> {
     Ok((request_id, Reply::read(&mut reader, "reply type")?))
 }
 
+impl Written {
+    /// The version that the key of an `Op::Key` has afterwards, which is 0 if it does not exist.
+    /// `None` for other operations, and for `Failed`.
+    pub fn version(&self) -> Option<u64> {
+        match self.outcome {
+            WriteOutcome::Stored { version }
+            | WriteOutcome::Swapped { version }
+            | WriteOutcome::NotSwapped { version }
+            | WriteOutcome::Incremented { version, .. } => Some(version),
+            WriteOutcome::Deleted | WriteOutcome::NotFound => Some(0),
+            _ => None,
+        }
+    }
+}
+
+impl From<WriteError> for WriteOutcome {
+    fn from(error: WriteError) -> WriteOutcome {
+        WriteOutcome::Failed { step: None, error }
+    }
+}
+
 impl WriteOutcome {
     /// For traces and logs, such as `not_found`.
     pub fn name(self) -> &'static str {
         match self {
-            WriteOutcome::Done => "done",
+            WriteOutcome::Done | WriteOutcome::Stored { .. } => "done",
+            WriteOutcome::Swapped { .. } => "swapped",
+            WriteOutcome::NotSwapped { .. } => "not_swapped",
+            WriteOutcome::Incremented { .. } => "incremented",
             WriteOutcome::Deleted => "deleted",
             WriteOutcome::NotFound => "not_found",
-            WriteOutcome::Swapped => "swapped",
-            WriteOutcome::NotSwapped => "not_swapped",
-            WriteOutcome::ValueTooLong => "value_too_long",
-            WriteOutcome::Incremented(_) => "incremented",
-            WriteOutcome::NotANumber => "not_a_number",
-            WriteOutcome::Overflow => "overflow",
-            WriteOutcome::Committed => "committed",
-            WriteOutcome::CheckFailed(_) => "check_failed",
-            WriteOutcome::WriteFailed { .. } => "write_failed",
-            WriteOutcome::LeaseNotFound => "lease_not_found",
-            WriteOutcome::DeletedMany(_) => "deleted_many",
+            WriteOutcome::Decided { branches, .. } if branches & 1 == 1 => "committed",
+            WriteOutcome::Decided { .. } => "else",
+            WriteOutcome::CheckFailed { .. } => "check_failed",
+            WriteOutcome::Failed { step, error } => match (step, error) {
+                (None, WriteError::ValueTooLong) => "value_too_long",
+                (None, WriteError::NotANumber) => "not_a_number",
+                (None, WriteError::Overflow) => "overflow",
+                (None, WriteError::LeaseNotFound) => "lease_not_found",
+                _ => "write_failed",
+            },
             WriteOutcome::Waiting => "waiting",
             WriteOutcome::ClaimNotFound => "claim_not_found",
             WriteOutcome::UserUnchanged(_) => "user_unchanged",
-            WriteOutcome::Decided { branches, .. } if branches & 1 == 1 => "then",
-            WriteOutcome::Decided { .. } => "else",
             WriteOutcome::LeaseExists => "lease_exists",
         }
     }
@@ -636,10 +509,10 @@ impl WriteOutcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::page::Item;
-    use crate::client::watch::ChangeKind;
+    use crate::client::watch::{ChangeKind, KeyEvent};
     use crate::command::lease::LeaseId;
     use crate::hex::hex;
+    use crate::{EventsRead, RangeRead};
 
     const ID: u64 = 0x8877_6655_4433_2211;
 
@@ -672,33 +545,35 @@ mod tests {
 
     #[test]
     fn request_bytes_are_fixed_for_ever() {
-        for (request, bytes) in [
+        let keys = RangeRead { limit: Some(9), keys_only: true, ..RangeRead::prefix("a") };
+        let reads = [
+            (Query::get("k"), "02 01 00 0100 01000000 6b"),
+            (Query::get_many(["k", "l"], true), "02 01 01 0200 01000000 6b 01000000 6c"),
+            (
+                Query::scan(keys, false),
+                "02 02 00 01 01000000 61 01 01000000 62 00 01 0900000000000000 01 00 00",
+            ),
+            (Query::range(RangeRead::default(), true), "02 02 01 00 00000000 00 00 00 00 00 00"),
+            (Query::ScanNext { scan: 7 }, "02 03 0700000000000000"),
+            (
+                Query::Events(EventsRead::watch(RangeRead::prefix("a"), Index(7), 5000)),
+                "02 04 01000000 61 01 01000000 62 01 0700000000000000 00 00 00 01 01 88130000 00",
+            ),
+            (Query::Leases { after: 7 }, "02 05 0700000000000000"),
+            (
+                Query::WaitLock { name: "k".into(), token: Index(7), wait_ms: 5000, unused: true },
+                "02 06 01000000 6b 0700000000000000 88130000 01",
+            ),
+            (
+                Query::Locks { from: "k".into(), after: Index(7) },
+                "02 07 01000000 6b 0700000000000000",
+            ),
+        ]
+        .map(|(query, bytes)| (Request::Read(query), bytes));
+        let others = [
             (Request::Write { command: b"abc" }, "01 616263"),
-            (Request::Get { key: b"k" }, "02 01000000 6b"),
             (Request::Status, "03"),
             (Request::Members, "04"),
-            (Request::GetStale { key: b"k" }, "05 01000000 6b"),
-            (
-                Request::Scan(Scan {
-                    stale: false,
-                    keys_only: true,
-                    from: b"a",
-                    to: Some(b"b"),
-                    limit: Some(9),
-                }),
-                "06 00 01 01000000 61 01 01000000 62 01 0900000000000000",
-            ),
-            (
-                Request::Scan(Scan {
-                    stale: true,
-                    keys_only: false,
-                    from: b"",
-                    to: None,
-                    limit: None,
-                }),
-                "06 01 00 00000000 00 00",
-            ),
-            (Request::ScanNext { scan: 7 }, "07 0700000000000000"),
             (
                 change(
                     None,
@@ -727,25 +602,10 @@ mod tests {
                 "08 00 04 0200 6e33 0200 6e34 0300 683a34 00",
             ),
             (Request::PinLevel { level: Some(2) }, "0a 01 0200"),
-            (
-                Request::Watch(Watch {
-                    from: b"a",
-                    to: Some(b"b"),
-                    since: Index(7),
-                    keys_only: true,
-                    wait_ms: 5000,
-                }),
-                "0c 01000000 61 01 01000000 62 0700000000000000 01 88130000",
-            ),
             (Request::TransferLeader { to: None }, "09 00"),
-            (Request::Leases { after: 7 }, "0d 0700000000000000"),
-            (
-                Request::WaitLock { name: b"k", token: Index(7), wait_ms: 5000, unused: true },
-                "0e 01000000 6b 0700000000000000 88130000 01",
-            ),
-            (Request::Locks { from: b"k", after: Index(7) }, "0f 01000000 6b 0700000000000000"),
             (Request::TransferLeader { to: Some("n2".into()) }, "09 01 0200 6e32"),
-        ] {
+        ];
+        for (request, bytes) in reads.into_iter().chain(others) {
             let mut out = Vec::new();
             encode_request(ID, &request, &mut out);
             assert_eq!(body(&out), hex(&format!("1122334455667788 {bytes}")));
@@ -758,9 +618,9 @@ mod tests {
 
     #[test]
     fn a_request_of_a_later_version_can_still_be_answered() {
-        for code in ["00", "63", "ff"] {
-            let bytes = hex(&format!("1122334455667788 {code} 616263"));
-            let error = RequestError::Unknown { request_id: ID, code: bytes[8] };
+        for (start, code) in [("00", 0), ("63", 0x63), ("ff", 0xff), ("02 63", 0x63)] {
+            let bytes = hex(&format!("1122334455667788 {start} 616263"));
+            let error = RequestError::Unknown { request_id: ID, code };
             assert_eq!(decode_request(Frame { kind: Kind::Request, body: &bytes }), Err(error));
         }
         let short = DecodeError::Truncated { what: "request_id", offset: 0 };
@@ -780,36 +640,55 @@ mod tests {
     fn reply_bytes_are_fixed_for_ever() {
         for (outcome, code) in [
             (WriteOutcome::Done, "01"),
-            (WriteOutcome::Deleted, "02"),
-            (WriteOutcome::NotFound, "03"),
-            (WriteOutcome::Swapped, "04"),
-            (WriteOutcome::NotSwapped, "05"),
-            (WriteOutcome::ValueTooLong, "06"),
-            (WriteOutcome::Incremented(-2), "07 feffffffffffffff"),
-            (WriteOutcome::NotANumber, "08"),
-            (WriteOutcome::Overflow, "09"),
-            (WriteOutcome::LeaseNotFound, "0d"),
-            (WriteOutcome::DeletedMany(2), "0e 0200000000000000"),
-            (WriteOutcome::Waiting, "0f"),
-            (WriteOutcome::ClaimNotFound, "10"),
+            (WriteOutcome::Stored { version: 2 }, "02 0200000000000000"),
+            (WriteOutcome::Swapped { version: 2 }, "03 0200000000000000"),
+            (WriteOutcome::NotSwapped { version: 2 }, "04 0200000000000000"),
+            (
+                WriteOutcome::Incremented { sum: -2, version: 2 },
+                "05 feffffffffffffff 0200000000000000",
+            ),
+            (WriteOutcome::Deleted, "06"),
+            (WriteOutcome::NotFound, "07"),
+            (
+                WriteOutcome::Decided {
+                    branches: 1,
+                    deleted: 2,
+                    has_reads: false,
+                    revision: Index(3),
+                },
+                "08 0100000000000000 02000000 00 0300000000000000",
+            ),
+            (
+                WriteOutcome::CheckFailed { check: 1, revision: Index(2) },
+                "09 0100 0200000000000000",
+            ),
+            (WriteError::ValueTooLong.into(), "0a 00 01"),
+            (WriteError::NotANumber.into(), "0a 00 02"),
+            (WriteOutcome::Failed { step: Some(2), error: WriteError::Overflow }, "0a 01 0200 03"),
+            (WriteError::LeaseNotFound.into(), "0a 00 04"),
+            (WriteOutcome::Waiting, "0b"),
+            (WriteOutcome::ClaimNotFound, "0c"),
         ] {
-            let written = Written { outcome, version: 2, position: Index(3) };
-            pinned(
-                Reply::Written(written),
-                &format!("01 {code} 0200000000000000 0300000000000000"),
-            );
+            let written = Written { outcome, position: Index(3) };
+            pinned(Reply::Written(written), &format!("01 {code} 0300000000000000"));
         }
         let position = Index(4);
-        pinned(Reply::Value { value: None, position }, "02 0400000000000000 00");
-        let value = Value { value: b"v".to_vec(), version: 2, modified: Index(3), lease: None };
-        let value_bytes = "0200000000000000 0300000000000000 01000000 76 00";
+        let lease = LeaseId::granted_at(Index(5));
+        let record = KeyRecord {
+            key: b"k".to_vec(),
+            value: b"v".to_vec(),
+            version: 2,
+            modified: Index(3),
+            created: Index(1),
+            writes: 7,
+            lease: Some(lease),
+            remaining_ms: Some(6),
+        };
         pinned(
-            Reply::Value { value: Some(value.clone()), position },
-            &format!("02 0400000000000000 01 {value_bytes}"),
-        );
-        pinned(
-            Reply::StaleValue { value: Some(value), position, age_ms: None },
-            &format!("0c 00 0400000000000000 01 {value_bytes}"),
+            Reply::Records { position, age_ms: None, records: vec![record] },
+            "02 0400000000000000 00 01000000 01000000 6b 01000000 76 0200000000000000 \
+             0300000000000000 0100000000000000 0700000000000000 01 0500000000000000 \
+             01 0600000000000000",
         );
         let members =
             vec![MemberAddress { id: NodeId(5), name: "n5".into(), client_addr: "c:1".into() }];
@@ -856,25 +735,16 @@ mod tests {
             pinned(Reply::Rejected { reason }, &format!("0b {code}"));
         }
         pinned(
-            Reply::StaleValue { value: None, position, age_ms: Some(5) },
-            "0c 01 0500000000000000 0400000000000000 00",
+            Reply::Range(RangePage {
+                position,
+                age_ms: Some(5),
+                scan: Some(7),
+                ..RangePage::default()
+            }),
+            "1d 0400000000000000 0000000000000000 01 0500000000000000 0000000000000000 00 \
+             01 0700000000000000 00000000",
         );
-        let lease = KeyLease { lease: LeaseId::granted_at(Index(5)), remaining_ms: 6 };
-        let items = vec![Item {
-            key: b"k".to_vec(),
-            value: b"v".to_vec(),
-            version: 2,
-            modified: Index(7),
-            lease: Some(lease),
-        }];
-        let page = Page { scan: 7, position, age_ms: None, last: true, items };
-        pinned(
-            Reply::Page(page),
-            "0d 0700000000000000 0400000000000000 00 01 01000000 01000000 6b 0200000000000000 \
-             0700000000000000 01000000 76 01000000 00000000 0500000000000000 0600000000000000",
-        );
-        let leases =
-            vec![LeaseStatus { lease: lease.lease, ttl_ms: 7, remaining_ms: 6, key_count: 8 }];
+        let leases = vec![LeaseStatus { lease, ttl_ms: 7, remaining_ms: 6, key_count: 8 }];
         pinned(
             Reply::Leases { position, last: true, leases, holders: Vec::new(), time_ms: 0 },
             "15 0400000000000000 01 01000000 0500000000000000 0700000000000000 0600000000000000 \
@@ -885,13 +755,18 @@ mod tests {
         pinned(Reply::Transferred { leader: NodeId(2) }, "10 0200000000000000");
         pinned(Reply::Refused { message: "no".into(), denied: true }, "11 0200 6e6f 01");
         pinned(Reply::Unavailable { message: "no".into() }, "12 0200 6e6f");
-        let change = |kind| Change {
-            position,
-            kind,
-            key: b"k".to_vec(),
-            version: 2,
-            value: b"v".to_vec(),
-            leased: false,
+        let page = |kind| {
+            let event = KeyEvent {
+                wall_ms: 9,
+                position,
+                age_ms: 1,
+                kind,
+                kept_len: 2,
+                previous: None,
+                record: None,
+            };
+            let [position, revision, oldest] = [5, 6, 3].map(Index);
+            EventsPage { position, cursor: None, revision, oldest, events: vec![event] }
         };
         for (kind, code) in [
             (ChangeKind::Put, "01"),
@@ -900,10 +775,10 @@ mod tests {
             (ChangeKind::Expire, "04"),
         ] {
             pinned(
-                Reply::Changes { position: Index(5), changes: vec![change(kind)] },
+                Reply::Events(page(kind)),
                 &format!(
-                    "13 0500000000000000 01000000 0400000000000000 {code} 01000000 6b \
-                     0200000000000000 01000000 76 00"
+                    "1e 0500000000000000 00 0600000000000000 0300000000000000 01000000 \
+                     0400000000000000 0900000000000000 0100000000000000 {code} 02000000 00 00"
                 ),
             );
         }
@@ -925,34 +800,6 @@ mod tests {
                 decode_reply(Frame { kind: Kind::Reply, body: &bytes }),
                 Err(DecodeError::Unknown { what, offset, found })
             );
-        }
-    }
-
-    #[test]
-    fn an_older_node_sends_no_leases() {
-        let value = Value { value: b"v".to_vec(), version: 2, modified: Index(3), lease: None };
-        let item = Item {
-            key: b"k".to_vec(),
-            value: b"v".to_vec(),
-            version: 2,
-            modified: Index(7),
-            lease: None,
-        };
-        let page =
-            Page { scan: 7, position: Index(4), age_ms: None, last: true, items: vec![item] };
-        for (bytes, reply) in [
-            (
-                "02 0400000000000000 01 0200000000000000 0300000000000000 01000000 76",
-                Reply::Value { value: Some(value), position: Index(4) },
-            ),
-            (
-                "0d 0700000000000000 0400000000000000 00 01 01000000 01000000 6b 0200000000000000 \
-                 0700000000000000 01000000 76",
-                Reply::Page(page),
-            ),
-        ] {
-            let bytes = hex(&format!("1122334455667788 {bytes}"));
-            assert_eq!(decode_reply(Frame { kind: Kind::Reply, body: &bytes }), Ok((ID, reply)));
         }
     }
 

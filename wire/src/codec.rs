@@ -131,6 +131,16 @@ impl<'a> Reader<'a> {
         Reader { bytes, offset: 0, items: 0, depth: 0 }
     }
 
+    /// Reads something, and returns its bytes.
+    pub(crate) fn passed(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<(), DecodeError>,
+    ) -> Result<&'a [u8], DecodeError> {
+        let start = self.offset;
+        read(self)?;
+        Ok(&self.bytes[start..self.offset])
+    }
+
     pub(crate) fn offset(&self) -> usize {
         self.offset
     }
@@ -154,16 +164,6 @@ impl<'a> Reader<'a> {
         rest
     }
 
-    /// Reads something, and returns its bytes.
-    pub(crate) fn passed(
-        &mut self,
-        read: impl FnOnce(&mut Self) -> Result<(), DecodeError>,
-    ) -> Result<&'a [u8], DecodeError> {
-        let start = self.offset;
-        read(self)?;
-        Ok(&self.bytes[start..self.offset])
-    }
-
     #[inline]
     pub(crate) fn take(&mut self, what: &'static str, len: usize) -> Result<&'a [u8], DecodeError> {
         let (taken, _) = self.bytes[self.offset..]
@@ -174,6 +174,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads one byte: a code or a version.
+    #[inline]
     pub(crate) fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
         self.take(what, 1).map(|byte| byte[0])
     }
@@ -229,6 +230,12 @@ pub(crate) trait Field<'a, T = Self>: Sized {
 pub(crate) trait Variants<'a>: Field<'a> {
     /// Reads the fields after a code. `None`: this version does not know the code.
     fn read_variant(code: u8, reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError>;
+}
+
+/// Every variant of an enum, with fields that are decoded from zeros.
+pub(crate) fn one_of_each<'a, T: Variants<'a>>() -> Vec<T> {
+    let read = |code| T::read_variant(code, &mut Reader::new(&[0; 64]));
+    (0..=u8::MAX).filter_map(|code| read(code).expect("all its fields can be zero")).collect()
 }
 
 macro_rules! integers {
@@ -304,6 +311,7 @@ impl Field<'_> for bool {
     #[cfg(test)]
     const TYPE_NAME: &'static str = "bool";
 
+    #[inline(always)]
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<bool, DecodeError> {
         let offset = reader.offset;
         match reader.u8(what)? {
@@ -319,6 +327,7 @@ impl Field<'_> for bool {
 }
 
 impl<'a, T, F: Field<'a, T>> Field<'a, Option<T>> for Option<F> {
+    #[inline(always)]
     fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Option<T>, DecodeError> {
         if bool::read(reader, what)? { F::read(reader, what).map(Some) } else { Ok(None) }
     }

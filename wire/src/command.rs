@@ -1,8 +1,5 @@
 //! The payloads of log entries. A client's write is copied from its request into every log. The
 //! leader may add its author.
-//!
-//! To add an operation, add an entry to `operations!` below. Its encoding, its limits and the table
-//! in docs/reference/protocol.md follow from that.
 
 pub mod history; // compaction, and the size of the history
 pub(crate) mod key; // the limits of keys, and ranges of them
@@ -11,145 +8,53 @@ pub(crate) mod level; // the level of a cluster
 pub mod lock; // named locks
 pub(crate) mod member; // members, and what they announce
 pub(crate) mod owned_op; // an operation that owns its keys and values
-pub mod transaction; // checks and writes of several keys
-pub mod txn; // full transactions
+pub mod txn; // transactions
+pub(crate) mod txn_builder; // builds a transaction of checks and writes
 pub mod user; // users and their roles
+pub mod write; // writes of one key, and conditions
 
-pub use key::{validate_key, validate_keys};
+pub use key::validate_key;
 use lease::{LeaseOp, NewLease};
-pub use level::{ClusterLevel, HISTORY_LEVEL, LEVEL_MAX, OWNERS_LEVEL};
+pub use level::{ClusterLevel, LEVEL_MAX, LEVEL_MIN};
 use lock::LockOp;
 pub use member::{Announce, Member, MemberRole};
 use raft::{Index, NodeId};
-use transaction::{Condition, KeyWrite, Transaction};
 use user::{Author, TokenHash, UserOp};
+use write::{Condition, Write, validate_values};
 
 use crate::client::reasons::RejectedReason;
 use crate::codec::{DecodeError, Field, Many, Reader, newtypes, read_list, write_list};
-use crate::limits::{KEY_LEN_MAX, LEN_MAX_BELOW_LEVEL_5, VALUE_LEN_MAX};
 use crate::{LeaseId, Step, Txn};
 
 /// Version of the encoding of commands and memberships: the first byte of each.
 pub const COMMAND_VERSION: u8 = 1;
 
-/// Defines `Op`. Every operation on a single key begins with it.
-macro_rules! operations {
-    (
-        $(
-            $(#[$op_doc:meta])* $op:ident { $($fields:tt)* } =
-                $code:literal $(at $level:literal)? $(when $feature:literal)?,
-        )*
-    ) => {
-        encoded! {
-            /// A write operation of a client.
-            #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-            pub enum Op<'a> {
-                $($(#[$op_doc])* $op {
-                    /// The key to write.
-                    key: &'a [u8],
-                    $($fields)*
-                } = $code $(when $feature)?,)*
-                /// Writes several keys if some are as expected.
-                Transaction(Transaction<'a>) = 6,
-                /// Grants, renews or ends a lease.
-                Lease(LeaseOp) = 8,
-                /// Removes all keys that begin like this, at one position.
-                DeletePrefix {
-                    /// The beginning of the keys. Empty: all keys.
-                    prefix: &'a [u8],
-                } = 9,
-                /// Claims a lock, or ends a claim.
-                Lock(LockOp<'a>) = 10,
-                /// Changes the users.
-                User(UserOp<'a>) = 11,
-                /// A full transaction. Make it with `OwnedOp::from`.
-                Txn {
-                    /// A `Txn`.
-                    encoded: &'a [u8],
-                } = 12,
-                /// Compacts the history, or sets its size.
-                History(history::HistoryOp) = 13,
-            }
-        }
-
-        impl<'a> Op<'a> {
-            /// The key to write. `None`: there may be several.
-            pub fn key(&self) -> Option<&'a [u8]> {
-                match self {
-                    $($(#[cfg(feature = $feature)])? Op::$op { key, .. } => Some(key),)*
-                    _ => None,
-                }
-            }
-
-            /// The level at which the operation exists.
-            pub fn level(&self) -> u16 {
-                match self {
-                    op if Op::longest_bytes(op) > LEN_MAX_BELOW_LEVEL_5 => HISTORY_LEVEL,
-                    Op::Txn { .. } | Op::History(_) => HISTORY_LEVEL,
-                    Op::Lease(LeaseOp::GrantAs { .. }) => HISTORY_LEVEL,
-                    $(
-                        $(
-                            #[cfg(feature = $feature)]
-                        )? Op::$op { .. } => [1 $(, $level)?][[1 $(, $level)?].len() - 1],
-                    )*
-                    Op::Transaction(transaction) => transaction.level(),
-                    Op::User(UserOp::AddToken { .. } | UserOp::RevokeTokens { .. }) => OWNERS_LEVEL,
-                    Op::Lease(_) | Op::DeletePrefix { .. } | Op::Lock(_) | Op::User(_) => 2,
-                }
-            }
-        }
-    };
-}
-
-operations! {
-    /// Sets the value of a key.
-    Put {
-        /// The new value.
-        value: &'a [u8],
-    } = 1,
-    /// Appends to a value. A missing key counts as empty.
-    Append {
-        /// The bytes to add.
-        value: &'a [u8],
-    } = 2,
-    /// Removes a key.
-    Delete {} = 3,
-    /// Compare-and-swap: sets the value if the key is as expected.
-    Cas {
-        /// The expected state of the key.
-        expect: Expect<'a>,
-        /// The new value.
-        value: &'a [u8],
-    } = 4,
-    /// Adds to a number in decimal text with an optional sign. A missing key counts as 0.
-    Incr {
-        /// The number to add.
-        amount: i64,
-    } = 5,
-    /// Sets the value of a key that is deleted when its lease ends.
-    PutLeased {
-        /// The expected state of the key, as for `Cas`.
-        expect: Option<Expect<'a>>,
-        /// Its lease.
-        lease: NewLease,
-        /// The new value.
-        value: &'a [u8],
-    } = 7 at 2,
-    /// Writes the present value again, so that the key gets a new version. It exists to test a
-    /// cluster of two versions.
-    Touch {} = 250 at 6 when "next-level",
-}
-
 encoded! {
-    /// What a `Cas` expects.
+    /// A write operation of a client.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum Expect<'a> {
-        /// The key does not exist.
-        Absent = 0,
-        /// The key has this value.
-        Value(&'a [u8]) = 1,
-        /// The key has this version.
-        Version(u64) = 2,
+    pub enum Op<'a> {
+        /// Writes or deletes one key.
+        Key {
+            /// The key.
+            key: &'a [u8],
+            /// If this does not hold for the key, nothing changes.
+            only_if: Option<Condition<'a>>,
+            /// What to do to the key.
+            write: Write<'a>,
+        } = 1,
+        /// Grants, renews or ends a lease.
+        Lease(LeaseOp) = 8,
+        /// Claims a lock, or ends a claim.
+        Lock(LockOp<'a>) = 10,
+        /// Changes the users.
+        User(UserOp<'a>) = 11,
+        /// A transaction. Make it with `OwnedOp::from` or a `TxnBuilder`.
+        Txn {
+            /// A `Txn`.
+            encoded: &'a [u8],
+        } = 12,
+        /// Compacts the history, or sets its size or age.
+        History(history::HistoryOp) = 13,
     }
 
     /// The payload of a command entry, after `COMMAND_VERSION`.
@@ -167,21 +72,19 @@ encoded! {
         /// The level is raised or pinned.
         SetLevel(ClusterLevel) = 3,
         /// Nothing but the time of its entry: a leader without writes logs it when a lease is due.
-        /// It exists from level 2 on.
         Expire = 4,
-        /// Ends claims of caches that their clients do not use any more. It exists from level 2 on.
+        /// Ends claims of caches that their clients do not use any more.
         EndCaches {
             /// The tokens of the claims.
             tokens: Vec<Index> as Many,
         } = 5,
-        /// Adds the user `admin`, who may do everything, if nobody is an admin of all keys yet. It
-        /// exists from level 2 on.
+        /// Adds the user `admin`, who may do everything, if nobody is an admin of all keys yet.
         AddAdmin {
             /// The hash of its token.
             token: TokenHash,
         } = 6,
         /// A client's write with its author, who owns what it creates. The leader makes it from a
-        /// `Write`. It exists from level 4 on.
+        /// `Write`.
         WriteBy {
             /// Who has sent it.
             author: Author<'a>,
@@ -190,11 +93,10 @@ encoded! {
             /// The operation.
             op: Op<'a>,
         } = 7,
-        /// Drops old changes, because disks or memory are too small for the budget of the history.
-        /// It exists from level 5 on.
+        /// Drops some of the changes that the history has no room for, or that are too old.
         TrimHistory {
-            /// The size that is left, at most.
-            bytes: u64,
+            /// What the members have room for from now on.
+            room: history::HistoryRoom,
         } = 8,
     }
 
@@ -222,18 +124,69 @@ newtypes! {
 }
 
 impl<'a> Op<'a> {
+    /// Sets the value of a key.
+    pub const fn put(key: &'a [u8], value: &'a [u8]) -> Op<'a> {
+        Op::Key { key, only_if: None, write: Write::put(value) }
+    }
+
+    /// Sets the value of a key that is deleted when its lease ends.
+    pub const fn put_leased(key: &'a [u8], value: &'a [u8], lease: NewLease) -> Op<'a> {
+        Op::Key { key, only_if: None, write: Write::Put { lease: Some(lease), value } }
+    }
+
+    /// Compare-and-swap: sets the value of a key if the condition holds.
+    pub const fn cas(key: &'a [u8], condition: Condition<'a>, value: &'a [u8]) -> Op<'a> {
+        Op::Key { key, only_if: Some(condition), write: Write::put(value) }
+    }
+
+    /// Appends to the value of a key.
+    pub const fn append(key: &'a [u8], value: &'a [u8]) -> Op<'a> {
+        Op::Key { key, only_if: None, write: Write::Append { value } }
+    }
+
+    /// Removes a key.
+    pub const fn delete(key: &'a [u8]) -> Op<'a> {
+        Op::Key { key, only_if: None, write: Write::Delete }
+    }
+
+    /// Adds to the number that a key holds.
+    pub const fn incr(key: &'a [u8], amount: i64) -> Op<'a> {
+        Op::Key { key, only_if: None, write: Write::Incr { amount } }
+    }
+
     /// Appends the operation as in a command.
     pub fn encode(&self, out: &mut Vec<u8>) {
         Op::write(self, out);
     }
 
-    /// A valid transaction of either form, as a full one.
+    /// The key of an `Op::Key`.
+    pub fn key(&self) -> Option<&'a [u8]> {
+        if let Op::Key { key, .. } = self { Some(key) } else { None }
+    }
+
+    /// The transaction of a valid `Op::Txn`.
     pub fn txn(&self) -> Option<Txn<'a>> {
-        match *self {
-            Op::Transaction(transaction) => Some(transaction.into()),
-            Op::Txn { encoded } => Txn::decode(encoded).ok(),
-            _ => None,
+        if let Op::Txn { encoded } = self { Txn::decode(encoded).ok() } else { None }
+    }
+
+    /// Visits each write of a single key that it may make, alone or in a transaction.
+    #[inline]
+    pub fn for_each_write(&self, mut visit: impl FnMut(&'a [u8], Write<'a>)) {
+        if let Op::Key { key, write, .. } = *self {
+            return visit(key, write);
         }
+        for step in self.txn().iter().flat_map(Txn::all_steps) {
+            if let Step::Write { key, write } = *step {
+                visit(key, write);
+            }
+        }
+    }
+
+    /// The level from which a cluster may use the operation.
+    pub fn level(&self) -> u16 {
+        let mut level = LEVEL_MIN;
+        self.for_each_write(|_, write| level = write.traits().level.max(level));
+        level
     }
 
     /// The number of single keys that it may write.
@@ -243,25 +196,24 @@ impl<'a> Op<'a> {
 
     /// The existing leases that it may use, each once.
     pub fn leases(&self) -> std::collections::BTreeSet<LeaseId> {
+        let mut leases = std::collections::BTreeSet::new();
         match *self {
-            Op::PutLeased { lease, .. } | Op::Lock(LockOp::Claim { lease, .. }) => {
-                lease.existing().into_iter().collect()
+            Op::Lock(LockOp::Claim { lease, .. }) => leases.extend(lease.existing()),
+            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => {
+                leases.extend([lease])
             }
-            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => [lease].into(),
-            _ => self
-                .txn()
-                .iter()
-                .flat_map(Txn::all_steps)
-                .filter_map(|step| step.lease()?.existing())
-                .collect(),
+            _ => self.for_each_write(|_, write| {
+                leases.extend(write.traits().lease.and_then(NewLease::existing))
+            }),
         }
+        leases
     }
 
     /// Whether it may create a lease or a claim.
     pub fn has_holder(&self) -> bool {
         let is_new = |lease: NewLease| lease.existing().is_none();
         match *self {
-            Op::PutLeased { lease, .. } => is_new(lease),
+            Op::Key { write, .. } => write.traits().lease.is_some_and(is_new),
             Op::Lease(op) => matches!(op, LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }),
             Op::Lock(op) => matches!(op, LockOp::Claim { .. } | LockOp::Cache { .. }),
             _ => self.txn().is_some_and(|txn| txn.all_steps().filter_map(Step::lease).any(is_new)),
@@ -270,54 +222,21 @@ impl<'a> Op<'a> {
 
     /// The single keys that it may write.
     pub fn keys(&self) -> Vec<&'a [u8]> {
-        self.txn().iter().flat_map(Txn::all_steps).filter_map(Step::key).chain(self.key()).collect()
+        let mut keys = Vec::new();
+        self.for_each_write(|key, _| keys.push(key));
+        keys
     }
 
     /// Checks the limits of key and values. This is separate from decoding, so that a client with
     /// too long a value gets a reply instead of a closed connection.
     pub fn validate(&self) -> Result<(), RejectedReason> {
         match self {
-            Op::Transaction(transaction) => return transaction.validate(),
-            Op::Txn { encoded } => return Txn::decode(encoded)?.validate(),
-            Op::History(history) => return history.validate(),
-            Op::Lease(lease) => return lease.validate(),
-            Op::Lock(lock) => return lock.validate(),
-            Op::User(user) => return user.validate(),
-            Op::DeletePrefix { prefix } if prefix.len() > KEY_LEN_MAX => {
-                return Err(RejectedReason::KeyTooLong);
-            }
-            Op::PutLeased { lease, .. } => lease.validate()?,
-            _ => {}
-        }
-        self.key().map_or(Ok(()), validate_key)?;
-        if Op::longest_bytes(self) > VALUE_LEN_MAX {
-            Err(RejectedReason::ValueTooLong)
-        } else {
-            Ok(())
-        }
-    }
-}
-
-impl<'a> From<Expect<'a>> for Condition<'a> {
-    fn from(expect: Expect<'a>) -> Condition<'a> {
-        match expect {
-            Expect::Absent => Condition::Absent,
-            Expect::Value(value) => Condition::Value(value),
-            Expect::Version(version) => Condition::Version(version),
-        }
-    }
-}
-
-impl<'a> From<KeyWrite<'a>> for Op<'a> {
-    fn from(write: KeyWrite<'a>) -> Op<'a> {
-        match write {
-            KeyWrite::Put { key, value } => Op::Put { key, value },
-            KeyWrite::Append { key, value } => Op::Append { key, value },
-            KeyWrite::Delete { key } => Op::Delete { key },
-            KeyWrite::Incr { key, amount } => Op::Incr { key, amount },
-            KeyWrite::PutLeased { key, lease, value } => {
-                Op::PutLeased { key, expect: None, lease, value }
-            }
+            Op::Key { key, only_if, write } => write.validate(key).and(validate_values(only_if)),
+            Op::Txn { encoded } => Txn::decode(encoded)?.validate(),
+            Op::History(history) => history.validate(),
+            Op::Lease(lease) => lease.validate(),
+            Op::Lock(lock) => lock.validate(),
+            Op::User(user) => user.validate(),
         }
     }
 }
@@ -397,7 +316,7 @@ mod tests {
     use crate::command::lease::LeaseId;
     use crate::command::user::Role;
     use crate::hex::hex;
-    use crate::limits::{COMMAND_LEN_MAX, FRAME_BODY_LEN_MAX};
+    use crate::limits::{COMMAND_LEN_MAX, FRAME_BODY_LEN_MAX, KEY_LEN_MAX, VALUE_LEN_MAX};
 
     const CALL: CallId = CallId {
         session: SessionId(0x0f0e_0d0c_0b0a_0908_0706_0504_0302_0100),
@@ -427,23 +346,26 @@ mod tests {
         let value = b"vw".as_slice();
         let lease = LeaseId::granted_at(Index(4));
         for (op, bytes) in [
-            (Op::Put { key, value }, "01 01000000 6b 02000000 7677"),
-            (Op::Append { key, value }, "02 01000000 6b 02000000 7677"),
-            (Op::Delete { key }, "03 01000000 6b"),
-            (Op::Cas { key, expect: Expect::Absent, value }, "04 01000000 6b 00 02000000 7677"),
+            (Op::put(key, value), "01 01000000 6b 00 01 00 02000000 7677"),
+            (Op::append(key, value), "01 01000000 6b 00 02 02000000 7677"),
+            (Op::delete(key), "01 01000000 6b 00 03"),
+            (Op::cas(key, Condition::Absent, value), "01 01000000 6b 01 00 01 00 02000000 7677"),
             (
-                Op::Cas { key, expect: Expect::Value(b"x"), value },
-                "04 01000000 6b 01 01000000 78 02000000 7677",
+                Op::cas(key, Condition::Value(b"x"), value),
+                "01 01000000 6b 01 01 01000000 78 01 00 02000000 7677",
             ),
             (
-                Op::Cas { key, expect: Expect::Version(0x33), value },
-                "04 01000000 6b 02 3300000000000000 02000000 7677",
+                Op::cas(key, Condition::Version(0x33), value),
+                "01 01000000 6b 01 02 3300000000000000 01 00 02000000 7677",
             ),
-            (Op::Incr { key, amount: -2 }, "05 01000000 6b feffffffffffffff"),
+            (Op::incr(key, -2), "01 01000000 6b 00 04 feffffffffffffff"),
             (Op::Lease(LeaseOp::Grant { ttl_ms: 3 }), "08 01 0300000000000000"),
             (Op::Lease(LeaseOp::Keep { lease }), "08 02 0400000000000000"),
             (Op::Lease(LeaseOp::Revoke { lease }), "08 03 0400000000000000"),
-            (Op::DeletePrefix { prefix: key }, "09 01000000 6b"),
+            (
+                crate::OwnedOp::delete_prefix(key).borrow().unwrap(),
+                "0c 12000000 0000 0100 02 01000000 6b 01 01000000 6c 0000",
+            ),
             (
                 Op::Lock(LockOp::Claim {
                     name: key,
@@ -471,12 +393,16 @@ mod tests {
                 &format!("0b 05 0100 75 {}", "07".repeat(32)),
             ),
             (
-                Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms: 3 }, value },
-                "07 01000000 6b 00 01 0300000000000000 02000000 7677",
+                Op::put_leased(key, value, NewLease::Ttl { ttl_ms: 3 }),
+                "01 01000000 6b 00 01 01 01 0300000000000000 02000000 7677",
             ),
             (
-                Op::PutLeased { key, expect: Some(Expect::Absent), lease: lease.into(), value },
-                "07 01000000 6b 01 00 02 0400000000000000 02000000 7677",
+                Op::Key {
+                    key,
+                    only_if: Some(Condition::Absent),
+                    write: Write::Put { lease: Some(lease.into()), value },
+                },
+                "01 01000000 6b 01 00 01 01 02 0400000000000000 02000000 7677",
             ),
         ] {
             pinned(&Command::Write { call: CALL, op }, &format!("{call}{bytes}"));
@@ -551,12 +477,13 @@ mod tests {
     #[test]
     fn a_newer_version_or_code_is_reported_as_unknown_not_as_malformed() {
         let mut bytes = Vec::new();
-        encode_write(&CALL, &Op::Cas { key: b"k", expect: Expect::Absent, value: b"" }, &mut bytes);
+        encode_write(&CALL, &Op::cas(b"k", Condition::Absent, b""), &mut bytes);
         for (at, what, code) in [
             (0, "command version", 2),
             (1, "command type", 0xff),
             (42, "op", 0xff),
-            (48, "expect", 0xff),
+            (49, "only_if", 0xff),
+            (50, "write", 0xff),
         ] {
             let mut newer = bytes.clone();
             newer[at] = code;
@@ -574,7 +501,7 @@ mod tests {
     #[test]
     fn a_command_is_exactly_as_long_as_its_fields() {
         let mut bytes = Vec::new();
-        encode_write(&CALL, &Op::Put { key: b"key", value: b"value" }, &mut bytes);
+        encode_write(&CALL, &Op::put(b"key", b"value"), &mut bytes);
         for len in 0..bytes.len() {
             assert!(
                 matches!(Command::decode(&bytes[..len]), Err(DecodeError::Truncated { .. })),
@@ -599,11 +526,11 @@ mod tests {
             let key = &bytes[..key_len];
             assert_eq!(validate_key(key), verdict);
             for op in [
-                Op::Put { key, value: b"" },
-                Op::Append { key, value: b"" },
-                Op::Delete { key },
-                Op::Cas { key, expect: Expect::Absent, value: b"" },
-                Op::Incr { key, amount: 0 },
+                Op::put(key, b""),
+                Op::append(key, b""),
+                Op::delete(key),
+                Op::cas(key, Condition::Absent, b""),
+                Op::incr(key, 0),
             ] {
                 assert_eq!(op.validate(), verdict, "{key_len}");
             }
@@ -616,15 +543,14 @@ mod tests {
         ] {
             let value = &bytes[..value_len];
             for op in [
-                Op::Put { key: b"k", value },
-                Op::Append { key: b"k", value },
-                Op::Cas { key: b"k", expect: Expect::Version(1), value },
-                Op::Cas { key: b"k", expect: Expect::Value(value), value: b"" },
-                Op::PutLeased {
+                Op::put(b"k", value),
+                Op::append(b"k", value),
+                Op::cas(b"k", Condition::Version(1), value),
+                Op::cas(b"k", Condition::Value(value), b""),
+                Op::Key {
                     key: b"k",
-                    expect: Some(Expect::Value(value)),
-                    lease: NewLease::Ttl { ttl_ms: 60_000 },
-                    value: b"",
+                    only_if: Some(Condition::Value(value)),
+                    write: Write::Put { lease: Some(NewLease::Ttl { ttl_ms: 60_000 }), value: b"" },
                 },
             ] {
                 assert_eq!(op.validate(), verdict, "{value_len}");
@@ -639,11 +565,10 @@ mod tests {
         let key = &bytes[..KEY_LEN_MAX];
         let value = &bytes[..VALUE_LEN_MAX];
         let name = "n".repeat(crate::limits::NAME_LEN_MAX);
-        let op = Op::PutLeased {
+        let op = Op::Key {
             key,
-            expect: Some(Expect::Value(value)),
-            lease: NewLease::Ttl { ttl_ms: 100 },
-            value,
+            only_if: Some(Condition::Value(value)),
+            write: Write::Put { lease: Some(NewLease::Ttl { ttl_ms: 100 }), value },
         };
         Command::WriteBy { author: Author { user: &name, host: &name }, call: CALL, op }
             .encode(&mut out);
@@ -651,11 +576,7 @@ mod tests {
         out.clear();
         encode_write(
             &CALL,
-            &Op::Cas {
-                key: &bytes[..KEY_LEN_MAX + 1],
-                expect: Expect::Value(&bytes),
-                value: &bytes,
-            },
+            &Op::cas(&bytes[..KEY_LEN_MAX + 1], Condition::Value(&bytes), &bytes),
             &mut out,
         );
         // The rest is for the fields around a command in a request or an append.

@@ -4,18 +4,20 @@
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, Message, NodeId, Start, Term};
 
 use crate::codec::{
-    Address, DecodeError, Explanation, Field, Later, Name, Reader, Reason, Version, decode_start,
+    Address, DecodeError, Explanation, Field, Name, Reader, Reason, Version, decode_start,
 };
 use crate::command::member::Member;
 use crate::command::user::AccessToken;
 use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame};
 
-/// Version of the protocol of clients. A node speaks only this one.
-pub const PROTOCOL_VERSION: u16 = 3;
+/// Version of the protocol, for clients and between nodes. A node speaks only this one. Lower
+/// numbers belong to builds from before the first release.
+pub const PROTOCOL_VERSION: u16 = 5;
 
-/// Version of the protocol between nodes, which can change without affecting clients.
-pub const PEER_PROTOCOL_VERSION: u16 = 4;
+/// The advice for a program that meets one of an earlier build.
+pub const MOVING_DATA: &str = "To move the data of a build before 0.3.0, run its `kvcli backup`, \
+                               and then `kvnode restore` of the new version";
 
 const MAGIC: &[u8; 6] = b"kvraft";
 
@@ -29,7 +31,7 @@ encoded! {
             /// The expected cluster, if known from a resume token or an earlier reply.
             cluster_id: Option<ClusterId>,
             /// The token of the user, if it has one.
-            token: Option<AccessToken> as Later<Option<AccessToken>>,
+            token: Option<AccessToken>,
         } = 1,
         /// From a node that dials a peer.
         Peer {
@@ -57,15 +59,6 @@ encoded! {
         Entries = 2,
         /// Snapshots.
         Snapshot = 3,
-    }
-}
-
-impl Hello {
-    fn protocol_version(&self) -> u16 {
-        match self {
-            Hello::Client { .. } | Hello::Join { .. } => PROTOCOL_VERSION,
-            Hello::Peer { .. } => PEER_PROTOCOL_VERSION,
-        }
     }
 }
 
@@ -112,17 +105,16 @@ encoded! {
         pub term: Term,
         /// The last entry of its log when its process started.
         pub last_entry: EntryId,
-        /// Where it serves HTTP. Empty: nowhere, or its version is older than this field.
-        pub http_addr: String as Later<Address>,
-        /// Its limit of memory for keys and values, in bytes. 0: its version is older than this
-        /// field.
-        pub max_data_bytes: u64 as Later<u64>,
+        /// Where it serves HTTP. Empty: nowhere.
+        pub http_addr: String as Address,
+        /// Its limit of memory for keys and values, in bytes.
+        pub max_data_bytes: u64,
         /// The members that it knows. A node that lags learns from them which names are those of
         /// nodes.
-        pub members: Vec<MemberAddress> as Later<Vec<MemberAddress>>,
+        pub members: Vec<MemberAddress>,
         /// The [origin](Origin) of its cluster. `None`: it is one of the first members, and has not
         /// seen the cluster form.
-        pub origin: Option<u64> as Later<Option<u64>>,
+        pub origin: Option<u64>,
     }
 
     /// Follows a `Refused` between nodes, so that the receiver can tell whether to believe it. It
@@ -148,9 +140,9 @@ encoded! {
         pub members: Vec<Member>,
         /// The [origin](Origin) of the cluster. `None`: it is being founded, and the invited node
         /// is one of its first members.
-        pub origin: Option<u64> as Later<Option<u64>>,
+        pub origin: Option<u64>,
         /// Whether the node was given `--admin-token-file`. All first members must agree on that.
-        pub has_first_admin: bool as Later<bool>,
+        pub has_first_admin: bool,
     }
 
     /// The answer to a client's `Hello`.
@@ -169,21 +161,18 @@ encoded! {
         /// All members, so that a client needs the address of only one node.
         pub members: Vec<MemberAddress>,
         /// Distinguishes clusters with the same id.
-        pub origin: Origin as Later<Origin>,
+        pub origin: Origin,
         /// By how much slow disks and links have raised its election timeout, in microseconds.
-        pub extra_timeout_us: u64 as Later<u64>,
+        pub extra_timeout_us: u64,
         /// Whether it has met a node of another cluster in the last seconds.
-        pub has_foreign_peers: bool as Later<bool>,
+        pub has_foreign_peers: bool,
     }
 
     /// The id of a cluster follows from the arguments of `kvnode init`, so a cluster that was
     /// deleted and created again has the same id. Its origin differs.
-    #[derive(Clone, PartialEq, Eq, Default, Debug)]
+    #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Origin {
-        /// The node or its data is older than this field.
-        #[default]
-        Unknown = 0,
-        /// The same on all members, for the life of the cluster.
+        /// All members have this one, for the life of the cluster.
         Known(u64) = 1,
         /// The cluster has none yet.
         Forming {
@@ -273,17 +262,18 @@ impl Refused {
 
     /// The refusal of a first frame that is not a valid `Hello`.
     pub fn unreadable(error: &DecodeError) -> Refused {
-        let reason = match error {
-            DecodeError::ProtocolVersion { .. } => RefusedReason::WrongVersion,
-            _ => RefusedReason::NotHello,
+        const INSTALL: &str = "install the same version everywhere";
+        let (reason, advice) = match error {
+            // Clients of earlier builds hide the message that comes with `WrongVersion`.
+            DecodeError::ProtocolVersion { found: ..PROTOCOL_VERSION } => {
+                (RefusedReason::NotHello, format!("{INSTALL}. {MOVING_DATA}"))
+            }
+            DecodeError::ProtocolVersion { .. } => (RefusedReason::WrongVersion, INSTALL.into()),
+            _ => (RefusedReason::NotHello, INSTALL.into()),
         };
-        Refused {
-            reason,
-            message: format!(
-                "{error}; this node speaks protocol version {PROTOCOL_VERSION} with clients, and \
-                 {PEER_PROTOCOL_VERSION} with nodes: install the same version everywhere"
-            ),
-        }
+        let message =
+            format!("{error}; this node speaks protocol version {PROTOCOL_VERSION}: {advice}");
+        Refused { reason, message }
     }
 }
 
@@ -291,7 +281,7 @@ impl Refused {
 pub fn encode_hello(hello: &Hello, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Hello, |out| {
         out.extend_from_slice(MAGIC);
-        u16::write(&hello.protocol_version(), out);
+        u16::write(&PROTOCOL_VERSION, out);
         Hello::write(hello, out);
         write_later_fields(out);
     });
@@ -310,14 +300,10 @@ pub fn decode_hello(frame: Frame<'_>) -> Result<Hello, DecodeError> {
     if reader.take("magic", MAGIC.len())? != MAGIC {
         return Err(DecodeError::NotKvraft);
     }
-    let found = u16::read(&mut reader, "protocol_version")?;
-    if [PROTOCOL_VERSION, PEER_PROTOCOL_VERSION].contains(&found) {
-        let hello = Hello::read(&mut reader, "who")?;
-        if hello.protocol_version() == found {
-            return Ok(hello);
-        }
+    match u16::read(&mut reader, "protocol_version")? {
+        PROTOCOL_VERSION => Hello::read(&mut reader, "who"),
+        found => Err(DecodeError::ProtocolVersion { found }),
     }
-    Err(DecodeError::ProtocolVersion { found })
 }
 
 /// Appends the frame.
@@ -445,23 +431,23 @@ mod tests {
     fn hello_bytes_are_fixed_for_ever() {
         pinned_hello(
             &Hello::Client { cluster_id: None, token: None },
-            "6b7672616674 0300 01 00 00",
+            "6b7672616674 0500 01 00 00",
         );
         let cluster_id = ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
         let id = "100f0e0d0c0b0a090807060504030201";
         pinned_hello(
             &Hello::Client { cluster_id: Some(cluster_id), token: None },
-            &format!("6b7672616674 0300 01 01 {id} 00"),
+            &format!("6b7672616674 0500 01 01 {id} 00"),
         );
         let token = AccessToken("t".to_owned());
         pinned_hello(
             &Hello::Client { cluster_id: None, token: Some(token) },
-            "6b7672616674 0300 01 00 01 0100 74",
+            "6b7672616674 0500 01 00 01 0100 74",
         );
         for (purpose, code) in
             [(Purpose::Control, "01"), (Purpose::Entries, "02"), (Purpose::Snapshot, "03")]
         {
-            let bytes = format!("6b7672616674 0400 02 {id} {code} {PEER_FIELDS}");
+            let bytes = format!("6b7672616674 0500 02 {id} {code} {PEER_FIELDS}");
             pinned_hello(&Hello::Peer { cluster_id, purpose, peer: peer() }, &bytes);
         }
     }
@@ -477,7 +463,7 @@ mod tests {
 
     #[test]
     fn invitation_bytes_are_fixed_for_ever() {
-        pinned_hello(&Hello::Join { name: "n4".into() }, "6b7672616674 0300 03 0200 6e34");
+        pinned_hello(&Hello::Join { name: "n4".into() }, "6b7672616674 0500 03 0200 6e34");
         let member = Member {
             id: NodeId(9),
             role: MemberRole::Joining,
@@ -574,15 +560,15 @@ mod tests {
     #[test]
     fn another_protocol_and_another_version_are_distinguished() {
         assert_eq!(read_hello(b"GET / HTTP/1.1"), Err(DecodeError::NotKvraft));
-        let newer = hex("6b7672616674 0500 ff");
+        let newer = hex("6b7672616674 0600 ff");
         let error = read_hello(&newer).unwrap_err();
-        assert_eq!(error, DecodeError::ProtocolVersion { found: 5 });
+        assert_eq!(error, DecodeError::ProtocolVersion { found: 6 });
         let refused = Refused::unreadable(&error);
         assert_eq!(refused.reason, RefusedReason::WrongVersion);
         assert_eq!(
             refused.message,
-            "the greeting is of protocol version 5; this node speaks protocol version 3 with \
-             clients, and 4 with nodes: install the same version everywhere"
+            "the greeting is of protocol version 6; this node speaks protocol version 5: install \
+             the same version everywhere"
         );
         assert_eq!(Refused::unreadable(&DecodeError::NotKvraft).reason, RefusedReason::NotHello);
     }
@@ -622,9 +608,13 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_of_an_earlier_protocol_is_refused_by_its_version() {
-        let body = hex(&format!("6b7672616674 0300 02 {} 01 {PEER_FIELDS}", "00".repeat(16)));
-        let decoded = decode_hello(Frame { kind: Kind::Hello, body: &body });
-        assert_eq!(decoded, Err(DecodeError::ProtocolVersion { found: 3 }));
+    fn a_client_or_peer_of_an_earlier_build_is_told_how_to_move_its_data() {
+        for hello in ["0300 01 00 00", "0300 02", "0400 02"] {
+            let refused = Refused::unreadable(
+                &read_hello(&hex(&format!("6b7672616674 {hello}"))).unwrap_err(),
+            );
+            assert_eq!(refused.reason, RefusedReason::NotHello);
+            assert!(refused.message.contains("`kvnode restore`"), "{}", refused.message);
+        }
     }
 }

@@ -14,18 +14,20 @@
 //! |    7 | a `User`                            | by name            |
 //! |    8 | a user (name) and a `SessionImage`  | as those of type 2 |
 //! |    9 | a `HorizonImage`                    | by name            |
-//! |   10 | an optional lease, a `Life`, a `KeyImage` | as those of type 3 |
-//! |   11 | a `HistoryImage`                    | one, from level 5  |
-//! |   12 | a `PartImage`                       | by prefix          |
-//! |   13 | a `ChangeImage`                     | by part and offset |
+//! |   10 | an optional lease, a `Generation`, a `KeyImage` | as those of type 3 |
+//! |   11 | a `HistoryImage`                    | one                |
+//! |   12 | a position and more, in backups from before 0.3.0 | any  |
+//! |   13 | a `ChangeImage`                     | by branch and offset; then the recent ones |
+//! |   14 | a `KeptImage`                       | one, unless the budget is 0 |
+//! |   15 | a `BranchImage`                     | by prefix          |
 //!
 //! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys,
 //! then the history. The head has the numbers of sessions and keys and the digest of the state, so
 //! a truncated or changed image is recognised.
 //!
-//! A later level may add fields at the end of the head, and types of records, as level 2 did with
-//! leases and locks. An older program ignores such fields, and refuses the image because of the
-//! level in its head, before it meets such a record.
+//! A later level may add fields at the end of the head, and types of records. An older program
+//! ignores such fields, and refuses the image because of the level in its head, before it meets
+//! such a record.
 
 use byteorder::{ByteOrder, LE};
 use raft::{DiskId, Index, NodeId, Start};
@@ -47,7 +49,7 @@ const RECORD_HEADER_LEN: usize = 1 + size_of::<u32>();
 
 encoded! {
     /// The summary of an image, and the members.
-    #[derive(Clone, PartialEq, Eq, Debug)]
+    #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct ImageHead {
         /// `NodeStatus::state_digest` of the node that took the snapshot.
         pub digest: u64,
@@ -124,8 +126,8 @@ encoded! {
         pub last_active_ms: u64,
         /// The client has the replies to all calls below this number.
         pub first_unanswered: u64,
-        /// With their sequence numbers, in the order in which the calls ran.
-        pub replies: Vec<(u64, Written)> as Replies,
+        /// In the order in which the calls ran, each with its number minus `first_unanswered`.
+        pub replies: Vec<(u8, Written)> as Replies,
     }
 
     /// A user whose sessions were evicted to make room.
@@ -139,7 +141,7 @@ encoded! {
 
     /// Since when a key exists.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct Life {
+    pub struct Generation {
         /// The log index of the write that created it.
         pub created: Index,
         /// The number of writes since then, including that one.
@@ -157,17 +159,47 @@ encoded! {
         pub compacted: Index,
         /// The size of all changes that were ever added, in bytes.
         pub added_bytes: u64,
+        /// For how long changes are kept, in milliseconds. `None`: the default.
+        pub age_ms: Option<u64> as Trailing<Option<u64>>,
     }
 
-    /// A part of the history. Its changes follow.
+    /// A position, and the time that people know it by.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub struct Dated {
+        /// The log index.
+        pub position: Index,
+        /// The leader's wall time, in milliseconds since 1970.
+        pub wall_ms: u64,
+    }
+
+    /// The summary of the changes that the history has.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+    pub struct KeptImage {
+        /// What the members have room for.
+        pub room: crate::HistoryRoom,
+        /// No key has a history up to here, because of a compaction or a restore.
+        pub start: Dated,
+        /// The wall time of the first entry that had one.
+        pub first_wall_ms: u64,
+        /// The wall time of the last change.
+        pub wall_ms: u64,
+        /// The offset of the last change that has left the recent ones for a branch.
+        pub older_offset: u64,
+        /// The log index of that change.
+        pub older_position: Index,
+        /// The cluster time of that change, in milliseconds.
+        pub older_time_ms: u64,
+    }
+
+    /// A node in the tree of the older changes. Its changes or its children follow.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct PartImage<'a> {
-        /// All changes of its keys after this position are kept.
-        pub oldest: Index,
-        /// The cluster time of that position, in milliseconds.
-        pub oldest_ms: u64,
-        /// Whether a user may write this prefix.
-        pub is_granted: bool,
+    pub struct BranchImage<'a> {
+        /// The number of branches above it.
+        pub depth: u16,
+        /// Whether it stands only for the key that equals the prefix.
+        pub is_key: bool,
+        /// Any of its keys may have lost changes up to here.
+        pub lost: Option<Dated>,
         /// The beginning of its keys.
         pub prefix: &'a [u8],
     }
@@ -177,8 +209,8 @@ encoded! {
     pub struct ChangeImage<'a> {
         /// `HistoryImage::added_bytes` after it was added.
         pub offset: u64,
-        /// Its log index.
-        pub position: Index,
+        /// Its log index and wall time.
+        pub at: Dated,
         /// Its cluster time, in milliseconds.
         pub time_ms: u64,
         /// What has happened.
@@ -199,7 +231,7 @@ encoded! {
         /// The log index of its last write.
         pub modified: Index,
         /// Since when the key had existed.
-        pub life: Life,
+        pub generation: Generation,
         /// Its lease.
         pub lease: Option<LeaseId>,
         /// CRC-32C of the whole value.
@@ -216,7 +248,7 @@ encoded! {
         /// The log index of the last write.
         pub modified: Index,
         /// `None`: that write has created the key.
-        pub life: Option<Life> as InFront,
+        pub generation: Option<Generation> as InFront,
         /// The key.
         pub key: &'a [u8] as Key,
         /// Its value.
@@ -243,9 +275,13 @@ pub enum Record<'a> {
     Key(Option<LeaseId>, KeyImage<'a>),
     /// The summary of the history.
     History(HistoryImage),
-    /// A part of the history.
-    Part(PartImage<'a>),
-    /// A change of the last part.
+    /// In a backup from before 0.3.0: where a part of its empty history began.
+    FormerPart(Index),
+    /// The summary of its changes.
+    Kept(KeptImage),
+    /// A prefix of its older changes.
+    Branch(BranchImage<'a>),
+    /// A change in the history.
     Change(ChangeImage<'a>),
 }
 
@@ -269,6 +305,11 @@ impl ImageHead {
 }
 
 impl SessionImage {
+    /// The sequence number of a reply.
+    pub fn seq(&self, ahead: u8) -> u64 {
+        self.first_unanswered.saturating_add(ahead.into())
+    }
+
     /// Appends the record. `user` owns the session, or is empty.
     pub fn encode(&self, user: &str, out: &mut Vec<u8>) {
         encode_record(out, if user.is_empty() { 2 } else { 8 }, |out| {
@@ -288,10 +329,10 @@ impl HorizonImage {
 impl KeyImage<'_> {
     /// Appends the record.
     pub fn encode(&self, lease: Option<LeaseId>, out: &mut Vec<u8>) {
-        if let Some(life) = &self.life {
+        if let Some(generation) = &self.generation {
             return encode_record(out, 10, |out| {
                 Option::<LeaseId>::write(&lease, out);
-                Life::write(life, out);
+                Generation::write(generation, out);
                 KeyImage::write(self, out);
             });
         }
@@ -309,10 +350,17 @@ impl HistoryImage {
     }
 }
 
-impl PartImage<'_> {
+impl KeptImage {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, 12, |out| PartImage::write(self, out));
+        encode_record(out, 14, |out| KeptImage::write(self, out));
+    }
+}
+
+impl BranchImage<'_> {
+    /// Appends the record.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        encode_record(out, 15, |out| BranchImage::write(self, out));
     }
 }
 
@@ -370,12 +418,14 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         10 => {
             let mut reader = Reader::new(body);
             let lease = Option::<LeaseId>::read(&mut reader, "lease")?;
-            let life = Some(Life::read(&mut reader, "life")?);
-            Record::Key(lease, KeyImage { life, ..KeyImage::read(&mut reader, "key")? })
+            let generation = Some(Generation::read(&mut reader, "generation")?);
+            Record::Key(lease, KeyImage { generation, ..KeyImage::read(&mut reader, "key")? })
         }
         11 => Record::History(decode(body)?),
-        12 => Record::Part(decode(body)?),
+        12 => Record::FormerPart(decode_start(body)?),
         13 => Record::Change(decode(body)?),
+        14 => Record::Kept(decode(body)?),
+        15 => Record::Branch(decode(body)?),
         _ => {
             let mut reader = Reader::new(body);
             Record::Key(
@@ -385,6 +435,17 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         }
     };
     Ok(Some((record, RECORD_HEADER_LEN + body.len())))
+}
+
+/// Like [`decode_record`], but skips the replies of sessions. A restored cluster has no use for
+/// them, so a backup stays readable when their encoding changes.
+pub fn decode_backup_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, DecodeError> {
+    const LEN_BEFORE_REPLIES: usize = size_of::<SessionId>() + 3 * size_of::<u64>();
+    let Some((code @ (2 | 8), body)) = type_and_body(bytes)? else { return decode_record(bytes) };
+    let mut reader = Reader::new(body);
+    let user = if code == 8 { Name::read(&mut reader, "user")? } else { String::new() };
+    let session = decode(reader.take("session", LEN_BEFORE_REPLIES)?)?;
+    Ok(Some((Record::Session(user, session), RECORD_HEADER_LEN + body.len())))
 }
 
 /// How many bytes are missing from the header of the record at the start of `bytes`, or else from
@@ -416,7 +477,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let mut header = Reader::new(bytes);
     let (code, len) =
         (header.u8("record type")?, u32::read(&mut header, "record length")? as usize);
-    if !(1..=13).contains(&code) {
+    if !(1..=15).contains(&code) {
         return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
     }
     if len > RECORD_LEN_MAX {
@@ -490,32 +551,32 @@ impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
 /// The replies of a session with their sequence numbers, up to the end.
 struct Replies;
 
-impl Field<'_, Vec<(u64, Written)>> for Replies {
-    fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Vec<(u64, Written)>, DecodeError> {
+impl Field<'_, Vec<(u8, Written)>> for Replies {
+    fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Vec<(u8, Written)>, DecodeError> {
         let mut replies = Vec::new();
         while !reader.is_empty() {
-            replies.push((u64::read(reader, "seq")?, Written::read(reader, "reply")?));
+            replies.push((reader.u8("seq")?, Written::read(reader, "reply")?));
         }
         Ok(replies)
     }
 
-    fn write(replies: &Vec<(u64, Written)>, out: &mut Vec<u8>) {
+    fn write(replies: &Vec<(u8, Written)>, out: &mut Vec<u8>) {
         for (seq, written) in replies {
-            u64::write(seq, out);
+            out.push(*seq);
             Written::write(written, out);
         }
     }
 }
 
-/// The life of a key: its record has it in front of the `KeyImage`.
+/// The generation of a key: its record has it in front of the `KeyImage`.
 struct InFront;
 
-impl Field<'_, Option<Life>> for InFront {
-    fn read(_: &mut Reader<'_>, _: &'static str) -> Result<Option<Life>, DecodeError> {
+impl Field<'_, Option<Generation>> for InFront {
+    fn read(_: &mut Reader<'_>, _: &'static str) -> Result<Option<Generation>, DecodeError> {
         Ok(None)
     }
 
-    fn write(_: &Option<Life>, _: &mut Vec<u8>) {}
+    fn write(_: &Option<Generation>, _: &mut Vec<u8>) {}
 }
 
 /// A key within its limits.
@@ -575,7 +636,7 @@ mod tests {
             deleted_version_max: 6,
             session_count: 1,
             key_count: 1,
-            level: ClusterLevel::first(),
+            level: ClusterLevel { level: 1, version: "0.2.0".into(), pinned: None },
             formed: true,
             members,
             removed: RemovedImage::default(),
@@ -583,18 +644,18 @@ mod tests {
     }
 
     fn session() -> SessionImage {
-        let written = Written { outcome: WriteOutcome::Swapped, version: 3, position: Index(9) };
+        let written = Written { outcome: WriteOutcome::Swapped { version: 3 }, position: Index(9) };
         SessionImage {
             id: SessionId(1),
             last_active_index: Index(9),
             last_active_ms: 1000,
             first_unanswered: 2,
-            replies: vec![(2, written)],
+            replies: vec![(0, written)],
         }
     }
 
     const KEY: KeyImage<'static> =
-        KeyImage { life: None, key: b"k", value: b"val", version: 3, modified: Index(9) };
+        KeyImage { generation: None, key: b"k", value: b"val", version: 3, modified: Index(9) };
 
     const LEASE: LeaseImage = LeaseImage {
         id: LeaseId(std::num::NonZeroU64::new(8).unwrap()),
@@ -622,8 +683,8 @@ mod tests {
         );
         assert_eq!(
             s,
-            hex("02 41000000 01000000000000000000000000000000 0900000000000000 e803000000000000 \
-                 0200000000000000 0200000000000000 04 0300000000000000 0900000000000000")
+            hex("02 3a000000 01000000000000000000000000000000 0900000000000000 e803000000000000 \
+                 0200000000000000 00 03 0300000000000000 0900000000000000")
         );
         assert_eq!(k, hex("03 18000000 0300000000000000 0900000000000000 01000000 6b 76616c"));
         k.clear();
@@ -706,6 +767,22 @@ mod tests {
     }
 
     #[test]
+    fn a_session_of_a_backup_is_read_even_if_its_outcomes_are_unknown() {
+        for user in ["", "ann"] {
+            let mut bytes = Vec::new();
+            session().encode(user, &mut bytes);
+            let len = bytes.len();
+            bytes[len - 17] = 0xff; // the outcome, in front of version and position
+            assert!(decode_record(&bytes).is_err());
+            let expected = SessionImage { replies: Vec::new(), ..session() };
+            assert_eq!(
+                decode_backup_record(&bytes),
+                Ok(Some((Record::Session(user.into(), expected), len)))
+            );
+        }
+    }
+
+    #[test]
     fn invalid_records_are_refused_with_a_reason() {
         assert!(matches!(
             decode_record(&[99, 0, 0, 0, 0]),
@@ -737,7 +814,9 @@ mod tests {
                     Record::Session(user, session) => session.encode(&user, &mut again),
                     Record::Horizon(horizon) => horizon.encode(&mut again),
                     Record::History(history) => history.encode(&mut again),
-                    Record::Part(part) => part.encode(&mut again),
+                    Record::FormerPart(_) => unreachable!("it is not drawn"),
+                    Record::Kept(kept) => kept.encode(&mut again),
+                    Record::Branch(branch) => branch.encode(&mut again),
                     Record::Change(change) => change.encode(&mut again),
                     Record::Key(lease, key) => key.encode(lease, &mut again),
                     Record::Lease(lease) => lease.encode(&mut again),

@@ -11,7 +11,7 @@
 //!
 //! // A client writes a request...
 //! let call = CallId { session: SessionId(7), birth_index: Index(5), seq: 1, first_unanswered: 1 };
-//! let op = Op::Put { key: b"color", value: b"green" };
+//! let op = Op::put(b"color", b"green");
 //! op.validate().expect("within the limits");
 //! let (mut command, mut sent) = (Vec::new(), Vec::new());
 //! wire::encode_write(&call, &op, &mut command);
@@ -46,30 +46,30 @@ pub mod peer; // messages between nodes
 #[cfg(test)]
 mod tests; // tests that docs/reference/protocol.md agrees with the code
 
-pub use client::page::{BackupPart, Item, Page};
+pub use client::query::{BackupPart, Keys, Query};
 pub use client::range::{At, KeyRecord, RangePage, RangeRead, validate_range};
 pub use client::reasons::{BusyReason, RejectedReason};
 pub use client::status::{AwaitedSnapshot, HistoryStatus, MemberStatus, NodeStatus, RoleName};
-pub use client::watch::{Change, ChangeKind, EventsPage, EventsRead, KeyEvent, Watch};
+pub use client::watch::{Change, ChangeKind, EventsPage, EventsRead, KeyEvent};
 pub use client::{
-    MemberChange, Reply, Request, RequestError, Scan, Value, WriteOutcome, Written, decode_reply,
+    MemberChange, Reply, Request, RequestError, WriteError, WriteOutcome, Written, decode_reply,
     decode_request, encode_reply, encode_request, encode_write_request,
 };
 pub use codec::DecodeError;
-pub use command::history::HistoryOp;
+pub use command::history::{HistoryLimit, HistoryOp, HistoryRoom};
 pub use command::key::{prefix_end, prefixes_of};
 pub use command::lease::{KeyLease, LeaseId, LeaseKeys, LeaseOp, LeaseStatus, NewLease};
 pub use command::lock::{ClaimState, LockClaim, LockOp};
 pub use command::owned_op::OwnedOp;
-pub use command::transaction::{Condition, KeyWrite, OwnedTransaction, Transaction};
 pub use command::txn::{Compare, Operand, Relation, Step, Txn};
+pub use command::txn_builder::TxnBuilder;
 pub use command::user::{
     AccessToken, Author, Credentials, Grant, Holder, Role, TokenHash, User, UserError, UserOp,
 };
+pub use command::write::{Condition, Write};
 pub use command::{
-    Announce, CallId, ClusterLevel, Command, Expect, HISTORY_LEVEL, LEVEL_MAX, Member, MemberRole,
-    OWNERS_LEVEL, Op, SessionId, decode_membership, encode_membership, encode_write, validate_key,
-    validate_keys,
+    Announce, CallId, ClusterLevel, Command, LEVEL_MAX, LEVEL_MIN, Member, MemberRole, Op,
+    SessionId, decode_membership, encode_membership, encode_write, validate_key,
 };
 /// The checksum of frames: CRC-32C.
 pub use crc32c::crc32c as checksum;

@@ -5,28 +5,22 @@
 pub const KEY_LEN_MAX: usize = 64 << 10;
 /// Longest value, in bytes, also after appends.
 pub const VALUE_LEN_MAX: usize = 3 << 19;
-
-/// Longest value and longest transaction in a cluster below level 5, in bytes.
-pub const LEN_MAX_BELOW_LEVEL_5: usize = 1 << 20;
 /// Sessions that the state machine keeps. For one more the one that has been idle for longest is
 /// evicted.
 pub const SESSIONS_MAX: usize = 65_536;
 /// Calls of one session in flight. A sequence number this far above the lowest unanswered one is
 /// refused.
 pub const SESSION_WINDOW: u64 = 64;
-/// Keys in one read, and checks or writes in one transaction.
+/// Keys in one read, and checks or writes of a `TxnBuilder`.
 pub const KEYS_MAX: usize = 1024;
 /// All keys of one read, in bytes.
 pub const KEYS_LEN_MAX: usize = 512 << 10;
 /// All values of one read of several keys, in bytes. With the keys they fit into a frame.
 pub const VALUES_LEN_MAX: usize = 2 << 20;
-/// All changes in one reply to a watch, encoded, in bytes. The largest write fits, with some
-/// smaller ones before it.
-pub const CHANGES_LEN_MAX: usize = 2 << 20;
-/// Checks and writes of a transaction together, encoded, in bytes.
-pub const TRANSACTION_LEN_MAX: usize = VALUE_LEN_MAX + KEY_LEN_MAX;
+/// Longest transaction, encoded, in bytes: the longest key and value, and the tags of all items.
+pub const TRANSACTION_LEN_MAX: usize = VALUE_LEN_MAX + KEY_LEN_MAX + 2 * TXN_ITEMS_MAX;
 
-/// Compares and steps of a full transaction, with all nested ones.
+/// Compares and steps of a transaction, with all nested ones.
 pub const TXN_ITEMS_MAX: usize = 2048;
 
 /// Levels of nested transactions, including the outermost.
@@ -39,7 +33,7 @@ pub const EXAMINED_MAX: usize = 1 << 17;
 /// Smallest budget of the history, in bytes. Watches need the changes of the longest write.
 pub const HISTORY_BYTES_MIN: u64 = 4 << 20;
 
-/// Largest budget of the history, in bytes. The start of a snapshot takes a step for each change.
+/// Largest budget of the history, in bytes. A node loads all of it at a start.
 pub const HISTORY_BYTES_MAX: u64 = 1 << 30;
 /// Shortest time of a lease, in milliseconds. A renewal may take this long, even without a failure.
 pub const TTL_MS_MIN: u64 = 100;
@@ -50,7 +44,7 @@ pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
 pub const CACHE_TTL_MS_MAX: u64 = 60_000;
 /// Longest prefix of a cache, in bytes. Every write looks for a cache of each length.
 pub const CACHE_PREFIX_LEN_MAX: usize = 256;
-/// Keys and leases that one entry deletes because leases have ended. From level 5 on it also
+/// Keys and leases that one entry deletes because leases have ended. It also
 /// finishes the last lease. The next entries delete the rest, so that no write waits for many of
 /// them.
 pub const ENDED_PER_ENTRY_MAX: usize = 128;

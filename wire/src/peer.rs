@@ -23,7 +23,7 @@ encoded! {
             /// The message without the payloads of its entries.
             message: Message,
             /// The encoded entries of an `Append`. After a `Heartbeat`, the leader's cluster time
-            /// may follow: milliseconds, in 8 bytes. Otherwise empty.
+            /// and wall time may follow: milliseconds, in 8 bytes each. Otherwise empty.
             entries: &'a [u8] as Rest,
         } = 7,
         /// Asks whether the connection is alive. Sent by the side that dialled.
@@ -98,7 +98,7 @@ encoded! {
         } = 17,
     }
 
-    /// What a node has measured of itself, in milliseconds. The timeouts of its peers follow it.
+    /// What a node has measured of itself. The timeouts of its peers follow it.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct Timings {
         /// A long sync of the last seconds; 0 if there was no sync.
@@ -107,6 +107,8 @@ encoded! {
         pub next_sync_ms: u16,
         /// What a commit would take if it were the leader.
         pub commit_ms: u16,
+        /// How much history it has room for. `None`: it has not measured that yet.
+        pub history_room: Option<crate::HistoryRoom>,
     }
 
     extern enum Message {
@@ -192,7 +194,7 @@ impl PeerFrame<'_> {
 pub fn encode_raft(message: &Message, entries: &[u8], out: &mut Vec<u8>) {
     let entries_len = match message {
         Message::Append { entries, .. } => entries.iter().map(EntryMeta::encoded_len).sum(),
-        Message::Heartbeat { .. } if !entries.is_empty() => size_of::<u64>(),
+        Message::Heartbeat { .. } if !entries.is_empty() => size_of::<[u64; 2]>(),
         _ => 0,
     };
     assert_eq!(entries.len(), entries_len, "the bytes are not those of the entries in {message:?}");
@@ -255,7 +257,7 @@ pub fn decode_peer(frame: Frame<'_>) -> Result<PeerFrame<'_>, DecodeError> {
                 Message::Append { term, prev_log_index, prev_log_term, entries: metas, .. } => {
                     *metas = read_entries(entries, offset, *prev_log_index, *prev_log_term, *term)?;
                 }
-                Message::Heartbeat { .. } if entries.len() == size_of::<u64>() => {}
+                Message::Heartbeat { .. } if entries.len() == size_of::<[u64; 2]>() => {}
                 _ if entries.is_empty() => {}
                 _ => return Err(DecodeError::TrailingBytes { offset, count: entries.len() }),
             }
@@ -304,10 +306,7 @@ fn read_entries(
         let header = EntryHeader::decode(rest).map_err(|error| match error {
             EntryHeaderError::Short => DecodeError::Truncated { what: "entry header", offset },
             EntryHeaderError::Kind(code) => {
-                DecodeError::Unknown { what: "entry kind", offset: offset + 20, found: code.into() }
-            }
-            EntryHeaderError::Padding => {
-                DecodeError::OutOfRange { what: "entry padding", offset: offset + 21, found: 1 }
+                DecodeError::Unknown { what: "entry kind", offset: offset + 23, found: code.into() }
             }
         })?;
         if header.term < last_term || header.term > leader_term {
@@ -529,8 +528,8 @@ mod tests {
 
     const APPEND_HEAD: &str =
         "05 0400000000000000 0600000000000000 0200000000000000 0500000000000000";
-    const NO_OP: &str = "0300000000000000 1122000000000000 00000000 02 000000";
-    const COMMAND: &str = "0400000000000000 1122000000000000 03000000 01 000000 616263";
+    const NO_OP: &str = "0300000000000000 112200000000 330000000000 000000 02";
+    const COMMAND: &str = "0400000000000000 112200000000 330000000000 030000 01 616263";
 
     #[test]
     fn append_bytes_are_fixed_for_ever() {
@@ -568,16 +567,10 @@ mod tests {
         );
 
         let mut unknown_kind = body.clone();
-        unknown_kind[33 + 20] = 4;
+        unknown_kind[33 + 23] = 4;
         assert_eq!(
             decode(&unknown_kind),
-            Err(DecodeError::Unknown { what: "entry kind", offset: 33 + 20, found: 4 })
-        );
-        let mut padded = body.clone();
-        padded[33 + 21] = 1;
-        assert_eq!(
-            decode(&padded),
-            Err(DecodeError::OutOfRange { what: "entry padding", offset: 33 + 21, found: 1 })
+            Err(DecodeError::Unknown { what: "entry kind", offset: 33 + 23, found: 4 })
         );
     }
 
@@ -588,7 +581,7 @@ mod tests {
                 "05 0400000000000000 0600000000000000 {prev_term}00000000000000 0500000000000000"
             );
             let entry =
-                |term: &str| format!("{term}00000000000000 1122000000000000 00000000 02 000000");
+                |term: &str| format!("{term}00000000000000 112200000000 330000000000 000000 02");
             hex(&format!("{head} {} {}", entry(first), entry(second)))
         };
         for (prev_term, first, second, at) in
@@ -679,13 +672,14 @@ mod tests {
     fn ping_and_progress_are_empty_and_a_pong_has_timings() {
         let (mut ping, mut pong, mut progress) = (Vec::new(), Vec::new(), Vec::new());
         encode_ping(&mut ping);
-        let timings = Timings { recent_sync_ms: 1, next_sync_ms: 2, commit_ms: 3 };
+        let timings =
+            Timings { recent_sync_ms: 1, next_sync_ms: 2, commit_ms: 3, history_room: None };
         encode_pong(timings, &mut pong);
         encode_progress(&mut progress);
         assert_eq!(progress, hex("00000000 821f55ed 0d"));
         assert_eq!(decode_peer(Frame { kind: Kind::Progress, body: &[] }), Ok(PeerFrame::Progress));
         assert_eq!(ping, hex("00000000 9e0ba4d8 08"));
-        assert_eq!(pong[8..], hex("09 0100 0200 0300"));
+        assert_eq!(pong[8..], hex("09 0100 0200 0300 00"));
         assert_eq!(decode_peer(Frame { kind: Kind::Ping, body: &[] }), Ok(PeerFrame::Ping));
         assert_eq!(
             decode_peer(Frame { kind: Kind::Pong, body: &pong[9..] }),

@@ -109,17 +109,12 @@ fn the_tables_match_the_types() {
         Refused,
         RefusedReason,
         Request<'_>,
-        Scan<'_>,
-        Watch<'_>
+        Query
     );
     compare!(
         Reply,
         Written,
         WriteOutcome,
-        Value,
-        Page,
-        Item,
-        Change,
         ChangeKind,
         BusyReason,
         RejectedReason,
@@ -128,14 +123,8 @@ fn the_tables_match_the_types() {
         RoleName,
         MemberStatus
     );
-    compare!(Command<'_>, CallId, Op<'_>, Expect<'_>, Announce, Member);
-    compare!(
-        Transaction<'_>,
-        command::transaction::Check<'_>,
-        Condition<'_>,
-        KeyWrite<'_>,
-        client::WriteError
-    );
+    compare!(Command<'_>, CallId, Op<'_>, Announce, Member);
+    compare!(Condition<'_>, Write<'_>, client::WriteError);
     compare!(
         At,
         RangeRead,
@@ -145,6 +134,8 @@ fn the_tables_match_the_types() {
         EventsPage,
         KeyEvent,
         HistoryOp,
+        HistoryLimit,
+        HistoryRoom,
         HistoryStatus,
         AwaitedSnapshot
     );
@@ -207,7 +198,6 @@ fn the_limits_match_the_code() {
         VALUE_LEN_MAX,
         COMMAND_LEN_MAX,
         TOKENS_MAX,
-        LEN_MAX_BELOW_LEVEL_5,
         TXN_ITEMS_MAX,
         TXN_DEPTH_MAX,
         EXAMINED_MAX,
@@ -224,7 +214,6 @@ fn the_limits_match_the_code() {
         KEYS_MAX,
         KEYS_LEN_MAX,
         VALUES_LEN_MAX,
-        CHANGES_LEN_MAX,
         TRANSACTION_LEN_MAX,
         TTL_MS_MIN,
         TTL_MS_MAX,
@@ -270,12 +259,12 @@ fn the_example_matches_the_encoder() {
     let session = SessionId(0x0f1e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
     let call = CallId { session, birth_index: Index(17), seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
-    encode_write(&call, &Op::Put { key: b"color", value: b"green" }, &mut command);
+    encode_write(&call, &Op::put(b"color", b"green"), &mut command);
     out.clear();
     encode_request(42, &Request::Write { command: &command }, &mut out);
     assert_eq!(out, example("put"));
 
-    let written = Written { outcome: WriteOutcome::Done, version: 1, position: Index(18) };
+    let written = Written { outcome: WriteOutcome::Stored { version: 1 }, position: Index(18) };
     out.clear();
     encode_reply(42, &Reply::Written(written), &mut out);
     assert_eq!(out, example("written"));

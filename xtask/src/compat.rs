@@ -43,11 +43,11 @@ struct Judge {
 
 const GO: &[&str] = &["golang-go", "golang-etcd-server-dev"];
 
-const JUDGES: [Judge; 11] = [
+const JUDGES: [Judge; 13] = [
     Judge {
         name: "etcdctl",
-        title: "`etcdctl`: ten commands, and the demo",
-        checks: 11,
+        title: "`etcdctl`: twelve commands, and the demo",
+        checks: 13,
         is_quick: true,
         packages: &["etcd-client"],
         download: None,
@@ -96,7 +96,7 @@ const JUDGES: [Judge; 11] = [
     Judge {
         name: "rust",
         title: "the tests of the crate etcd-client",
-        checks: 16,
+        checks: 20,
         is_quick: false,
         packages: &["protobuf-compiler"],
         download: Some("rust"),
@@ -115,6 +115,22 @@ const JUDGES: [Judge; 11] = [
         checks: 21,
         is_quick: false,
         packages: &["openssl"],
+        download: Some("conda"),
+    },
+    Judge {
+        name: "kubernetes-load",
+        title: "`kube-apiserver` under load; the leader is paused and killed",
+        checks: 6,
+        is_quick: false,
+        packages: &["openssl", "python3"],
+        download: Some("conda"),
+    },
+    Judge {
+        name: "kubernetes-load-uncached",
+        title: "that load without the watch cache",
+        checks: 5,
+        is_quick: false,
+        packages: &["openssl", "python3"],
         download: Some("conda"),
     },
     Judge {

@@ -467,16 +467,16 @@ impl Sandbox {
         seconds_max: u32,
     ) -> Result<CommandOutput> {
         let mut builds = vec![[program, &["--no-run".to_owned()]].concat()];
-        if program.iter().any(|word| word == "tests") {
-            // These tests build the programs that they start, and a failure of that build must not
-            // count as a catch.
-            builds.push(
-                BUILD_AS_TESTS
-                    .into_iter()
-                    .chain(["--bin=kvnode", "--bin=kvcli"])
-                    .map(str::to_owned)
-                    .collect(),
-            );
+        // These tests build the programs that they start, and a failure of that build must not
+        // count as a catch.
+        let started: &[&str] = match program.last().map(String::as_str) {
+            Some("system") => &["--bin=kvnode", "--bin=kvcli"],
+            Some("real") => &["--bin=kvnode", "--bin=kvcli", "--bin=kvetcd", "--bin=chaos"],
+            _ => &[],
+        };
+        if !started.is_empty() {
+            builds
+                .push(BUILD_AS_TESTS.iter().chain(started).map(|word| word.to_string()).collect());
         }
         for build in builds {
             let built = self.cargo(BUILD_S_MAX, &build, seed)?;

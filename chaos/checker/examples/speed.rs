@@ -157,7 +157,7 @@ fn judge(what: &str, history: &History) {
     }
 }
 
-/// The same with one read in the middle that shows the previous value.
+/// Times a history with one read in the middle that shows the previous value.
 fn judge_bad(history: &History) {
     let ops = history.ops();
     let read_of = |op: &Op, key: &[u8]| {

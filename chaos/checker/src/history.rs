@@ -186,7 +186,7 @@ impl Op {
         }
     }
 
-    /// The same, answered.
+    /// Marks the call as answered.
     #[must_use]
     pub fn ok(mut self, return_ns: u64, answer: Answer) -> Op {
         self.return_ns = Some(return_ns);
@@ -194,7 +194,7 @@ impl Op {
         self
     }
 
-    /// The same, refused.
+    /// Marks the call as refused.
     #[must_use]
     pub fn fail(mut self, return_ns: u64) -> Op {
         self.return_ns = Some(return_ns);
@@ -202,7 +202,7 @@ impl Op {
         self
     }
 
-    /// The same, at this position.
+    /// Sets the position at which the call took effect.
     #[must_use]
     pub fn at(mut self, position: u64) -> Op {
         self.position = Some(position);
@@ -323,7 +323,7 @@ impl History {
         &self.ops
     }
 
-    /// The same history without positions and versions.
+    /// Removes all positions and versions.
     #[must_use]
     pub fn without_positions(mut self) -> History {
         for op in &mut self.ops {

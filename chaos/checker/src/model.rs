@@ -244,7 +244,7 @@ impl<'h> Event<'h> {
         read.into_iter().chain(self.does.on(key).cloned()).map(|does| self.part(does))
     }
 
-    /// The same, but only this part of it.
+    /// This event, reduced to one of its actions.
     pub(crate) fn part(&self, does: Action<'h>) -> Event<'h> {
         Event { does, ..*self }
     }

@@ -259,7 +259,7 @@ pub(crate) fn show(bytes: &[u8]) -> String {
     )
 }
 
-/// The same, but of a long value the part is shown that differs from `other`.
+/// Bytes as text. Of a long value it shows the part that differs from `other`.
 pub(crate) fn show_against(bytes: &[u8], other: &[u8]) -> String {
     let same = common(bytes, other);
     let from = same.saturating_sub(PART);

@@ -7,11 +7,13 @@ pub(crate) mod history; // the results of all calls, for the checker
 pub(crate) mod leases; // leases, and which keys go with them
 pub(crate) mod ledger; // all applied writes
 pub(crate) mod levels; // the level of the cluster
+pub(crate) mod lists; // what lists of leases and locks, and backups, must show
 mod logs; // log matching and leader completeness
-pub(crate) mod pages; // what scans must show
-pub(crate) mod past; // the model of old reads and full transactions
+pub(crate) mod pages; // what gets and ranges must show
+pub(crate) mod past; // the model of old reads and events
 pub(crate) mod promises; // messages between nodes, and replies to clients
 pub(crate) mod watches; // judges the answers to watches
+pub(crate) mod writes; // the model of all writes of keys
 
 use std::collections::BTreeMap;
 

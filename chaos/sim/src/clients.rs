@@ -8,5 +8,6 @@ pub(crate) mod contents; // the contents of keys and values
 pub(crate) mod follower; // clients that follow keys
 pub(crate) mod hostile; // a user who tries to harm the others
 pub(crate) mod operator; // requests of an operator
-mod past; // old reads and full transactions
+pub(crate) mod past; // old reads and compactions
 pub(crate) mod workload; // the calls of clients
+mod writes; // every kind of write and condition, alone and in transactions

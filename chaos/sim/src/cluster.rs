@@ -26,7 +26,7 @@ use clerk::core::Timeouts;
 use node::{ClientId, MaxLogBytes};
 use raft::{EntryId, Index, Term};
 use wire::command::{Op, SessionId};
-use wire::{NodeStatus, PeerFrame, Value};
+use wire::{KeyRecord, NodeStatus, PeerFrame};
 
 pub use self::agree::Agreement;
 use self::applied::Applied;
@@ -381,7 +381,7 @@ impl Cluster {
     }
 
     /// Its value of a key.
-    pub fn peek(&self, node: usize, key: &[u8]) -> Option<Value> {
+    pub fn peek(&self, node: usize, key: &[u8]) -> Option<KeyRecord> {
         self.node(node)?.state().get(key)
     }
 
@@ -436,7 +436,7 @@ impl Cluster {
         let session = SessionId(self.world.rng.u128(..));
         let number = self.applied.proposed(session, value);
         let (request, appended) =
-            self.write_in(session, node, &Op::Put { key: &applied::key(number), value });
+            self.write_in(session, node, &Op::put(&applied::key(number), value));
         appended.map(|at| Proposal { number, request, at })
     }
 

@@ -6,7 +6,7 @@
 //! are killed, and lose whatever their disk had not synced. The simulator never sleeps, never reads
 //! a clock, and shares no code with the parts that it checks.
 //!
-//! The same seed gives the same run, event for event: `Report::trace_digest` proves it. So a failed
+//! A seed always gives the same run, event for event: `Report::trace_digest` proves it. So a failed
 //! run is simply repeated to record its last events ([`Failure::last_events`]).
 
 mod checks; // invariants, checked at every step

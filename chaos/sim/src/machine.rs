@@ -132,7 +132,7 @@ impl Host {
             rng,
             incarnation: 0,
             process: None,
-            program: plan.level_max,
+            program: wire::LEVEL_MAX,
             address: Address::first(node),
             seed: None,
             has_no_power: true,

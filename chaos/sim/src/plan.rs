@@ -52,14 +52,14 @@ pub struct Plan {
     pub segments_for: u64,
     /// The log size in bytes above which a snapshot is taken. Tiny, so that snapshots are frequent.
     pub max_log_bytes: MaxLogBytes,
-    /// The same in entries.
+    /// The number of entries above which a snapshot is taken.
     pub max_log_entries: Option<u64>,
     /// `--max-data-bytes` of each node.
     pub max_data_bytes: Vec<Option<u64>>,
+    /// The memory of each machine, which limits only the history.
+    pub memory_bytes: Vec<Option<u64>>,
     /// The size of each node's disk until the faults end; `None`: unlimited.
     pub disk_bytes: Vec<Option<u64>>,
-    /// The highest level that the first program of each node supports.
-    pub level_max: u16,
     /// The order in which nodes are chosen for the majority that must serve while the others are in
     /// the state of `rest`.
     pub core_order: Vec<usize>,
@@ -299,10 +299,10 @@ impl Plan {
             max_log_bytes: max_log_bytes.map_or(MaxLogBytes::Never, MaxLogBytes::Above),
             max_log_entries,
             max_data_bytes: vec![None; node_count],
+            memory_bytes: vec![None; node_count],
             disk_bytes: vec![None; node_count],
             core_order,
             rest,
-            level_max: wire::LEVEL_MAX,
             sabotage: false,
         };
         let mut rng = stream(seed, "scale");
@@ -323,6 +323,7 @@ impl Plan {
                 if rng.u32(0..8) == 0 {
                     plan.max_data_bytes.fill_with(|| Some(rng.u64(2_000..12_000)));
                 }
+                plan.scale_history(&mut stream(seed, "history"));
             }
         }
         if plan.kinds.contains(&FaultKind::Damage) {
@@ -346,6 +347,20 @@ impl Plan {
         };
     }
 
+    /// Lets age and memory limit the history, too. One run in four has room for a quiet prefix.
+    fn scale_history(&mut self, rng: &mut Rng) {
+        let bounds = &mut self.workload.bounds;
+        if rng.u32(..4) == 0 {
+            bounds.history_bytes_max =
+                bounds.history_bytes_max.max(crate::clients::past::QUIET_HISTORY_BYTES);
+        }
+        if rng.bool() {
+            (bounds.history_age_ms, bounds.old_history_bytes) =
+                (rng.u64(..3_000), rng.u64(10_000..30_000));
+        }
+        self.memory_bytes.fill_with(|| (rng.u32(..8) == 0).then(|| rng.u64(100_000..600_000)));
+    }
+
     /// See `Profile::Large`.
     fn make_large(&mut self, rng: &mut Rng) {
         self.workload = Workload { cache_count: 0, ..self.workload.clone().large(rng) };
@@ -366,7 +381,7 @@ impl Plan {
         }
     }
 
-    /// The same plan without one kind of fault; all others happen as before, at the same times.
+    /// This plan without one kind of fault. All others happen at the same times as before.
     pub fn without(&self, kind: FaultKind) -> Plan {
         let mut plan = self.clone();
         plan.kinds.remove(&kind);

@@ -43,9 +43,13 @@ pub struct Report {
     pub buffered_writes: u64,
     /// Watches of changes that no node had any more.
     pub positions_gone: u64,
-    /// Pages of ranges at any position that were compared with the model.
+    /// Whether the history has dropped changes for its limits, beyond any compaction.
+    pub has_trimmed: bool,
+    /// Ranges without a view that were compared with the model.
     pub old_reads: u64,
-    /// Full transactions whose replies were compared with it.
+    /// Lists of leases or locks, and backups, that were compared with it.
+    pub lists: u64,
+    /// Transactions whose reads were compared with it.
     pub full_transactions: u64,
     /// Length of the longest key that was written, bytes.
     pub longest_key: usize,

@@ -66,7 +66,7 @@ fn run_range(node_count: usize, seeds: u64) {
     );
     let run_seed = |seed| run(&Plan::draw(seed, node_count, Profile::Default));
     let reports: Vec<Report> = (first..first + seeds).map(run_seed).collect();
-    let counts: [(&str, Count); 37] = [
+    let counts: [(&str, Count); 38] = [
         ("acknowledged", |r| r.acknowledged),
         ("reads", |r| r.reads),
         ("scans", |r| r.scans),
@@ -74,6 +74,7 @@ fn run_range(node_count: usize, seeds: u64) {
         ("changes", |r| r.changes),
         ("followed", |r| r.followed),
         ("positions_gone", |r| r.positions_gone),
+        ("trimmed", |r| r.has_trimmed.into()),
         ("retries", |r| r.retries),
         ("unknown", |r| r.unknown),
         ("not_done", |r| r.not_done),
@@ -200,15 +201,6 @@ fn a_damaged_minority_heals_and_breaks_no_promise() {
     );
 }
 
-/// Shows that the checks can find what protection prevents.
-#[test]
-fn the_files_of_level_2_do_not_survive_damage() {
-    let unprotected = |seed| Plan { level_max: 2, ..Plan::draw(seed, 3, Profile::Damage) };
-    let failure =
-        (1..100).find_map(|seed| sim::run(&unprotected(seed)).err()).expect("no seed fails");
-    run(&Plan::draw(failure.seed, 3, Profile::Damage));
-}
-
 /// Every read of all accounts shows the same total, and the history of all transfers is judged as a
 /// whole.
 #[test]
@@ -233,10 +225,27 @@ fn old_reads_and_full_transactions_agree_with_the_model_under_random_faults() {
         run(&plan)
     };
     let reports: Vec<_> = (1..=20).map(report).collect();
-    let counts: [fn(&Report) -> u64; 4] =
-        [|r| r.old_reads, |r| r.full_transactions, |r| r.positions_gone, |r| r.retries];
+    let counts: [fn(&Report) -> u64; 5] = [
+        |r| r.old_reads,
+        |r| r.lists,
+        |r| r.full_transactions,
+        |r| r.positions_gone,
+        |r| r.retries,
+    ];
     let sums = counts.map(|count| reports.iter().map(count).sum::<u64>());
     assert!(sums.iter().all(|sum| *sum > 10), "inconclusive: {sums:?}");
+}
+
+#[test]
+fn a_quiet_prefix_is_never_gone_while_busy_keys_lose_their_past() {
+    let report = |seed| {
+        let mut plan = Plan::draw(seed, 3, Profile::Calm);
+        (plan.workload.weights.past, plan.workload.padding_len) = (50, 4_000);
+        plan.workload.bounds.history_bytes_max = 40_000;
+        plan.workload.write_us_max = Some(10_000_000); // then no admin compacts
+        run(&plan)
+    };
+    assert!((1..=4).map(|seed| report(seed).old_reads).sum::<u64>() > 10, "inconclusive");
 }
 
 /// After every entry of the log, what each client has in its memory is compared with the state.

@@ -20,7 +20,7 @@ fn effects(profile: Profile, seeds: u64) -> Effects {
 #[test]
 fn every_fault_has_its_effect() {
     let mut sum = effects(Profile::Storm, 15);
-    sum += &effects(Profile::Network, 10);
+    sum += &effects(Profile::Network, 40);
     sum += &effects(Profile::Disk, 100);
     println!("{sum:?}");
     // A recovery needs disk space only for a new segment; the others are rare, and tested in
@@ -28,9 +28,14 @@ fn every_fault_has_its_effect() {
     let missing: Vec<&str> =
         Effect::ALL.into_iter().filter(|effect| sum[*effect] == 0).map(Effect::name).collect();
     assert!(
-        missing.iter().all(
-            |name| ["recovery-disk-full", "wiped", "write-lost", "level-pinned"].contains(name)
-        ),
+        missing.iter().all(|name| [
+            "recovery-disk-full",
+            "wiped",
+            "write-lost",
+            "level-pinned",
+            "program-too-old"
+        ]
+        .contains(name)),
         "never happened: {missing:?}"
     );
 }
@@ -121,7 +126,7 @@ fn excluding_one_kind_of_fault_does_not_change_the_others() {
 }
 
 /// Effects, and the only kinds of faults that have them.
-const CAUSES: [(&[FaultKind], &[Effect]); 22] = [
+const CAUSES: [(&[FaultKind], &[Effect]); 23] = [
     (&[FaultKind::PowerCuts], &[Effect::AllPowerLost]),
     (
         &[
@@ -152,17 +157,13 @@ const CAUSES: [(&[FaultKind], &[Effect]); 22] = [
     (&[FaultKind::Replacements], &[Effect::MemberReplaced]),
     (
         &[FaultKind::Recoveries],
-        &[
-            Effect::ClusterRecovered,
-            Effect::JoinedNewCluster,
-            Effect::WriteLost,
-            Effect::OldMemberRefused,
-        ],
+        &[Effect::ClusterRecovered, Effect::JoinedNewCluster, Effect::WriteLost],
     ),
     (
         &[FaultKind::Upgrades],
         &[Effect::ProgramChanged, Effect::ProgramTooOld, Effect::LevelRaised, Effect::LevelPinned],
     ),
+    (&[FaultKind::Recoveries, FaultKind::Replacements], &[Effect::OldMemberRefused]),
     (&[FaultKind::Moves], &[Effect::AddressChanged, Effect::WrongMachine, Effect::SeedAnswered]),
     (&[FaultKind::Removals], &[Effect::MemberRemoved, Effect::MemberAdded, Effect::ChangeRefused]),
 ];

@@ -37,7 +37,7 @@ pub(crate) struct Injected {
     /// Who is cut off from whom.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cut: Option<String>,
-    /// The same fault with names in place of roles and random choices.
+    /// The fault with names in place of roles and random choices.
     #[serde(skip)]
     pub(crate) exact: Fault,
     #[serde(skip)]
@@ -357,7 +357,7 @@ impl Cluster {
         self.active.iter().map(describe).collect()
     }
 
-    /// The same with their effects so far. This may query the firewall of every host.
+    /// The active faults with their effects so far. This may query the firewall of every host.
     pub(crate) fn faults_with_effects(&mut self) -> Result<Vec<FaultStatus>, Failure> {
         let mut faults = self.faults();
         let all_active = std::mem::take(&mut self.active);

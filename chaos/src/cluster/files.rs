@@ -265,8 +265,8 @@ impl Cluster {
         while Instant::now() < deadline {
             let status = self.clerk()?.status(&self.nodes[at].client_addr);
             if let Ok(status) = status
-                && let is_whole =
-                    status.setup.is_none_or(|setup| !setup.refilling && setup.damage.is_empty())
+                && let is_whole = !status.setup.refilling
+                && status.setup.damage.is_empty()
                 && (status.leader.is_some() && is_whole || !status.refused.is_empty())
             {
                 return Ok(!status.refused.is_empty());

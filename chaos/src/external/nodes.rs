@@ -181,7 +181,7 @@ pub(super) fn begun(pid: i32) -> Option<String> {
     (fields.first()? != "Z").then(|| fields.get(19).cloned())?
 }
 
-/// The same, in milliseconds since this machine started.
+/// The start time of a running process, in milliseconds since this machine started.
 pub(super) fn begun_ms(pid: i32) -> Option<u64> {
     let ticks: u64 = begun(pid)?.parse().ok()?;
     let ticks_per_s =

@@ -66,7 +66,7 @@ pub(crate) fn run<A: AsRef<OsStr>>(
     finish(command, input)
 }
 
-/// The same for a command.
+/// Runs a command with this input, and returns its output or its error message.
 pub(crate) fn finish(mut command: Command, input: &str) -> io::Result<String> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;

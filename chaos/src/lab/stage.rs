@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, History, Limits, Op, Outcome, Verdict};
-use clerk::{Clerk, Expect, Options as ClerkOptions, Overview, Request};
+use clerk::{Clerk, Condition, Options as ClerkOptions, Overview, Request};
 use fastrand::Rng;
 
 use super::parameters::{MaxLog, Parameters};
@@ -234,7 +234,7 @@ impl Stage {
         self.client_of(number, endpoints, CALL_MAX)
     }
 
-    /// The same with only these nodes and its own timeout.
+    /// A client that knows only these nodes, and has its own timeout.
     pub(crate) fn client_of(
         &mut self,
         number: usize,
@@ -363,12 +363,12 @@ impl Caller {
     ) -> Result<Ended, Failure> {
         let timeout = self.timeout;
         let (expect, old) = match seen {
-            Some((version, old)) => (Expect::Version(version), Some(old)),
-            None => (Expect::Absent, None),
+            Some((version, old)) => (Condition::Version(version), Some(old)),
+            None => (Condition::Absent, None),
         };
-        let request = Request::from(wire::Op::Cas { key: key.as_bytes(), expect, value: &value });
-        self.record(Call::Cas { key: key.into(), expect: old, value }, |clerk, _| {
-            perform_request(clerk, request, timeout)
+        let request = Request::from(wire::Op::cas(key.as_bytes(), expect, &value));
+        self.record(Call::Cas { key: key.into(), expect: old, value }, |clerk, call| {
+            perform_request(clerk, call, request, timeout)
         })
     }
 

@@ -61,11 +61,9 @@ enum TracedOutcome {
     CheckFailed,
     WriteFailed,
     LeaseNotFound,
-    DeletedMany,
     Waiting,
     ClaimNotFound,
     Cached,
-    Then,
     Else,
 }
 
@@ -122,10 +120,8 @@ impl Applied {
             | TracedOutcome::Swapped
             | TracedOutcome::NotSwapped
             | TracedOutcome::Incremented
-            | TracedOutcome::Committed => {}
-            TracedOutcome::DeletedMany
+            | TracedOutcome::Committed
             | TracedOutcome::Waiting
-            | TracedOutcome::Then
             | TracedOutcome::Else => {}
             // The first seven ran and had no effect on any node; the others did not run.
             TracedOutcome::ValueTooLong

@@ -2,6 +2,8 @@
 //! one clock, and their calls go into one history.
 
 mod cached; // clients that read from memory
+mod controller; // clients that write as Kubernetes does
+mod informer; // clients that list and watch as Kubernetes does
 mod locks; // clients that take locks
 mod registry; // services that keep leases
 mod watcher; // a client that watches keys
@@ -9,7 +11,7 @@ mod watcher; // a client that watches keys
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Barrier};
+use std::sync::{Arc, Barrier, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -21,6 +23,7 @@ use super::events::{Event, EventKind};
 use super::history_stats::STALE_SINCE_NS;
 use super::perform::{Ended, now_ns, perform_request, settle};
 use super::program::{Program, Programs};
+use super::watches::Judge;
 use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};
 
 /// The options of all clients of a run.
@@ -29,6 +32,8 @@ pub(crate) struct ClientOptions {
     pub(crate) workload: Workload,
     /// The clients of a system file; `None`: clerks.
     pub(crate) programs: Option<Programs>,
+    /// Takes the records of the workload `kubernetes`.
+    pub(crate) judge: Arc<Mutex<Judge>>,
     /// `HOST:PORT` of every node.
     pub(crate) endpoints: Vec<String>,
     pub(crate) clients: usize,
@@ -41,6 +46,12 @@ pub(crate) struct ClientOptions {
     pub(crate) start: Instant,
     /// Moves a client's thread to its host before it opens a socket.
     pub(crate) enter: Arc<dyn Fn(usize) -> io::Result<()> + Send + Sync>,
+}
+
+impl ClientOptions {
+    pub(crate) fn judge(&self) -> MutexGuard<'_, Judge> {
+        self.judge.lock().expect("nobody panics with it")
+    }
 }
 
 /// The longest wait before an unknown write is settled.
@@ -171,22 +182,32 @@ impl Client {
         (self.options.enter)(self.number)
             .map_err(|error| format!("cannot enter the clients' network namespace: {error}"))?;
         let Some(programs) = &self.options.programs else { return Ok(None) };
-        let mut program = programs.client(self.number);
+        let step = self.options.workload.clients_per_program();
+        if !self.number.is_multiple_of(step) {
+            return Ok(None);
+        }
+        let mut program = programs.client(self.number / step);
         self.send(program.perform("first", checker::Call::Get { key: b"first".into() }))?;
         Ok(Some(program))
     }
 
     fn try_work(&mut self) -> Result<(), String> {
-        // With leases and locks every fourth client watches, two use them, and one reads and writes
-        // other keys.
+        // Where there are watches, every fourth client watches, two make the changes, and one reads
+        // and writes other keys.
         match (self.options.workload, self.number % 4) {
-            (Workload::Registry, 1) => return self.watch_services(),
-            (Workload::Registry, 2 | 3) => return self.serve(),
-            (Workload::Locks, 1) => return self.watch_locks(),
-            (Workload::Locks, 2 | 3) => return self.take_locks(),
-            (Workload::Cached, _) if has_cache(self.number) => return self.use_caches(),
-            _ => {}
+            (Workload::Registry, 1) => self.watch_services()?,
+            (Workload::Registry, 2 | 3) => self.serve()?,
+            (Workload::Locks, 1) => self.watch_locks()?,
+            (Workload::Locks, 2 | 3) => self.take_locks()?,
+            (Workload::Kubernetes, 1) => self.inform(),
+            (Workload::Kubernetes, 2 | 3) => self.control(),
+            (Workload::Cached, _) if has_cache(self.number) => self.use_caches()?,
+            _ => self.follow_script()?,
         }
+        Ok(())
+    }
+
+    fn follow_script(&mut self) -> Result<(), String> {
         let (mut clerk, mut knows_cluster) = (self.clerk()?, false);
         while self.wait_until_due() {
             self.settle_due()?;
@@ -199,7 +220,7 @@ impl Client {
             // A stale read may show the state of any earlier moment.
             let begun =
                 if is_stale(&request) { STALE_SINCE_NS } else { now_ns(self.options.start) };
-            let ended = perform_request(&clerk, request.clone(), self.options.timeout);
+            let ended = perform_request(&clerk, &call, request.clone(), self.options.timeout);
             let needs_new_clerk = ended.outcome == Outcome::Unknown || ended.is_refused;
             knows_cluster =
                 !needs_new_clerk && (knows_cluster || matches!(ended.outcome, Outcome::Ok(_)));

@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use checker::{Answer, Call, Op, Outcome};
-use clerk::{Clerk, ClerkError, Expect, Range, Request, ResumeToken, WriteOutcome, Written};
+use clerk::{Clerk, ClerkError, Query, Range, Request, ResumeToken, WriteOutcome, Written};
 use sim::{STROKE, as_read, lengthen, shorten};
-use wire::{Condition, KeyWrite, Op as Write, OwnedTransaction};
+use wire::{Condition, TxnBuilder};
 
 use super::applied::session_name;
 
@@ -52,57 +52,49 @@ impl Ended {
 
     fn written(written: &Written) -> Ended {
         let answer = match written.outcome {
-            WriteOutcome::Done | WriteOutcome::DeletedMany(_) | WriteOutcome::Waiting => {
-                Answer::Done
+            // Only a compare-and-swap is sent with reads.
+            WriteOutcome::Decided { branches, has_reads: true, .. } => {
+                Answer::Flag(branches & 1 == 1)
             }
-            WriteOutcome::Deleted | WriteOutcome::Swapped => Answer::Flag(true),
-            WriteOutcome::NotFound | WriteOutcome::NotSwapped => Answer::Flag(false),
-            WriteOutcome::Incremented(_) | WriteOutcome::Committed => Answer::Done,
-            WriteOutcome::Decided { branches, .. } => Answer::Flag(branches & 1 == 1),
-            WriteOutcome::CheckFailed(check) => Answer::CheckFailed(check.into()),
-            WriteOutcome::ValueTooLong
-            | WriteOutcome::NotANumber
-            | WriteOutcome::Overflow
-            | WriteOutcome::WriteFailed { .. }
+            WriteOutcome::Done
+            | WriteOutcome::Stored { .. }
+            | WriteOutcome::Incremented { .. }
+            | WriteOutcome::Decided { .. }
+            | WriteOutcome::Waiting => Answer::Done,
+            WriteOutcome::Deleted | WriteOutcome::Swapped { .. } => Answer::Flag(true),
+            WriteOutcome::NotFound | WriteOutcome::NotSwapped { .. } => Answer::Flag(false),
+            WriteOutcome::CheckFailed { check, .. } => Answer::CheckFailed(check.into()),
+            WriteOutcome::Failed { .. }
             | WriteOutcome::LeaseExists
-            | WriteOutcome::LeaseNotFound
             | WriteOutcome::ClaimNotFound
             | WriteOutcome::UserUnchanged(_) => {
                 return Ended::of(Outcome::Fail);
             }
         };
-        let has_version =
-            !matches!(written.outcome, WriteOutcome::Committed | WriteOutcome::CheckFailed(_));
-        let (position, version) =
-            (Some(written.position.0), Some(written.version).filter(|_| has_version));
+        let (position, version) = (Some(written.position.0), written.version());
         Ended { position, version, ..Ended::of(Outcome::Ok(answer)) }
     }
 
-    /// `read`: the key of a read.
-    pub(crate) fn answered(answer: Result<clerk::Answer, ClerkError>, read: &[u8]) -> Ended {
+    /// The checker has a call of its own for a read of one key.
+    pub(crate) fn for_call(mut self, call: &Call) -> Ended {
+        if let (Call::Get { .. }, Outcome::Ok(Answer::List(items))) = (call, &mut self.outcome) {
+            self.outcome = Outcome::Ok(Answer::Value(items.pop().map(|(_, value)| value)));
+            self.version = Some(self.versions.pop().unwrap_or(0));
+        }
+        self
+    }
+
+    pub(crate) fn answered(answer: Result<clerk::Answer, ClerkError>) -> Ended {
         match answer {
             Ok(clerk::Answer::Written(written)) => Ended::written(&written),
-            Ok(
-                clerk::Answer::Value { value, position }
-                | clerk::Answer::StaleValue { value, position, .. },
-            ) => {
-                let version = value.as_ref().map_or(0, |value| value.version);
-                let answer = Answer::Value(value.map(|value| as_read(read, &value.value)));
-                Ended {
-                    position: Some(position.0),
-                    version: Some(version),
-                    ..Ended::of(Outcome::Ok(answer))
-                }
-            }
-            Ok(clerk::Answer::Page { page, .. }) => {
-                let versions = page.items.iter().map(|item| item.version).collect();
-                let items = page
-                    .items
+            Ok(clerk::Answer::Records { position, records, .. }) => {
+                let versions = records.iter().map(|item| item.version).collect();
+                let items = records
                     .into_iter()
                     .map(|item| (shorten(&item.key), as_read(&item.key, &item.value)))
                     .collect();
                 Ended {
-                    position: Some(page.position.0),
+                    position: Some(position.0),
                     versions,
                     ..Ended::of(Outcome::Ok(Answer::List(items)))
                 }
@@ -112,18 +104,6 @@ impl Ended {
                 let version =
                     read.map(|page| page.records.first().map_or(0, |record| record.version));
                 Ended { version, ..Ended::written(&done.written()) }
-            }
-            Ok(clerk::Answer::Range(mut page)) => {
-                page.records.sort_by(|one, other| one.key.cmp(&other.key));
-                let items = page
-                    .records
-                    .iter()
-                    .map(|record| (shorten(&record.key), as_read(&record.key, &record.value)))
-                    .collect();
-                Ended {
-                    position: Some(page.position.0),
-                    ..Ended::of(Outcome::Ok(Answer::List(items)))
-                }
             }
             Ok(other) => unreachable!("nobody asked for {other:?}"),
             Err(error) => Ended::failed(&error),
@@ -154,28 +134,45 @@ pub(crate) fn now_ns(start: Instant) -> u64 {
 
 /// Makes a call and waits for its end.
 pub(crate) fn perform(clerk: &Clerk, call: &Call, timeout: Duration) -> Ended {
-    perform_request(clerk, request_for(call), timeout)
+    perform_request(clerk, call, request_for(call), timeout)
 }
 
-/// The same for a request of the Clerk, which can also expect a version.
-pub(crate) fn perform_request(clerk: &Clerk, request: Request, timeout: Duration) -> Ended {
-    if let Request::Scan(range) = request {
-        return match scan(clerk, range) {
-            Ok((position, items)) => {
-                Ended { position: Some(position), ..Ended::of(Outcome::Ok(Answer::List(items))) }
-            }
-            Err(error) => Ended::failed(&error),
-        };
-    }
-    if let Request::Range { read, .. } = request {
-        return Ended::answered(clerk.range(read).map(clerk::Answer::Range), b"");
-    }
-    let read = if let Request::Get { key } | Request::GetStale { key } = &request {
-        key.clone()
-    } else {
-        Vec::new()
+/// Makes a call with a given request, which may also be stale, or expect a version.
+pub(crate) fn perform_request(
+    clerk: &Clerk,
+    call: &Call,
+    request: Request,
+    timeout: Duration,
+) -> Ended {
+    let answer = match request {
+        Request::Read(Query::Range { .. }) => all_pages(clerk, request, timeout),
+        _ => clerk.submit(request, timeout).wait(),
     };
-    Ended::answered(clerk.submit(request, timeout).wait(), &read)
+    Ended::answered(answer).for_call(call)
+}
+
+/// The records of a range, in ascending order.
+fn all_pages(
+    clerk: &Clerk,
+    mut request: Request,
+    timeout: Duration,
+) -> Result<clerk::Answer, ClerkError> {
+    let mut records = Vec::new();
+    let is_descending =
+        matches!(request.query(), Some(Query::Range { read, .. }) if read.descending);
+    loop {
+        let clerk::Answer::Range { page, next } = clerk.submit(request, timeout).wait()? else {
+            unreachable!("the clerk answers what was asked")
+        };
+        records.extend(page.records);
+        let Some(next) = next else {
+            if is_descending {
+                records.reverse();
+            }
+            return Ok(clerk::Answer::Records { position: page.position, age_ms: None, records });
+        };
+        request = next;
+    }
 }
 
 /// Settles an earlier clerk's write of unknown outcome.
@@ -185,7 +182,7 @@ pub(crate) fn settle(
     request: Request,
     timeout: Duration,
 ) -> Ended {
-    Ended::answered(clerk.submit_resumed(token, request, timeout).wait(), b"")
+    Ended::answered(clerk.submit_resumed(token, request, timeout).wait())
 }
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
@@ -203,31 +200,25 @@ pub(crate) fn scan(clerk: &Clerk, range: Range) -> Result<(u64, Items), ClerkErr
 pub(crate) fn request_for(call: &Call) -> Request {
     let long = |bytes: &Vec<u8>| lengthen(bytes);
     match call {
-        Call::Get { key } => Request::Get { key: long(key) },
-        Call::Put { key, value } => Write::Put { key: &long(key), value: &long(value) }.into(),
-        Call::Append { key, value } if value == STROKE => Write::Incr { key, amount: 1 }.into(),
-        Call::Append { key, value } => {
-            Write::Append { key: &long(key), value: &long(value) }.into()
-        }
-        Call::Delete { key } => Write::Delete { key: &long(key) }.into(),
+        Call::Get { key } => Request::Read(Query::get(long(key))),
+        Call::Put { key, value } => wire::Op::put(&long(key), &long(value)).into(),
+        Call::Append { key, value } if value == STROKE => wire::Op::incr(key, 1).into(),
+        Call::Append { key, value } => wire::Op::append(&long(key), &long(value)).into(),
+        Call::Delete { key } => wire::Op::delete(&long(key)).into(),
         Call::Cas { key, expect, value } => {
             let expect = expect.as_ref().map(long);
-            Write::Cas {
-                key: &long(key),
-                expect: expect.as_deref().map_or(Expect::Absent, Expect::Value),
-                value: &long(value),
-            }
+            wire::Op::cas(
+                &long(key),
+                expect.as_deref().map_or(Condition::Absent, Condition::Value),
+                &long(value),
+            )
             .into()
         }
-        Call::GetMany { keys } => {
-            Request::GetMany { keys: keys.iter().map(long).collect(), stale: false }
-        }
-        Call::Transaction { checks, writes } => {
-            Write::Transaction(transaction(checks, writes).borrow()).into()
-        }
+        Call::GetMany { keys } => Request::Read(Query::get_many(keys.iter().map(long), false)),
+        Call::Transaction { checks, writes } => transaction(checks, writes).build().into(),
         Call::Scan { from, to, limit } => {
             let from = from.as_ref().map(long).unwrap_or_default();
-            Request::Scan(Range {
+            Request::from(Range {
                 from,
                 to: to.as_ref().map(long),
                 limit: *limit,
@@ -237,8 +228,8 @@ pub(crate) fn request_for(call: &Call) -> Request {
     }
 }
 
-fn transaction(checks: &[(Vec<u8>, Option<Vec<u8>>)], writes: &[Call]) -> OwnedTransaction {
-    let mut transaction = OwnedTransaction::default();
+fn transaction(checks: &[(Vec<u8>, Option<Vec<u8>>)], writes: &[Call]) -> TxnBuilder {
+    let mut transaction = TxnBuilder::default();
     for (key, value) in checks {
         let value = value.as_deref().map(lengthen);
         transaction
@@ -246,12 +237,7 @@ fn transaction(checks: &[(Vec<u8>, Option<Vec<u8>>)], writes: &[Call]) -> OwnedT
     }
     for write in writes {
         match request_for(write).op() {
-            Some(Write::Put { key, value }) => transaction.write(KeyWrite::Put { key, value }),
-            Some(Write::Append { key, value }) => {
-                transaction.write(KeyWrite::Append { key, value })
-            }
-            Some(Write::Delete { key }) => transaction.write(KeyWrite::Delete { key }),
-            Some(Write::Incr { key, amount }) => transaction.write(KeyWrite::Incr { key, amount }),
+            Some(wire::Op::Key { key, only_if: None, write }) => transaction.write(key, write),
             other => unreachable!("no write of a transaction: {other:?}"),
         }
     }
@@ -280,10 +266,13 @@ mod tests {
     #[test]
     fn a_transaction_writes_everything_or_nothing_or_its_outcome_is_unknown() {
         let ended = |outcome, position| {
-            Ended::written(&Written { outcome, version: 0, position: raft::Index(position) })
+            Ended::written(&Written { outcome, position: raft::Index(position) })
         };
-        let first = transaction("x", &ended(WriteOutcome::Committed, 5));
-        let second = transaction("y", &ended(WriteOutcome::CheckFailed(0), 6));
+        let revision = raft::Index(5);
+        let committed =
+            WriteOutcome::Decided { branches: 1, deleted: 0, has_reads: false, revision };
+        let first = transaction("x", &ended(committed, 5));
+        let second = transaction("y", &ended(WriteOutcome::CheckFailed { check: 0, revision }, 6));
         let unknown = transaction("z", &Ended::of(Outcome::Unknown));
         let is_linearizable = |ops: &[&Op], found: Option<&str>| {
             let read = Op::new("reader", Call::Get { key: b"b".into() }, 30)

@@ -23,7 +23,7 @@ use crate::host::namespaces::NetNs;
 
 /// How much longer than its timeout a program may take before it counts as hung.
 const GRACE: Duration = Duration::from_secs(5);
-/// The same for the first call of a client, when all programs start at once.
+/// The grace period for the first call of a client, when all programs start at once.
 const FIRST_GRACE: Duration = Duration::from_secs(30);
 /// The pause before a broken program is started again, or a final call is repeated.
 const RETRY_AFTER: Duration = Duration::from_millis(250);

@@ -129,8 +129,11 @@ impl Scenario {
         };
         let usual = if system.is_some() { Workload::Register } else { Workload::Mixed };
         let workload = args.workload.or(file.workload).unwrap_or(usual);
+        if workload == Workload::Kubernetes && system.is_none() {
+            let why = "the workload kubernetes needs etcd's API: add --system with kvetcd.toml";
+            return Err(Exit::Usage.with_message(why));
+        }
         let named = args.faults.clone().or(file.faults).unwrap_or(drawn);
-        let named: Vec<String> = named.iter().map(|name| names::canonical(name).into()).collect();
         let mut faults = plan::named(named.clone(), nodes, best_backend());
         faults.retain(|kind| named.contains(kind) || is_in_all(kind, system));
         if matches!(workload, Workload::Registry | Workload::Locks | Workload::Cached) {
@@ -218,8 +221,8 @@ impl Scenario {
     }
 
     fn check_for(&self, system: &System) -> Result<(), Failure> {
-        use Workload::{Append, Cas, Insert, Register};
-        if !matches!(self.workload, Register | Insert | Cas | Append) {
+        use Workload::{Append, Cas, Insert, Kubernetes, Register};
+        if !matches!(self.workload, Register | Insert | Cas | Append | Kubernetes) {
             return Err(Exit::Usage.with_message(format!(
                 "the workload {} works only with kvraft: use register, insert, cas or append",
                 self.workload.name()

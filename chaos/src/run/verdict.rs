@@ -197,7 +197,9 @@ fn vacuous(
     if stats.ok == 0 {
         why.push("no call succeeded".to_owned());
     }
-    if stats.contended_reads == 0 && scenario.workload != Workload::Insert {
+    if stats.contended_reads == 0
+        && !matches!(scenario.workload, Workload::Insert | Workload::Kubernetes)
+    {
         why.push("no read was concurrent with a write of its key".to_owned());
     }
     if scenario.has_leader && plan::deposes(plan.steps) && leaders < 2 {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use checker::{Answer, Call};
 use clap::ValueEnum;
-use clerk::{Expect, Op, Range, Request};
+use clerk::{Condition, Op, Query, Range, Request};
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use sim::{
@@ -47,6 +47,9 @@ pub(crate) enum Workload {
     Session,
     /// Puts of 1 MiB and a few reads, all sent to followers.
     Large,
+    /// Guarded writes, leases, compactions, lists and watches through etcd's API; also puts and
+    /// reads of other keys. It needs --system.
+    Kubernetes,
 }
 
 impl Workload {
@@ -64,6 +67,7 @@ impl Workload {
             | Workload::Bank
             | Workload::Registry
             | Workload::Locks
+            | Workload::Kubernetes
             | Workload::Cached => Duration::from_secs(1),
         }
     }
@@ -71,6 +75,11 @@ impl Workload {
     /// The name on the command line.
     pub(crate) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
+    }
+
+    /// With a system file, one in this many clients runs the client program.
+    pub(crate) fn clients_per_program(self) -> usize {
+        if self == Workload::Kubernetes { 4 } else { 1 }
     }
 
     /// Whether another client will later settle a write of unknown outcome.
@@ -85,6 +94,7 @@ impl Workload {
             | Workload::Registry
             | Workload::Locks
             | Workload::Large
+            | Workload::Kubernetes
             | Workload::Cached => false,
         }
     }
@@ -132,22 +142,20 @@ pub(crate) struct NextCall {
 
 /// Whether the answer may show an older state.
 pub(crate) fn is_stale(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::GetStale { .. } | Request::Range { .. } | Request::Scan(Range { stale: true, .. })
-    )
+    request
+        .query()
+        .is_some_and(|query| query.is_stale() || matches!(query, Query::Range { view: false, .. }))
 }
 
 /// A compare-and-swap that reads its key in both lists. The checker judges the version that it has
 /// read, also after a retry.
-fn as_full_transaction(request: &Request) -> Option<Request> {
-    use wire::{Compare, KeyWrite, OwnedOp, RangeRead, Step, Txn};
-    let Op::Cas { key, expect, value } = request.op()? else { return None };
+fn as_transaction(request: &Request) -> Option<Request> {
+    use wire::{Compare, OwnedOp, RangeRead, Step, Txn};
+    let Op::Key { key, only_if: Some(condition), write } = request.op()? else { return None };
     let read = Step::Read(RangeRead { keys_only: true, ..RangeRead::key(key) });
-    let check = wire::command::transaction::Check { key, condition: expect.into() };
     let op = OwnedOp::from(&Txn {
-        compares: vec![Compare::Key(check)],
-        then: vec![Step::Write(KeyWrite::Put { key, value }), read.clone()],
+        compares: vec![Compare::Key { key, condition }],
+        then: vec![Step::Write { key, write }, read.clone()],
         otherwise: vec![read],
     });
     op.validate().is_ok().then_some(Request::Write(op))
@@ -188,25 +196,22 @@ impl Script {
         }
         let call = self.call();
         let request = match (request_for(&call), &call) {
-            (Request::Get { key }, _) if self.is_mixed() && self.rng.u32(..8) == 0 => {
-                Request::GetStale { key }
-            }
-            (Request::Scan(range), _) if self.rng.u32(..4) == 0 => {
-                Request::Scan(Range { stale: true, ..range })
-            }
-            (Request::Scan(Range { from, to, limit, .. }), _)
-                if self.is_mixed() && self.rng.bool() =>
+            (Request::Read(Query::Get { keys, .. }), Call::Get { .. })
+                if self.is_mixed() && self.rng.u32(..8) == 0 =>
             {
+                Request::Read(Query::Get { keys, stale: true })
+            }
+            (Request::Read(Query::Range { read, .. }), _) if self.rng.u32(..4) == 0 => {
+                Request::Read(Query::scan(read, true))
+            }
+            (Request::Read(Query::Range { read, .. }), _) if self.is_mixed() && self.rng.bool() => {
                 // The reply names the position, at which the checker compares it with its model.
                 let at = wire::At::AgeMs(self.rng.u64(..=self.writes.min(4_000) / 4));
-                let descending = limit.is_none() && self.rng.bool();
-                Request::Range {
-                    read: wire::RangeRead { from, to, limit, at, descending, ..Default::default() },
-                    stale: false,
-                }
+                let descending = read.limit.is_none() && self.rng.bool();
+                Request::Read(Query::range(wire::RangeRead { at, descending, ..read }, false))
             }
             (request, Call::Cas { .. }) if self.is_mixed() && self.rng.u32(..3) == 0 => {
-                as_full_transaction(&request).unwrap_or(request)
+                as_transaction(&request).unwrap_or(request)
             }
             // No value and no version occurs twice, so expecting a value is equivalent to expecting
             // its version.
@@ -215,10 +220,10 @@ impl Script {
                     && self.rng.bool()
                     && let Some(version) = self.seen.get(short).and_then(|seen| seen.version) =>
             {
-                let Some(Op::Cas { key, value, .. }) = request.op() else {
+                let Some(Op::Key { key, write, .. }) = request.op() else {
                     unreachable!("no compare-and-swap: {request:?}")
                 };
-                Op::Cas { key, expect: Expect::Version(version), value }.into()
+                Op::Key { key, only_if: Some(Condition::Version(version)), write }.into()
             }
             (request, _) => request,
         };
@@ -238,7 +243,7 @@ impl Script {
         };
         let changes =
             sim::transfer(seen, &format!("c{}w{}", self.client, self.writes), &mut self.rng);
-        let request = Op::Transaction(sim::transaction(&changes, &mut self.rng).borrow()).into();
+        let request = sim::transaction(&changes, &mut self.rng).build().into();
         let checks = changes
             .iter()
             .map(|change| {
@@ -283,7 +288,7 @@ impl Script {
                 let key = self.rotation.key("a", slot, is_write);
                 if is_write { Call::Append { key, value: self.value() } } else { Call::Get { key } }
             }
-            Workload::Register | Workload::Registry | Workload::Locks => {
+            Workload::Register | Workload::Registry | Workload::Locks | Workload::Kubernetes => {
                 let key = format!("r{slot}").into_bytes();
                 if is_write { Call::Put { key, value: self.value() } } else { Call::Get { key } }
             }
@@ -525,9 +530,11 @@ mod tests {
             stale += usize::from(is_stale(&request));
             by_version += usize::from(matches!(
                 request.op(),
-                Some(Op::Cas { expect: Expect::Version(_), .. })
+                Some(Op::Key { only_if: Some(Condition::Version(_)), .. })
             ));
-            if let Some(Op::Put { key, value }) = request.op() {
+            if let Some(Op::Key { key, only_if: None, write: wire::Write::Put { value, .. } }) =
+                request.op()
+            {
                 (longest_key, longest_value) =
                     (longest_key.max(key.len()), longest_value.max(value.len()));
                 script.learn(call, &Answer::Done, &[1]);

@@ -1,4 +1,4 @@
-//! The same for an ordinary user, inside a user namespace.
+//! `chaos` as an ordinary user, inside a user namespace.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -37,8 +37,8 @@ impl UnprivilegedUser {
         CommandOutput::run(self.command(Command::new("setpriv"), words), b"")
     }
 
-    /// The same with TUN devices for all users, as on most systems: with another device node in a
-    /// separate mount namespace.
+    /// Runs a command with TUN devices open to all users, as on most systems. For that it gets
+    /// another device node, in a separate mount namespace.
     fn run_with_tun(&self, words: &[&str]) -> CommandOutput {
         let mut command = Command::new("unshare");
         let script = "mknod tun c 10 200 && chmod 666 tun && mount --bind tun /dev/net/tun && \

@@ -1,5 +1,6 @@
 //! Other systems than kvraft: the shipped ones, and files and clients that are wrong.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::{fs, thread};
 
@@ -66,6 +67,31 @@ fn etcd_is_caught_with_serializable_reads() {
 }
 
 #[test]
+fn the_gateway_keeps_the_guarantees_of_watches() {
+    let name = "the_gateway_keeps_the_guarantees_of_watches";
+    if lacks(name) || host::lacks("etcd", name) {
+        return;
+    }
+    let dir = unique::directory();
+    let file = dir.path().join("short.toml");
+    let scenario = r#"workload = "kubernetes"
+        nodes = 3
+        clients = 12
+        rate = 300
+        fault = [{ at = "3s", for = "500ms", inject = "kill n1" }]"#;
+    fs::write(&file, scenario).expect("a file");
+    let system = Path::new(env!("CARGO_MANIFEST_DIR")).join("systems/kvetcd.toml");
+    let seconds = Cell::new(5);
+    with_evidence(|| {
+        // A loaded machine needs longer to check enough.
+        let time = format!("--time={}s", seconds.replace(seconds.get() * 3));
+        let flags = [&file.to_string_lossy(), time.as_str(), "--set=GATEWAY_SECONDS=600-600"];
+        let ran = run(dir.path(), &system, &flags).expect_one_of(&[0, 4]);
+        if ran.code == 0 { Ok(()) } else { Err(format!("too little evidence\n{ran}")) }
+    });
+}
+
+#[test]
 fn redis_is_caught_losing_an_acknowledged_write() {
     let name = "redis_is_caught_losing_an_acknowledged_write";
     if lacks(name) || host::lacks("redis", name) {
@@ -119,7 +145,7 @@ fn a_replay_hits_the_same_nodes_in_the_same_order() {
         Vec::from_iter(begun.map(|line| line[field].to_string()))
     };
     with_evidence(|| {
-        run(out, &file, &["--clients=1", "--time=5s", "--faults=kills,partition", "--seed=3"])
+        run(out, &file, &["--clients=1", "--time=5s", "--faults=kill,partition", "--seed=3"])
             .expect_code(4);
         let first = (faults("targets"), faults("cut"));
         let mut replay = chaos(&["replay", "latest", "--out=."]);

@@ -52,7 +52,7 @@ impl Up {
         Up::start_with(nodes, &[])
     }
 
-    /// The same, with more arguments of `chaos up`.
+    /// Starts a cluster with more arguments of `chaos up`, and waits until it is healthy.
     pub(crate) fn start_with(nodes: usize, more: &[&str]) -> Up {
         let up = Up::nowhere();
         up.up(nodes, more).expect_code(0);
@@ -80,7 +80,7 @@ impl Up {
         CommandOutput::run(self.command(words), b"")
     }
 
-    /// The same as a command that is not started yet.
+    /// A command for this cluster that is not started yet.
     pub(crate) fn command(&self, words: &[&str]) -> Command {
         let (name, rest) = words.split_first().expect("a command");
         let mut command = chaos(&[name, "--dir"]);

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use raft::Index;
-use wire::{KeyWrite, OwnedTransaction, Value, WriteOutcome, Written, limits};
+use wire::{KeyRecord, TxnBuilder, Write, WriteOutcome, Written, limits};
 
 use super::cached::{CacheOptions, Cached};
 use super::fair_lock::FairLock;
@@ -128,7 +128,7 @@ impl Buffered {
                 && written.keys().all(|key| self.cached.has(key))
                 && self.cached.memory.token(now_us) == Some(token);
             let is_small =
-                len(&written) <= limits::LEN_MAX_BELOW_LEVEL_5 && written.len() < limits::KEYS_MAX;
+                len(&written) <= limits::TRANSACTION_LEN_MAX && written.len() < limits::KEYS_MAX;
             if is_here && is_small {
                 let result = result?;
                 if !has_room(&buffer.written, &written) {
@@ -199,20 +199,18 @@ impl Buffer {
         if written.is_empty() {
             return Ok(());
         }
-        let mut transaction = OwnedTransaction::default();
+        let mut transaction = TxnBuilder::default();
         for (key, value) in &written {
-            transaction.write(
-                value
-                    .as_ref()
-                    .map_or(KeyWrite::Delete { key }, |value| KeyWrite::Put { key, value }),
-            );
+            transaction.write(key, value.as_deref().map_or(Write::Delete, Write::put));
         }
         let unknown = match cached.call(Call::WriteUnder(
             self.token,
             transaction,
             written.into_keys().collect(),
         )) {
-            Ok(Answer::Written(written)) if written.outcome == WriteOutcome::Committed => {
+            Ok(Answer::Written(written))
+                if matches!(written.outcome, WriteOutcome::Decided { .. }) =>
+            {
                 return Ok(());
             }
             Err(ClerkError::Unknown { .. } | ClerkError::Local { .. }) => true,
@@ -257,15 +255,12 @@ struct InMemory<'a> {
 }
 
 impl Keys for InMemory<'_> {
-    fn read(&mut self, key: Vec<u8>) -> Result<Option<Value>, ClerkError> {
+    fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError> {
         self.is_elsewhere |= !self.cached.has(&key);
         match self.written.get(&key) {
-            Some(value) => Ok(value.clone().map(|value| Value {
-                value,
-                version: 0,
-                modified: Index(0),
-                lease: None,
-            })),
+            Some(value) => {
+                Ok(value.clone().map(|value| KeyRecord { key, value, ..KeyRecord::default() }))
+            }
             None => {
                 let value = self.cached.get(key)?.value;
                 // it may end at any moment
@@ -279,7 +274,7 @@ impl Keys for InMemory<'_> {
         unreachable!("under a claim nothing is checked again")
     }
 
-    fn commit(&mut self, _: OwnedTransaction) -> Result<Written, ClerkError> {
+    fn commit(&mut self, _: TxnBuilder) -> Result<Written, ClerkError> {
         unreachable!("the buffer is written as a whole")
     }
 }
@@ -287,7 +282,7 @@ impl Keys for InMemory<'_> {
 /// Whether both fit into one transaction that also checks the claim.
 fn has_room(buffer: &Writes, written: &Writes) -> bool {
     buffer.len() + written.len() < limits::KEYS_MAX
-        && len(buffer) + len(written) <= limits::LEN_MAX_BELOW_LEVEL_5
+        && len(buffer) + len(written) <= limits::TRANSACTION_LEN_MAX
 }
 
 /// An upper bound of the encoded length, including the check of the claim.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use raft::Index;
-use wire::{Item, KeyWrite, LockOp, Op, OwnedTransaction, Value, Written, limits};
+use wire::{KeyRecord, LockOp, Op, Query, TxnBuilder, Write, Written, limits};
 
 use super::content::Memory;
 use super::thread::{BufferEvent, CacheCall, Call, Thread, now_us};
@@ -43,7 +43,7 @@ impl Default for CacheOptions {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Listing {
     /// Those of a range are in byte order.
-    pub items: Vec<Item>,
+    pub items: Vec<KeyRecord>,
     /// The log index at which they were read.
     pub position: Index,
 }
@@ -159,10 +159,7 @@ impl Cached {
 
     #[cold]
     fn get_from_cluster(&self, key: &[u8]) -> Result<Reading, ClerkError> {
-        match self.call(Call::Plain(Request::Get { key: key.to_vec() }))? {
-            Answer::Value { value, position } => Ok(Reading { value, position }),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(Call::Plain(Request::Read(Query::get(key)))).map(Answer::reading)
     }
 
     /// Reads a range of keys. From memory, if all keys with the prefix were read before, and fit.
@@ -179,32 +176,26 @@ impl Cached {
         {
             return Ok(Listing { items, position });
         }
-        match self.call(Call::Plain(Request::Scan(range)))? {
-            Answer::Page { page, .. } => Ok(Listing { items: page.items, position: page.position }),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        self.call(Call::Scan(range)).map(Answer::listing)
     }
 
     /// Sets the value of a key. Returns the position of the write.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Index, ClerkError> {
-        self.write(KeyWrite::Put { key: key.as_ref(), value: value.as_ref() })
+        self.write(key.as_ref(), Write::put(value.as_ref()))
     }
 
     /// Deletes a key, if it exists. Returns the position of the write.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Index, ClerkError> {
-        self.write(KeyWrite::Delete { key: key.as_ref() })
+        self.write(key.as_ref(), Write::Delete)
     }
 
-    fn write(&self, write: KeyWrite<'_>) -> Result<Index, ClerkError> {
-        let mut transaction = OwnedTransaction::default();
-        transaction.write(write);
-        let call = match write {
-            KeyWrite::Put { key, value }
-                if transaction.borrow().encoded_len() > limits::LEN_MAX_BELOW_LEVEL_5 =>
-            {
-                Call::Plain(Op::Put { key, value }.into())
-            }
-            write => Call::Write(transaction, vec![write.key().to_vec()]),
+    fn write(&self, key: &[u8], write: Write<'_>) -> Result<Index, ClerkError> {
+        let mut transaction = TxnBuilder::default();
+        transaction.write(key, write);
+        let call = if transaction.encoded_len() > limits::TRANSACTION_LEN_MAX {
+            Call::Plain(Op::Key { key, only_if: None, write }.into())
+        } else {
+            Call::Write(transaction, vec![key.to_vec()])
         };
         match self.call(call)? {
             Answer::Written(written) => Ok(written.position),
@@ -255,7 +246,7 @@ impl Cached {
 }
 
 impl Keys for Cached {
-    fn read(&mut self, key: Vec<u8>) -> Result<Option<Value>, ClerkError> {
+    fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError> {
         Ok(self.get(key)?.value)
     }
 
@@ -269,16 +260,12 @@ impl Keys for Cached {
                 .filter_map(|(key, reading)| Some((key, reading.value?.version)))
                 .collect());
         }
-        match self.call(Call::Plain(Request::GetMany { keys, stale: false }))? {
-            Answer::Page { page, .. } => {
-                Ok(page.items.into_iter().map(|item| (item.key, item.version)).collect())
-            }
-            _ => unreachable!("the core answers what was asked"),
-        }
+        let found = self.call(Call::Plain(Request::Read(Query::get_many(keys, false))))?.listing();
+        Ok(found.items.into_iter().map(|item| (item.key, item.version)).collect())
     }
 
-    fn commit(&mut self, transaction: OwnedTransaction) -> Result<Written, ClerkError> {
-        let keys = transaction.borrow().writes().map(|write| write.key().to_vec()).collect();
+    fn commit(&mut self, transaction: TxnBuilder) -> Result<Written, ClerkError> {
+        let keys = transaction.build().borrow().iter().flat_map(Op::keys).map(Vec::from).collect();
         self.call(Call::Write(transaction, keys)).map(Answer::written)
     }
 }

@@ -9,12 +9,12 @@ use arc_swap::ArcSwapOption;
 use imbl::shared_ptr::DefaultSharedPtr;
 use imbl::{GenericHashMap, OrdSet};
 use raft::Index;
-use wire::{Change, ChangeKind, Item, Value};
+use wire::{ChangeKind, KeyEvent, KeyRecord};
 
 use crate::answer::Reading;
 
 /// Memory of a key besides its own bytes and its value.
-const KEY_BYTES: usize = 250;
+const KEY_BYTES: usize = 300;
 
 /// The claim under which content may be read.
 #[derive(Debug)]
@@ -46,13 +46,22 @@ pub(super) struct Content {
 #[derive(Debug)]
 struct Known {
     /// `None`: there is no such key.
-    value: Option<Value>,
+    value: Option<KeyRecord>,
     /// The changes of the key up to this position are in it.
     position: Index,
-    /// It belongs to a lease, and may be deleted at any moment.
-    leased: bool,
     /// The last round in which it was read.
     used: AtomicU32,
+}
+
+impl Known {
+    /// A key with a lease may be deleted at any moment.
+    fn is_leased(&self) -> bool {
+        self.value.as_ref().is_some_and(|record| record.lease.is_some())
+    }
+}
+
+fn memory_of(key: &[u8], record: Option<&KeyRecord>) -> usize {
+    KEY_BYTES + key.len() + record.map_or(0, |record| record.key.len() + record.value.len())
 }
 
 impl Content {
@@ -69,89 +78,71 @@ impl Content {
             // only once, since readers on other processors have it in their caches, too
             known.used.store(self.round, Ordering::Relaxed);
         }
-        (!known.leased).then(|| Reading { value: known.value.clone(), position: self.position })
+        (!known.is_leased())
+            .then(|| Reading { value: known.value.clone(), position: self.position })
     }
 
     /// All keys in a range; `None`: ask the cluster.
-    fn scan(&self, from: &[u8], to: Option<&[u8]>) -> Option<Vec<Item>> {
+    fn scan(&self, from: &[u8], to: Option<&[u8]>) -> Option<Vec<KeyRecord>> {
         let range = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
         if !self.is_whole || self.writing.range::<_, [u8]>(range).next().is_some() {
             return None;
         }
         let item = |key: &Arc<[u8]>| {
             let known = &self.known[key];
-            let Value { version, modified, value, .. } =
-                known.value.clone().filter(|_| !known.leased)?;
-            Some(Item { key: key.to_vec(), version, modified, value, lease: None })
+            known.value.clone().filter(|_| !known.is_leased())
         };
         self.ordered.range::<_, [u8]>(range).map(item).collect()
     }
 
     /// Applies these changes, which must be all changes up to `position`.
-    pub(super) fn change(&mut self, position: Index, changes: &[Change]) {
+    pub(super) fn change(&mut self, position: Index, events: Vec<KeyEvent>) {
         self.position = position;
-        for Change { position: modified, kind, key, version, value, leased } in changes {
-            if self.known.get(&key[..]).is_some_and(|known| *modified <= known.position) {
+        for event in events {
+            let (key, modified) = (event.key().to_vec(), event.position);
+            let known = self.known.get(&key[..]);
+            if known.is_some_and(|known| modified <= known.position) {
                 continue;
             }
-            let before = self.known.get(&key[..]).map(|known| known.value.clone());
-            let new =
-                |value| Some(Value { version: *version, modified: *modified, value, lease: None });
-            let value = match (kind, before) {
-                (ChangeKind::Delete | ChangeKind::Expire, _) => None,
-                (ChangeKind::Put, _) | (ChangeKind::Append, Some(None)) => new(value.clone()),
-                (ChangeKind::Append, Some(Some(before))) => {
-                    new([&before.value[..], value].concat())
+            let mut value = event.record;
+            if let (ChangeKind::Append, Some(after)) = (event.kind, &mut value) {
+                match known.map(|known| &known.value) {
+                    Some(Some(before)) => after.value = [&before.value[..], &after.value].concat(),
+                    None if !self.is_whole => continue,
+                    _ => {}
                 }
-                (ChangeKind::Append, None) if self.is_whole => new(value.clone()),
-                (ChangeKind::Append, None) => continue,
-            };
+            }
             // Another change of the key may follow in the same entry: its lease ends there, and it
             // is written again.
-            self.set(modified.prev(), key.clone(), value, *leased);
+            self.set(modified.prev(), key, value);
         }
     }
 
     /// The key has this value, or does not exist, after all its changes up to `position`.
-    pub(super) fn set(
-        &mut self,
-        position: Index,
-        key: Vec<u8>,
-        value: Option<Value>,
-        leased: bool,
-    ) {
+    pub(super) fn set(&mut self, position: Index, key: Vec<u8>, value: Option<KeyRecord>) {
         self.forget(&key);
         if value.is_some() || !self.is_whole {
-            self.bytes +=
-                KEY_BYTES + key.len() + value.as_ref().map_or(0, |value| value.value.len());
+            self.bytes += memory_of(&key, value.as_ref());
             let key = Arc::<[u8]>::from(key);
             self.ordered.insert(key.clone());
-            self.known.insert(
-                key,
-                Arc::new(Known { value, position, leased, used: AtomicU32::new(self.round) }),
-            );
+            self.known
+                .insert(key, Arc::new(Known { value, position, used: AtomicU32::new(self.round) }));
         }
     }
 
     fn forget(&mut self, key: &[u8]) {
         if let Some(known) = self.known.remove(key) {
             self.ordered.remove(key);
-            self.bytes -=
-                KEY_BYTES + key.len() + known.value.as_ref().map_or(0, |value| value.value.len());
+            self.bytes -= memory_of(key, known.value.as_ref());
         }
     }
 
     /// Replaces the content with the result of a complete scan at this position.
-    pub(super) fn set_all(&mut self, position: Index, items: Vec<Item>) {
+    pub(super) fn set_all(&mut self, position: Index, items: Vec<KeyRecord>) {
         self.clear();
         (self.is_whole, self.position) = (true, position);
-        for Item { key, value, version, modified, lease } in items {
-            self.set(
-                position,
-                key,
-                Some(Value { value, version, modified, lease: None }),
-                lease.is_some(),
-            );
+        for record in items {
+            self.set(position, record.key.clone(), Some(record));
         }
     }
 
@@ -254,7 +245,7 @@ impl Memory {
         from: &[u8],
         to: Option<&[u8]>,
         now_us: impl FnOnce() -> u64,
-    ) -> Option<(Index, Vec<Item>)> {
+    ) -> Option<(Index, Vec<KeyRecord>)> {
         self.read(now_us, |content| Some((content.position, content.scan(from, to)?)))
     }
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use nix::sys::eventfd::EventFd;
 use raft::Index;
-use wire::{Condition, Item, Op, OwnedTransaction, Page, WriteOutcome, limits};
+use wire::{Condition, KeyRecord, Query, RangePage, TxnBuilder, WriteOutcome, limits};
 
 use super::upkeep::{Job, Upkeep};
-use crate::answer::Answer;
+use crate::answer::{Answer, Reading};
 use crate::core::CallNumber;
 use crate::driver::Driver;
 use crate::error::ClerkError;
@@ -43,10 +43,12 @@ pub(super) struct CacheCall {
 pub(super) enum Call {
     /// A read, or a write that does not fit into a transaction.
     Plain(Request),
+    /// All pages of a range.
+    Scan(Range),
     /// A transaction that needs no check of the claim to be right, with the keys that it writes.
-    Write(OwnedTransaction, Vec<Vec<u8>>),
+    Write(TxnBuilder, Vec<Vec<u8>>),
     /// Keys to write if this claim still holds; otherwise nothing happens.
-    WriteUnder(Index, OwnedTransaction, Vec<Vec<u8>>),
+    WriteUnder(Index, TxnBuilder, Vec<Vec<u8>>),
     /// Ends the claim if it is unwanted.
     Leave,
 }
@@ -76,7 +78,7 @@ pub(super) enum PendingCall {
     Job(Job),
     Plain(Request, Answered),
     /// A scan of this range, with the pages so far.
-    Scan(Range, Vec<Item>, Answered),
+    Scan(Range, Vec<KeyRecord>, Answered),
     Write(OwnWrite, Answered),
 }
 
@@ -87,7 +89,7 @@ pub(super) struct OwnWrite {
     /// Which check is that of the claim.
     own_check: usize,
     /// Without that check, to be tried again if the claim has ended.
-    again: Option<OwnedTransaction>,
+    again: Option<TxnBuilder>,
 }
 
 impl Thread {
@@ -148,8 +150,8 @@ impl Thread {
 
     fn begin(&mut self, CacheCall { call, answer }: CacheCall) {
         match call {
-            Call::Plain(Request::Scan(range)) => self
-                .submit(Request::Scan(range.clone()), PendingCall::Scan(range, Vec::new(), answer)),
+            Call::Scan(range) => self
+                .submit(Request::from(range.clone()), PendingCall::Scan(range, Vec::new(), answer)),
             Call::Plain(request) => {
                 self.submit(request.clone(), PendingCall::Plain(request, answer))
             }
@@ -161,30 +163,23 @@ impl Thread {
                     None
                 };
                 let Some(token) = token else {
-                    let request = Request::from(Op::Transaction(transaction.borrow()));
+                    let request = Request::from(transaction.build());
                     return self.submit(request.clone(), PendingCall::Plain(request, answer));
                 };
-                let (mut checked, own_check) =
-                    (transaction.clone(), transaction.borrow().checks().len());
+                let (mut checked, own_check) = (transaction.clone(), transaction.check_count());
                 checked.check(&self.prefix, Condition::Locked(token));
                 let write = OwnWrite { token, keys, own_check, again: Some(transaction) };
-                self.submit(
-                    Op::Transaction(checked.borrow()).into(),
-                    PendingCall::Write(write, answer),
-                );
+                self.submit(checked.build().into(), PendingCall::Write(write, answer));
             }
             Call::WriteUnder(token, ..) if self.upkeep.token() != Some(token) => {
                 drop(answer.send(Err(ClerkError::BufferLost { unknown: false })))
             }
             Call::WriteUnder(token, mut transaction, keys) => {
                 self.upkeep.writes(&keys);
-                let own_check = transaction.borrow().checks().len();
+                let own_check = transaction.check_count();
                 transaction.check(&self.prefix, Condition::Locked(token));
                 let write = OwnWrite { token, keys, own_check, again: None };
-                self.submit(
-                    Op::Transaction(transaction.borrow()).into(),
-                    PendingCall::Write(write, answer),
-                );
+                self.submit(transaction.build().into(), PendingCall::Write(write, answer));
             }
             Call::Leave => self.upkeep.leave(now_us()),
         }
@@ -194,25 +189,28 @@ impl Thread {
         // A caller that does not wait any more needs no answer.
         match (pending, outcome) {
             (PendingCall::Job(job), outcome) => self.upkeep.finished(now_us(), job, &outcome),
-            (PendingCall::Scan(range, mut items, answer), Ok(Answer::Page { page, next })) => {
-                items.extend(page.items);
-                if let Some(cursor) = next {
-                    return self.submit(
-                        Request::ScanNext { cursor },
-                        PendingCall::Scan(range, items, answer),
-                    );
+            (PendingCall::Scan(range, mut items, answer), Ok(Answer::Range { page, next })) => {
+                items.extend(page.records);
+                if let Some(request) = next {
+                    return self.submit(request, PendingCall::Scan(range, items, answer));
                 }
                 if range == Range::prefix(&self.prefix[..]) {
                     self.upkeep.has_read_all(page.position, items.clone());
                 }
-                drop(answer.send(Ok(Answer::Page { page: Page { items, ..page }, next })));
+                drop(
+                    answer.send(Ok(Answer::Range {
+                        page: RangePage { records: items, ..page },
+                        next,
+                    })),
+                );
             }
             (
-                PendingCall::Plain(Request::Get { key }, answer),
-                Ok(Answer::Value { value, position }),
-            ) => {
-                self.upkeep.has_read(position, key, value.clone());
-                drop(answer.send(Ok(Answer::Value { value, position })));
+                PendingCall::Plain(Request::Read(Query::Get { ref keys, stale: false }), answer),
+                Ok(read),
+            ) if let Some(key) = keys.single() => {
+                let Reading { value, position } = read.clone().reading();
+                self.upkeep.has_read(position, key.to_vec(), value);
+                drop(answer.send(Ok(read)));
             }
             (PendingCall::Plain(_, answer) | PendingCall::Scan(_, _, answer), outcome) => {
                 drop(answer.send(outcome))
@@ -220,8 +218,10 @@ impl Thread {
             (PendingCall::Write(OwnWrite { token, keys, own_check, again }, answer), outcome) => {
                 let written = match &outcome {
                     Ok(Answer::Written(written)) => match written.outcome {
-                        WriteOutcome::Committed => Ok(Some(written.position)),
-                        WriteOutcome::CheckFailed(check) if usize::from(check) == own_check => {
+                        WriteOutcome::Decided { .. } => Ok(Some(written.position)),
+                        WriteOutcome::CheckFailed { check, .. }
+                            if usize::from(check) == own_check =>
+                        {
                             self.upkeep.has_written(token, &keys, Err(())); // the claim has ended
                             return match again {
                                 Some(transaction) => self.begin(CacheCall {
@@ -244,8 +244,7 @@ impl Thread {
 }
 
 /// Whether the transaction has room for a check of the claim of this prefix.
-fn has_room(transaction: &OwnedTransaction, prefix: &[u8]) -> bool {
-    let transaction = transaction.borrow();
-    transaction.checks().len() < limits::KEYS_MAX
-        && transaction.encoded_len() + prefix.len() + 16 <= limits::LEN_MAX_BELOW_LEVEL_5
+fn has_room(transaction: &TxnBuilder, prefix: &[u8]) -> bool {
+    transaction.check_count() < limits::KEYS_MAX
+        && transaction.encoded_len() + prefix.len() + 16 <= limits::TRANSACTION_LEN_MAX
 }

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raft::Index;
-use wire::{ClaimState, Item, LeaseId, LeaseOp, LockOp, Op, Value, WriteOutcome};
+use wire::{ClaimState, KeyRecord, LeaseId, LeaseOp, LockOp, Op, Query, RangeRead, WriteOutcome};
 
 use super::content::{Claim, Content, Memory};
 use crate::answer::{Answer, Reading};
 use crate::backoff::Backoff;
 use crate::error::ClerkError;
-use crate::request::{Range, Request};
+use crate::partial::PartialPosition;
+use crate::request::Request;
 use crate::transport::micros;
 
 /// The shortest pause before an unwanted claim is made again: the writer may write several keys. If
@@ -59,6 +60,8 @@ pub struct Upkeep {
     ttl_us: u64,
     bytes_max: usize,
     content: Content,
+    /// Changes after the position of the content.
+    partial: PartialPosition,
     pub(super) memory: Arc<Memory>,
     /// The calls in flight, and when each was submitted.
     jobs: BTreeMap<Job, u64>,
@@ -91,6 +94,7 @@ impl Upkeep {
             ttl_us,
             bytes_max,
             content: Content::default(),
+            partial: PartialPosition::default(),
             memory: Arc::default(),
             jobs: BTreeMap::new(),
             released: BTreeSet::new(),
@@ -116,12 +120,12 @@ impl Upkeep {
         if let Some((token, until_us)) =
             self.left.iter().find(|(token, _)| !self.jobs.contains_key(&Job::Leave(**token)))
         {
-            let request = Request::WaitLock {
+            let request = Request::Read(Query::WaitLock {
                 name: self.prefix.clone(),
                 token: *token,
                 wait_ms: WAIT_MS,
                 unused: true,
-            };
+            });
             return self.submit(now_us, Job::Leave(*token), request, until_us - now_us);
         }
         let Some(claim) = self.content.claim.clone() else {
@@ -165,20 +169,17 @@ impl Upkeep {
             );
         }
         if self.needs_refresh() {
-            let request = Request::Watch {
-                range: Range::prefix(&self.prefix[..]),
-                since: self.content.position,
-                wait_ms: 0,
-            };
+            let request =
+                self.partial.watch(RangeRead::prefix(&self.prefix), self.content.position, 0);
             return self.submit(now_us, Job::Refresh, request, left_us);
         }
         if !self.is_unwanted && !self.jobs.contains_key(&Job::Wait(token)) {
-            let request = Request::WaitLock {
+            let request = Request::Read(Query::WaitLock {
                 name: self.prefix.clone(),
                 token,
                 wait_ms: WAIT_MS,
                 unused: false,
-            };
+            });
             return self.submit(now_us, Job::Wait(token), request, left_us);
         }
         None
@@ -264,12 +265,13 @@ impl Upkeep {
             (Job::Leave(token), Ok(Answer::Claim(ClaimState::Ended))) => {
                 self.left.remove(&token);
             }
-            (Job::Refresh, Ok(Answer::Changes { position, changes })) => {
-                self.content.change(*position, changes);
-                self.writing.retain(|_, (count, until)| *count > 0 || *position < *until);
+            (Job::Refresh, Ok(Answer::Events(page))) if self.partial.bytes() <= self.bytes_max => {
+                self.content.change(page.position, self.partial.complete(page.clone()));
+                self.writing.retain(|_, (count, until)| *count > 0 || page.position < *until);
                 self.publish();
             }
-            (Job::Refresh, Err(ClerkError::PositionGone { .. })) => {
+            (Job::Refresh, Ok(_) | Err(ClerkError::PositionGone { .. })) => {
+                self.partial = PartialPosition::default();
                 self.content.clear();
                 self.content.position = self.needed;
                 self.writing.retain(|_, (count, _)| *count > 0);
@@ -353,20 +355,20 @@ impl Upkeep {
     }
 
     /// A linearizable read has returned this.
-    pub fn has_read(&mut self, position: Index, key: Vec<u8>, value: Option<Value>) {
+    pub fn has_read(&mut self, position: Index, key: Vec<u8>, value: Option<KeyRecord>) {
         if self.is_current(position)
             && key.starts_with(&self.prefix)
             && !self.writing.contains_key(&key)
         {
-            let leased = value.as_ref().is_some_and(|value| value.lease.is_some());
-            self.content.set(position, key, value, leased);
+            self.content.set(position, key, value);
             self.publish();
         }
     }
 
     /// A linearizable scan has returned all keys with the prefix.
-    pub fn has_read_all(&mut self, position: Index, items: Vec<Item>) {
+    pub fn has_read_all(&mut self, position: Index, items: Vec<KeyRecord>) {
         if self.is_current(position) && self.writing.is_empty() {
+            self.partial = PartialPosition::default();
             self.content.set_all(position, items);
             self.publish();
         }
@@ -414,7 +416,7 @@ impl Upkeep {
 
 #[cfg(test)]
 mod tests {
-    use wire::{Change, ChangeKind, Written};
+    use wire::{ChangeKind, EventsPage, KeyEvent, KeyRecord, Written};
 
     use super::*;
 
@@ -434,11 +436,16 @@ mod tests {
     }
 
     fn written(outcome: WriteOutcome, position: u64) -> Result<Answer, ClerkError> {
-        Ok(Answer::Written(Written { outcome, version: 0, position: Index(position) }))
+        Ok(Answer::Written(Written { outcome, position: Index(position) }))
     }
 
-    fn value(text: &str, version: u64) -> Option<Value> {
-        Some(Value { version, modified: Index(version), value: text.into(), lease: None })
+    fn value(text: &str, version: u64) -> Option<KeyRecord> {
+        Some(KeyRecord {
+            version,
+            modified: Index(version),
+            value: text.into(),
+            ..KeyRecord::default()
+        })
     }
 
     /// What may be read of a key: its value, or that it does not exist.
@@ -458,20 +465,35 @@ mod tests {
     }
 
     fn changes(upkeep: &mut Upkeep, position: u64, changes: &[(ChangeKind, &str, u64)]) {
-        let change = |(kind, text, version): &(ChangeKind, &str, u64)| Change {
-            position: Index(position),
-            kind: *kind,
-            key: b"a/k".to_vec(),
-            version: *version,
-            value: text.as_bytes().to_vec(),
-            leased: false,
+        let position = Index(position);
+        let change = |(kind, text, version): &(ChangeKind, &str, u64)| {
+            let (key, value) = (b"a/k".to_vec(), text.as_bytes().to_vec());
+            let record = Some(KeyRecord { key, value, version: *version, ..KeyRecord::default() });
+            let is_gone = *kind == ChangeKind::Expire;
+            let (previous, record) = if is_gone { (record, None) } else { (None, record) };
+            KeyEvent { wall_ms: 0, position, age_ms: 0, kind: *kind, kept_len: 0, previous, record }
         };
-        let changes = changes.iter().map(change).collect();
-        upkeep.finished(
-            0,
-            Job::Refresh,
-            &Ok(Answer::Changes { position: Index(position), changes }),
-        );
+        let events = changes.iter().map(change).collect();
+        let page = EventsPage { position, events, ..EventsPage::default() };
+        upkeep.finished(0, Job::Refresh, &Ok(Answer::Events(page)));
+    }
+
+    #[test]
+    fn a_position_with_more_changes_than_the_cache_may_hold_empties_it() {
+        let mut upkeep = upkeep();
+        claim(&mut upkeep, 5, 0);
+        upkeep.has_read(Index(5), b"a/k".to_vec(), value("old", 2));
+        let (kind, record) = (ChangeKind::Put, value(&"x".repeat(20_000), 3));
+        let position = Index(6);
+        let event =
+            KeyEvent { position, wall_ms: 0, age_ms: 0, kind, kept_len: 0, previous: None, record };
+        let page = EventsPage { position: Index(5), events: vec![event], ..EventsPage::default() };
+        for expected in [text("old"), None] {
+            upkeep.jobs.insert(Job::Refresh, 0);
+            upkeep.finished(0, Job::Refresh, &Ok(Answer::Events(page.clone())));
+            assert_eq!(read(&upkeep, b"a/k", 0), expected);
+        }
+        assert_eq!(upkeep.partial.bytes(), 0);
     }
 
     #[test]
@@ -573,12 +595,12 @@ mod tests {
     fn after_a_scan_of_all_keys_the_others_do_not_exist_until_memory_is_short() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
-        let item = |number: u64| Item {
+        let item = |number: u64| KeyRecord {
             key: format!("a/{number}").into_bytes(),
             value: vec![7; 100],
             version: 1,
             modified: Index(1),
-            lease: None,
+            ..KeyRecord::default()
         };
         upkeep.has_read_all(Index(5), (0..3).map(item).collect());
         assert_eq!(read(&upkeep, b"a/none", 0), Some(None));
@@ -596,8 +618,7 @@ mod tests {
         assert!((20..40).contains(&known.len()), "{}", known.len());
         for number in 100..110 {
             assert!(upkeep.get(&known[0], 0).is_some(), "it is read all the time");
-            let Item { key, value, version, modified, lease } = item(number);
-            upkeep.has_read(Index(5), key, Some(Value { value, version, modified, lease }));
+            upkeep.has_read(Index(5), item(number).key, Some(item(number)));
         }
         assert!(known.iter().any(|key| upkeep.get(key, 0).is_none()), "others have made room");
     }
@@ -619,12 +640,11 @@ mod tests {
     fn a_key_with_a_lease_is_not_read_from_memory() {
         let mut upkeep = upkeep();
         claim(&mut upkeep, 5, 0);
-        let lease =
-            Some(wire::KeyLease { lease: LeaseId::granted_at(Index(2)), remaining_ms: 60_000 });
+        let lease = Some(LeaseId::granted_at(Index(2)));
         upkeep.has_read(
             Index(5),
             b"a/k".to_vec(),
-            value("v", 1).map(|value| Value { lease, ..value }),
+            value("v", 1).map(|value| KeyRecord { lease, ..value }),
         );
         upkeep.has_read(Index(5), b"a/l".to_vec(), value("v", 1));
         assert_eq!((read(&upkeep, b"a/k", 0), read(&upkeep, b"a/l", 0)), (None, text("v")));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::Index;
+use wire::Query;
 
 use super::servers::ServerId;
 use super::sessions::CallSlot;
@@ -142,14 +143,37 @@ impl Call {
     /// another takes its place, an immediate reply shows that it is alive.
     pub(super) fn wait_ms(&self) -> u32 {
         match self.request {
-            Request::Watch { wait_ms, .. }
-            | Request::Events(wire::EventsRead { wait_ms, .. })
-            | Request::WaitLock { wait_ms, .. }
-                if self.reasons.is_empty() =>
-            {
-                wait_ms
-            }
+            Request::Read(
+                Query::Events(wire::EventsRead { wait_ms: Some(wait_ms), .. })
+                | Query::WaitLock { wait_ms, .. },
+            ) if self.reasons.is_empty() => wait_ms,
             _ => 0,
+        }
+    }
+
+    /// What the next attempt sends, unless this is a `Write`. The cluster has applied `known`.
+    pub(super) fn message(&mut self, known: Index) -> wire::Request<'static> {
+        match self.request.clone() {
+            Request::Write(_) => unreachable!("a write is encoded with its place in a session"),
+            Request::Read(mut query) => {
+                match &mut query {
+                    Query::Events(read) => {
+                        read.since = read.since.min(Some(Index(raft::TERM_AND_INDEX_LIMIT - 1)));
+                        read.wait_ms = read.wait_ms.and(Some(self.wait_ms()));
+                    }
+                    Query::WaitLock { wait_ms, .. } => *wait_ms = self.wait_ms(),
+                    _ => {}
+                }
+                wire::Request::Read(query)
+            }
+            Request::Next(cursor) => wire::Request::Read(cursor.query),
+            Request::Status { .. } => wire::Request::Status,
+            Request::ChangeMembers(change) => {
+                let before = *self.tried_after.get_or_insert(known);
+                wire::Request::ChangeMembers { tried_after: self.maybe().then_some(before), change }
+            }
+            Request::TransferLeader { to } => wire::Request::TransferLeader { to },
+            Request::PinLevel { level } => wire::Request::PinLevel { level },
         }
     }
 
@@ -157,14 +181,7 @@ impl Call {
     pub(super) fn next_due_us(&self) -> u64 {
         match self.phase {
             // Only this node has the next page, so wait for it to the end.
-            Phase::Waiting { .. }
-                if matches!(
-                    self.request,
-                    Request::ScanNext { .. } | Request::Backup { cursor: Some(_) }
-                ) =>
-            {
-                self.deadline_us
-            }
+            Phase::Waiting { .. } if matches!(self.request, Request::Next(_)) => self.deadline_us,
             Phase::Waiting { until_us, .. } | Phase::Pausing { until_us } => {
                 self.deadline_us.min(until_us)
             }

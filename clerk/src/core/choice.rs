@@ -1,5 +1,7 @@
 //! Which server a call tries next.
 
+use wire::Query;
+
 use super::call::{Attempt, Call, Phase};
 use super::servers::{Link, PendingConnection, ServerId, Servers};
 use super::{CallNumber, Core, Timeouts};
@@ -105,13 +107,13 @@ fn choose(call: &Call, servers: &Servers, now_us: u64, timeouts: &Timeouts) -> O
     let open = |id: &ServerId| !call.tried.contains(id);
     match &call.request {
         Request::Status { address } => return servers.find(address).filter(open),
-        Request::ScanNext { cursor } | Request::Backup { cursor: Some(cursor) } => {
+        Request::Next(cursor) => {
             return servers.by_connection(cursor.connection).filter(open);
         }
         _ => {}
     }
     let preferred = match &call.request {
-        Request::Watch { .. } | Request::Events(_) => servers.watched,
+        Request::Read(Query::Events(_)) => servers.watched,
         request if request.prefers_leader() => servers.leader,
         _ => None,
     };

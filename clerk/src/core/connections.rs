@@ -124,7 +124,7 @@ impl Core {
         self.close(overdue);
         let server = self.servers.get_mut(id);
         server.unformed = match welcome.origin.clone() {
-            Origin::Known(_) | Origin::Unknown => None,
+            Origin::Known(_) => None,
             Origin::Forming { missing } => Some(Reason::Forming(missing)),
             Origin::Unavailable { message } => Some(Reason::NotReady(message)),
         };

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use raft::Index;
-use wire::{BusyReason, CallId, Reply, WriteOutcome};
+use wire::{BusyReason, CallId, Query, RangePage, Reply, WriteOutcome};
 
 use super::script::*;
 use super::*;
@@ -127,9 +127,10 @@ impl Walk {
             let truth = walk.truth.get(key);
             match (&walk.script.finished[call], truth) {
                 (Ok(Answer::Written(_)), Some(truth)) => assert!(truth.done, "a false success"),
-                (Ok(Answer::Value { .. }), None) => assert_eq!(*kind, Kind::Get),
-                (Ok(Answer::StaleValue { .. }), None) => assert_eq!(*kind, Kind::GetStale),
-                (Ok(Answer::Page { .. }), None) => {
+                (Ok(Answer::Records { .. }), None) => {
+                    assert!(matches!(kind, Kind::Get | Kind::GetStale))
+                }
+                (Ok(Answer::Range { .. }), None) => {
                     assert!(matches!(kind, Kind::Scan | Kind::ScanNext))
                 }
                 (Err(ClerkError::ScanLost { .. }), None) => {
@@ -158,12 +159,10 @@ impl Walk {
                 let (kind, request) = match (kind, self.cursor()) {
                     (Kind::Write, _) => (kind, put(&key)),
                     (Kind::Get, _) => (kind, get(&key)),
-                    (Kind::GetStale, _) => {
-                        (kind, Request::GetStale { key: key.clone().into_bytes() })
-                    }
-                    (Kind::ScanNext, Some(cursor)) => (kind, Request::ScanNext { cursor }),
+                    (Kind::GetStale, _) => (kind, Request::Read(Query::get_stale(&key))),
+                    (Kind::ScanNext, Some(cursor)) => (kind, Request::Next(cursor)),
                     (Kind::Scan | Kind::ScanNext, _) => {
-                        (Kind::Scan, Request::Scan(Range::default()))
+                        (Kind::Scan, Request::from(crate::Range::default()))
                     }
                 };
                 let call = self.script.submit_for(request, timeout_ms * MS);
@@ -213,7 +212,7 @@ impl Walk {
 
     fn cursor(&self) -> Option<Cursor> {
         self.script.finished.values().rev().find_map(|outcome| match outcome {
-            Ok(Answer::Page { next, .. }) => *next,
+            Ok(Answer::Range { next: Some(Request::Next(cursor)), .. }) => Some(cursor.clone()),
             _ => None,
         })
     }
@@ -231,7 +230,7 @@ impl Walk {
                 assert_eq!(truth.id, id, "a retry under another number can take effect twice");
                 truth.open_attempts += 1;
             }
-            if let RequestKind::ScanNext(scan) = seen.what {
+            if let RequestKind::Read(Query::ScanNext { scan }) = seen.what {
                 assert_eq!(self.scans[&scan], seen.connection, "nobody else has that page");
             }
             self.seen.push(seen);
@@ -239,18 +238,17 @@ impl Walk {
     }
 
     fn read(&mut self, seen: &Seen) -> Reply {
-        let (value, position) = (None, Index(self.position));
+        let position = Index(self.position);
         let scan = match seen.what {
-            RequestKind::GetStale(_) => return Reply::StaleValue { value, position, age_ms: None },
-            RequestKind::Scan { .. } => {
+            RequestKind::Read(Query::Range { .. }) => {
                 let scan = self.scans.len() as u64;
                 self.scans.insert(scan, seen.connection);
                 scan
             }
-            RequestKind::ScanNext(scan) => scan,
-            _ => return Reply::Value { value, position },
+            RequestKind::Read(Query::ScanNext { scan }) => scan,
+            _ => return no_such_key(self.position),
         };
-        Reply::Page(wire::Page { scan, position, age_ms: None, last: false, items: Vec::new() })
+        Reply::Range(RangePage { scan: Some(scan), position, ..RangePage::default() })
     }
 
     fn answer(&mut self, seen: &Seen, how: Behaviour) -> Reply {
@@ -260,7 +258,10 @@ impl Walk {
                 Behaviour::LostAfterAll | Behaviour::LostAndDone => Reply::LeadershipLost,
                 Behaviour::Busy => Reply::Busy { reason: BusyReason::Waiting },
                 Behaviour::Replaced
-                    if matches!(seen.what, RequestKind::Scan { .. } | RequestKind::ScanNext(_)) =>
+                    if matches!(
+                        seen.what,
+                        RequestKind::Read(Query::Range { .. } | Query::ScanNext { .. })
+                    ) =>
                 {
                     Reply::ScanLost
                 }
@@ -274,8 +275,7 @@ impl Walk {
                 truth.open_attempts -= 1;
                 self.position += 1;
                 Reply::Written(wire::Written {
-                    outcome: WriteOutcome::Done,
-                    version: 1,
+                    outcome: WriteOutcome::Stored { version: 1 },
                     position: Index(self.position),
                 })
             }

@@ -12,7 +12,7 @@ mod watches;
 
 use raft::Index;
 use wire::{
-    BusyReason, NodeStatus, RefusedReason, RejectedReason, Reply, RoleName, WriteOutcome,
+    BusyReason, NodeStatus, Query, RangeRead, RefusedReason, RejectedReason, Reply, RoleName,
     encode_refused,
 };
 
@@ -26,7 +26,7 @@ fn call_of(seen: &Seen) -> wire::CallId {
     }
 }
 
-fn status_at(applied_index: u64) -> Reply {
+pub(crate) fn status_at(applied_index: u64) -> Reply {
     Reply::Status(Box::new(NodeStatus {
         cluster_id: CLUSTER,
         id: raft::NodeId(1),
@@ -58,10 +58,10 @@ fn status_at(applied_index: u64) -> Reply {
         members: Vec::new(),
         disk_full: false,
         max_data_bytes: None,
-        level: wire::ClusterLevel::first(),
-        level_max: 1,
+        level: wire::ClusterLevel::default(),
+        level_max: wire::LEVEL_MAX,
         refused: String::new(),
-        setup: None,
+        setup: Default::default(),
     }))
 }
 

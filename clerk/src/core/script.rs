@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use raft::{ClusterId, Index, NodeId};
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    CallId, Command, FrameBuffer, Hello, Kind, MemberAddress, Op, Reply, SessionId, Welcome,
-    WriteOutcome, Written, decode_hello, decode_request, encode_reply, encode_welcome,
+    CallId, Command, FrameBuffer, Hello, KeyRecord, Kind, MemberAddress, Op, Query, RangePage,
+    Reply, SessionId, Welcome, WriteOutcome, Written, decode_hello, decode_request, encode_reply,
+    encode_welcome,
 };
 
 use super::*;
@@ -28,11 +29,7 @@ pub(super) struct Seen {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum RequestKind {
     Write { call: CallId, key: Vec<u8> },
-    Get(Vec<u8>),
-    GetStale(Vec<u8>),
-    Scan { from: Vec<u8>, to: Option<Vec<u8>>, stale: bool },
-    ScanNext(u64),
-    Watch { since: Index, wait_ms: u32 },
+    Read(Query),
     Status,
     PinLevel,
 }
@@ -58,27 +55,29 @@ pub(super) struct Script {
 }
 
 pub(super) fn put(key: &str) -> Request {
-    Op::Put { key: key.as_bytes(), value: b"v" }.into()
+    Op::put(key.as_bytes(), b"v").into()
 }
 
 pub(super) fn get(key: &str) -> Request {
-    Request::Get { key: key.into() }
+    Request::Read(Query::get(key))
 }
 
 pub(super) fn written(position: u64) -> Reply {
-    Reply::Written(Written { outcome: WriteOutcome::Done, version: 1, position: Index(position) })
+    Reply::Written(Written {
+        outcome: WriteOutcome::Stored { version: 1 },
+        position: Index(position),
+    })
 }
 
 /// A page of scan 7 with this key.
 pub(super) fn page(key: &str, last: bool) -> Reply {
-    let item = wire::Item {
-        key: key.into(),
-        value: b"v".to_vec(),
-        version: 1,
-        modified: Index(1),
-        lease: None,
-    };
-    Reply::Page(wire::Page { scan: 7, position: Index(20), age_ms: None, last, items: vec![item] })
+    let records = vec![KeyRecord { key: key.into(), ..KeyRecord::default() }];
+    let scan = (!last).then_some(7);
+    Reply::Range(RangePage { scan, position: Index(20), records, ..RangePage::default() })
+}
+
+pub(super) fn no_such_key(position: u64) -> Reply {
+    Reply::Records { position: Index(position), age_ms: None, records: Vec::new() }
 }
 
 pub(super) fn member(id: u64) -> MemberAddress {
@@ -188,7 +187,7 @@ impl Script {
             .map(NodeId);
         let members = (1..=3).map(member);
         let welcome = Welcome {
-            origin: wire::Origin::Unknown,
+            origin: wire::Origin::Known(1),
             has_foreign_peers: self.has_foreign_peers,
             extra_timeout_us: self.extra_timeout_us,
             cluster_id: CLUSTER,
@@ -298,17 +297,7 @@ impl Script {
                             }
                         }
                     }
-                    wire::Request::Get { key } => RequestKind::Get(key.to_vec()),
-                    wire::Request::GetStale { key } => RequestKind::GetStale(key.to_vec()),
-                    wire::Request::Scan(scan) => RequestKind::Scan {
-                        from: scan.from.to_vec(),
-                        to: scan.to.map(<[u8]>::to_vec),
-                        stale: scan.stale,
-                    },
-                    wire::Request::ScanNext { scan } => RequestKind::ScanNext(scan),
-                    wire::Request::Watch(watch) => {
-                        RequestKind::Watch { since: watch.since, wait_ms: watch.wait_ms }
-                    }
+                    wire::Request::Read(query) => RequestKind::Read(query),
                     wire::Request::Status => RequestKind::Status,
                     wire::Request::PinLevel { .. } => RequestKind::PinLevel,
                     wire::Request::Members => {

@@ -1,6 +1,6 @@
 //! Decides the outcome of calls: what a reply or its absence means.
 
-use wire::{BusyReason, RejectedReason, Reply, WriteOutcome};
+use wire::{BusyReason, Query, RejectedReason, Reply, WriteError, WriteOutcome};
 
 use super::call::{AttemptKind, Call, Phase};
 use super::latency::Latency;
@@ -46,98 +46,90 @@ impl Core {
         if attempt.kind == AttemptKind::News {
             return self.news_came(number, request, id, reply);
         }
+        let connection = server.link.connection();
+        let next_here = |query| Some(Request::Next(Cursor { connection: connection?, query }));
+        let query = call.request.query();
         match (&call.request, reply) {
-            (Request::Get { .. }, Reply::Value { value, position }) => {
+            (Request::Read(Query::Get { .. }), Reply::Records { position, age_ms, records }) => {
                 self.sessions.learn(position);
-                self.finish(number, Ok(Answer::Value { value, position }));
+                self.finish(number, Ok(Answer::Records { position, age_ms, records }));
             }
-            (Request::GetStale { .. }, Reply::StaleValue { value, position, age_ms }) => {
-                self.finish(number, Ok(Answer::StaleValue { value, position, age_ms }));
-            }
-            (
-                Request::Scan(_) | Request::ScanNext { .. } | Request::GetMany { .. },
-                Reply::Page(page),
-            ) => {
+            (_, Reply::Range(page))
+                if let Some(query @ (Query::Range { .. } | Query::ScanNext { .. })) = query =>
+            {
                 self.sessions.learn(page.position);
-                let connection = self.servers.get(id).link.connection().filter(|_| !page.last);
-                let next = connection.map(|connection| Cursor { connection, scan: page.scan });
-                self.finish(number, Ok(Answer::Page { page, next }));
+                let next = match (page.scan, query) {
+                    (Some(scan), _) => next_here(Query::ScanNext { scan }),
+                    (None, Query::Range { read, stale, .. }) => {
+                        read.after(&page).map(|rest| Request::Read(Query::range(rest, *stale)))
+                    }
+                    (None, _) => None,
+                };
+                self.finish(number, Ok(Answer::Range { page, next }));
             }
-            (Request::Backup { cursor }, Reply::Backup(part)) => {
-                let connection = self.servers.get(id).link.connection().filter(|_| !part.last);
-                let next = connection.map(|connection| Cursor {
-                    connection,
-                    scan: cursor.map_or(0, |cursor| cursor.scan) + 1,
-                });
+            (_, Reply::Backup(part)) if let Some(Query::Backup { part: asked }) = query => {
+                let next = next_here(Query::Backup { part: asked + 1 }).filter(|_| !part.last);
                 self.finish(number, Ok(Answer::Backup { part, next }));
             }
-            (
-                Request::Scan(_) | Request::ScanNext { .. } | Request::Backup { .. },
-                Reply::ScanLost,
-            ) => self.go_on(number, request, id, Reason::ScanLost),
-            (Request::Watch { .. }, Reply::Changes { position, changes }) => {
-                self.sessions.learn(position);
-                self.servers.watched = Some(id);
-                self.finish(number, Ok(Answer::Changes { position, changes }));
+            (Request::Read(_) | Request::Next(_), Reply::ScanLost) => {
+                self.go_on(number, request, id, Reason::ScanLost)
             }
-            (Request::Range { .. }, Reply::Range(page)) => {
-                self.finish(number, Ok(Answer::Range(page)))
-            }
-            (Request::Events(_), Reply::Events(page)) => {
+            (Request::Read(Query::Events(_)), Reply::Events(page)) => {
+                self.sessions.learn(page.position);
                 self.servers.watched = Some(id);
                 self.finish(number, Ok(Answer::Events(page)));
             }
-            (Request::LeaseKeys { .. }, Reply::LeaseKeys(keys)) => {
+            (Request::Read(Query::LeaseKeys { .. }), Reply::LeaseKeys(keys)) => {
                 self.finish(number, Ok(Answer::LeaseKeys(keys)))
             }
             (read, Reply::PositionGone { oldest, everywhere: true }) if !read.is_write() => {
                 self.finish(number, Err(ClerkError::PositionGone { oldest }));
             }
             (
-                Request::Watch { .. } | Request::Events(_) | Request::Range { .. },
+                Request::Read(Query::Events(_) | Query::Range { .. }),
                 Reply::PositionGone { oldest, .. },
             ) => self.go_on(number, request, id, Reason::PositionGone(oldest)),
-            (Request::WaitLock { .. }, Reply::Claim { position, state }) => {
+            (Request::Read(Query::WaitLock { .. }), Reply::Claim { position, state }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Claim(state)));
             }
-            (Request::Locks { .. }, Reply::Locks { position, last, claims, holders, time_ms }) => {
+            (
+                Request::Read(Query::Locks { .. }),
+                Reply::Locks { position, last, claims, holders, time_ms },
+            ) => {
                 self.sessions.learn(position);
                 self.finish(
                     number,
-                    Ok(Answer::Locks { claims: Listed::all(claims, holders, time_ms), last }),
+                    Ok(Answer::Locks {
+                        position,
+                        claims: Listed::all(claims, holders, time_ms),
+                        last,
+                    }),
                 );
             }
-            // Other nodes may have room for another watch, or be newer.
-            (
-                Request::Watch { .. } | Request::Events(_) | Request::WaitLock { .. },
-                Reply::Busy { reason },
-            ) => self.go_on(number, request, id, Reason::Busy(reason)),
-            (
-                Request::Watch { .. } | Request::WaitLock { .. },
-                Reply::Rejected { reason: RejectedReason::Version },
-            ) => {
-                self.go_on(
-                    number,
-                    request,
-                    id,
-                    Reason::NotReady("its version does not know this request: upgrade it".into()),
-                );
+            // Other nodes may have room for another watch.
+            (Request::Read(Query::Events(_) | Query::WaitLock { .. }), Reply::Busy { reason }) => {
+                self.go_on(number, request, id, Reason::Busy(reason))
             }
             (
-                Request::Leases { .. },
+                Request::Read(Query::Leases { .. }),
                 Reply::Leases { position, last, leases, holders, time_ms },
             ) => {
                 self.sessions.learn(position);
                 self.finish(
                     number,
-                    Ok(Answer::Leases { leases: Listed::all(leases, holders, time_ms), last }),
+                    Ok(Answer::Leases {
+                        position,
+                        leases: Listed::all(leases, holders, time_ms),
+                        last,
+                    }),
                 );
             }
-            (Request::WhoAmI, Reply::Caller { user, enforced }) => {
-                self.finish(number, Ok(Answer::Caller { user, enforced }))
-            }
-            (Request::Users, Reply::Users { position, users }) => {
+            (
+                Request::Read(Query::WhoAmI | Query::WhoIs { .. }),
+                Reply::Caller { user, enforced },
+            ) => self.finish(number, Ok(Answer::Caller { user, enforced })),
+            (Request::Read(Query::Users), Reply::Users { position, users }) => {
                 self.sessions.learn(position);
                 self.finish(number, Ok(Answer::Users(users)));
             }
@@ -170,9 +162,10 @@ impl Core {
                 }
             }
             (Request::Write(_), Reply::Transacted { written, reads })
-                if let WriteOutcome::Decided { branches, deleted } = written.outcome =>
+                if let WriteOutcome::Decided { branches, deleted, revision, .. } =
+                    written.outcome =>
             {
-                let (position, revision) = (written.position, raft::Index(written.version));
+                let position = written.position;
                 self.sessions.learn(position);
                 self.servers.leader.get_or_insert(id);
                 let done = crate::Transacted { position, revision, branches, deleted, reads };
@@ -182,7 +175,7 @@ impl Core {
                 self.sessions.learn(written.position);
                 self.servers.leader.get_or_insert(id); // it leads, or forwards to the leader
                 let outcome = match written.outcome {
-                    WriteOutcome::ValueTooLong => {
+                    WriteOutcome::Failed { step: None, error: WriteError::ValueTooLong } => {
                         Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong })
                     }
                     _ => Ok(Answer::Written(written)),
@@ -315,11 +308,7 @@ impl Core {
             None if let Some(oldest) = call.oldest_kept() => {
                 Err(ClerkError::PositionGone { oldest })
             }
-            None if matches!(
-                call.request,
-                Request::ScanNext { .. } | Request::Backup { cursor: Some(_) }
-            ) =>
-            {
+            None if matches!(call.request, Request::Next(_)) => {
                 Err(ClerkError::ScanLost { endpoints })
             }
             None if call.maybe() => {
@@ -466,9 +455,7 @@ impl Call {
 fn name_of(reply: &Reply) -> &'static str {
     match reply {
         Reply::Written(_) => "written",
-        Reply::Value { .. } => "value",
-        Reply::StaleValue { .. } => "stale value",
-        Reply::Page(_) => "page",
+        Reply::Records { .. } => "records",
         Reply::Backup(_) => "backup",
         Reply::ScanLost => "scan lost",
         Reply::Status(_) => "status",
@@ -484,7 +471,6 @@ fn name_of(reply: &Reply) -> &'static str {
         Reply::Transferred { .. } => "transferred",
         Reply::Refused { .. } => "refused",
         Reply::Unavailable { .. } => "unavailable",
-        Reply::Changes { .. } => "changes",
         Reply::PositionGone { .. } => "position gone",
         Reply::Caller { .. } => "a user",
         Reply::Leases { .. } => "leases",

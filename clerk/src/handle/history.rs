@@ -1,16 +1,15 @@
-//! Reads of the past, whole records, and full transactions. They need a cluster of level 5.
+//! Reads of the past, whole records, and transactions.
 
 use std::time::Duration;
 
 use raft::Index;
 use wire::{
     At, EventsPage, EventsRead, HistoryOp, KeyEvent, KeyRecord, LeaseId, LeaseKeys, LeaseOp, Op,
-    RangePage, RangeRead, Txn,
+    Query, RangePage, RangeRead, Txn,
 };
 
 use super::blocking::block_on;
 use super::{AsyncClerk, Clerk, operations};
-use crate::error::effective;
 use crate::{Answer, ClerkError, Request, Transacted};
 
 operations! {
@@ -37,28 +36,27 @@ operations! {
     /// Reads the first page of a range, some 256 KiB. It may be empty although more keys follow:
     /// continue with [`RangeRead::after`].
     async fn range_page(&self, read: RangeRead) -> RangePage {
-        match self.call(Request::Range { read, stale: false }).await? {
-            Answer::Range(page) => Ok(page),
-            _ => unreachable!("the core answers what was asked"),
-        }
+        Ok(self.call(Request::Read(Query::range(read, false))).await?.page().0)
     }
 
     /// Reads or awaits a page of changes with their records. Continue with [`EventsRead::after`].
     ///
     /// Fails with [`ClerkError::PositionGone`] if some of them are no longer kept.
     async fn events(&self, read: EventsRead) -> EventsPage {
-        let timeout = self.timeout.saturating_add(Duration::from_millis(read.wait_ms.into()));
-        match self.submit(Request::Events(read), timeout).await? {
+        let wait = Duration::from_millis(read.wait_ms.unwrap_or(0).into());
+        let timeout = self.timeout.saturating_add(wait);
+        match self.submit(Request::Read(Query::Events(read)), timeout).await? {
             Answer::Events(page) => Ok(page),
             _ => unreachable!("the core answers what was asked"),
         }
     }
 
-    /// All changes of `key` that are kept, the oldest first. Each has its whole values, so for a
-    /// long value with many appends use [`events`](Self::events).
+    /// All changes of `key` that are kept, the oldest first. They are [brief](EventsRead::brief),
+    /// so an append has only the added bytes. [`events`](Self::events) can return whole records.
     async fn history(&self, key: impl AsRef<[u8]>) -> Vec<KeyEvent> {
         let RangeRead { from, to, .. } = RangeRead::key(key);
-        let first = EventsRead { from, to, previous_values: true, ..EventsRead::default() };
+        let first =
+            EventsRead { from, to, previous_values: true, brief: true, ..EventsRead::default() };
         let (mut read, mut events, mut end) = (first.clone(), Vec::new(), None);
         let mut restarts = 0..10;
         loop {
@@ -79,17 +77,12 @@ operations! {
         }
     }
 
-    /// Runs a full transaction. A compare that does not hold is no error: see
+    /// Runs a transaction. A compare that does not hold is no error: see
     /// [`Transacted::succeeded`].
     ///
     /// If a chosen step is impossible, it fails with the error of that step, and changes nothing.
     async fn txn(&self, txn: &Txn<'_>) -> Transacted {
-        match self.call_write(|| Request::Write(txn.into())).await? {
-            Answer::Transacted(done) => Ok(done),
-            other => effective(other.written()).and_then(|_| {
-                Err(ClerkError::Unknown { resume: None, endpoints: Vec::new() })
-            }),
-        }
+        self.call_write(|| Request::Write(txn.into())).await?.transacted()
     }
 
     /// Drops the history before `position`. Only an admin of all keys may do that.
@@ -109,7 +102,7 @@ operations! {
 
     /// A lease, and a page of its keys from `from` on. Without `from` there are no keys.
     async fn lease_keys(&self, lease: LeaseId, from: Option<Vec<u8>>) -> LeaseKeys {
-        match self.call(Request::LeaseKeys { lease, from }).await? {
+        match self.call(Request::Read(Query::LeaseKeys { lease, from })).await? {
             Answer::LeaseKeys(keys) => Ok(keys),
             _ => unreachable!("the core answers what was asked"),
         }

@@ -6,9 +6,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use raft::Index;
-use wire::{Item, Page};
+use wire::{KeyRecord, RangePage};
 
-use crate::answer::Cursor;
 use crate::error::ClerkError;
 use crate::handle::blocking::block_on;
 use crate::handle::worker::Pending;
@@ -31,7 +30,7 @@ pub struct AsyncScan {
     clerk: AsyncClerk,
     position: Index,
     age_ms: Option<u64>,
-    items: VecDeque<Item>,
+    items: VecDeque<KeyRecord>,
     next: Option<Pending>,
 }
 
@@ -58,19 +57,19 @@ impl Clerk {
 impl AsyncClerk {
     /// See [`Clerk::scan`].
     pub async fn scan(&self, range: Range) -> Result<AsyncScan, ClerkError> {
-        let (Page { position, age_ms, items, .. }, cursor) =
-            self.call(Request::Scan(range)).await?.page();
+        let (RangePage { position, age_ms, records, .. }, next) =
+            self.call(Request::from(range)).await?.page();
         Ok(AsyncScan {
             clerk: self.clone(),
             position,
             age_ms,
-            items: items.into(),
-            next: self.prefetch(cursor),
+            items: records.into(),
+            next: self.prefetch(next),
         })
     }
 
-    fn prefetch(&self, cursor: Option<Cursor>) -> Option<Pending> {
-        cursor.map(|cursor| self.call(Request::ScanNext { cursor }))
+    fn prefetch(&self, next: Option<Request>) -> Option<Pending> {
+        next.map(|request| self.call(request))
     }
 }
 
@@ -88,7 +87,7 @@ impl Scan {
 }
 
 impl Iterator for Scan {
-    type Item = Result<Item, ClerkError>;
+    type Item = Result<KeyRecord, ClerkError>;
 
     /// An error is the last item.
     fn next(&mut self) -> Option<Self::Item> {
@@ -108,16 +107,19 @@ impl AsyncScan {
     }
 
     /// The next key. An error is the last item.
-    pub async fn next(&mut self) -> Option<Result<Item, ClerkError>> {
+    pub async fn next(&mut self) -> Option<Result<KeyRecord, ClerkError>> {
         poll_fn(|context| self.poll_item(context)).await
     }
 
-    fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Item, ClerkError>>> {
+    fn poll_item(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<KeyRecord, ClerkError>>> {
         while let Some(next) = self.next.as_mut().filter(|_| self.items.is_empty()) {
             let answer = ready!(Pin::new(next).poll(context));
             self.next = None;
-            let (page, cursor) = answer?.page();
-            (self.items, self.next) = (page.items.into(), self.clerk.prefetch(cursor));
+            let (page, next) = answer?.page();
+            (self.items, self.next) = (page.records.into(), self.clerk.prefetch(next));
         }
         Poll::Ready(self.items.pop_front().map(Ok))
     }
@@ -125,7 +127,7 @@ impl AsyncScan {
 
 #[cfg(feature = "async")]
 impl futures_core::Stream for AsyncScan {
-    type Item = Result<Item, ClerkError>;
+    type Item = Result<KeyRecord, ClerkError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.poll_item(context)

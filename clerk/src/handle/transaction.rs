@@ -6,7 +6,7 @@ mod draft; // the reads and writes of one run
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use wire::{NewLease, Op, OwnedTransaction, Value, Written};
+use wire::{KeyRecord, NewLease, TxnBuilder, Written};
 
 use self::draft::Draft;
 pub(crate) use self::draft::{Versions, Writes};
@@ -24,13 +24,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Where a transaction reads and writes.
 pub(crate) trait Keys {
     /// Reads a key.
-    fn read(&mut self, key: Vec<u8>) -> Result<Option<Value>, ClerkError>;
+    fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError>;
 
     /// The versions of those of these keys that exist, at one position.
     fn versions(&mut self, keys: Vec<Vec<u8>>) -> Result<Versions, ClerkError>;
 
     /// Checks and writes.
-    fn commit(&mut self, transaction: OwnedTransaction) -> Result<Written, ClerkError>;
+    fn commit(&mut self, transaction: TxnBuilder) -> Result<Written, ClerkError>;
 }
 
 /// The reads and writes of one run of the closure. Its writes are sent together, after it has
@@ -152,8 +152,7 @@ impl AsyncClerk {
             let draft = std::mem::take(&mut *locked(&shared));
             let is_done = match draft.verify(|keys| self.versions(keys)).await? {
                 Some(is_unchanged) => is_unchanged,
-                None => draft
-                    .is_committed(self.attempt(Op::Transaction(draft.checked().borrow())).await?)?,
+                None => draft.is_committed(self.attempt(draft.checked()).await?)?,
             };
             if is_done {
                 return Ok(result);
@@ -225,7 +224,7 @@ impl Clerk {
 }
 
 impl Keys for Clerk {
-    fn read(&mut self, key: Vec<u8>) -> Result<Option<Value>, ClerkError> {
+    fn read(&mut self, key: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError> {
         Ok(self.get(key)?.value)
     }
 
@@ -233,8 +232,8 @@ impl Keys for Clerk {
         block_on(self.0.versions(keys))
     }
 
-    fn commit(&mut self, transaction: OwnedTransaction) -> Result<Written, ClerkError> {
-        block_on(self.0.attempt(Op::Transaction(transaction.borrow())))
+    fn commit(&mut self, transaction: TxnBuilder) -> Result<Written, ClerkError> {
+        block_on(self.0.attempt(transaction))
     }
 }
 
@@ -292,7 +291,7 @@ mod tests {
     struct Contended;
 
     impl Keys for Contended {
-        fn read(&mut self, _: Vec<u8>) -> Result<Option<Value>, ClerkError> {
+        fn read(&mut self, _: Vec<u8>) -> Result<Option<KeyRecord>, ClerkError> {
             Ok(None)
         }
 
@@ -300,10 +299,9 @@ mod tests {
             Ok(keys.into_iter().zip(1..).collect())
         }
 
-        fn commit(&mut self, _: OwnedTransaction) -> Result<Written, ClerkError> {
+        fn commit(&mut self, _: TxnBuilder) -> Result<Written, ClerkError> {
             Ok(Written {
-                outcome: wire::WriteOutcome::CheckFailed(0),
-                version: 0,
+                outcome: wire::WriteOutcome::CheckFailed { check: 0, revision: raft::Index(1) },
                 position: raft::Index(1),
             })
         }

@@ -6,14 +6,15 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use raft::Index;
-use wire::{Change, EventsRead, Item, Page};
+use wire::{Change, KeyRecord, RangePage};
 
 use crate::backoff::Backoff;
-use crate::core::{Answer, Cursor};
+use crate::core::Answer;
 use crate::error::ClerkError;
 use crate::handle::blocking::{block_on, block_within};
 use crate::handle::worker::Pending;
 use crate::handle::{AsyncClerk, Clerk};
+use crate::partial::PartialPosition;
 use crate::request::{Range, Request};
 
 /// A node replies after this time, even if nothing has changed. A lost node is noticed by then.
@@ -44,10 +45,10 @@ impl WatchOptions {
 pub enum Update {
     /// The keys as they are at one position, in pages. The changes after that position follow.
     State {
-        /// The same in all pages.
+        /// The position of the keys, which all pages share.
         position: Index,
         /// In byte order.
-        items: Vec<Item>,
+        items: Vec<KeyRecord>,
         /// This is the first page. Discard all earlier state.
         first: bool,
         /// This is the last page.
@@ -70,22 +71,19 @@ pub struct WatchState {
     options: WatchOptions,
     position: Option<Index>,
     /// More pages of the state follow.
-    next_page: Option<Cursor>,
-    large: Option<LargeUpdate>,
-}
-
-/// The changes of a position that may be too many for one reply, collected from several.
-#[derive(Clone, Debug)]
-struct LargeUpdate {
-    position: Index,
-    next: EventsRead,
-    changes: Vec<Change>,
+    next_page: Option<Request>,
+    partial: PartialPosition,
 }
 
 impl WatchState {
     /// Begins where the options say.
     pub fn new(options: WatchOptions) -> WatchState {
-        WatchState { position: options.since, options, next_page: None, large: None }
+        WatchState {
+            position: options.since,
+            options,
+            next_page: None,
+            partial: PartialPosition::default(),
+        }
     }
 
     /// See [`Watch::position`].
@@ -95,7 +93,7 @@ impl WatchState {
 
     /// See [`Watch::restart`].
     pub fn restart(&mut self) {
-        (self.position, self.next_page, self.large) = (None, None, None);
+        (self.position, self.next_page, self.partial) = Default::default();
     }
 
     /// The timeout for its calls, which may wait at the node, if that of other calls is `usual`.
@@ -105,16 +103,13 @@ impl WatchState {
 
     /// The next call. Pass its answer to `take`.
     pub fn ask(&self) -> Request {
-        if let Some(large) = &self.large {
-            return Request::Events(large.next.clone());
-        }
         let range = self.options.range.clone();
-        match (self.next_page, self.position) {
-            (Some(cursor), _) => Request::ScanNext { cursor },
-            (None, Some(since)) => Request::Watch { range, since, wait_ms: IDLE_MS },
+        match (&self.next_page, self.position) {
+            (Some(next), _) => next.clone(),
+            (None, Some(since)) => self.partial.watch(range.into(), since, IDLE_MS),
             // Without the state, a scan of no keys returns the present position.
             (None, None) => {
-                Request::Scan(Range { limit: (!self.options.with_state).then_some(0), ..range })
+                Request::from(Range { limit: (!self.options.with_state).then_some(0), ..range })
             }
         }
     }
@@ -126,7 +121,7 @@ impl WatchState {
         answer: Result<Answer, ClerkError>,
     ) -> Result<Option<Update>, ClerkError> {
         match answer {
-            Ok(Answer::Page { page: Page { items, position, .. }, next }) => {
+            Ok(Answer::Range { page: RangePage { records: items, position, .. }, next }) => {
                 let (first, last) = (self.next_page.is_none(), next.is_none());
                 self.next_page = next;
                 self.position = last.then_some(position);
@@ -135,48 +130,18 @@ impl WatchState {
                     false => Update::Changes { position, changes: Vec::new() },
                 }))
             }
-            Ok(Answer::Changes { position, changes }) => {
+            Ok(Answer::Events(page)) => {
+                let position = page.position;
+                let changes: Vec<_> =
+                    self.partial.complete(page).into_iter().map(Change::from).collect();
                 self.position = Some(position);
                 Ok((!changes.is_empty()).then_some(Update::Changes { position, changes }))
             }
-            Ok(Answer::Events(page)) => {
-                let mut large = self.large.take().expect("only a large update asks for events");
-                large.next = large.next.after(&page);
-                let events =
-                    page.events.into_iter().filter(|event| event.position <= large.position);
-                large.changes.extend(events.map(Change::from));
-                if page.position < large.position {
-                    self.large = Some(large);
-                    return Ok(None);
-                }
-                self.take(Ok(Answer::Changes { position: large.position, changes: large.changes }))
-            }
             Ok(_) => unreachable!("the core answers what was asked"),
-            // Begin again with the state.
-            Err(ClerkError::ScanLost { .. }) => {
-                self.next_page = None;
-                Ok(None)
-            }
-            Err(ClerkError::PositionGone { oldest }) if self.large.is_none() => {
-                let Range { from, to, keys_only, .. } = self.options.range.clone();
-                let next = EventsRead {
-                    from,
-                    to,
-                    keys_only,
-                    since: self.position,
-                    ..EventsRead::default()
-                };
-                self.large = Some(LargeUpdate { position: oldest, next, changes: Vec::new() });
-                Ok(None)
-            }
-            // They are really gone, or the cluster is too old to send them in parts.
-            Err(ClerkError::PositionGone { .. } | ClerkError::Rejected { .. })
-                if let Some(large) = self.large.take() =>
+            Err(ClerkError::ScanLost { .. } | ClerkError::PositionGone { .. })
+                if self.options.with_state =>
             {
-                if !self.options.with_state {
-                    return Err(ClerkError::PositionGone { oldest: large.position });
-                }
-                self.position = None;
+                self.restart();
                 Ok(None)
             }
             Err(error) => Err(error),

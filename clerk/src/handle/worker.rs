@@ -1,13 +1,13 @@
-//! The thread behind a clerk and its clones. It makes their calls, and renews their locks and
-//! leases. It is a thread because a guard must be renewed while its owner computes or blocks.
+//! The event loop behind a clerk and its clones. It makes their calls, and renews their locks and
+//! leases. It usually has a thread, because a guard must be renewed while its owner computes.
 
 mod lanes; // spreads calls over connections
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::task::{Context, Poll};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -84,16 +84,16 @@ pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The thread ends when this is dropped.
+/// The event loop ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Worker {
     orders: mpsc::Sender<Order>,
     bell: Arc<Notifier>,
-    thread: Option<JoinHandle<()>>,
+    thread: OnceLock<JoinHandle<()>>,
     next_id: AtomicU64,
 }
 
-/// Wakes the thread, with one system call for many orders.
+/// Wakes the event loop, with one system call for many orders.
 #[derive(Debug)]
 struct Notifier {
     event: EventFd,
@@ -101,29 +101,36 @@ struct Notifier {
 }
 
 impl Worker {
-    pub(crate) fn start(endpoints: Vec<String>, options: Options) -> Result<Worker, ClerkError> {
+    pub(crate) fn new(
+        endpoints: Vec<String>,
+        options: Options,
+    ) -> Result<(Worker, EventLoop), ClerkError> {
         let lanes = Lanes::new(endpoints, options)?;
         let event = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
             .map_err(|error| local("making an eventfd")(error.into()))?;
         lanes.transport.watch(event.as_raw_fd()).map_err(local("watching a descriptor"))?;
         let (bell, (orders, received)) =
             (Arc::new(Notifier { event, has_rung: AtomicBool::new(false) }), mpsc::channel());
-        let state = State {
+        let event_loop = EventLoop {
+            orders: received,
+            bell: bell.clone(),
             lanes,
             guards: BTreeMap::new(),
             due: BTreeSet::new(),
             sleepers: BTreeMap::new(),
             closes: None,
         };
-        let heard = bell.clone();
-        let thread =
-            thread::Builder::new().name("clerk".into()).spawn(move || state.run(&received, &heard));
-        Ok(Worker {
-            orders,
-            bell,
-            thread: Some(thread.map_err(local("starting a thread"))?),
-            next_id: AtomicU64::new(0),
-        })
+        Ok((
+            Worker { orders, bell, thread: OnceLock::new(), next_id: AtomicU64::new(0) },
+            event_loop,
+        ))
+    }
+
+    pub(crate) fn run_in_thread(&self, mut event_loop: EventLoop) -> Result<(), ClerkError> {
+        let run = move || while event_loop.turn(Duration::MAX).is_some() {};
+        let thread = thread::Builder::new().name("clerk".into()).spawn(run);
+        let _ = self.thread.set(thread.map_err(local("starting a thread"))?); // there is one loop
+        Ok(())
     }
 
     pub(crate) fn order<T>(&self, order: impl FnOnce(Reply<T>) -> Order) -> Pending<T> {
@@ -152,7 +159,13 @@ impl Drop for Worker {
     }
 }
 
-struct State {
+/// The sockets and timers of a clerk, for a caller that runs them on its own executor.
+///
+/// Call [`turn`](Self::turn) whenever its descriptor becomes readable, or the time that the last
+/// turn has returned is over.
+pub struct EventLoop {
+    orders: mpsc::Receiver<Order>,
+    bell: Arc<Notifier>,
     lanes: Lanes<Caller>,
     guards: BTreeMap<u64, Guarded>,
     /// When each guard without a call in flight needs attention.
@@ -177,52 +190,62 @@ struct Guarded {
     released: Option<Reply<()>>,
 }
 
-impl State {
-    fn run(mut self, orders: &mpsc::Receiver<Order>, bell: &Notifier) {
-        loop {
-            // every write of the eventfd is a new event, so it is never read
-            bell.has_rung.swap(false, Ordering::SeqCst);
-            orders.try_iter().for_each(|order| self.take(order));
-            let now = since_boot();
-            while let Some((_, id)) = self.due.first().copied().filter(|(due, _)| *due <= now) {
-                self.due.pop_first();
-                self.advance(id, None);
-            }
-            while let Some(woken) = self.sleepers.first_entry().filter(|first| *first.key() <= now)
-            {
-                woken.remove().into_iter().for_each(|reply| drop(reply.send(Ok(()))));
-            }
-            let is_releasing = || {
-                !self.guards.is_empty()
-                    || self.lanes.callers().any(|caller| matches!(caller, Caller::Release(_)))
-            };
-            if self.closes.is_some_and(|closes| closes <= now || !is_releasing()) {
-                return;
-            }
-            let next = [
-                self.due.first().map(|(due, _)| *due),
-                self.sleepers.keys().next().copied(),
-                self.closes,
-            ]
-            .into_iter()
-            .flatten()
-            .min();
-            let Ok(finished) =
-                self.lanes.turn(next.map_or(SLEEP_MAX, |next| next.saturating_sub(now)))
-            else {
-                return;
-            };
-            for (caller, outcome) in finished {
-                match caller {
-                    Caller::User(reply) => drop(reply.send(outcome)),
-                    Caller::Guard(id) => self.advance(id, Some(outcome)),
-                    Caller::Release(reply) => drop(
-                        reply
-                            .send(outcome.and_then(|answer| effective(answer.written())).map(drop)),
-                    ),
-                }
+impl AsFd for EventLoop {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.lanes.transport.descriptor()
+    }
+}
+
+impl std::fmt::Debug for EventLoop {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("EventLoop").field(&self.lanes.transport).finish()
+    }
+}
+
+impl EventLoop {
+    /// Sends new calls and handles replies, for which it blocks for at most `wait`. Returns the
+    /// time until the next turn is due. `None`: the clerk was dropped, or its poll has failed.
+    pub fn turn(&mut self, wait: Duration) -> Option<Duration> {
+        // every write of the eventfd is a new event, so it is never read
+        self.bell.has_rung.swap(false, Ordering::SeqCst);
+        while let Ok(order) = self.orders.try_recv() {
+            self.take(order);
+        }
+        let now = since_boot();
+        while let Some((_, id)) = self.due.first().copied().filter(|(due, _)| *due <= now) {
+            self.due.pop_first();
+            self.advance(id, None);
+        }
+        while let Some(woken) = self.sleepers.first_entry().filter(|first| *first.key() <= now) {
+            woken.remove().into_iter().for_each(|reply| drop(reply.send(Ok(()))));
+        }
+        let is_releasing = || {
+            !self.guards.is_empty()
+                || self.lanes.callers().any(|caller| matches!(caller, Caller::Release(_)))
+        };
+        if self.closes.is_some_and(|closes| closes <= now || !is_releasing()) {
+            return None;
+        }
+        for (caller, outcome) in self.lanes.turn(self.until_due(now).min(wait)).ok()? {
+            match caller {
+                Caller::User(reply) => drop(reply.send(outcome)),
+                Caller::Guard(id) => self.advance(id, Some(outcome)),
+                Caller::Release(reply) => drop(
+                    reply.send(outcome.and_then(|answer| effective(answer.written())).map(drop)),
+                ),
             }
         }
+        // The poll may have consumed the event of a new order.
+        if self.bell.has_rung.load(Ordering::SeqCst) {
+            return Some(Duration::ZERO);
+        }
+        Some(self.until_due(since_boot()).min(self.lanes.transport.until_due()))
+    }
+
+    fn until_due(&self, now: Duration) -> Duration {
+        let guard = self.due.first().map(|(due, _)| *due);
+        let times = [guard, self.sleepers.keys().next().copied(), self.closes];
+        times.into_iter().flatten().min().map_or(SLEEP_MAX, |next| next.saturating_sub(now))
     }
 
     fn take(&mut self, order: Order) {

@@ -45,3 +45,53 @@ pub(super) fn keep_one(answers: &mut Answers, endpoints: &[String]) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft::NodeId;
+    use wire::client::status::MemberStatus;
+
+    use super::*;
+
+    /// Each cluster is its number of members, its keys, and whether it has a leader. All members
+    /// answer. Returns the place of the one that is kept.
+    fn chosen(clusters: [(u64, u64, bool); 2]) -> u64 {
+        let member = |id| MemberStatus {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            role: wire::MemberRole::Voter,
+            client_addr: String::new(),
+            peer_addr: String::new(),
+            announced: true,
+        };
+        let wire::Reply::Status(mut status) = crate::core::scenarios::status_at(9) else {
+            unreachable!()
+        };
+        let mut answers = Answers::new();
+        for (origin, (size, keys, has_leader)) in (0..).zip(clusters) {
+            (status.setup.origin, status.keys) = (Some(origin), keys);
+            status.leader = has_leader.then_some(NodeId(1));
+            status.members = (1..=size).map(member).collect();
+            for id in 1..=size {
+                status.id = NodeId(id);
+                answers.insert(format!("{origin}:{id}"), Ok(status.clone()));
+            }
+        }
+        let endpoints: Vec<String> = answers.keys().cloned().collect();
+        keep_one(&mut answers, &endpoints);
+        let kept: BTreeSet<_> = answers.values().flatten().flat_map(|it| it.origin()).collect();
+        assert_eq!(kept.len(), 1);
+        kept.into_iter().sum()
+    }
+
+    #[test]
+    fn an_empty_or_lone_copy_is_never_preferred_to_the_cluster_with_the_data() {
+        for [intact, copy] in [
+            [(3, 10, true), (1, 1000, true)],
+            [(2, 1000, false), (3, 1, true)],
+            [(1, 1000, true), (2, 0, true)],
+        ] {
+            assert_eq!([chosen([intact, copy]), chosen([copy, intact])], [0, 1], "{intact:?}");
+        }
+    }
+}

@@ -11,15 +11,14 @@
 //! |      1 |    8 | time_ms | cluster time, little-endian: the ends of leases are relative to it |
 //! |      9 |      | records | the content of a snapshot (`wire/src/image.rs`)                   |
 //!
-//! The backup of a node that does not know `Request::Backup` has *keys only*: a record of type 3
-//! for each, in byte order, and nothing else.
+//! A backup from the gateway ends with [`padding`] after its last chunk.
 
 use std::io::{self, Read};
 
 use data::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotMeta};
 use raft::{ClusterId, EntryId, Index, Term};
 use wire::LEVEL_MAX;
-use wire::image::{Record, decode_record};
+use wire::image::{Record, decode_backup_record};
 
 /// The magic and the format version of the header.
 const BEGINNING: &[u8] = b"kvraftsn\x01\0\0\0";
@@ -33,6 +32,12 @@ pub fn is_backup(beginning: &[u8]) -> bool {
         >= BEGINNING.len() - 2
 }
 
+/// The zeros that may follow a backup of `len` bytes. `etcdctl snapshot save` keeps a file only if
+/// its length is 32 more than a multiple of 512.
+pub fn padding(len: u64) -> Vec<u8> {
+    vec![0; (32_u64.wrapping_sub(len) % 512) as usize]
+}
+
 /// The properties of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
@@ -41,8 +46,8 @@ pub struct Summary {
     pub position: Index,
     /// Milliseconds since 1970.
     pub time_ms: u64,
-    /// Cluster time in milliseconds. `None`: the backup has keys only.
-    pub cluster_time_ms: Option<u64>,
+    /// Cluster time in milliseconds.
+    pub cluster_time_ms: u64,
     pub keys: u64,
     pub users: u64,
     pub leases: u64,
@@ -97,11 +102,10 @@ impl Writer {
         cluster_id: ClusterId,
         position: Index,
         time_ms: u64,
-        cluster_time_ms: Option<u64>,
+        cluster_time_ms: u64,
     ) -> Writer {
         let meta = SnapshotMeta { last: EntryId { index: position, term: Term(0) }, time_ms };
-        let preamble = cluster_time_ms
-            .map_or(Vec::new(), |time_ms| [&[MARK][..], &time_ms.to_le_bytes()].concat());
+        let preamble = [&[MARK][..], &cluster_time_ms.to_le_bytes()].concat();
         Writer {
             encoder: SnapshotEncoder::new(cluster_id, meta),
             content: Content::new(cluster_id, meta),
@@ -136,6 +140,8 @@ pub struct Reader<R> {
     decoder: SnapshotDecoder,
     content: Content,
     bytes: Vec<u8>,
+    /// What has followed the last chunk.
+    tail: Vec<u8>,
 }
 
 impl<R: Read> Reader<R> {
@@ -153,7 +159,7 @@ impl<R: Read> Reader<R> {
             .ok_or(Error::CutOff { offset: decoder.len() })?;
         let mut content = Content::new(cluster_id, meta);
         content.summary.bytes = HEADER_LEN;
-        Ok(Reader { file, decoder, content, bytes })
+        Ok(Reader { file, decoder, content, bytes, tail: Vec::new() })
     }
 
     /// Passes the next records to `accept`, which may refuse the file. Returns the summary at the
@@ -163,13 +169,19 @@ impl<R: Read> Reader<R> {
         accept: impl FnMut(Record<'_>) -> bool,
     ) -> Result<Option<Summary>, Error> {
         self.bytes.clear();
-        if self.file.by_ref().take(READ_LEN).read_to_end(&mut self.bytes)? == 0 {
+        let has_ended = self.file.by_ref().take(READ_LEN).read_to_end(&mut self.bytes)? == 0;
+        self.tail.extend(self.decoder.push_until_complete(&self.bytes)?);
+        let (offset, tail) = (self.decoder.len(), &self.tail);
+        let padding = padding(offset);
+        if !padding.starts_with(tail) || has_ended && (1..padding.len()).contains(&tail.len()) {
+            return Err(Error::Damaged { offset });
+        }
+        if has_ended {
             self.decoder.end()?;
             return self.content.end().map(Some);
         }
-        self.decoder.push(&self.bytes)?;
         self.content.push(&self.decoder.take_content(), accept)?;
-        self.content.summary.bytes = self.decoder.len();
+        self.content.summary.bytes = offset + tail.len() as u64;
         Ok(None)
     }
 }
@@ -206,7 +218,7 @@ impl Content {
             cluster_id,
             position: last.index,
             time_ms,
-            cluster_time_ms: None,
+            cluster_time_ms: 0,
             keys: 0,
             users: 0,
             leases: 0,
@@ -223,22 +235,27 @@ impl Content {
         let Content { summary, pending, key_count, last_key } = self;
         pending.extend_from_slice(bytes);
         let (offset, mut rest) = (summary.bytes, &pending[..]);
-        if let ([MARK, after @ ..], None, 0) = (rest, summary.cluster_time_ms, summary.keys) {
-            let Some((time_ms, records)) = after.split_first_chunk() else { return Ok(()) };
-            (summary.cluster_time_ms, rest) = (Some(u64::from_le_bytes(*time_ms)), records);
+        if key_count.is_none() {
+            // The preamble stays pending until the head is complete.
+            let Some(([mark, time_ms @ ..], records)) = rest.split_first_chunk::<9>() else {
+                return Ok(());
+            };
+            if *mark != MARK {
+                return Err(Error::NotABackup { offset });
+            }
+            (summary.cluster_time_ms, rest) = (u64::from_le_bytes(*time_ms), records);
         }
         while let Some((record, len)) =
-            decode_record(rest).map_err(|_| Error::NotABackup { offset })?
+            decode_backup_record(rest).map_err(|_| Error::NotABackup { offset })?
         {
-            let is_expected = match (&record, summary.cluster_time_ms) {
-                (Record::Head(head), Some(_)) if LEVEL_MAX < head.level.level => {
+            let is_expected = match &record {
+                Record::Head(head) if LEVEL_MAX < head.level.level => {
                     return Err(Error::Level {
                         level: head.level.level,
                         version: head.level.version.clone(),
                     });
                 }
-                (Record::Head(head), Some(_)) => key_count.replace(head.key_count).is_none(),
-                (Record::Key(None, _), None) => true,
+                Record::Head(head) => key_count.replace(head.key_count).is_none(),
                 _ => key_count.is_some(),
             };
             match &record {
@@ -258,14 +275,14 @@ impl Content {
             }
             rest = &rest[len..];
         }
-        pending.drain(..pending.len() - rest.len());
+        if key_count.is_some() {
+            pending.drain(..pending.len() - rest.len());
+        }
         Ok(())
     }
 
     fn end(&self) -> Result<Summary, Error> {
-        let has_all_keys =
-            self.key_count == self.summary.cluster_time_ms.map(|_| self.summary.keys);
-        if has_all_keys && self.pending.is_empty() {
+        if self.key_count == Some(self.summary.keys) && self.pending.is_empty() {
             Ok(self.summary)
         } else {
             Err(Error::CutOff { offset: self.summary.bytes })
@@ -275,24 +292,25 @@ impl Content {
 
 #[cfg(test)]
 mod tests {
-    use wire::image::KeyImage;
+    use wire::image::{ImageHead, KeyImage};
 
     use super::*;
 
     static VALUE: [u8; 40_000] = [7; 40_000];
 
     fn image(key: &[u8]) -> KeyImage<'_> {
-        KeyImage { life: None, version: 3, modified: Index(8), key, value: &VALUE }
+        KeyImage { generation: None, version: 3, modified: Index(8), key, value: &VALUE }
     }
 
     fn records(keys: &[&[u8]]) -> Vec<u8> {
         let mut records = Vec::new();
+        ImageHead { key_count: keys.len() as u64, ..ImageHead::default() }.encode(&mut records);
         keys.iter().for_each(|key| image(key).encode(None, &mut records));
         records
     }
 
     fn backup(keys: &[&[u8]]) -> (Summary, Vec<u8>) {
-        let (mut writer, mut file) = (Writer::new(ClusterId(5), Index(9), 1000, None), Vec::new());
+        let (mut writer, mut file) = (Writer::new(ClusterId(5), Index(9), 1000, 7), Vec::new());
         writer.push(&records(keys), &mut file).unwrap();
         (writer.finish(&mut file).unwrap(), file)
     }
@@ -307,7 +325,7 @@ mod tests {
         let (written, file) = backup(&names);
         let mut found = Vec::new();
         let accept = |record: Record<'_>| {
-            let Record::Key(None, key) = record else { return false };
+            let Record::Key(None, key) = record else { return found.is_empty() };
             found.push(key.key.to_vec());
             key == image(key.key)
         };
@@ -346,6 +364,17 @@ mod tests {
     }
 
     #[test]
+    fn only_the_exact_padding_may_follow() {
+        let (written, file) = backup(&[b"a"]);
+        let padded = [file, padding(written.bytes)].concat();
+        assert_eq!(read_all(&padded).unwrap().bytes % 512, 32);
+        let short = &padded[..padded.len() - 1];
+        for end in [&[][..], &[1], &[0, 0]] {
+            assert!(matches!(read_all(&[short, end].concat()), Err(Error::Damaged { .. })));
+        }
+    }
+
+    #[test]
     fn other_files_are_not_backups() {
         let with_content = |content: &[u8]| {
             let (mut encoder, mut file) =
@@ -354,17 +383,16 @@ mod tests {
             encoder.finish(&mut file);
             file
         };
-        let headless = [vec![MARK; 9], records(&[b"a"])].concat();
-        for content in [records(&[b"b", b"a"]), records(&[b"a", b"a"]), headless] {
+        let marked = |keys| [vec![MARK; 9], records(keys)].concat();
+        let mut headless = vec![MARK; 9];
+        image(b"a").encode(None, &mut headless);
+        let snapshot = records(&[b"a"]);
+        for content in [marked(&[b"b", b"a"]), marked(&[b"a", b"a"]), headless, snapshot] {
             assert!(matches!(
                 read_all(&with_content(&content)),
                 Err(Error::NotABackup { offset: 64 })
             ));
         }
-        let snapshot = include_bytes!(
-            "../../../tests/compat/0.3.0/n1/snapshot/000000000000000a-0000000000000001.snap"
-        );
-        assert!(matches!(read_all(snapshot), Err(Error::NotABackup { offset: 64 })));
         for file in [b"kvraftsn\tvalue\n".as_slice(), &[0; 1000]] {
             assert!(
                 matches!(read_all(file), Err(Error::NotABackup { offset: 0 })),

@@ -1,10 +1,10 @@
-//! The identity of a node, in the file `identity`. `init` writes it last, so its presence proves
-//! that the directory is complete.
+//! The identity of a node, in the file `identity`. `identity.copy` has the same bytes, and either
+//! file is enough.
 //!
 //! | offset | size | field          | meaning; all integers are little-endian                          |
 //! |-------:|-----:|----------------|--------------------------------------------------------------------|
 //! |      0 |    8 | magic          | `kvraftid`                                                       |
-//! |      8 |    4 | format version | 1, or 2 if the directory is protected: see `promised`            |
+//! |      8 |    4 | format version | 3; it stands for the format of the whole directory               |
 //! |     12 |   16 | cluster_id     |                                                                    |
 //! |     28 |    8 | node           | this node's id                                                   |
 //! |     36 |   16 | disk_id        | drawn by `init`                                                  |
@@ -13,9 +13,8 @@
 //! |      - | 0, 8 | origin         | only in a member that has joined a formed cluster                |
 //! |  end-4 |    4 | crc            | CRC-32C of everything before it                                  |
 //!
-//! The file is written as `identity.tmp`, synced and renamed, and the directory is synced. So a
-//! crash leaves the whole file or none, and perhaps `identity.tmp`. A protected directory has the
-//! same bytes in `identity.copy`, and either file is enough.
+//! `init` describes how the files are created. A damaged one is written again as `identity.tmp`,
+//! synced and renamed.
 
 use std::io::{self, Write};
 
@@ -24,19 +23,19 @@ use crc32c::crc32c;
 use raft::{ClusterId, DiskId, NodeId};
 use sha2::{Digest, Sha256};
 
+use crate::directory::promised::PROMISED;
 use crate::disk::{Disk, create_anew, exists, never_retried, salvage};
-use crate::error::{IdentityError, InitError};
+use crate::error::IdentityError;
 use crate::limits::IDENTITY_LEN_MAX;
 
 pub(crate) const IDENTITY: &str = "identity";
 pub(crate) const IDENTITY_COPY: &str = "identity.copy";
-pub(crate) const IDENTITY_TMP: &str = "identity.tmp";
+/// While the identity has this name, the directory counts as empty: see `init`.
+pub(crate) const INIT_IDENTITY: &str = "identity.init";
+const IDENTITY_TMP: &str = "identity.tmp";
 pub(crate) const NEW_IDENTITY: &str = "identity.new";
 const MAGIC: &[u8; 8] = b"kvraftid";
-const FORMAT_VERSION: u32 = 1;
-/// Older programs refuse it. They would take padded batches for a torn write, and would not update
-/// `promised`.
-const PROTECTED_VERSION: u32 = 2;
+const FORMAT_VERSION: u32 = 3;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
@@ -81,37 +80,32 @@ pub fn cluster_id(token: &str, members: &[(&str, &str)]) -> ClusterId {
 
 /// `None`: the directory was never initialised, or an `init` did not finish.
 pub fn read_identity(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityError> {
-    if exists(disk, NEW_IDENTITY)? {
+    if read(disk, &[NEW_IDENTITY])?.is_some() {
         return Err(IdentityError::Unfinished);
     }
-    match read(disk)? {
-        None if exists(disk, crate::directory::promised::PROMISED[0])? => {
-            Err(IdentityError::Missing)
-        }
-        found => Ok(found.map(|(identity, _)| identity)),
-    }
+    let found = match read(disk, &[IDENTITY, IDENTITY_COPY]) {
+        Ok(None) if exists(disk, PROMISED[0])? => Err(IdentityError::Missing),
+        found => found,
+    };
+    // This check comes last, because another process may have begun an `init` meanwhile.
+    if exists(disk, INIT_IDENTITY)? { Ok(None) } else { found }
 }
 
-/// Whether the files `promised` count.
-pub(crate) fn is_protected(disk: &mut dyn Disk) -> Result<bool, IdentityError> {
-    Ok(read(disk)?.is_some_and(|(_, version)| version == PROTECTED_VERSION))
-}
-
-/// The identity and its format version, from the first intact file.
-fn read(disk: &mut dyn Disk) -> Result<Option<(Identity, u32)>, IdentityError> {
+/// The identity in the first of these files that is intact. `None`: none of them exists.
+fn read(disk: &mut dyn Disk, paths: &[&str]) -> Result<Option<Identity>, IdentityError> {
     let (mut bytes, mut damage) = (Vec::new(), None);
-    for path in [IDENTITY, IDENTITY_COPY] {
+    for path in paths {
         salvage(disk, path, 0, IDENTITY_LEN_MAX as u64 + 1, &mut bytes)?;
         match Identity::decode(&bytes) {
             Err(_) if bytes.is_empty() && matches!(exists(disk, path), Ok(false)) => {}
             Err(error @ IdentityError::Corrupt { .. }) => damage = damage.or(Some(error)),
-            decoded => return Ok(Some((decoded?, LE::read_u32(&bytes[MAGIC.len()..])))),
+            decoded => return decoded.map(Some),
         }
     }
     damage.map_or(Ok(None), Err)
 }
 
-/// The files that differ from those of a protected directory.
+/// The files that do not hold this identity.
 pub(crate) fn bad_copies(
     disk: &mut dyn Disk,
     identity: &Identity,
@@ -119,62 +113,33 @@ pub(crate) fn bad_copies(
     let (mut bytes, mut bad) = (Vec::new(), Vec::new());
     for path in [IDENTITY, IDENTITY_COPY] {
         salvage(disk, path, 0, IDENTITY_LEN_MAX as u64 + 1, &mut bytes)?;
-        bad.extend((bytes != identity.encode(PROTECTED_VERSION)).then_some(path));
+        bad.extend((bytes != identity.encode()).then_some(path));
     }
     Ok(bad)
 }
 
-/// Writes one file of a protected directory. If the disk is full, it is unchanged.
+/// Replaces one of the two files atomically. If the disk is full, it is unchanged.
 pub(crate) fn write_copy(disk: &mut dyn Disk, path: &str, identity: &Identity) -> io::Result<()> {
-    write_atomically(disk, path, &identity.encode(PROTECTED_VERSION))
-}
-
-/// The first sync of `write_copy`. `rename_temporary` makes the second.
-pub(crate) fn begin_copy(disk: &mut dyn Disk, identity: &Identity) -> io::Result<()> {
-    write_temporary(disk, &identity.encode(PROTECTED_VERSION))
-}
-
-/// Replaces the identity of a directory, atomically. Its log must be one that the new member could
-/// have.
-pub fn replace_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
-    write_identity(disk, identity)
-}
-
-/// Writes the identity atomically.
-pub(crate) fn write_identity(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
-    write_atomically(disk, IDENTITY, &identity.encode(FORMAT_VERSION))
-        .map_err(|source| InitError::Io { file: IDENTITY.to_owned(), source })
-}
-
-fn write_atomically(disk: &mut dyn Disk, path: &str, bytes: &[u8]) -> io::Result<()> {
-    write_temporary(disk, bytes)?;
-    rename_temporary(disk, path)
-}
-
-fn write_temporary(disk: &mut dyn Disk, bytes: &[u8]) -> io::Result<()> {
     let file = create_anew(disk, IDENTITY_TMP)?;
-    file.write_at(0, bytes)?;
-    file.sync()
-}
-
-pub(crate) fn rename_temporary(disk: &mut dyn Disk, path: &str) -> io::Result<()> {
+    file.write_at(0, &identity.encode())?;
+    file.sync()?;
     disk.rename(IDENTITY_TMP, path)?;
     disk.sync_dir("").map_err(never_retried)
 }
 
 impl Identity {
-    fn encode(&self, version: u32) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.write(version, &mut bytes).expect("writing to a Vec cannot fail");
+        self.write(&mut bytes).expect("writing to a Vec cannot fail");
         let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
         assert!(bytes.len() <= IDENTITY_LEN_MAX, "an identity of {} bytes", bytes.len());
         bytes
     }
 
-    fn write(&self, version: u32, out: &mut Vec<u8>) -> io::Result<()> {
+    fn write(&self, out: &mut Vec<u8>) -> io::Result<()> {
         out.write_all(MAGIC)?;
-        out.write_u32::<LE>(version)?;
+        out.write_u32::<LE>(FORMAT_VERSION)?;
         out.write_u128::<LE>(self.cluster_id.0)?;
         out.write_u64::<LE>(self.node.0)?;
         out.write_u128::<LE>(self.disk_id.0)?;
@@ -201,7 +166,10 @@ impl Identity {
             return Err(corrupt(covered.len(), "bad checksum"));
         }
         let version = fields.read_u32::<LE>().map_err(|_| corrupt(MAGIC.len(), "the file ends"))?;
-        if ![FORMAT_VERSION, PROTECTED_VERSION].contains(&version) {
+        if version < FORMAT_VERSION {
+            return Err(IdentityError::EarlierBuild);
+        }
+        if FORMAT_VERSION < version {
             return Err(IdentityError::Version { version });
         }
         match Identity::read(&mut fields) {
@@ -266,12 +234,12 @@ mod tests {
 
     #[test]
     fn identity_bytes_are_fixed_for_ever() {
-        let bytes = hex("6b 76 72 61 66 74 69 64 01 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
+        let bytes = hex("6b 76 72 61 66 74 69 64 03 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
                          04 03 02 01 02 00 00 00 00 00 00 00 b0 af ae ad ac ab aa a9 a8 a7 a6 a5 \
                          a4 a3 a2 a1 02 00 6e 32 02 00 01 00 00 00 00 00 00 00 02 00 6e 31 07 00 \
                          68 31 3a 37 32 31 37 02 00 00 00 00 00 00 00 02 00 6e 32 07 00 68 32 3a \
-                         37 32 31 37 4c 89 da 1f");
-        assert_eq!(identity().encode(FORMAT_VERSION), bytes);
+                         37 32 31 37 98 e1 10 79");
+        assert_eq!(identity().encode(), bytes);
         assert_eq!(Identity::decode(&bytes).expect("a valid literal"), identity());
     }
 
@@ -293,7 +261,7 @@ mod tests {
     fn a_written_identity_is_read_back_and_survives_a_crash() {
         let mut disk = FakeDisk::new();
         assert!(read_identity(&mut disk).expect("no file is no error").is_none());
-        write_identity(&mut disk, &identity()).expect("the disk is healthy");
+        write_copy(&mut disk, IDENTITY, &identity()).expect("the disk is healthy");
         disk.crash_losing_all();
         assert_eq!(read_identity(&mut disk).expect("undamaged data"), Some(identity()));
         assert_eq!(disk.files(), [IDENTITY]);
@@ -302,12 +270,12 @@ mod tests {
     #[test]
     fn the_origin_of_an_invitation_is_kept() {
         let joined = Identity { origin: Some(7), ..identity() };
-        assert_eq!(Identity::decode(&joined.encode(FORMAT_VERSION)).expect("intact"), joined);
+        assert_eq!(Identity::decode(&joined.encode()).expect("intact"), joined);
     }
 
     #[test]
     fn changed_missing_and_extra_bytes_are_detected() {
-        let whole = identity().encode(FORMAT_VERSION);
+        let whole = identity().encode();
         for offset in 0..whole.len() {
             for pattern in [0x01, 0x80, 0xff] {
                 let mut bytes = whole.clone();
@@ -332,11 +300,11 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_not_reported_as_damage() {
-        let mut bytes = identity().encode(FORMAT_VERSION);
+        let mut bytes = identity().encode();
         bytes.truncate(bytes.len() - 4);
-        bytes[8] = 3;
+        bytes[8] = 4;
         let crc = crc32c(&bytes);
         bytes.extend_from_slice(&crc.to_le_bytes());
-        assert!(matches!(Identity::decode(&bytes), Err(IdentityError::Version { version: 3 })));
+        assert!(matches!(Identity::decode(&bytes), Err(IdentityError::Version { version: 4 })));
     }
 }

@@ -1,32 +1,35 @@
-//! Initialises a data directory: the first segment with entry 1, the next file, and finally the
-//! identity.
+//! Initialises a data directory.
+//!
+//! The first file is the identity, under the name `identity.init`. While that name exists, the
+//! directory counts as empty, and the next `init` deletes the other files. Once all of them are
+//! durable, one rename to `identity` completes the directory. So an interrupted `init` is never
+//! confused with a directory that has lost its identity, whose files must stay.
 
 use std::io;
 
-use raft::{EntryHeader, EntryId, HardState, Index, Term};
+use raft::{EntryHeader, EntryId, HardState, Index};
 
-use crate::checksum::Seed;
-use crate::directory::identity::{IDENTITY, Identity, write_identity};
-use crate::directory::promised::PROMISED;
-use crate::directory::starts;
-use crate::disk::{Disk, exists, read_all, write_zeros};
-use crate::error::InitError;
-use crate::limits::FIRST_SEGMENT_LEN;
-use crate::log::batch::{self, BatchFields, BatchKind, read_batches};
+use crate::directory::identity::{IDENTITY, IDENTITY_COPY, INIT_IDENTITY, Identity};
+use crate::directory::promised::{PROMISED, Promised, Roster};
+use crate::disk::{Disk, exists, list_existing, remove_existing};
+use crate::error::{InitError, OpenError};
+use crate::limits::BLOCK_LEN;
+use crate::log::batch::{BatchFields, BatchKind};
 use crate::log::salt::Salt;
-use crate::log::segment::{LOG_DIR, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
+use crate::log::segment::{LOG_DIR, Segment, SegmentHeader, SegmentName, list_segments};
 use crate::snapshot::SNAPSHOT_DIR;
 
-/// Creates a log in which `first_entry` is entry 1, committed. All is durable when it returns. A
-/// crash before that leaves no identity, and the next `init` removes the rest.
+/// The files that lie beside `identity`.
+pub(crate) const BESIDE_IDENTITY: [&str; 3] = [IDENTITY_COPY, PROMISED[0], PROMISED[1]];
+
+/// Creates a log in which `first_entry` is entry 1, committed. All is durable when it returns.
 pub fn init(disk: &mut dyn Disk, identity: &Identity, first_entry: &[u8]) -> Result<(), InitError> {
-    let term = EntryHeader::decode(first_entry).expect("the caller encodes it").term;
-    create(disk, identity, &first_batch(term, Index(1)), Some(first_entry))
+    create(disk, identity, &first_batch(EntryId::default()), Some(first_entry))
 }
 
 /// Like `init`, with an empty log, for a new member: it receives even the first entry from others.
 pub fn init_empty(disk: &mut dyn Disk, identity: &Identity) -> Result<(), InitError> {
-    create(disk, identity, &first_batch(Term(0), Index(0)), None)
+    create(disk, identity, &first_batch(EntryId::default()), None)
 }
 
 /// Like `init`, with an empty log after a snapshot, which is there already.
@@ -39,111 +42,125 @@ pub(crate) fn init_after(
     create(disk, identity, &BatchFields::base(last, hard_state), None)
 }
 
-/// Whether the directory has a snapshot or is protected: then it belongs to a formed cluster. Its
-/// node may be running.
-pub fn has_state(disk: &mut dyn Disk) -> io::Result<bool> {
-    let has_snapshot = disk.list("")?.iter().any(|name| name == SNAPSHOT_DIR)
-        && !disk.list(SNAPSHOT_DIR)?.is_empty();
-    Ok(has_snapshot || exists(disk, PROMISED[0])?)
+/// Whether the directory has a snapshot or a roster: then it belongs to a formed cluster. Its node
+/// may be running.
+pub fn has_state(disk: &mut dyn Disk, identity: &Identity) -> io::Result<bool> {
+    let may_have_roster = match Promised::read(disk, identity) {
+        Ok(promised) => !promised.roster.bytes.is_empty(),
+        Err(OpenError::Io { source, .. }) => return Err(source),
+        Err(_) => true,
+    };
+    Ok(may_have_roster || !list_existing(disk, SNAPSHOT_DIR)?.is_empty())
 }
 
-/// Deletes identity and log. Only for a node that has never voted or received an entry.
+/// Makes the directory count as empty, atomically. Only for a node that has never voted or
+/// received an entry.
 pub fn undo_init(disk: &mut dyn Disk) -> io::Result<()> {
-    disk.remove(IDENTITY)?;
-    disk.list(LOG_DIR)?.iter().try_for_each(|name| disk.remove(&format!("{LOG_DIR}/{name}")))?;
-    disk.sync_dir(LOG_DIR)?;
+    disk.rename(IDENTITY, INIT_IDENTITY)?;
     disk.sync_dir("")
 }
 
-fn first_batch(term: Term, commit_index: Index) -> BatchFields {
+/// A batch at the beginning of the log, which then ends with `last`.
+fn first_batch(last: EntryId) -> BatchFields {
     BatchFields {
         kind: BatchKind::Entries,
         first_index: Index(1),
-        last_entry_term: term,
-        hard_state: HardState { term, voted_for: None },
-        commit_index,
+        last_entry_term: last.term,
+        hard_state: HardState { term: last.term, voted_for: None },
+        commit_index: last.index,
     }
 }
 
 fn create(
     disk: &mut dyn Disk,
     identity: &Identity,
-    fields: &BatchFields,
+    beginning: &BatchFields,
     first_entry: Option<&[u8]>,
 ) -> Result<(), InitError> {
-    match disk.open(IDENTITY) {
-        Ok(_) => return Err(InitError::AlreadyInitialised),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(source) => return Err(InitError::Io { file: IDENTITY.to_owned(), source }),
+    ensure_empty(disk)?;
+    // This name marks the others as unfinished, so it must reach the disk before them.
+    disk.create(INIT_IDENTITY).and_then(|_| disk.sync_dir("")).map_err(io_error(INIT_IDENTITY))?;
+    for path in BESIDE_IDENTITY {
+        disk.create(path).map_err(io_error(path))?;
     }
-    disk.make_dir(LOG_DIR).map_err(io_error(LOG_DIR))?;
-    remove_leftovers(disk)?;
-
-    let cluster_id = identity.cluster_id;
-    let first = SegmentName::FIRST;
-    let mut batch = Vec::new();
-    let seed = Seed {
-        cluster_id,
-        segment: first,
-        offset: SEGMENT_HEADER_LEN as u64,
-        salt: Salt::default(),
-    };
-    batch::encode(&mut batch, &seed, fields, first_entry.into_iter());
-    assert!(
-        (SEGMENT_HEADER_LEN + batch.len()) as u64 <= FIRST_SEGMENT_LEN,
-        "entry 1 of {} bytes",
-        batch.len()
-    );
-
-    // The order of these does not matter: without the identity nothing counts.
-    let path = first.path();
-    let file = disk.create(&path).map_err(io_error(&path))?;
-    write_zeros(&*file, 0, FIRST_SEGMENT_LEN).map_err(io_error(&path))?;
-    let header =
-        SegmentHeader { cluster_id, name: first, size: FIRST_SEGMENT_LEN, salt: seed.salt }
-            .encode();
-    file.write_at(0, &header).map_err(io_error(&path))?;
-    file.write_at(SEGMENT_HEADER_LEN as u64, &batch).map_err(io_error(&path))?;
-    file.sync().map_err(io_error(&path))?;
-    let spare = first.next().path();
-    disk.create(&spare).map_err(io_error(&spare))?;
-    starts::create(disk).map_err(io_error(starts::STARTS))?;
-    disk.sync_dir(LOG_DIR).map_err(io_error(LOG_DIR))?;
+    for dir in [LOG_DIR, SNAPSHOT_DIR] {
+        disk.make_dir(dir).map_err(io_error(dir))?;
+    }
     disk.sync_dir("").map_err(io_error("."))?;
-    write_identity(disk, identity)
+
+    let mut promised = create_log(disk, identity, beginning, first_entry)
+        .map_err(io_error(&SegmentName::FIRST.path()))?;
+    promised.write(disk, identity).map_err(io_error(PROMISED[0]))?;
+    for path in [IDENTITY_COPY, INIT_IDENTITY] {
+        let file = disk.open(path).map_err(io_error(path))?;
+        file.write_at(0, &identity.encode()).and_then(|()| file.sync()).map_err(io_error(path))?;
+    }
+    disk.rename(INIT_IDENTITY, IDENTITY).map_err(io_error(IDENTITY))?;
+    disk.sync_dir("").map_err(io_error(IDENTITY))
 }
 
-/// Removes what an interrupted `init` may have left, but no log that a node has written to.
-pub(crate) fn remove_leftovers(disk: &mut dyn Disk) -> Result<(), InitError> {
-    let names: Vec<SegmentName> = disk
-        .list(LOG_DIR)
-        .map_err(io_error(LOG_DIR))?
-        .iter()
-        .filter_map(|name| SegmentName::parse(name))
-        .collect();
-    for name in &names {
-        let path = name.path();
-        let file = disk.open(&path).map_err(io_error(&path))?;
-        let mut bytes = Vec::new();
-        let len_max = if *name == SegmentName::FIRST { FIRST_SEGMENT_LEN } else { 0 };
-        read_all(&*file, len_max, &mut bytes).map_err(io_error(&path))?;
-        if bytes.len() as u64 > len_max || holds_more_than_init_writes(&bytes, *name) {
-            return Err(InitError::LogWithoutIdentity { segment: *name });
+/// Writes the first segment durably, and returns the record that describes it.
+fn create_log(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    beginning: &BatchFields,
+    first_entry: Option<&[u8]>,
+) -> io::Result<Promised> {
+    let salt = Salt::derive(identity.disk_id, 0);
+    let header = SegmentHeader::shortest(identity.cluster_id, SegmentName::FIRST, salt);
+    let segment = Segment::create(disk, header, beginning)?;
+    let is_sole_voter = identity.members.iter().map(|member| member.id).eq([identity.node]);
+    let mut promised = Promised {
+        sequence: 0,
+        hard_state: beginning.hard_state,
+        first: header.name,
+        segment: header,
+        offset: BLOCK_LEN as u64,
+        last: EntryId { index: beginning.first_index.prev(), term: beginning.last_entry_term },
+        is_closed: false,
+        floor: None,
+        starts: Vec::new(),
+        roster: Roster { is_sole_voter, bytes: Vec::new() },
+    };
+    if let Some(entry) = first_entry {
+        promised.last = EntryHeader::decode(entry).expect("a whole entry").meta(Index(1)).id();
+        let fields = first_batch(promised.last);
+        promised.hard_state = fields.hard_state;
+        promised.offset = segment.write_batch(promised.offset, &fields, 1, entry)?;
+    }
+    segment.file.sync()?;
+    disk.sync_dir(LOG_DIR)?;
+    Ok(promised)
+}
+
+/// Deletes what an interrupted `init` has left. Fails if the directory has other files of a node.
+pub(crate) fn ensure_empty(disk: &mut dyn Disk) -> Result<(), InitError> {
+    let has = |disk: &mut dyn Disk, path| exists(disk, path).map_err(io_error(path));
+    if has(disk, IDENTITY)? {
+        return Err(InitError::AlreadyInitialised);
+    }
+    if has(disk, INIT_IDENTITY)? {
+        return remove_leftovers(disk).map_err(io_error("."));
+    }
+    if let Some(&segment) = list_segments(disk).map_err(io_error(LOG_DIR))?.first() {
+        return Err(InitError::LogWithoutIdentity { segment });
+    }
+    for path in BESIDE_IDENTITY {
+        if has(disk, path)? {
+            return Err(InitError::AlreadyInitialised);
         }
     }
-    for name in names {
-        disk.remove(&name.path()).map_err(io_error(&name.path()))?;
-    }
-    disk.sync_dir(LOG_DIR).map_err(io_error(LOG_DIR))
+    Ok(())
 }
 
-/// Whether a node has written to this segment. The segment's header names its cluster, which may
-/// differ from that of this `init`.
-fn holds_more_than_init_writes(bytes: &[u8], name: SegmentName) -> bool {
-    SegmentHeader::cluster_of(bytes).is_some_and(|cluster_id| {
-        let found = read_batches(bytes, cluster_id, name);
-        found.batches.len() > 1 || found.bad.is_some_and(|bad| bad.next_offset.is_some())
-    })
+fn remove_leftovers(disk: &mut dyn Disk) -> io::Result<()> {
+    for name in list_segments(disk)? {
+        disk.remove(&name.path())?;
+        disk.sync_dir(LOG_DIR)?;
+    }
+    BESIDE_IDENTITY.into_iter().try_for_each(|path| remove_existing(disk, path))?;
+    disk.sync_dir("")?;
+    disk.remove(INIT_IDENTITY)
 }
 
 pub(crate) fn io_error(file: &str) -> impl FnOnce(io::Error) -> InitError {

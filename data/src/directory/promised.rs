@@ -1,5 +1,5 @@
 //! What a node must never forget, whatever happens to its log: its term, its vote, and how far the
-//! log reached. A directory that has this record is *protected*.
+//! log reached.
 //!
 //! The record is in two files, `promised` and `promised.copy`. They are written in place, so that a
 //! full disk does not prevent it, and one is synced before the other is written. The valid one with
@@ -18,7 +18,7 @@
 //! |     64 |    8 | offset     | its batches reach at least this far                                  |
 //! |     72 |   16 | last       | index and term of the last entry at that offset                      |
 //! |     88 |   16 | floor      | index and term, or zeros                                             |
-//! |    104 |    8 | flags      | 1: the log ends with `last`; 2: the node is the sole voter           |
+//! |    104 |    8 | flags      | 1: the log ends with `last`; 2: sole voter; 4: `segment` is recycled |
 //! |    112 |    8 | count      | then as many starts: number (8), incarnation (8)                     |
 //! |      - |    - | roster     | the rest                                                             |
 
@@ -29,7 +29,7 @@ use crc32c::crc32c_append;
 use raft::{EntryId, HardState, Incarnation, Index, NodeId, Start, Term};
 
 use crate::checksum::seed;
-use crate::directory::identity::{Identity, is_protected};
+use crate::directory::identity::Identity;
 use crate::disk::{Disk, salvage};
 use crate::error::OpenError;
 use crate::limits::{BLOCK_LEN, PROMISED_LEN_MAX};
@@ -63,24 +63,16 @@ pub struct Promised {
 pub struct Roster {
     /// Then no other node can refill its log.
     pub is_sole_voter: bool,
-    /// Up to the caller.
+    /// Up to the caller. They are empty in a new directory.
     pub bytes: Vec<u8>,
 }
 
 impl Promised {
-    /// `None`: the directory is not protected.
-    pub fn read(disk: &mut dyn Disk, identity: &Identity) -> Result<Option<Promised>, OpenError> {
-        if !is_protected(disk)? {
-            return Ok(None);
-        }
+    /// Reads the newer one of the files that are intact.
+    pub fn read(disk: &mut dyn Disk, identity: &Identity) -> Result<Promised, OpenError> {
         let copies = Promised::read_copies(disk, identity)
             .map_err(|source| OpenError::Io { file: PROMISED[0].to_owned(), source })?;
-        copies
-            .into_iter()
-            .flatten()
-            .max_by_key(|copy| copy.sequence)
-            .map(Some)
-            .ok_or(OpenError::Promised)
+        copies.into_iter().flatten().max_by_key(|copy| copy.sequence).ok_or(OpenError::Promised)
     }
 
     /// The content of each file. `None`: it is damaged.
@@ -120,13 +112,6 @@ impl Promised {
         Ok(invalid)
     }
 
-    /// A number for the salt of the next segment. No client knows the disk id.
-    pub(crate) fn secret(&self, identity: &Identity) -> u64 {
-        u64::try_from(identity.disk_id.0 & u128::from(u64::MAX))
-            .expect("64 bits")
-            .wrapping_add(self.sequence)
-    }
-
     pub(crate) fn write_copy(
         &self,
         disk: &mut dyn Disk,
@@ -158,7 +143,9 @@ impl Promised {
         } = self;
         let (floor, flags) = (
             floor.unwrap_or_default(),
-            u64::from(*is_closed) | u64::from(roster.is_sole_voter) << 1,
+            u64::from(*is_closed)
+                | u64::from(roster.is_sole_voter) << 1
+                | u64::from(segment.is_recycled) << 2,
         );
         let mut numbers = vec![
             *sequence,
@@ -201,16 +188,13 @@ impl Promised {
             voted_for: Some(NodeId(next()?)).filter(|node| node.0 != 0),
         };
         let first = SegmentName(next()?);
-        let segment = SegmentHeader {
-            cluster_id: identity.cluster_id,
-            name: SegmentName(next()?),
-            size: next()?,
-            salt: Salt::new(next()?),
-        };
+        let (name, size, salt) = (SegmentName(next()?), next()?, Salt::new(next()?));
         let (offset, last) = (next()?, EntryId { index: Index(next()?), term: Term(next()?) });
         let floor = Some(EntryId { index: Index(next()?), term: Term(next()?) })
             .filter(|floor| *floor != EntryId::default());
         let (flags, count) = (next()?, next()?);
+        let (cluster_id, is_recycled) = (identity.cluster_id, flags & 4 != 0);
+        let segment = SegmentHeader { cluster_id, name, size, salt, is_recycled };
         let start =
             |_| Some(Start { number: next()?.try_into().ok()?, incarnation: Incarnation(next()?) });
         let starts = (0..count).map(start).collect::<Option<_>>()?;

@@ -15,11 +15,9 @@ use std::io;
 
 use raft::HardState;
 
-use crate::directory::identity::{IDENTITY, IDENTITY_COPY, IDENTITY_TMP, Identity, NEW_IDENTITY};
-use crate::directory::init::{init_after, io_error, remove_leftovers};
-use crate::directory::promised::PROMISED;
-use crate::directory::starts::STARTS;
-use crate::disk::{Disk, File, exists, remove_existing};
+use crate::directory::identity::{IDENTITY, INIT_IDENTITY, Identity, NEW_IDENTITY};
+use crate::directory::init::{BESIDE_IDENTITY, ensure_empty, init_after, io_error};
+use crate::disk::{Disk, File, exists, list_existing, remove_existing};
 use crate::error::InitError;
 use crate::log::free_segments::without_suffix;
 use crate::log::segment::{LOG_DIR, SegmentName};
@@ -43,8 +41,7 @@ pub fn replace(
     content: impl FnMut(&mut Vec<u8>) -> bool,
 ) -> Result<(), InitError> {
     if !exists(disk, IDENTITY).map_err(io_error(IDENTITY))? {
-        disk.make_dir(LOG_DIR).map_err(io_error(LOG_DIR))?;
-        remove_leftovers(disk)?;
+        ensure_empty(disk)?;
     }
     let mut new = NewFiles(&mut *disk);
     new.clear().map_err(io_error("."))?;
@@ -81,9 +78,7 @@ pub fn finish_replacement(disk: &mut dyn Disk) -> io::Result<()> {
             }
             disk.sync_dir(dir)?;
         }
-        [IDENTITY_COPY, PROMISED[0], PROMISED[1]]
-            .into_iter()
-            .try_for_each(|path| remove_existing(disk, path))?;
+        BESIDE_IDENTITY.into_iter().try_for_each(|path| remove_existing(disk, path))?;
         disk.sync_dir("")?;
         disk.remove(IDENTITY)?;
         disk.sync_dir("")?;
@@ -150,13 +145,13 @@ impl NewFiles<'_> {
 
 impl Disk for NewFiles<'_> {
     fn list(&mut self, dir: &str) -> io::Result<Vec<String>> {
-        let names = match self.0.list(dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            names => names?,
-        };
+        let names = list_existing(self.0, dir)?;
         // The directory itself may hold files of other programs.
-        let is_ours =
-            |name: &&str| !dir.is_empty() || [IDENTITY, IDENTITY_TMP, STARTS].contains(name);
+        let is_ours = |name: &&str| {
+            !dir.is_empty()
+                || [IDENTITY, INIT_IDENTITY].contains(name)
+                || BESIDE_IDENTITY.contains(name)
+        };
         Ok(names
             .iter()
             .filter_map(|name| name.strip_suffix(NEW))
@@ -228,9 +223,14 @@ mod tests {
 
     fn old_disk() -> FakeDisk {
         let mut disk = FakeDisk::new();
-        let entry =
-            EntryHeader { term: Term(0), time_ms: 0, payload_len: 0, kind: EntryKind::NoOp }
-                .encode();
+        let entry = EntryHeader {
+            term: Term(0),
+            time_ms: 0,
+            wall_ms: 0,
+            payload_len: 0,
+            kind: EntryKind::NoOp,
+        }
+        .encode();
         crate::init(&mut disk, &identity(1), &entry).expect("nothing fails");
         drop(Store::open(disk.clone(), &identity(1), Options::default()).expect("undamaged data"));
         disk
@@ -251,6 +251,7 @@ mod tests {
             .expect("there is one");
         let opened = Store::open(disk.clone(), &found, Options::default());
         let (mut store, recovered) = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
+        assert_eq!(store.take_notices(), [], "{what}");
         let mut content = Vec::new();
         store.load_snapshot(|piece| content.extend_from_slice(piece)).expect("undamaged data");
         if found == identity(1) {
@@ -341,6 +342,14 @@ mod tests {
                 assert_eq!(number(&disk, &what), 2);
             }
         }
+    }
+
+    #[test]
+    fn an_interrupted_init_is_replaced() {
+        let mut disk = old_disk();
+        crate::undo_init(&mut disk).expect("nothing fails");
+        replace_all(&mut disk).expect("nothing fails");
+        assert_eq!(number(&disk, "replaced"), 2);
     }
 
     #[test]

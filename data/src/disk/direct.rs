@@ -4,7 +4,6 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
@@ -17,39 +16,24 @@ use crate::limits::{BLOCK_LEN, READ_LEN_MAX};
 /// Turns writes at the end of a log into writes of whole blocks from aligned memory.
 #[derive(Debug, Default)]
 pub(crate) struct DirectWriter {
-    /// The same file, opened for direct writes. `None`: the system does not support them.
+    /// The file, opened again for direct writes. `None`: the system does not support them.
     direct: Option<File>,
-    /// Holds the blocks of the last write.
     buffer: WriteBuffer,
-    /// The offsets of these blocks in the file.
-    held: Range<u64>,
 }
 
 impl DirectWriter {
     pub(crate) fn new(file: &File, buffer: WriteBuffer) -> DirectWriter {
-        DirectWriter { direct: reopen(file, OpenOptions::new().write(true)), buffer, held: 0..0 }
+        DirectWriter { direct: reopen(file, OpenOptions::new().write(true)), buffer }
     }
 
     pub(crate) fn into_buffer(self) -> WriteBuffer {
         self.buffer
     }
 
-    /// Writes the parts at `offset`, and zeros up to the end of their last block. Nothing else may
-    /// have changed `file` since `new`.
-    pub(crate) fn write(&mut self, file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        // Only a log without padding has earlier bytes in the first block. They are written again.
-        let start = offset - offset % BLOCK_LEN as u64;
-        let before = &mut [0; BLOCK_LEN][..distance(start, offset)];
-        let held = std::mem::take(&mut self.held);
-        if held.contains(&start) {
-            before.copy_from_slice(
-                &self.buffer.blocks()[distance(held.start, start)..][..before.len()],
-            );
-        } else {
-            file.read_exact_at(before, start)?;
-        }
-        self.buffer.fill(before, parts)?;
-        self.held = start..start + self.buffer.blocks().len() as u64;
+    /// Writes the parts from the beginning of a block on, and zeros up to the end of the last one.
+    pub(crate) fn write(&mut self, file: &File, start: u64, parts: &[&[u8]]) -> io::Result<()> {
+        assert!(start.is_multiple_of(BLOCK_LEN as u64), "a write within a block, at {start}");
+        self.buffer.fill(parts)?;
         let blocks = self.buffer.blocks();
         match self.direct.as_ref().unwrap_or(file).write_all_at(blocks, start) {
             // The disk has not failed: it needs longer blocks, or the file system refuses direct
@@ -68,7 +52,7 @@ impl DirectWriter {
 /// file.
 pub(crate) fn read_some(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
     let start = offset - offset % BLOCK_LEN as u64;
-    let skipped = distance(start, offset);
+    let skipped = usize::try_from(offset - start).expect("less than a block");
     let len = (skipped + buf.len()).next_multiple_of(BLOCK_LEN).min(READ_LEN_MAX);
     let mut memory = vec![0; len + BLOCK_LEN];
     let aligned = memory.as_ptr().align_offset(BLOCK_LEN);
@@ -98,10 +82,6 @@ fn reopen(file: &File, options: &mut OpenOptions) -> Option<File> {
     options.custom_flags(libc::O_DIRECT).open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }
 
-fn distance(from: u64, to: u64) -> usize {
-    usize::try_from(to - from).expect("both are within one write")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,16 +91,15 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         let (file, mut expected) = (tempfile::tempfile().unwrap(), vec![0xee; 1 << 20]);
         file.write_all_at(&expected, 0).unwrap();
-        let (mut writer, mut offset) = (DirectWriter::new(&file, WriteBuffer::default()), 64);
+        let (mut writer, mut offset) = (DirectWriter::new(&file, WriteBuffer::default()), 0);
         for number in 1..=100 {
             match number % 20 {
                 0 => writer = DirectWriter::new(&file, writer.into_buffer()),
                 15 => writer = DirectWriter::default(), // without support
                 _ => {}
             }
-            let to_block_end = BLOCK_LEN - offset % BLOCK_LEN;
             let mut bytes =
-                vec![0; rng.choice([8, 400, to_block_end, to_block_end + 8, 10_000]).unwrap()];
+                vec![0; rng.choice([8, 400, BLOCK_LEN, BLOCK_LEN + 8, 10_000]).unwrap()];
             rng.fill(&mut bytes);
             let was_direct = writer.direct.is_some();
             writer.write(&file, offset as u64, &[&bytes[..3], &[], &bytes[3..]]).unwrap();
@@ -132,7 +111,7 @@ mod tests {
             let mut found = vec![0; expected.len()];
             file.read_exact_at(&mut found, 0).unwrap();
             assert!(found == expected, "write {number}, {offset}..{end}");
-            offset = if rng.bool() { end } else { end - 8 };
+            offset = end - end % BLOCK_LEN;
         }
     }
 }

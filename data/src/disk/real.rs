@@ -18,7 +18,6 @@ use nix::sys::statvfs::statvfs;
 use crate::directory::identity::{IDENTITY, IDENTITY_COPY};
 use crate::directory::lock::LOCK;
 use crate::directory::promised::PROMISED;
-use crate::directory::starts::STARTS;
 use crate::disk::direct::{self, DirectWriter};
 use crate::disk::write_buffer::WriteBuffer;
 use crate::disk::{Disk, File, write_zeros};
@@ -52,8 +51,8 @@ struct Shared {
 
 impl RealDisk {
     /// The files and folders that a node keeps in its directory.
-    pub const OWN_NAMES: [&str; 8] =
-        [IDENTITY, IDENTITY_COPY, PROMISED[0], PROMISED[1], LOCK, LOG_DIR, SNAPSHOT_DIR, STARTS];
+    pub const OWN_NAMES: [&str; 7] =
+        [IDENTITY, IDENTITY_COPY, PROMISED[0], PROMISED[1], LOCK, LOG_DIR, SNAPSHOT_DIR];
 
     /// Opens an existing directory.
     pub fn open(dir: &Path) -> io::Result<RealDisk> {
@@ -89,8 +88,7 @@ impl RealDisk {
         self.shared.on_read.replace(Some(Rc::downgrade(callback)));
     }
 
-    /// Removes the permissions of other users that an older version has left. Returns whether there
-    /// were any.
+    /// Removes the permissions of other users from the files. Returns whether there were any.
     pub fn restrict(&self) -> io::Result<bool> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
@@ -206,7 +204,6 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile {
     file: fs::File,
-    /// It has a copy of the last blocks, so any other change of the file drops it.
     direct: RefCell<Option<DirectWriter>>,
     /// A direct write waits for the disk, so its time counts as part of the next sync.
     write_time: Cell<Duration>,
@@ -263,7 +260,6 @@ impl File for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.direct.take();
         self.file.write_all_at(bytes, offset)
     }
 
@@ -290,7 +286,6 @@ impl File for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.direct.take();
         self.file.set_len(len)
     }
 
@@ -339,8 +334,7 @@ mod tests {
         assert!(disk.shared.free_buffer.borrow().blocks().starts_with(b"old bytes"));
 
         let next = disk.create("next").unwrap();
-        next.write_at(0, b"ne").unwrap();
-        next.write_tail(2, &[b"w"]).unwrap();
+        next.write_tail(0, &[b"new"]).unwrap();
         assert!(disk.shared.free_buffer.borrow().blocks().is_empty());
         assert!(fs::read(dir.path().join("next")).unwrap().starts_with(b"new\0\0\0"));
     }
@@ -367,7 +361,7 @@ mod tests {
             let dir = parent.path().join(name);
             fs::create_dir_all(dir.join(LOG_DIR)).expect("it is made");
             fs::write(dir.join(IDENTITY), "").expect("it is written");
-            fs::write(dir.join(STARTS), "").expect("it is written");
+            fs::write(dir.join(PROMISED[0]), "").expect("it is written");
             let mut open = vec![dir.join(LOG_DIR), dir.join(IDENTITY), dir.clone()];
             if others {
                 fs::write(dir.join("notes"), "").expect("it is written");

@@ -28,11 +28,11 @@ impl WriteBuffer {
             .map_or(&[], |memory| &memory[self.content.clone()])
     }
 
-    /// Replaces the content with `before`, the parts, and zeros up to the end of their last block.
-    pub(crate) fn fill(&mut self, before: &[u8], parts: &[&[u8]]) -> io::Result<()> {
-        let len = parts.iter().fold(before.len(), |len, part| len + part.len());
+    /// Replaces the content with the parts, and zeros up to the end of their last block.
+    pub(crate) fn fill(&mut self, parts: &[&[u8]]) -> io::Result<()> {
+        let len: usize = parts.iter().map(|part| part.len()).sum();
         let mut rest = self.reset(len.next_multiple_of(BLOCK_LEN))?;
-        for part in [&before].into_iter().chain(parts) {
+        for part in parts {
             rest.split_off_mut(..part.len()).expect("`len` covers all parts").copy_from_slice(part);
         }
         rest.fill(0);
@@ -69,7 +69,7 @@ mod tests {
     fn the_buffer_asks_for_huge_pages_if_the_kernel_has_them() {
         let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
         let mut buffer = WriteBuffer::default();
-        buffer.fill(b"x", &[]).unwrap();
+        buffer.fill(&[b"x"]).unwrap();
         let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap();
         let end_of =
             |line: &str| usize::from_str_radix(line.split_once('-')?.1.split_once(' ')?.0, 16).ok();
@@ -86,7 +86,7 @@ mod tests {
         let mut buffer = WriteBuffer::default();
         for (byte, len) in (1..).zip([5000, KEPT, KEPT + 9, KEPT + 5000, KEPT + 1, 9, 1]) {
             let mut expected = vec![byte; len];
-            buffer.fill(&expected[..1], &[&expected[1..]]).unwrap();
+            buffer.fill(&[&expected[..1], &expected[1..]]).unwrap();
             expected.resize(len.next_multiple_of(BLOCK_LEN), 0);
             assert!(buffer.blocks() == expected, "{len} bytes");
             assert_eq!(

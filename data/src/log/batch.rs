@@ -20,32 +20,29 @@
 //! `first_index` - 1 and term `last_entry_term`, a snapshot covers everything up to it, and the
 //! entries of older batches no longer count.
 //!
-//! In a protected log the padding fills the last block of 4 KiB. So no save writes a physical
-//! sector that holds an earlier one.
+//! The padding fills the last block of 4 KiB, so no save writes a physical sector that holds an
+//! earlier one. The first batch follows the segment's header, and each other one begins a block.
 //!
-//! Batches follow each other without gaps, the first one after the segment's header, at offsets
-//! that are multiples of 8. "Seeded" means that cluster id (16 bytes), segment sequence (8) and the
-//! batch's offset (8) go into the checksum first, and that their checksum is XORed with the high
-//! half of the salt. `recovery` describes what a crash can leave of a batch.
+//! "Seeded" means that cluster id (16 bytes), segment sequence (8) and the batch's offset (8) go
+//! into the checksum first, and that their checksum is XORed with the high half of the salt.
+//! `recovery` describes what a crash can leave of a batch.
 
 use std::io;
 
 use byteorder::{ByteOrder, LE, ReadBytesExt, WriteBytesExt};
 use raft::{
-    ClusterId, ENTRY_HEADER_LEN, EntryHeader, EntryId, HardState, Index, NodeId,
-    TERM_AND_INDEX_LIMIT, Term,
+    ENTRY_HEADER_LEN, EntryHeader, EntryId, HardState, Index, NodeId, TERM_AND_INDEX_LIMIT, Term,
 };
 
 use crate::checksum::Seed;
 use crate::disk::nonzero_len;
 use crate::error::{BatchDamage, Inconsistency};
 use crate::limits::{BATCH_BODY_LEN_MAX, BLOCK_LEN};
-use crate::log::salt::Salt;
-use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
+use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
 
 pub const BATCH_HEADER_LEN: usize = 64;
 const TAG_OFFSET: usize = 60;
-/// Offsets of batches are multiples of this.
+/// Lengths of bodies are multiples of this.
 const ALIGNMENT: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,11 +118,9 @@ impl BatchHeader {
         }
         let (header_crc, fields) = bytes.split_at(size_of::<u32>());
         let header = BatchHeader::read(fields).ok()?;
-        // The checksum is checked last because it takes longest: the search after a bad batch calls
-        // this at every eighth byte.
         let is_plausible = header.body_len <= BATCH_BODY_LEN_MAX
             && (header.body_len as usize).is_multiple_of(ALIGNMENT)
-            && usize::from(header.padding_len).is_multiple_of(ALIGNMENT)
+            && (seed.offset + header.batch_len()).is_multiple_of(BLOCK_LEN as u64)
             && (header.body_len == 0) == (header.entry_count == 0)
             && (header.body_len == 0 || header.kind == BatchKind::Entries);
         (is_plausible && LE::read_u32(header_crc) == seed.checksum(fields)).then_some(header)
@@ -181,18 +176,9 @@ pub(crate) fn body_len(entry_bytes: u64) -> u64 {
     entry_bytes.next_multiple_of(ALIGNMENT as u64)
 }
 
-/// Replaces `out` with an encoded batch. The entries must fit into a body.
-pub(crate) fn encode<'a>(
-    out: &mut Vec<u8>,
-    seed: &Seed,
-    fields: &BatchFields,
-    entries: impl Iterator<Item = &'a [u8]>,
-) {
-    let entries: Vec<&[u8]> = entries.collect();
-    let (entry_count, entries) =
-        (u32::try_from(entries.len()).expect("they fit into a body"), entries.concat());
-    let (header, padding) = header_and_padding(seed, fields, entry_count, &entries, false);
-    *out = [&header, &entries[..], padding].concat();
+/// The space that a batch takes whose entries have this length.
+pub(crate) fn padded_len(entries_len: u64) -> u64 {
+    (BATCH_HEADER_LEN as u64 + entries_len).next_multiple_of(BLOCK_LEN as u64)
 }
 
 /// What stands before and after these encoded entries in their batch. They must fit into a body.
@@ -201,16 +187,12 @@ pub(crate) fn header_and_padding(
     fields: &BatchFields,
     entry_count: u32,
     entries: &[u8],
-    is_padded: bool,
 ) -> ([u8; BATCH_HEADER_LEN], &'static [u8]) {
     let padding = &[0; ALIGNMENT][..entries.len().next_multiple_of(ALIGNMENT) - entries.len()];
     let end = seed.offset + (BATCH_HEADER_LEN + entries.len() + padding.len()) as u64;
     let header = BatchHeader {
-        padding_len: if is_padded {
-            u16::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end).expect("less than a block")
-        } else {
-            0
-        },
+        padding_len: u16::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end)
+            .expect("less than a block"),
         body_crc: crc32c::crc32c_append(seed.checksum(entries), padding),
         body_len: u32::try_from(entries.len() + padding.len())
             .expect("the caller checks it against BATCH_BODY_LEN_MAX"),
@@ -320,7 +302,7 @@ pub(crate) struct SegmentBatches {
     pub(crate) batches: Vec<(u64, BatchHeader)>,
     /// Where the last valid batch ends.
     pub(crate) end: u64,
-    /// What follows them, unless it is all zeros or an end mark.
+    /// What follows them, unless it is the end mark.
     pub(crate) bad: Option<BadTail>,
 }
 
@@ -330,37 +312,18 @@ pub(crate) struct BadTail {
     pub(crate) damage: BatchDamage,
     /// The header, if only the body is bad.
     pub(crate) header: Option<BatchHeader>,
-    /// Proof that the bad batch had been synced: the offset of the next valid header or, after a
-    /// batch of known length over zeros, of any byte.
+    /// Proof that the bad batch had been synced: the offset of the next valid header.
     pub(crate) next_offset: Option<u64>,
-    /// See `written_len`.
-    pub(crate) written_end: u64,
 }
 
-/// Reads the batches of a whole segment.
-pub(crate) fn read_batches(
-    bytes: &[u8],
-    cluster_id: ClusterId,
-    segment: SegmentName,
-) -> SegmentBatches {
-    read_batches_from(bytes, SEGMENT_HEADER_LEN, cluster_id, segment)
-}
-
-/// Reads the batches from offset `start` on.
-pub(crate) fn read_batches_from(
-    bytes: &[u8],
-    start: usize,
-    cluster_id: ClusterId,
-    segment: SegmentName,
-) -> SegmentBatches {
-    let salt = SegmentHeader::salted_seed(bytes).map_or(Salt::default(), |seed| seed.salt);
-    let seed = |offset: usize| Seed { cluster_id, segment, offset: offset as u64, salt };
-    let header_at = |offset: usize| header_of(bytes, &seed(offset));
+/// Reads the batches of a whole segment, from offset `start` on.
+pub(crate) fn read_batches(bytes: &[u8], start: usize, segment: &SegmentHeader) -> SegmentBatches {
+    let seed = |offset: usize| segment.seed(offset as u64);
     let written_end = written_len(bytes);
     let mut batches = Vec::new();
     let mut at = start;
     while at < written_end {
-        let header = header_at(at);
+        let header = header_at(bytes, at, segment);
         // A length from a valid header may still be too large for the segment.
         let batch = header.and_then(|header| {
             Some((header, bytes.get(at + BATCH_HEADER_LEN..)?.get(..header.body_len as usize)?))
@@ -373,16 +336,9 @@ pub(crate) fn read_batches_from(
             continue;
         }
         // The body of a valid header is skipped, since it may contain something that looks like a
-        // batch. Without a valid header every offset is tried.
-        let behind = header.map_or(at + ALIGNMENT, |header| header.end(at));
-        let next_offset = match header {
-            // A torn batch leaves nothing after its own end: any byte there was written after the
-            // batch had been synced.
-            Some(_) if !salt.is_set() => {
-                (behind..written_end).find(|at| bytes[*at] != 0).map(|at| at - at % ALIGNMENT)
-            }
-            _ => (behind..written_end).step_by(ALIGNMENT).find(|at| header_at(*at).is_some()),
-        };
+        // batch. Without a valid header every block is tried.
+        let behind = header.map_or(next_block(at), |header| header.end(at));
+        let next_offset = find_header(bytes, behind, segment).map(|(at, _)| at as u64);
         let damage = match header {
             Some(_) => BatchDamage::Body,
             None if bytes[at..].iter().take(BATCH_HEADER_LEN).all(|byte| *byte == 0) => {
@@ -390,72 +346,63 @@ pub(crate) fn read_batches_from(
             }
             None => BatchDamage::Header,
         };
-        let bad = BadTail {
-            damage,
-            header,
-            next_offset: next_offset.map(|at| at as u64),
-            written_end: written_end as u64,
-        };
+        let bad = BadTail { damage, header, next_offset };
         return SegmentBatches { batches, end: at as u64, bad: Some(bad) };
     }
     SegmentBatches { batches, end: at as u64, bad: None }
 }
 
-/// The length of a segment without its unused part, which is zeros, or in a recycled one the end
-/// mark and old bytes. A missing end mark counts as used.
-pub fn written_len(segment: &[u8]) -> usize {
-    let Some(seed) = SegmentHeader::salted_seed(segment) else { return nonzero_len(segment) };
+/// The length of a segment up to its end mark. A missing end mark counts as used. Of any other
+/// file, it is the length without trailing zeros.
+pub fn written_len(bytes: &[u8]) -> usize {
+    let Ok(segment) = SegmentHeader::decode_any(bytes) else { return nonzero_len(bytes) };
     // The search goes on after an end mark: a lost write may have left one in the middle of the
     // log.
-    let next_end = |from: &usize| {
-        let end_of =
-            |at: usize| Some(header_of(segment, &Seed { offset: at as u64, ..seed })?.end(at));
-        tagged_offsets(segment, *from, seed.salt).find_map(end_of)
-    };
-    let end = std::iter::successors(Some(SEGMENT_HEADER_LEN), next_end)
-        .fold(0, usize::max)
-        .min(segment.len());
-    let mark = seed.salt.end_mark((segment.len() - end) as u64);
-    if segment[end..].starts_with(mark) { end } else { end + mark.len() }
+    let mut end = SEGMENT_HEADER_LEN;
+    while let Some((at, header)) = find_header(bytes, end, &segment) {
+        end = header.end(at).min(bytes.len());
+    }
+    let mark =
+        segment.salt.end_mark(segment.size.min(bytes.len() as u64).saturating_sub(end as u64));
+    if bytes[end..].starts_with(mark) { end } else { end + mark.len() }
 }
 
-/// The offsets from `from` on at which a header would have the tag of this salt. This skips old
-/// bytes faster than `header_of`.
-fn tagged_offsets(segment: &[u8], from: usize, salt: Salt) -> impl Iterator<Item = usize> {
-    const { assert!(TAG_OFFSET + size_of::<u32>() == BATCH_HEADER_LEN) };
-    // Chunk n is the end of a header at `from + n * ALIGNMENT`.
-    let (header_ends, _) = segment
-        .get(from + BATCH_HEADER_LEN - ALIGNMENT..)
-        .unwrap_or_default()
-        .as_chunks::<ALIGNMENT>();
-    header_ends
-        .iter()
-        .enumerate()
-        .filter(move |(_, end)| end.ends_with(salt.tag()))
-        .map(move |(number, _)| from + number * ALIGNMENT)
+/// The first valid header at `from` or in a later block, with its offset.
+fn find_header(bytes: &[u8], from: usize, segment: &SegmentHeader) -> Option<(usize, BatchHeader)> {
+    std::iter::once(from)
+        .chain((next_block(from)..bytes.len()).step_by(BLOCK_LEN))
+        .find_map(|at| Some((at, header_at(bytes, at, segment)?)))
 }
 
-/// The valid header at the offset of the seed.
-fn header_of(segment: &[u8], seed: &Seed) -> Option<BatchHeader> {
-    BatchHeader::decode(segment.get(usize::try_from(seed.offset).ok()?..)?.first_chunk()?, seed)
+fn header_at(bytes: &[u8], offset: usize, segment: &SegmentHeader) -> Option<BatchHeader> {
+    BatchHeader::decode(bytes.get(offset..)?.first_chunk()?, &segment.seed(offset as u64))
+}
+
+fn next_block(offset: usize) -> usize {
+    (offset + 1).next_multiple_of(BLOCK_LEN)
 }
 
 #[cfg(test)]
 mod tests {
+    use raft::ClusterId;
+
     use super::*;
     use crate::checksum::hex;
+    use crate::log::salt::Salt;
+    use crate::log::segment::SegmentName;
 
     const SEED: Seed = Seed {
         cluster_id: ClusterId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10),
         segment: SegmentName(0x1f),
-        offset: 0x140,
-        salt: Salt::new(0),
+        offset: 0x3000,
+        salt: Salt::new(0xa8a7_a6a5_a4a3_a2a1),
     };
 
+    /// Header and body, without the padding.
     fn batch(fields: &BatchFields, entries: &[&[u8]]) -> Vec<u8> {
-        let mut bytes = vec![0xee; 7]; // old content of the buffer must not matter
-        encode(&mut bytes, &SEED, fields, entries.iter().copied());
-        bytes
+        let (count, entries) = (u32::try_from(entries.len()).unwrap(), entries.concat());
+        let (header, zeros) = header_and_padding(&SEED, fields, count, &entries);
+        [&header, &entries[..], &zeros[..zeros.len() % ALIGNMENT]].concat()
     }
 
     fn decoded(bytes: &[u8]) -> Option<BatchHeader> {
@@ -466,6 +413,7 @@ mod tests {
         let header = EntryHeader {
             term: Term(7),
             time_ms: 1000,
+            wall_ms: 0,
             payload_len: 3,
             kind: raft::EntryKind::Command,
         };
@@ -480,30 +428,15 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_is_found_at_every_offset_with_room_for_a_header() {
-        let salt = Salt::new(0x0807_0605_0403_0201);
-        for at in (0..=2 * BATCH_HEADER_LEN).step_by(ALIGNMENT) {
-            let mut segment = [0; 3 * BATCH_HEADER_LEN];
-            segment[at..][TAG_OFFSET..BATCH_HEADER_LEN].copy_from_slice(salt.tag());
-            for from in (0..2 * segment.len()).step_by(ALIGNMENT) {
-                assert!(
-                    tagged_offsets(&segment, from, salt).eq((from <= at).then_some(at)),
-                    "at {at}, from {from}"
-                );
-            }
-        }
-    }
-
-    #[test]
     fn batch_bytes_are_fixed_for_ever() {
-        let bytes = hex("fa 73 a2 44 0f 3f 84 47 20 00 00 00 01 00 00 00 09 00 00 00 00 00 00 00 \
+        let bytes = hex("75 81 c6 8e 55 1f 68 4d 20 00 00 00 01 00 00 00 09 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 \
-                         06 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 07 00 00 00 00 00 00 00 \
-                         e8 03 00 00 00 00 00 00 03 00 00 00 01 00 00 00 61 62 63 00 00 00 00 00");
+                         06 00 00 00 00 00 00 00 00 00 a0 0f a1 a2 a3 a4 07 00 00 00 00 00 00 00 \
+                         e8 03 00 00 00 00 00 00 00 00 00 00 03 00 00 01 61 62 63 00 00 00 00 00");
         let (fields, entry) = one_entry();
         assert_eq!(batch(&fields, &[&entry]), bytes);
         let header = decoded(&bytes).expect("a valid literal");
-        assert_eq!((header.body_len, header.entry_count, header.batch_len()), (32, 1, 96));
+        assert_eq!((header.body_len, header.entry_count, header.batch_len()), (32, 1, 4096));
         assert_eq!(
             (header.first_index, header.last_entry_term),
             (fields.first_index, fields.last_entry_term)
@@ -520,9 +453,9 @@ mod tests {
 
     #[test]
     fn seal_bytes_are_fixed_for_ever() {
-        let bytes = hex("5a 83 ba 0a e6 c8 8d 48 00 00 00 00 00 00 00 00 0a 00 00 00 00 00 00 00 \
+        let bytes = hex("3f 50 15 dd a2 f0 29 33 00 00 00 00 00 00 00 00 0a 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 \
-                         09 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00");
+                         09 00 00 00 00 00 00 00 00 00 c0 0f a1 a2 a3 a4");
         let hard_state = HardState { term: Term(8), voted_for: None };
         let fields = BatchFields {
             kind: BatchKind::Entries,
@@ -540,9 +473,9 @@ mod tests {
 
     #[test]
     fn base_bytes_are_fixed_for_ever() {
-        let bytes = hex("8a 1a 7f 9a e6 c8 8d 48 00 00 00 00 00 00 00 00 2b 00 00 00 00 00 00 00 \
+        let bytes = hex("ef c9 d0 4d a2 f0 29 33 00 00 00 00 00 00 00 00 2b 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 02 00 00 00 00 00 00 00 \
-                         2a 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00");
+                         2a 00 00 00 00 00 00 00 01 00 c0 0f a1 a2 a3 a4");
         let fields = BatchFields {
             kind: BatchKind::Base,
             first_index: Index(43),
@@ -570,7 +503,7 @@ mod tests {
         assert_eq!(with_kind(empty.clone(), 56, 1), Some(BatchKind::Base));
         assert_eq!(with_kind(empty.clone(), 56, 2), None);
         assert_eq!(with_kind(empty.clone(), 57, 1), None);
-        assert_eq!(with_kind(empty, 60, 1), None, "kept for what may come");
+        assert_eq!(with_kind(empty, 60, 1), None, "another tag");
         assert_eq!(with_kind(with_entries.clone(), 56, 0), Some(BatchKind::Entries));
         assert_eq!(with_kind(with_entries, 56, 1), None, "a base has no entries");
     }
@@ -597,23 +530,13 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_recycled_segment_are_fixed_for_ever() {
-        // The header of the segment, a seal, and the end mark.
-        let mut bytes = hex("6b 76 72 61 66 74 73 67 02 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 \
-                             06 05 04 03 02 01 1f 00 00 00 00 00 00 00 00 10 00 00 00 00 00 00 \
-                             a1 a2 a3 a4 a5 a6 a7 a8 00 00 00 00 00 00 00 00 90 53 68 23 19 57 \
-                             9e 1e 8b 42 29 88 00 00 00 00 00 00 00 00 07 00 00 00 00 00 00 00 \
-                             03 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 01 00 00 00 00 00 \
-                             00 00 06 00 00 00 00 00 00 00 00 00 00 00 a1 a2 a3 a4 a1 a2 a3 a4 \
-                             a5 a6 a7 a8");
-        bytes.resize(4096, 0xee);
-        assert_eq!(
-            SegmentHeader::decode(&bytes, SEED.cluster_id, SEED.segment).unwrap().encode(),
-            bytes[..64]
-        );
-        let SegmentBatches { batches, end, bad } =
-            read_batches(&bytes, SEED.cluster_id, SEED.segment);
-        assert_eq!((batches[0].1.first_index, end, bad.is_none()), (Index(7), 128, true));
+    fn the_end_mark_is_the_salt_and_old_bytes_may_follow_it() {
+        let segment = SegmentHeader::shortest(SEED.cluster_id, SEED.segment, SEED.salt);
+        let (batch, padding) = header_and_padding(&segment.seed(64), &one_entry().0, 0, &[]);
+        let mark = hex("a1 a2 a3 a4 a5 a6 a7 a8");
+        let bytes = [&segment.encode(), &batch, padding, &mark, &[0xee; 9000]].concat();
+        let SegmentBatches { batches, end, bad } = read_batches(&bytes, 64, &segment);
+        assert_eq!((batches[0].1.first_index, end, bad.is_none()), (Index(9), 4096, true));
     }
 
     #[test]
@@ -622,10 +545,10 @@ mod tests {
         let whole = batch(&fields, &[&entry]);
         let header = decoded(&whole).expect("in its place it passes");
         let elsewhere = [
-            Seed { offset: SEED.offset + 8, ..SEED },
+            Seed { offset: SEED.offset + 4096, ..SEED },
             Seed { segment: SEED.segment.next(), ..SEED },
             Seed { cluster_id: ClusterId(1), ..SEED },
-            Seed { salt: Salt::new(1 << 32), ..SEED },
+            Seed { salt: Salt::new(SEED.salt.number() ^ 1 << 32), ..SEED },
         ];
         for seed in elsewhere {
             assert_eq!(
@@ -661,9 +584,9 @@ mod tests {
             "an absurd count"
         );
         for (offset, value, what) in [
-            (16, 0xff, "a long entry"),
-            (19, 0xff, "an absurd length"),
-            (20, 9, "an unknown kind"),
+            (20, 0xff, "a long entry"),
+            (22, 0xff, "an absurd length"),
+            (23, 9, "an unknown kind"),
             (55, 1, "padding"),
         ] {
             let mut other = body.to_vec();

@@ -6,27 +6,10 @@ use std::io;
 
 use crate::disk::garbage::Garbage;
 use crate::disk::{Disk, exists};
-use crate::log::salt::Salt;
 use crate::log::segment::{LOG_DIR, SegmentName};
 
 /// Suffix of these files.
 const FREE: &str = ".free";
-
-/// Lets a store recycle segments. Version 0.2.0 cannot read such a log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Recycling {
-    /// Limit for the total length of free segments. One more file may be kept.
-    pub free_bytes_max: u64,
-    /// A random number that no client knows.
-    pub secret: u64,
-}
-
-impl Recycling {
-    /// Never zero, and another for each segment.
-    pub(crate) fn salt(&self, segment: SegmentName) -> Salt {
-        Salt::new(self.secret.wrapping_add(segment.0 << 1) | 1)
-    }
-}
 
 #[derive(Debug)]
 pub(crate) struct FreeSegments {
@@ -72,27 +55,15 @@ impl FreeSegments {
             return Ok(false);
         }
         disk.rename(&name.path(), &path)?;
-        // Otherwise a crash could bring it back into the log with a new header.
+        // Otherwise a crash could bring it back without the next one, which looks like damage.
         disk.sync_dir(LOG_DIR)?;
         self.paths.push_back(path);
         Ok(true)
     }
 
-    /// Makes the oldest file the segment `name`, which has no batch, in a single step. `head` is
-    /// its new beginning. Returns false if the file is gone.
-    pub(crate) fn reuse(
-        &mut self,
-        disk: &mut dyn Disk,
-        name: SegmentName,
-        head: &[u8],
-    ) -> io::Result<bool> {
-        self.take_oldest(|path| {
-            let file = disk.open(path)?;
-            file.write_at(0, head)?;
-            file.sync()?;
-            disk.rename(path, &name.path())?;
-            Ok(true)
-        })
+    /// Gives the oldest file the name of the next segment. Returns false if the file is gone.
+    pub(crate) fn reuse(&mut self, disk: &mut dyn Disk, name: SegmentName) -> io::Result<bool> {
+        self.take_oldest(|path| disk.rename(path, &name.path()).map(|()| true))
     }
 
     /// Deletes the oldest file. Unless that `is_urgent`, it returns a large one, to be deleted in

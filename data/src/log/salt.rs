@@ -1,15 +1,13 @@
-//! The random number that tells the batches of a recycled segment from the old bytes in its file.
+//! The secret number that tells the batches of a segment from all other bytes in its file.
 //!
-//! Their place would be enough for old batches. But the old bytes include values, and a client
-//! knows the cluster id: it could write a value that is a valid batch of a later segment. It cannot
-//! know the salt. A protected log is searched for batches after damage, so all its segments have a
-//! salt.
+//! Recovery searches a segment for batches, also among the old bytes of a recycled file. These
+//! include values, and a client knows the cluster id: it could write a value that is a valid batch
+//! of a later segment. It cannot know the salt.
 
 use byteorder::{ByteOrder, LE};
+use raft::DiskId;
 
-/// Zero, the default, has no effect. It is the salt of a segment that is neither recycled nor
-/// protected.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Salt([u8; 8]);
 
 impl Salt {
@@ -21,18 +19,11 @@ impl Salt {
         LE::read_u64(&self.0)
     }
 
-    /// The salt of a segment in a protected log. The lowest bit of every salt says whether the file
-    /// is recycled.
-    pub(crate) fn renewed(self, secret: u64) -> Salt {
-        Salt::new(secret << 2 | 2 | u64::from(self.is_recycled()))
-    }
-
-    pub(crate) fn is_set(self) -> bool {
-        self != Salt::default()
-    }
-
-    pub fn is_recycled(self) -> bool {
-        self.number() & 1 == 1
+    /// The salt of a new segment. No client knows the disk id, and the `sequence` of `promised`
+    /// differs for each segment. A salt is odd, so that zeros never pass for it.
+    pub(crate) fn derive(disk_id: DiskId, sequence: u64) -> Salt {
+        let secret = LE::read_u64(&disk_id.0.to_le_bytes());
+        Salt::new(secret.wrapping_add(sequence) << 1 | 1)
     }
 
     /// The low half, which ends the header of each batch.
@@ -45,9 +36,9 @@ impl Salt {
         LE::read_u32(&self.0[4..])
     }
 
-    /// The bytes after the last batch, if the segment has `room` bytes left there. Only a salted
-    /// segment that is not full has an end mark.
+    /// The bytes after the last batch, if the segment has `room` bytes left there. A full segment
+    /// has no end mark.
     pub(crate) fn end_mark(&self, room: u64) -> &[u8] {
-        if self.is_set() && self.0.len() as u64 <= room { &self.0 } else { &[] }
+        if self.0.len() as u64 <= room { &self.0 } else { &[] }
     }
 }

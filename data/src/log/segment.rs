@@ -1,41 +1,25 @@
 //! A segment of the log, `log/` + its sequence number as 16 hexadecimal digits + `.seg`: a header,
-//! then batches, then zeros. A segment with a salt has an end mark after its batches, and then the
-//! old bytes of its file.
+//! then batches, then an end mark. The rest is zeros, or the old bytes of a recycled file.
 //!
-//! The header is described in `header`; the magic is `kvraftsg`, the format version 1, or 2 if it
-//! has a salt. Its numbers:
+//! The header is described in `header`; the magic is `kvraftsg`, the format version 3. Its numbers:
 //!
 //! | offset | size | field    | meaning                                                   |
 //! |-------:|-----:|----------|-----------------------------------------------------------|
 //! |     28 |    8 | sequence | as in the name; the first segment of a new directory is 1 |
-//! |     36 |    8 | size     | of the segment, a multiple of 8                           |
-//! |     44 |    8 | salt     | zero if and only if the version is 1; see `salt`          |
-//! |     52 |    8 | zero     | anything else is an error                                 |
+//! |     36 |    8 | size     | of the segment, a multiple of 4 KiB                       |
+//! |     44 |    8 | salt     | see `salt`                                                |
+//! |     52 |    8 | recycled | 1 if the file held an earlier segment, or else 0          |
 //!
-//! A segment is prepared in this order: write zeros in slices and sync them; write the header and
-//! sync it; create the file of the *next* segment, empty, and sync the directory. Only then may it
-//! get batches. So a segment with a batch always has a file after it, and a missing file is
-//! noticed, even the last one. A write over zeros that are on disk already changes no metadata, so
-//! its sync waits only for data. The oldest segments are deleted one by one once a snapshot covers
-//! them. If a segment that is still needed is missing, the log begins after the end of the newest
-//! snapshot, which is noticed too.
+//! The file of a segment is prepared in advance: see `spare`. The log *begins* a segment by writing
+//! its first block, with the header and a batch without entries. It syncs that, and names the
+//! segment in `promised`. That batch says where the log ended before, so the loss of the previous
+//! segment's last batches is noticed.
 //!
-//! While batches are long, slices are allocated instead of written. They read as zeros all the
-//! same.
+//! The end mark is the salt. Each batch overwrites it, and has a new one after it unless the
+//! segment is full.
 //!
-//! If a batch is longer than the prepared segment, the segment is extended. Its header must be
-//! written again, and a crash may tear it. So the empty file after it is deleted first, durably: a
-//! segment without batches may have a bad header only if no file follows it.
-//!
-//! A segment is recycled in this order: rename an unneeded one to `.seg.free` and sync the
-//! directory; write its new header and the end mark, and sync them; rename it over the empty file
-//! of the next segment, and sync the directory; create the file after it as above. The end mark is
-//! the salt. Each batch overwrites it, and has a new one after it unless the segment is full. A
-//! recycled segment is never extended: an empty file replaces it.
-//!
-//! A protected log *begins* a prepared segment: it writes the first block again, with a new salt
-//! and a batch without entries, syncs it, and names the segment in `promised`. That batch says
-//! where the log ended before, so the loss of the previous segment's last batches is noticed.
+//! The oldest segments are deleted one by one once a snapshot covers them. If a segment that is
+//! still needed is missing, the log begins after the end of the newest snapshot, which is noticed.
 //!
 //! Zeros after the size in the header are ignored: some file systems leave them after a power cut.
 
@@ -45,17 +29,18 @@ use crc32c::crc32c;
 use raft::ClusterId;
 
 use crate::checksum::Seed;
-use crate::disk::{File, nonzero_len};
+use crate::disk::{Disk, File, create_anew, list_existing, nonzero_len, write_zeros};
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
-use crate::limits::{SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN, SEQUENCE_MAX};
+use crate::limits::{
+    BLOCK_LEN, SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN, SEQUENCE_MAX,
+};
 use crate::log::batch::{self, BatchFields};
 use crate::log::salt::Salt;
 
 pub const SEGMENT_HEADER_LEN: usize = FILE_HEADER_LEN;
 const MAGIC: &[u8; 8] = b"kvraftsg";
-const ZEROED_VERSION: u32 = 1;
-const SALTED_VERSION: u32 = 2;
+const FORMAT_VERSION: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
@@ -64,6 +49,8 @@ pub struct SegmentHeader {
     /// Length of the segment in bytes.
     pub size: u64,
     pub salt: Salt,
+    /// Its file held an earlier segment.
+    pub is_recycled: bool,
 }
 
 /// Why the header of a segment cannot be used.
@@ -74,33 +61,19 @@ pub(crate) enum HeaderError {
 }
 
 impl SegmentHeader {
+    /// The header of the segment with which a log begins.
+    pub(crate) fn shortest(cluster_id: ClusterId, name: SegmentName, salt: Salt) -> SegmentHeader {
+        SegmentHeader { cluster_id, name, size: SEGMENT_LEN_MIN, salt, is_recycled: false }
+    }
+
     pub(crate) fn encode(&self) -> [u8; SEGMENT_HEADER_LEN] {
-        let numbers = [self.name.0, self.size, self.salt.number(), 0];
-        FileHeader { version: version(self.salt), cluster_id: self.cluster_id, numbers }
-            .encode(MAGIC)
+        let numbers = [self.name.0, self.size, self.salt.number(), self.is_recycled.into()];
+        FileHeader { version: FORMAT_VERSION, cluster_id: self.cluster_id, numbers }.encode(MAGIC)
     }
 
-    /// The beginning of the segment while it has no batch.
-    pub(crate) fn encode_empty(&self) -> Vec<u8> {
-        [&self.encode(), self.salt.end_mark(self.size)].concat()
-    }
-
-    /// The seed of the first batch, if the file begins with the header of a salted segment.
-    pub(crate) fn salted_seed(file: &[u8]) -> Option<Seed> {
-        let FileHeader { version, cluster_id, numbers: [sequence, _, salt, _] } =
-            FileHeader::decode(file.first_chunk()?, MAGIC)?;
-        let seed = Seed {
-            cluster_id,
-            segment: SegmentName(sequence),
-            offset: SEGMENT_HEADER_LEN as u64,
-            salt: Salt::new(salt),
-        };
-        (version == SALTED_VERSION).then_some(seed)
-    }
-
-    /// The cluster of a segment, if its header is valid.
-    pub(crate) fn cluster_of(file: &[u8]) -> Option<ClusterId> {
-        FileHeader::decode(file.first_chunk()?, MAGIC).map(|header| header.cluster_id)
+    /// The seed for the checksums of the batch at this offset.
+    pub(crate) fn seed(&self, offset: u64) -> Seed {
+        Seed { cluster_id: self.cluster_id, segment: self.name, offset, salt: self.salt }
     }
 
     /// Decodes the header of a whole segment file, found as `name` in the log of `cluster_id`.
@@ -109,89 +82,97 @@ impl SegmentHeader {
         cluster_id: ClusterId,
         name: SegmentName,
     ) -> Result<SegmentHeader, HeaderError> {
-        let header = SegmentHeader::decode_head(file, file.len() as u64, cluster_id, name)?;
-        let behind = usize::try_from(header.size).map_or(&[][..], |size| &file[size..]);
-        if nonzero_len(behind) > 0 {
+        let header = SegmentHeader::decode_head(file, cluster_id, name)?;
+        let behind = usize::try_from(header.size).ok().and_then(|size| file.get(size..));
+        if behind.is_none_or(|behind| nonzero_len(behind) > 0) {
             return Err(HeaderError::Damaged(Damage::Length { expected: header.size }));
         }
         Ok(header)
     }
 
-    /// Decodes the header from the first bytes of a file. If the file is longer than the segment,
-    /// the caller checks the rest.
+    /// Like `decode`, from the first bytes of a file. The caller checks its length.
     pub(crate) fn decode_head(
         head: &[u8],
-        file_len: u64,
         cluster_id: ClusterId,
         name: SegmentName,
     ) -> Result<SegmentHeader, HeaderError> {
-        let damaged = |damage| Err(HeaderError::Damaged(damage));
-        let Some(header) = head.first_chunk().and_then(|head| FileHeader::decode(head, MAGIC))
-        else {
-            return damaged(Damage::SegmentHeader);
-        };
-        if ![ZEROED_VERSION, SALTED_VERSION].contains(&header.version) {
-            return Err(HeaderError::Version(header.version));
-        }
+        let header = SegmentHeader::decode_any(head)?;
         if header.cluster_id != cluster_id {
-            return damaged(Damage::OtherCluster(header.cluster_id));
+            return Err(HeaderError::Damaged(Damage::OtherCluster(header.cluster_id)));
         }
-        let [sequence, size, salt, zero] = header.numbers;
-        let salt = Salt::new(salt);
-        if sequence != name.0 {
-            return damaged(Damage::OtherSequence(sequence));
+        if header.name != name {
+            return Err(HeaderError::Damaged(Damage::OtherSequence(header.name.0)));
         }
-        if zero != 0
-            || header.version != version(salt)
-            || !size.is_multiple_of(8)
+        Ok(header)
+    }
+
+    /// Like `decode_head`, for any segment of any cluster.
+    pub(crate) fn decode_any(head: &[u8]) -> Result<SegmentHeader, HeaderError> {
+        let damaged = HeaderError::Damaged(Damage::SegmentHeader);
+        let FileHeader { version, cluster_id, numbers: [sequence, size, salt, recycled] } =
+            head.first_chunk().and_then(|head| FileHeader::decode(head, MAGIC)).ok_or(damaged)?;
+        if version != FORMAT_VERSION {
+            return Err(HeaderError::Version(version));
+        }
+        if 1 < recycled
+            || !size.is_multiple_of(BLOCK_LEN as u64)
             || !(SEGMENT_LEN_MIN..=SEGMENT_LEN_MAX).contains(&size)
         {
-            return damaged(Damage::SegmentHeader);
+            return Err(damaged);
         }
-        if file_len < size {
-            return damaged(Damage::Length { expected: size });
-        }
-        Ok(SegmentHeader { cluster_id, name, size, salt })
+        let (name, salt) = (SegmentName(sequence), Salt::new(salt));
+        Ok(SegmentHeader { cluster_id, name, size, salt, is_recycled: recycled == 1 })
     }
 }
 
-fn version(salt: Salt) -> u32 {
-    if salt.is_set() { SALTED_VERSION } else { ZEROED_VERSION }
-}
-
+/// A segment that gets batches. The caller syncs its file.
 #[derive(Debug)]
 pub(crate) struct Segment {
-    pub(crate) name: SegmentName,
-    pub(crate) size: u64,
-    pub(crate) salt: Salt,
+    pub(crate) header: SegmentHeader,
     pub(crate) file: Box<dyn File>,
 }
 
 impl Segment {
-    pub(crate) fn header(&self, cluster_id: ClusterId) -> SegmentHeader {
-        SegmentHeader { cluster_id, name: self.name, size: self.size, salt: self.salt }
+    /// Begins a segment in a new file.
+    pub(crate) fn create(
+        disk: &mut dyn Disk,
+        header: SegmentHeader,
+        fields: &BatchFields,
+    ) -> io::Result<Segment> {
+        let file = create_anew(disk, &header.name.path())?;
+        write_zeros(&*file, 0, header.size)?;
+        Segment::begin(file, header, fields)
     }
 
-    /// Writes and syncs the first block of a protected segment.
+    /// Writes the first block: the header, and a batch without entries.
     pub(crate) fn begin(
-        &mut self,
-        cluster_id: ClusterId,
-        secret: u64,
+        file: Box<dyn File>,
+        header: SegmentHeader,
         fields: &BatchFields,
-    ) -> io::Result<()> {
-        self.salt = self.salt.renewed(secret);
-        let seed = Seed {
-            cluster_id,
-            segment: self.name,
-            offset: SEGMENT_HEADER_LEN as u64,
-            salt: self.salt,
-        };
-        let (batch, padding) = batch::header_and_padding(&seed, fields, 0, &[], true);
-        self.file.write_tail(
+    ) -> io::Result<Segment> {
+        let seed = header.seed(SEGMENT_HEADER_LEN as u64);
+        let (batch, padding) = batch::header_and_padding(&seed, fields, 0, &[]);
+        file.write_tail(
             0,
-            &[&self.header(cluster_id).encode(), &batch, padding, self.salt.end_mark(self.size)],
+            &[&header.encode(), &batch, padding, header.salt.end_mark(header.size)],
         )?;
-        self.file.sync()
+        Ok(Segment { header, file })
+    }
+
+    /// Writes a batch of these encoded entries, and returns where it ends.
+    pub(crate) fn write_batch(
+        &self,
+        offset: u64,
+        fields: &BatchFields,
+        entry_count: u32,
+        entries: &[u8],
+    ) -> io::Result<u64> {
+        let seed = self.header.seed(offset);
+        let (batch, padding) = batch::header_and_padding(&seed, fields, entry_count, entries);
+        let end = offset + (batch.len() + entries.len() + padding.len()) as u64;
+        let room = self.header.size.checked_sub(end).expect("the batch fits into the segment");
+        self.file.write_tail(offset, &[&batch, entries, padding, seed.salt.end_mark(room)])?;
+        Ok(end)
     }
 }
 
@@ -236,15 +217,23 @@ impl Place {
 
 /// Length of new segments for a log of at most `log_bytes_max`.
 pub(crate) fn segment_len(log_bytes_max: u64) -> u64 {
-    (log_bytes_max / 4).clamp(SEGMENT_LEN_MIN, SEGMENT_LEN_MAX) & !(SEGMENT_LEN_MIN - 1)
+    (log_bytes_max / 4).clamp(SEGMENT_LEN_MIN, SEGMENT_LEN_MAX) & !(BLOCK_LEN as u64 - 1)
 }
 
 /// Length of the segment after one of `current_len`. Segments grow to `segment_len` in steps.
 pub(crate) fn next_segment_len(segment_len: u64, current_len: u64) -> u64 {
-    segment_len.min(current_len.next_multiple_of(SEGMENT_LEN_MIN) * SEGMENT_GROWTH_MAX)
+    segment_len.min(current_len * SEGMENT_GROWTH_MAX)
 }
 
 pub(crate) const LOG_DIR: &str = "log";
+
+/// All segments, in order.
+pub(crate) fn list_segments(disk: &mut dyn Disk) -> io::Result<Vec<SegmentName>> {
+    let mut names: Vec<SegmentName> =
+        list_existing(disk, LOG_DIR)?.iter().filter_map(|name| SegmentName::parse(name)).collect();
+    names.sort_unstable();
+    Ok(names)
+}
 
 /// The sequence number of a segment. It is displayed as its path in the data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -255,10 +244,6 @@ impl SegmentName {
 
     pub(crate) fn next(self) -> SegmentName {
         SegmentName(self.0 + 1)
-    }
-
-    pub(crate) fn prev(self) -> Option<SegmentName> {
-        (self > SegmentName::FIRST).then(|| SegmentName(self.0 - 1))
     }
 
     pub(crate) fn path(self) -> String {
@@ -296,7 +281,8 @@ mod tests {
             cluster_id: CLUSTER,
             name: NAME,
             size: 16 << 20,
-            salt: Salt::default(),
+            salt: Salt::new(0xa8a7_a6a5_a4a3_a2a1),
+            is_recycled: true,
         };
         let mut file = vec![0; 16 << 20];
         file[..SEGMENT_HEADER_LEN].copy_from_slice(&header.encode());
@@ -305,13 +291,12 @@ mod tests {
 
     #[test]
     fn segment_header_bytes_are_fixed_for_ever() {
-        let bytes = hex("6b 76 72 61 66 74 73 67 01 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
-                         04 03 02 01 1f 00 00 00 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00 00 \
-                         00 00 00 00 00 00 00 00 00 00 00 00 a5 55 d4 1a");
+        let bytes = hex("6b 76 72 61 66 74 73 67 03 00 00 00 10 0f 0e 0d 0c 0b 0a 09 08 07 06 05 \
+                         04 03 02 01 1f 00 00 00 00 00 00 00 00 00 00 01 00 00 00 00 a1 a2 a3 a4 \
+                         a5 a6 a7 a8 01 00 00 00 00 00 00 00 a7 e4 8a 87");
         let (header, file) = file();
         assert_eq!(header.encode()[..], bytes);
         assert_eq!(SegmentHeader::decode(&file, CLUSTER, NAME), Ok(header));
-        assert_eq!(SegmentHeader::cluster_of(&file), Some(CLUSTER));
     }
 
     #[test]
@@ -351,19 +336,19 @@ mod tests {
     #[test]
     fn a_newer_format_is_not_reported_as_damage() {
         let (_, mut file) = file();
-        file[8] = 3;
+        file[8] = 4;
         let crc = crc32c(&file[..60]);
         file[60..64].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(SegmentHeader::decode(&file, CLUSTER, NAME), Err(HeaderError::Version(3)));
+        assert_eq!(SegmentHeader::decode(&file, CLUSTER, NAME), Err(HeaderError::Version(4)));
     }
 
     #[test]
     fn segment_length_is_a_quarter_of_the_log_within_limits() {
         let sizes = [
-            (0, 4 << 10),
-            (16 << 10, 4 << 10),
+            (0, 64 << 10),
+            (256 << 10, 64 << 10),
             (1 << 20, 256 << 10),
-            (100_000, 24_576),
+            (1_000_000, 249_856),
             (64 << 20, 16 << 20),
             (u64::MAX, 64 << 20),
         ];
@@ -374,14 +359,14 @@ mod tests {
 
     #[test]
     fn segments_grow_in_steps_to_their_full_length() {
-        let mut lens = vec![crate::limits::FIRST_SEGMENT_LEN];
+        let mut lens = vec![SEGMENT_LEN_MIN];
         while *lens.last().expect("there is one") < 16 << 20 {
             lens.push(next_segment_len(16 << 20, *lens.last().expect("there is one")));
         }
         assert_eq!(lens, [64 << 10, 512 << 10, 4 << 20, 16 << 20]);
         assert_eq!(
-            next_segment_len(4 << 10, 64 << 10),
-            4 << 10,
+            next_segment_len(64 << 10, 1 << 20),
+            64 << 10,
             "a small log has small segments at once"
         );
     }

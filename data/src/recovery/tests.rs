@@ -1,22 +1,40 @@
 //! How batches with valid checksums and snapshots are combined to a log.
 
 use fastrand::Rng;
-use raft::{EntryHeader, EntryKind, NodeId};
+use raft::{ClusterId, DiskId, EntryHeader, EntryKind, NodeId, Term};
 
 use super::*;
-use crate::checksum::Seed;
-use crate::fake::FakeDisk;
-use crate::snapshot::{SnapshotEncoder, snapshot_path};
-use crate::store::{Options, Store};
+use crate::limits::BLOCK_LEN;
+use crate::log::batch::{self, BatchKind};
+use crate::{
+    FakeDisk, Identity, Inconsistency, Options, Salt, SegmentHeader, SnapshotEncoder, SnapshotMeta,
+    Store, snapshot_path,
+};
 
 const CLUSTER: ClusterId = ClusterId(9);
-const START: u64 = SEGMENT_HEADER_LEN as u64;
+
+fn identity() -> Identity {
+    Identity {
+        cluster_id: CLUSTER,
+        node: NodeId(1),
+        name: "n1".into(),
+        disk_id: DiskId(1),
+        members: Vec::new(),
+        origin: None,
+    }
+}
 
 fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
     let payload_len = u32::try_from(payload.len()).expect("short");
     [
-        &EntryHeader { term: Term(term), time_ms: 0, payload_len, kind: EntryKind::Command }
-            .encode()[..],
+        &EntryHeader {
+            term: Term(term),
+            time_ms: 0,
+            wall_ms: 0,
+            payload_len,
+            kind: EntryKind::Command,
+        }
+        .encode()[..],
         payload,
     ]
     .concat()
@@ -24,38 +42,40 @@ fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
 
 type Batch = (BatchFields, Vec<Vec<u8>>);
 
-/// A segment with these batches.
-fn segment(name: SegmentName, batches: &[Batch]) -> Vec<u8> {
-    let mut segment =
-        SegmentHeader { cluster_id: CLUSTER, name, size: 1 << 16, salt: Salt::default() }
-            .encode()
-            .to_vec();
+/// A segment with these batches, and where they end.
+fn segment(header: &SegmentHeader, batches: &[Batch]) -> (Vec<u8>, u64) {
+    let mut segment = header.encode().to_vec();
     for (fields, entries) in batches {
-        let mut batch = Vec::new();
-        let seed = Seed {
-            cluster_id: CLUSTER,
-            segment: name,
-            offset: segment.len() as u64,
-            salt: Salt::default(),
-        };
-        batch::encode(&mut batch, &seed, fields, entries.iter().map(Vec::as_slice));
-        segment.extend_from_slice(&batch);
+        let (count, entries) = (u32::try_from(entries.len()).expect("few"), entries.concat());
+        let seed = header.seed(segment.len() as u64);
+        let (batch, padding) = batch::header_and_padding(&seed, fields, count, &entries);
+        segment.extend_from_slice(&[&batch, &entries[..], padding].concat());
     }
+    let end = segment.len() as u64;
+    segment.extend_from_slice(header.salt.end_mark(header.size - end));
     // unoptimised, `resize` writes byte by byte
-    segment.extend_from_slice(&vec![0; (1 << 16) - segment.len()]);
-    segment
+    segment.extend_from_slice(&vec![0; to_usize(header.size) - segment.len()]);
+    (segment, end)
 }
 
-/// A disk with these segments, numbered from `first`, and a snapshot.
+/// A disk with these segments, numbered from `first`, and a snapshot. It is that of a sole voter,
+/// so a loss of entries is an error.
 fn disk_with(first: u64, segments: &[Vec<Batch>], snapshot: Option<EntryId>) -> FakeDisk {
     let mut disk = FakeDisk::new();
-    disk.make_dir(LOG_DIR).expect("it is healthy");
+    crate::init_empty(&mut disk, &identity()).expect("it is healthy");
+    disk.delete(&SegmentName::FIRST.path());
+    let mut promised = Promised::read(&mut disk, &identity()).expect("it is new");
     for (name, batches) in (first..).map(SegmentName).zip(segments) {
-        disk.set_content(&name.path(), &segment(name, batches));
+        let header = SegmentHeader::shortest(CLUSTER, name, Salt::new(7));
+        let (bytes, end) = segment(&header, batches);
+        disk.set_content(&name.path(), &bytes);
+        (promised.segment, promised.offset) = (header, end);
     }
-    disk.set_content(&SegmentName(first + segments.len() as u64).path(), b"");
+    // Later than any snapshot of these tests.
+    (promised.last, promised.hard_state.term) = (id(99, 9), Term(9));
+    promised.roster.is_sole_voter = true;
+    promised.write(&mut disk, &identity()).expect("it is healthy");
     if let Some(last) = snapshot {
-        disk.make_dir("snapshot").expect("it is healthy");
         let mut bytes = Vec::new();
         SnapshotEncoder::new(CLUSTER, SnapshotMeta { last, time_ms: 77 }).finish(&mut bytes);
         disk.set_content(&snapshot_path(last), &bytes);
@@ -71,14 +91,7 @@ fn open_log(batches: &[Batch]) -> Result<Recovered, OpenError> {
 
 /// Opens a log whose first two segments were deleted, with a snapshot.
 fn open_rest(segments: &[Vec<Batch>], snapshot: Option<EntryId>) -> Result<Recovered, OpenError> {
-    let identity = Identity {
-        cluster_id: CLUSTER,
-        node: NodeId(1),
-        name: "n1".into(),
-        disk_id: raft::DiskId(1),
-        members: Vec::new(),
-        origin: None,
-    };
+    let identity = identity();
     let mut disk = disk_with(3, segments, snapshot);
     let verified = verify(&mut disk, &identity);
     let opened = Store::open(disk, &identity, Options::default()).map(|(store, recovered)| {
@@ -138,24 +151,35 @@ fn fields(first_index: u64, last_entry_term: u64, term: u64) -> BatchFields {
 }
 
 fn survey_and_recover(disk: &mut dyn Disk) -> Result<Recovery, OpenError> {
-    recover(disk, CLUSTER, 4096)
+    recover(disk, &identity(), 1 << 16)
+}
+
+/// The damage for which a log was refused.
+#[track_caller]
+fn damage(opened: Result<Recovered, OpenError>) -> String {
+    match opened {
+        Err(OpenError::Lost { damage, .. }) => damage,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Checks that the log is refused because of its last batch, and returns what is wrong with that.
+#[track_caller]
+fn nonsense(batches: &[Batch]) -> Inconsistency {
+    use Inconsistency::{Entries, EntryTermAhead, EntryTermFell, Gap, TermFell};
+    let (found, offset) = (damage(open_log(batches)), ((batches.len() - 1) * BLOCK_LEN).max(64));
+    let message = |what| corrupt(SegmentName::FIRST, offset as u64, Damage::Inconsistency(what));
+    [Entries, EntryTermAhead, EntryTermFell, Gap, TermFell]
+        .into_iter()
+        .find(|what| message(*what).to_string() == found)
+        .expect(&found)
 }
 
 #[test]
 fn inconsistent_batches_with_valid_checksums_are_refused() {
     let first = (fields(1, 2, 5), vec![entry(1, b"a"), entry(2, b"b")]);
     assert_eq!(open_log(std::slice::from_ref(&first)).expect("it makes sense").entries.len(), 2);
-    let nonsense = |second: (BatchFields, Vec<Vec<u8>>)| match open_log(&[first.clone(), second]) {
-        Err(OpenError::Corrupt {
-            segment: SegmentName::FIRST,
-            offset,
-            damage: Damage::Inconsistency(nonsense),
-        }) => {
-            assert_eq!(offset, START + 64 + 56);
-            nonsense
-        }
-        other => panic!("{other:?}"),
-    };
+    let nonsense = |second: Batch| nonsense(&[first.clone(), second]);
     assert_eq!(nonsense((fields(4, 5, 5), vec![entry(5, b"")])), Inconsistency::Gap);
     assert_eq!(nonsense((fields(0, 5, 5), vec![entry(5, b"")])), Inconsistency::Gap);
     assert_eq!(nonsense((fields(3, 4, 4), vec![entry(4, b"")])), Inconsistency::TermFell);
@@ -184,18 +208,7 @@ fn inconsistent_batches_with_valid_checksums_are_refused() {
 
 #[test]
 fn a_log_must_start_with_its_first_entry() {
-    let gap = open_log(&[(fields(2, 1, 1), vec![entry(1, b"")])]);
-    assert!(
-        matches!(
-            gap,
-            Err(OpenError::Corrupt {
-                offset: START,
-                damage: Damage::Inconsistency(Inconsistency::Gap),
-                ..
-            })
-        ),
-        "{gap:?}"
-    );
+    assert_eq!(nonsense(&[(fields(2, 1, 1), vec![entry(1, b"")])]), Inconsistency::Gap);
 }
 
 #[test]
@@ -234,7 +247,7 @@ fn any_fields_with_valid_checksums_are_opened_or_refused_without_a_panic() {
             .collect();
         match open_log(&batches) {
             Ok(_) => opened += 1,
-            Err(OpenError::Corrupt { .. }) => refused += 1,
+            Err(OpenError::Lost { .. }) => refused += 1,
             Err(error) => panic!("{error}"),
         }
     }
@@ -250,10 +263,6 @@ fn a_base_batch_restarts_the_log_and_nothing_may_go_below_it() {
         Some(id(7, 5)),
     ));
     assert_eq!(shape(&opened.expect("it makes sense").recovered), (id(7, 5), vec![5, 6]));
-    let nonsense = |batches: &[Batch]| match open_log(batches) {
-        Err(OpenError::Corrupt { damage: Damage::Inconsistency(nonsense), .. }) => nonsense,
-        other => panic!("{other:?}"),
-    };
     assert_eq!(
         nonsense(&[old.clone(), base(id(7, 5)), of_terms(7, &[5])]),
         Inconsistency::Gap,
@@ -279,10 +288,7 @@ fn a_base_batch_restarts_the_log_and_nothing_may_go_below_it() {
 fn a_base_batch_without_its_snapshot_is_a_hole() {
     let opened = open_log(&[of_terms(1, &[1, 2, 3]), base(id(7, 5)), of_terms(8, &[5])]);
     let hole = Damage::Hole { first: Index(8), snapshot: None };
-    assert!(
-        matches!(opened, Err(OpenError::Corrupt { damage, .. }) if damage == hole),
-        "{opened:?}"
-    );
+    assert!(damage(opened).ends_with(&hole.to_string()));
 }
 
 #[test]
@@ -338,23 +344,12 @@ fn entries_replaced_from_below_the_start_of_the_log_are_dropped() {
 
 #[test]
 fn a_log_that_starts_above_the_end_of_the_snapshot_has_a_hole() {
-    for (rest, first) in
-        [(vec![of_terms(12, &[4])], 12), (vec![seal(12, 4)], 12), (vec![base(id(11, 4))], 12)]
-    {
-        let opened = open_rest(&[rest], Some(id(10, 3)));
-        let hole = Damage::Hole { first: Index(first), snapshot: Some(id(10, 3)) };
-        match opened {
-            Err(error @ OpenError::Corrupt { segment: SegmentName(3), damage, .. })
-                if damage == hole =>
-            {
-                assert_eq!(
-                    error.to_string(),
-                    "log/0000000000000003.seg: the log begins at i12, and the newest snapshot \
-                     ends with i10/t3; what was before is missing"
-                )
-            }
-            other => panic!("{other:?}"),
-        }
+    for rest in [of_terms(12, &[4]), seal(12, 4), base(id(11, 4))] {
+        assert_eq!(
+            damage(open_rest(&[vec![rest]], Some(id(10, 3)))),
+            "log/0000000000000003.seg: the log begins at i12, and the newest snapshot ends with \
+             i10/t3; what was before is missing"
+        );
     }
     assert!(open_rest(&[vec![of_terms(5, &[4])]], None).is_err());
 }
@@ -410,13 +405,6 @@ fn a_snapshot_that_does_not_end_in_the_log_replaces_the_log() {
 
 #[test]
 fn a_log_whose_last_used_segment_is_missing_is_refused() {
-    let disk = disk_with(3, &[], Some(id(10, 3)));
-    let opened = survey_and_recover(&mut disk.clone()).map(|recovery| recovery.recovered);
-    assert!(
-        matches!(
-            opened,
-            Err(OpenError::Corrupt { segment: SegmentName(2), damage: Damage::Missing, .. })
-        ),
-        "{opened:?}"
-    );
+    let opened = open_rest(&[], Some(id(10, 3)));
+    assert_eq!(damage(opened), "log/0000000000000001.seg: the file is missing");
 }

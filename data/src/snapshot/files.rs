@@ -89,26 +89,10 @@ impl SnapshotFiles {
             );
         }
     }
-
-    /// Whether opening will delete a file that may be the last good copy. No start reads a `.tmp`
-    /// file, so those do not count.
-    pub(crate) fn has_usable_leftover(&self) -> bool {
-        self.leftovers.iter().any(|leftover| !leftover.ends_with(TEMPORARY))
-    }
 }
 
-/// Lists the directory, and reads the header of the newest snapshot.
+/// Finds the newest snapshot that is intact. Also returns the damaged ones after it, newest first.
 pub(crate) fn survey(
-    disk: &mut dyn Disk,
-    cluster_id: ClusterId,
-) -> Result<SnapshotFiles, OpenError> {
-    let names = list(disk)?;
-    choose(disk, cluster_id, names)
-}
-
-/// Like `survey`, but reads whole snapshots, and passes over the damaged ones. Returns those, too,
-/// newest first.
-pub(crate) fn survey_intact(
     disk: &mut dyn Disk,
     cluster_id: ClusterId,
 ) -> Result<(SnapshotFiles, Vec<(EntryId, OpenError)>), OpenError> {
@@ -601,7 +585,7 @@ mod tests {
     #[test]
     fn a_large_aborted_snapshot_is_freed_in_slices() {
         let (mut disk, cluster_id) = (FakeDisk::new(), ClusterId(5));
-        let found = survey(&mut disk, cluster_id).unwrap();
+        let (found, _) = survey(&mut disk, cluster_id).unwrap();
         let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).unwrap();
         snapshots.begin_incoming(&mut disk, EntryId::default()).unwrap();
         snapshots.write_incoming(&mut disk, &vec![1; 3 << 20]).unwrap();
@@ -619,7 +603,7 @@ mod tests {
     #[test]
     fn a_received_snapshot_must_leave_room_for_later_terms_and_indexes() {
         let (mut disk, cluster_id) = (FakeDisk::new(), ClusterId(5));
-        let found = survey(&mut disk, cluster_id).expect("it is healthy");
+        let (found, _) = survey(&mut disk, cluster_id).expect("it is healthy");
         let mut snapshots = Snapshots::open(&mut disk, cluster_id, found).expect("it is healthy");
         let limit = TERM_AND_INDEX_LIMIT;
         for (index, term, is_taken_in) in [

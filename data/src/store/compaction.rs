@@ -21,8 +21,7 @@ use crate::disk::garbage::Garbage;
 use crate::disk::is_lost;
 use crate::error::{OpenError, StoreError};
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
-use crate::log::batch::BatchFields;
-use crate::log::free_segments::Recycling;
+use crate::log::batch::{self, BatchFields};
 use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, files, snapshot_path};
 use crate::store::{HARD_STATE_LEN, Store, io_error};
@@ -143,7 +142,7 @@ impl Store {
     /// `finish_incoming` and `install` take one sync each.
     pub fn is_ready_to_install(&self) -> bool {
         self.snapshots.incoming_unsynced_len() == 0
-            && (self.no_space || self.has_room(self.batch_len(0)))
+            && (self.no_space || self.has_room(batch::padded_len(0)))
     }
 
     /// Makes the received snapshot the newest, durably. The caller has verified all of it with a
@@ -153,7 +152,7 @@ impl Store {
     pub fn finish_incoming(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
         // Make room for the base batch first: once the snapshot has its name, the installation must
         // succeed.
-        if !self.make_room(self.batch_len(0))? {
+        if !self.make_room(batch::padded_len(0))? {
             self.poison_on_error(|store| {
                 store.snapshots.abort_incoming_for_space(&mut *store.disk)
             })?;
@@ -186,7 +185,7 @@ impl Store {
                 "an installation while a save is under way"
             );
             store.put_batch(&fields, 0)?;
-            store.current.file.sync().map_err(io_error(store.current.name, "sync"))
+            store.current.file.sync().map_err(io_error(store.current.header.name, "sync"))
         })?;
         self.hard_state = hard_state;
         self.commit_index = last.index;
@@ -220,9 +219,10 @@ impl Store {
         Ok(())
     }
 
-    /// From now on unneeded segments are recycled. Until the first call they are deleted.
-    pub fn set_recycling(&mut self, recycling: Recycling) {
-        self.recycling = Some(recycling);
+    /// From now on unneeded segments are kept for recycling, up to this total length and one more
+    /// file. Until the first call they are deleted.
+    pub fn set_recycling(&mut self, free_bytes_max: u64) {
+        self.free_bytes_max = Some(free_bytes_max);
     }
 
     /// While space is short, unneeded files are deleted without delay, and none are kept for
@@ -273,8 +273,8 @@ impl Store {
 
     /// How many unneeded segments are kept. On a full disk their space is worth more.
     fn free_count_max(&self) -> u64 {
-        let recycling = self.recycling.filter(|_| !self.is_disk_full());
-        recycling.map_or(0, |recycling| recycling.free_bytes_max / self.segment_len + 1)
+        let bytes_max = self.free_bytes_max.filter(|_| !self.is_disk_full());
+        bytes_max.map_or(0, |bytes_max| bytes_max / self.segment_len + 1)
     }
 
     /// Whether unneeded files can be freed now. Then call `trim_slice` once per tick.
@@ -367,7 +367,7 @@ impl Store {
 
     /// The first segment with an entry above the base, or the current one.
     fn oldest_needed(&self) -> SegmentName {
-        self.places.front().map_or(self.current.name, |place| place.segment())
+        self.places.front().map_or(self.current.header.name, |place| place.segment())
     }
 
     /// Encoded length of the hard state and of the written entries after the newest snapshot.
@@ -408,7 +408,7 @@ impl Store {
     /// The lowest base at which the full segments of the log take at most `bytes_max`, and one
     /// segment more. Short batches take much more space than their entries.
     pub fn base_for_space(&self, bytes_max: u64) -> Index {
-        let first = self.current.name.0.saturating_sub(bytes_max / self.segment_len + 1);
+        let first = self.current.header.name.0.saturating_sub(bytes_max / self.segment_len + 1);
         Index(
             self.base.index.0
                 + self.places.partition_point(|place| place.segment().0 < first) as u64,

@@ -1,4 +1,4 @@
-//! Finds and repairs damage in a protected directory while the node runs. Part of [`Store`].
+//! Finds and repairs damage while the node runs. Part of [`Store`].
 //!
 //! The small files are written again from memory. A damaged snapshot or segment is made unneeded:
 //! the log moves on to a new segment, the caller takes a snapshot and compacts the log, and the
@@ -114,7 +114,7 @@ impl Store {
             self.base.index.0
                 + self.places.partition_point(|place| place.segment() <= segment) as u64,
         );
-        let end = Some(end).filter(|_| segment < self.current.name);
+        let end = Some(end).filter(|_| segment < self.current.header.name);
         end.into_iter()
             .chain([self.repairs.entry])
             .find(|index| *index <= covered)
@@ -133,7 +133,7 @@ impl Store {
     }
 
     fn is_below_floor(&self) -> bool {
-        self.promised.as_ref().is_some_and(|promised| promised.floor.is_some())
+        self.promised.floor.is_some()
     }
 
     /// Decides to leave a damaged segment, and notices when all is repaired. Call it once per tick.
@@ -178,7 +178,6 @@ impl Store {
     /// another.
     pub fn scrub_slice(&mut self) -> Result<bool, StoreError> {
         self.poison_on_error(|store| {
-            let Some(promised) = &store.promised else { return Ok(false) };
             let newest = store.snapshot().map(|newest| newest.meta.last);
             let mut scrub = match store.repairs.scrub.take() {
                 Some(scrub) => scrub,
@@ -188,7 +187,7 @@ impl Store {
                         .repair_copies(
                             &mut *store.disk,
                             &store.identity,
-                            promised,
+                            &store.promised,
                             store.recorded.in_both(),
                         )
                         .map_err(store_error(PROMISED[0], "repair"))?;
@@ -200,7 +199,7 @@ impl Store {
                     Scrub {
                         snapshot,
                         segment: SegmentCheck::new(store.oldest),
-                        end: (store.current.name, store.used - unsynced),
+                        end: (store.current.header.name, store.used - unsynced),
                     }
                 }
             };
@@ -258,7 +257,7 @@ impl Store {
                     .and_then(|()| file.size())
             })?,
         };
-        // Without a salt, batches that were zeroed look like the end.
+        // A lost write leaves an end mark before the last entry.
         let until_here =
             self.places.range(..self.places.partition_point(|place| place.segment() <= check.name));
         let last_entry = until_here

@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 use crc32c::crc32c_append;
 use raft::{ClusterId, EntryId};
 
-use crate::checksum::Seed;
 use crate::error::{BatchDamage, Damage, OpenError};
 use crate::limits::SCRUB_SLICE_LEN;
 use crate::log::batch::{BATCH_HEADER_LEN, BatchHeader};
@@ -50,13 +49,11 @@ pub(crate) struct SegmentCheck {
     header: Option<SegmentHeader>,
     /// The offset and the header of a batch, and the checksum of its body so far.
     batch: Option<(u64, BatchHeader, u32)>,
-    /// The batches of a segment without a salt have ended. As at a start, only zeros may follow.
-    expects_zeros: bool,
 }
 
 impl SegmentCheck {
     pub(crate) fn new(name: SegmentName) -> SegmentCheck {
-        SegmentCheck { name, offset: 0, header: None, batch: None, expects_zeros: false }
+        SegmentCheck { name, offset: 0, header: None, batch: None }
     }
 
     /// Checks the next slice of a file of `file_len` bytes. Its batches end within `end`; later
@@ -70,10 +67,9 @@ impl SegmentCheck {
     ) -> Result<bool, OpenError> {
         let (segment, start) = (self.name, self.offset);
         let damaged = |offset, damage| Err(OpenError::Corrupt { segment, offset, damage });
-        self.header = self
-            .header
-            .or_else(|| SegmentHeader::decode_head(slice, u64::MAX, cluster_id, segment).ok());
-        let Some(SegmentHeader { size, salt, .. }) = self.header else {
+        self.header =
+            self.header.or_else(|| SegmentHeader::decode_head(slice, cluster_id, segment).ok());
+        let Some(segment_header @ SegmentHeader { size, salt, .. }) = self.header else {
             return damaged(0, Damage::SegmentHeader);
         };
         if file_len < size {
@@ -85,14 +81,6 @@ impl SegmentCheck {
                 .ok()
                 .and_then(|at| slice.get(at..))
                 .unwrap_or_default();
-            if self.expects_zeros {
-                let garbage =
-                    rest.iter().position(|byte| *byte != 0).map(|at| self.offset + at as u64);
-                self.offset += rest.len() as u64;
-                return garbage.map_or(Ok(size <= self.offset), |offset| {
-                    damaged(offset, Damage::Gap(BatchDamage::Garbage))
-                });
-            }
             if let Some((offset, header, crc)) = &mut self.batch {
                 let body_end = *offset + BATCH_HEADER_LEN as u64 + u64::from(header.body_len);
                 let part = usize::try_from(body_end - self.offset)
@@ -105,7 +93,7 @@ impl SegmentCheck {
                     return Ok(false);
                 }
                 if *crc != header.body_crc {
-                    return damaged(*offset, Damage::Gap(BatchDamage::Body));
+                    return damaged(*offset, Damage::Batch(BatchDamage::Body));
                 }
                 self.offset = *offset + header.batch_len();
                 self.batch = None;
@@ -115,19 +103,15 @@ impl SegmentCheck {
                 return Ok(true);
             }
             let Some(bytes) = rest.first_chunk() else { return Ok(false) };
-            let seed = Seed { cluster_id, segment, offset: self.offset, salt };
+            let seed = segment_header.seed(self.offset);
             match BatchHeader::decode(bytes, &seed) {
                 Some(header) => self.batch = Some((self.offset, header, seed.checksum(&[]))),
                 None if end.contains(&self.offset)
                     && bytes.starts_with(&salt.number().to_le_bytes()) =>
                 {
-                    if salt.is_set() {
-                        return Ok(true);
-                    }
-                    self.expects_zeros = true;
-                    continue;
+                    return Ok(true);
                 }
-                None => return damaged(self.offset, Damage::Gap(BatchDamage::Header)),
+                None => return damaged(self.offset, Damage::Batch(BatchDamage::Header)),
             }
             self.offset += BATCH_HEADER_LEN as u64;
         }

@@ -7,7 +7,7 @@ use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveI
 /// Where the log of a new directory begins.
 pub(crate) const FIRST_SEGMENT: &str = "log/0000000000000001.seg";
 
-/// Small segments: 64 KiB, or 4 KiB in a directory that is not protected. The first two differ.
+/// Segments of 64 KiB, the smallest.
 pub(crate) const SMALL: Options = Options { max_log_bytes: Some(16 << 10), cache_bytes: 2 << 10 };
 
 pub(crate) fn identity() -> Identity {
@@ -28,6 +28,7 @@ pub(crate) fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
     let header = EntryHeader {
         term: Term(term),
         time_ms: term * 1000,
+        wall_ms: 0,
         payload_len,
         kind: EntryKind::Command,
     };
@@ -36,8 +37,13 @@ pub(crate) fn entry(term: u64, payload: &[u8]) -> Vec<u8> {
 
 /// Entry 1, as `init` writes it.
 pub(crate) fn first_entry() -> Vec<u8> {
-    let header =
-        EntryHeader { term: Term(0), time_ms: 0, payload_len: 9, kind: EntryKind::Membership };
+    let header = EntryHeader {
+        term: Term(0),
+        time_ms: 0,
+        wall_ms: 0,
+        payload_len: 9,
+        kind: EntryKind::Membership,
+    };
     [&header.encode()[..], b"n1 n2 n3."].concat()
 }
 
@@ -45,34 +51,9 @@ pub(crate) fn vote(term: u64, node: u64) -> HardState {
     HardState { term: Term(term), voted_for: (node > 0).then_some(NodeId(node)) }
 }
 
-/// Both formats of a directory, for tests of the code that they share.
-pub(crate) const NEW_DISKS: [fn() -> FakeDisk; 2] = [new_disk, unprotected_disk];
-
-/// One seed in four gets a directory that is not protected.
-pub(crate) fn new_disk_for(seed: u64) -> FakeDisk {
-    if seed % 4 == 3 { unprotected_disk() } else { new_disk() }
-}
-
-/// A protected directory, as every node has soon after its cluster has formed.
-pub(crate) fn new_disk() -> FakeDisk {
-    let disk = unprotected_disk();
-    protect(&mut open(&disk).expect("a new log opens").0).expect("a new disk is healthy");
-    disk
-}
-
-pub(crate) fn protect(store: &mut Store) -> Result<(), StoreError> {
-    while store.needs_protection() && store.protect_step(Roster::default(), Vec::new())? {}
-    Ok(())
-}
-
-/// A length that takes as much of one of this store's segments as `len` takes of 4 KiB.
-pub(crate) fn scaled(store: &Store, len: usize) -> usize {
-    if store.promised().is_some() { 15 * len } else { len }
-}
-
 /// A crash may tear a batch or one file of `promised`, and must not look like any other damage.
 pub(crate) fn assert_undamaged(store: &mut Store) {
-    assert_eq!(store.promised().and_then(|promised| promised.floor), None);
+    assert_eq!(store.promised().floor, None);
     for notice in store.take_notices() {
         if let Notice::Damaged(damage) = notice {
             assert!(damage.starts_with("promised"), "{damage}");
@@ -81,7 +62,7 @@ pub(crate) fn assert_undamaged(store: &mut Store) {
 }
 
 /// A directory as `init` leaves it.
-pub(crate) fn unprotected_disk() -> FakeDisk {
+pub(crate) fn new_disk() -> FakeDisk {
     let mut disk = FakeDisk::new();
     init(&mut disk, &identity(), &first_entry()).expect("a new disk is healthy");
     disk
@@ -102,7 +83,7 @@ impl Content {
         Content { hard_state: HardState::default(), commit_index: 1, entries: vec![first_entry()] }
     }
 
-    /// The same after a save of `entries` from `first` on.
+    /// The content after a save of `entries` from `first` on.
     pub(crate) fn after(
         &self,
         hard_state: HardState,
@@ -202,22 +183,21 @@ pub(crate) struct Log {
     pub(crate) disk: FakeDisk,
     pub(crate) store: Store,
     pub(crate) content: Content,
-    /// The content after every save so far, oldest first.
-    pub(crate) history: Vec<Content>,
 }
 
 impl Log {
     pub(crate) fn new() -> Log {
-        Log::on(new_disk())
-    }
-
-    pub(crate) fn unprotected() -> Log {
-        Log::on(unprotected_disk())
-    }
-
-    fn on(disk: FakeDisk) -> Log {
+        let disk = new_disk();
         let (store, content) = open(&disk).expect("a new log opens");
-        Log { disk, store, history: vec![content.clone()], content }
+        Log { disk, store, content }
+    }
+
+    /// No other node could refill this log, so a start fails if it has lost entries.
+    pub(crate) fn of_sole_voter() -> Log {
+        let mut log = Log::new();
+        log.store.set_roster(Roster { is_sole_voter: true, bytes: Vec::new() });
+        log.store.record_reach().expect("the disk is healthy");
+        log
     }
 
     /// A save that must succeed.
@@ -227,7 +207,6 @@ impl Log {
             .expect("the disk is healthy");
         assert_eq!(status, SaveStatus::Synced);
         self.content = self.content.after(hard_state, commit_index, first, entries);
-        self.history.push(self.content.clone());
     }
 
     /// One more entry of term 1.
@@ -269,4 +248,23 @@ pub(crate) fn segments_in_use(disk: &FakeDisk) -> Vec<String> {
         batches(disk).into_iter().map(|(segment, ..)| segment).collect();
     segments.dedup();
     segments
+}
+
+/// All files, with their bytes.
+pub(crate) fn contents(disk: &FakeDisk) -> Vec<(Option<Vec<u8>>, String)> {
+    disk.files().into_iter().map(|path| (disk.content(&path), path)).collect()
+}
+
+/// Opens the log of a sole voter, which must fail without a change. Returns the damage.
+#[track_caller]
+pub(crate) fn refused(disk: &FakeDisk) -> String {
+    let changes = disk.steps() - disk.syncs();
+    match Store::open(disk.clone(), &identity(), SMALL) {
+        Err(OpenError::Lost { damage, .. }) => {
+            assert_eq!(disk.steps() - disk.syncs(), changes, "a damaged log was changed");
+            damage
+        }
+        Err(error) => panic!("not found to be a loss: {error}"),
+        Ok((_, recovered)) => panic!("opened, with {} entries", recovered.entries.len()),
+    }
 }

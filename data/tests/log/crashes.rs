@@ -2,14 +2,11 @@
 //! or not at all.
 
 use data::fake::FakeDisk;
-use data::{InitError, SaveStatus, Store, StoreError, init, read_identity};
+use data::{Options, SaveStatus, Store, StoreError};
 use fastrand::Rng;
 use raft::HardState;
 
-use crate::common::{
-    Content, NEW_DISKS, SMALL, entry, first_entry, identity, new_disk_for, open, save, scaled,
-    term_of, vote,
-};
+use crate::common::{Content, entry, new_disk, open, open_with, save, term_of, vote};
 
 /// A node's log through many runs. The model knows what was acknowledged, and what was under way
 /// when the run ended.
@@ -38,7 +35,7 @@ impl RandomRuns {
         let counts = Counts::default();
         RandomRuns {
             rng: Rng::with_seed(seed),
-            disk: new_disk_for(seed),
+            disk: new_disk(),
             acknowledged: Content::new(),
             under_way: None,
             counts,
@@ -245,7 +242,7 @@ fn fixed_run(
 ) -> Result<(), StoreError> {
     let Ok((mut store, found)) = open(disk) else { return Err(StoreError::Poisoned) };
     assert_eq!(found, *acknowledged);
-    let unit = scaled(&store, 100);
+    let unit = 1500;
     let mut save = |store: &mut Store, hard_state, first, payload_len: usize| {
         let entries: Vec<Vec<u8>> =
             (0..payload_len.min(1)).map(|_| entry(1, &vec![0x77; payload_len])).collect();
@@ -275,10 +272,6 @@ fn fixed_run(
 
 #[test]
 fn a_crash_at_any_step_of_a_segment_change_loses_nothing() {
-    NEW_DISKS.into_iter().for_each(crash_at_every_step);
-}
-
-fn crash_at_every_step(new_disk: fn() -> FakeDisk) {
     let disk = new_disk();
     fixed_run(&disk, &mut Content::new(), &mut None).expect("nothing fails");
     let segments = segment_count(&disk);
@@ -321,8 +314,6 @@ fn recover_through_crashes(disk: &FakeDisk, what: &str) -> Content {
         disk.crash(steps ^ 0x9e37);
         let (_, after) = open(&disk)
             .unwrap_or_else(|error| panic!("{what}, then step {steps} of recovery: {error}"));
-        // A batch that recovery has only begun to write again may be lost with it, as long as
-        // nobody was told of it.
         assert!(
             attempt.is_none_or(|attempt| attempt == after),
             "{what}, then step {steps} of recovery: what was shown is gone"
@@ -333,10 +324,6 @@ fn recover_through_crashes(disk: &FakeDisk, what: &str) -> Content {
 
 #[test]
 fn a_failed_write_or_sync_stops_the_log_and_loses_nothing() {
-    NEW_DISKS.into_iter().for_each(fail_at_every_step);
-}
-
-fn fail_at_every_step(new_disk: fn() -> FakeDisk) {
     let healthy = new_disk();
     fixed_run(&healthy, &mut Content::new(), &mut None).expect("nothing fails");
     for (what, fail) in [
@@ -369,60 +356,44 @@ fn fail_at_every_step(new_disk: fn() -> FakeDisk) {
 }
 
 #[test]
-fn after_a_crash_during_init_the_directory_is_complete_or_init_can_be_repeated() {
-    let whole = FakeDisk::new();
-    init(&mut whole.clone(), &identity(), &first_entry()).expect("nothing fails");
-    let (mut finished, mut redone) = (0, 0);
-    for steps in 0..whole.steps() {
-        for seed in 0..60 {
-            let mut disk = FakeDisk::new();
-            disk.stop_after(steps);
-            init(&mut disk, &identity(), &first_entry()).expect_err("it was cut short");
-            disk.crash(seed);
-            match read_identity(&mut disk)
-                .unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}"))
-            {
-                Some(found) => {
-                    finished += 1;
-                    assert_eq!(found, identity());
-                    assert!(matches!(
-                        init(&mut disk, &identity(), &first_entry()),
-                        Err(InitError::AlreadyInitialised)
-                    ));
-                }
-                None => {
-                    redone += 1;
-                    // With other arguments, even: nothing of the first attempt is left.
-                    let mut other = identity();
-                    other.cluster_id = raft::ClusterId(5);
-                    init(&mut disk, &other, &first_entry())
-                        .unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}"));
-                    let (_, recovered) =
-                        Store::open(disk.clone(), &other, SMALL).expect("a new log opens");
-                    assert_eq!(recovered.entries.len(), 1);
-                    assert_eq!(disk.files(), whole.files());
-                    continue;
-                }
-            }
-            // What was found may have been in the page cache only: from the first recovery on it is
-            // on the disk.
-            for _ in 0..2 {
-                assert_eq!(
-                    open(&disk)
-                        .unwrap_or_else(|error| panic!("step {steps}, seed {seed}: {error}"))
-                        .1,
-                    Content::new()
-                );
-                disk.crash_losing_all();
-                assert_eq!(
-                    read_identity(&mut disk).expect("it was there"),
-                    Some(identity()),
-                    "step {steps}, seed {seed}"
-                );
-            }
+fn a_crash_at_any_step_towards_a_longer_segment_loses_nothing() {
+    // Segments have 2.25 MiB. The longer one holds both huge batches.
+    let options = Options { max_log_bytes: Some(9 << 20), ..Options::default() };
+    let saves = [vec![entry(1, &vec![7; 1 << 20]); 4], vec![entry(1, &vec![8; 1 << 20]); 4]];
+    let one = Content::new().after(vote(1, 1), 1, 2, &saves[0]);
+    let contents = [Content::new(), one.clone(), one.after(vote(1, 1), 1, 6, &saves[1])];
+    // Makes the saves from this one on. Returns how many are acknowledged then.
+    let save_from = |store: &mut Store, done: usize| {
+        let fails =
+            |at: &usize| save(store, vote(1, 1), 1, 2 + 4 * *at as u64, &saves[*at]).is_err();
+        (done..2).find(fails).unwrap_or(2)
+    };
+    let run = |steps| {
+        let disk = new_disk();
+        let (mut store, _) = open_with(&disk, options).expect("a new log opens");
+        store.prepare_slice().expect("the disk is healthy"); // still for the usual length
+        let before = disk.steps();
+        disk.stop_after(steps);
+        (save_from(&mut store, 0), disk.steps() - before, disk)
+    };
+    let (_, all_steps, whole) = run(10_000);
+    assert_eq!(whole.content("log/0000000000000002.seg").map(|bytes| bytes.len() >> 20), Some(16));
+    assert_eq!(segment_count(&whole), 2);
+
+    // The early steps only add zeros.
+    for steps in (0..=all_steps).filter(|steps| steps % 100 == 0 || all_steps < steps + 18) {
+        let (acknowledged, _, stopped) = run(steps);
+        for seed in 0..effort::share(10) {
+            let (disk, case) = (stopped.fork(), format!("step {steps}, seed {seed}"));
+            disk.crash(10 * steps + seed);
+            let (mut store, found) = open_with(&disk, options).expect(&case);
+            let kept = contents.iter().position(|content| *content == found).expect(&case);
+            assert!(kept == acknowledged || kept == acknowledged + 1, "{case}");
+            assert_eq!(save_from(&mut store, kept), 2, "{case}");
+            disk.crash_losing_all();
+            assert!(open_with(&disk, options).expect(&case).1 == contents[2], "{case}");
         }
     }
-    assert!(0 < finished && 100 < redone, "{finished} finished, {redone} redone");
 }
 
 #[test]

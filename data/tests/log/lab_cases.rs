@@ -9,8 +9,8 @@ use data::{SnapshotDecoder, SnapshotMeta, Store, init, snapshot_path};
 use raft::{EntryId, Index, Term};
 
 use crate::common::{
-    Content, FIRST_SEGMENT, Log, SMALL, batches, entry, first_entry, identity, open, open_with,
-    unprotected_disk, vote,
+    Content, FIRST_SEGMENT, Log, SMALL, batches, entry, first_entry, identity, new_disk, open,
+    open_with, vote,
 };
 use crate::snapshots::{content, id, loaded, take, transfer};
 
@@ -34,19 +34,17 @@ fn t60_the_terms_of_all_entries_and_of_the_base_are_known() {
 /// beginning leaves none of its own.
 #[test]
 fn t61_appends_create_exactly_the_files_of_a_log_and_a_reset_deletes_the_old_ones() {
-    let mut log = Log::unprotected();
+    let mut log = Log::new();
     for _ in 0..5 {
         log.append(b"x");
     }
-    let files = ["identity", FIRST_SEGMENT, "log/0000000000000002.seg", "starts"];
-    assert_eq!(log.disk.files(), files, "the log, and the segment that comes next");
+    let files = ["identity", "identity.copy", FIRST_SEGMENT, "promised", "promised.copy"];
+    assert_eq!(log.disk.files(), files);
 
-    let mut disk = unprotected_disk();
-    disk.delete("identity");
+    let mut disk = new_disk();
+    data::undo_init(&mut disk).expect("the disk is healthy");
     disk.crash_losing_all();
-    let mut other = identity();
-    other.name = "other".into();
-    init(&mut disk, &other, &first_entry()).expect("without an identity nothing counts");
+    init(&mut disk, &identity(), &first_entry()).expect("without an identity nothing counts");
     assert_eq!(disk.files(), files);
     assert_eq!(open(&disk).expect("a new log opens").1, Content::new());
 }

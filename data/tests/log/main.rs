@@ -4,11 +4,12 @@
 mod common; // a log, and the model that it is compared with
 
 mod crashes; // any crash at any step
-mod damage; // damage before a directory is protected
+mod damage; // damage is found and named
 mod fake; // the disk itself
+mod init; // new directories
 mod lab_cases; // rows T-60 to T-63, T-65 and T-69
-mod protected; // damage that a log survives
 mod recycling; // segments in the files of older ones
+mod repairs; // damage that a log survives
 mod running; // reading, sealing, rolling, failing
 mod snapshot_crashes; // any crash at any step of those
 mod snapshot_model; // a disk with snapshots, and the model that it is compared with

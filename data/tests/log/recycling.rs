@@ -1,22 +1,17 @@
 //! Recycled segments: old bytes never count, no crash looks like damage, and damage is still found.
 
 use data::fake::FakeDisk;
-use data::{Disk, OpenError, Record, Recycling, SEGMENT_HEADER_LEN, StoreError};
+use data::{Disk, Identity, OpenError, Record, Store, StoreError};
 use fastrand::Rng;
-use raft::HardState;
+use raft::{DiskId, HardState};
 
-use crate::common::{NEW_DISKS, batches, identity, new_disk, unprotected_disk};
+use crate::common::{SMALL, batches, entry, identity, new_disk, save, vote};
 use crate::snapshot_crashes::{CRASHES, recover_through_crashes};
 use crate::snapshot_model::{Known, Node};
 
-/// Five segments are kept.
-fn recycling(node: &Node<'_>) -> Recycling {
-    Recycling { free_bytes_max: 4 * node.store.segment_len(), secret: 0x1122_3344_5566_7788 }
-}
-
 fn open<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
     let mut node = Node::open(disk, known).expect("no crash leaves damage");
-    node.store.set_recycling(recycling(&node));
+    node.store.set_recycling(4 * node.store.segment_len()); // five segments are kept
     node
 }
 
@@ -40,11 +35,7 @@ fn compact(node: &mut Node<'_>) -> Result<(), StoreError> {
 
 /// A log whose last segments are recycled, and which has free ones.
 fn recycled_log() -> (FakeDisk, Known) {
-    recycle(new_disk())
-}
-
-fn recycle(disk: FakeDisk) -> (FakeDisk, Known) {
-    let mut known = Known::new();
+    let (disk, mut known) = (new_disk(), Known::new());
     let mut node = open(&disk, &mut known);
     node.new_term(1).unwrap();
     node.append_exactly(65_000).unwrap();
@@ -59,7 +50,7 @@ fn recycle(disk: FakeDisk) -> (FakeDisk, Known) {
 fn is_all_recycled(disk: &FakeDisk) -> bool {
     let mut is_all = true;
     let mut see = |record: Record<'_>| match record {
-        Record::Segment { header: Some(header), .. } => is_all &= header.salt.is_recycled(),
+        Record::Segment { header: Some(header), .. } => is_all &= header.is_recycled,
         Record::Bad { .. } => panic!("{record:?}"),
         _ => {}
     };
@@ -89,11 +80,7 @@ fn a_steady_log_needs_no_new_segments_even_across_restarts() {
 
 #[test]
 fn a_crash_at_any_step_of_recycling_loses_nothing() {
-    NEW_DISKS.into_iter().for_each(crash_at_every_step);
-}
-
-fn crash_at_every_step(new_disk: fn() -> FakeDisk) {
-    let (start, known) = recycle(new_disk());
+    let (start, known) = recycled_log();
     // One batch fills a segment to its last byte, and one is too long for it.
     let run = |node: &mut Node<'_>| {
         append(node, &[2000, 3944, 1500, 10])?;
@@ -122,8 +109,8 @@ fn crash_at_every_step(new_disk: fn() -> FakeDisk) {
 
 #[test]
 fn random_failures_of_a_recycled_log_lose_nothing_and_invent_nothing() {
-    let logs = NEW_DISKS.map(|new_disk| recycle(new_disk()));
-    for (seed, (start, known)) in (0..effort::share(500)).zip(logs.iter().cycle()) {
+    let (start, known) = recycled_log();
+    for seed in 0..effort::share(500) {
         println!("seed={seed}");
         let (mut rng, disk, mut known) = (Rng::with_seed(seed), start.fork(), known.clone());
         for _ in 0..12 {
@@ -199,23 +186,31 @@ fn a_lost_write_that_leaves_an_end_mark_before_later_batches_is_refused() {
 
 #[test]
 fn batches_that_were_forged_without_the_secret_are_old_bytes() {
-    // A protected log replaces this salt when it begins the segment.
-    let (start, known) = recycle(unprotected_disk());
-    let [(disk, mut known), (forged, _)] =
-        [(1 << 40, &[][..]), (2 << 40, &[100; 3])].map(|(secret, more)| {
-            let (disk, mut known) = (start.fork(), known.clone());
-            let mut node = open(&disk, &mut known);
-            node.store.set_recycling(Recycling { secret, ..recycling(&node) });
-            append(&mut node, &[3000; 3]).and_then(|()| append(&mut node, more)).unwrap();
-            (disk, known)
+    // The forger knows everything but the disk id, and writes one batch more.
+    let [disk, forged] =
+        [(identity().disk_id, 20), (DiskId(7 << 40), 21)].map(|(disk_id, count)| {
+            let (mut disk, identity) = (FakeDisk::new(), Identity { disk_id, ..identity() });
+            data::init_empty(&mut disk, &identity).unwrap();
+            let (mut store, _) = Store::open(disk.clone(), &identity, SMALL).unwrap();
+            for index in 1..=count {
+                save(&mut store, vote(1, 1), 0, index, &[entry(1, b"x")]).unwrap();
+            }
+            disk
         });
     let (path, ..) = batches(&disk).pop().unwrap();
     let mut bytes = disk.content(&path).unwrap();
     let end = data::written_len(&bytes);
-    assert!(SEGMENT_HEADER_LEN < end);
     bytes[end..].copy_from_slice(&forged.content(&path).unwrap()[end..]);
     disk.set_content(&path, &bytes);
-    open(&disk, &mut known); // compares the log with the model
+    assert_eq!(Store::open(disk, &identity(), SMALL).unwrap().1.entries.len(), 20);
+}
+
+#[test]
+fn a_power_cut_brings_no_free_segment_back_into_the_log() {
+    let (disk, _) = recycled_log();
+    let before = batches(&disk);
+    disk.crash_losing_all();
+    assert_eq!(batches(&disk), before);
 }
 
 #[test]
@@ -237,7 +232,7 @@ fn an_operator_may_delete_free_segments_while_the_node_runs() {
             .iter()
             .filter(|path| path.ends_with(".free"))
             .for_each(|path| disk.remove(path).unwrap());
-        node.store.set_recycling(Recycling { free_bytes_max, ..recycling(&node) });
+        node.store.set_recycling(free_bytes_max);
         while node.trim().unwrap() {}
         append(&mut node, &[904; 14]).unwrap();
         open(&disk, &mut known);

@@ -11,8 +11,8 @@ use data::{
 use raft::{EntryHeader, Index, Save, SaveId};
 
 use crate::common::{
-    Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, protect,
-    save, segments_in_use, start_save, vote,
+    Content, Log, SMALL, batches, entry, first_entry, identity, new_disk, open, open_with, save,
+    segments_in_use, start_save, vote,
 };
 
 /// A write and a sync. To begin a segment takes three more of each.
@@ -44,8 +44,7 @@ fn a_save_waits_for_the_steps_to_its_segment_without_calling_the_disk_full() {
 #[test]
 fn a_seal_is_due_once_after_every_save() {
     let mut log = Log::new();
-    assert!(Log::unprotected().store.needs_seal(), "of a new directory too");
-    assert!(!log.store.needs_seal());
+    assert!(log.store.needs_seal(), "of a new directory too");
     log.append(b"x");
     assert!(log.store.needs_seal());
     log.store.seal().expect("the disk is healthy");
@@ -200,7 +199,7 @@ fn a_full_disk_is_detected_while_the_current_segment_still_accepts_saves() {
         log.store.prepare_slice().expect("a full disk is no failure");
     }
     assert!(!log.store.no_space(), "64 KiB had room");
-    while segments_in_use(&log.disk).len() < 3 {
+    while segments_in_use(&log.disk).len() < 2 {
         log.append(&[1; 900]);
     }
     assert!(!log.store.no_space());
@@ -210,6 +209,16 @@ fn a_full_disk_is_detected_while_the_current_segment_still_accepts_saves() {
     log.disk.set_space(None);
     log.store.prepare_slice().expect("it is healthy");
     assert!(!log.store.no_space(), "room was made");
+}
+
+#[test]
+fn a_restart_on_a_full_disk_keeps_the_space_of_the_next_segment() {
+    let mut log = Log::new();
+    log.store.prepare_slice().expect("it is healthy");
+    log.disk.kill();
+    log.disk.set_space(Some(0));
+    log.store = open(&log.disk).expect("an undamaged log").0;
+    log.fill_segments(2);
 }
 
 /// Appends until a save waits for room: the log, and the entry that waits.
@@ -376,7 +385,7 @@ fn a_pending_sync_fails_with_the_error_that_ended_it() {
 
 #[test]
 fn init_never_touches_a_log_that_lost_its_identity() {
-    let mut log = Log::unprotected();
+    let mut log = Log::new();
     log.append(b"precious");
     log.disk.delete("identity");
     let before: Vec<_> = log.disk.files().iter().map(|path| log.disk.content(path)).collect();
@@ -423,7 +432,6 @@ fn the_log_works_on_a_real_disk() {
     };
 
     let (mut store, _) = reopen();
-    protect(&mut store).expect("it is healthy");
     for index in 2..200 {
         let entry = entry(1, &vec![0x5a; 700]);
         let saved = save(&mut store, vote(1, 1), index - 1, index, &[entry]);
@@ -453,7 +461,7 @@ fn the_log_works_on_a_real_disk() {
         _ => {}
     })
     .expect("it can be listed");
-    assert_eq!(batches, 1 + 198 + 1 + 15, "each later segment begins with an empty one");
+    assert_eq!(batches, 1 + 198 + 1 + 14, "each segment begins with an empty one");
 }
 
 #[test]

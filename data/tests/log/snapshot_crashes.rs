@@ -6,7 +6,7 @@ use data::{SnapshotMeta, StoreError};
 use fastrand::Rng;
 use raft::{HardState, Term};
 
-use crate::common::{entry, new_disk, new_disk_for, segments_in_use, vote};
+use crate::common::{entry, new_disk, segments_in_use, vote};
 use crate::snapshot_model::{Known, Node};
 use crate::snapshots::id;
 
@@ -189,7 +189,7 @@ fn settled(known: &mut Known) -> FakeDisk {
     let mut node = Node::open(&disk, known).expect("a new log opens");
     let mut settle = || {
         node.new_term(1)?;
-        for _ in 0..12 {
+        for _ in 0..14 {
             node.append_exactly(900)?;
         }
         node.commit()?;
@@ -271,7 +271,7 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
             }
         }
         let name = "snapshot: sync failed: ";
-        let log = "log/0000000000000003.seg: ";
+        let log = "log/0000000000000002.seg: ";
         // A rename whose directory was not synced may last or not; and the installation is a write
         // to the log like any other.
         assert!(stopped[0].starts_with(name), "{stopped:?}");
@@ -481,7 +481,7 @@ fn random_crashes_with_snapshots_lose_nothing_and_invent_nothing() {
     for seed in 0..effort::share(1000) {
         let run = std::panic::catch_unwind(|| {
             let (mut rng, disk, mut known, mut counts) =
-                (Rng::with_seed(seed), new_disk_for(seed), Known::new(), Counts::default());
+                (Rng::with_seed(seed), new_disk(), Known::new(), Counts::default());
             for _ in 0..6 {
                 random_run(&disk, &mut known, &mut rng, &mut counts);
                 end_run(&disk, &mut known, &mut rng, &mut counts);
@@ -545,6 +545,7 @@ impl Counts {
 
 /// A node that has a segment and an older snapshot to remove, both large.
 fn with_large_files<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
+    disk.set_space(Some(100 << 20)); // too little for a segment with room for later batches
     let mut node = Node::open(disk, known).expect("a new log opens");
     let mut fill = || {
         node.new_term(1)?;

@@ -8,7 +8,7 @@ use data::{OpenError, SaveStatus, SnapshotMeta, Store, StoreError};
 use raft::{EntryId, HardState, Index, Term};
 
 use crate::common::{
-    SMALL, assert_undamaged, entry, first_entry, identity, new_disk, save, scaled, term_of, vote,
+    SMALL, assert_undamaged, entry, first_entry, identity, new_disk, save, term_of, vote,
 };
 use crate::snapshots::{content, id, take};
 
@@ -317,9 +317,9 @@ impl<'a> Node<'a> {
         Ok(synced.is_some())
     }
 
-    /// One entry more, of a length that is `scaled` to the segments.
+    /// One entry more, which takes as much of a segment as `len` takes of 4 KiB.
     pub(crate) fn append(&mut self, len: usize) -> Result<(), StoreError> {
-        self.append_exactly(scaled(&self.store, len))
+        self.append_exactly(15 * len)
     }
 
     /// One entry more, of the current term.

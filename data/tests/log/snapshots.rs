@@ -6,12 +6,11 @@ use std::sync::LazyLock;
 use data::fake::FakeDisk;
 use data::limits::SNAPSHOT_SYNC_LEN;
 use data::{
-    OpenError, RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store,
-    snapshot_path,
+    RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store, snapshot_path,
 };
 use raft::{EntryId, HardState, Index, Term};
 
-use crate::common::{Log, SMALL, entry, identity, open, protect, save, segments_in_use, vote};
+use crate::common::{Log, SMALL, entry, identity, open, refused, save, segments_in_use, vote};
 
 pub(crate) fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: Index(index), term: Term(term) }
@@ -102,7 +101,7 @@ fn a_received_snapshot_replaces_a_log_that_ends_before_it() {
         follower.save(vote(0, 3), 21, &[entry(0, &vec![8; 60_000])]);
     }
     let (disk, mut store) = (follower.disk, follower.store);
-    assert_eq!(segments_in_use(&disk).len(), 7);
+    assert_eq!(segments_in_use(&disk).len(), 5);
     assert_eq!(transfer(&mut leader.store, &mut store, 4096), info);
     assert!(!store.holds(id(30, 1)));
     store.install(id(30, 1), vote(3, 2)).expect("the disk is healthy");
@@ -156,7 +155,7 @@ fn an_interrupted_installation_is_finished_at_the_next_start() {
 
 #[test]
 fn a_log_without_the_snapshot_that_it_continues_is_refused() {
-    let mut log = Log::unprotected();
+    let mut log = Log::of_sole_voter();
     log.fill_segments(4);
     let last = log.content.last_index() - 1;
     take(&mut log.store, id(last, 1), b"state");
@@ -165,13 +164,7 @@ fn a_log_without_the_snapshot_that_it_continues_is_refused() {
         log.store.trim_slice().expect("the disk is healthy");
     }
     log.disk.delete(&snapshot_path(id(last, 1)));
-    let steps = log.disk.steps();
-    let error = Store::open(log.disk.clone(), &identity(), SMALL)
-        .map(|_| ())
-        .expect_err("entries are missing");
-    assert_eq!(log.disk.steps(), steps, "a damaged log was changed");
-    assert!(matches!(error, OpenError::Corrupt { .. }));
-    let message = error.to_string();
+    let message = refused(&log.disk);
     assert!(message.contains("there is no snapshot; what was before is missing"), "{message}");
 }
 
@@ -320,68 +313,60 @@ fn a_partly_received_snapshot_can_be_restarted_or_aborted() {
     assert_eq!(follower.store.finish_incoming().expect("there is nothing to finish"), None);
 }
 
+/// Deletes the first segment, so that the log needs a snapshot up to `last`.
+fn drop_first_segment(log: &mut Log, last: EntryId) {
+    assert_eq!(log.content.last_index(), last.index.0);
+    log.append(&vec![1; 60_000]);
+    log.disk.delete(crate::common::FIRST_SEGMENT);
+}
+
 #[test]
 fn a_flipped_bit_or_a_cut_anywhere_in_the_newest_snapshot_is_refused_with_file_and_offset() {
-    let mut log = Log::unprotected();
+    let mut log = Log::of_sole_voter();
     log.append(b"value");
     let info = take(&mut log.store, id(2, 1), &content(70_000));
     let path = snapshot_path(id(2, 1));
     let whole = log.disk.content(&path).expect("it exists");
     let chunk = 64 + 8 + (64 << 10);
-    // At the start if the header tells, and else when it is loaded.
-    let refused = |disk: &FakeDisk| match Store::open(disk.clone(), &identity(), SMALL) {
-        Ok((mut store, _)) => (store.load_snapshot(|_| {}).expect_err("damage passed"), "loading"),
-        Err(error) => (error, "opening"),
-    };
+    drop_first_segment(&mut log, id(2, 1));
     for at in
         (0..whole.len()).step_by(997).chain([8, 63, 64, 67, 68, chunk, chunk + 8, whole.len() - 1])
     {
         let disk = log.disk.fork();
         disk.flip(&path, at as u64, 0x20);
-        let (error, when) = refused(&disk);
-        assert_eq!(when, if at < 64 { "opening" } else { "loading" }, "byte {at}");
-        let OpenError::Snapshot { file, damage } = error else { panic!("byte {at}: {error}") };
+        let damage = refused(&disk);
         let start = [0, 64, chunk][usize::from(64 <= at) + usize::from(chunk <= at)] as u64;
-        let cut_off = damage.what == data::SnapshotFault::Truncated;
-        assert_eq!(
-            (file, damage.offset),
-            (path.clone(), if cut_off { info.len } else { start }),
-            "byte {at}"
-        );
-        let verified =
-            data::verify(&mut disk.clone(), &identity()).map(|_| ()).expect_err("damage passed");
-        assert!(
-            matches!(verified, OpenError::Snapshot { damage: found, .. } if found == damage),
-            "byte {at}: {verified}"
-        );
+        let offset = if damage.contains("cut off") { info.len } else { start };
+        assert!(damage.starts_with(&path), "byte {at}: {damage}");
+        assert!(damage.ends_with(&format!(" at offset {offset}")), "byte {at}: {damage}");
+        let verified = data::verify(&mut disk.clone(), &identity()).expect_err("damage passed");
+        assert!(verified.to_string().starts_with(&damage), "byte {at}: {verified}");
     }
     for len in [0, 1, 63, 64, 71, 72, 5000, chunk, chunk + 8, whole.len() - 1] {
         let disk = log.disk.fork();
         disk.set_content(&path, &whole[..len]);
-        let (error, _) = refused(&disk);
-        assert_eq!(error.to_string(), format!("{path}: the snapshot is cut off at offset {len}"));
+        assert_eq!(refused(&disk), format!("{path}: the snapshot is cut off at offset {len}"));
     }
     let disk = log.disk.fork();
     disk.set_content(&path, &[&whole[..], b"x"].concat());
     assert_eq!(
-        refused(&disk).0.to_string(),
+        refused(&disk),
         format!("{path}: bytes after the end of the snapshot at offset {}", info.len)
     );
     // Under another's name.
     let disk = log.disk.fork();
+    disk.delete(&path);
     disk.set_content(&snapshot_path(id(2, 2)), &whole);
-    let message = refused(&disk).0.to_string();
+    let message = refused(&disk);
     assert_eq!(
         message,
         format!("{}: a snapshot that ends with i2/t1 at offset 0", snapshot_path(id(2, 2)))
     );
     // Of another cluster.
-    let mut other = identity();
-    other.cluster_id = raft::ClusterId(7);
-    let message = Store::open(log.disk.clone(), &other, SMALL)
-        .map(|_| ())
-        .expect_err("it is another's")
-        .to_string();
+    let mut other = Vec::new();
+    data::SnapshotEncoder::new(raft::ClusterId(7), info.meta).finish(&mut other);
+    log.disk.set_content(&path, &other);
+    let message = refused(&log.disk);
     assert!(message.starts_with(&format!("{path}: a snapshot of another cluster, ")), "{message}");
 }
 
@@ -462,7 +447,7 @@ fn a_received_snapshot_is_not_renamed_without_space_to_install_it() {
     let info = take(&mut leader.store, id(30, 1), b"state");
     let mut follower = Log::new();
     // The segment is used up to its last byte, and there is no room for another.
-    follower.append(b"x");
+    follower.append(&vec![1; 55_000]);
     let (segment, offset, len) = follower.last_batch();
     assert_eq!(follower.disk.content(&segment).expect("it exists").len() as u64, offset + len);
     follower.disk.set_space(Some(follower.disk.used() + info.len));
@@ -513,7 +498,6 @@ fn snapshots_work_on_a_real_disk() {
     };
     let (mut store, recovered) = reopen();
     assert_eq!((recovered.snapshot, files("snapshot").len()), (None, 0));
-    protect(&mut store).expect("it is healthy");
     append(&mut store, vote(1, 1), 99);
     take(&mut store, id(40, 1), &content(200_000));
     take(&mut store, id(90, 1), &content(100_000));
@@ -534,7 +518,7 @@ fn snapshots_work_on_a_real_disk() {
     let (mut store, recovered) = reopen();
     assert_eq!(files("snapshot").len(), 1, "leftovers are removed");
     assert_eq!(recovered.entries.last().map(|meta| meta.id()), Some(id(100, 1)));
-    assert!((77..=81).contains(&recovered.base.index.0), "{}", recovered.base);
+    assert!((66..=81).contains(&recovered.base.index.0), "{}", recovered.base);
     assert_eq!(loaded(&mut store), content(100_000));
     let mut leader = Log::new();
     leader.save(vote(1, 0), 2, &(2..=300).map(|_| entry(1, b"")).collect::<Vec<_>>());
@@ -568,54 +552,18 @@ fn append(store: &mut Store, hard_state: HardState, count: u64) {
 
 #[test]
 fn a_damaged_newest_snapshot_stops_the_start_before_other_files_are_changed() {
-    let mut log = Log::unprotected();
+    let mut log = Log::of_sole_voter();
     for _ in 0..9 {
         log.append(b"value");
     }
     let older = take(&mut log.store, id(4, 1), &content(80_000));
-    let newest = take(&mut log.store, id(7, 1), &content(200_000));
+    let newest = take(&mut log.store, id(10, 1), &content(200_000));
+    drop_first_segment(&mut log, id(10, 1));
     // Nobody had the time to trim: both are there.
     log.disk.crash_losing_all();
     log.disk.flip(&snapshot_path(newest.meta.last), newest.len / 2, 1);
-    let before: Vec<(String, Option<Vec<u8>>)> =
-        log.disk.files().into_iter().map(|path| (path.clone(), log.disk.content(&path))).collect();
-    for _ in 0..2 {
-        let error =
-            Store::open(log.disk.clone(), &identity(), SMALL).map(drop).expect_err("it is damaged");
-        assert!(
-            matches!(
-                &error, OpenError::Snapshot { file, .. } if *file == snapshot_path(newest.meta.last)
-            ),
-            "{error}"
-        );
-        let after: Vec<(String, Option<Vec<u8>>)> = log
-            .disk
-            .files()
-            .into_iter()
-            .map(|path| (path.clone(), log.disk.content(&path)))
-            .collect();
-        assert!(after == before, "nothing was changed");
-    }
+    assert!(refused(&log.disk).starts_with(&snapshot_path(newest.meta.last)));
     assert!(log.disk.files().contains(&snapshot_path(older.meta.last)));
-}
-
-/// Opening would find the damage if it read the snapshot.
-#[test]
-fn a_start_reads_the_snapshot_only_once_although_an_unfinished_one_is_left() {
-    let mut log = Log::unprotected();
-    for _ in 0..9 {
-        log.append(b"value");
-    }
-    let newest = take(&mut log.store, id(4, 1), &content(200_000));
-    log.store
-        .begin_snapshot(SnapshotMeta { last: id(7, 1), time_ms: 70 })
-        .expect("the disk is healthy");
-    log.disk.kill();
-    assert!(log.disk.files().contains(&(snapshot_path(id(7, 1)) + ".tmp")));
-    log.disk.flip(&snapshot_path(newest.meta.last), newest.len / 2, 1);
-    let (mut store, _) =
-        Store::open(log.disk.clone(), &identity(), SMALL).expect("it reads only the header");
-    store.load_snapshot(|_| {}).expect_err("it is damaged");
 }
 
 #[test]

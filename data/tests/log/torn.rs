@@ -138,8 +138,8 @@ fn a_torn_batch_longer_than_a_segment_is_complete_or_absent() {
     let (segment, ..) = log.last_batch();
     assert_eq!(
         log.disk.content(&segment).map(|bytes| bytes.len()),
-        Some(76 << 10),
-        "a segment of its own, of whole 4 KiB"
+        Some(4 * (72 << 10)),
+        "four times as long as the batch"
     );
     tear_everywhere(&log, &with_batch);
     scatter(&log, &with_batch);

@@ -198,8 +198,8 @@ mod tests {
                 "compact" => "compact now",
                 command => command,
             };
-            let is_write = ["put", "append", "delete", "cas", "incr", "txn", "lease list", "load"]
-                .contains(&command);
+            let is_write = ["cas", "txn", "lease list", "load"].contains(&command)
+                || wire::Write::kinds().iter().any(|write| write.traits().name == command);
             assert_eq!(help.contains("--resume <TOKEN>"), is_write, "{command}");
             for (option, value) in options {
                 let said = parse_line(&format!("{option} {value} {command}"))

@@ -11,12 +11,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::Context as _;
 use backup::{Summary, Writer};
 use clap::{Args, Subcommand};
-use clerk::{Answer, ClerkError, Driver, Item, Range, Request};
+use clerk::{Answer, Driver, Query, Request};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 use text::Progress;
-use wire::image::KeyImage;
-use wire::{BackupPart, RejectedReason};
+use wire::BackupPart;
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
@@ -24,7 +23,7 @@ use crate::cli::Mode;
 use crate::cli::settings::{Settings, clerk};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
-use crate::output::{at_once, document, say, warn};
+use crate::output::{at_once, document, say};
 
 /// The last millisecond of the year 9999.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
@@ -32,9 +31,8 @@ const TIME_MS_MAX: u64 = 253_402_300_799_999;
 #[derive(Serialize)]
 struct Document {
     keys: u64,
-    /// This and the next are `null` if the backup has keys only.
-    users: Option<u64>,
-    leases: Option<u64>,
+    users: u64,
+    leases: u64,
     position: u64,
     bytes: u64,
     time: String,
@@ -51,34 +49,21 @@ pub(crate) fn run(args: BackupArgs, settings: &Settings) -> Result<(), Failure> 
         BackupArgs { file: Some(file), force, .. } => (save(&file, force, settings)?, shown(&file)),
         BackupArgs { .. } => unreachable!("the parser requires a file"),
     };
-    let Summary { cluster_id, position, time_ms, cluster_time_ms, keys, users, leases, bytes } =
-        summary;
-    if cluster_time_ms.is_none() {
-        warn(
-            settings.mode,
-            "this backup has no users and no leases, because it comes from an older version. \
-             Upgrade, and make another",
-        );
-    }
+    let Summary { cluster_id, position, time_ms, keys, users, leases, bytes, .. } = summary;
     let time = humantime::format_rfc3339_seconds(
         UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX)),
     )
     .to_string();
-    let (position, cluster_id, others) =
-        (position.0, cluster_id.to_string(), cluster_time_ms.map(|_| (users, leases)));
+    let (position, cluster_id) = (position.0, cluster_id.to_string());
     let print = |out: &mut Vec<u8>| match settings.mode {
         Mode::Json | Mode::Jsonl => {
-            let (users, leases) = others.unzip();
             document(out, &Document { keys, users, leases, position, bytes, time, cluster_id })
         }
         _ => {
-            let others = others.map_or(String::new(), |(users, leases)| {
-                format!(", {users} users, {leases} leases")
-            });
             writeln!(
                 out,
-                "{name}: {keys} keys as of position {position} of cluster {cluster_id}{others}, \
-                 {time}, {bytes} bytes"
+                "{name}: {keys} keys as of position {position} of cluster {cluster_id}, {users} \
+                 users, {leases} leases, {time}, {bytes} bytes"
             )
         }
     };
@@ -159,15 +144,9 @@ fn fetch(
     mut out: impl FnMut(&[u8], &Interrupts) -> Result<(), Failure>,
 ) -> Result<Summary, Failure> {
     let mut clerk = clerk(settings)?;
-    let mut begin = |request| calls::run(&mut clerk, request, settings, |_| String::new());
-    let first = match begin(Request::Backup { cursor: None }) {
-        // A backup must be possible before the nodes are upgraded.
-        Err(Failure::Clerk {
-            error: ClerkError::Rejected { reason: RejectedReason::Version },
-            ..
-        }) => begin(Request::Scan(Range::default()))?,
-        answer => answer?,
-    };
+    let first = calls::run(&mut clerk, Request::Read(Query::Backup { part: 0 }), settings, |_| {
+        String::new()
+    })?;
     let (interrupts, mut progress, mut done) = (Interrupts::catch()?, Progress::begin(), 0);
     clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
     let summary = encode(&mut clerk, first, settings, &interrupts, |bytes, total| {
@@ -180,7 +159,7 @@ fn fetch(
     summary
 }
 
-/// Encodes the first part and all others. `out` also gets the expected length of the file, or 0.
+/// Encodes the first part and all others. `out` also gets the expected length of the file.
 fn encode(
     clerk: &mut Driver,
     first: Answer,
@@ -193,15 +172,12 @@ fn encode(
             anyhow::Error::new(error).context("cannot use the backup that the node sends"),
         )
     };
-    let is_whole = matches!(first, Answer::Backup { .. });
     let (mut part, mut next) = part_of(first);
     let now_ms =
         u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(TIME_MS_MAX);
     let cluster_id = clerk.cluster_id().expect("a server has answered");
-    let (mut writer, mut bytes) = (
-        Writer::new(cluster_id, part.position, now_ms, is_whole.then_some(part.time_ms)),
-        Vec::new(),
-    );
+    let (mut writer, mut bytes) =
+        (Writer::new(cluster_id, part.position, now_ms, part.time_ms), Vec::new());
     loop {
         writer.push(&part.records, &mut bytes).map_err(unusable)?;
         let Some(request) = next else { break };
@@ -227,23 +203,7 @@ fn encode(
 /// The records in an answer, and the call for the next ones.
 fn part_of(answer: Answer) -> (BackupPart, Option<Request>) {
     match answer {
-        Answer::Backup { part, next } => {
-            (part, next.map(|cursor| Request::Backup { cursor: Some(cursor) }))
-        }
-        Answer::Page { page, next } => {
-            let mut part = BackupPart {
-                position: page.position,
-                time_ms: 0,
-                total_len: 0,
-                last: page.last,
-                records: Vec::new(),
-            };
-            for Item { key, value, version, modified, .. } in &page.items {
-                KeyImage { life: None, version: *version, modified: *modified, key, value }
-                    .encode(None, &mut part.records);
-            }
-            (part, next.map(|cursor| Request::ScanNext { cursor }))
-        }
+        Answer::Backup { part, next } => (part, next),
         _ => unreachable!("the core answers what was asked"),
     }
 }

@@ -104,7 +104,7 @@ fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
 
 /// When a member has last checked its files, and how often it has repaired them.
 fn scrubbed(row: &Row) -> Option<String> {
-    let NodeSetup { scrub_age_ms, repairs, .. } = row.status()?.setup.as_ref()?;
+    let NodeSetup { scrub_age_ms, repairs, .. } = &row.status()?.setup;
     let scrub = scrub_age_ms.map_or("no scrub has finished yet".to_owned(), |age_ms| {
         format!("last scrub {} s ago", age_ms / 1000)
     });
@@ -147,11 +147,8 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
     let (problem, name) = (row.problem.as_ref()?, row.name());
     let (voters, up) = overview.voters();
     // A node that refills may be unable to vote.
-    let is_refilling = |row: &&Row| {
-        row.status().is_some_and(|node| {
-            node.voter && node.setup.as_ref().is_some_and(|setup| setup.refilling)
-        })
-    };
+    let is_refilling =
+        |row: &&Row| row.status().is_some_and(|node| node.voter && node.setup.refilling);
     let up = up.saturating_sub(overview.rows.iter().filter(is_refilling).count());
     if matches!(problem, Problem::Unfit(finding) if *finding.rule == NO_LEADER)
         && overview.leader.is_none()
@@ -359,7 +356,7 @@ mod tests {
     fn certificate_until(node: &mut NodeStatus, is_valid: bool) {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
         let certificate_until_s = Some(if is_valid { now_s + (5 * 24 + 1) * 60 * 60 } else { 0 });
-        node.setup.get_or_insert_default().certificate_until_s = certificate_until_s;
+        node.setup.certificate_until_s = certificate_until_s;
     }
 
     /// What is found if the status of n3 is changed like this.
@@ -377,18 +374,18 @@ mod tests {
             (|node| certificate_until(node, true), "n3: its certificate expires in 5 days"),
             (|node| certificate_until(node, false), "n3: others refuse its certificate"),
             (
-                |node| node.setup.get_or_insert_default().disk_free_bytes = Some(100 << 20),
+                |node| node.setup.disk_free_bytes = Some(100 << 20),
                 "n3: its disk is nearly full: 100MiB are free",
             ),
             (
                 |node| {
                     (node.snapshot_bytes, node.log_bytes) = (64 << 20, 0);
-                    node.setup.get_or_insert_default().disk_free_bytes = Some(300 << 20);
+                    node.setup.disk_free_bytes = Some(300 << 20);
                 },
                 "n3: its disk is nearly full: 300MiB are free, and snapshots may need 320MiB",
             ),
             (
-                |node| node.setup.get_or_insert_default().copy_on_write = true,
+                |node| node.setup.copy_on_write = true,
                 "n3: its data is on a copy-on-write file system",
             ),
             (|node| node.data_bytes = 5 << 30, "n3: keys and values take 5120MiB of 5120MiB"),
@@ -435,7 +432,7 @@ mod tests {
     #[test]
     fn the_advice_for_a_packaged_cluster_uses_its_services() {
         let mut third = status(3, RoleName::Follower, Some(2));
-        let setup = third.setup.get_or_insert_default();
+        let setup = &mut third.setup;
         setup.service = Some("db".into());
         setup.settings = vec!["tls=/etc/kvnode/n3.pem".into(), "insecure".into()];
         let overview = seen(Ok(third));

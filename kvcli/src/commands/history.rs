@@ -1,130 +1,44 @@
-//! The past of the keys: `history`, `compact` and `cluster history`, and what a delete says about
-//! undoing it.
+//! The past of the keys: `compact` and `cluster history`, and what a delete says about undoing it.
 
+pub(crate) mod changes; // `kvcli history`
 pub(crate) mod diff; // `kvcli diff`
 pub(crate) mod reads; // reads at any position
 pub(crate) mod revert; // `kvcli revert`
 
-use std::ffi::OsStr;
 use std::io::{self, Write as _};
-use std::os::unix::ffi::OsStrExt as _;
+use std::time::Duration;
 
-use clerk::{Answer, At, ClerkError, EventsRead, Index, KeyEvent, KeyRecord, RangeRead, Request};
-use wire::client::WriteError;
-use wire::limits::HISTORY_BYTES_MIN;
-use wire::{Change, HistoryOp, HistoryStatus, Op, RejectedReason, WriteOutcome, Written};
+use clerk::{Answer, At, ClerkError, Index, Query, RangeRead, Request};
+use wire::{HistoryOp, HistoryStatus, Op, RejectedReason, WriteError, WriteOutcome, Written};
 
-use self::reads::{Records, ask};
+use self::reads::Records;
 use crate::calls;
 use crate::cli::Mode;
 use crate::cli::settings::{Settings, clerk, command_line};
-use crate::commands::stored_key;
 use crate::failure::{Failure, plainly};
-use crate::output::escape::escape;
 use crate::output::{self, document, json, say};
-
-/// A change of a key, or its state at the beginning of the history.
-struct Row {
-    position: Index,
-    age_ms: Option<u64>,
-    event: &'static str,
-    version: u64,
-    value: Option<Vec<u8>>,
-}
-
-impl Row {
-    fn exists(position: Index, KeyRecord { version, value, .. }: KeyRecord) -> Row {
-        Row { position, age_ms: None, event: "exists", version, value: Some(value) }
-    }
-
-    fn change(event: KeyEvent) -> Row {
-        let (age_ms, exists) = (Some(event.age_ms), event.record.is_some());
-        let Change { position, kind, version, mut value, .. } = event.into();
-        value.shrink_to_fit(); // an append came with the whole value
-        Row { position, age_ms, event: kind.name(), version, value: exists.then_some(value) }
-    }
-
-    fn cells(&self, value_width: usize) -> [String; 5] {
-        [
-            self.position.0.to_string(),
-            self.age_ms.map_or("-".into(), output::rough_time),
-            self.event.into(),
-            self.version.to_string(),
-            output::cut(self.value.as_deref().unwrap_or_default(), value_width),
-        ]
-    }
-}
-
-/// `kvcli history`.
-pub(crate) fn of_key(key: &OsStr, settings: &Settings) -> Result<(), Failure> {
-    let (oldest, rows) = rows(RangeRead::key(stored_key(settings, key)?), settings)?;
-    let key = key.as_bytes();
-    if rows.is_empty() {
-        return Err(Failure::No(format!(
-            "no such key since position {}: {}",
-            oldest.0,
-            escape(key)
-        )));
-    }
-    say(|out| match settings.mode {
-        Mode::Json | Mode::Jsonl => rows.iter().try_for_each(|row| {
-            let event = json::Event::new(row.event, row.position).aged(row.age_ms);
-            document(out, &event.of_key(key, row.version, row.value.as_deref()))
-        }),
-        Mode::Plain | Mode::Raw => {
-            rows.iter().try_for_each(|row| writeln!(out, "{}", row.cells(usize::MAX).join("\t")))
-        }
-        Mode::Table => {
-            let width = output::line_width().saturating_sub(36); // for the other columns
-            let mut cells =
-                vec![["POSITION", "AGE", "EVENT", "VERSION", "VALUE"].map(String::from)];
-            cells.extend(rows.iter().map(|row| row.cells(width)));
-            write!(out, "{}", text::table(&cells))
-        }
-    })
-}
-
-/// The oldest position of a key's history, and everything from there to the present.
-fn rows(key: RangeRead, settings: &Settings) -> Result<(Index, Vec<Row>), Failure> {
-    let (from, to) = (key.from.clone(), key.to.clone());
-    let mut read = EventsRead { from, to, ..EventsRead::default() };
-    let (mut rows, mut span) = (Vec::new(), None);
-    loop {
-        read.previous_values = rows.is_empty();
-        let Answer::Events(page) = ask(Request::Events(read.clone()), settings)? else {
-            unreachable!("the core answers what was asked")
-        };
-        let (oldest, end) = *span.get_or_insert((page.oldest, page.revision));
-        read = read.after(&page);
-        if let Some(first) = page.events.first().filter(|_| rows.is_empty()) {
-            rows.extend(first.previous.clone().map(|record| Row::exists(oldest, record)));
-        }
-        rows.extend(page.events.into_iter().map(Row::change));
-        if end <= page.position {
-            if rows.is_empty() {
-                let unchanged = reads::page(key.at(page.position), false, settings)?.records;
-                rows.extend(unchanged.into_iter().map(|record| Row::exists(oldest, record)));
-            }
-            return Ok((oldest, rows));
-        }
-    }
-}
 
 /// `kvcli compact`.
 pub(crate) fn compact(at: At, settings: &Settings) -> Result<(), Failure> {
     let oldest = match at {
         At::Position(position) => position,
-        at => reads::position_of(RangeRead::default().at(at), false, settings)?.0,
+        at => {
+            reads::position_of(RangeRead::default().at(at), false, settings)
+                .map_err(not_compacted)?
+                .0
+        }
     };
     let op = HistoryOp::Compact { position: oldest, keep_changes: false };
     let written = change(op, &format!("compact {oldest}"), settings)?;
     match written.outcome {
-        WriteOutcome::WriteFailed { error: WriteError::NoSuchPosition, .. } => {
+        WriteOutcome::Failed { error: WriteError::NoSuchPosition, .. } => {
             Err(plainly(ClerkError::Rejected { reason: RejectedReason::NoSuchPosition }))
         }
         // The same position again is no error.
-        WriteOutcome::WriteFailed { .. } if oldest < written.version => {
-            Err(plainly(ClerkError::PositionGone { oldest: Index(written.version) }))
+        WriteOutcome::Failed { error: WriteError::PositionGone { oldest: kept }, .. }
+            if oldest < kept.0 =>
+        {
+            Err(plainly(ClerkError::PositionGone { oldest: kept }))
         }
         _ => say(|out| match settings.mode {
             Mode::Json | Mode::Jsonl => {
@@ -136,10 +50,33 @@ pub(crate) fn compact(at: At, settings: &Settings) -> Result<(), Failure> {
     }
 }
 
+/// If busy keys have lost later changes, the position of a time is not known.
+fn not_compacted(mut failure: Failure) -> Failure {
+    if let Failure::Clerk { error: ClerkError::PositionGone { oldest }, hint, .. } = &mut failure {
+        *hint = Some(format!(
+            "nothing was compacted, and quiet keys may have older values. To drop them: \
+             kvcli compact {}",
+            oldest.0
+        ));
+    }
+    failure
+}
+
 /// `kvcli cluster history`.
-pub(crate) fn budget(bytes: Option<u64>, settings: &Settings) -> Result<(), Failure> {
+pub(crate) fn limits(
+    bytes: Option<u64>,
+    age: Option<Duration>,
+    settings: &Settings,
+) -> Result<(), Failure> {
     if let Some(bytes) = bytes {
         change(HistoryOp::SetBudget { bytes }, &format!("cluster history {bytes}"), settings)?;
+    }
+    if let Some(age_ms) = age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)) {
+        change(
+            HistoryOp::SetAge { age_ms },
+            &format!("cluster history --age {age_ms}ms"),
+            settings,
+        )?;
     }
     let history = status(settings)?;
     say(|out| match settings.mode {
@@ -159,10 +96,7 @@ fn change(op: HistoryOp, command: &str, settings: &Settings) -> Result<Written, 
 
 fn status(settings: &Settings) -> Result<HistoryStatus, Failure> {
     let overview = clerk(settings)?.overview().map_err(plainly)?;
-    overview.history().ok_or_else(|| match overview.rows.iter().any(|row| row.status().is_some()) {
-        true => plainly(ClerkError::Rejected { reason: RejectedReason::Level }),
-        false => calls::unreachable(settings, &overview),
-    })
+    overview.history().ok_or_else(|| calls::unreachable(settings, &overview))
 }
 
 /// Warns if a delete of this prefix would be too large for the history. Says nothing if the cluster
@@ -171,8 +105,8 @@ pub(crate) fn before_delete(prefix: &[u8], settings: &Settings) -> Result<(), Fa
     match fits(RangeRead::prefix(settings.namespace.key(prefix)), settings) {
         Ok(false) => output::warn(
             settings.mode,
-            "this delete would be too large to be undone. First run `kvcli backup FILE`, or \
-             enlarge the history: kvcli cluster history BYTES",
+            "this delete may be too large to be undone. First run `kvcli backup FILE`, or \
+             see what limits the history: kvcli cluster history",
         ),
         Ok(true) | Err(Failure::Clerk { .. }) => {}
         Err(failure) => return Err(failure),
@@ -182,15 +116,13 @@ pub(crate) fn before_delete(prefix: &[u8], settings: &Settings) -> Result<(), Fa
 
 /// Reads no more values than the history could hold.
 fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
-    let (mut records, mut bytes) = (Records::open(keys, false, settings)?, 0);
-    let mut fits_into = |budget| -> Result<bool, Failure> {
-        while bytes <= HistoryStatus::spared_bytes(budget) {
-            let Some(record) = records.next()? else { return Ok(true) };
-            bytes += HistoryStatus::change_bytes(&record.key, &record.value);
-        }
-        Ok(false)
-    };
-    Ok(fits_into(HISTORY_BYTES_MIN)? || fits_into(status(settings)?.budget_bytes)?)
+    let spared_bytes = HistoryStatus::spared_bytes(status(settings)?.budget_bytes);
+    let (mut records, mut bytes) = (Records::open(keys, settings)?, 0);
+    while bytes <= spared_bytes {
+        let Some(record) = records.next()? else { return Ok(true) };
+        bytes += HistoryStatus::change_bytes(&record.key, &record.value);
+    }
+    Ok(false)
 }
 
 /// Whether the changes of this prefix from `position` on can be undone. `None`: the cluster does
@@ -198,7 +130,7 @@ fn fits(keys: RangeRead, settings: &Settings) -> Result<bool, Failure> {
 pub(crate) fn can_undo(prefix: &[u8], position: Index, settings: &Settings) -> Option<bool> {
     let keys = RangeRead::prefix(settings.namespace.key(prefix)).at(position.prev());
     let read = RangeRead { limit: Some(0), ..keys };
-    match clerk(settings).ok()?.call(Request::Range { read, stale: false }) {
+    match clerk(settings).ok()?.call(Request::Read(Query::range(read, false))) {
         Ok(_) => Some(true),
         Err(ClerkError::PositionGone { .. }) => Some(false),
         Err(_) => None,

@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::time::Duration;
 
-use clerk::{Answer, ClerkError, KeepAlive, Request, WriteOutcome, since_boot};
+use clerk::{Answer, ClerkError, KeepAlive, Query, Request, since_boot};
 use serde::Serialize;
 use text::table;
-use wire::{LeaseId, LeaseOp, LeaseStatus, Op};
+use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
@@ -50,7 +50,7 @@ pub(crate) fn run(command: LeaseCommand, settings: &Settings) -> Result<(), Fail
 
 fn change(lease: LeaseId, op: LeaseOp, name: &str, settings: &Settings) -> Result<(), Failure> {
     let written = calls::settle(settings, Op::Lease(op), name, &lease.to_string())?;
-    if written.outcome == WriteOutcome::LeaseNotFound {
+    if written.outcome == WriteError::LeaseNotFound.into() {
         return Err(not_found(lease));
     }
     say(|out| output::written(out, settings.mode, &written))
@@ -70,10 +70,12 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
     }
     let mut clerk = clerk(settings)?;
     let asked = since_boot();
-    let Answer::Leases { leases, .. } =
-        calls::run(&mut clerk, Request::Leases { after: lease.0.get() - 1 }, settings, |_| {
-            String::new()
-        })?
+    let Answer::Leases { leases, .. } = calls::run(
+        &mut clerk,
+        Request::Read(Query::Leases { after: lease.0.get() - 1 }),
+        settings,
+        |_| String::new(),
+    )?
     else {
         unreachable!("a request for leases is answered by leases")
     };
@@ -129,7 +131,9 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
 fn keys(lease: LeaseId, settings: &Settings) -> Result<(), Failure> {
     let mut from = Some(Vec::new());
     while from.is_some() {
-        let Answer::LeaseKeys(page) = ask(Request::LeaseKeys { lease, from }, settings)? else {
+        let Answer::LeaseKeys(page) =
+            ask(Request::Read(Query::LeaseKeys { lease, from }), settings)?
+        else {
             unreachable!("the core answers what was asked")
         };
         page.status.ok_or_else(|| not_found(lease))?;

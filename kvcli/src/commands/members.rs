@@ -23,7 +23,7 @@ const COLUMNS: [&str; 6] =
 /// The port for clients of the first node on a machine.
 const CLIENT_PORT: u16 = 7117;
 
-/// The same for HTTP.
+/// The port for HTTP of the first node on a machine.
 const HTTP_PORT: u16 = 7317;
 
 pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Failure> {

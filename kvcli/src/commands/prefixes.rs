@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
-use clerk::{Op, Range, WriteOutcome};
+use clerk::{OwnedOp, Query, RangeRead, WriteOutcome};
 use serde::Serialize;
 use text::words::quote;
 
@@ -31,8 +31,9 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
     let prefix = args.prefix.as_deref().unwrap_or_default();
     let named = option(prefix.as_bytes(), args.all, "delete")?;
     let ((keys, position), done) = if args.dry_run {
-        let range = Range { keys_only: true, ..Range::prefix(prefix.as_bytes()) };
-        let Streamed { count, position } = scans::stream(range, settings, |_, _| Ok(()))?;
+        let keys = RangeRead::prefix(settings.namespace.key(prefix.as_bytes()));
+        let query = Query::scan(RangeRead { keys_only: true, ..keys }, false);
+        let Streamed { count, position } = scans::stream(query, settings, |_, _| Ok(()))?;
         history::before_delete(prefix.as_bytes(), settings)?;
         ((count, position), "would be deleted")
     } else {
@@ -42,11 +43,11 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         }
         let stored = settings.namespace.key(prefix.as_bytes());
         let written =
-            calls::settle(settings, Op::DeletePrefix { prefix: &stored }, "delete", &arguments)?;
-        let WriteOutcome::DeletedMany(count) = written.outcome else {
+            calls::settle(settings, OwnedOp::delete_prefix(&stored), "delete", &arguments)?;
+        let WriteOutcome::Decided { deleted, .. } = written.outcome else {
             unreachable!("the core answers what was asked")
         };
-        ((count, written.position), "deleted")
+        ((deleted.into(), written.position), "deleted")
     };
     if keys == 0 {
         warn_of_wildcard(prefix.as_bytes(), settings);

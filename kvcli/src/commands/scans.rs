@@ -3,10 +3,10 @@
 
 mod pages; // fetches the pages
 
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStringExt;
 
-use clerk::{Answer, At, ClerkError, Item, Range, RangeRead, Request};
+use clerk::{Answer, At, ClerkError, KeyRecord, Query, Range, RangeRead, Request};
 
 use self::pages::Scan;
 use crate::calls;
@@ -17,45 +17,47 @@ use crate::commands::history::reads;
 use crate::failure::{Failure, plainly};
 use crate::input::lines;
 use crate::output::escape::escape;
-use crate::output::{self, Items, say};
+use crate::output::{self, Items, document, json, say};
 
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, args.range.keys_only).fitted();
-    let range = Range { limit: args.limit, stale: args.stale, ..range(args.range) };
-    if args.at.is_some() || args.reverse || args.count {
-        let Range { from, to, limit, keys_only, stale } = settings.namespace.range(range);
-        let (at, descending, count) = (args.at.unwrap_or_default(), args.reverse, args.count);
-        return reads::scan(
-            RangeRead { from, to, at, limit, keys_only, descending, count },
-            stale,
-            settings,
-        );
-    }
-    stream(range, settings, |out, page| items.write(out, page)).map(|_| ())
+    let read = RangeRead {
+        at: args.at.unwrap_or_default(),
+        limit: if args.count { Some(0) } else { args.limit },
+        descending: args.reverse,
+        count: args.count,
+        ..settings.namespace.range(range(args.range)).into()
+    };
+    let view = args.at.is_none() && read.can_use_view();
+    let query = Query::Range { stale: args.stale, view, read };
+    let Streamed { position, count } = stream(query, settings, |out, page| {
+        if view { items.write(out, page) } else { items.write_records(out, page) }
+    })?;
+    say(|out| match settings.mode {
+        _ if !args.count => Ok(()),
+        Mode::Json | Mode::Jsonl => {
+            document(out, &json::Dumped { position: position.0, keys: count })
+        }
+        _ => writeln!(out, "{count}"),
+    })
 }
 
 /// `kvcli dump`. The last line on standard error proves that it is complete.
 pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode, false);
     let is_plain = matches!(settings.mode, Mode::Plain | Mode::Raw);
-    let mut write = |out: &mut Vec<u8>, page: &[Item]| match is_plain {
-        true => page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None)),
-        false => items.write(out, page),
-    };
-    let mut leased = 0;
-    let dumped = match at {
-        None => stream(Range { stale, ..Range::default() }, settings, |out, page| {
-            leased += page.iter().filter(|item| is_plain && item.lease.is_some()).count();
-            write(out, page)
-        })?,
-        Some(at) => {
-            let all = RangeRead::prefix(settings.namespace.prefix()).at(at);
-            reads::stream(all, stale, settings, |out, page| {
-                leased += page.iter().filter(|record| record.lease.is_some()).count();
-                write(out, &Vec::from_iter(page.into_iter().map(output::item)))
-            })?
-        }
-    };
+    let read = RangeRead::prefix(settings.namespace.prefix()).at(at.unwrap_or_default());
+    let (omits_leases, mut leased) = (is_plain || at.is_some(), 0);
+    let dumped =
+        stream(Query::Range { stale, view: at.is_none(), read }, settings, |out, page| {
+            leased += page.iter().filter(|item| omits_leases && item.lease.is_some()).count();
+            match is_plain {
+                true => {
+                    page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
+                }
+                false => items.write(out, page),
+            }
+        })?;
     if leased > 0 {
         let advice = if at.is_none() { ". To load them with it: kvcli dump -o jsonl" } else { "" };
         output::warn(
@@ -86,53 +88,36 @@ pub(crate) struct Streamed {
 
 /// Prints every page as soon as it arrives. Meanwhile the next one is requested.
 pub(crate) fn stream(
-    range: Range,
+    query: Query,
     settings: &Settings,
-    mut write: impl FnMut(&mut Vec<u8>, &[Item]) -> io::Result<()>,
+    write: impl FnMut(&mut Vec<u8>, &[KeyRecord]) -> io::Result<()>,
 ) -> Result<Streamed, Failure> {
-    let stale = range.stale;
-    begin(range, settings, |scan, interrupts| {
-        if stale {
-            output::age(&mut io::stderr(), settings.mode, scan.position(), scan.age_ms())?;
-        }
-        let mut streamed = Streamed { position: scan.position(), count: 0 };
-        print(scan, settings, interrupts, |out, page| {
-            streamed.count += page.len() as u64;
-            write(out, page)
-        })?;
-        Ok(streamed)
-    })
-}
-
-/// Reads the first page, and passes the scan to `go_on`. Meanwhile signals are caught.
-fn begin<T>(
-    range: Range,
-    settings: &Settings,
-    go_on: impl FnOnce(Scan<'_>, &Interrupts) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+    let tells_age = matches!(query, Query::Range { stale: true, view: true, .. });
     let mut clerk = clerk(settings)?;
-    let Answer::Page { page, next } =
-        calls::run(&mut clerk, Request::Scan(settings.namespace.range(range)), settings, |_| {
-            String::new()
-        })?
-    else {
-        unreachable!("a scan is answered by a page")
+    let first = calls::run(&mut clerk, Request::Read(query), settings, |_| String::new());
+    let Answer::Range { page, next } = first.map_err(reads::explain)? else {
+        unreachable!("the core answers what was asked")
     };
+    let position = page.position;
+    if tells_age {
+        output::age(&mut io::stderr(), settings.mode, position, page.age_ms)?;
+    }
     let interrupts = Interrupts::catch()?;
     clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
-    let done = Scan::new(&mut clerk, page, next)
+    let count = Scan::new(&mut clerk, page, next)
         .map_err(plainly)
-        .and_then(|scan| go_on(scan, &interrupts));
+        .and_then(|scan| print(scan, settings, &interrupts, write));
     clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
-    done
+    Ok(Streamed { position, count: count? })
 }
 
+/// Returns the number of keys that the pages have counted.
 fn print(
     mut scan: Scan<'_>,
     settings: &Settings,
     interrupts: &Interrupts,
-    mut write: impl FnMut(&mut Vec<u8>, &[Item]) -> io::Result<()>,
-) -> Result<(), Failure> {
+    mut write: impl FnMut(&mut Vec<u8>, &[KeyRecord]) -> io::Result<()>,
+) -> Result<u64, Failure> {
     let (mut count, mut last_key) = (0, Vec::new());
     loop {
         let items = scan
@@ -140,7 +125,7 @@ fn print(
             .map_err(|error| cut_short(error, count, &last_key))?;
         let Some(mut items) = items else { return Err(Failure::Stopped(interrupts.last())) };
         settings.namespace.strip(&mut items);
-        let Some(last) = items.last() else { return Ok(()) };
+        let Some(last) = items.last() else { return Ok(scan.count) };
         count += items.len();
         last_key.clone_from(&last.key);
         // The reader of the output may be slow, and the user may press Ctrl-C meanwhile.
@@ -149,7 +134,10 @@ fn print(
 }
 
 /// The printed part is correct but incomplete, which the exit code must tell.
-pub(crate) fn cut_short(error: ClerkError, count: usize, last_key: &[u8]) -> Failure {
+fn cut_short(error: ClerkError, count: usize, last_key: &[u8]) -> Failure {
+    if count == 0 {
+        return reads::explain(plainly(error));
+    }
     let hint = format!("the output ends early: {count} keys, the last is {}", escape(last_key));
     Failure::Clerk { error, finish: None, hint: Some(hint) }
 }

@@ -12,8 +12,7 @@ use clerk::{ClerkError, Namespace, WriteOutcome};
 use raft::Index;
 use serde::Deserialize;
 use text::words;
-use wire::client::WriteError;
-use wire::{Condition, KeyWrite, LeaseId, NewLease, Op, OwnedTransaction};
+use wire::{Condition, LeaseId, NewLease, TxnBuilder, Write, WriteError};
 
 use crate::calls::settle;
 use crate::cli::settings::Settings;
@@ -31,7 +30,7 @@ const KEY_SHOWN_MAX: usize = 80;
 /// A transaction, and how its checks and writes are named in messages.
 #[derive(Default, Debug)]
 struct Parsed {
-    transaction: OwnedTransaction,
+    transaction: TxnBuilder,
     checks: Vec<String>,
     writes: Vec<String>,
 }
@@ -50,15 +49,15 @@ pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failur
         Some(file) => format!("-- {}", words::quote(file.as_os_str().as_bytes())),
         None => "# with the same standard input".to_owned(),
     };
-    let written = settle(settings, Op::Transaction(transaction.borrow()), "txn", &again)?;
+    let written = settle(settings, transaction.build(), "txn", &again)?;
     say(|out| output::written(out, settings.mode, &written))?;
     let name =
         |names: &[String], number: u16| names.get(usize::from(number)).cloned().unwrap_or_default();
     match written.outcome {
-        WriteOutcome::CheckFailed(check) => {
+        WriteOutcome::CheckFailed { check, .. } => {
             Err(Failure::No(format!("not committed: {} does not hold", name(&checks, check))))
         }
-        WriteOutcome::WriteFailed { write, error } => {
+        WriteOutcome::Failed { step, error } => {
             let why = match error {
                 WriteError::ValueTooLong => "the value would become too long",
                 WriteError::NotANumber => "the key does not hold a 64-bit number",
@@ -66,7 +65,8 @@ pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failur
                 WriteError::LeaseNotFound => "there is no such lease, or it has ended",
                 _ => "it is not possible",
             };
-            Err(Failure::No(format!("not committed: {}: {why}", name(&writes, write))))
+            let place = step.map_or(String::new(), |step| name(&writes, step) + ": ");
+            Err(Failure::No(format!("not committed: {place}{why}")))
         }
         _ => Ok(()),
     }
@@ -166,20 +166,22 @@ impl Parsed {
             [b"check-lock", _, token] => {
                 self.add_check(key, Condition::Locked(Index(number(token)?)), name)
             }
-            [b"put", _, value] => self.add_write(KeyWrite::Put { key, value }, name),
+            [b"put", _, value] => self.add_write(key, Write::put(value), name),
             [b"put", _, value, b"ttl", time] => self.add_write(
-                KeyWrite::PutLeased { key, lease: parsed(time, parse_ttl)?.into(), value },
+                key,
+                Write::Put { lease: Some(parsed(time, parse_ttl)?.into()), value },
                 name,
             ),
             [b"put", _, value, b"lease", id] => self.add_write(
-                KeyWrite::PutLeased { key, lease: parsed(id, parse_lease)?.into(), value },
+                key,
+                Write::Put { lease: Some(parsed(id, parse_lease)?.into()), value },
                 name,
             ),
-            [b"append", _, value] => self.add_write(KeyWrite::Append { key, value }, name),
-            [b"delete", _] => self.add_write(KeyWrite::Delete { key }, name),
-            [b"incr", _] => self.add_write(KeyWrite::Incr { key, amount: 1 }, name),
+            [b"append", _, value] => self.add_write(key, Write::Append { value }, name),
+            [b"delete", _] => self.add_write(key, Write::Delete, name),
+            [b"incr", _] => self.add_write(key, Write::Incr { amount: 1 }, name),
             [b"incr", _, amount] => {
-                self.add_write(KeyWrite::Incr { key, amount: number(amount)? }, name)
+                self.add_write(key, Write::Incr { amount: number(amount)? }, name)
             }
             _ => {
                 return Err("expected check KEY CONDITION, check-lock NAME TOKEN, put KEY VALUE \
@@ -195,8 +197,8 @@ impl Parsed {
         self.checks.push(name);
     }
 
-    fn add_write(&mut self, write: KeyWrite<'_>, name: String) {
-        self.transaction.write(write);
+    fn add_write(&mut self, key: &[u8], write: Write<'_>, name: String) {
+        self.transaction.write(key, write);
         self.writes.push(name);
     }
 }
@@ -239,7 +241,7 @@ struct CheckDocument {
     key_b64: Option<String>,
     /// Only `true` makes sense.
     absent: Option<bool>,
-    /// The same.
+    /// Only `true` makes sense.
     exists: Option<bool>,
     version: Option<u64>,
     value: Option<String>,
@@ -325,15 +327,12 @@ fn parse_document(input: &[u8], namespace: &Namespace) -> Result<Parsed, String>
         };
         let (key, value) = (stored.as_slice(), value.as_slice());
         let write = match write.op {
-            Operation::Put => match lease {
-                Some(lease) => KeyWrite::PutLeased { key, lease, value },
-                None => KeyWrite::Put { key, value },
-            },
-            Operation::Append => KeyWrite::Append { key, value },
-            Operation::Delete => KeyWrite::Delete { key },
-            Operation::Incr => KeyWrite::Incr { key, amount: write.amount.unwrap_or(1) },
+            Operation::Put => Write::Put { lease, value },
+            Operation::Append => Write::Append { value },
+            Operation::Delete => Write::Delete,
+            Operation::Incr => Write::Incr { amount: write.amount.unwrap_or(1) },
         };
-        parsed.add_write(write, name);
+        parsed.add_write(key, write, name);
     }
     Ok(parsed)
 }
@@ -357,8 +356,8 @@ mod tests {
             .map(|input| parse(input, &namespace).expect("it is valid"));
         assert_eq!(lines.transaction, document.transaction);
         assert_eq!(
-            lines.transaction.borrow().checks().next().map(|check| check.key),
-            Some(b"n/a".as_slice())
+            lines.transaction.build().borrow().unwrap().txn().unwrap().compares[0],
+            wire::Compare::Key { key: b"n/a", condition: Condition::Absent }
         );
         assert_eq!(
             (lines.checks[2].as_str(), document.checks[2].as_str()),

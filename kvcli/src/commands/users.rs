@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
-use clerk::{AccessToken, Answer, ClerkError, Request, WriteOutcome};
+use clerk::{AccessToken, Answer, ClerkError, Query, Request, WriteOutcome};
 use data_encoding::HEXLOWER;
 use serde::Serialize;
 use tempfile::NamedTempFile;
@@ -151,7 +151,8 @@ fn grant(args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
     change(UserOp::Grant { name: &args.name, role, prefix }, "grant", settings)?;
     prefixes::warn_of_wildcard(prefix, settings);
     if !(role == Role::Admin && args.all)
-        && let Ok(Answer::Caller { enforced: false, .. }) = clerk(settings)?.call(Request::WhoAmI)
+        && let Ok(Answer::Caller { enforced: false, .. }) =
+            clerk(settings)?.call(Request::Read(Query::WhoAmI))
     {
         warn(
             settings.mode,
@@ -179,25 +180,11 @@ fn new_token(
             .with_context(|| format!("cannot write {}; the token is unchanged", path.display()))
     };
     let mut written = file.map(write).transpose().map_err(Failure::Local)?;
-    let set = || make(UserOp::SetToken { name, token: hash }, "token", settings);
-    let made = match (!replace)
-        .then(|| make(UserOp::AddToken { name, token: hash }, "token", settings))
-    {
-        Some(Err(Failure::Clerk {
-            error: ClerkError::Rejected { reason: wire::RejectedReason::Level },
-            ..
-        })) => {
-            if users(settings)?.iter().any(|user| user.name == name && !user.tokens.is_empty()) {
-                return Err(Failure::No(
-                    "below level 4 a user has only one token: add --replace, or see why the level \
-                     is so low: kvcli cluster level"
-                        .to_owned(),
-                ));
-            }
-            set()
-        }
-        added => added.unwrap_or_else(set),
+    let op = match replace {
+        true => UserOp::SetToken { name, token: hash },
+        false => UserOp::AddToken { name, token: hash },
     };
+    let made = make(op, "token", settings);
     let is_unknown = matches!(
         &made,
         Err(Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
@@ -264,7 +251,7 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
 
 fn whoami(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    match calls::run(&mut clerk, Request::WhoAmI, settings, |_| String::new())? {
+    match calls::run(&mut clerk, Request::Read(Query::WhoAmI), settings, |_| String::new())? {
         Answer::Caller { user: Some(user), .. } if settings.mode == Mode::Json => {
             say(|out| document(out, &Listed::new(&user)))
         }
@@ -355,7 +342,8 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
 
 fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
     let mut clerk = clerk(settings)?;
-    let Answer::Users(users) = calls::run(&mut clerk, Request::Users, settings, |_| String::new())?
+    let Answer::Users(users) =
+        calls::run(&mut clerk, Request::Read(Query::Users), settings, |_| String::new())?
     else {
         return Err(plainly(ClerkError::NotDone { endpoints: Vec::new() }));
     };

@@ -12,7 +12,7 @@ mod printer; // lines of output
 mod signals; // what ends a watch
 mod updates; // the stream from the cluster
 
-use clerk::{Answer, Driver, Page, Request, Update, WatchOptions};
+use clerk::{Answer, Driver, Query, Request, Update, WatchOptions};
 use raft::Index;
 
 use self::event::Event;
@@ -34,11 +34,11 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     let mirror = args.into.as_deref().map(|dir| into::open(dir, &args, settings)).transpose()?;
     let mut clerk = clerk(settings)?;
     // The timeout is for this request. After that a watch goes on even if no node answers.
-    let no_keys = Request::GetMany { keys: Vec::new(), stale: false };
-    let Answer::Page { page: Page { position, .. }, .. } =
+    let no_keys = Request::Read(Query::position(false));
+    let Answer::Records { position, .. } =
         calls::run(&mut clerk, no_keys, settings, |_| String::new())?
     else {
-        unreachable!("a read of several keys is answered by a page")
+        unreachable!("the core answers what was asked")
     };
     let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;
     signals.attach(&mut clerk).map_err(plainly)?;

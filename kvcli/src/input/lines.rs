@@ -31,7 +31,7 @@ pub(crate) struct Pair {
 impl Pair {
     /// A pair that does not expire. Fails with the reason if it cannot be stored.
     pub(crate) fn new(key: Vec<u8>, value: Vec<u8>) -> Result<Pair, String> {
-        match (Op::Put { key: &key, value: &value }).validate() {
+        match Op::put(&key, &value).validate() {
             Ok(()) => Ok(Pair { key, value, remaining_ms: None }),
             Err(_) if key.is_empty() => Err("the key is empty".into()),
             Err(_) if key.len() > KEY_LEN_MAX => {
@@ -45,10 +45,8 @@ impl Pair {
     pub(crate) fn put<'a>(&'a self, key: &'a [u8]) -> Op<'a> {
         let value = &self.value;
         match self.remaining_ms.map(|ms| ms.clamp(TTL_MS_MIN, TTL_MS_MAX)) {
-            Some(ttl_ms) => {
-                Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value }
-            }
-            None => Op::Put { key, value },
+            Some(ttl_ms) => Op::put_leased(key, value, NewLease::Ttl { ttl_ms }),
+            None => Op::put(key, value),
         }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Written {
 impl Written {
     pub(crate) fn new(written: &clerk::Written) -> Written {
         let document = Written {
-            version: Some(written.version),
+            version: Some(written.version().unwrap_or(0)),
             position: written.position.0,
             ..Written::default()
         };
@@ -45,23 +45,21 @@ impl Written {
                 version: None,
                 ..document
             },
-            outcome @ (WriteOutcome::Swapped | WriteOutcome::NotSwapped) => {
-                Written { swapped: Some(outcome == WriteOutcome::Swapped), ..document }
+            WriteOutcome::Swapped { .. } => Written { swapped: Some(true), ..document },
+            WriteOutcome::NotSwapped { .. } => Written { swapped: Some(false), ..document },
+            WriteOutcome::Decided { .. } => {
+                Written { committed: Some(true), version: None, ..document }
             }
-            WriteOutcome::Committed => Written { committed: Some(true), version: None, ..document },
-            WriteOutcome::CheckFailed(check) => Written {
+            WriteOutcome::CheckFailed { check, .. } => Written {
                 committed: Some(false),
                 failed_check: Some(check),
                 version: None,
                 ..document
             },
-            WriteOutcome::WriteFailed { write, .. } => Written {
-                committed: Some(false),
-                failed_write: Some(write),
-                version: None,
-                ..document
-            },
-            WriteOutcome::Incremented(sum) => Written { value: Some(sum), ..document },
+            WriteOutcome::Failed { step, .. } => {
+                Written { committed: Some(false), failed_write: step, version: None, ..document }
+            }
+            WriteOutcome::Incremented { sum, .. } => Written { value: Some(sum), ..document },
             _ => document,
         }
     }
@@ -86,16 +84,19 @@ struct Lease {
     remaining_ms: u64,
 }
 
-impl From<wire::KeyLease> for Lease {
-    fn from(lease: wire::KeyLease) -> Lease {
-        Lease { lease: lease.lease.0.get(), remaining_ms: lease.remaining_ms }
+impl Lease {
+    fn of(record: &wire::KeyRecord) -> Option<Lease> {
+        Some(Lease { lease: record.lease?.0.get(), remaining_ms: record.remaining_ms? })
     }
 }
 
 impl<'a> Found<'a> {
-    pub(crate) fn new(key: &'a [u8], value: &'a wire::Value, position: raft::Index) -> Found<'a> {
-        let (version, modified, lease) =
-            (value.version, value.modified.0, value.lease.map(Lease::from));
+    pub(crate) fn new(
+        key: &'a [u8],
+        value: &'a wire::KeyRecord,
+        position: raft::Index,
+    ) -> Found<'a> {
+        let (version, modified, lease) = (value.version, value.modified.0, Lease::of(value));
         Found {
             pair: Pair::new(key, Some(&value.value)),
             version,
@@ -118,14 +119,9 @@ pub(crate) struct Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    pub(crate) fn new(item: &'a wire::Item, keys_only: bool) -> Item<'a> {
+    pub(crate) fn new(item: &'a wire::KeyRecord, keys_only: bool) -> Item<'a> {
         let pair = Pair::new(&item.key, (!keys_only).then_some(&item.value));
-        Item {
-            pair,
-            version: item.version,
-            modified: item.modified.0,
-            lease: item.lease.map(Lease::from),
-        }
+        Item { pair, version: item.version, modified: item.modified.0, lease: Lease::of(item) }
     }
 }
 
@@ -169,11 +165,15 @@ pub(crate) struct History {
     age_ms: u64,
     bytes: u64,
     budget_bytes: u64,
+    limited_by: &'static str,
+    wanted_age_ms: u64,
 }
 
 impl From<HistoryStatus> for History {
-    fn from(HistoryStatus { oldest, age_ms, bytes, budget_bytes }: HistoryStatus) -> History {
-        History { oldest: oldest.0, age_ms, bytes, budget_bytes }
+    fn from(status: HistoryStatus) -> History {
+        let HistoryStatus { age_ms, bytes, budget_bytes, wanted_age_ms, .. } = status;
+        let (oldest, limited_by) = (status.oldest.0, status.limited_by.name());
+        History { oldest, age_ms, bytes, budget_bytes, limited_by, wanted_age_ms }
     }
 }
 
@@ -216,15 +216,24 @@ pub(crate) struct Event<'a> {
     position: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     age_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_ms: Option<u64>,
 }
 
 impl<'a> Event<'a> {
     pub(crate) fn new(event: &'static str, position: raft::Index) -> Event<'a> {
-        Event { event, pair: None, version: None, position: position.0, age_ms: None }
+        Event {
+            event,
+            pair: None,
+            version: None,
+            position: position.0,
+            age_ms: None,
+            time_ms: None,
+        }
     }
 
-    pub(crate) fn aged(self, age_ms: Option<u64>) -> Event<'a> {
-        Event { age_ms, ..self }
+    pub(crate) fn dated(self, age_ms: Option<u64>, time_ms: Option<u64>) -> Event<'a> {
+        Event { age_ms, time_ms, ..self }
     }
 
     pub(crate) fn of_key(self, key: &'a [u8], version: u64, value: Option<&'a [u8]>) -> Event<'a> {
@@ -403,14 +412,13 @@ impl<'a> Node<'a> {
             uptime_ms: number(|status| status.uptime_ms),
             version: status.map(|status| status.version.as_str()),
             findings: row.findings.iter().map(ToString::to_string).collect(),
-            scrub_age_ms: status.and_then(|status| status.setup.as_ref()?.scrub_age_ms),
-            repairs: status.and_then(|status| Some(status.setup.as_ref()?.repairs)),
+            scrub_age_ms: status.and_then(|status| status.setup.scrub_age_ms),
+            repairs: status.map(|status| status.setup.repairs),
             disk_full: status.map(|status| status.disk_full),
             max_data_bytes: status.and_then(|status| status.max_data_bytes),
             level: status.map(|status| status.level.level),
-            disk_free_bytes: status.and_then(|status| status.setup.as_ref()?.disk_free_bytes),
-            certificate_until_s: status
-                .and_then(|status| status.setup.as_ref()?.certificate_until_s),
+            disk_free_bytes: status.and_then(|status| status.setup.disk_free_bytes),
+            certificate_until_s: status.and_then(|status| status.setup.certificate_until_s),
             election_timeout_ms: super::election_timeout_ms(row),
         }
     }

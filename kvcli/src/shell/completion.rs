@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
-use clerk::{Clerk, Item, Namespace, Options, Range, parse_endpoints};
+use clerk::{Clerk, KeyRecord, Namespace, Options, Range, parse_endpoints};
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
@@ -116,7 +116,7 @@ fn keys(
         return Vec::new();
     };
     let Ok(scan) = clerk.scan(namespace.range(range)) else { return Vec::new() };
-    let mut keys: Vec<Item> = scan.map_while(Result::ok).collect();
+    let mut keys: Vec<KeyRecord> = scan.map_while(Result::ok).collect();
     namespace.strip(&mut keys);
     let is_typable = |key: &String| !key.starts_with('-') && !key.chars().any(char::is_control);
     let known = keys

@@ -10,11 +10,12 @@ use std::time::Instant;
 
 use raft::{ClusterId, Index, NodeId, Term};
 use wire::client::status::MemberStatus;
+use wire::image::{ImageHead, KeyImage};
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::{
-    BusyReason, CallId, Command, Condition, Expect, FrameBuffer, Item, Kind, MemberAddress,
-    MemberRole, NodeStatus, Op, Page, RefusedReason, RejectedReason, Reply, Request, RoleName,
-    Scan, SessionId, Value, Welcome, WriteOutcome, Written,
+    BusyReason, CallId, Command, Compare, Condition, FrameBuffer, KeyRecord, Kind, MemberAddress,
+    MemberRole, NodeStatus, Op, Query, RangePage, RangeRead, RefusedReason, RejectedReason, Reply,
+    Request, RoleName, SessionId, Welcome, WriteError, WriteOutcome, Written,
 };
 
 /// The cluster of all fake nodes.
@@ -91,7 +92,7 @@ struct Shared {
 }
 
 struct OpenScan {
-    left: Vec<Item>,
+    left: Vec<KeyRecord>,
     position: u64,
     age_ms: Option<u64>,
 }
@@ -297,7 +298,7 @@ impl Fake {
                             continue;
                         }
                         if manner == Behaviour::FirstPages
-                            && matches!(request, Request::ScanNext { .. })
+                            && matches!(request, Request::Read(Query::ScanNext { .. }))
                         {
                             self.shared().asked.push("unheard".into());
                             continue;
@@ -319,7 +320,7 @@ impl Fake {
             client_addr: client_addr.clone(),
         };
         Welcome {
-            origin: wire::Origin::Unknown,
+            origin: wire::Origin::Known(1),
             has_foreign_peers: false,
             extra_timeout_us: 0,
             cluster_id: CLUSTER,
@@ -381,24 +382,11 @@ impl Shared {
             | Request::PinLevel { .. } => {
                 Some(Reply::Refused { message: "it has no other members".into(), denied: false })
             }
-            Request::Get { key } => {
-                let value = self.value(key);
-                Some(Reply::Value { value, position: Index(self.applied_index) })
-            }
-            Request::GetMany { keys, .. } => {
-                let item = |key: &&[u8]| {
-                    let Value { version, modified, value, lease } = self.value(key)?;
-                    Some(Item { key: key.to_vec(), version, modified, value, lease })
-                };
-                let items = keys.iter().filter_map(item).collect();
-                Some(Reply::Page(Page {
-                    scan: 0,
-                    position: Index(self.applied_index),
-                    age_ms: None,
-                    last: true,
-                    items,
-                }))
-            }
+            Request::Read(Query::Get { keys, stale }) => Some(Reply::Records {
+                position: Index(self.applied_index),
+                age_ms: self.age_ms.filter(|_| *stale),
+                records: keys.iter().filter_map(|key| self.value(key)).collect(),
+            }),
             Request::Write { command } => {
                 let reply = self.run(command);
                 self.served_until = self.served_until.map(|left| left - 1);
@@ -409,36 +397,37 @@ impl Shared {
                 self.let_through();
                 reply
             }
-            Request::Status | Request::Members | Request::Watch(_) | Request::Leases { .. } => None,
-            Request::WaitLock { .. } | Request::Locks { .. } | Request::Users | Request::WhoAmI => {
-                None
-            }
-            Request::Range { .. } | Request::Events(_) | Request::LeaseKeys { .. } => {
-                Some(Reply::Rejected { reason: wire::RejectedReason::Version })
-            }
-            Request::GetStale { key } => {
-                let value = self.value(key);
-                Some(Reply::StaleValue {
-                    value,
-                    position: Index(self.applied_index),
-                    age_ms: self.age_ms,
-                })
-            }
-            Request::Scan(Scan { stale, keys_only, from, to, limit }) => {
-                let keys = self.state.range::<[u8], _>((Bound::Included(*from), Bound::Unbounded));
-                let keys = keys.take_while(|(key, _)| to.is_none_or(|to| key.as_slice() < to));
+            Request::Status | Request::Members | Request::Read(Query::Leases { .. }) => None,
+            Request::Read(
+                Query::WaitLock { .. }
+                | Query::Locks { .. }
+                | Query::Users
+                | Query::WhoAmI
+                | Query::WhoIs { .. },
+            ) => None,
+            Request::Read(
+                Query::Range { view: false, .. } | Query::Events(_) | Query::LeaseKeys { .. },
+            ) => Some(Reply::Rejected { reason: wire::RejectedReason::Version }),
+            Request::Read(Query::Range {
+                stale,
+                read: RangeRead { keys_only, from, to, limit, .. },
+                ..
+            }) => {
+                let keys =
+                    self.state.range::<[u8], _>((Bound::Included(&from[..]), Bound::Unbounded));
+                let keys = keys.take_while(|(key, _)| to.as_ref().is_none_or(|to| *key < to));
                 let items = keys
                     .take(
                         limit.map_or(usize::MAX, |limit| {
                             usize::try_from(limit).unwrap_or(usize::MAX)
                         }),
                     )
-                    .map(|(key, (value, version, modified))| Item {
+                    .map(|(key, (value, version, modified))| KeyRecord {
                         key: key.clone(),
                         value: if *keys_only { Vec::new() } else { value.clone() },
                         version: *version,
                         modified: Index(*modified),
-                        lease: None,
+                        ..KeyRecord::default()
                     });
                 let scan = OpenScan {
                     left: items.collect(),
@@ -448,9 +437,31 @@ impl Shared {
                 self.scans.push(scan);
                 Some(self.page(self.scans.len() as u64))
             }
-            Request::Backup { .. } => Some(Reply::Rejected { reason: RejectedReason::Version }),
-            Request::ScanNext { scan } => Some(self.page(*scan)),
+            Request::Read(Query::Backup { part }) => Some(self.backup_part(*part)),
+            Request::Read(Query::ScanNext { scan }) => Some(self.page(*scan)),
         }
+    }
+
+    /// The head comes first, and then one key in each part.
+    fn backup_part(&mut self, part: u64) -> Reply {
+        let Some(pages_left) = self.pages_left.checked_sub(1) else { return Reply::ScanLost };
+        self.pages_left = pages_left;
+        let (key_count, mut records) = (self.state.len() as u64, Vec::new());
+        match (1..).zip(&self.state).find(|(number, _)| *number == part) {
+            None => ImageHead { key_count, ..ImageHead::default() }.encode(&mut records),
+            Some((_, (key, (value, version, modified)))) => {
+                KeyImage {
+                    key,
+                    value,
+                    version: *version,
+                    modified: Index(*modified),
+                    generation: None,
+                }
+                .encode(None, &mut records);
+            }
+        }
+        let (position, last) = (Index(self.applied_index), part == key_count);
+        Reply::Backup(wire::BackupPart { position, time_ms: 0, total_len: 0, last, records })
     }
 
     fn let_through(&mut self) {
@@ -486,13 +497,14 @@ impl Shared {
         Some(reply)
     }
 
-    fn value(&self, key: &[u8]) -> Option<Value> {
+    fn value(&self, key: &[u8]) -> Option<KeyRecord> {
         let (value, version, modified) = self.state.get(key)?;
-        Some(Value {
+        Some(KeyRecord {
+            key: key.to_vec(),
             value: value.clone(),
             version: *version,
             modified: Index(*modified),
-            lease: None,
+            ..KeyRecord::default()
         })
     }
 
@@ -508,95 +520,87 @@ impl Shared {
             return Reply::ScanLost;
         }
         self.pages_left -= 1;
-        let items: Vec<Item> = scan.left.drain(..scan.left.len().min(2)).collect();
-        Reply::Page(Page {
-            scan: number,
+        let items: Vec<KeyRecord> = scan.left.drain(..scan.left.len().min(2)).collect();
+        Reply::Range(RangePage {
+            scan: (!scan.left.is_empty()).then_some(number),
             position: Index(scan.position),
             age_ms: scan.age_ms,
-            last: scan.left.is_empty(),
-            items,
+            count: items.len() as u64,
+            records: items,
+            ..RangePage::default()
         })
     }
 
     fn write(&mut self, op: &Op<'_>) -> Written {
-        let position = Index(self.applied_index);
-        let (value, outcome) = match op {
-            Op::Put { value, .. } => (value.to_vec(), WriteOutcome::Done),
-            Op::PutLeased { .. }
-            | Op::Lease(_)
-            | Op::Lock(_)
-            | Op::DeletePrefix { .. }
-            | Op::Txn { .. }
-            | Op::History(_)
-            | Op::User(_) => {
-                unreachable!("these are tested with real nodes")
+        let outcome = match *op {
+            Op::Key { key, only_if: Some(condition), .. } if !self.holds(key, condition) => {
+                WriteOutcome::NotSwapped { version: self.version(key) }
             }
-            Op::Append { key, value } => {
-                let mut grown =
-                    self.state.get(*key).map(|(value, ..)| value.clone()).unwrap_or_default();
-                grown.extend_from_slice(value);
-                (grown, WriteOutcome::Done)
-            }
-            Op::Delete { key } => {
-                let outcome = if self.state.remove(*key).is_some() {
-                    WriteOutcome::Deleted
-                } else {
-                    WriteOutcome::NotFound
-                };
-                return Written { outcome, version: 0, position };
-            }
-            Op::Cas { key, expect, value } => {
-                let (held, version) = self
-                    .state
-                    .get(*key)
-                    .map_or((None, 0), |(value, version, _)| (Some(value.as_slice()), *version));
-                let is_as_expected = match expect {
-                    Expect::Absent => held.is_none(),
-                    Expect::Value(expected) => held == Some(*expected),
-                    Expect::Version(expected) => version == *expected,
-                };
-                if !is_as_expected {
-                    return Written { outcome: WriteOutcome::NotSwapped, version, position };
+            Op::Key { key, only_if, write } => match self.write_key(key, write) {
+                WriteOutcome::Stored { version } if only_if.is_some() => {
+                    WriteOutcome::Swapped { version }
                 }
-                (value.to_vec(), WriteOutcome::Swapped)
-            }
-            Op::Incr { key, amount } => {
-                let (held, version) =
-                    self.state.get(*key).map_or(("0".into(), 0), |(value, version, _)| {
-                        (String::from_utf8_lossy(value), *version)
-                    });
-                match held.parse::<i64>().map(|number| number.checked_add(*amount)) {
-                    Ok(Some(sum)) => (sum.to_string().into_bytes(), WriteOutcome::Incremented(sum)),
-                    Ok(None) => {
-                        return Written { outcome: WriteOutcome::Overflow, version, position };
-                    }
-                    Err(_) => {
-                        return Written { outcome: WriteOutcome::NotANumber, version, position };
-                    }
-                }
-            }
-            Op::Transaction(transaction) => {
-                // Of all conditions it knows one.
-                let mut checks = (0..).zip(transaction.checks());
-                if let Some((failed, _)) = checks.find(|(_, check)| {
-                    check.condition != Condition::Present || !self.state.contains_key(check.key)
-                }) {
-                    return Written {
-                        outcome: WriteOutcome::CheckFailed(failed),
-                        version: 0,
-                        position,
-                    };
-                }
-                for write in transaction.writes() {
-                    self.write(&Op::from(write));
-                }
-                return Written { outcome: WriteOutcome::Committed, version: 0, position };
-            }
+                outcome => outcome,
+            },
+            _ => self.transaction(op),
         };
-        let key = op.key().expect("it writes one key").to_vec();
-        let version = self.state.get(&key).map_or(1, |(_, version, _)| version + 1);
-        self.state.insert(key, (value, version, position.0));
-        Written { outcome, version, position }
+        Written { outcome, position: Index(self.applied_index) }
+    }
+
+    fn transaction(&mut self, op: &Op<'_>) -> WriteOutcome {
+        let txn = op.txn().expect("other operations are tested with real nodes");
+        let revision = Index(self.applied_index);
+        for (check, compare) in (0..).zip(txn.compares) {
+            if !matches!(compare, Compare::Key { key, condition } if self.holds(key, condition)) {
+                return WriteOutcome::CheckFailed { check, revision };
+            }
+        }
+        op.for_each_write(|key, write| _ = self.write_key(key, write));
+        WriteOutcome::Decided { branches: 1, deleted: 0, has_reads: false, revision }
+    }
+
+    fn holds(&self, key: &[u8], condition: Condition<'_>) -> bool {
+        let held = self.state.get(key).map(|(value, ..)| value.as_slice());
+        match condition {
+            Condition::Absent => held.is_none(),
+            Condition::Present => held.is_some(),
+            Condition::Value(expected) => held == Some(expected),
+            Condition::Version(expected) => self.version(key) == expected,
+            _ => false,
+        }
+    }
+
+    fn version(&self, key: &[u8]) -> u64 {
+        self.state.get(key).map_or(0, |(_, version, _)| *version)
+    }
+
+    fn write_key(&mut self, key: &[u8], write: wire::Write<'_>) -> WriteOutcome {
+        let held = self.state.get(key).map(|(value, ..)| value.as_slice());
+        let version = self.version(key) + 1;
+        let stored = WriteOutcome::Stored { version };
+        let (value, outcome) = match write {
+            wire::Write::Put { lease: None, value } => (value.to_vec(), stored),
+            wire::Write::Append { value } => ([held.unwrap_or_default(), value].concat(), stored),
+            wire::Write::Delete => {
+                return self
+                    .state
+                    .remove(key)
+                    .map_or(WriteOutcome::NotFound, |_| WriteOutcome::Deleted);
+            }
+            wire::Write::Incr { amount } => {
+                let number = String::from_utf8_lossy(held.unwrap_or(b"0")).parse::<i64>();
+                match number.map(|number| number.checked_add(amount)) {
+                    Ok(Some(sum)) => {
+                        (sum.to_string().into_bytes(), WriteOutcome::Incremented { sum, version })
+                    }
+                    Ok(None) => return WriteError::Overflow.into(),
+                    Err(_) => return WriteError::NotANumber.into(),
+                }
+            }
+            _ => unreachable!("other writes are tested with real nodes"),
+        };
+        self.state.insert(key.to_vec(), (value, version, self.applied_index));
+        outcome
     }
 
     fn status(&self) -> NodeStatus {
@@ -646,10 +650,10 @@ impl Shared {
             members: self.members.iter().map(member).collect(),
             disk_full: false,
             max_data_bytes: None,
-            level: wire::ClusterLevel::first(),
-            level_max: 1,
+            level: wire::ClusterLevel::default(),
+            level_max: wire::LEVEL_MAX,
             refused: String::new(),
-            setup: None,
+            setup: Default::default(),
         }
     }
 }
@@ -667,27 +671,28 @@ fn name_of(request: &Request<'_>) -> String {
             Ok(Command::Write { call, .. }) => format!("write {} {}", call.session.0, call.seq),
             _ => "write of something else".into(),
         },
-        Request::Get { .. } | Request::GetMany { .. } => "get".into(),
+        Request::Read(Query::Get { stale: false, .. }) => "get".into(),
         Request::Status => "status".into(),
         Request::Members => "members".into(),
-        Request::GetStale { .. } => "stale get".into(),
-        Request::Scan(scan) => {
-            if scan.stale {
+        Request::Read(Query::Get { stale: true, .. }) => "stale get".into(),
+        Request::Read(Query::Range { view: true, stale, .. }) => {
+            if *stale {
                 "stale scan".into()
             } else {
                 "scan".into()
             }
         }
-        Request::ScanNext { .. } => "next page".into(),
-        Request::Backup { .. } => "backup".into(),
-        Request::Watch(_) => "watch".into(),
+        Request::Read(Query::ScanNext { .. }) => "next page".into(),
+        Request::Read(Query::Backup { .. }) => "backup".into(),
         Request::ChangeMembers { .. } => "change of members".into(),
         Request::TransferLeader { .. } => "transfer".into(),
         Request::PinLevel { .. } => "pinned level".into(),
-        Request::Leases { .. } => "leases".into(),
-        Request::Users | Request::WhoAmI => "users".into(),
-        Request::WaitLock { .. } => "wait lock".into(),
-        Request::Range { .. } | Request::Events(_) | Request::LeaseKeys { .. } => "history".into(),
-        Request::Locks { .. } => "locks".into(),
+        Request::Read(Query::Leases { .. }) => "leases".into(),
+        Request::Read(Query::Users | Query::WhoAmI | Query::WhoIs { .. }) => "users".into(),
+        Request::Read(Query::WaitLock { .. }) => "wait lock".into(),
+        Request::Read(
+            Query::Range { view: false, .. } | Query::Events(_) | Query::LeaseKeys { .. },
+        ) => "history".into(),
+        Request::Read(Query::Locks { .. }) => "locks".into(),
     }
 }

@@ -53,7 +53,7 @@ fn every_command_works_in_every_output_mode_or_refuses_it_before_it_starts() {
             &["status"],
             [
                 Some(headline),
-                Some(headline),
+                Some(headline.trim_end()),
                 None,
                 Some("{\"cluster_id\":"),
                 Some("{\"cluster_id\":"),

@@ -75,7 +75,7 @@ pub(crate) fn run_at<A: AsRef<OsStr>>(
     command_at(nodes).args(args).output().expect("kvcli runs").into()
 }
 
-/// The same as `run_at`, as a command that is not started yet.
+/// A command against these nodes that is not started yet.
 pub(crate) fn command_at(nodes: &[&Fake]) -> Command {
     let mut command = command();
     let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();

@@ -33,7 +33,7 @@ fn every_member_is_found_from_one_endpoint() {
     let [n1, n2, n3] = cluster();
     let ran = run_at(&[&n2], ["status"]).expect(0);
     assert!(
-        ran.text().starts_with("healthy: 3/3 voters, leader n1, term 3, can lose 1\n"),
+        ran.text().starts_with("healthy: 3/3 voters, leader n1, term 3, can lose 1;"),
         "{ran:?}"
     );
     for node in [&n1, &n2, &n3] {
@@ -48,7 +48,7 @@ fn a_member_that_does_not_answer_has_a_row_with_the_reason() {
     n3.behave(Behaviour::Silent);
     let ran = run_at(&[&n1], ["status"]).expect(1);
     assert!(
-        ran.text().starts_with("degraded: 2/3 voters, leader n1, term 3, can lose 0\n"),
+        ran.text().starts_with("degraded: 2/3 voters, leader n1, term 3, can lose 0;"),
         "{ran:?}"
     );
     assert!(

@@ -2,20 +2,19 @@
 //!
 //! Clients connect to the members, so the members are the gateways. The figures are the leader's.
 
-use clerk::{NodeStatus, RangeRead};
+use clerk::{NodeStatus, Query, RangeRead, Request};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use wire::client::health::{self, DISK_FULL, MEMORY_FULL};
 
+use super::Messages;
 use crate::errors::{Error, Result};
 use crate::gateway::{Gateway, member_id};
 use crate::messages::{
-    Alarm, AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AuthStatusResponse, Member,
-    MemberListResponse, StatusResponse,
+    Alarm, AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AuthStatusResponse,
+    HeaderResponse, Health, HealthCheckRequest, HealthCheckResponse, Member, MemberListResponse,
+    StatusResponse,
 };
 use crate::users::{Peer, User};
-
-/// The etcd that the gateway behaves like. Kubernetes asks for progress only from 3.5.13 on.
-pub(crate) const VERSION: &str = "3.5.16";
-pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
 
 pub(crate) async fn members(gateway: &Gateway, peer: &Peer) -> Result<MemberListResponse> {
     let member = |id, url: &str| Member {
@@ -39,20 +38,48 @@ pub(crate) async fn status(own: &User) -> Result<StatusResponse> {
     let is_led = revision != Err(Error::NoLeader);
     let revision = revision.unwrap_or(gateway.revision());
     let node = gateway.node.borrow().clone().ok_or(Error::NoLeader)?;
-    // All gateways name the same member, though each of them takes writes.
-    let leader = gateway.options.advertise.iter().map(|url| member_id(url)).min();
     let errors = [(!is_led, "etcdserver: no leader"), (is_full(&node), "alarm:NOSPACE")];
     Ok(StatusResponse {
         header: gateway.header(revision),
-        version: VERSION.to_owned(),
-        db_size: (node.snapshot_bytes + node.log_bytes).max(node.data_bytes).cast_signed(),
+        version: gateway.options.etcd_version.clone(),
+        // Tools take a difference between the two for space that a defrag would free.
+        db_size: node.data_bytes.cast_signed(),
         db_size_in_use: node.data_bytes.cast_signed(),
-        leader: if is_led { leader.unwrap_or(gateway.member_id) } else { 0 },
+        leader: if is_led { leading_member(gateway) } else { 0 },
         raft_index: node.commit_index.0.max(revision),
         raft_applied_index: node.applied_index.0.max(revision),
         raft_term: node.term.0,
         errors: errors.into_iter().filter(|(is, _)| *is).map(|(_, text)| text.to_owned()).collect(),
     })
+}
+
+/// All gateways name the same member, though each of them takes writes.
+pub(crate) fn leading_member(gateway: &Gateway) -> u64 {
+    gateway.options.advertise.iter().map(|url| member_id(url)).min().unwrap_or(gateway.member_id)
+}
+
+/// The nodes free their space by themselves, so there is nothing to do.
+pub(crate) async fn defragment((): ()) -> Result<HeaderResponse> {
+    Ok(HeaderResponse { header: None })
+}
+
+/// gRPC's health service. As in etcd, it only says that the process takes calls.
+pub(crate) async fn check_health(request: HealthCheckRequest) -> Result<HealthCheckResponse> {
+    if request.service.is_empty() {
+        Ok(HealthCheckResponse { status: Health::Serving as i32 })
+    } else {
+        Err(Error::Other(tonic::Code::NotFound, "unknown service".into()))
+    }
+}
+
+pub(crate) fn watch_health(
+    requests: Messages<HealthCheckRequest>,
+) -> Messages<HealthCheckResponse> {
+    let status = |request| async {
+        let unknown = HealthCheckResponse { status: Health::ServiceUnknown as i32 };
+        Ok(check_health(request).await.unwrap_or(unknown))
+    };
+    requests.take(1).and_then(status).chain(stream::pending()).boxed()
 }
 
 /// The only alarm is NOSPACE. It ends when there is space again, so there is nothing to disarm.
@@ -77,7 +104,8 @@ pub(crate) async fn check_read(own: &User, stale: bool) -> Result<()> {
     if !stale && *own.gateway.is_cut_off.borrow() {
         return Err(Error::NoLeader);
     }
-    match own.page(RangeRead { limit: Some(0), ..RangeRead::key([0]) }, stale).await {
+    let read = RangeRead { limit: Some(0), ..RangeRead::key([0]) };
+    match own.page(Request::Read(Query::range(read, stale))).await {
         Ok(_) | Err(Error::Denied) => Ok(()),
         Err(error) => Err(error),
     }

@@ -12,59 +12,59 @@ use tonic::Code;
 
 use super::{Messages, lease, range, txn};
 use crate::errors::{Error, Result};
-use crate::feed::{Watcher, patiently};
+use crate::feed::{Topic, Watcher, patiently};
 use crate::messages::{
     CampaignRequest, CampaignResponse, Compare, CompareTarget, DeleteRangeRequest, HeaderResponse,
     LeaderKey, LeaderRequest, LeaderResponse, LeaseGrantRequest, LockRequest, LockResponse,
     ProclaimRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResignRequest,
     ResponseHeader, SortTarget, TxnRequest, TxnResponse, UnlockRequest,
 };
-use crate::users::User;
+use crate::users::Caller;
 
 /// A candidate without a lease gets one of this many seconds. Nobody renews it.
 const DEFAULT_TTL: i64 = 60;
 
-pub(crate) async fn lock(user: &Arc<User>, request: LockRequest) -> Result<LockResponse> {
+pub(crate) async fn lock(caller: &Caller, request: LockRequest) -> Result<LockResponse> {
     let LockRequest { name, lease } = request;
-    let won = campaign(user, CampaignRequest { name, lease, value: Vec::new() }).await?;
+    let won = campaign(caller, CampaignRequest { name, lease, value: Vec::new() }).await?;
     Ok(LockResponse { header: won.header, key: won.leader.unwrap_or_default().key })
 }
 
-pub(crate) async fn unlock(user: &User, request: UnlockRequest) -> Result<HeaderResponse> {
-    Ok(HeaderResponse { header: txn::delete(user, deletion(request.key)).await?.header })
+pub(crate) async fn unlock(caller: &Caller, request: UnlockRequest) -> Result<HeaderResponse> {
+    Ok(HeaderResponse { header: txn::delete(caller, deletion(request.key)).await?.0.header })
 }
 
 pub(crate) async fn campaign(
-    user: &Arc<User>,
+    caller: &Caller,
     request: CampaignRequest,
 ) -> Result<CampaignResponse> {
-    let (user, (mut caller, result)) = (user.clone(), oneshot::channel());
+    let (caller, (mut client, result)) = (caller.clone(), oneshot::channel());
     // A task of its own, since it must withdraw if the call is dropped.
     tokio::spawn(async move {
-        let result = stand(&user, request, caller.closed()).await;
-        drop(caller.send(result));
+        let result = stand(&caller, request, client.closed()).await;
+        drop(client.send(result));
     });
     result.await.unwrap_or(Err(Error::TimedOut))
 }
 
 async fn stand(
-    user: &Arc<User>,
+    caller: &Caller,
     CampaignRequest { name, mut lease, value }: CampaignRequest,
     hangup: impl Future<Output = ()>,
 ) -> Result<CampaignResponse> {
     if lease == 0 {
-        lease = lease::grant(user, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+        lease = lease::grant(caller, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
     }
     let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
     let key = [&name, suffix.as_bytes()].concat();
     let put = PutRequest { key: key.clone(), value, lease, prev_kv: true, ..Default::default() };
-    let put = txn::put(user, put).await?;
+    let put = txn::put(caller, put).await?.0;
     let mod_revision = revision_of(&put.header);
     let rev = put.prev_kv.map_or(mod_revision, |earlier| earlier.create_revision);
     let own = LeaderKey { name, key: key.clone(), rev, lease };
     let mut still_behind = None;
     let result = tokio::select! {
-        result = wait_for_turn(user, &own, &mut still_behind) => result,
+        result = wait_for_turn(caller, &own, &mut still_behind) => result,
         () = hangup => Err(Error::TimedOut),
     };
     // An earlier call with this key may win at any time, unless a key ahead of it still exists.
@@ -75,14 +75,14 @@ async fn stand(
         let unchanged = Compare { target, key: key.clone(), mod_revision, ..Compare::default() };
         let mut compare = vec![unchanged];
         compare.extend(still_behind.filter(|_| is_repeated));
-        only_if(user, compare, deletion(key).into()).await.map_err(|_| Error::TimedOut)?;
+        only_if(caller, compare, deletion(key).into()).await.map_err(|_| Error::TimedOut)?;
     }
     Ok(CampaignResponse { header: result?, leader: Some(own) })
 }
 
 /// Keeps in `still_behind` a compare that holds while the key ahead exists.
 async fn wait_for_turn(
-    user: &Arc<User>,
+    caller: &Caller,
     own: &LeaderKey,
     still_behind: &mut Option<Compare>,
 ) -> Result<Option<ResponseHeader>> {
@@ -90,7 +90,7 @@ async fn wait_for_turn(
         || RangeRequest { max_create_revision: own.rev, keys_only: true, ..candidates(&own.name) };
     loop {
         let RangeResponse { header, kvs, .. } =
-            patiently(|| range::range(user, up_to_own())).await?;
+            patiently(|| range::range(caller, up_to_own())).await?.0;
         let ahead = match kvs.iter().position(|kv| kv.key == own.key) {
             None => return Err(failure("mutex: session is expired")),
             Some(0) => return Ok(header),
@@ -99,37 +99,37 @@ async fn wait_for_turn(
         *still_behind = Some(created_at(&ahead.key, ahead.create_revision));
         let ahead = RangeRead::key(&ahead.key);
         drop(kvs);
-        match Changes::new(user, ahead, revision_of(&header))?.next().await {
+        match Changes::new(caller, ahead, revision_of(&header))?.next().await {
             Ok(_) | Err(Error::Compacted(_)) => {}
             Err(error) => return Err(error),
         }
     }
 }
 
-pub(crate) async fn proclaim(user: &User, request: ProclaimRequest) -> Result<HeaderResponse> {
+pub(crate) async fn proclaim(caller: &Caller, request: ProclaimRequest) -> Result<HeaderResponse> {
     let (stands, LeaderKey { key, lease, .. }) = still_stands(request.leader)?;
     let put = PutRequest { key, value: request.value, lease, ..PutRequest::default() };
-    let TxnResponse { header, succeeded, .. } = only_if(user, vec![stands], put.into()).await?;
+    let TxnResponse { header, succeeded, .. } = only_if(caller, vec![stands], put.into()).await?;
     if succeeded { Ok(HeaderResponse { header }) } else { Err(failure("election: not leader")) }
 }
 
-pub(crate) async fn resign(user: &User, request: ResignRequest) -> Result<HeaderResponse> {
+pub(crate) async fn resign(caller: &Caller, request: ResignRequest) -> Result<HeaderResponse> {
     let (stands, LeaderKey { key, .. }) = still_stands(request.leader)?;
-    Ok(HeaderResponse { header: only_if(user, vec![stands], deletion(key).into()).await?.header })
+    Ok(HeaderResponse { header: only_if(caller, vec![stands], deletion(key).into()).await?.header })
 }
 
-pub(crate) async fn leader(user: &User, request: LeaderRequest) -> Result<LeaderResponse> {
-    let response = leader_at(user, &request.name, 0).await?;
+pub(crate) async fn leader(caller: &Caller, request: LeaderRequest) -> Result<LeaderResponse> {
+    let response = leader_at(caller, &request.name, 0).await?;
     if response.kv.is_some() { Ok(response) } else { Err(failure("election: no leader")) }
 }
 
 /// The present leader, then each new one and each new value.
 pub(crate) fn observe(
-    user: Arc<User>,
+    caller: Caller,
     requests: Messages<LeaderRequest>,
 ) -> Messages<LeaderResponse> {
     let leaders = move |LeaderRequest { name }| {
-        let observer = Observer { user: user.clone(), name, changes: None, told: 0 };
+        let observer = Observer { caller: caller.clone(), name, changes: None, told: 0 };
         stream::try_unfold(observer, |mut observer| async {
             Ok::<_, Error>(Some((observer.next().await?, observer)))
         })
@@ -138,7 +138,7 @@ pub(crate) fn observe(
 }
 
 struct Observer {
-    user: Arc<User>,
+    caller: Caller,
     name: Vec<u8>,
     /// `None`: it begins with the present.
     changes: Option<Changes>,
@@ -164,10 +164,10 @@ impl Observer {
     async fn after_change(&mut self) -> Result<LeaderResponse> {
         let revision =
             if let Some(changes) = &mut self.changes { changes.next().await? } else { 0 };
-        let response = patiently(|| leader_at(&self.user, &self.name, revision)).await?;
+        let response = patiently(|| leader_at(&self.caller, &self.name, revision)).await?;
         if self.changes.is_none() {
             let keys = RangeRead::prefix(candidates(&self.name).key);
-            self.changes = Some(Changes::new(&self.user, keys, revision_of(&response.header))?);
+            self.changes = Some(Changes::new(&self.caller, keys, revision_of(&response.header))?);
         }
         Ok(response)
     }
@@ -181,9 +181,10 @@ struct Changes {
 }
 
 impl Changes {
-    fn new(user: &Arc<User>, keys: RangeRead, since: i64) -> Result<Changes> {
+    fn new(caller: &Caller, keys: RangeRead, since: i64) -> Result<Changes> {
         let (due, woken) = mpsc::unbounded_channel();
-        let watcher = Watcher::new(user, 0, keys, since.cast_unsigned(), false, due)?;
+        let since = since.cast_unsigned();
+        let watcher = Watcher::new(caller, 0, Topic::new(keys, false), since, since, due)?;
         Ok(Changes { watcher, woken, revisions: VecDeque::new() })
     }
 
@@ -193,15 +194,15 @@ impl Changes {
                 return Ok(revision);
             }
             self.woken.recv().await;
-            let events = self.watcher.step().await?;
+            let events = self.watcher.step().await?.0;
             self.revisions.extend(events.iter().map(|event| event.position.0.cast_signed()));
         }
     }
 }
 
-async fn leader_at(user: &User, name: &[u8], revision: i64) -> Result<LeaderResponse> {
+async fn leader_at(caller: &Caller, name: &[u8], revision: i64) -> Result<LeaderResponse> {
     let mut first =
-        range::range(user, RangeRequest { limit: 1, revision, ..candidates(name) }).await?;
+        range::range(caller, RangeRequest { limit: 1, revision, ..candidates(name) }).await?.0;
     Ok(LeaderResponse { header: first.header, kv: first.kvs.pop() })
 }
 
@@ -221,8 +222,8 @@ fn created_at(key: &[u8], create_revision: i64) -> Compare {
     Compare { target, key: key.to_vec(), create_revision, ..Compare::default() }
 }
 
-async fn only_if(user: &User, compare: Vec<Compare>, op: RequestOp) -> Result<TxnResponse> {
-    txn::txn(user, TxnRequest { compare, success: vec![op], failure: vec![] }).await
+async fn only_if(caller: &Caller, compare: Vec<Compare>, op: RequestOp) -> Result<TxnResponse> {
+    Ok(txn::txn(caller, TxnRequest { compare, success: vec![op], failure: vec![] }).await?.0)
 }
 
 fn deletion(key: Vec<u8>) -> DeleteRangeRequest {

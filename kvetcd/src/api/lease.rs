@@ -1,6 +1,5 @@
 //! Leases. Their times are whole seconds.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use clerk::{LeaseId, Op};
@@ -9,12 +8,13 @@ use wire::LeaseOp;
 use wire::limits::TTL_MS_MAX;
 
 use super::{Messages, etcd_lease, native_lease};
+use crate::buffers::{Buffer, Buffered};
 use crate::errors::{Error, Result};
 use crate::messages::{
     HeaderResponse, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use crate::users::User;
+use crate::users::{Caller, User};
 
 /// etcd raises a shorter time to this, in seconds.
 const TTL_MIN: i64 = 2;
@@ -45,17 +45,17 @@ pub(crate) async fn revoke(user: &User, Lease { id }: Lease) -> Result<HeaderRes
     Ok(HeaderResponse { header: user.gateway.header(revision) })
 }
 
-pub(crate) fn keep_alive(user: Arc<User>, requests: Messages<Lease>) -> Messages<LeaseResponse> {
-    requests.map_ok(move |lease| renew(user.clone(), lease.id)).try_buffered(RENEWALS_MAX).boxed()
+pub(crate) fn keep_alive(caller: Caller, requests: Messages<Lease>) -> Messages<LeaseResponse> {
+    requests.map_ok(move |lease| renew(caller.clone(), lease.id)).try_buffered(RENEWALS_MAX).boxed()
 }
 
 /// A lease that has ended gets the time 0.
-async fn renew(user: Arc<User>, id: i64) -> Result<LeaseResponse> {
-    let read = time_to_live(&user, LeaseTimeToLiveRequest { id, keys: false });
-    let keep = async { user.apply(Op::Lease(LeaseOp::Keep { lease: existing(id)? })).await };
+async fn renew(caller: Caller, id: i64) -> Result<LeaseResponse> {
+    let read = time_to_live(&caller, LeaseTimeToLiveRequest { id, keys: false });
+    let keep = async { caller.apply(Op::Lease(LeaseOp::Keep { lease: existing(id)? })).await };
     // Both at once: on a slow cluster the lease could expire during the read.
     let (status, renewed) = tokio::join!(read, keep);
-    let LeaseTimeToLiveResponse { header, granted_ttl, .. } = status?;
+    let LeaseTimeToLiveResponse { header, granted_ttl, .. } = status?.0;
     match renewed {
         _ if granted_ttl == 0 => Ok(LeaseResponse { header, id, ttl: 0 }),
         Ok(_) => Ok(LeaseResponse { header, id, ttl: granted_ttl }),
@@ -66,19 +66,33 @@ async fn renew(user: Arc<User>, id: i64) -> Result<LeaseResponse> {
 
 /// A lease that has ended gets the time -1.
 pub(crate) async fn time_to_live(
+    caller: &Caller,
+    request: LeaseTimeToLiveRequest,
+) -> Result<Buffered<LeaseTimeToLiveResponse>> {
+    let mut buffer = caller.reply_buffer();
+    loop {
+        match read_lease(caller, &request, &mut buffer).await {
+            Ok(response) => return Ok(buffer.with(response)),
+            Err(error) => buffer.recover(error).await?,
+        }
+    }
+}
+
+async fn read_lease(
     user: &User,
-    LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
+    &LeaseTimeToLiveRequest { id, keys }: &LeaseTimeToLiveRequest,
+    buffer: &mut Buffer,
 ) -> Result<LeaseTimeToLiveResponse> {
     let ended = |header| Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
     let Some(lease) = native_lease(id) else {
         return ended(user.gateway.header(user.revision().await?));
     };
-    let (mut from, mut keys, mut memory) = (keys.then(Vec::new), Vec::new(), user.memory.charge(0));
+    let (mut from, mut keys) = (keys.then(Vec::new), Vec::new());
     loop {
         let page = user.clerk.lease_keys(lease, from).await?;
         let header = user.gateway.header(page.revision.0);
         let Some(status) = page.status else { return ended(header) };
-        page.keys.iter().try_for_each(|key| memory.grow(size_of::<Vec<u8>>() + key.len()))?;
+        page.keys.iter().try_for_each(|key| buffer.grow(size_of::<Vec<u8>>() + key.len()))?;
         keys.extend(page.keys);
         from = page.rest;
         if from.is_none() {

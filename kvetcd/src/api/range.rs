@@ -1,59 +1,194 @@
 //! Reads of ranges, and compaction. The nodes read in the order of the keys; other orders and the
 //! filters need the whole range here.
 
-use clerk::{At, KeyRecord, Op, RangePage, RangeRead};
-use tonic::Code;
+use clerk::{At, KeyRecord, Op, Query, RangePage, RangeRead, Request};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use wire::HistoryOp;
 
-use super::keys_of;
+use super::{Messages, counts, keys_of};
+use crate::buffers::{Buffer, Buffered};
 use crate::errors::{Error, Result};
 use crate::messages::{
-    CompactionRequest, HeaderResponse, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget,
+    CompactionRequest, HeaderResponse, KeyValue, RangeRequest, RangeResponse, RangeStreamResponse,
+    SortOrder, SortTarget,
 };
-use crate::shares::Share;
-use crate::users::User;
+use crate::users::{Caller, User};
 
-pub(crate) async fn range(user: &User, request: RangeRequest) -> Result<RangeResponse> {
-    let page = read_all(user, &request, At::Now, &mut user.memory.charge(0)).await?;
-    Ok(RangeResponse { header: user.gateway.header(page.revision.0), ..response(&request, page) })
+/// Reads from the history, which costs the nodes nothing between pages and survives their failure.
+/// If the history moves past a read of the present, it is read again from a view.
+pub(crate) async fn range(
+    caller: &Caller,
+    request: RangeRequest,
+) -> Result<Buffered<RangeResponse>> {
+    let (mut buffer, stale) = (caller.reply_buffer(), request.serializable);
+    let page = loop {
+        match read_all(caller, read_for(&request)?, stale, &mut buffer).await {
+            Ok(page) => break page,
+            Err(Error::Compacted(_)) if request.revision <= 0 => {
+                break Box::pin(read_view(caller, read_for(&request)?, &mut buffer)).await?;
+            }
+            Err(error) => Box::pin(buffer.recover(error)).await?,
+        }
+    };
+    let header = caller.gateway.header(checked_revision(&request, &page)?);
+    Ok(buffer.with(RangeResponse { header, ..response(&request, page) }))
 }
 
-/// Reads all pages. `present` is the time to read if the request names none.
+/// The keys of a range in several responses. Only the last one has the header and the count.
+pub(crate) fn range_stream(
+    caller: Caller,
+    requests: Messages<RangeRequest>,
+) -> Messages<Buffered<RangeStreamResponse>> {
+    requests.take(1).map(move |request| parts(caller.clone(), request?)).try_flatten().boxed()
+}
+
+fn parts(caller: Caller, request: RangeRequest) -> Result<Messages<Buffered<RangeStreamResponse>>> {
+    let pages = Pages::new(read_for(&request)?, request.serializable);
+    let parts = stream::try_unfold(Some((caller, request, pages)), |state| async {
+        let Some((caller, request, mut pages)) = state else { return Ok(None) };
+        let Buffered(part, buffer) = match is_in_key_order(&request) {
+            true => next_part(&caller, &request, &mut pages).await?,
+            false => range(&caller, request.clone()).await?,
+        };
+        let state = part.header.is_none().then_some((caller, request, pages));
+        Ok(Some((Buffered(RangeStreamResponse { range_response: Some(part) }, buffer), state)))
+    });
+    Ok(parts.boxed())
+}
+
+async fn next_part(
+    caller: &Caller,
+    request: &RangeRequest,
+    pages: &mut Pages,
+) -> Result<Buffered<RangeResponse>> {
+    let mut buffer = caller.reply_buffer();
+    let records = loop {
+        match pages.next(caller, &mut buffer).await {
+            Ok(records) if records.is_empty() && pages.rest.is_some() => {}
+            Ok(records) => break records,
+            Err(error) => buffer.recover(overtaken(request, error)).await?,
+        }
+    };
+    let revision = checked_revision(request, &pages.total)?;
+    let kvs = records.into_iter().map(KeyValue::from).collect();
+    let mut part = RangeResponse { kvs, ..RangeResponse::default() };
+    if pages.rest.is_none() {
+        (part.header, part.count) =
+            (caller.gateway.header(revision), pages.total.count.cast_signed());
+        part.more = !request.count_only && (1..part.count).contains(&request.limit);
+    }
+    Ok(buffer.with(part))
+}
+
+/// A client that has asked for the present must not hear of a compaction. It tries again.
+pub(super) fn overtaken(request: &RangeRequest, error: Error) -> Error {
+    match error {
+        Error::Compacted(_) if request.revision <= 0 => Error::TimedOut,
+        error => error,
+    }
+}
+
+/// The present revision. The log may be further, but for a client those positions are the future.
+pub(super) fn checked_revision(request: &RangeRequest, page: &RangePage) -> Result<u64> {
+    let is_future = page.revision.0.cast_signed() < request.revision;
+    if is_future { Err(Error::FutureRevision) } else { Ok(page.revision.0) }
+}
+
+/// A range that is read page by page, all at the position of the first.
+struct Pages {
+    /// `None`: all pages were read.
+    rest: Option<RangeRead>,
+    stale: bool,
+    is_first: bool,
+    /// The position and revision of the first page, and the count so far.
+    total: RangePage,
+}
+
+impl Pages {
+    fn new(read: RangeRead, stale: bool) -> Pages {
+        let rest = Some(RangeRead { count: false, ..read });
+        Pages { rest, stale, is_first: true, total: RangePage::default() }
+    }
+
+    /// After `Error::NoRoom`, the next call reads the same page again.
+    async fn next(&mut self, user: &User, buffer: &mut Buffer) -> Result<Vec<KeyRecord>> {
+        let Some(read) = &self.rest else { return Ok(Vec::new()) };
+        let ask = |stale| user.page(Request::Read(Query::range(read.clone(), stale)));
+        let told = user.gateway.revision();
+        let mut page = ask(self.stale).await?.0;
+        // A member of etcd never goes back in time, so its clients read their own writes.
+        if self.is_first && self.stale && page.revision.0 < told {
+            page = ask(false).await?.0;
+        }
+        buffer.grow(memory_of(&page.records))?;
+        if std::mem::take(&mut self.is_first) {
+            (self.total.position, self.total.revision) = (page.position, page.revision);
+        }
+        self.total.count += page.count;
+        let rest = self.rest.take().and_then(|read| RangeRead { count: true, ..read }.after(&page));
+        match rest {
+            Some(rest) if rest.limit == Some(0) => {
+                // Later pages of the list will name the revision, not the position.
+                let rest = rest.at(self.total.position.min(self.total.revision));
+                self.total.count += Box::pin(counts::count(user, rest, self.stale)).await?;
+            }
+            rest => self.rest = rest.map(|rest| RangeRead { count: false, ..rest }),
+        }
+        Ok(page.records)
+    }
+}
+
+/// Reads all pages, and counts the keys beyond the limit.
 pub(super) async fn read_all(
     user: &User,
-    request: &RangeRequest,
-    present: At,
-    memory: &mut Share,
+    read: RangeRead,
+    stale: bool,
+    buffer: &mut Buffer,
 ) -> Result<RangePage> {
-    let (read, told) = (read_for(request)?, user.gateway.revision());
-    let read = if read.at == At::Now { read.at(present) } else { read };
-    let overtaken = |error| match error {
-        Error::Compacted(_) if request.revision <= 0 => Error::TimedOut, // clients try again
-        error => error,
-    };
-    let mut page = user.page(read.clone(), request.serializable).await.map_err(overtaken)?;
-    // A member of etcd never goes back in time, so its clients read their own writes.
-    if request.serializable && page.revision.0 < told {
-        page = user.page(read.clone(), false).await.map_err(overtaken)?;
+    let mut pages = Pages::new(read, stale);
+    let mut records = pages.next(user, buffer).await?;
+    while pages.rest.is_some() {
+        records.extend(pages.next(user, buffer).await?);
     }
-    if page.revision.0.cast_signed() < request.revision {
-        return Err(Error::FutureRevision);
-    }
-    let mut all =
-        RangePage { position: page.position, revision: page.revision, ..Default::default() };
+    Ok(RangePage { records, ..pages.total })
+}
+
+/// Reads the present from a view that one node keeps, whatever is written or compacted meanwhile.
+async fn read_view(user: &User, read: RangeRead, buffer: &mut Buffer) -> Result<RangePage> {
+    // It is too late to wait for memory once the node keeps the view.
+    buffer.wait_for(usize::MAX).await?;
+    let whole = whole_range(&read);
+    let (mut page, mut next) = user.page(Request::Read(Query::scan(whole, false))).await?;
+    let mut all = RangePage { revision: page.revision.min(page.position), ..RangePage::default() };
     loop {
-        let len = page.records.iter().map(|one| size_of::<KeyRecord>() + one.encoded_len()).sum();
-        memory.grow(len).map_err(|_| no_room())?;
-        all.records.append(&mut page.records);
-        (all.count, all.rest) = (all.count + page.count, page.rest);
-        let Some(next) = read.after(&all) else { return Ok(all) };
-        page = user.page(next, request.serializable).await.map_err(overtaken)?;
+        if read.descending || all.count < read.limit.unwrap_or(u64::MAX) {
+            buffer.grow(memory_of(&page.records))?;
+            all.records.extend(page.records);
+        }
+        all.count += page.count;
+        let Some(request) = next else { return Ok(select(&read, all)) };
+        (page, next) = user.page(request).await?;
     }
 }
 
-fn no_room() -> Error {
-    let message = "kvetcd: no room for the reply: read with a limit, or raise --max-buffer-bytes";
-    Error::Other(Code::ResourceExhausted, message.into())
+/// All keys of a read, in ascending order. `select` makes its result from them.
+pub(super) fn whole_range(read: &RangeRead) -> RangeRead {
+    let keys_only = read.keys_only || read.limit == Some(0);
+    RangeRead { keys_only, limit: None, descending: false, count: false, ..read.clone() }
+}
+
+pub(super) fn select(read: &RangeRead, mut whole: RangePage) -> RangePage {
+    if read.descending {
+        whole.records.reverse();
+    }
+    whole
+        .records
+        .truncate(read.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX));
+    whole
+}
+
+pub(super) fn memory_of(records: &[KeyRecord]) -> usize {
+    size_of_val(records) + records.iter().map(KeyRecord::encoded_len).sum::<usize>()
 }
 
 /// What to ask the cluster.
@@ -61,19 +196,23 @@ pub(super) fn read_for(request: &RangeRequest) -> Result<RangeRead> {
     let keys = keys_of(&request.key, &request.range_end)?;
     let sort = SortOrder::of(request.sort_order).zip(SortTarget::of(request.sort_target));
     let (order, target) = sort.ok_or(Error::InvalidSort)?;
-    let is_plain = target == SortTarget::Key && filters(request) == [[0; 2]; 2];
     Ok(RangeRead {
         at: positive(request.revision).map_or(At::Now, At::Position),
         limit: if request.count_only {
             Some(0)
         } else {
-            positive(request.limit).filter(|_| is_plain)
+            positive(request.limit).filter(|_| is_in_key_order(request))
         },
         keys_only: request.keys_only && target != SortTarget::Value,
         descending: (order, target) == (SortOrder::Descend, SortTarget::Key),
         count: true,
         ..keys
     })
+}
+
+/// Whether the response has the keys just as the nodes read them.
+fn is_in_key_order(request: &RangeRequest) -> bool {
+    request.sort_target == SortTarget::Key as i32 && filters(request) == [[0; 2]; 2]
 }
 
 fn positive(number: i64) -> Option<u64> {

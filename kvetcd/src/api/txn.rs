@@ -1,76 +1,188 @@
 //! Writes. Each is one transaction of the cluster. The record that a write replaces, and the number
 //! of keys that a delete removes, come from a read before it.
+//!
+//! The reply of a node has room for short reads only. Long ones are read from the history after the
+//! transaction, at its position.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clerk::{
-    Answer, At, KeyWrite, Op, Operand, OwnedOp, RangePage, RangeRead, Relation, Step, Transacted,
-    Txn,
+    At, ChangeKind, Index, Op, Operand, RangePage, RangeRead, Relation, Step, Transacted, Txn,
+    Write,
 };
 use wire::limits::TXN_ITEMS_MAX;
 
 use super::{contains, flip, keys_of, native_lease, range};
+use crate::buffers::{Buffer, Buffered};
 use crate::errors::{Error, Result};
+use crate::feed::Topic;
 use crate::gateway::Gateway;
-use crate::limits::TXN_OPS_MAX;
 use crate::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, KeyValue,
     PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp,
     TxnRequest, TxnResponse,
 };
-use crate::users::User;
+use crate::users::{Caller, User};
 
-pub(crate) async fn put(user: &User, request: PutRequest) -> Result<PutResponse> {
+pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<Buffered<PutResponse>> {
     check_put(&request)?;
-    if let (Step::Write(write), false) = (put_step(&request), request.prev_kv) {
-        let position = user.apply(Op::from(write)).await?;
-        return Ok(PutResponse { header: user.gateway.header(position), prev_kv: None });
+    if let (Step::Write { key, write: write @ Write::Put { .. } }, false) =
+        (put_step(&request), request.prev_kv)
+    {
+        let header =
+            caller.gateway.header(caller.apply(Op::Key { key, only_if: None, write }).await?);
+        return Ok(caller.reply_buffer().with(PutResponse { header, prev_kv: None }));
     }
-    alone(user, request.into()).await?.response_put.ok_or(Error::TimedOut)
+    alone(caller, request.into(), |op| op.response_put).await
 }
 
 pub(crate) async fn delete(
-    user: &User,
+    caller: &Caller,
     request: DeleteRangeRequest,
-) -> Result<DeleteRangeResponse> {
-    alone(user, request.into()).await?.response_delete_range.ok_or(Error::TimedOut)
+) -> Result<Buffered<DeleteRangeResponse>> {
+    alone(caller, request.into(), |op| op.response_delete_range).await
 }
 
-async fn alone(user: &User, op: RequestOp) -> Result<ResponseOp> {
+async fn alone<T>(
+    caller: &Caller,
+    op: RequestOp,
+    response: fn(ResponseOp) -> Option<T>,
+) -> Result<Buffered<T>> {
     let request = TxnRequest { success: vec![op], ..TxnRequest::default() };
-    txn(user, request).await?.responses.pop().ok_or(Error::TimedOut)
+    let Buffered(mut done, buffer) = Box::pin(txn(caller, request)).await?;
+    Ok(Buffered(done.responses.pop().and_then(response).ok_or(Error::TimedOut)?, buffer))
 }
 
-pub(crate) async fn txn(user: &User, request: TxnRequest) -> Result<TxnResponse> {
-    let checked = Checked::new(request, TXN_OPS_MAX, &mut { TXN_ITEMS_MAX })?;
+pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<Buffered<TxnResponse>> {
+    let (gateway, mut buffer) = (&*caller.gateway, caller.reply_buffer());
+    let checked = Checked::new(request, gateway.options.max_txn_ops, &mut { TXN_ITEMS_MAX })?;
     let has_one_delete = checked.writes()?.deletes.len() == 1;
-    if let Some(reads) = checked.plain_reads() {
-        return read_together(user, reads).await;
+    while let Some(reads) = checked.plain_reads() {
+        match read_together(caller, reads, &mut buffer).await {
+            Ok(response) => return Ok(buffer.with(response)),
+            // The history has moved past them. That cannot happen within an entry of the log.
+            Err(Error::TimedOut) => break,
+            Err(error) => buffer.recover(error).await?,
+        }
     }
     let native = checked.native(has_one_delete)?;
-    let Answer::Transacted(mut done) = user.write(OwnedOp::from(&native)).await? else {
-        return Err(Error::TimedOut);
+    let mut done = match caller.txn(&native).await {
+        Err(Error::TooLarge) if native.all_steps().any(|step| matches!(step, Step::Read(_))) => {
+            Transacted { reads: None, ..caller.txn(&without_records(&native)).await? }
+        }
+        done => done?,
     };
     // It has taken effect. If its reads are lost, no error may say that it has not.
-    let pages = done.reads.take().unwrap_or_default().into_iter();
-    let changes = done.deleted > 0 || native.taken(done.branches).into_iter().any(Step::stores);
-    let (gateway, revision) = (&*user.gateway, done.revision.0 - u64::from(changes));
-    let header = gateway.header(done.revision.0);
+    let steps = native.taken(done.branches);
+    let pages = reads_of(caller, &steps, &mut done, &mut buffer).await;
+    let pages = pages.map_err(|_| Error::TimedOut)?.into_iter();
+    let changes = done.deleted > 0 || steps.into_iter().any(Step::stores);
+    let (header, revision) =
+        (gateway.header(done.revision.0), done.revision.0 - u64::from(changes));
     let mut outcome = Outcome { gateway, done, pages, has_one_delete, revision };
-    Ok(TxnResponse { header, ..outcome.of_txn(&checked).ok_or(Error::TimedOut)? })
+    Ok(buffer.with(TxnResponse { header, ..outcome.of_txn(&checked).ok_or(Error::TimedOut)? }))
 }
 
-/// Reads at one position. Unlike a transaction, that takes no entry of the log and has no limit.
-async fn read_together(user: &User, reads: Vec<&RangeRequest>) -> Result<TxnResponse> {
-    let now = user.probe(&keys_of(&reads[0].key, &reads[0].range_end)?).await?;
-    let header = user.gateway.header(now.revision.0);
-    let (mut responses, mut memory) = (Vec::new(), user.memory.charge(0));
-    for read in reads {
-        let page = range::read_all(user, read, At::from(now.position), &mut memory).await?;
-        let response = RangeResponse { header: header.clone(), ..range::response(read, page) };
+/// Reads at one position. Unlike a transaction, that takes no entry of the log.
+async fn read_together(
+    user: &User,
+    requests: Vec<&RangeRequest>,
+    buffer: &mut Buffer,
+) -> Result<TxnResponse> {
+    let now = user.probe(&keys_of(&requests[0].key, &requests[0].range_end)?).await?;
+    let (header, mut responses) = (user.gateway.header(now.revision.0), Vec::new());
+    for request in requests {
+        range::checked_revision(request, &now)?;
+        let read = range::read_for(request)?;
+        let read = if read.at == At::Now { read.at(now.position) } else { read };
+        let page = range::read_all(user, read, request.serializable, buffer).await;
+        let page = page.map_err(|error| range::overtaken(request, error))?;
+        let response = RangeResponse { header: header.clone(), ..range::response(request, page) };
         responses.push(ResponseOp { response_range: Some(response), ..ResponseOp::default() });
     }
     Ok(TxnResponse { header, succeeded: true, responses })
+}
+
+/// The transaction with reads that return nothing. They still check roles and revisions.
+fn without_records<'a>(txn: &Txn<'a>) -> Txn<'a> {
+    let emptied = |step: &Step<'a>| match step {
+        Step::Read(read) => {
+            Step::Read(RangeRead { limit: Some(0), count: false, keys_only: true, ..read.clone() })
+        }
+        Step::Nested(nested) => Step::Nested(without_records(nested)),
+        step => step.clone(),
+    };
+    let [then, otherwise] =
+        [&txn.then, &txn.otherwise].map(|all| all.iter().map(emptied).collect());
+    Txn { compares: txn.compares.clone(), then, otherwise }
+}
+
+/// What the reads among these steps have seen.
+async fn reads_of(
+    user: &User,
+    steps: &[&Step<'_>],
+    done: &mut Transacted,
+    buffer: &mut Buffer,
+) -> Result<Vec<RangePage>> {
+    loop {
+        let pages = if let Some(pages) = done.reads.take() {
+            let len = pages.iter().map(|page| range::memory_of(&page.records)).sum();
+            buffer.grow(len).map(|()| pages)
+        } else {
+            Box::pin(read_from_history(user, steps, done.position, buffer)).await
+        };
+        match pages {
+            Ok(pages) => return Ok(pages),
+            Err(error) => buffer.recover(error).await?,
+        }
+    }
+}
+
+/// A read has seen the keys after its transaction, except for what later steps have changed.
+async fn read_from_history(
+    user: &User,
+    steps: &[&Step<'_>],
+    position: Index,
+    buffer: &mut Buffer,
+) -> Result<Vec<RangePage>> {
+    let mut pages = Vec::new();
+    for (number, step) in steps.iter().enumerate() {
+        let Step::Read(read) = step else { continue };
+        let (earlier, later) = steps.split_at(number);
+        if read.at != At::Now || !later.iter().any(|step| writes_in(step, read)) {
+            let at = if read.at == At::Now { position.into() } else { read.at };
+            pages.push(range::read_all(user, read.clone().at(at), false, buffer).await?);
+            continue;
+        }
+        let whole = range::whole_range(read).at(position);
+        let topic = Topic::new(whole.clone(), !whole.keys_only);
+        let after = range::read_all(user, whole, false, buffer).await?.records;
+        let mut records = BTreeMap::from_iter(after.into_iter().map(|one| (one.key.clone(), one)));
+        for event in topic.read(user, position.prev().0, buffer).await?.0 {
+            let key = RangeRead::key(event.key());
+            // Leases end before the transaction of the same position begins.
+            let was_seen = event.kind == ChangeKind::Expire
+                || earlier.iter().any(|step| writes_in(step, &key));
+            if event.position == position && !was_seen {
+                records.remove(&key.from);
+                records.extend(event.previous.map(|previous| (key.from, previous)));
+            }
+        }
+        let (count, records) = (records.len() as u64, records.into_values().collect());
+        pages.push(range::select(read, RangePage { count, records, ..RangePage::default() }));
+    }
+    Ok(pages)
+}
+
+/// Whether a step may change one of these keys.
+fn writes_in(step: &Step<'_>, keys: &RangeRead) -> bool {
+    match *step {
+        Step::DeleteRange { from, to } => {
+            let first = from.max(&keys.from);
+            contains(keys, first) && to.is_none_or(|to| first < to)
+        }
+        _ => step.key().is_some_and(|key| contains(keys, key)),
+    }
 }
 
 /// A transaction whose parts are valid, each with its keys.
@@ -223,15 +335,16 @@ fn check_put(put: &PutRequest) -> Result<()> {
 
 fn put_step(put: &PutRequest) -> Step<'_> {
     let (key, value) = (&put.key[..], &put.value[..]);
-    match native_lease(put.lease) {
-        lease if put.ignore_value || put.ignore_lease => Step::Update {
-            key,
+    let lease = native_lease(put.lease);
+    let write = if put.ignore_value || put.ignore_lease {
+        Write::Update {
             value: (!put.ignore_value).then_some(value),
             lease: (!put.ignore_lease).then_some(lease),
-        },
-        Some(lease) => Step::Write(KeyWrite::PutLeased { key, lease: lease.into(), value }),
-        None => Step::Write(KeyWrite::Put { key, value }),
-    }
+        }
+    } else {
+        Write::Put { lease: lease.map(Into::into), value }
+    };
+    Step::Write { key, write }
 }
 
 /// What must hold for each key. etcd's numbers have a sign, and those of the cluster have none.

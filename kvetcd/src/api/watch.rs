@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use clerk::KeyEvent;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
 use tokio::sync::mpsc;
@@ -12,22 +13,23 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::{Code, Status};
 
 use super::{Messages, keys_of};
+use crate::buffers::Buffered;
 use crate::errors::{Error, Result};
-use crate::feed::{Watcher, patiently};
-use crate::limits::REQUEST_LEN_MAX;
+use crate::feed::{Events, Topic, Watcher, patiently};
 use crate::messages::{
     Event, EventKind, Filter, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use crate::shares::Share;
-use crate::users::User;
+use crate::users::Caller;
 
 /// The id of a response that belongs to no single watcher.
 const NO_ID: i64 = -1;
+/// Watchers of one stream that ask the cluster at the same time, for a notification of progress.
+const CATCHING_UP_MAX: usize = 32;
 const STALLED: &str = "kvetcd: the client did not read its events: watch again after the last one";
 
 struct Stream {
-    user: Arc<User>,
-    responses: mpsc::Sender<Result<(WatchResponse, Share)>>,
+    caller: Caller,
+    responses: mpsc::Sender<Result<Buffered<WatchResponse>>>,
     watches: BTreeMap<i64, Watch>,
     next_id: i64,
     due: mpsc::UnboundedSender<Weak<Watcher>>,
@@ -47,11 +49,14 @@ struct Watch {
     is_idle: bool,
 }
 
-pub(crate) fn watch(user: Arc<User>, requests: Messages<WatchRequest>) -> Messages<WatchResponse> {
+pub(crate) fn watch(
+    caller: Caller,
+    requests: Messages<WatchRequest>,
+) -> Messages<Buffered<WatchResponse>> {
     let (responses, mut sent) = mpsc::channel(1);
     tokio::spawn(async move {
         let ((due, woken), client) = (mpsc::unbounded_channel(), responses.clone());
-        let mut stream = Stream { user, responses, watches: BTreeMap::new(), next_id: 0, due };
+        let mut stream = Stream { caller, responses, watches: BTreeMap::new(), next_id: 0, due };
         let result = tokio::select! {
             result = stream.run(requests, woken) => result,
             () = client.closed() => Ok(()),
@@ -60,7 +65,7 @@ pub(crate) fn watch(user: Arc<User>, requests: Messages<WatchRequest>) -> Messag
             stream.end(error).await;
         }
     });
-    stream::poll_fn(move |context| sent.poll_recv(context).map_ok(|(response, _)| response)).boxed()
+    stream::poll_fn(move |context| sent.poll_recv(context)).boxed()
 }
 
 impl Stream {
@@ -70,7 +75,7 @@ impl Stream {
         mut requests: Messages<WatchRequest>,
         mut woken: mpsc::UnboundedReceiver<Weak<Watcher>>,
     ) -> Result<()> {
-        let (interval, mut is_open) = (self.user.gateway.options.progress_interval, true);
+        let (interval, mut is_open) = (self.caller.gateway.options.progress_interval, true);
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while is_open || !self.watches.is_empty() {
@@ -95,10 +100,10 @@ impl Stream {
             .map(|(id, watch)| (id, watch.sent))
             .collect();
         if error == stalled() {
-            self.user.gateway.metrics.stalled.inc();
+            self.caller.gateway.metrics.stalled.inc();
             for (id, sent) in ended {
                 let response = self.canceled(id, sent, STALLED.into());
-                let _ = self.responses.send(Ok((response, self.user.memory.charge(0)))).await;
+                let _ = self.responses.send(Ok(self.caller.event_buffer().with(response))).await;
             }
         }
         let _ = self.responses.send(Err(error)).await;
@@ -111,14 +116,14 @@ impl Stream {
         if let Some(cancel) = request.cancel_request
             && self.watches.remove(&cancel.watch_id).is_some()
         {
-            let revision = self.user.gateway.revision();
+            let revision = self.caller.gateway.revision();
             return self.send(self.canceled(cancel.watch_id, revision, String::new())).await;
         }
         if request.progress_request.is_some() {
-            let ids: Vec<i64> = self.watches.keys().copied().collect();
-            let revision = self.catch_up(&ids).await?;
+            let revision = self.catch_up().await?;
             if self.watches.values().all(|watch| watch.has_begun(revision)) {
                 self.send(self.response(NO_ID, revision)).await?;
+                self.watches.values_mut().for_each(|watch| watch.sent = revision);
             }
         }
         Ok(())
@@ -129,15 +134,17 @@ impl Stream {
             Ok(created) => created,
             Err(error) => {
                 let refusal =
-                    self.canceled(NO_ID, self.user.gateway.revision(), self.reason(error));
+                    self.canceled(NO_ID, self.caller.gateway.revision(), self.reason(error));
                 return self.send(WatchResponse { created: true, ..refusal }).await;
             }
         };
         let watcher = watch.watcher.clone();
         self.watches.insert(watcher.id, watch);
         self.send(WatchResponse { created: true, ..self.response(watcher.id, revision) }).await?;
-        if watcher.since() < revision {
-            self.deliver(watcher.id, watcher.read_from_cluster(u64::MAX).await).await?;
+        if watcher.since() < revision
+            && let Err(error) = watcher.check_start().await
+        {
+            self.cancel(watcher.id, error).await?;
         }
         Ok(())
     }
@@ -152,7 +159,7 @@ impl Stream {
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
             return refuse("duplicate watch ID provided on the WatchStream");
         }
-        let now = patiently(|| self.user.probe(&keys)).await?;
+        let now = patiently(|| self.caller.probe(&keys)).await?;
         let start_revision = match request.start_revision {
             0 => now.revision.0 + 1,
             start => start.max(1).cast_unsigned(),
@@ -165,8 +172,16 @@ impl Stream {
             self.next_id = id + 1;
         }
         let since = known.max(start_revision - 1);
+        let topic = Topic::new(keys, request.prev_kv);
         let watch = Watch {
-            watcher: Watcher::new(&self.user, id, keys, since, request.prev_kv, self.due.clone())?,
+            watcher: Watcher::new(
+                &self.caller,
+                id,
+                topic,
+                since,
+                now.position.0,
+                self.due.clone(),
+            )?,
             start_revision,
             sent: now.revision.0.min(start_revision - 1),
             wants_puts: !request.filters.contains(&(Filter::NoPut as i32)),
@@ -179,9 +194,9 @@ impl Stream {
     }
 
     /// Sends what a watcher has read, or cancels it.
-    async fn deliver(&mut self, id: i64, read: Result<Vec<KeyEvent>>) -> Result<()> {
+    async fn deliver(&mut self, id: i64, read: Result<Events>) -> Result<()> {
         let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
-        let events = match read {
+        let Buffered(events, buffer) = match read {
             Ok(events) => events,
             Err(error) => return self.cancel(id, error).await,
         };
@@ -192,19 +207,13 @@ impl Stream {
             return Ok(());
         }
         watch.is_idle = false;
-        let len_max = if watch.fragment { REQUEST_LEN_MAX } else { usize::MAX };
-        let memory = self.user.memory.take(events.iter().map(Event::encoded_len).sum());
-        let _memory = memory.map_err(|_| Error::TimedOut)?; // the client resumes on a new stream
-        let (mut response, mut len) = (self.response(id, revision), 0);
-        for event in events {
-            if len > 0 && len + event.encoded_len() > len_max {
-                self.send(WatchResponse { fragment: true, ..response }).await?;
-                (response, len) = (self.response(id, revision), 0);
-            }
-            len += event.encoded_len();
-            response.events.push(event);
+        let len_max = self.caller.gateway.options.max_request_bytes;
+        let parts = if watch.fragment { fragments(events, len_max) } else { vec![events] };
+        for (parts_left, events) in (0..parts.len()).rev().zip(parts) {
+            let fragment = parts_left > 0;
+            let response = WatchResponse { events, fragment, ..self.response(id, revision) };
+            self.send_buffered(Buffered(response, buffer.clone())).await?;
         }
-        self.send(response).await?;
         self.watches.entry(id).and_modify(|watch| watch.sent = revision);
         Ok(())
     }
@@ -223,48 +232,66 @@ impl Stream {
         self.send(response).await
     }
 
-    /// Sends these watchers all events up to the present revision, and no later one. Returns that.
-    async fn catch_up(&mut self, ids: &[i64]) -> Result<u64> {
-        let mut present = None;
-        for id in ids {
-            while let Some(watcher) = self.watches.get(id).map(|watch| watch.watcher.clone()) {
-                match present {
-                    None => match patiently(|| self.user.probe(&watcher.keys)).await {
-                        Ok(now) => present = Some(now.revision.0),
-                        Err(error) => self.cancel(*id, error).await?,
-                    },
-                    Some(revision) if watcher.since() < revision => {
-                        self.deliver(*id, watcher.read(revision).await).await?;
-                    }
-                    Some(_) => break,
+    /// Sends the watchers all events up to the present revision, and no later one. Returns that.
+    async fn catch_up(&mut self) -> Result<u64> {
+        let revision = self.present_revision().await?;
+        let watchers = self.watches.values().map(|watch| watch.watcher.clone());
+        let (mut behind, mut reads) = (Vec::from_iter(watchers), FuturesUnordered::new());
+        loop {
+            while let Some(watcher) = behind.pop_if(|_| reads.len() < CATCHING_UP_MAX) {
+                if watcher.since() < revision && self.watches.contains_key(&watcher.id) {
+                    reads.push(async move { (watcher.read(revision).await, watcher) });
                 }
             }
+            let Some((read, watcher)) = reads.next().await else { return Ok(revision) };
+            self.deliver(watcher.id, read).await?;
+            behind.push(watcher);
         }
-        Ok(present.unwrap_or(self.user.gateway.revision()))
     }
 
-    async fn notify_idle(&mut self) -> Result<()> {
-        let idle = self.watches.iter_mut().filter_map(|(id, watch)| {
-            (std::mem::replace(&mut watch.is_idle, true) && watch.progress_notify).then_some(*id)
-        });
-        let ids: Vec<i64> = idle.collect();
-        let revision = self.catch_up(&ids).await?;
-        for id in ids {
-            if self.watches.get(&id).is_some_and(|watch| watch.has_begun(revision)) {
-                self.send(self.response(id, revision)).await?;
+    /// The cluster tells it only with keys that the user may read.
+    async fn present_revision(&mut self) -> Result<u64> {
+        while let Some((&id, watch)) = self.watches.first_key_value() {
+            let keys = watch.watcher.topic().keys();
+            match patiently(|| self.caller.probe(&keys)).await {
+                Ok(now) => return Ok(now.revision.0),
+                Err(error) => self.cancel(id, error).await?,
             }
+        }
+        Ok(self.caller.gateway.revision())
+    }
+
+    /// Tells idle watchers how far their feeds have come. That costs the cluster nothing.
+    async fn notify_idle(&mut self) -> Result<()> {
+        let mut idle = Vec::new();
+        for (id, watch) in &mut self.watches {
+            let revision = watch.watcher.progress().max(watch.sent);
+            let was_idle = std::mem::replace(&mut watch.is_idle, true);
+            if was_idle && watch.progress_notify && watch.has_begun(revision) {
+                idle.push((*id, revision));
+            }
+        }
+        for (id, revision) in idle {
+            self.send(self.response(id, revision)).await?;
         }
         Ok(())
     }
 
     async fn send(&self, response: WatchResponse) -> Result<()> {
-        let memory = self.user.memory.charge(response.encoded_len());
-        let timeout = self.user.gateway.options.client_timeout;
-        self.responses.send_timeout(Ok((response, memory)), timeout).await.map_err(|_| stalled())
+        self.send_buffered(self.caller.event_buffer().with(response)).await
+    }
+
+    async fn send_buffered(&self, response: Buffered<WatchResponse>) -> Result<()> {
+        let timeout = self.caller.gateway.options.client_timeout;
+        self.responses.send_timeout(Ok(response), timeout).await.map_err(|_| stalled())
     }
 
     fn response(&self, watch_id: i64, revision: u64) -> WatchResponse {
-        WatchResponse { header: self.user.gateway.header(revision), watch_id, ..Default::default() }
+        WatchResponse {
+            header: self.caller.gateway.header(revision),
+            watch_id,
+            ..Default::default()
+        }
     }
 
     fn canceled(&self, id: i64, revision: u64, cancel_reason: String) -> WatchResponse {
@@ -273,12 +300,27 @@ impl Stream {
 
     /// An error as Go prints it. Clients compare this text, too.
     fn reason(&self, error: Error) -> String {
-        let status = Status::from(self.user.explain(error));
+        let status = Status::from(self.caller.explain(error));
         match status.code() {
             Code::Unknown => status.message().to_owned(),
             code => format!("rpc error: code = {code:?} desc = {}", status.message()),
         }
     }
+}
+
+/// Splits events into parts of at most `len_max` bytes, or of one event.
+fn fragments(events: Vec<Event>, len_max: usize) -> Vec<Vec<Event>> {
+    let (mut parts, mut len) = (Vec::<Vec<Event>>::new(), 0);
+    for event in events {
+        len += event.encoded_len();
+        if let Some(part) = parts.last_mut().filter(|_| len <= len_max) {
+            part.push(event);
+        } else {
+            len = event.encoded_len();
+            parts.push(vec![event]);
+        }
+    }
+    parts
 }
 
 fn stalled() -> Error {
@@ -301,7 +343,7 @@ impl Watch {
                 (self.wants_deletes, EventKind::Delete, kv)
             }
         };
-        let prev_kv = event.previous.filter(|_| self.watcher.prev_kv).map(KeyValue::from);
+        let prev_kv = event.previous.filter(|_| self.watcher.topic().prev_kv).map(KeyValue::from);
         is_wanted.then_some(Event { kind: kind as i32, kv: Some(kv), prev_kv })
     }
 }

@@ -1,275 +1,221 @@
 //! The messages of one call, as gRPC or as JSON. Their bytes count for the caller from when they
 //! arrive until they are sent.
 
-use std::sync::{Arc, Mutex};
+use std::convert::Infallible;
+use std::sync::Arc;
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use http_body_util::{BodyExt as _, Full, StreamBody};
-use hyper::StatusCode;
-use hyper::body::{Bytes, Frame, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderValue};
-use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
+use futures_util::{Stream, StreamExt as _, stream};
+use http_body_util::{Full, StreamBody};
+use hyper::body::{Bytes, Frame};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{HeaderMap, StatusCode};
 use serde_json::json;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, EncodeBody};
-use tonic::{Code, Status, Streaming};
-use tonic_prost::{ProstDecoder, ProstEncoder};
-use wire::limits::TXN_ITEMS_MAX;
+use tonic::{Code, Status};
 
+use super::requests::{Request, Requests};
 use crate::api::Messages;
+use crate::buffers::Buffer;
 use crate::errors::{Error, Result};
-use crate::limits::{CALL_BYTES, JSON_VALUES_MAX, REQUEST_LEN_MAX};
-use crate::locked;
-use crate::messages::Json;
-use crate::messages::json::Splitter;
+use crate::limits::{CALL_BYTES, SHORT_LEN_MAX};
+use crate::messages::parts::{self, Chunks, Format};
+use crate::metrics::CallTimer;
 use crate::shares::{Account, Share};
-use crate::users::User;
+use crate::users::Caller;
 
 pub(super) type Response = hyper::Response<Body>;
-
-pub(super) trait Message: prost::Message + Json + 'static {}
-impl<T: prost::Message + Json + 'static> Message for T {}
 
 pub(super) const GRPC: &str = "application/grpc";
 pub(super) const JSON: &str = "application/json";
 
-pub(super) struct Exchange {
-    pub(super) user: Arc<User>,
-    pub(super) is_grpc: bool,
-    /// Only a transaction has lists of messages.
-    pub(super) is_txn: bool,
+pub(super) struct Exchange<'a> {
+    pub(super) caller: &'a Caller,
+    pub(super) timer: &'a Arc<CallTimer>,
+    pub(super) requests: Requests,
     /// The client wants an error instead of a silent stream while there is no leader.
     pub(super) needs_leader: bool,
-    pub(super) memory: Arc<Account>,
-    /// Longest request, in bytes.
-    pub(super) len_max: usize,
+    /// From `admit`. It is held until the last byte is sent.
+    pub(super) call: Arc<Share>,
 }
 
-impl Exchange {
+/// Takes the memory of a call. A connection may always make one, whatever the others hold.
+pub(super) fn admit(connection: &Arc<Account>) -> Result<Share> {
+    if connection.held() < CALL_BYTES {
+        Ok(connection.charge(CALL_BYTES))
+    } else {
+        connection.take(CALL_BYTES)
+    }
+}
+
+impl Exchange<'_> {
     /// One request and one response.
-    pub(super) async fn unary<Q: Message, R: Message, F: Future<Output = Result<R>>>(
-        self,
-        body: Incoming,
+    pub(super) async fn unary<Q: Request, R: parts::Response, F: Future<Output = Result<R>>>(
+        mut self,
         handle: impl FnOnce(Q) -> F,
     ) -> Result<Response> {
-        let call = self.memory.take(CALL_BYTES)?;
-        let whole = async {
-            // It is decoded only when it is complete, since it may be far larger then.
-            let (mut chunks, mut bytes, mut memory) =
-                (chunks(body), Vec::new(), self.memory.charge(0));
-            while let Some(chunk) = chunks.try_next().await? {
-                if bytes.len() + chunk.len() > self.len_max {
-                    return Err(Error::TooLarge);
-                }
-                memory.grow(2 * chunk.len())?; // the clerk has a copy
-                bytes.extend_from_slice(&chunk);
+        let time_max = self.caller.gateway.options.client_timeout;
+        let request = tokio::time::timeout(time_max, self.requests.only()).await;
+        let handling = handle(request.map_err(|_| Error::TimedOut)??);
+        let mut unanswered = Unanswered(Some((&self.requests.memory, self.caller)));
+        let response = handling.await;
+        unanswered.0 = None;
+        drop(unanswered);
+        self.reply(&mut response?)
+    }
+
+    fn reply(self, response: &mut dyn parts::Response) -> Result<Response> {
+        let is_long = response.encoded_len() > SHORT_LEN_MAX;
+        let buffer = is_long.then(|| buffer_of(response, self.caller)).transpose()?;
+        let chunks = Chunks::new(response, self.requests.format);
+        let is_whole = chunks.is_whole();
+        let mut chunks = chunks.map(move |chunk| unsent(chunk, &self.call, buffer.as_ref()));
+        Ok(match self.requests.format {
+            Format::Grpc => {
+                streamed(GRPC, stream::iter(chunks.map(Frame::data).chain([trailers(Ok(()))])))
             }
-            Ok((bytes, memory))
-        };
-        let whole = tokio::time::timeout(self.user.gateway.options.client_timeout, whole).await;
-        let (bytes, memory) = whole.map_err(|_| Error::TimedOut)??;
-        // A frame of gRPC begins with 0 for no compression, and its length.
-        if self.is_grpc
-            && self.is_txn
-            && let [0, _, _, _, _, message @ ..] = &bytes[..]
-        {
-            check_txn_items(message)?;
-        }
-        let request = self.decode::<Q>(stream::iter([Ok(bytes.into())]).boxed()).try_next().await?;
-        let request = request.unwrap_or_default();
-        if request.encoded_len() > REQUEST_LEN_MAX {
-            return Err(Error::TooLarge);
-        }
-        let response = handle(request).await?;
-        drop(memory);
-        if response.encoded_len() > CALL_BYTES && !self.memory.has_room(response.encoded_len()) {
-            return Err(Error::TimedOut); // a write has taken effect
-        }
-        if self.is_grpc {
-            return Ok(self.encode(stream::iter([Ok(response)]).boxed(), call));
-        }
-        let mut text = String::new();
-        response.write(&[], &mut text);
-        Ok(whole_response(StatusCode::OK, JSON, counted(text.into(), &self.memory)))
+            // Simple clients want to know the length.
+            Format::Json if is_whole => {
+                whole_response(StatusCode::OK, JSON, chunks.next().unwrap_or_default())
+            }
+            Format::Json => streamed(JSON, stream::iter(chunks.map(Frame::data))),
+        })
     }
 
     /// Any number of both.
-    pub(super) async fn streaming<Q: Message, R: Message>(
+    pub(super) async fn streaming<Q: Request, R: parts::Response>(
         self,
-        body: Incoming,
         handle: impl FnOnce(Messages<Q>) -> Messages<R>,
     ) -> Result<Response> {
-        let call = self.memory.take(CALL_BYTES)?;
-        // A buffer keeps its size, so the longest request counts until the stream ends.
-        let (mut buffer, pending) = (self.memory.charge(0), Arc::new(Mutex::new(0)));
-        let arrived = pending.clone();
-        let chunks = chunks(body).map(move |chunk| {
-            let (chunk, mut pending) = (chunk?, locked(&arrived));
-            *pending += chunk.len();
-            if *pending > CALL_BYTES + buffer.amount() {
-                buffer.grow(*pending - buffer.amount())?;
-            }
-            Ok(chunk)
+        let Exchange { caller, requests, needs_leader, call, timer } = self;
+        let format = requests.format;
+        let requests = stream::try_unfold(requests, |mut requests| async {
+            Ok(requests.next().await?.map(|request| (request, requests)))
         });
-        let requests = self.decode(chunks.boxed()).inspect(move |_| *locked(&pending) = 0);
-        let (user, needs_leader) = (self.user.clone(), self.needs_leader);
-        let running = Some((handle(requests.boxed()), user));
-        let responses = stream::unfold(running, move |running| async move {
-            let (mut responses, user) = running?;
+        let running = Some((handle(requests.boxed()), caller.clone(), call, timer.clone()));
+        let frames = stream::unfold(running, move |running| async move {
+            let (mut responses, caller, call, timer) = running?;
             let next = tokio::select! {
                 biased;
-                error = user.gateway.interruption(needs_leader) => Err(error),
-                () = user.revoked() => Err(Error::InvalidToken),
-                next = responses.next() => next?,
+                error = caller.gateway.interruption(needs_leader) => Err(error),
+                () = caller.revoked() => Err(Error::InvalidToken),
+                next = responses.next() => next.transpose(),
             };
-            let running = next.is_ok().then_some((responses, user));
-            Some((next, running))
-        });
-        Ok(self.encode(responses.boxed(), call))
-    }
-
-    fn decode<Q: Message>(&self, chunks: Messages<Bytes>) -> Messages<Q> {
-        if !self.is_grpc {
-            let parse = |text: Result<Vec<u8>>| {
-                let value = serde_json::from_slice(&text?);
-                let value = value.map_err(|error| Error::invalid(format!("bad JSON: {error}")))?;
-                Q::read(&value, &[]).map_err(Error::invalid)
-            };
-            return objects(chunks, self.len_max).map(parse).boxed();
-        }
-        let body = StreamBody::new(chunks.map_ok(Frame::data).map_err(Status::from));
-        let requests =
-            Streaming::new_request(ProstDecoder::new(buffers()), body, None, Some(self.len_max));
-        let explain = |status: Status| match status.code() {
-            Code::OutOfRange => Error::TooLarge,
-            code => Error::Other(code, status.message().to_owned()),
-        };
-        requests.map_err(explain).boxed()
-    }
-
-    fn encode<R: Message>(self, responses: Messages<R>, call: Share) -> Response {
-        let responses = responses.map_err(Status::from);
-        let (content_type, body) = if self.is_grpc {
-            let encoder = ProstEncoder::new(buffers());
-            (
-                GRPC,
-                Body::new(EncodeBody::new_server(
-                    encoder,
-                    responses,
-                    None,
-                    Default::default(),
-                    None,
-                )),
-            )
-        } else {
-            // Some clients expect one message in each chunk.
-            let lines = responses.map(|next| Ok::<_, Status>(Frame::data(Bytes::from(line(next)))));
-            (JSON, Body::new(StreamBody::new(lines)))
-        };
-        let body = body.map_frame(move |frame| {
-            let _until_the_end = &call;
-            frame.map_data(|bytes| counted(bytes, &self.memory))
-        });
-        with_type(content_type, Body::new(body))
-    }
-}
-
-/// Refuses an encoded transaction with too many items. One of two bytes takes 112 when decoded.
-fn check_txn_items(txn: &[u8]) -> Result<()> {
-    let malformed = |error: prost::DecodeError| Error::Other(Code::Internal, error.to_string());
-    // Each is a `TxnRequest`, or else a `RequestOp`.
-    let (mut messages, mut count) = (vec![(txn, true)], 0);
-    while let Some((mut rest, is_txn)) = messages.pop() {
-        while !rest.is_empty() {
-            let (tag, kind) = decode_key(&mut rest).map_err(malformed)?;
-            let start = rest;
-            skip_field(kind, tag, &mut rest, DecodeContext::default()).map_err(malformed)?;
-            match (is_txn, tag, kind) {
-                (true, 1, _) => {}
-                (true, 2 | 3, WireType::LengthDelimited)
-                | (false, 4, WireType::LengthDelimited) => {
-                    let mut inner = &start[..start.len() - rest.len()];
-                    prost::decode_length_delimiter(&mut inner).map_err(malformed)?;
-                    messages.push((inner, !is_txn));
+            let frames = |mut response: R| frames_of(&mut response, format, &caller, call.clone());
+            Some(match next.and_then(|next| next.map(frames).transpose()) {
+                Ok(Some(frames)) => (frames, Some((responses, caller, call, timer))),
+                end => {
+                    let end = end.map(drop).map_err(|error| caller.explain(error).into());
+                    timer.finish(&end);
+                    (last_frame(end, format), None)
                 }
-                _ => continue,
-            }
-            count += 1;
-            // A nested transaction has counted twice.
-            if count > 2 * TXN_ITEMS_MAX {
-                return Err(Error::TooManyOps);
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Most messages are short.
-fn buffers() -> BufferSettings {
-    BufferSettings::new(512, CALL_BYTES)
-}
-
-fn chunks(body: Incoming) -> Messages<Bytes> {
-    body.into_data_stream()
-        .map_err(|error| Error::Other(Code::Cancelled, error.to_string()))
-        .boxed()
-}
-
-/// The text of each object, and at the end whatever else there is.
-fn objects(chunks: Messages<Bytes>, len_max: usize) -> Messages<Vec<u8>> {
-    let start = (chunks.fuse(), Bytes::new());
-    let objects = stream::try_unfold(start, move |(mut chunks, mut rest)| async move {
-        let (mut text, mut splitter) = (Vec::new(), Splitter::default());
-        loop {
-            let end = rest.iter().position(|byte| splitter.is_end(*byte));
-            text.extend_from_slice(&rest.split_to(end.map_or(rest.len(), |end| end + 1)));
-            if text.len() > len_max || splitter.values > JSON_VALUES_MAX {
-                return Err(Error::TooLarge);
-            }
-            match if end.is_none() { chunks.try_next().await? } else { None } {
-                Some(chunk) => rest = chunk,
-                None => {
-                    return Ok((!text.trim_ascii().is_empty()).then_some((text, (chunks, rest))));
-                }
-            }
-        }
-    });
-    objects.boxed()
-}
-
-/// A message of a stream as JSON.
-fn line(next: Result<impl Json, Status>) -> String {
-    match next {
-        Ok(response) => {
-            let mut text = r#"{"result":"#.to_owned();
-            response.write(&[], &mut text);
-            text + "}\n"
-        }
-        Err(status) => {
-            let http = http_status(status.code());
-            let error = json!({
-                "grpc_code": status.code() as i32,
-                "http_code": http.as_u16(),
-                "http_status": http.canonical_reason(),
-                "message": status.message(),
-            });
-            format!("{}\n", json!({ "error": error }))
-        }
+            })
+        });
+        Ok(streamed(
+            if format == Format::Grpc { GRPC } else { JSON },
+            frames.flat_map(stream::iter),
+        ))
     }
 }
 
-/// The same bytes, which count for the account until they are dropped.
-pub(super) fn counted(bytes: Bytes, account: &Arc<Account>) -> Bytes {
-    struct Counted {
-        _memory: Share,
-        bytes: Bytes,
+/// The clerk keeps the request of an abandoned call until its timeout, so it counts for as long.
+struct Unanswered<'a>(Option<(&'a Share, &'a Caller)>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        let Some((request, caller)) = self.0 else { return };
+        let memory = request.account.charge(request.amount() + SHORT_LEN_MAX);
+        let timeout = caller.gateway.options.timeout;
+        tokio::spawn(async move {
+            tokio::time::sleep(timeout).await;
+            drop(memory);
+        });
     }
-    impl AsRef<[u8]> for Counted {
+}
+
+type Frames = Box<dyn Iterator<Item = Frame<Bytes>> + Send>;
+
+/// A message of a stream.
+fn frames_of(
+    response: &mut dyn parts::Response,
+    format: Format,
+    caller: &Caller,
+    call: Arc<Share>,
+) -> Result<Frames> {
+    let buffer = buffer_of(response, caller)?;
+    let frame = move |chunk| Frame::data(unsent(chunk, &call, Some(&buffer)));
+    let chunks = Chunks::new(response, format);
+    if format == Format::Grpc {
+        return Ok(Box::new(chunks.map(frame)));
+    }
+    // Some clients expect one message in each chunk of HTTP.
+    let mut line = br#"{"result":"#.to_vec();
+    chunks.for_each(|chunk| line.extend(chunk));
+    line.extend(b"}\n");
+    Ok(Box::new(std::iter::once(frame(line))))
+}
+
+fn last_frame(end: Result<(), Status>, format: Format) -> Frames {
+    let as_json = |status: Status| {
+        let http = http_status(status.code());
+        let error = json!({
+            "grpc_code": status.code() as i32,
+            "http_code": http.as_u16(),
+            "http_status": http.canonical_reason(),
+            "message": status.message(),
+        });
+        Frame::data(format!("{}\n", json!({ "error": error })).into())
+    };
+    let frame = match format {
+        Format::Grpc => Some(trailers(end)),
+        Format::Json => end.err().map(as_json),
+    };
+    Box::new(frame.into_iter())
+}
+
+fn trailers(end: Result<(), Status>) -> Frame<Bytes> {
+    let mut fields = HeaderMap::with_capacity(1);
+    match end {
+        Ok(()) => {
+            fields.insert(
+                const { HeaderName::from_static("grpc-status") },
+                HeaderValue::from_static("0"),
+            );
+        }
+        Err(status) => status.add_header(&mut fields).expect("it escapes its message"),
+    }
+    Frame::trailers(fields)
+}
+
+/// A response that was not read in pages takes its memory only now.
+fn buffer_of(response: &dyn parts::Response, caller: &Caller) -> Result<Arc<Buffer>> {
+    if let Some(buffer) = response.buffer() {
+        return Ok(buffer);
+    }
+    let mut buffer = caller.reply_buffer();
+    buffer.grow(response.encoded_len()).map_err(|_| Error::TimedOut)?; // it may have taken effect
+    Ok(Arc::new(buffer))
+}
+
+fn unsent(chunk: Vec<u8>, call: &Arc<Share>, buffer: Option<&Arc<Buffer>>) -> Bytes {
+    holding(chunk, (call.clone(), buffer.map(Buffer::unsent)))
+}
+
+/// Keeps `memory` until these bytes are sent.
+pub(super) fn holding(bytes: Vec<u8>, memory: impl Send + 'static) -> Bytes {
+    struct Holding<T>(Vec<u8>, T);
+    impl<T> AsRef<[u8]> for Holding<T> {
         fn as_ref(&self) -> &[u8] {
-            &self.bytes
+            &self.0
         }
     }
-    Bytes::from_owner(Counted { _memory: account.charge(bytes.len()), bytes })
+    Bytes::from_owner(Holding(bytes, memory))
+}
+
+fn streamed(
+    content_type: &'static str,
+    frames: impl Stream<Item = Frame<Bytes>> + Send + 'static,
+) -> Response {
+    with_type(content_type, Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
 }
 
 pub(super) fn failure(status: Status, is_grpc: bool) -> Response {
@@ -310,23 +256,4 @@ fn with_type(content_type: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Error, TXN_ITEMS_MAX, check_txn_items};
-    use crate::messages::{Compare, RequestOp, TxnRequest};
-
-    #[test]
-    fn nested_items_are_counted_without_decoding_them() {
-        let check = |count: usize| {
-            let inner =
-                TxnRequest { compare: vec![Compare::default(); count], ..Default::default() };
-            let op = RequestOp { request_txn: Some(Box::new(inner)), ..Default::default() };
-            let outer = TxnRequest { failure: vec![op], ..Default::default() };
-            check_txn_items(&prost::Message::encode_to_vec(&outer))
-        };
-        assert_eq!(check(TXN_ITEMS_MAX), Ok(()));
-        assert_eq!(check(2 * TXN_ITEMS_MAX), Err(Error::TooManyOps));
-    }
 }

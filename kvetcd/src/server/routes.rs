@@ -1,7 +1,7 @@
 //! Which path does what, and who may ask.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::FutureExt as _;
 use hyper::body::Incoming;
@@ -10,37 +10,55 @@ use hyper::{Request, StatusCode};
 use serde_json::json;
 use tonic::{Code, Status};
 
-use super::exchange::{Exchange, GRPC, JSON, Response, counted, failure, whole_response};
+use super::exchange::{Exchange, GRPC, JSON, Response, admit, failure, holding, whole_response};
+use super::requests::Requests;
 use super::{Connection, Server};
-use crate::api::{cluster, election, lease, range, txn, watch};
+use crate::api::{cluster, election, lease, range, snapshot, txn, watch};
 use crate::errors::{Error, Result};
-use crate::limits::{CALL_BYTES, MESSAGE_LEN_MAX, OPEN_MESSAGE_LEN_MAX};
+use crate::limits::{CALL_BYTES, GUESSES_MAX, MESSAGE_LEN_MAX, OPEN_MESSAGE_LEN_MAX};
 use crate::locked;
-use crate::users::User;
+use crate::messages::parts::Format;
+use crate::metrics::{CallTimer, MethodName};
+use crate::users::{Caller, User};
 
-/// Each method with its service in gRPC, and its paths for JSON.
+/// Each method with its service in gRPC, its name there if that differs, and its paths for JSON.
 macro_rules! methods {
-    ($($service:literal { $($method:ident $($json:literal)|+,)* })*) => {
+    ($($service:literal { $($method:ident $(as $name:ident)? $($json:literal)|*,)* })*) => {
         #[derive(Clone, Copy)]
         enum Method { $($($method,)*)* }
 
         impl Method {
-            /// The method of a path, and its name.
-            fn at(path: &str) -> Option<(Method, &'static str)> {
-                match path {
-                    $($(concat!("/", $service, "/", stringify!($method)) $(| $json)+ => {
-                        Some((Method::$method, stringify!($method)))
+            fn at(path: &str) -> Option<(Method, MethodName)> {
+                let (found, service, method) = match path {
+                    $($(concat!("/", $service, "/", methods!($($name)? $method)) $(| $json)* => {
+                        (Method::$method, $service, methods!($($name)? $method))
                     })*)*
-                    _ => None,
-                }
+                    _ => return None,
+                };
+                Some((found, MethodName { service, method, kind: found.kind() }))
             }
         }
     };
+    ($name:ident $($other:ident)?) => { stringify!($name) };
+}
+
+impl Method {
+    /// Its type, as the metrics of gRPC name it.
+    fn kind(self) -> &'static str {
+        match self {
+            Method::Watch | Method::LeaseKeepAlive => "bidi_stream",
+            Method::RangeStream | Method::Observe | Method::Snapshot | Method::WatchHealth => {
+                "server_stream"
+            }
+            _ => "unary",
+        }
+    }
 }
 
 methods! {
     "etcdserverpb.KV" {
         Range "kv/range",
+        RangeStream,
         Put "kv/put",
         DeleteRange "kv/deleterange",
         Txn "kv/txn",
@@ -63,37 +81,44 @@ methods! {
         Resign "election/resign",
     }
     "etcdserverpb.Cluster" { MemberList "cluster/member/list", }
-    "etcdserverpb.Maintenance" { Status "maintenance/status", Alarm "maintenance/alarm", }
+    "etcdserverpb.Maintenance" {
+        Status "maintenance/status",
+        Alarm "maintenance/alarm",
+        Defragment "maintenance/defragment",
+        Snapshot "maintenance/snapshot",
+    }
+    "grpc.health.v1.Health" { CheckHealth as Check, WatchHealth as Watch, }
     "etcdserverpb.Auth" { Authenticate "auth/authenticate", AuthStatus "auth/status", }
 }
 
 /// What replaces the other methods, by a word in their path. The first match counts.
-const REPLACEMENTS: [(&str, &str); 6] = [
+const REPLACEMENTS: [(&str, &str); 4] = [
     ("auth", "manage users and roles with `kvcli user`"),
     ("member", "change the members with `kvcli member`"),
-    ("snapshot", "use `kvcli backup FILE`"),
     ("hash", "the nodes compare their states by themselves; see `kvcli doctor`"),
-    ("defragment", "the nodes free their space by themselves"),
     ("leader", "use `kvcli transfer-leader`"),
 ];
 
 pub(super) async fn respond(connection: &Connection, request: Request<Incoming>) -> Response {
-    let ((head, body), start) = (request.into_parts(), Instant::now());
+    let (head, body) = request.into_parts();
     let path = head.uri.path();
     let versioned = ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|v3| path.strip_prefix(v3));
     let method = Method::at(versioned.unwrap_or(path));
+    let name = method.map(|(_, name)| name);
+    let timer = CallTimer::start(connection.server.gateway.clone(), name);
     let result = match method {
         _ if is_from_web_page(&head) => {
             Err(Error::Other(Code::PermissionDenied, "kvetcd: web pages may not call it".into()))
         }
         Some(_) if head.method != hyper::Method::POST => Err(Error::unimplemented("use POST")),
-        Some((method, _)) => call(connection, method, &head, body).await,
+        Some((method, _)) => call(connection, method, &head, body, &timer).await,
         None if is_grpc(&head) || versioned.is_some() => Err(unimplemented(path)),
         None => page(connection, &head).boxed().await,
     };
-    let (result, name) = (result.map_err(Status::from), method.map_or("other", |(_, name)| name));
-    let error = result.as_ref().err().map(Status::code);
-    connection.server.gateway.metrics.count_call(name, error, start.elapsed());
+    let result = result.map_err(Status::from);
+    if result.is_err() || name.is_none_or(MethodName::is_unary) {
+        timer.finish(&result);
+    }
     result.unwrap_or_else(|status| failure(status, is_grpc(&head)))
 }
 
@@ -127,98 +152,154 @@ async fn call(
     method: Method,
     head: &Parts,
     body: Incoming,
+    timer: &Arc<CallTimer>,
 ) -> Result<Response> {
     use Method as M;
-    let (Server { gateway, users, open_memory, .. }, peer) =
-        (&*connection.server, &connection.peer);
+    let (Server { gateway, users, .. }, peer) = (&*connection.server, &connection.peer);
     let (user, memory, len_max) = match method {
-        M::MemberList | M::Status | M::Alarm | M::Authenticate | M::AuthStatus => {
-            (users.own.clone(), open_memory.account(peer.ip), OPEN_MESSAGE_LEN_MAX)
+        M::MemberList
+        | M::Status
+        | M::Alarm
+        | M::Authenticate
+        | M::AuthStatus
+        | M::CheckHealth
+        | M::WatchHealth => {
+            (users.own.clone(), connection.open_memory.clone(), OPEN_MESSAGE_LEN_MAX)
         }
         _ => {
             let user = identify(connection, head).await?;
+            let all =
+                if let M::Watch = method { &user.memory.watchers } else { &user.memory.calls };
+            let memory = all.child(peer.id);
             // A user whose memory is full of queued writes must still be able to renew its leases.
-            if matches!(method, M::LeaseKeepAlive) && !user.memory.has_room(CALL_BYTES) {
-                (user, open_memory.account(peer.ip), OPEN_MESSAGE_LEN_MAX)
+            if matches!(method, M::LeaseKeepAlive) && memory.room() < CALL_BYTES {
+                (user, connection.open_memory.clone(), OPEN_MESSAGE_LEN_MAX)
             } else {
-                (user.clone(), user.memory.clone(), MESSAGE_LEN_MAX)
+                (user, memory, MESSAGE_LEN_MAX)
             }
         }
     };
-    if gateway.node.borrow().is_none() {
-        let _memory = memory.take(CALL_BYTES)?;
-        gateway.ready().await?;
+    if let M::Authenticate = method {
+        connection.limit_guesses()?;
+    }
+    let call = Arc::new(admit(&memory)?);
+    if gateway.node.borrow().is_none() && !matches!(method, M::CheckHealth | M::WatchHealth) {
+        gateway.ready().boxed().await?;
+    }
+    if field(head, "grpc-encoding").is_some_and(|name| !["gzip", "identity"].contains(&name)) {
+        return Err(Error::unimplemented("compress requests with gzip, or not at all"));
     }
     let needs_leader =
         field(head, "hasleader").or(field(head, "grpc-metadata-hasleader")) == Some("true");
     if needs_leader && *gateway.is_cut_off.borrow() {
         return Err(Error::NoLeader);
     }
-    let (user, is_grpc) = (&user, is_grpc(head));
-    let is_txn = matches!(method, M::Txn);
-    let call = Exchange { user: user.clone(), is_grpc, is_txn, needs_leader, memory, len_max };
+    let requests = Requests {
+        body,
+        format: if is_grpc(head) { Format::Grpc } else { Format::Json },
+        len_max,
+        encoded_len_max: gateway.options.max_request_bytes,
+        memory: memory.charge(0),
+        gzip_turn: connection.gzip_turn.clone(),
+        unread: Default::default(),
+    };
+    let caller = &Caller { user, peer: peer.clone() };
+    let call = Exchange { caller, requests, needs_leader, call, timer };
     // Boxed, so that each call needs only the memory of its own method.
     let response = match method {
-        M::Range => call.unary(body, |request| range::range(user, request)).boxed(),
-        M::Put => call.unary(body, |request| txn::put(user, request)).boxed(),
-        M::DeleteRange => call.unary(body, |request| txn::delete(user, request)).boxed(),
-        M::Txn => call.unary(body, |request| txn::txn(user, request)).boxed(),
-        M::Compact => call.unary(body, |request| range::compact(user, request)).boxed(),
-        M::Watch => call.streaming(body, |all| watch::watch(user.clone(), all)).boxed(),
-        M::LeaseGrant => call.unary(body, |request| lease::grant(user, request)).boxed(),
-        M::LeaseRevoke => call.unary(body, |request| lease::revoke(user, request)).boxed(),
-        M::LeaseKeepAlive => {
-            call.streaming(body, |all| lease::keep_alive(user.clone(), all)).boxed()
-        }
-        M::LeaseTimeToLive => call.unary(body, |lease| lease::time_to_live(user, lease)).boxed(),
-        M::LeaseLeases => call.unary(body, |()| lease::list(user)).boxed(),
-        M::Lock => call.unary(body, |request| election::lock(user, request)).boxed(),
-        M::Unlock => call.unary(body, |request| election::unlock(user, request)).boxed(),
-        M::Campaign => call.unary(body, |request| election::campaign(user, request)).boxed(),
-        M::Proclaim => call.unary(body, |request| election::proclaim(user, request)).boxed(),
-        M::Leader => call.unary(body, |request| election::leader(user, request)).boxed(),
-        M::Observe => call.streaming(body, |all| election::observe(user.clone(), all)).boxed(),
-        M::Resign => call.unary(body, |request| election::resign(user, request)).boxed(),
-        M::MemberList => call.unary(body, |()| cluster::members(gateway, peer)).boxed(),
-        M::Status => call.unary(body, |()| cluster::status(user)).boxed(),
-        M::Alarm => call.unary(body, |request| cluster::alarm(gateway, request)).boxed(),
-        M::Authenticate => call.unary(body, |request| users.authenticate(peer, request)).boxed(),
-        M::AuthStatus => call.unary(body, |()| cluster::auth_status(user)).boxed(),
+        M::Range => call.unary(|request| range::range(caller, request)).boxed(),
+        M::RangeStream => call.streaming(|all| range::range_stream(caller.clone(), all)).boxed(),
+        M::Put => call.unary(|request| txn::put(caller, request)).boxed(),
+        M::DeleteRange => call.unary(|request| txn::delete(caller, request)).boxed(),
+        M::Txn => call.unary(|request| txn::txn(caller, request)).boxed(),
+        M::Compact => call.unary(|request| range::compact(caller, request)).boxed(),
+        M::Watch => call.streaming(|all| watch::watch(caller.clone(), all)).boxed(),
+        M::LeaseGrant => call.unary(|request| lease::grant(caller, request)).boxed(),
+        M::LeaseRevoke => call.unary(|request| lease::revoke(caller, request)).boxed(),
+        M::LeaseKeepAlive => call.streaming(|all| lease::keep_alive(caller.clone(), all)).boxed(),
+        M::LeaseTimeToLive => call.unary(|lease| lease::time_to_live(caller, lease)).boxed(),
+        M::LeaseLeases => call.unary(|()| lease::list(caller)).boxed(),
+        M::Lock => call.unary(|request| election::lock(caller, request)).boxed(),
+        M::Unlock => call.unary(|request| election::unlock(caller, request)).boxed(),
+        M::Campaign => call.unary(|request| election::campaign(caller, request)).boxed(),
+        M::Proclaim => call.unary(|request| election::proclaim(caller, request)).boxed(),
+        M::Leader => call.unary(|request| election::leader(caller, request)).boxed(),
+        M::Observe => call.streaming(|all| election::observe(caller.clone(), all)).boxed(),
+        M::Resign => call.unary(|request| election::resign(caller, request)).boxed(),
+        M::MemberList => call.unary(|()| cluster::members(gateway, peer)).boxed(),
+        M::Status => call.unary(|()| cluster::status(caller)).boxed(),
+        M::Alarm => call.unary(|request| cluster::alarm(gateway, request)).boxed(),
+        M::Defragment => call.unary(cluster::defragment).boxed(),
+        M::Snapshot => call.streaming(|all| snapshot::snapshot(caller.clone(), all)).boxed(),
+        M::CheckHealth => call.unary(cluster::check_health).boxed(),
+        M::WatchHealth => call.streaming(cluster::watch_health).boxed(),
+        M::Authenticate => call
+            .unary(|request| users.authenticate(peer, request))
+            .map(|result| connection.note_guess(result))
+            .boxed(),
+        M::AuthStatus => call.unary(|()| cluster::auth_status(caller)).boxed(),
     };
-    response.await.map_err(|error| user.explain(error))
+    response.await.map_err(|error| caller.explain(error))
 }
 
 /// No byte of a request is read before this.
 async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
-    let Connection { server, peer, as_new } = connection;
-    let token = field(head, "token").or(field(head, "authorization"));
-    let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token));
-    let user = match server.users.find(peer, token)? {
-        Some(user) => user,
-        None => {
-            let _memory = server.open_memory.account(peer.ip).take(CALL_BYTES)?;
-            server.users.check(peer, token.unwrap_or_default()).boxed().await?
+    let Connection { server, peer, as_new, open_memory, .. } = connection;
+    // Credentials of another scheme, such as Basic, are meant for a proxy.
+    let bearer = |text| str::strip_prefix(text, "Bearer ").unwrap_or(text);
+    let authorization = field(head, "authorization").map(bearer).filter(|text| !text.contains(' '));
+    let token = field(head, "token").map(bearer).or(authorization);
+    let user = match token.map(|token| clerk::AccessToken(token.to_owned())) {
+        None => server.users.without_token(peer)?,
+        Some(token) if let Some(user) = server.users.find(peer, &token) => user,
+        Some(token) => {
+            connection.limit_guesses()?;
+            let _memory = admit(open_memory)?;
+            match connection.note_guess(server.users.check(peer, token).boxed().await) {
+                // etcd, too, ignores tokens while it has no users.
+                Err(Error::AuthNotEnabled) => server.users.without_token(peer)?,
+                checked => checked?,
+            }
         }
     };
     *locked(as_new) = None;
     Ok(user)
 }
 
+impl Connection {
+    /// After a wrong token it gets few checks at a time, which leaves room for its neighbours.
+    fn limit_guesses(&self) -> Result<()> {
+        let is_limited =
+            self.is_suspect.load(Relaxed) && self.open_memory.held() >= GUESSES_MAX * CALL_BYTES;
+        if is_limited { Err(Error::TooManyRequests) } else { Ok(()) }
+    }
+
+    fn note_guess<T>(&self, checked: Result<T>) -> Result<T> {
+        self.is_suspect
+            .store(matches!(checked, Err(Error::InvalidToken | Error::AuthFailed)), Relaxed);
+        checked
+    }
+}
+
 /// What is not a method of the API.
-async fn page(Connection { server, peer, .. }: &Connection, head: &Parts) -> Result<Response> {
-    let (own, memory) = (&server.users.own, server.open_memory.account(peer.ip));
-    let _memory = memory.take(CALL_BYTES)?;
+async fn page(
+    Connection { server, open_memory, .. }: &Connection,
+    head: &Parts,
+) -> Result<Response> {
+    let (own, _memory) = (&server.users.own, admit(open_memory)?);
     let has = |option| head.uri.query().unwrap_or_default().split('&').any(|one| one == option);
     let ok = |content_type, text: String| {
-        whole_response(StatusCode::OK, content_type, counted(text.into(), &memory))
+        let memory = open_memory.charge(text.len());
+        whole_response(StatusCode::OK, content_type, holding(text.into(), memory))
     };
     Ok(match head.uri.path() {
         "/version" => {
-            let (server, cluster) = (cluster::VERSION, cluster::CLUSTER_VERSION);
-            ok(JSON, format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"}}"#))
+            let server = &server.gateway.options.etcd_version;
+            let (minor, _) = server.rsplit_once('.').unwrap_or_default();
+            ok(JSON, format!(r#"{{"etcdserver":"{server}","etcdcluster":"{minor}.0"}}"#))
         }
-        "/livez" => ok("text/plain", "ok\n".into()),
-        "/readyz" => {
+        "/livez" | "/livez/serializable_read" => ok("text/plain", "ok\n".into()),
+        "/readyz" | "/readyz/linearizable_read" => {
             cluster::check_read(own, false).await.map(|()| ok("text/plain", "ok\n".into()))?
         }
         "/health" => {
@@ -235,23 +316,23 @@ async fn page(Connection { server, peer, .. }: &Connection, head: &Parts) -> Res
             ok("application/openmetrics-text; version=1.0.0; charset=utf-8", metrics(server))
         }
         _ => {
-            let message = "kvetcd: no such path: there are /v3/..., /version, /health and /metrics";
+            let message = "kvetcd: no such path: there are /v3/..., /version, /health, /livez, \
+                           /readyz and /metrics";
             return Err(Error::Other(Code::NotFound, message.into()));
         }
     })
 }
 
 fn metrics(Server { gateway, users, connections, certificates, .. }: &Server) -> String {
-    let is_led = gateway.node.borrow().is_some() && !*gateway.is_cut_off.borrow();
     let mut gauges = vec![
-        ("has_leader", "1 if the cluster answers", u64::from(is_led)),
-        ("connections", "Open connections of clients", connections.used() as u64),
+        ("has_leader", "1 if the cluster answers", gateway.has_leader().into()),
+        ("connections", "Open connections of clients", connections.held() as u64),
         ("tokens", "Tokens that have a client of the cluster", users.token_count() as u64),
-        ("buffer_bytes", "Memory of requests, replies and watchers", users.memory.used() as u64),
+        ("buffer_bytes", "Memory of requests, replies and watchers", users.memory.held() as u64),
         ("max_buffer_bytes", "The limit of that", gateway.options.max_buffer_bytes as u64),
     ];
     gauges.extend(certificates.iter().map(|served| {
         ("certificate_expiry_timestamp_seconds", "When --tls expires", served.expiry_s())
     }));
-    gateway.metrics.encode(&gauges)
+    gateway.metrics.encode(gateway, &gauges)
 }

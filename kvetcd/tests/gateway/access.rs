@@ -61,6 +61,7 @@ fn roles_hold_at_every_gateway_and_end_with_their_user() {
         ("kv/txn", json!({"compare": [{"key": "secret"}]})),
         ("kv/compaction", json!({"revision": 1})),
         ("lease/revoke", lease),
+        ("maintenance/snapshot", json!({})),
         ("lock/lock", json!({"name": "ZQ=="})),
     ] {
         assert_eq!(app.call(path, request).unwrap_err(), DENIED, "{path}");
@@ -83,6 +84,56 @@ fn roles_hold_at_every_gateway_and_end_with_their_user() {
     assert_eq!(empty.next().unwrap_err(), INVALID);
     assert_eq!(app.get("app/k").unwrap_err(), INVALID);
     assert_eq!(log_in(&gateway, "app", &token(&cluster, "app")).err().unwrap(), FAILED);
+}
+
+#[test]
+fn the_credentials_of_a_proxy_are_ignored_and_give_no_rights() {
+    let (cluster, gateway) = start("");
+    let [basic, bearer] =
+        ["Basic YTpi", "Bearer x"].map(|how| gateway.with(&format!("Authorization: {how}")));
+    assert!(basic.put("k", "").is_ok() && bearer.put("k", "").is_ok());
+    run(&cluster, USERS);
+    assert_eq!([basic, bearer].map(|client| client.get("k").unwrap_err()), [NO_USER, INVALID]);
+    assert_eq!(gateway.metric("tokens"), 0);
+}
+
+#[test]
+fn a_revoked_certificate_ends_its_connections_and_opens_no_new_one() {
+    if host::lacks("openssl", "a_revoked_certificate_ends_its_connections_and_opens_no_new_one") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    run(
+        &cluster,
+        "kvnode certs init; kvnode certs server gw localhost
+        kvnode certs client stolen; kvnode certs client kept",
+    );
+    let gateway = Server::gateway(&cluster, "--tls certs/server-gw.pem");
+    let [stolen, kept] = ["stolen", "kept"].map(|name| {
+        let own = &*cluster.path().join(format!("certs/client-{name}.pem"));
+        Client { tls: Some(tls::Client::load(own, Some((own, own))).unwrap()), ..gateway.clone() }
+    });
+    let mut streams = [&stolen, &kept].map(|client| client.watch(json!({"key": "k"})));
+    run(
+        &cluster,
+        "cd certs; touch index; echo 01 > number
+        printf '%s\n' [ca] default_ca=own [own] database=index crlnumber=number \
+            default_md=sha256 certificate=ca.crt private_key=ca.key > ca.conf
+        openssl ca -config ca.conf -revoke client-stolen.crt
+        openssl ca -config ca.conf -gencrl -crldays 9 >> server-gw.pem",
+    );
+    kept.wait_for_metric("watchers", 1);
+    kept.put("k", "").unwrap();
+    assert_eq!(streams.each_mut().map(|stream| stream.next().is_ok()), [false, true]);
+    assert_eq!(stolen.get("k").unwrap_err(), "ended");
+}
+
+#[test]
+fn a_handshake_that_never_begins_times_out() {
+    let cluster = Cluster::prepare(1);
+    run(&cluster, "kvnode certs init; kvnode certs server gw localhost");
+    let gateway = Server::gateway(&cluster, "--tls certs/server-gw.pem");
+    assert_eq!(gateway.connect().read(&mut [0]).unwrap(), 0);
 }
 
 #[test]
@@ -124,7 +175,7 @@ fn with_tls_a_caller_needs_a_token_or_a_certificate_that_is_named() {
     assert_eq!(client("certs", Some("foreign/client-named.pem")).get("k").unwrap_err(), "ended");
     assert_eq!(outsider.get("k").unwrap_err(), NO_USER);
     // Without users the nodes would take any token, beside the gateway's certificate.
-    assert!(outsider.with("Token: any").get("k").unwrap_err().ends_with("is not enabled"));
+    assert_eq!(outsider.with("Token: any").get("k").unwrap_err(), NO_USER);
     assert_eq!(outsider.call("/health", json!({})).unwrap()["health"], "true");
 
     run(&cluster, &format!("export KVCLI_TLS=certs/client-admin.pem; {USERS}"));
@@ -143,8 +194,8 @@ fn a_user_who_takes_all_its_memory_leaves_some_for_others() {
     run(&cluster, USERS);
     let log_in = |user| log_in(&gateway, user, &token(&cluster, user)).unwrap();
     let mut stream = log_in("app").watch(json!({"key": "app/"}));
-    let create = json!({"create_request": {"key": "app/".repeat(15_000)}});
-    let mut responses = (0..80).map(|_| stream.send(create.clone()).next());
+    let create = |more: usize| json!({"create_request": {"key": "app/".repeat(15_000 + more)}});
+    let mut responses = (0..80).map(|more| stream.send(create(more)).next());
     assert!(responses.any(|response| format!("{response:?}").contains("too many requests")));
     log_in("admin").put("k", &"v".repeat(500_000)).unwrap();
 }
@@ -152,8 +203,7 @@ fn a_user_who_takes_all_its_memory_leaves_some_for_others() {
 #[test]
 fn a_silent_connection_and_half_a_request_time_out() {
     let (_cluster, gateway) = start("--client-timeout 1s");
-    let mut silent = std::net::TcpStream::connect(&gateway.address).unwrap();
-    silent.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    let mut silent = gateway.connect();
     tests::wait::repeat("the head arrives in time", || {
         let error = gateway.open("kv/put").send_text("{").next().unwrap_err();
         if error.ends_with("request timed out") { Ok(()) } else { Err(error) }

@@ -1,11 +1,13 @@
 //! Single calls, and bad ones.
 
+use std::io::Read as _;
+
 use kvetcd::messages::{PutRequest, PutResponse};
 use serde_json::json;
 use tests::wait::WAIT_MAX;
 use tests::{CommandOutput, wait_until};
 
-use crate::client::revision;
+use crate::client::{frame, revision};
 use crate::server::{kvetcd, start};
 
 #[test]
@@ -60,6 +62,7 @@ fn bad_requests_get_an_error_that_says_why_and_change_nothing() {
         ("lease/grant", r#"{"ID": -9223372036854775807}"#, "3 kvetcd: this lease ID is reserved"),
         ("watch", "}", "3 kvetcd: bad JSON"),
         ("auth/authenticate", "{}", "9 etcdserver: authentication is not enabled"),
+        ("auth/authenticate", &" ".repeat(5000), "3 etcdserver: request is too large"),
         ("/v2/keys", "{}", "5 kvetcd: no such path"),
     ] {
         let found = gateway.open(path).send_text(body).send_text("").next().unwrap_err();
@@ -71,7 +74,10 @@ fn bad_requests_get_an_error_that_says_why_and_change_nothing() {
     assert_eq!(gateway.grpc::<PutRequest, PutResponse>("KV/Put", put).unwrap_err(), too_large);
     assert_eq!(gateway.raw_grpc("KV/Put", vec![0, 255, 0, 0, 0]).unwrap_err(), too_large);
     assert!(gateway.raw_grpc("KV/Put", vec![0, 0, 0, 0, 1, 255]).unwrap_err().starts_with("13 "));
-    assert!(gateway.with("Origin: http://page").put("k", "w").unwrap_err().starts_with("7 "));
+    assert!(gateway.raw_grpc("KV/Put", vec![0, 0, 0, 0, 9, 1]).unwrap_err().ends_with("cut off"));
+    for field in ["Origin: http://page", "Sec-Fetch-Site: cross-site"] {
+        assert!(gateway.with(field).put("k", "w").unwrap_err().starts_with("7 "));
+    }
     assert_eq!(revision(&gateway.call("kv/range", json!({"key": "k"})).unwrap()), before);
     gateway.wait_for_metric("buffer_bytes", 0);
 }
@@ -82,11 +88,9 @@ fn unimplemented_calls_name_what_replaces_them() {
     for (method, advice) in [
         ("Auth/UserAdd", "kvcli user"),
         ("Cluster/MemberAdd", "kvcli member"),
-        ("Maintenance/Snapshot", "kvcli backup"),
         ("Maintenance/HashKV", "kvcli doctor"),
-        ("Maintenance/Defragment", "by themselves"),
         ("Maintenance/MoveLeader", "kvcli transfer-leader"),
-        ("KV/RangeStream", "unknown method"),
+        ("KV/Other", "unknown method"),
     ] {
         let error = gateway.raw_grpc(method, Vec::new()).unwrap_err();
         assert!(error.starts_with("12 ") && error.contains(advice), "{error}");
@@ -101,6 +105,9 @@ fn unusable_settings_name_the_option_and_a_fix() {
         ("--listen 0.0.0.0 --insecure --lend-to-loopback", 78, ["--listen", "--lend-to NAME"]),
         ("--tls /missing.pem", 78, ["/missing.pem", "no such file"]),
         ("--lend-to app", 64, ["required", "--tls"]),
+        ("--max-txn-ops 2049", 64, ["--max-txn-ops", "1 to 2048"]),
+        ("--max-request-bytes 2MiB", 64, ["--max-request-bytes", "to 1638400"]),
+        ("--etcd-version 3.6", 64, ["--etcd-version", "such as"]),
         ("--advertise db1:2379", 64, ["--advertise", "https://"]),
         (&format!("--listen {}", taken.local_addr().unwrap()), 75, ["--listen", "in use"]),
     ] {
@@ -135,4 +142,37 @@ fn candidates_win_in_order_and_one_that_hangs_up_or_expires_does_not() {
     assert!(resigned <= revision(&last.next().unwrap()));
     assert_eq!(gateway.call("election/proclaim", as_first).unwrap_err(), "2 election: not leader");
     assert_eq!(observed(), "v4");
+}
+
+#[test]
+fn a_compressed_request_is_limited_by_its_plain_size() {
+    let (_cluster, gateway) = start("");
+    let send = |encoding: &str, plain: &[u8]| {
+        let mut gzip = Vec::new();
+        flate2::read::GzEncoder::new(plain, Default::default()).read_to_end(&mut gzip).unwrap();
+        gateway.with(&format!("grpc-encoding: {encoding}")).raw_grpc("KV/Put", frame(true, &gzip))
+    };
+    let put = b"\x0a\x01k\x12\x01v";
+    assert!(send("zstd", put).unwrap_err().starts_with("12 "));
+    // Repeated fields replace each other, so this one would be short once it is decoded.
+    assert_eq!(
+        send("gzip", &put.repeat(1 << 20)).unwrap_err(),
+        "3 etcdserver: request is too large"
+    );
+    send("gzip", put).unwrap();
+    assert_eq!(gateway.get("k").unwrap(), "v");
+}
+
+#[test]
+fn the_options_of_etcd_set_the_limits_and_the_version() {
+    let (_cluster, gateway) =
+        start("--max-txn-ops 200 --max-request-bytes 4096 --etcd-version 3.5.9");
+    let put = |number| json!({"request_put": {"key": format!("k{number}")}});
+    let txn =
+        |count| gateway.call("kv/txn", json!({"success": Vec::from_iter((0..count).map(put))}));
+    assert!(txn(200).is_ok() && txn(201).unwrap_err().contains("too many operations"));
+    assert!(gateway.put("k", &"v".repeat(4096)).unwrap_err().ends_with("too large"));
+    assert_eq!(gateway.call("maintenance/status", json!({})).unwrap()["version"], "3.5.9");
+    let versions = json!({"etcdserver": "3.5.9", "etcdcluster": "3.5.0"});
+    assert_eq!(gateway.call("/version", json!({})).unwrap(), versions);
 }

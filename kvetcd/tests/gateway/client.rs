@@ -37,16 +37,22 @@ impl Client {
         Client { fields: format!("{field}\r\n"), ..self.clone() }
     }
 
-    pub(crate) fn open(&self, path: &str) -> Call {
+    pub(crate) fn connect(&self) -> TcpStream {
         let tcp = TcpStream::connect(&self.address).unwrap();
         tcp.set_read_timeout(Some(WAIT_MAX)).and(tcp.set_nodelay(true)).unwrap();
+        tcp
+    }
+
+    pub(crate) fn open(&self, path: &str) -> Call {
+        let tcp = self.connect();
         let mut socket: Box<dyn Socket> = match &self.tls {
             Some(tls) => Box::new(tls.connect(tcp, "localhost").unwrap()),
             None => Box::new(tcp),
         };
         let (v3, fields) = (if path.starts_with('/') { "" } else { "/v3/" }, &self.fields);
         let head = format!("POST {v3}{path} HTTP/1.1\r\nHost: h\r\n{fields}");
-        socket.write_all((head + "Transfer-Encoding: chunked\r\n\r\n").as_bytes()).unwrap();
+        let _may_be_refused =
+            socket.write_all((head + "Transfer-Encoding: chunked\r\n\r\n").as_bytes());
         Call { socket: BufReader::new(socket), has_head: false }
     }
 
@@ -79,8 +85,14 @@ impl Client {
     }
 
     pub(crate) fn metric(&self, name: &str) -> u64 {
-        let (text, name) = (self.open("/metrics").send_text("").text(), format!("kvetcd_{name} "));
-        text.lines().find_map(|line| line.strip_prefix(&name)).expect(&name).parse().unwrap()
+        self.series(&format!("kvetcd_{name} ")).parse().unwrap()
+    }
+
+    /// The value of the first series that begins so.
+    pub(crate) fn series(&self, name: &str) -> String {
+        let text = self.open("/metrics").send_text("").text();
+        let line = text.lines().find(|line| line.starts_with(name)).expect(name);
+        line.rsplit(' ').next().unwrap().to_owned()
     }
 
     pub(crate) fn wait_for_metric(&self, name: &str, value: u64) {
@@ -92,12 +104,24 @@ impl Client {
         method: &str,
         request: Value,
     ) -> Reply {
-        let message = Q::read(&encoded(request), &[]).unwrap().encode_to_vec();
-        let len = u32::try_from(message.len()).unwrap().to_be_bytes();
-        let (body, mut text) =
-            (self.raw_grpc(method, [&[0][..], &len, &message].concat())?, String::new());
-        R::decode(&body[5..]).unwrap().write(&[], &mut text);
+        let mut text = String::new();
+        self.messages::<Q, R>(method, request)?[0].write(&[], &mut text);
         Ok(decoded(text.parse().unwrap()))
+    }
+
+    /// All responses to one request over gRPC.
+    pub(crate) fn messages<Q: Message + Json, R: Message + Default>(
+        &self,
+        method: &str,
+        request: Value,
+    ) -> Result<Vec<R>, String> {
+        let message = Q::read(&encoded(request), &[]).unwrap().encode_to_vec();
+        let (mut body, mut all) = (self.raw_grpc(method, frame(false, &message))?, Vec::new());
+        while !body.is_empty() {
+            let len = u32::from_be_bytes(body.split_to(5)[1..].try_into().unwrap());
+            all.push(R::decode(body.split_to(len as usize)).unwrap());
+        }
+        Ok(all)
     }
 
     #[tokio::main(flavor = "current_thread")]
@@ -108,8 +132,13 @@ impl Client {
             hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(tcp));
         let (mut sender, connection) = handshake.await.unwrap();
         tokio::spawn(connection);
-        let request = hyper::Request::post(format!("http://h/etcdserverpb.{method}"))
-            .header("content-type", "application/grpc")
+        let package = if method.contains('.') { "" } else { "etcdserverpb." };
+        let request = (self.fields.lines().filter_map(|line| line.split_once(": ")))
+            .chain([("content-type", "application/grpc")])
+            .fold(
+                hyper::Request::post(format!("http://h/{package}{method}")),
+                |head, (name, value)| head.header(name, value),
+            )
             .body(Full::new(Bytes::from(body)));
         let (head, body) = sender.send_request(request.unwrap()).await.unwrap().into_parts();
         let body = body.collect().await.unwrap();
@@ -139,7 +168,9 @@ impl Call {
         let mut text = String::new();
         let mut value: Value = loop {
             text += &Some(self.text()).filter(|more| !more.is_empty()).ok_or("ended")?;
-            if let Ok(value) = text.parse() {
+            if text.trim_end().ends_with('}')
+                && let Ok(value) = text.parse()
+            {
                 break value;
             }
         };
@@ -159,6 +190,13 @@ impl Call {
         response["events"].as_array().unwrap_or_else(|| panic!("no events: {response}")).clone()
     }
 
+    /// Waits until the next message begins to arrive, and leaves it unread.
+    pub(crate) fn wait_for_bytes(&mut self) {
+        while self.socket.fill_buf().unwrap()[0].is_ascii_whitespace() {
+            self.socket.consume(1);
+        }
+    }
+
     /// The whole body, or its next chunk.
     fn text(&mut self) -> String {
         let mut lines = self.socket.by_ref().lines().map_while(Result::ok);
@@ -173,6 +211,11 @@ impl Call {
             len.or_else(|| u64::from_str_radix(&lines.find(|line| !line.is_empty())?, 16).ok());
         std::io::read_to_string(self.socket.by_ref().take(len.unwrap_or(0))).unwrap()
     }
+}
+
+pub(crate) fn frame(is_compressed: bool, message: &[u8]) -> Vec<u8> {
+    let len = u32::try_from(message.len()).unwrap().to_be_bytes();
+    [&[is_compressed.into()][..], &len, message].concat()
 }
 
 pub(crate) fn revision(response: &Value) -> i64 {

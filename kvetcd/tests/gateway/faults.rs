@@ -119,3 +119,17 @@ fn a_gateway_exits_for_a_restart_when_another_cluster_has_replaced_its_own() {
     let exit = || gateway.process.try_wait().unwrap().ok_or("it runs".to_owned());
     assert_eq!(wait_for("it exits", WAIT_MAX, exit).code(), Some(75));
 }
+
+#[test]
+fn a_serializable_read_never_goes_back_in_time() {
+    let mut cluster = Cluster::start(3);
+    let gateway = Server::gateway(&cluster, "--timeout 2s");
+    cluster.kill(0);
+    wait_for("a put succeeds", WAIT_MAX, || gateway.put("k", "new"));
+    (1..3).for_each(|node| cluster.kill(node));
+    cluster.start_node(0);
+    let health = || gateway.call("/health?serializable=true", json!({})).unwrap()["health"].take();
+    tests::wait_until("the node that lags answers", WAIT_MAX, || health() == "true");
+    let read = gateway.call("kv/range", json!({"key": "k", "serializable": true}));
+    assert_eq!(read.unwrap_err(), "14 etcdserver: no leader");
+}

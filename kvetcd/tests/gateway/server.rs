@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 use std::process::{Child, Command};
 
+use serde_json::Value;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, unique, wait_until};
 
@@ -19,6 +20,20 @@ pub(crate) fn start(args: &str) -> (Cluster, Server) {
     let cluster = Cluster::start(1);
     let gateway = Server::gateway(&cluster, args);
     (cluster, gateway)
+}
+
+/// Puts values of this length under `k00`, `k01` and so on.
+pub(crate) fn fill(cluster: &Cluster, count: usize, value_len: usize) {
+    let clerk = cluster.clerk();
+    for number in 0..count {
+        clerk.put(format!("k{number:02}"), vec![b'v'; value_len]).unwrap();
+    }
+}
+
+/// A request for all keys that begin with `k`, with more fields.
+pub(crate) fn all_keys(mut request: Value) -> Value {
+    (request["key"], request["range_end"]) = ("k".into(), "l".into());
+    request
 }
 
 pub(crate) fn kvetcd(args: &str) -> Command {
@@ -47,7 +62,7 @@ impl Server {
         etcd
     }
 
-    fn start(mut command: Command, host: &str, cluster: &Cluster) -> Server {
+    pub(crate) fn start(mut command: Command, host: &str, cluster: &Cluster) -> Server {
         let log = cluster.path().join(format!("{host}.log"));
         command.current_dir(cluster.path()).stderr(std::fs::File::create(&log).unwrap());
         let client = Client { address: format!("{host}:7379"), ..Client::default() };

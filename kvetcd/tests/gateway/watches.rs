@@ -3,20 +3,50 @@
 use serde_json::json;
 
 use crate::client::revision;
-use crate::server::start;
+use crate::server::{Server, all_keys, fill, start};
 
 #[test]
-fn many_watchers_share_one_watch_and_each_gets_only_its_keys() {
+fn watchers_of_the_same_keys_share_one_watch_and_each_gets_only_its_keys() {
     let (_cluster, gateway) = start("");
-    let keys = Vec::from_iter((0..20).map(|number| format!("k{number}")));
-    let mut streams = Vec::from_iter(keys.iter().map(|key| gateway.watch(json!({"key": key}))));
-    for (key, stream) in keys.iter().zip(&mut streams) {
+    let keys = Vec::from_iter((0..10).map(|number| format!("k{number}")));
+    let pair = |key| [(); 2].map(|()| gateway.watch(json!({"key": key})));
+    let mut streams = Vec::from_iter(keys.iter().map(pair));
+    for (key, pair) in keys.iter().zip(&mut streams) {
         let written = gateway.put(key, "v").unwrap();
-        assert_eq!(stream.events()[0]["kv"]["mod_revision"], written);
+        assert!(pair.iter_mut().all(|stream| stream.events()[0]["kv"]["mod_revision"] == written));
     }
-    assert_eq!([gateway.metric("watchers"), gateway.metric("feeds")], [20, 1]);
+    assert_eq!([gateway.metric("watchers"), gateway.metric("feeds")], [20, 10]);
     drop(streams);
-    gateway.wait_for_metric("watchers", 0);
+    gateway.wait_for_metric("buffer_bytes", 0);
+    assert_eq!([gateway.metric("watchers"), gateway.metric("feeds")], [0, 0]);
+}
+
+#[test]
+fn a_flood_of_other_keys_ends_no_quiet_watch_even_across_a_restart_of_its_gateway() {
+    let (cluster, gateway) = start("");
+    cluster.kvcli(["cluster", "history", "4MiB"]).expect_code(0);
+    let create = json!({"key": "quiet", "start_revision": gateway.put("quiet", "").unwrap() + 1});
+    let mut connected = gateway.watch(create.clone());
+    (0..3).for_each(|_| fill(&cluster, 4, 1 << 20));
+    let restarted = Server::gateway(&cluster, "");
+    let mut resumed = restarted.watch(create);
+    gateway.put("quiet", "after").unwrap();
+    for stream in [&mut connected, &mut resumed] {
+        assert_eq!(stream.events()[0]["kv"]["value"], "after");
+    }
+}
+
+#[test]
+fn a_quiet_watcher_that_asks_for_progress_survives_a_compaction() {
+    let (_cluster, gateway) = start("");
+    // It is lost if the compaction falls between two requests of its feed.
+    tests::wait::repeat("its feed waits at the node", || {
+        let mut stream = gateway.watch(json!({"key": "quiet"}));
+        let [.., last] = [(); 5].map(|()| gateway.put("other", "").unwrap());
+        gateway.call("kv/compaction", json!({"revision": last})).unwrap();
+        let progress = stream.send(json!({"progress_request": {}})).next()?;
+        if progress["header"]["revision"] == last { Ok(()) } else { Err(progress.to_string()) }
+    });
 }
 
 #[test]
@@ -111,15 +141,24 @@ fn a_watcher_that_does_not_read_is_cancelled_and_takes_little_memory() {
 }
 
 #[test]
-fn old_values_without_room_end_only_the_stream_that_wants_them_and_cancel_nothing() {
+fn a_revision_larger_than_the_memory_limit_is_sent_whole() {
     let (cluster, gateway) = start("--max-buffer-bytes 16MiB");
-    let clerk = cluster.clerk();
-    for number in 0..36 {
-        clerk.put(format!("k{number}"), vec![b'v'; 256 << 10]).unwrap();
+    fill(&cluster, 20, 256 << 10);
+    let mut stream = gateway.watch(all_keys(json!({"prev_kv": true})));
+    gateway.call("kv/deleterange", all_keys(json!({}))).unwrap();
+    assert_eq!(stream.events().len(), 20);
+}
+
+#[test]
+fn an_event_that_is_too_long_for_one_of_many_feeds_arrives_in_its_place() {
+    let (cluster, gateway) = start("");
+    let (mut stream, clerk) =
+        (gateway.watch(json!({"key": "k", "prev_kv": true})), cluster.clerk());
+    for number in 0..200 {
+        stream.send(json!({"create_request": {"key": format!("other{number}")}})).next().unwrap();
     }
-    let deleted = gateway.call("kv/deleterange", json!({"key": "k", "range_end": "l"})).unwrap();
-    let mut create = json!({"key": "k", "range_end": "l", "start_revision": revision(&deleted)});
-    assert_eq!(gateway.watch(create.clone()).events().len(), 36);
-    create["prev_kv"] = true.into();
-    assert_eq!(gateway.watch(create).next().unwrap_err(), "14 etcdserver: request timed out");
+    for len in [1, 1, 400_000, 400_000, 1] {
+        let written = clerk.put("k", vec![b'v'; len]).unwrap().position.0;
+        assert_eq!(stream.events()[0]["kv"]["mod_revision"], written);
+    }
 }

@@ -65,7 +65,7 @@ impl Cluster {
         Cluster { members: Vec::from_iter(members).join(","), nodes, run_args: Vec::new() }
     }
 
-    /// The same on free ports of 127.0.0.1. These nodes also serve HTTP.
+    /// Nodes on free ports of 127.0.0.1, which also serve HTTP. Nothing is created yet.
     pub fn on_free_ports(kvnode: &Path, dir: &Path, size: usize) -> Result<Cluster, Error> {
         let free = free_addresses(Ipv4Addr::LOCALHOST.into(), 3 * size).map_err(Error::NoPorts)?;
         let addresses = free.chunks(3).map(|three| [0, 1].map(|at| three[at].to_string()));

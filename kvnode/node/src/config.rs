@@ -13,7 +13,7 @@ pub struct NodeConfig {
     pub identity: Identity,
     /// Drawn at random at every start.
     pub incarnation: Incarnation,
-    /// For the random part of election timeouts, and the salts of segments. It is never sent.
+    /// For the random part of election timeouts. It is never sent.
     pub seed: u64,
     /// Announced to clients.
     pub client_addr: String,
@@ -34,9 +34,13 @@ pub struct NodeConfig {
     pub tick_us: u64,
     /// Limit of memory for keys and values, in bytes. Writes that would exceed it are refused.
     pub max_data_bytes: Option<u64>,
+    /// The memory that this process may use, in bytes. `None`: unknown.
+    pub memory_bytes: Option<u64>,
+    /// The size of the file system with its data, in bytes. `None`: unknown.
+    pub disk_bytes: Option<u64>,
     /// A snapshot is due when the log after the last one is longer than this.
     pub max_log_bytes: MaxLogBytes,
-    /// The same, in entries.
+    /// A snapshot is due when the log after the last one has this many entries.
     pub max_log_entries: Option<u64>,
     /// `Bounds::default()`, except in simulation and tests.
     pub bounds: Bounds,

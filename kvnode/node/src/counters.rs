@@ -174,11 +174,9 @@ impl Outcome {
             Reply::LeadershipLost => Outcome::Unknown,
             Reply::Rejected { .. } | Reply::Refused { .. } => Outcome::Rejected,
             Reply::Written(_)
-            | Reply::Value { .. }
-            | Reply::StaleValue { .. }
+            | Reply::Records { .. }
             | Reply::Status(_)
             | Reply::Members { .. }
-            | Reply::Page(_)
             | Reply::Backup(_)
             | Reply::Range(_)
             | Reply::Events(_)
@@ -186,7 +184,6 @@ impl Outcome {
             | Reply::Transacted { .. }
             | Reply::Changed { .. }
             | Reply::Transferred { .. }
-            | Reply::Changes { .. }
             | Reply::Leases { .. }
             | Reply::Caller { .. }
             | Reply::Claim { .. }

@@ -11,15 +11,14 @@ use wire::Reply;
 use wire::peer::PeerFrame;
 
 use crate::error::{NodeError, TooOld};
-use crate::limits::BACKLOG_WORK_MAX;
+use crate::limits::{BACKLOG_WORK_MAX, HISTORY_BYTES_ON_FULL_DISK};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::replica::digests::{Digests, Diverged};
 use crate::requests::pending::reply_work;
 use crate::requests::request_id::RequestId;
-use crate::requests::shares::REQUEST_WORK;
 use crate::state::Applied;
-use crate::work::CHANGE_WORK;
+use crate::work::{CHANGE_WORK, REQUEST_WORK};
 
 impl Node {
     /// Whether `drive` has something to do in this turn.
@@ -98,7 +97,6 @@ impl Node {
     /// A leader's entries travel while its own disk syncs (dissertation 10.2.1). It counts itself
     /// only after that sync.
     fn send_appends(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<(), NodeError> {
-        let is_protected = self.replica.store.promised().is_some();
         for (to, message) in &ready.appends {
             if let Message::Append { entries: metas, .. } = message
                 && let (Some(first), Some(last)) = (metas.first(), metas.last())
@@ -107,7 +105,7 @@ impl Node {
                     // As if the message were lost. The repair takes a snapshot, and the follower
                     // gets that.
                     Err(StoreError::Corrupt { index, .. })
-                        if is_protected && index <= self.state.last_applied().index => {}
+                        if index <= self.state.last_applied().index => {}
                     entries => outbox.send(*to, message, &entries?),
                 }
             } else if let Message::InstallSnapshot { term, .. } = *message
@@ -115,7 +113,8 @@ impl Node {
             {
                 outbox.send(*to, &Message::InstallSnapshot { term, last_included }, &[]);
             } else if let Message::Heartbeat { .. } = message {
-                outbox.send(*to, message, &self.replica.clock.now_ms().to_le_bytes());
+                let times_ms = [self.replica.clock.now_ms(), self.replica.own_wall_ms()];
+                outbox.send(*to, message, times_ms.map(u64::to_le_bytes).as_flattened());
             } else {
                 outbox.send(*to, message, &[]);
             }
@@ -182,8 +181,15 @@ impl Node {
         // A pass that finishes an entry begins no other. Otherwise every pass of a backlog could
         // end within an entry, and reads and snapshots would starve.
         let last = if self.state.is_partial() { first } else { self.apply_until };
+        // Clients get their replies before further entries can push what these need out of a small
+        // history.
+        let history = &self.state.keyspace.history;
+        let added_max =
+            history.added_bytes() + history.limit().0.max(HISTORY_BYTES_ON_FULL_DISK) / 4;
         for index in (first.0..=last.0).map(Index) {
-            if self.applying.is_spent() {
+            let must_reply = added_max < self.state.keyspace.history.added_bytes()
+                && !self.requests.callers.is_empty();
+            if self.applying.is_spent() || must_reply {
                 break;
             }
             let entry = self.replica.store.entry(index)?;
@@ -216,9 +222,6 @@ impl Node {
     fn react_to_state(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.end_leases(&self.state);
         self.replica.fit_history(&self.state);
-        if self.state.keyspace.is_new() {
-            self.replica.raise_level(&self.state); // its first write waits for that
-        }
         self.replica.record_start(&self.state.members)?;
         self.replica.update_roster(&self.state);
         self.all_applied();
@@ -302,6 +305,7 @@ impl Node {
             None => {
                 self.counters.replied(request, &reply, now_us);
                 outbox.reply(request.client, request.request_id, &reply);
+                self.requests.recycle(reply);
             }
         }
     }

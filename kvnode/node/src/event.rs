@@ -54,6 +54,11 @@ pub enum Event {
     /// unsaved.
     DiskFull,
     DiskHasRoom,
+    /// The history may take another size from now on.
+    HistoryLimit {
+        bytes: u64,
+        reason: wire::HistoryLimit,
+    },
     /// The election timeout has doubled or halved.
     Timeout {
         timeout_us: u64,

@@ -73,6 +73,8 @@ impl Member {
             heartbeat_ticks: 5,
             tick_us: 10_000,
             max_data_bytes: None,
+            memory_bytes: None,
+            disk_bytes: None,
             max_log_bytes: MaxLogBytes::Above(100),
             max_log_entries: None,
             first_admin: None,
@@ -160,7 +162,11 @@ impl Member {
 /// The encoded entry, as it travels in an append.
 pub(crate) fn entry(term: u64, time_ms: u64, kind: EntryKind, payload: &[u8]) -> Vec<u8> {
     let payload_len = u32::try_from(payload.len()).expect("a short payload");
-    [&EntryHeader { term: Term(term), time_ms, payload_len, kind }.encode()[..], payload].concat()
+    [
+        &EntryHeader { term: Term(term), time_ms, wall_ms: 0, payload_len, kind }.encode()[..],
+        payload,
+    ]
+    .concat()
 }
 
 /// An append whose entries follow `prev`.
@@ -197,6 +203,6 @@ pub(crate) fn request_write(node: &mut Node) {
         first_unanswered: 1,
     };
     let mut command = Vec::new();
-    wire::encode_write(&call, &wire::Op::Delete { key: b"k" }, &mut command);
+    wire::encode_write(&call, &wire::Op::delete(b"k"), &mut command);
     node.request(ClientId(1), 1, wire::Request::Write { command: &command }, 0);
 }

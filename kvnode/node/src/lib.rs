@@ -16,6 +16,7 @@ mod event; // events to log
 mod fixture; // one node for tests
 pub mod limits; // bounds, with their reasons
 pub mod link; // outgoing connections, without their sockets
+mod max_tree; // a search tree for watched ranges and deleted keys
 pub mod metrics; // for Prometheus
 mod new_cluster; // the data of one member, or of a backup, as the beginning of a new cluster
 mod node; // the whole node, without sockets
@@ -37,7 +38,6 @@ pub use link::PeerLinks;
 pub use new_cluster::Survivor;
 pub use node::Node;
 pub use outbox::Outbox;
-pub use replica::repair::PROTECTED_LEVEL;
 pub use requests::audit::AuditRecord;
 pub use requests::request_id::ClientId;
 pub use requests::{audit, shares};

@@ -38,9 +38,6 @@ pub(crate) const AUDIT_BYTES_MAX: usize = 32 << 20;
 /// repeated. Further ones are counted.
 pub(crate) const AUDIT_NOTES_PER_S_MAX: u64 = 50;
 
-/// Parts of the history that are kept although no user has a role for their prefix any more.
-pub(crate) const FORMER_HISTORY_PARTS_MAX: usize = 64;
-
 /// Writes that wait for the end of clients' caches, and their memory in bytes. They have limits of
 /// their own, so that a dead client does not keep out the writers of other keys.
 pub const CACHED_WRITES_MAX: usize = 4_096;
@@ -117,13 +114,17 @@ pub struct Bounds {
     pub view_bytes_max: usize,
     /// The default budget of the history. All nodes must have the same.
     pub history_bytes_max: usize,
+    /// For how long changes are kept by default, in cluster time.
+    pub history_age_ms: u64,
+    /// Older changes may take this much of the budget.
+    pub old_history_bytes: u64,
     /// Bytes of a snapshot in one message.
     pub chunk_bytes_max: usize,
     /// See `TURN_WORK_MAX`.
     pub turn_work_max: usize,
     /// The default limit of the log for a small state, in bytes.
     pub log_bytes_default: u64,
-    /// The same in entries.
+    /// The default limit of the log for a small state, in entries.
     pub log_entries_default: u64,
     /// Bytes in an ordinary slice of a snapshot.
     pub slice_bytes: usize,
@@ -144,6 +145,8 @@ impl Default for Bounds {
             page_bytes_max: PAGE_BYTES_MAX,
             view_bytes_max: VIEW_BYTES_MAX,
             history_bytes_max: HISTORY_BYTES_DEFAULT,
+            history_age_ms: 600_000,
+            old_history_bytes: 64 << 20,
             chunk_bytes_max: SNAPSHOT_CHUNK_LEN_MAX,
             turn_work_max: TURN_WORK_MAX,
             log_bytes_default: data::limits::LOG_BYTES_DEFAULT,
@@ -168,18 +171,15 @@ pub(crate) const EXTRA_SAVES_MAX: usize = 1_024;
 /// Newer keys that one slice of a view may skip, at some 50 ns each.
 pub const VIEW_STEPS_MAX: usize = 16_384;
 
-/// The budget of the history until an admin sets another: some 180,000 changes of small keys.
-pub const HISTORY_BYTES_DEFAULT: usize = 64 << 20;
+/// The budget of the history until an admin sets another: some three million small changes.
+pub const HISTORY_BYTES_DEFAULT: usize = 1 << 30;
 
 /// A history of this size is not trimmed when disks are full.
 pub(crate) const HISTORY_BYTES_ON_FULL_DISK: u64 = 256 << 10;
 
-/// How long a node keeps its own history after the rise to level 5, in cluster time.
-pub(crate) const EARLIER_HISTORY_MS: u64 = 60_000;
-
-/// While there is a history and nobody writes, a leader logs the time at this interval. So ages
-/// lose little when all nodes restart.
-pub(crate) const HISTORY_CLOCK_MS: u64 = 60_000;
+/// The history takes at most one of this many parts of a member's memory. It needs as much again
+/// while a snapshot is written or received.
+pub(crate) const HISTORY_MEMORY_PARTS: u64 = 8;
 
 /// Steps for one page of keys or changes, at some 20 ns each.
 pub(crate) const PAGE_STEPS_MAX: usize = 65_536;
@@ -213,7 +213,7 @@ pub const WATCH_PACE_US: u64 = 2_000;
 /// `WATCH_COUNTED_US`. Otherwise a writer would have to share the processor with a hundred clients
 /// that each want to know of every write at once.
 pub const WATCH_PACE_PER_REPLY_US: u64 = 500;
-/// See `WATCH_PACE_PER_REPLY_US`.
+/// See `WATCH_PACE_PER_REPLY_US`. It is also the longest pace.
 pub const WATCH_COUNTED_US: u64 = 100_000;
 
 /// Bytes of keys and values in one page of a scan, unless a single item is larger. Small enough to
@@ -232,7 +232,7 @@ pub const CLIENT_SCANS_MAX: usize = 8;
 /// A scan is closed if its client requests no page for this long.
 pub const SCAN_IDLE_US_MAX: u64 = 30_000_000;
 
-/// The same for a scan that keeps more than `VIEW_BYTES_MAX` of old values.
+/// A scan that keeps more than `VIEW_BYTES_MAX` of old values is closed after this idle time.
 pub const SCAN_STALL_US: u64 = 10_000_000;
 
 /// Default number of log entries above which a snapshot is taken. With a million keys a restart
@@ -246,7 +246,7 @@ pub const LOG_ENTRIES_PER_KEYS: u64 = 2;
 /// Bytes of a snapshot that are written for each byte of log. So meanwhile the log grows by half of
 /// the snapshot at most.
 pub const SNAPSHOT_PACE: u64 = 2;
-/// The same while disk space is short.
+/// Bytes of a snapshot that are written for each byte of log while disk space is short.
 pub const SNAPSHOT_PACE_SHORT: u64 = 8;
 
 /// Bytes in an ordinary slice of a snapshot. It takes a fraction of a millisecond to encode, and

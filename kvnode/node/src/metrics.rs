@@ -289,14 +289,14 @@ impl Node {
 
         // The state.
         metrics.gauge("keys", "Keys", state.keyspace.key_count());
-        if let Some(history) = self.history_status() {
-            metrics.gauge("history_bytes", "Memory for past values", history.bytes);
-            metrics.gauge(
-                "history_age_seconds",
-                "How far back all keys can be read",
-                history.age_ms / 1000,
-            );
-        }
+        let history = self.history_status();
+        metrics.gauge("history_bytes", "Memory for past values", history.bytes);
+        metrics.gauge("history_limit_bytes", "The limit of the history", history.budget_bytes);
+        metrics.gauge(
+            "history_age_seconds",
+            "How far back all keys can be read",
+            history.age_ms / 1000,
+        );
         metrics.gauge("data_bytes", "Memory for keys and values", state.keyspace.data_bytes());
         let max = replica.config.max_data_bytes.map(|bytes| (Vec::new(), bytes));
         metrics.gauges("max_data_bytes", "The limit of that memory", max.into_iter());

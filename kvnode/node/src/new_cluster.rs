@@ -8,9 +8,8 @@
 
 use std::io::Read;
 
-use data::{Disk, Identity, InitError, Options, Store};
+use data::{Disk, Identity, InitError, Options, SnapshotMeta, Store};
 use raft::{EntryId, HardState, Index};
-use wire::image::Record;
 use wire::{Announce, LEVEL_MAX, Member, MemberRole};
 
 use crate::error::{NodeError, TooOld};
@@ -58,20 +57,13 @@ impl Survivor {
         file: impl Read,
         progress: impl FnMut(u64),
     ) -> Result<(Survivor, backup::Summary), backup::Error> {
-        let (mut state, mut whole) = (State::default(), None);
-        let accept = |record: Record<'_>| match record {
-            Record::Key(None, key) if whole.is_none() => state.keyspace.restore(&key, None),
-            record => whole.get_or_insert_with(|| Loading::new(LEVEL_MAX)).record(record).is_ok(),
-        };
-        let summary = backup::read(file, accept, progress)?;
-        (state.position.last.index, state.position.time_ms) =
-            (summary.position, summary.cluster_time_ms.unwrap_or(0));
-        if let Some(whole) = whole {
-            state = whole
-                .finish(state.position)
-                .map_err(|_| backup::Error::Damaged { offset: summary.bytes })?;
-            state.members = Members::default();
-        }
+        let mut loading = Loading::new(LEVEL_MAX);
+        let summary = backup::read(file, |record| loading.record(record).is_ok(), progress)?;
+        let last = EntryId { index: summary.position, ..EntryId::default() };
+        let mut state = loading
+            .finish(SnapshotMeta { last, time_ms: summary.cluster_time_ms })
+            .map_err(|_| backup::Error::Damaged { offset: summary.bytes })?;
+        state.members = Members::default();
         Ok((Survivor { state, hard_state: HardState::default() }, summary))
     }
 

@@ -77,17 +77,12 @@ impl Node {
         mut store: Store,
         now_us: u64,
     ) -> Result<Node, NodeError> {
-        let floor = store.promised().and_then(|promised| promised.floor);
-        let roster = store
-            .promised()
-            .map(|promised| Roster::decode(&promised.roster).ok_or(OpenError::Promised))
-            .transpose()?;
-        if let Some(roster) = &roster {
-            TooOld::check(&roster.level, config.level_max)?;
-            if floor.is_none() {
-                // it was applied before
-                recovered.commit_index = recovered.commit_index.max(roster.index);
-            }
+        let floor = store.promised().floor;
+        let roster = Roster::decode(&store.promised().roster).ok_or(OpenError::Promised)?;
+        TooOld::check(&roster.level, config.level_max)?;
+        if floor.is_none() {
+            // it was applied before
+            recovered.commit_index = recovered.commit_index.max(roster.index);
         }
         let mut state = load(&mut store, config.level_max)?.bounded(config.bounds);
         let applied = state.last_applied().index;
@@ -115,7 +110,7 @@ impl Node {
         let bounds = config.bounds;
         let mut replica = Replica::new(config, recovered, store, &state, now_us);
         replica.take_notices();
-        if let Some((floor, roster)) = floor.zip(roster) {
+        if let Some(floor) = floor {
             replica.begin_refill(floor, roster);
         }
         memberships
@@ -189,6 +184,9 @@ impl Node {
         self.replica.raise_level(&self.state);
         self.add_first_admin();
         self.replica.end_leases(&self.state);
+        if !self.state.is_partial() {
+            self.replica.fit_history(&self.state);
+        }
         self.make_checked_changes();
         self.answer_late_writes();
         self.abandon_forwarded(None);
@@ -332,7 +330,7 @@ impl Node {
 
     /// The reply of a node that knows of its removal. It serves nothing, since it will never hear
     /// that a user has lost a role. Neither does an old copy.
-    pub(crate) fn if_removed(&self) -> Option<Reply> {
+    pub(crate) fn refusal_if_excluded(&self) -> Option<Reply> {
         if let Some(message) = self.old_copy.clone() {
             return Some(Reply::Unavailable { message });
         }
@@ -521,6 +519,12 @@ impl Node {
 
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// About the memory of keys and history, which an unfinished snapshot may keep alive.
+    pub fn state_bytes(&self) -> u64 {
+        let keyspace = &self.state.keyspace;
+        keyspace.data_bytes() + keyspace.history.bytes().max(self.replica.frozen_history_bytes())
     }
 
     /// The number of open scans, of all clients together.

@@ -157,11 +157,11 @@ mod tests {
         ] {
             let logged = node.refused(N2, removal(), by.as_ref());
             assert!(!logged.message.contains("removed"), "{by:?}");
-            assert_eq!((node.if_removed(), &*node.status().refused), (None, ""), "{by:?}");
+            assert_eq!((node.refusal_if_excluded(), &*node.status().refused), (None, ""), "{by:?}");
             assert_eq!(node.foreign_peers.at(0).len(), reported_count);
         }
         assert_eq!(node.refused(N2, removal(), Some(&own)), removal());
-        assert!(node.if_removed().is_some());
+        assert!(node.refusal_if_excluded().is_some());
     }
 
     #[test]

@@ -80,8 +80,8 @@ impl Node {
             && (term, Some(from)) == (self.raft().term(), self.leader())
         {
             self.requests.staleness.heard(commit_index, self.replica.clock.now_us);
-            if is_heartbeat && let Ok(time_ms) = entries.try_into() {
-                self.replica.follow_clock(u64::from_le_bytes(time_ms));
+            if is_heartbeat && let (&[time_ms, wall_ms], []) = entries.as_chunks() {
+                self.replica.follow_clock(u64::from_le_bytes(time_ms), u64::from_le_bytes(wall_ms));
             }
         }
         Ok(())
@@ -161,15 +161,17 @@ impl Node {
         match purpose {
             Purpose::Control => self.replica.raft.send_heartbeats(),
             Purpose::Entries => drop(self.requests.forwarding.links.insert(peer)),
-            Purpose::Snapshot => {}
+            Purpose::Snapshot => self.replica.receiver.fetch_again(peer),
         }
     }
 
     /// This node has accepted a connection from a peer. Replies that the peer had for it while
     /// there was none are lost.
     pub fn link_accepted(&mut self, peer: NodeId, purpose: Purpose) {
-        if purpose == Purpose::Entries {
-            self.abandon_forwarded(Some(peer));
+        match purpose {
+            Purpose::Control => {}
+            Purpose::Entries => self.abandon_forwarded(Some(peer)),
+            Purpose::Snapshot => self.replica.receiver.fetch_again(peer),
         }
     }
 
@@ -211,7 +213,7 @@ impl Node {
 
     /// What this node says in a pong.
     pub fn timings(&self) -> Timings {
-        self.replica.timing.own()
+        self.replica.timing.own(self.replica.history.own)
     }
 
     /// A peer has answered a ping after the time that `PeerLinks::ponged` has returned.

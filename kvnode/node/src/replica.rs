@@ -8,6 +8,7 @@ mod catch_up; // what a leader keeps for followers that need a snapshot
 pub(crate) mod clock; // cluster time
 pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
+mod history_limit; // fits the history to the machines
 mod incoming_snapshot; // a snapshot that is being received
 mod level; // the level of the cluster
 pub(crate) mod receive_snapshot; // receiving a snapshot from a peer
@@ -23,10 +24,11 @@ use std::collections::BTreeMap;
 use announcements::{AnnouncedDisk, Announcements, last_start};
 use bookkeeping::Bookkeeping;
 use catch_up::CatchUp;
-use clock::ClusterClock;
+use clock::{ClusterClock, WallClock};
 use data::{Recovered, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
+use history_limit::HistoryFit;
 use incoming_snapshot::SnapshotReceiver;
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError,
@@ -52,6 +54,7 @@ pub struct Replica {
     pub(crate) raft: Raft,
     pub(crate) store: Store,
     pub(crate) clock: ClusterClock,
+    wall_clock: WallClock,
     pub(crate) announcements: Announcements,
     pub(crate) digests: Digests,
     pub(crate) timing: Timing,
@@ -80,8 +83,7 @@ pub struct Replica {
     ticks_without_leader: u32,
     /// The last entry in which this leader has raised the level.
     level_raised: EntryId,
-    /// The last entry with which this node has trimmed the history.
-    history_trimmed: EntryId,
+    pub(crate) history: HistoryFit,
     /// The commit index that this leader has last seen, and when to tell the others.
     committed: Index,
     pub(crate) tell_commit_at_us: Option<u64>,
@@ -131,6 +133,7 @@ impl Replica {
             raft,
             store,
             clock: ClusterClock::stopped(last_entry_ms, now_us),
+            wall_clock: WallClock::default(),
             digests: Digests::default(),
             timing: Timing::default(),
             repairs: Repairs::default(),
@@ -150,7 +153,7 @@ impl Replica {
             last_save_us: 0,
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
-            history_trimmed: EntryId::default(),
+            history: HistoryFit::default(),
             committed: Index(0),
             tell_commit_at_us: None,
             ticked: false,
@@ -212,8 +215,7 @@ impl Replica {
         let is_due = leases.next_end_ms().is_some_and(|end_ms| end_ms < now_ms);
         // If all nodes fail, the time of leases goes on from the last entry.
         let idle_ms = now_ms.saturating_sub(self.clock.last_entry_ms);
-        let is_old = leases.count() > 0 && idle_ms >= limits::LEASE_CLOCK_MS
-            || state.history_bytes() > 0 && idle_ms >= limits::HISTORY_CLOCK_MS;
+        let is_old = leases.count() > 0 && idle_ms >= limits::LEASE_CLOCK_MS;
         if (is_due || is_old)
             && self.accepts_renewals()
             && self.raft.is_leader()
@@ -279,6 +281,7 @@ impl Replica {
         let header = EntryHeader {
             term: entry.term,
             time_ms: self.clock.now_ms(),
+            wall_ms: self.own_wall_ms(),
             payload_len: payload_len(payload),
             kind,
         };

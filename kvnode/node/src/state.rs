@@ -25,15 +25,15 @@ use members::Members;
 use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId};
 use sessions::{Admission, Sessions};
 use users::Users;
-use wire::client::{Value, WriteOutcome, Written};
+use wire::client::{WriteError, Written};
 use wire::command::{CallId, ClusterLevel, Command, Op};
-use wire::{Author, HISTORY_LEVEL, Holder, LeaseStatus, LockClaim};
+use wire::{Author, Holder, KeyRecord, LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
 use crate::limits::{Bounds, FREED_KEYS_PER_TICK};
-use crate::requests::shares::STEP_WORK;
-use crate::work::CHANGE_WORK;
+use crate::work::{CHANGE_WORK, STEP_WORK};
 
+#[derive(Default)]
 pub struct State {
     pub(crate) keyspace: Keyspace,
     pub(crate) sessions: Sessions,
@@ -51,25 +51,12 @@ pub struct State {
 /// How far an entry has come that needs more than one turn.
 #[derive(Clone, Copy, Debug)]
 enum Partial {
-    /// Leases end, or the history is trimmed. A write has not run yet.
+    /// Leases end. The command has not run yet.
     Begun,
+    /// The history is being trimmed.
+    Trimming,
     /// The write has run, with this result so far.
     Written(Written),
-}
-
-impl Default for State {
-    fn default() -> State {
-        State {
-            keyspace: Keyspace::default(),
-            sessions: Sessions::default(),
-            members: Members::default(),
-            users: Users::default(),
-            level: ClusterLevel::first(),
-            position: SnapshotMeta::default(),
-            partial: None,
-            retired: None,
-        }
-    }
 }
 
 /// An applied entry and its effect. Replies, the audit log and the apply trace use these, in log
@@ -119,9 +106,7 @@ impl State {
         // later.
         self.sessions = Sessions::with_horizon(position.prev());
         self.position.last.index = position;
-        if self.keyspace.history.has_level() {
-            self.keyspace.history = self.keyspace.history.restarted(self.moment());
-        }
+        self.keyspace.history = self.keyspace.history.restarted(position);
     }
 
     /// The last applied entry.
@@ -131,9 +116,7 @@ impl State {
 
     /// With these limits.
     pub(crate) fn bounded(self, bounds: Bounds) -> State {
-        let now = self.moment();
-        let mut keyspace = self.keyspace.bounded(now, bounds);
-        keyspace.history.divide(self.users.grants());
+        let keyspace = self.keyspace.bounded(self.position.last.index, bounds);
         State { keyspace, sessions: self.sessions.bounded(bounds), ..self }
     }
 
@@ -181,6 +164,7 @@ impl State {
         let unreadable = |error| NodeError::Command { index, error };
         if !self.is_partial() {
             self.keyspace.work.add(CHANGE_WORK + entry.len());
+            self.keyspace.history.begin_entry(header.wall_ms);
             self.keyspace.end_leases(index, header.time_ms);
         }
         if matches!(self.partial.get_or_insert(Partial::Begun), Partial::Begun)
@@ -207,13 +191,13 @@ impl State {
                     if level.level <= self.level.level || self.members.support(level.level) {
                         self.level.apply(level);
                     }
-                    if HISTORY_LEVEL <= self.level.level && !self.keyspace.history.has_level() {
-                        self.keyspace.replicate_history();
-                    }
                     Change::Level
                 }
-                Command::TrimHistory { bytes } => {
-                    self.keyspace.trim_history(bytes);
+                Command::TrimHistory { room } => {
+                    if let Some(Partial::Begun) = self.partial.replace(Partial::Trimming) {
+                        self.keyspace.history.set_room(room);
+                        self.keyspace.trim_history();
+                    }
                     if !self.keyspace.remove_some() {
                         return Ok(None);
                     }
@@ -278,16 +262,15 @@ impl State {
             return Some(WriteResult::Cached);
         }
         let uses_foreign_lease = self.uses_foreign_lease(author.user, op);
-        let without_version = |outcome| Written { outcome, version: 0, position: index };
+        let at_index = |outcome| Written { outcome, position: index };
         let mut written = None;
         let admission = self.sessions.admit(author.user, call, index, time_ms, || {
             let so_far = begun.unwrap_or_else(|| match op {
-                _ if uses_foreign_lease => without_version(WriteOutcome::LeaseNotFound),
+                _ if uses_foreign_lease => at_index(WriteError::LeaseNotFound.into()),
                 Op::User(op) => {
                     let outcome = self.users.apply(author.user, op);
                     self.keyspace.work.add(STEP_WORK * self.users.encoded_len());
-                    self.keyspace.history.divide(self.users.grants());
-                    without_version(outcome)
+                    at_index(outcome)
                 }
                 op => self.keyspace.apply(index, time_ms, op),
             });
@@ -350,16 +333,16 @@ impl State {
 
     /// Covers everything that decides what a write does, the users, and the history.
     pub(crate) fn content_digest(&self) -> u64 {
-        self.digest_with(&self.keyspace.history)
+        self.digest_with(self.keyspace.history.digest())
     }
 
-    fn digest_with(&self, history: &history::History) -> u64 {
+    fn digest_with(&self, history_digest: u64) -> u64 {
         let digest = self
             .keyspace
             .digest()
             .wrapping_add(hash::mix(self.sessions.digest()))
             .wrapping_add(self.users.digest())
-            .wrapping_add(history.digest());
+            .wrapping_add(history_digest);
         // All nodes are at the same level after the same entry, so another level may have another
         // digest.
         if cfg!(feature = "next-level") && self.level.level == wire::LEVEL_MAX {
@@ -369,7 +352,7 @@ impl State {
         }
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<Value> {
+    pub fn get(&self, key: &[u8]) -> Option<KeyRecord> {
         self.keyspace.get(key, self.time_ms())
     }
 
@@ -400,6 +383,7 @@ pub(crate) fn payload(entry: &[u8]) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
+    use wire::OwnedOp;
     use wire::command::Announce;
 
     use super::*;
@@ -422,6 +406,7 @@ mod tests {
             let header = EntryHeader {
                 term: raft::Term(1),
                 time_ms: 1,
+                wall_ms: 0,
                 payload_len,
                 kind: EntryKind::Command,
             };
@@ -439,16 +424,17 @@ mod tests {
             }
         };
         for n in 1..=COUNT as u64 {
-            apply(n, Op::Put { key: format!("many/{n}").as_bytes(), value: b"v" });
+            apply(n, Op::put(format!("many/{n}").as_bytes(), b"v"));
         }
         let seq = COUNT as u64 + 1;
-        apply(seq, Op::Put { key: b"many0", value: b"stays" });
-        let (slices, change, left) = apply(seq + 1, Op::DeletePrefix { prefix: b"many/" });
+        apply(seq, Op::put(b"many0", b"stays"));
+        let (slices, change, left) =
+            apply(seq + 1, OwnedOp::delete_prefix(b"many/").borrow().unwrap());
         let Change::Write(_, WriteResult::Executed(written)) = change else { panic!("{change:?}") };
-        assert_eq!(
-            (slices, written.outcome, left),
-            (3, WriteOutcome::DeletedMany(COUNT as u64), 1)
-        );
+        let wire::WriteOutcome::Decided { deleted, .. } = written.outcome else {
+            panic!("{written:?}")
+        };
+        assert_eq!((slices, deleted as usize, left), (3, COUNT, 1));
     }
 
     #[test]
@@ -461,6 +447,7 @@ mod tests {
             let header = EntryHeader {
                 term: raft::Term(1),
                 time_ms: 1,
+                wall_ms: 0,
                 payload_len,
                 kind: EntryKind::Command,
             };
@@ -474,11 +461,12 @@ mod tests {
         };
         let announced =
             |id, level| Command::Announce(Announce { level, ..announce(id, id.into()) });
-        let raised = Command::SetLevel(ClusterLevel { level: 2, ..ClusterLevel::first() });
-        (1..=3).for_each(|id| assert_eq!(apply(&announced(id, 2)), 1));
-        apply(&announced(3, 1)); // an older program was installed since the leader has looked
-        assert_eq!(apply(&raised), 1);
-        apply(&announced(3, 2));
-        assert_eq!(apply(&raised), 2);
+        let (old, new) = (wire::LEVEL_MIN, wire::LEVEL_MIN + 1);
+        let raised = Command::SetLevel(ClusterLevel { level: new, ..ClusterLevel::default() });
+        (1..=3).for_each(|id| assert_eq!(apply(&announced(id, new)), old));
+        apply(&announced(3, old)); // an older program was installed since the leader has looked
+        assert_eq!(apply(&raised), old);
+        apply(&announced(3, new));
+        assert_eq!(apply(&raised), new);
     }
 }

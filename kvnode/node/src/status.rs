@@ -72,7 +72,7 @@ impl Node {
             level: self.level().clone(),
             level_max: config.level_max,
             refused: replica.announcements.refused.clone().unwrap_or_default(),
-            setup: Some(NodeSetup {
+            setup: NodeSetup {
                 disk_free_bytes: store.free_bytes(),
                 election_us: config.election_us_min(),
                 heartbeat_us: u64::from(config.heartbeat_ticks) * config.tick_us,
@@ -100,7 +100,7 @@ impl Node {
                 measured: replica.measured(),
                 origin: self.known_origin(),
                 foreign_peers: self.foreign_peers.at(replica.clock.now_us),
-            }),
+            },
         }
     }
 }

@@ -11,6 +11,8 @@ pub trait Environment {
     fn node(&mut self) -> &mut Node;
     /// Monotonic time.
     fn now_us(&self) -> u64;
+    /// Wall time at that moment, since 1970.
+    fn wall_us(&self) -> u64;
     /// Ticks that have passed since the last call.
     fn take_ticks(&mut self) -> u32;
     /// Passes the messages of peers to the node.
@@ -36,6 +38,7 @@ pub trait Environment {
 /// `Node::next_turn_us`.
 pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
     let began_us = environment.now_us();
+    read_wall_clock(environment);
     environment.node().pass_time(began_us);
     // Peers first: their messages and the ticks decide who leads, however busy the clients are.
     environment.read_peers();
@@ -60,6 +63,7 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
 /// Drives the node until it has no work left and no entry is half applied. For the start and the
 /// stop of a process, when there are no inputs.
 pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> {
+    read_wall_clock(environment);
     environment.node().allow_work(usize::MAX);
     while environment.has_work() {
         drive_and_send(environment)?;
@@ -67,6 +71,11 @@ pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> 
     let node = environment.node();
     node.allow_work(node.replica.config.bounds.turn_work_max);
     Ok(())
+}
+
+fn read_wall_clock(environment: &mut impl Environment) {
+    let (wall_us, now_us) = (environment.wall_us(), environment.now_us());
+    environment.node().replica.read_wall_clock(wall_us, now_us);
 }
 
 fn drive_and_send(environment: &mut impl Environment) -> Result<(), NodeError> {

@@ -6,6 +6,10 @@
 
 use std::cell::Cell;
 
+/// The work for a request, or for a key that is written, besides its bytes.
+pub const REQUEST_WORK: usize = 256;
+/// The work of looking at one item of a table.
+pub(crate) const STEP_WORK: usize = 16;
 /// The work of writing or deleting a key, or of applying an entry, besides its bytes.
 pub const CHANGE_WORK: usize = 1024;
 

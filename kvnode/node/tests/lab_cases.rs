@@ -12,7 +12,8 @@ use data::{FakeDisk, Options, Store};
 use node::{ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{Incarnation, Index, Message, NodeId, RoleName};
 use wire::{
-    CallId, Op, Page, PeerFrame, Reply, Request, Scan, SessionId, Value, WriteOutcome, Written,
+    CallId, Op, PeerFrame, Query, RangePage, RangeRead, Reply, Request, SessionId, WriteOutcome,
+    Written,
 };
 
 const ME: ClientId = ClientId(1);
@@ -74,7 +75,7 @@ impl SingleNode {
             self.running.tick(1, self.now_us);
             assert!(self.drive().is_empty(), "nobody has asked");
             if self.running.raft().role() == RoleName::Leader
-                && matches!(self.request(Request::Get { key: b"k" }), Reply::Value { .. })
+                && matches!(self.request(Request::Read(Query::get(b"k"))), Reply::Records { .. })
             {
                 return;
             }
@@ -118,24 +119,24 @@ impl SingleNode {
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) {
-        assert_eq!(self.write(Op::Put { key, value }).outcome, WriteOutcome::Done);
+        assert!(matches!(self.write(Op::put(key, value)).outcome, WriteOutcome::Stored { .. }));
     }
 
     fn delete(&mut self, key: &[u8]) {
-        assert_eq!(self.write(Op::Delete { key }).outcome, WriteOutcome::Deleted);
+        assert_eq!(self.write(Op::delete(key)).outcome, WriteOutcome::Deleted);
     }
 
     /// "Not found" is a normal result, not an error.
     fn get(&mut self, key: &[u8]) -> Option<Vec<u8>> {
-        match self.request(Request::Get { key }) {
-            Reply::Value { value, .. } => value.map(|Value { value, .. }| value),
+        match self.request(Request::Read(Query::get(key))) {
+            Reply::Records { mut records, .. } => records.pop().map(|record| record.value),
             other => panic!("{other:?}"),
         }
     }
 
-    fn scan(&mut self, from: &[u8], limit: Option<u64>) -> Page {
-        let scan = Scan { stale: false, keys_only: false, from, to: None, limit };
-        page(self.request(Request::Scan(scan)))
+    fn scan(&mut self, from: &[u8], limit: Option<u64>) -> RangePage {
+        let read = RangeRead { from: from.to_vec(), limit, ..RangeRead::default() };
+        page(self.request(Request::Read(Query::scan(read, false))))
     }
 
     /// The value in the state machine, without a read request.
@@ -165,13 +166,13 @@ fn start(config: &NodeConfig, disk: &FakeDisk, incarnation: u64, now_us: u64) ->
     Node::new(config, recovered, store, now_us).expect("a recovered log can be read")
 }
 
-fn page(reply: Reply) -> Page {
-    let Reply::Page(page) = reply else { panic!("{reply:?}") };
+fn page(reply: Reply) -> RangePage {
+    let Reply::Range(page) = reply else { panic!("{reply:?}") };
     page
 }
 
-fn keys(page: &Page) -> Vec<&str> {
-    page.items.iter().map(|item| std::str::from_utf8(&item.key).expect("text")).collect()
+fn keys(page: &RangePage) -> Vec<&str> {
+    page.records.iter().map(|item| std::str::from_utf8(&item.key).expect("text")).collect()
 }
 
 #[test]
@@ -209,7 +210,7 @@ fn t74_a_deleted_key_is_reported_as_not_found_and_not_as_an_error() {
     node.put(b"k", b"v");
     node.delete(b"k");
     assert_eq!(node.get(b"k"), None);
-    let again = node.write(Op::Delete { key: b"k" });
+    let again = node.write(Op::delete(b"k"));
     assert_eq!(again.outcome, WriteOutcome::NotFound, "to delete it again is no error either");
 }
 
@@ -235,9 +236,9 @@ fn t76_a_scan_of_three_returns_exactly_the_first_three_of_five_in_order() {
     let mut node = SingleNode::with_five_keys();
     let page = node.scan(b"k1", Some(3));
     let found: Vec<(&[u8], &[u8], u64)> =
-        page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version)).collect();
+        page.records.iter().map(|item| (&item.key[..], &item.value[..], item.version)).collect();
     assert_eq!(found, [(&b"k1"[..], &b"v1"[..], 1), (b"k2", b"v2", 1), (b"k3", b"v3", 1)]);
-    assert!(page.last, "nothing follows");
+    assert!(page.scan.is_none(), "nothing follows");
     assert_eq!(
         keys(&node.scan(b"k3", Some(9))),
         ["k3", "k4", "k5"],
@@ -268,14 +269,14 @@ fn t79_a_scan_started_before_a_delete_still_shows_the_deleted_key() {
         node.put(&[b'k', b'0' + count], &value(count));
     }
     let first = node.scan(b"", None);
-    assert_eq!((keys(&first), first.last), (vec!["k1", "k2"], false));
+    assert_eq!((keys(&first), first.scan.is_none()), (vec!["k1", "k2"], false));
     node.delete(b"k3");
     node.delete(b"k1"); // it was read already
     node.put(b"k4", b"new");
     node.put(b"k35", b"was not there");
-    let second = page(node.request(Request::ScanNext { scan: first.scan }));
+    let second = page(node.request(Request::Read(Query::ScanNext { scan: first.scan.unwrap() })));
     assert_eq!((keys(&second), second.position), (vec!["k3", "k4"], first.position));
-    assert_eq!((&second.items[0].value, &second.items[1].value), (&value(3), &value(4)));
+    assert_eq!((&second.records[0].value, &second.records[1].value), (&value(3), &value(4)));
     // The next scan shows a new point in time.
     assert_eq!(keys(&node.scan(b"", None)), ["k2", "k35", "k4"]);
 }

@@ -11,11 +11,13 @@ use node::limits::{
 use node::work::CHANGE_WORK;
 use node::{Bounds, ClientId, MaxLogBytes, Node, NodeConfig, Outbox};
 use raft::{Index, Message, NodeId};
-use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX, LEN_MAX_BELOW_LEVEL_5};
+use wire::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX};
 use wire::{
-    BusyReason, CallId, KeyWrite, LeaseId, LeaseOp, NewLease, Op, PeerFrame, Reply, Request, Scan,
-    SessionId, Step, Txn,
+    BusyReason, CallId, LeaseId, LeaseOp, NewLease, Op, OwnedOp, PeerFrame, Query, RangeRead,
+    Reply, Request, SessionId, Step, Txn, Write,
 };
+
+const LONG_VALUE_LEN: usize = 1 << 20;
 
 /// The replies, and the maximum length of the reply to a read.
 struct Replies(Vec<(u64, Reply)>, usize);
@@ -77,7 +79,7 @@ impl SingleNode {
 
     /// Each put has its own session.
     fn put(&mut self, number: u64, value: &[u8]) {
-        self.write(number, &Op::Put { key: format!("k{number}").as_bytes(), value });
+        self.write(number, &Op::put(format!("k{number}").as_bytes(), value));
     }
 
     fn write(&mut self, number: u64, op: &Op<'_>) {
@@ -146,12 +148,12 @@ fn the_time_of_a_slow_sync_does_not_count_as_idle_time_before_a_record() {
 fn writes_during_a_slow_sync_are_queued_up_to_a_limit_and_others_get_busy() {
     let disk = FakeDisk::new();
     let mut node = SingleNode::new(&disk);
-    let value = vec![b'v'; LEN_MAX_BELOW_LEVEL_5];
+    let value = vec![b'v'; LONG_VALUE_LEN];
     disk.hold_syncs(true);
     node.put(1000, &value);
     node.drive();
     assert!(disk.sync_is_held(), "a save is under way");
-    let offered = (WAITING_BYTES_MAX / LEN_MAX_BELOW_LEVEL_5) as u64 + 9;
+    let offered = (WAITING_BYTES_MAX / LONG_VALUE_LEN) as u64 + 9;
     for number in 1001..1001 + offered {
         node.put(number, &value);
         node.drive();
@@ -227,10 +229,7 @@ fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
         };
     });
     for number in 1000..1900 {
-        node.write(
-            number,
-            &Op::Put { key: format!("k{}", number * 37 % 100).as_bytes(), value: &[1; 10_000] },
-        );
+        node.write(number, &Op::put(format!("k{}", number * 37 % 100).as_bytes(), &[1; 10_000]));
         node.drive();
         assert!(matches!(node.replies.0.pop(), Some((_, Reply::Written(_)))));
         assert!(
@@ -241,11 +240,36 @@ fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
 }
 
 #[test]
+fn a_large_history_is_rarely_written_and_its_disk_space_comes_back_with_age() {
+    let mut node = SingleNode::with(&FakeDisk::new(), |config| {
+        config.max_log_bytes = MaxLogBytes::Default;
+        let bounds = &mut config.bounds;
+        (bounds.log_bytes_default, bounds.log_entries_default) = (300_000, 10);
+        (bounds.history_age_ms, bounds.old_history_bytes) = (5_000, 50_000);
+    });
+    let mut snapshots = Vec::new();
+    for number in 1000..1400 {
+        node.write(number, &Op::put(b"k", &[1; 10_000]));
+        node.drive();
+        snapshots.push(node.node.status().snapshot_index);
+    }
+    snapshots.dedup();
+    assert!(snapshots.len() < 10 && node.node.status().snapshot_bytes > 1 << 20, "{snapshots:?}");
+    for _ in 0..1_000 {
+        node.now_us += 10_000;
+        node.node.tick(1, node.now_us);
+        node.drive();
+    }
+    let status = node.node.status();
+    assert!(status.setup.history.bytes <= 50_000 && status.snapshot_bytes < 150_000, "{status:?}");
+}
+
+#[test]
 fn compaction_keeps_a_limited_number_of_short_entries() {
     let mut node =
         SingleNode::with(&FakeDisk::new(), |config| config.max_log_bytes = MaxLogBytes::Default);
     for number in 0..LOG_ENTRIES_DEFAULT + 1000 {
-        node.write(1000 + number, &Op::Delete { key: b"missing" });
+        node.write(1000 + number, &Op::delete(b"missing"));
         if number % 1000 == 0 {
             node.answered();
         }
@@ -265,17 +289,19 @@ fn no_read_is_answered_between_the_slices_of_a_large_deletion() {
     let end = 1000 + 2 * (TURN_WORK_MAX / CHANGE_WORK) as u64;
     (1000..end).for_each(|number| node.put(number, b""));
     node.answered();
-    node.node.tick(1, node.now_us); // raises the level of the cluster
     node.drive();
-    node.write(end, &Op::DeletePrefix { prefix: b"k" });
+    node.write(end, &OwnedOp::delete_prefix(b"k").borrow().unwrap());
     while !node.node.state().is_partial() {
         assert!(node.node.has_work(), "it has deleted all at once: {:?}", node.replies.0);
         node.node.drive(&mut node.replies).expect("a disk without faults");
     }
-    node.ask(2, 1, Request::GetStale { key: b"k9999" }); // the last key
+    node.ask(2, 1, Request::Read(Query::get_stale(b"k9999"))); // the last key
     node.drive();
     let read = node.replies.0.iter().find(|(number, _)| *number == 1);
-    assert!(matches!(read, Some((_, Reply::StaleValue { value: None, .. }))), "{read:?}");
+    assert!(
+        matches!(read, Some((_, Reply::Records { records, .. })) if records.is_empty()),
+        "{read:?}"
+    );
 }
 
 #[test]
@@ -288,13 +314,13 @@ fn each_of_many_gets_has_the_value_of_its_own_key() {
     }
     node.answered();
     for number in numbers.clone() {
-        node.ask(2, 0, Request::Get { key: b"k1001" });
-        node.ask(1, number, Request::Get { key: format!("k{number}").as_bytes() });
+        node.ask(2, 0, Request::Read(Query::get(b"k1001")));
+        node.ask(1, number, Request::Read(Query::get(format!("k{number}"))));
     }
     node.node.client_gone(ClientId(2));
     node.drive();
     let read = node.replies.0.into_iter().map(|(number, reply)| match reply {
-        Reply::Value { value, .. } => (number, value.map(|value| value.value)),
+        Reply::Records { mut records, .. } => (number, records.pop().map(|value| value.value)),
         other => panic!("{other:?}"),
     });
     assert_eq!(
@@ -306,17 +332,17 @@ fn each_of_many_gets_has_the_value_of_its_own_key() {
 #[test]
 fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
     let mut node = SingleNode::new(&FakeDisk::new());
-    node.put(1000, &vec![b'v'; LEN_MAX_BELOW_LEVEL_5]);
+    node.put(1000, &vec![b'v'; LONG_VALUE_LEN]);
     node.put(1001, b"small");
     assert_eq!(node.answered(), [1000, 1001]);
     node.replies.1 = 1 << 10;
-    let scan = Scan { stale: true, keys_only: false, from: b"", to: None, limit: None };
+    let scan = Query::scan(RangeRead::default(), true);
     for client in [1, 2] {
-        node.ask(client, 10 * client, Request::Get { key: b"k1000" });
-        node.ask(client, 10 * client + 1, Request::Get { key: b"k1001" });
-        node.ask(client, 10 * client + 2, Request::GetStale { key: b"k1000" });
-        node.ask(client, 10 * client + 3, Request::GetStale { key: b"k1001" });
-        node.ask(client, 10 * client + 4, Request::Scan(scan));
+        node.ask(client, 10 * client, Request::Read(Query::get(b"k1000")));
+        node.ask(client, 10 * client + 1, Request::Read(Query::get(b"k1001")));
+        node.ask(client, 10 * client + 2, Request::Read(Query::get_stale(b"k1000")));
+        node.ask(client, 10 * client + 3, Request::Read(Query::get_stale(b"k1001")));
+        node.ask(client, 10 * client + 4, Request::Read(scan.clone()));
     }
     let mut small = node.answered();
     small.sort_unstable();
@@ -332,7 +358,7 @@ fn read_replies_wait_for_buffer_space_unless_their_client_is_gone() {
     assert_eq!(large, [20, 22, 24]);
     // Without another kind of read before it, a get takes the fast path.
     node.replies.1 = 1 << 10;
-    node.ask(2, 30, Request::Get { key: b"k1000" });
+    node.ask(2, 30, Request::Read(Query::get(b"k1000")));
     assert_eq!(node.answered(), [0; 0]);
 }
 
@@ -342,9 +368,9 @@ fn the_keys_of_waiting_reads_are_limited_and_stale_reads_still_work() {
     let key = vec![b'k'; KEY_LEN_MAX];
     let fit = WAITING_BYTES_MAX / KEY_LEN_MAX;
     for number in 0..2 * fit as u64 {
-        node.ask(1, number, Request::Get { key: &key });
+        node.ask(1, number, Request::Read(Query::get(&key)));
     }
-    node.ask(2, 1 << 20, Request::GetStale { key: &key });
+    node.ask(2, 1 << 20, Request::Read(Query::get_stale(&key)));
     node.drive();
     let busy = node
         .replies
@@ -357,12 +383,12 @@ fn the_keys_of_waiting_reads_are_limited_and_stale_reads_still_work() {
         node.replies
             .0
             .iter()
-            .any(|(number, reply)| *number == 1 << 20 && matches!(reply, Reply::StaleValue { .. }))
+            .any(|(number, reply)| *number == 1 << 20 && matches!(reply, Reply::Records { .. }))
     );
     // They are answered, and new requests are accepted again.
     assert_eq!(node.replies.0.len(), 2 * fit + 1);
     node.replies.0.clear();
-    node.ask(1, 7, Request::Get { key: &key });
+    node.ask(1, 7, Request::Read(Query::get(&key)));
     assert_eq!(node.answered(), [7]);
 }
 
@@ -377,7 +403,7 @@ fn with_long_values() -> (SingleNode, LeaseId) {
     for number in 100..200 {
         let (key, lease) = (number.to_string(), NewLease::Existing { lease });
         let value = &[1; SHORT_TURN_WORK / 5];
-        node.write(number, &Op::PutLeased { key: key.as_bytes(), expect: None, lease, value });
+        node.write(number, &Op::put_leased(key.as_bytes(), value, lease));
     }
     node.answered();
     (node, lease)
@@ -388,17 +414,21 @@ fn a_turn_is_bounded_whatever_the_entries_do() {
     let keys: Vec<String> = (100..200).map(|number| number.to_string()).collect();
     let keys = || keys.iter().map(String::as_bytes);
     let txns = [
-        keys().map(|key| Step::Update { key, value: None, lease: None }).collect(),
-        keys().map(|key| Step::Write(KeyWrite::Delete { key })).collect(),
+        keys()
+            .map(|key| Step::Write { key, write: Write::Update { value: None, lease: None } })
+            .collect(),
+        keys().map(|key| Step::Write { key, write: Write::Delete }).collect(),
         vec![Step::DeleteRange { from: b"1", to: None }],
     ]
-    .map(|then| wire::OwnedOp::from(&Txn { then, ..Txn::default() }));
+    .map(|then| OwnedOp::from(&Txn { then, ..Txn::default() }));
+    let prefixes: Vec<_> = keys().map(OwnedOp::delete_prefix).collect();
+    let one_prefix = OwnedOp::delete_prefix(b"1");
     let mut cases = vec![
-        keys().map(|prefix| Op::DeletePrefix { prefix }).collect(),
-        keys().map(|key| Op::Append { key, value: b"+" }).collect(),
-        vec![Op::DeletePrefix { prefix: b"1" }],
+        prefixes.iter().map(|op| op.borrow().unwrap()).collect(),
+        keys().map(|key| Op::append(key, b"+")).collect(),
+        vec![one_prefix.borrow().unwrap()],
         vec![Op::Lease(LeaseOp::Revoke { lease: with_long_values().1 })],
-        vec![Op::Delete { key: b"missing" }; 1_000],
+        vec![Op::delete(b"missing"); 1_000],
     ];
     cases.extend(txns.iter().map(|txn| vec![txn.borrow().unwrap()]));
     for (case, ops) in cases.iter().enumerate() {
@@ -415,7 +445,7 @@ fn a_turn_is_bounded_whatever_the_entries_do() {
 #[test]
 fn many_reads_are_answered_over_several_turns() {
     let (mut node, _) = with_long_values();
-    (0..100).for_each(|number| node.ask(number, number, Request::GetStale { key: b"100" }));
+    (0..100).for_each(|number| node.ask(number, number, Request::Read(Query::get_stale(b"100"))));
     node.turn();
     assert!((1..=5).contains(&node.replies.0.len()));
     assert_eq!(node.answered().len(), 100);
@@ -424,11 +454,14 @@ fn many_reads_are_answered_over_several_turns() {
 #[test]
 fn a_read_waits_for_one_entry_of_a_backlog_at_most() {
     let (mut node, _) = with_long_values();
-    node.write(1000, &Op::Delete { key: b"199" });
+    node.write(1000, &Op::delete(b"199"));
     for prefix in 10..20 {
-        node.write(1000 + prefix, &Op::DeletePrefix { prefix: prefix.to_string().as_bytes() });
+        node.write(
+            1000 + prefix,
+            &OwnedOp::delete_prefix(prefix.to_string().as_bytes()).borrow().unwrap(),
+        );
     }
-    node.ask(2, 1, Request::GetStale { key: b"199" });
+    node.ask(2, 1, Request::Read(Query::get_stale(b"199")));
     node.turn();
     assert!(node.node.state().is_partial() && matches!(node.replies.0[..], [(1000, _)]));
     assert_eq!(node.answered()[..3], [1000, 1010, 1]);

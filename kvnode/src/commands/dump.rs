@@ -12,6 +12,7 @@ use wire::{
     NewLease, Op, Operand, Role, Step, Txn, UserOp, decode_membership,
 };
 
+use crate::commands::init::refuse_earlier_build;
 use crate::config::flags::DumpArgs;
 use crate::exit::{Exit, Failure, OrExit};
 
@@ -19,6 +20,7 @@ use crate::exit::{Exit, Failure, OrExit};
 const KEY_SHOWN_MAX: usize = 120;
 
 pub(crate) fn dump(args: &DumpArgs) -> Result<(), Failure> {
+    refuse_earlier_build(&args.data_dir)?;
     let dir = args.data_dir.display();
     let mut disk = RealDisk::open_read_only(&args.data_dir)
         .or_exit(Exit::Config, || format!("cannot open {dir}"))?;
@@ -132,9 +134,7 @@ impl<W: Write> Printer<W> {
                 self.line(format!("  BAD {error}"));
                 self.damage.push(error.to_string());
             }
-            Record::Segment { name, file_len, header: Some(header) }
-                if header.salt.is_recycled() =>
-            {
+            Record::Segment { name, file_len, header: Some(header) } if header.is_recycled => {
                 self.line(format!("{name} ({file_len} bytes) recycled"))
             }
             Record::Segment { name, file_len, header: Some(_) } => {
@@ -225,8 +225,16 @@ impl<W: Write> Printer<W> {
                 "  history, last change {}, compacted {}",
                 history.revision, history.compacted
             )),
-            image::Record::Part(part) => {
-                self.line(format!("    prefix={} after {}", bytes(part.prefix), part.oldest))
+            image::Record::FormerPart(_) => {}
+            image::Record::Kept(kept) => self.line(format!("    after {}", kept.start.position)),
+            image::Record::Branch(branch) => {
+                let kind = if branch.is_key { "key" } else { "prefix" };
+                let lost = branch.lost.map(|lost| format!(" after {}", lost.position));
+                self.line(format!(
+                    "    {kind}={}{}",
+                    bytes(branch.prefix),
+                    lost.unwrap_or_default()
+                ))
             }
             image::Record::Change(change) => {
                 let old = change
@@ -234,7 +242,7 @@ impl<W: Write> Printer<W> {
                     .map_or("nothing".to_owned(), |old| format!("version {}", old.version));
                 self.line(format!(
                     "      {} {:?} of {} replaced {old}",
-                    change.position,
+                    change.at.position,
                     change.kind,
                     bytes(change.key)
                 ));
@@ -243,8 +251,11 @@ impl<W: Write> Printer<W> {
                 self.line(format!("    horizon {} of {}", of.horizon, bytes(of.user.as_bytes())))
             }
             image::Record::Session(_, session) => {
-                let numbers: Vec<String> =
-                    session.replies.iter().map(|(seq, _)| seq.to_string()).collect();
+                let numbers: Vec<String> = session
+                    .replies
+                    .iter()
+                    .map(|(ahead, _)| session.seq(*ahead).to_string())
+                    .collect();
                 let (active, ms, first) =
                     (session.last_active_index, session.last_active_ms, session.first_unanswered);
                 let kept = if numbers.is_empty() {
@@ -377,7 +388,10 @@ fn command(command: &Command<'_>) -> String {
             announce.start.number
         ),
         Command::AddAdmin { .. } => "add the first admin, unless there is one".to_owned(),
-        Command::TrimHistory { bytes } => format!("trim the history to {bytes} bytes"),
+        Command::TrimHistory { room } => format!(
+            "trim the history; memory allows {} bytes, disks {}, free space {}",
+            room.memory_bytes, room.disk_bytes, room.free_space_bytes
+        ),
         Command::Expire => "leases that are due end".to_owned(),
         Command::EndCaches { tokens } => {
             format!(
@@ -394,26 +408,7 @@ fn command(command: &Command<'_>) -> String {
 
 fn operation(op: &Op<'_>) -> String {
     match op {
-        Op::Put { key, value } => format!("put key={} value({})", bytes(key), value.len()),
-        Op::Append { key, value } => format!("append key={} value({})", bytes(key), value.len()),
-        Op::Delete { key } => format!("delete key={}", bytes(key)),
-        Op::Cas { key, expect, value } => format!(
-            "cas key={} expect {} value({})",
-            bytes(key),
-            condition((*expect).into()),
-            value.len()
-        ),
-        Op::Incr { key, amount } => format!("incr key={} amount {amount}", bytes(key)),
-        Op::PutLeased { key, expect, lease, value } => {
-            let expected = expect
-                .map_or(String::new(), |expect| format!(" expect {}", condition(expect.into())));
-            format!(
-                "put key={}{expected} lease {} value({})",
-                bytes(key),
-                new_lease(*lease),
-                value.len()
-            )
-        }
+        Op::Key { key, only_if, write } => key_write(key, *only_if, write),
         Op::Lease(LeaseOp::Grant { ttl_ms }) => format!("grant a lease of {ttl_ms} ms"),
         Op::Lock(LockOp::Claim { name, shared, lease }) => {
             format!(
@@ -449,7 +444,6 @@ fn operation(op: &Op<'_>) -> String {
             };
             format!("user {}: {what}", bytes(op.name().as_bytes()))
         }
-        Op::DeletePrefix { prefix } => format!("delete prefix={}", bytes(prefix)),
         Op::Lease(LeaseOp::Keep { lease }) => format!("keep lease {lease}"),
         Op::Lease(LeaseOp::Revoke { lease }) => format!("revoke lease {lease}"),
         Op::Lease(LeaseOp::GrantAs { lease, ttl_ms }) => {
@@ -459,10 +453,27 @@ fn operation(op: &Op<'_>) -> String {
             format!("compact the history before i{position}")
         }
         Op::History(HistoryOp::SetBudget { bytes }) => format!("keep {bytes} bytes of history"),
-        Op::Transaction(_) | Op::Txn { .. } => transaction(&op.txn().unwrap_or_default()),
-        #[cfg(feature = "next-level")]
-        Op::Touch { key } => format!("touch key={}", bytes(key)),
+        Op::History(HistoryOp::SetAge { age_ms }) => format!("keep {age_ms} ms of history"),
+        Op::Txn { .. } => {
+            let txn = op.txn().unwrap_or_default();
+            match txn.deleted_prefix() {
+                Some(prefix) => format!("delete prefix={}", bytes(prefix)),
+                None => transaction(&txn),
+            }
+        }
     }
+}
+
+fn key_write(key: &[u8], only_if: Option<Condition<'_>>, write: &wire::Write<'_>) -> String {
+    let traits = write.traits();
+    let arguments = [
+        only_if.map(|only_if| format!(" expect {}", condition(only_if))),
+        traits.lease.map(|lease| format!(" lease {}", new_lease(lease))),
+        traits.value.map(|value| format!(" value({})", value.len())),
+        traits.number.map(|(name, number)| format!(" {name} {number}")),
+    ];
+    let arguments: String = arguments.into_iter().flatten().collect();
+    format!("{} key={}{arguments}", write.name(only_if), bytes(key))
 }
 
 fn transaction(txn: &Txn<'_>) -> String {
@@ -470,8 +481,8 @@ fn transaction(txn: &Txn<'_>) -> String {
         format!("keys={}..{}", bytes(from), to.map(bytes).unwrap_or_default())
     };
     let compare = |compare: &Compare<'_>| match *compare {
-        Compare::Key(check) => {
-            format!("check key={} {}", bytes(check.key), condition(check.condition))
+        Compare::Key { key, condition: expected } => {
+            format!("check key={} {}", bytes(key), condition(expected))
         }
         Compare::Range { from, to, relation, operand: Operand::Value(value) } => {
             format!("check {} {relation:?} value({})", range(from, to), value.len())
@@ -481,8 +492,10 @@ fn transaction(txn: &Txn<'_>) -> String {
         }
     };
     let step = |step: &Step<'_>| match step {
-        Step::Write(write) => operation(&Op::from(*write)),
-        Step::Update { key, .. } => format!("update key={}", bytes(key)),
+        Step::Write { key, write: wire::Write::Update { .. } } => {
+            format!("update key={}", bytes(key))
+        }
+        Step::Write { key, write } => key_write(key, None, write),
         Step::DeleteRange { from, to } => format!("delete {}", range(from, *to)),
         Step::Read(read) => format!("read {}", range(&read.from, read.to.as_deref())),
         Step::Nested(txn) => transaction(txn),
@@ -531,7 +544,7 @@ fn bytes(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use raft::{DiskId, NodeId, Term};
-    use wire::{Announce, CallId, Expect, KeyWrite, OwnedTransaction, SessionId};
+    use wire::{Announce, CallId, SessionId, TxnBuilder, Write};
 
     use super::*;
 
@@ -543,7 +556,13 @@ mod tests {
         let payload_len = u32::try_from(payload.len()).unwrap();
         entry(
             Index(7),
-            &EntryHeader { term: Term(3), time_ms: 41, payload_len, kind: EntryKind::Command },
+            &EntryHeader {
+                term: Term(3),
+                time_ms: 41,
+                wall_ms: 0,
+                payload_len,
+                kind: EntryKind::Command,
+            },
             &payload,
         )
     }
@@ -551,32 +570,21 @@ mod tests {
     #[test]
     fn every_command_is_one_line() {
         let tail = "session 000000000000000000000000000000ab seq 2 born i3";
-        let mut transaction = OwnedTransaction::default();
+        let mut transaction = TxnBuilder::default();
         transaction.check(b"a", Condition::UnchangedSince(Index(9)));
-        transaction.write(KeyWrite::Put { key: b"b", value: b"v" });
-        transaction.write(KeyWrite::Delete { key: b"a" });
+        transaction.write(b"b", Write::put(b"v"));
+        transaction.write(b"a", Write::Delete);
+        let transaction = transaction.build();
         let cases = [
-            (Op::Put { key: b"colour", value: b"blue" }, "put key=colour value(4)"),
+            (Op::put(b"colour", b"blue"), "put key=colour value(4)"),
+            (Op::append(b"a b\n\xff\x1b", b""), "append key=a\\x20b\\n\\xff\\x1b value(0)"),
+            (Op::delete(b"k"), "delete key=k"),
+            (Op::cas(b"k", Condition::Absent, b"v"), "cas key=k expect absent value(1)"),
+            (Op::cas(b"k", Condition::Value(b"old"), b"v"), "cas key=k expect value(3) value(1)"),
+            (Op::cas(b"k", Condition::Version(9), b"v"), "cas key=k expect version 9 value(1)"),
+            (Op::incr(b"k", -2), "incr key=k amount -2"),
             (
-                Op::Append { key: b"a b\n\xff\x1b", value: b"" },
-                "append key=a\\x20b\\n\\xff\\x1b value(0)",
-            ),
-            (Op::Delete { key: b"k" }, "delete key=k"),
-            (
-                Op::Cas { key: b"k", expect: Expect::Absent, value: b"v" },
-                "cas key=k expect absent value(1)",
-            ),
-            (
-                Op::Cas { key: b"k", expect: Expect::Value(b"old"), value: b"v" },
-                "cas key=k expect value(3) value(1)",
-            ),
-            (
-                Op::Cas { key: b"k", expect: Expect::Version(9), value: b"v" },
-                "cas key=k expect version 9 value(1)",
-            ),
-            (Op::Incr { key: b"k", amount: -2 }, "incr key=k amount -2"),
-            (
-                Op::Transaction(transaction.borrow()),
+                transaction.borrow().unwrap(),
                 "transaction (check key=a unchanged since i9, put key=b value(1), delete key=a)",
             ),
         ];
@@ -615,15 +623,20 @@ mod tests {
 
     #[test]
     fn a_long_key_is_truncated_and_shown_with_its_length() {
-        let line = written(Op::Delete { key: &[b'k'; 1000] });
+        let line = written(Op::delete(&[b'k'; 1000]));
         assert!(line.contains("kkk...(1000 bytes) "), "{line}");
         assert!(line.len() < 300);
     }
 
     #[test]
     fn an_entry_that_cannot_be_decoded_is_marked() {
-        let header =
-            EntryHeader { term: Term(1), time_ms: 0, payload_len: 2, kind: EntryKind::Command };
+        let header = EntryHeader {
+            term: Term(1),
+            time_ms: 0,
+            wall_ms: 0,
+            payload_len: 2,
+            kind: EntryKind::Command,
+        };
         assert!(
             entry(Index(2), &header, &[9, 9]).starts_with("i2/t1 0ms command(2), unreadable: ")
         );

@@ -16,7 +16,7 @@ use data::RealDisk;
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::geteuid;
 
-use crate::commands::init::description;
+use crate::commands::init::{description, refuse_earlier_build};
 use crate::exit::{Exit, Failure, OrExit, say};
 
 /// How long the command waits for a node that was started just before.
@@ -26,6 +26,7 @@ const CONNECT_EVERY: Duration = Duration::from_millis(50);
 const FOUNDED: &str = "founded";
 
 pub(crate) fn found(dir: &Path) -> Result<(), Failure> {
+    refuse_earlier_build(dir)?;
     let mut answer = String::new();
     // A connection that breaks is a missing answer.
     let _ = connect(dir)?.read_to_string(&mut answer);

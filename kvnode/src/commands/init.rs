@@ -27,7 +27,7 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let Some(cluster) = &args.cluster else { return join(args) };
     let identity = wanted(cluster, &args.name, &args.cluster_token)?;
-    let _owner = ActingAs::owner_of(dir);
+    let _owner = ActingAs::owner_of_new(dir);
     let mut disk = create_disk(dir)?;
     if let Some(present) = read_identity(dir, &mut disk)? {
         return compare(dir, &present, &identity);
@@ -54,7 +54,7 @@ fn join(args: &InitArgs) -> Result<(), Failure> {
     let certificates = Certificates::given(&args.tls, &args.name, false)?;
     let invitation =
         invitation(&members, &args.name, certificates.as_ref().map(Certificates::client));
-    let _owner = ActingAs::owner_of(dir);
+    let _owner = ActingAs::owner_of_new(dir);
     let mut disk = create_disk(dir)?;
     if let Some(present) = read_identity(dir, &mut disk)? {
         let is_other = invitation.is_ok_and(|invitation| {
@@ -153,7 +153,7 @@ pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<I
     data::read_identity(disk).map_err(|error| {
         let exit = match &error {
             IdentityError::Corrupt { .. } | IdentityError::Missing => Exit::Corrupt,
-            IdentityError::Version { .. } => Exit::Config,
+            IdentityError::EarlierBuild | IdentityError::Version { .. } => Exit::Config,
             IdentityError::Unfinished | IdentityError::Io(_) => Exit::Io,
         };
         let fix = ", and there is no intact identity.copy. If a majority runs without this node, \
@@ -164,8 +164,19 @@ pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<I
     })
 }
 
+/// Fails if an earlier build has written the directory. Other errors are left to the caller.
+pub(crate) fn refuse_earlier_build(dir: &Path) -> Result<(), Failure> {
+    match RealDisk::open_read_only(dir).map(|mut disk| data::read_identity(&mut disk)) {
+        Ok(Err(error @ IdentityError::EarlierBuild)) => {
+            Err(Exit::Config.with_message(format!("{}/{error}", dir.display())))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Locks the directory for this process.
 pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
+    refuse_earlier_build(dir)?; // locking writes to the directory
     data::lock(dir).map_err(|error| match error {
         LockError::Held { pid } if let Some(service) = Service::of(dir) => {
             let (dir, stop) = (dir.display(), service.systemctl("stop"));
@@ -235,7 +246,7 @@ fn compare(dir: &Path, present: &Identity, wanted: &Identity) -> Result<(), Fail
     // Members change, and a restore makes another cluster, while the command of a machine stays the
     // same.
     let has_joined = present.node.0 > present.members.len() as u64;
-    let has_state = data::has_state(&mut open_disk(dir)?)
+    let has_state = data::has_state(&mut open_disk(dir)?, present)
         .or_exit(Exit::Io, || format!("cannot read {}", dir.display()))?;
     if present.name == wanted.name && (has_joined || has_state) {
         say(format_args!(

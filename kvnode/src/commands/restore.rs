@@ -29,14 +29,12 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         summary.position,
         Duration::from_millis(summary.time_ms),
     )?;
-    let _owner = ActingAs::owner_of(dir);
+    let _owner = ActingAs::owner_of_new(dir);
     let mut disk = create_disk(dir)?;
     let _lock = lock_unused(dir)?;
     let admin =
         args.admin_token_file.as_deref().map(|file| first_admin::keep(dir, file)).transpose()?;
-    // Without users the level may be too low for one. Then the node adds the admin, as after
-    // `kvnode init`.
-    if let Some(token) = admin.filter(|_| summary.users > 0) {
+    if let Some(token) = admin {
         survivor.state.users.set_admin(token);
     }
     let new = only_member(NodeId(1), name, address)?;
@@ -59,19 +57,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         summary.position.0,
         next_steps(dir, position),
     ));
-    if summary.cluster_time_ms.is_none() {
-        let access = match admin {
-            Some(_) => "Only `admin` has access: add the other users again.",
-            None => {
-                "EVERY CLIENT MAY READ AND WRITE EVERYTHING, and make itself admin. To prevent \
-                 that, delete the directory, and restore with --admin-token-file FILE."
-            }
-        };
-        warn(format_args!(
-            "this backup of an older version has NO USERS and NO LEASES. Keys that had a lease \
-             will never expire.\n{access}"
-        ));
-    } else if users == 0 && admin.is_none() {
+    if users == 0 && admin.is_none() {
         warn(format_args!(
             "this backup has no users, so every client may read and write everything. To prevent \
              that, delete the directory, and restore with --admin-token-file FILE."

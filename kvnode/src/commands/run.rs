@@ -141,7 +141,7 @@ pub(crate) enum End {
 /// What to do with a directory that cannot be repaired.
 fn advice(dir: &Path, identity: &Identity) -> String {
     let promised =
-        open_disk(dir).ok().and_then(|mut disk| Promised::read(&mut disk, identity).ok()?);
+        open_disk(dir).ok().and_then(|mut disk| Promised::read(&mut disk, identity).ok());
     let own = identity.members.iter().find(|member| member.id == identity.node);
     let (name, peer_addr) = (&identity.name, own.map_or("HOST:PORT", |own| &own.peer_addr));
     let replace = format!(
@@ -255,9 +255,9 @@ pub(crate) fn start(
     } else {
         data::limits::LOG_BYTES_DEFAULT
     };
+    let disk_bytes = disk.total_bytes();
     let segments_for = Some(
-        segments_for
-            .min(disk.total_bytes().map_or(u64::MAX, |total| total / node::limits::DISK_PARTS)),
+        segments_for.min(disk_bytes.map_or(u64::MAX, |total| total / node::limits::DISK_PARTS)),
     );
     let (max_data_bytes, memory) = memory::bounds(tuning.max_data_bytes);
     let opened =
@@ -267,6 +267,16 @@ pub(crate) fn start(
         recovered.base.index.next(),
         recovered.entries.last().map_or(recovered.base, |meta| meta.id()),
     );
+    if let Some((snapshot, memory)) = store.snapshot().zip(memory)
+        && memory / 2 < snapshot.len
+    {
+        tracing::warn!(
+            "its snapshot has {}, and may not fit into its memory. If the start fails, give it its \
+             former memory, and first delete keys or shrink the history: kvcli cluster \
+             history 32MiB",
+            bytesize::ByteSize(snapshot.len)
+        );
+    }
     let [incarnation, seed, link_seed, session @ ..] = random()?;
     let first_admin = first_admin::read(dir);
     let config = NodeConfig {
@@ -284,6 +294,8 @@ pub(crate) fn start(
         heartbeat_ticks: tuning.heartbeat_ticks,
         tick_us: u64::try_from(tuning.tick.as_micros()).unwrap_or(u64::MAX),
         max_data_bytes,
+        memory_bytes: memory,
+        disk_bytes,
         max_log_bytes,
         max_log_entries: tuning.max_log_entries,
         bounds: Bounds::default(),
@@ -416,7 +428,10 @@ fn listen_failure(who: &str, listen: &Address, socket: SocketAddr, error: &io::E
     let cannot = format!("--listen-{who}: cannot listen on {listen}");
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            let holder = port_owner::find(socket).unwrap_or_else(|| "another process".to_owned());
+            let holder = port_owner::find(socket)
+                .map_or("another process".to_owned(), |(pid, name)| {
+                    format!("process {pid} ({name})")
+                });
             let fix = format!("stop that, or give this node another address with --listen-{who}");
             Exit::InUse.with_message(format!("{cannot}: it is in use by {holder}; {fix}"))
         }
@@ -450,7 +465,7 @@ pub(crate) fn open_failure(dir: &Path, error: &OpenError) -> Failure {
         | OpenError::Snapshot { .. }
         | OpenError::Lost { .. }
         | OpenError::Promised => Exit::Corrupt,
-        OpenError::Io { .. } | OpenError::Identity(_) => Exit::Io,
+        OpenError::Io { .. } => Exit::Io,
     };
     exit.with_message(format!("{}/{error}", dir.display()))
 }

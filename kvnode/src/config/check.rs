@@ -12,7 +12,9 @@ use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
 use text::Service;
 
+use crate::commands::first_admin;
 use crate::commands::init::RESTORING;
+use crate::commands::run::port_owner;
 use crate::config::file::ConfigFile;
 use crate::config::flags::{AddressArgs, FirstStartArgs, Tuning};
 use crate::config::service;
@@ -60,6 +62,7 @@ fn check_directory(dir: &Path, args: &FirstStartArgs) -> Result<Option<Identity>
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         disk => data::read_identity(&mut needs(dir, disk)?),
     };
+    first_admin::read(dir)?;
     let refuse = |why: &str| Err(Exit::Config.with_message(format!("{}{why}", dir.display())));
     match (identity, args.cluster.as_ref().and(args.name.as_ref())) {
         (Err(IdentityError::Unfinished), _) => Ok(None), // the start finishes it
@@ -83,6 +86,12 @@ fn check_addresses(identity: &Identity, args: AddressArgs, tuning: &Tuning) -> R
     for (place, socket) in sockets.iter().enumerate() {
         if socket.port() != 0 && sockets[..place].contains(socket) {
             return Err(Exit::Config.with_message(format!("two --listen settings name {socket}")));
+        }
+        if let Some((pid, name)) = port_owner::find(*socket)
+            && !name.starts_with("kvnode")
+            && !(service::is_run_by_node() && pid == std::os::unix::process::parent_id())
+        {
+            return Err(Exit::Config.with_message(format!("process {pid} ({name}) uses {socket}")));
         }
         let mut any_port = *socket;
         any_port.set_port(0);

@@ -1,4 +1,5 @@
-//! Finds out how much memory this process may use. Several limits are fractions of it.
+//! Finds out how much memory this process may use, of which several limits are fractions, and
+//! gives back what it no longer needs.
 
 use std::fs;
 use std::path::Path;
@@ -30,6 +31,32 @@ pub(crate) fn bounds(given: Option<u64>) -> (Option<u64>, Option<u64>) {
         ByteSize(limit)
     );
     (Some(max), Some(limit))
+}
+
+/// Gives memory back to the system after the state has shrunk. By itself, the C library's allocator
+/// does that only for the end of its heap, where the newest changes of the history are.
+#[derive(Default)]
+pub(crate) struct Releaser {
+    /// The largest size of the state since the last release.
+    peak_bytes: u64,
+}
+
+impl Releaser {
+    /// Releasing a whole history at once could take longer than an election timeout.
+    const STEP_BYTES: u64 = 32 << 20;
+
+    pub(crate) fn follow(&mut self, state_bytes: u64) {
+        self.peak_bytes = self.peak_bytes.max(state_bytes);
+        if state_bytes + Releaser::STEP_BYTES <= self.peak_bytes {
+            self.peak_bytes = state_bytes;
+            #[cfg(target_env = "gnu")]
+            #[expect(unsafe_code, reason = "no safe interface has `malloc_trim`")]
+            // SAFETY: it takes no pointer, locks the allocator, and touches only free memory.
+            unsafe {
+                nix::libc::malloc_trim(0);
+            }
+        }
+    }
 }
 
 /// The smallest limit that applies to this process, and its source.

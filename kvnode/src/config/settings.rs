@@ -126,7 +126,7 @@ pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
     }
 }
 
-/// The same for `kvnode dev`, which has these settings from the environment.
+/// Checks the rules for several settings for `kvnode dev`, which has them from the environment.
 pub(crate) fn check_tuning(tuning: &Tuning) -> Result<(), Failure> {
     too_few_ticks(tuning)
         .or_else(|| incomplete_tls(tuning))

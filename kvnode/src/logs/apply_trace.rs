@@ -7,7 +7,7 @@
 //! | `term`    | of the entry                                                                                               |
 //! | `session` | of the client: 32 hexadecimal digits, as `kvnode dump` writes it                                           |
 //! | `seq`     | which call of the session                                                                                  |
-//! | `outcome` | it ran: `done`, `deleted`, `not_found`, `swapped`, `not_swapped`, `incremented`, `committed`, `deleted_many`, `then`, `else` |
+//! | `outcome` | it ran: `done`, `deleted`, `not_found`, `swapped`, `not_swapped`, `incremented`, `committed`, `else` |
 //! |           | it changed nothing: `value_too_long`, `not_a_number`, `overflow`, `check_failed`, `write_failed`, `lease_not_found`, `lease_exists` |
 //! |           | it did not: `repeated`, for it had run before; `cached`, for a client had claimed the key; `expired`, its session is gone; `out_of_window` of its session |
 //! | `first`   | of `repeated`: the index at which it had run                                                               |
@@ -192,7 +192,7 @@ mod tests {
     }
 
     fn done(index: u64) -> Written {
-        Written { outcome: WriteOutcome::Done, version: 1, position: Index(index) }
+        Written { outcome: WriteOutcome::Stored { version: 1 }, position: Index(index) }
     }
 
     fn open(path: &Path) -> ApplyTrace {

@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use node::shares::{Account, REQUEST_WORK, Resource};
+use node::shares::{Account, Resource};
+use node::work::REQUEST_WORK;
 use wire::limits::READ_BUFFER_LEN;
 use wire::{RejectedReason, Reply, RequestError};
 

@@ -411,7 +411,7 @@ impl Connection {
         self.read_share(TURN_CONNECTION_BYTES_MAX, count, each)
     }
 
-    /// The same with another limit of bytes.
+    /// Passes frames to `each` as `read` does, up to the given limit of bytes.
     pub(crate) fn read_share(
         &mut self,
         share: usize,

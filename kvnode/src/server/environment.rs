@@ -63,6 +63,11 @@ impl Environment for Sockets<'_> {
         self.server.clock.micros(self.now)
     }
 
+    fn wall_us(&self) -> u64 {
+        let wall = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        u64::try_from(wall.saturating_sub(self.now.elapsed()).as_micros()).unwrap_or(0)
+    }
+
     fn take_ticks(&mut self) -> u32 {
         let ticks = self.server.clock.due(self.now);
         self.has_ticked = ticks > 0;
@@ -117,6 +122,7 @@ impl Environment for Sockets<'_> {
     fn serve_connections(&mut self) {
         if self.has_ticked {
             self.server.run_timers(self.now);
+            self.server.releaser.follow(self.server.node.state_bytes());
         }
         self.server.close_ended(self.now);
         self.server.resume_replies();
@@ -132,6 +138,8 @@ impl Environment for Sockets<'_> {
 mod tests {
     use std::io::Write;
 
+    use wire::Query;
+
     use super::*;
     use crate::server::tests::{greeted_client, in_flight, server};
 
@@ -143,7 +151,7 @@ mod tests {
         let mut turn = Sockets::new(&mut server, &mut events);
         turn.read_clients().unwrap();
 
-        wire::encode_request(1, &wire::Request::Get { key: b"k" }, &mut get);
+        wire::encode_request(1, &wire::Request::Read(Query::get(b"k")), &mut get);
         client.write_all(&get).unwrap();
         while in_flight(turn.server) != [1] {
             assert!(turn.now.elapsed() < Duration::from_secs(20), "the turn does not poll again");

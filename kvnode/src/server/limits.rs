@@ -43,8 +43,8 @@ pub(crate) const CLIENT_IN_FLIGHT_MAX: u32 = 64;
 /// the memory of two.
 pub(crate) const CLIENT_OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// The same for all clients together, depending on the memory of the process. Above it only small
-/// replies are made.
+/// The limit of unsent reply bytes for all clients together, given the memory of the process. Above
+/// it only small replies are made.
 pub(crate) fn clients_output_bytes_max(memory: Option<u64>) -> usize {
     share(memory, 16, 64 << 20)
 }
@@ -56,7 +56,7 @@ pub(crate) const CLIENT_SMALL_REPLY_LEN: usize = 16 << 10;
 /// A client that reads none of its replies for this long is disconnected.
 pub(crate) const CLIENT_STALLED_MAX: Duration = Duration::from_secs(30);
 
-/// The same while the output of all clients is at its limit.
+/// How long a client may read none of its replies while the output of all clients is at its limit.
 pub(crate) const CLIENT_STALLED_WHEN_FULL_MAX: Duration = Duration::from_secs(2);
 
 /// Time from the first to the last byte of a request. The longest takes 17 s at 1 Mbit/s.
@@ -94,7 +94,7 @@ pub(crate) const HTTP_ANSWER_MAX: Duration = Duration::from_secs(10);
 /// leader was busy.
 pub(crate) const HTTP_RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// The same for a watch, which has waited for a leader already.
+/// How long a node repeats an HTTP watch, which has waited for a leader already.
 pub(crate) const HTTP_WATCH_RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// How long a watch over HTTP is silent. Then it sends a line, which finds clients that have
@@ -155,7 +155,7 @@ fn reserved(descriptors: usize) -> usize {
 /// Log lines per second about closed connections. The rest is only counted.
 pub(crate) const CLOSED_LINES_PER_SECOND_MAX: u32 = 5;
 
-/// The same refusal is logged again after this time.
+/// A repeated refusal is logged again after this time.
 pub(crate) const REFUSAL_REPEATED: Duration = Duration::from_secs(60);
 
 /// Memory of all connections with TLS that are not authenticated. Above it, the oldest ones of the

@@ -55,6 +55,10 @@ impl Server {
                     timeout_us / 1_000,
                     sync_us / 1_000
                 ),
+                Event::HistoryLimit { bytes, reason } => tracing::info!(
+                    "the history may take {}, limited by {reason}",
+                    bytesize::ByteSize(*bytes)
+                ),
                 Event::SlowLeader { to, own_us, their_us } => tracing::warn!(
                     "handing leadership to {}: a commit takes {} ms here, and would take {} ms \
                      there. `kvcli doctor` names slow disks and links",

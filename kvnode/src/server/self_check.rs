@@ -18,7 +18,7 @@ use crate::config::service::{RUN_BY_NODE, variables};
 
 /// Between two checks while no watched file changes. Also the time that a check may take.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The same after a failed check, because the operator may correct a file that is not watched.
+/// The pause after a failed check. The operator may correct a file that is not watched.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct SelfCheck {

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use address::Address;
 use data::RealDisk;
 use node::first_entry;
+use wire::Query;
 use wire::limits::HELLO_BODY_LEN_MAX;
 
 use super::*;
@@ -175,7 +176,7 @@ pub(crate) fn greeted_client(server: &mut Server) -> TcpStream {
 fn pipelining_client(server: &mut Server, count: u64) -> TcpStream {
     let (mut stream, mut gets) = (greeted_client(server), Vec::new());
     (1..=count).for_each(|id| {
-        wire::encode_request(id, &wire::Request::Get { key: &[b'k'; 100] }, &mut gets)
+        wire::encode_request(id, &wire::Request::Read(Query::get([b'k'; 100])), &mut gets)
     });
     stream.write_all(&gets).unwrap();
     full_turns_until(server, |server| !in_flight(server).contains(&0));
@@ -204,7 +205,7 @@ fn full_turns_serve_a_small_request_that_comes_in_pieces() {
     let (mut stream, mut get) = (greeted_client(&mut server), Vec::new());
     wire::encode_request(
         1,
-        &wire::Request::Get { key: &[b'k'; limits::LONG_PIPELINE_BYTES_MIN] },
+        &wire::Request::Read(Query::get([b'k'; limits::LONG_PIPELINE_BYTES_MIN])),
         &mut get,
     );
     let (first, last) = get.split_at(get.len() - 1);

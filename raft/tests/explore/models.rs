@@ -200,7 +200,7 @@ const LONGER_LOG_OF_OLDER_TERM: Model = Model {
     ..DIVERGED_LOGS
 };
 
-/// The same logs, one election, and a heartbeat that reaches followers whose logs still differ.
+/// Logs that differ, one election, and a heartbeat that reaches followers before any append.
 const HEARTBEATS: Model = Model {
     name: "heartbeats",
     left: Budget::nothing().and(1, Kind::Campaign).and(1, Kind::Beat),

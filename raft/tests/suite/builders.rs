@@ -108,7 +108,7 @@ pub(crate) fn sent_messages(cluster: &mut Cluster) -> Vec<(u64, Message)> {
     cluster.take_sent().into_iter().map(|Envelope { to, message, .. }| (to.0, message)).collect()
 }
 
-/// The same message to each of these peers.
+/// One message, addressed to each of these peers.
 pub(crate) fn to_each(
     peers: impl IntoIterator<Item = u64>,
     message: &Message,

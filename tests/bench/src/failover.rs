@@ -25,7 +25,9 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     for signal in [None, Some(SIGKILL), Some(SIGTERM), Some(SIGSTOP)] {
         let mut gaps_ms = Vec::new();
         for _ in 0..options.rounds.unwrap_or(20) {
-            ensure!(kvcli("--timeout=60s wait").output()?.status.success(), "it is not healthy");
+            // The last leader must be back, or the next signal would leave no majority.
+            let waited = kvcli("--timeout=60s wait --all").output()?;
+            ensure!(waited.status.success(), "it is not healthy");
             let load = launcher::spawn(kvcli(LOAD))?;
             tokio::time::sleep(Duration::from_secs(1)).await;
             let (leader, nodes) = (cluster.leader().await?.client_addr, &cluster.launcher.nodes);

@@ -9,10 +9,9 @@ use anyhow::{Context, Result, anyhow, bail};
 use launcher::Node;
 use tempfile::TempDir;
 use wire::{
-    CallId, Condition, FrameBuffer, Hello, KeyWrite, NodeStatus, Op, OwnedTransaction, Reply,
-    Request,
+    CallId, Condition, FrameBuffer, Hello, NodeStatus, Op, Query, Reply, Request, RoleName,
+    SessionId, TxnBuilder, Write, WriteOutcome, Written,
 };
-use wire::{RoleName, SessionId, WriteOutcome, Written};
 
 use crate::load::{Call, Figures, Plan};
 use crate::pipeline::{self, Connection, Protocol};
@@ -104,8 +103,8 @@ impl Kvraft {
         node.kill()?;
         let started = Instant::now();
         node.start(node.run_command(), launcher::spawn)?;
-        let get = async || match call(&node.client_addr, &Request::Get { key: b"key" })? {
-            Reply::Value { .. } => Ok(started.elapsed()),
+        let get = async || match call(&node.client_addr, &Request::Read(Query::get(b"key")))? {
+            Reply::Records { .. } => Ok(started.elapsed()),
             other => bail!("{other:?}"),
         };
         wait_in_steps(Duration::from_millis(5), get)
@@ -183,16 +182,20 @@ impl Protocol for Session {
         out: &mut Vec<u8>,
     ) {
         let (key, value) = (&call.key(0), call.value);
-        let mut transaction = OwnedTransaction::default();
+        let mut transaction = TxnBuilder::default();
+        let built;
         let op = match operation {
-            Operation::Get => return wire::encode_request(id, &Request::Get { key }, out),
-            Operation::Put => Op::Put { key, value },
+            Operation::Get => {
+                return wire::encode_request(id, &Request::Read(Query::get(key)), out);
+            }
+            Operation::Put => Op::put(key, value),
             Operation::Transaction => {
                 for key in [key, &call.key(1)] {
                     transaction.check(key, Condition::Present);
-                    transaction.write(KeyWrite::Put { key, value });
+                    transaction.write(key, Write::put(value));
                 }
-                Op::Transaction(transaction.borrow())
+                built = transaction.build();
+                built.borrow().expect("it is valid")
             }
         };
         self.command.clear();
@@ -206,16 +209,16 @@ impl Protocol for Session {
 
     fn decode(&mut self, input: &mut FrameBuffer) -> Result<Option<(u64, Result<()>)>> {
         let Some(frame) = input.next()? else { return Ok(None) };
-        // `decode_reply` would copy the value. This is `Reply::Value` (2), its position, and `Some`
-        // (1): see docs/reference/protocol.md.
-        if let Some((id, [2, _, _, _, _, _, _, _, _, 1, ..])) = frame.body.split_first_chunk() {
+        // `decode_reply` would copy the value. This is `Reply::Records` (2), its position, no age
+        // (0), and one record: see docs/reference/protocol.md.
+        if let Some((id, [2, _, _, _, _, _, _, _, _, 0, 1, ..])) = frame.body.split_first_chunk() {
             return Ok(Some((u64::from_le_bytes(*id), Ok(()))));
         }
         Ok(Some(match wire::decode_reply(frame)? {
             (
                 id,
                 Reply::Written(Written {
-                    outcome: WriteOutcome::Done | WriteOutcome::Committed,
+                    outcome: WriteOutcome::Stored { .. } | WriteOutcome::Decided { .. },
                     ..
                 }),
             ) => (id, Ok(())),

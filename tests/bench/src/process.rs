@@ -68,7 +68,7 @@ pub(crate) async fn wait_for<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<
     wait_in_steps(Duration::from_millis(100), attempt).await
 }
 
-/// The same with another pause between the attempts.
+/// Repeats `attempt` until it succeeds, with this pause between the attempts.
 pub(crate) async fn wait_in_steps<T>(
     pause: Duration,
     attempt: impl AsyncFn() -> Result<T>,

@@ -50,7 +50,7 @@ impl Address {
         parse(text, Some(default))
     }
 
-    /// The same host with another port.
+    /// This host with another port.
     pub fn with_port(&self, port: u16) -> Address {
         Address { host: self.host.clone(), port }
     }

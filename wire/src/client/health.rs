@@ -91,9 +91,8 @@ pub const SHARED_SETTINGS: [SharedSetting; 5] = [
         next: "use the same --tick, --election-ticks and --heartbeat-ticks on all: kvnode config \
                show",
         value: |node| {
-            node.setup.as_ref().map(|setup| {
-                format!("{}/{} ms", setup.election_us / 1000, setup.heartbeat_us / 1000)
-            })
+            let setup = &node.setup;
+            Some(format!("{}/{} ms", setup.election_us / 1000, setup.heartbeat_us / 1000))
         },
     },
     SharedSetting {
@@ -272,6 +271,16 @@ const COPY_ON_WRITE: Rule = Rule {
     next: &["stop it, and move its data directory to ext4 or XFS: df -T DIR"],
 };
 
+const SHORT_HISTORY: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "the history of the busiest keys is shorter than its age",
+    next: &[
+        "write less, or give the history the memory, disk or size that it lacks: kvcli cluster \
+         history 1GiB",
+        "if watches and lists need less time: kvcli cluster history --age 1m",
+    ],
+};
+
 /// Something that is wrong with a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
@@ -301,8 +310,7 @@ pub struct Context<'a> {
 
 /// Everything that is wrong with a node, the worst first.
 pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
-    let (setup, behind, mut found) =
-        (node.setup.clone().unwrap_or_default(), context.entries_behind, Vec::new());
+    let (setup, behind, mut found) = (&node.setup, context.entries_behind, Vec::new());
     let mut add = |rule, text| found.push(Finding { rule, text });
     if !node.refused.is_empty() && (node.leader.is_none() || behind > 0) {
         add(&REFUSED, Some(format!("refused by the others: {}", node.refused)));
@@ -391,6 +399,18 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     if setup.copy_on_write {
         add(&COPY_ON_WRITE, None);
     }
+    // All nodes have the same history, so one of them reports it.
+    if setup.history.is_short && node.leader == Some(node.id) {
+        let crate::HistoryStatus { age_ms, wanted_age_ms, budget_bytes, limited_by, .. } =
+            setup.history;
+        let (age_s, wanted_s, mib) =
+            (age_ms / 1000, wanted_age_ms / 1000, budget_bytes.div_ceil(1 << 20));
+        let text = format!(
+            "the history of the busiest keys lasts {age_s} s instead of {wanted_s} s: it is limited \
+             to {mib}MiB by {limited_by}"
+        );
+        add(&SHORT_HISTORY, Some(text));
+    }
 
     if let Some(max) = node.max_data_bytes.filter(|max| max / 5 * 4 < node.data_bytes) {
         let is_full = max.saturating_sub(node.data_bytes) < (KEY_LEN_MAX + VALUE_LEN_MAX) as u64;
@@ -409,7 +429,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         );
     }
     if !setup.warnings.is_empty() {
-        add(&DOUBTFUL_SETTINGS, Some(setup.warnings));
+        add(&DOUBTFUL_SETTINGS, Some(setup.warnings.clone()));
     }
     // All members have the same users, so one finding is enough.
     if setup.lacks_admin && node.leader == Some(node.id) {

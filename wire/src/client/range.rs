@@ -1,7 +1,8 @@
 //! Reads of a range of keys as they are, or as they were at a position that the history still has.
 //!
-//! A node keeps nothing between two pages. The next one is a read of the rest of the range at the
-//! position of the first, so any node can answer it.
+//! A node usually keeps nothing between two pages. The next one is a read of the rest of the range
+//! at the position of the first, so any node can answer it. But under many writes the history is
+//! too short for a long read. So a *scan* asks one node to keep a view of the keys instead.
 
 use raft::Index;
 
@@ -18,8 +19,10 @@ encoded! {
         Now = 0,
         /// After the log entry with this index. It need not have changed a key.
         Position(u64) = 1,
-        /// This many milliseconds of cluster time ago.
+        /// This many milliseconds of the leader's wall time ago.
         AgeMs(u64) = 2,
+        /// At this wall time of the leader, in milliseconds since 1970.
+        WallMs(u64) = 3,
     }
 
     /// The keys to read, and how. The default is all keys as they are now.
@@ -48,11 +51,16 @@ encoded! {
         pub position: Index,
         /// The log index of the last change of any key, at the time of the reply.
         pub revision: Index,
+        /// For a stale read: milliseconds since the node was up to date with its leader, if it has
+        /// been since its start.
+        pub age_ms: Option<u64>,
         /// The number of keys in the part of the range that this page covers.
         pub count: u64,
         /// Where the rest begins: its `from`, or its `to` if the read descends. `None`: there is no
-        /// rest.
+        /// rest, or `scan` leads to it.
         pub rest: Option<Vec<u8>>,
+        /// Present if the node keeps a view with the rest. `Query::ScanNext` reads its next page.
+        pub scan: Option<u64>,
         /// In the order of the read.
         pub records: Vec<KeyRecord> as Many,
     }
@@ -74,23 +82,28 @@ encoded! {
         pub writes: u64,
         /// Its lease, if it has one.
         pub lease: Option<LeaseId>,
+        /// Milliseconds until that lease expires. Only gets and scans tell it, because the history
+        /// does not keep it.
+        pub remaining_ms: Option<u64>,
     }
 }
 
 impl At {
-    /// Reads what a person has written: a position, `now`, or a time that `parse_age` knows. The
-    /// error says what is expected.
-    pub fn parse(
-        text: &str,
-        parse_age: impl FnOnce(&str) -> Option<std::time::Duration>,
-    ) -> Result<At, &'static str> {
+    /// Reads what a person has written: a position, `now`, or an age or a time that `parse_time`
+    /// knows.
+    pub fn parse(text: &str, parse_time: impl FnOnce(&str) -> Option<At>) -> Option<At> {
         match text.parse() {
-            Ok(position) => Ok(At::Position(position)),
-            Err(_) if text == "now" => Ok(At::Now),
-            Err(_) => parse_age(text)
-                .map(At::from)
-                .ok_or("expected a position such as 4711, an age such as 10m, or `now`"),
+            Ok(position) => Some(At::Position(position)),
+            Err(_) if text == "now" => Some(At::Now),
+            Err(_) => parse_time(text),
         }
+    }
+}
+
+impl From<std::time::SystemTime> for At {
+    fn from(time: std::time::SystemTime) -> At {
+        let since = time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        At::WallMs(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
@@ -120,12 +133,17 @@ impl RangeRead {
         RangeRead { to: prefix_end(&from), from, ..RangeRead::default() }
     }
 
-    /// The same keys at another time.
+    /// Whether a view can serve this read. It has the present keys, and is read in ascending order.
+    pub fn can_use_view(&self) -> bool {
+        self.at == At::Now && !self.descending && !self.count
+    }
+
+    /// Reads these keys at another time.
     pub fn at(self, at: impl Into<At>) -> RangeRead {
         RangeRead { at: at.into(), ..self }
     }
 
-    /// The read that continues this one after its page. `None`: the result is complete.
+    /// The read that continues this one after a page without a view. `None`: there is no rest.
     pub fn after(&self, page: &RangePage) -> Option<RangeRead> {
         let limit = self.limit.map(|limit| limit.saturating_sub(page.records.len() as u64));
         let rest = page.rest.clone().filter(|_| self.count || limit != Some(0))?;

@@ -5,7 +5,7 @@ use std::fmt;
 
 use raft::{ClusterId, Index, NodeId, Term};
 
-use crate::codec::{Address, DecodeError, Explanation, Field, Later, Name, Reader, Version};
+use crate::codec::{Address, DecodeError, Explanation, Field, Name, Reader, Version};
 use crate::command::level::ClusterLevel;
 use crate::command::member::MemberRole;
 
@@ -95,8 +95,8 @@ encoded! {
         pub level_max: u16,
         /// Why the other members refuse this node. Empty: they do not.
         pub refused: String as Explanation,
-        /// `None`: its version does not tell.
-        pub setup: Option<NodeSetup> as Added,
+        /// Its disk and its settings.
+        pub setup: NodeSetup,
     }
 
     /// The disk and the settings of a node.
@@ -112,41 +112,41 @@ encoded! {
         /// `None`: no TLS.
         pub certificate_until_s: Option<u64>,
         /// Whether its file system needs new space to overwrite a file.
-        pub copy_on_write: bool as Later<bool>,
+        pub copy_on_write: bool,
         /// The voters to which it has no connection.
-        pub unreached: Vec<NodeId> as Later<Vec<NodeId>>,
+        pub unreached: Vec<NodeId>,
         /// Time since it last finished to check all its files, in milliseconds. `None`: not since
         /// its start.
-        pub scrub_age_ms: Option<u64> as Later<Option<u64>>,
+        pub scrub_age_ms: Option<u64>,
         /// How often it has repaired its files in the last day, since its start.
-        pub repairs: u64 as Later<u64>,
+        pub repairs: u64,
         /// The damage that it is repairing. Empty: none.
-        pub damage: String as Later<Explanation>,
+        pub damage: String as Explanation,
         /// Whether it has lost entries, and needs them from a leader.
-        pub refilling: bool as Later<bool>,
+        pub refilling: bool,
         /// Whether lines have waited for seconds to be written to its audit log.
-        pub audit_stalled: bool as Later<bool>,
+        pub audit_stalled: bool,
         /// The settings that it was given, as `NAME=VALUE` or `NAME`, and always `listen-client`.
         /// Empty: its version does not tell.
-        pub settings: Vec<String> as Later<Vec<Explanation>>,
-        /// The history of the keys. `None`: the cluster is below level 5.
-        pub history: Option<HistoryStatus> as Later<Option<HistoryStatus>>,
+        pub settings: Vec<String> as Vec<Explanation>,
+        /// The history of the keys.
+        pub history: HistoryStatus,
         /// The snapshot that it needs from its leader. `None`: it needs none.
-        pub awaited_snapshot: Option<AwaitedSnapshot> as Later<Option<AwaitedSnapshot>>,
+        pub awaited_snapshot: Option<AwaitedSnapshot>,
         /// How fast its disk and its links are at present.
-        pub measured: Measured as Later<Measured>,
+        pub measured: Measured,
         /// The [origin](crate::Origin) of its cluster. `None`: it has not seen the cluster form.
-        pub origin: Option<u64> as Later<Option<u64>>,
+        pub origin: Option<u64>,
         /// The nodes of other clusters that it has met in the last seconds, as `NAME=HOST:PORT`.
-        pub foreign_peers: Vec<String> as Later<Vec<Explanation>>,
+        pub foreign_peers: Vec<String> as Vec<Explanation>,
         /// The instance of `kvnode@.service` that has its data directory. `None`: there is none.
-        pub service: Option<String> as Later<Option<Explanation>>,
+        pub service: Option<String> as Option<Explanation>,
         /// Why it would not start again. Empty: no reason is known.
-        pub start_error: String as Later<Explanation>,
+        pub start_error: String as Explanation,
         /// What is unsafe in its settings, or ignored. Empty: nothing.
-        pub warnings: String as Later<Explanation>,
+        pub warnings: String as Explanation,
         /// Whether there are users, but no admin of all keys, so that no role is enforced.
-        pub lacks_admin: bool as Later<bool>,
+        pub lacks_admin: bool,
     }
 
     /// How far a node is with a snapshot from its leader.
@@ -184,16 +184,22 @@ encoded! {
     }
 
     /// How much of the past a node has.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
     pub struct HistoryStatus {
         /// The oldest position at which all keys can be read. Some prefixes may go back further.
         pub oldest: Index,
-        /// Milliseconds of cluster time since then.
+        /// Milliseconds of wall time since then.
         pub age_ms: u64,
         /// Its size, in bytes.
         pub bytes: u64,
-        /// The size above which the oldest changes are dropped, in bytes.
+        /// The size that it may have on these machines, in bytes. 0: it is not saved.
         pub budget_bytes: u64,
+        /// What decides that size.
+        pub limited_by: crate::HistoryLimit,
+        /// For how long changes should be kept, in milliseconds.
+        pub wanted_age_ms: u64,
+        /// Whether younger changes are missing because they did not fit.
+        pub is_short: bool,
     }
 
     /// A member, as this node knows it.
@@ -214,34 +220,15 @@ encoded! {
     }
 }
 
-/// The last field of a status, which earlier versions do not have.
-struct Added;
-
-impl Field<'_, Option<NodeSetup>> for Added {
-    #[cfg(test)]
-    const TYPE_NAME: &'static str = "`NodeSetup`, or nothing";
-
-    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Option<NodeSetup>, DecodeError> {
-        if reader.is_empty() { Ok(None) } else { NodeSetup::read(reader, what).map(Some) }
-    }
-
-    fn write(setup: &Option<NodeSetup>, out: &mut Vec<u8>) {
-        setup.iter().for_each(|setup| NodeSetup::write(setup, out));
-    }
-}
-
 impl NodeStatus {
     /// The name and the value of each setting that the node was given. A switch has an empty value.
     pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.setup
-            .iter()
-            .flat_map(|setup| &setup.settings)
-            .map(|setting| setting.split_once('=').unwrap_or((setting, "")))
+        self.setup.settings.iter().map(|setting| setting.split_once('=').unwrap_or((setting, "")))
     }
 
     /// The [origin](crate::Origin) of its cluster, if it knows that.
     pub fn origin(&self) -> Option<u64> {
-        self.setup.as_ref()?.origin
+        self.setup.origin
     }
 
     /// The value of a setting.
@@ -251,7 +238,7 @@ impl NodeStatus {
 
     /// As in [`NodeSetup`].
     pub fn service(&self) -> Option<String> {
-        self.setup.as_ref()?.service.clone()
+        self.setup.service.clone()
     }
 
     /// Appends the fields.
@@ -301,7 +288,7 @@ impl HistoryStatus {
     }
 
     /// The latest changes up to this part of a budget are always kept, for all users. A larger
-    /// delete cannot be undone.
+    /// delete may be impossible to undo.
     pub fn spared_bytes(budget: u64) -> u64 {
         budget - budget / 4
     }
@@ -354,8 +341,16 @@ mod tests {
             level: ClusterLevel { level: 1, version: "0.2.0".into(), pinned: Some(2) },
             level_max: 3,
             refused: "no".into(),
-            setup: Some(NodeSetup {
-                history: None,
+            setup: NodeSetup {
+                history: HistoryStatus {
+                    oldest: Index(1),
+                    age_ms: 2,
+                    bytes: 3,
+                    budget_bytes: 4,
+                    limited_by: crate::HistoryLimit::Disk,
+                    wanted_age_ms: 5,
+                    is_short: true,
+                },
                 origin: None,
                 foreign_peers: Vec::new(),
                 measured: Measured { election_us: 28, sync_us: 29, round_trips: Vec::new() },
@@ -376,7 +371,7 @@ mod tests {
                 start_error: "e".into(),
                 warnings: "w".into(),
                 lacks_admin: true,
-            }),
+            },
         }
     }
 
@@ -401,8 +396,10 @@ mod tests {
                 0100 0500 302e322e30 01 0200 0300 0200 6e6f # level, highest level, refused
                 01 1700000000000000 1800000000000000 1900000000000000 01 1a00000000000000 01 0100 \
                  1b00000000000000 # setup
-                00 0200000000000000 0100 78 01 00 0100 0100 79 00 00 # scrub, repairs, damage, \
-                 refilling, audit, settings, history, snapshot
+                00 0200000000000000 0100 78 01 00 0100 0100 79 # scrub to settings
+                0100000000000000 0200000000000000 0300000000000000 0400000000000000 # history
+                02 0500000000000000 01
+                00 # awaited snapshot
                 1c00000000000000 1d00000000000000 0000 00 0000 # measured, origin, foreign peers
                 00 0100 65 0100 77 01 # service, start error, warnings, lacks admin"
             );
@@ -423,18 +420,9 @@ mod tests {
     fn fields_of_a_later_version_are_ignored() {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
-        let earlier = bytes.len() - 95; // without the setup
-        for len in (0..bytes.len()).filter(|len| {
-            ![0, 34, 35, 45, 46, 54, 57, 58, 59, 64, 65, 66, 84, 85, 87, 88, 91, 94]
-                .map(|known| earlier + known)
-                .contains(len)
-        }) {
+        for len in 0..bytes.len() {
             assert!(NodeStatus::decode(&bytes[..len]).is_err(), "{len}");
         }
-        assert_eq!(
-            NodeStatus::decode(&bytes[..earlier]),
-            Ok(NodeStatus { setup: None, ..status(RoleName::Leader) })
-        );
         bytes.extend_from_slice(b"and more");
         assert_eq!(NodeStatus::decode(&bytes), Ok(status(RoleName::Leader)));
     }

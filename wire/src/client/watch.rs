@@ -2,43 +2,10 @@
 
 use raft::Index;
 
-use crate::KeyRecord;
 use crate::codec::Many;
+use crate::{KeyRecord, RangeRead};
 
 encoded! {
-    /// The keys to watch, and from when on.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct Watch<'a> {
-        /// The start of the range, included.
-        pub from: &'a [u8],
-        /// The end of the range, excluded. `None`: no end.
-        pub to: Option<&'a [u8]>,
-        /// The position up to which the client knows all changes.
-        pub since: Index,
-        /// Whether to leave values empty.
-        pub keys_only: bool,
-        /// If there is no change for this long, the node replies without one. It may do so earlier.
-        pub wait_ms: u32,
-    }
-
-    /// A change of a key.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct Change {
-        /// The log index of the change. Those of a transaction have the same.
-        pub position: Index,
-        /// What has happened to the key.
-        pub kind: ChangeKind,
-        /// The key.
-        pub key: Vec<u8>,
-        /// The key's version afterwards; the last one if the key is gone.
-        pub version: u64,
-        /// The new value, or the appended bytes. Empty if the key is gone, or if only keys were
-        /// requested.
-        pub value: Vec<u8>,
-        /// Whether the key belongs to a lease now.
-        pub leased: bool,
-    }
-
     /// What has happened to a key.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum ChangeKind {
@@ -51,11 +18,8 @@ encoded! {
         /// Its lease has ended, or was revoked.
         Expire = 4,
     }
-}
 
-encoded! {
-    /// Like `Watch`, for changes with their whole records. Those of one position may take several
-    /// replies.
+    /// The changes to read or to wait for. Those of one position may take several replies.
     #[derive(Clone, Default, PartialEq, Eq, Debug)]
     pub struct EventsRead {
         /// The start of the range, included.
@@ -70,8 +34,15 @@ encoded! {
         pub keys_only: bool,
         /// Whether to include the value of each previous record.
         pub previous_values: bool,
-        /// How long to wait for a change, at most. With 0 it is a linearizable read.
-        pub wait_ms: u32,
+        /// Whether to leave out what a client knows from earlier changes: the bytes before an
+        /// append, and the previous record of a key that still exists.
+        pub brief: bool,
+        /// How long the node may wait until it has applied a change. `None`: this is no watch, but
+        /// a linearizable read.
+        pub wait_ms: Option<u32>,
+        /// The page ends before a change whose records would make it longer than about this, even
+        /// before the first. It bounds what many waiting watches can receive at once.
+        pub bytes_max: Option<u32>,
     }
 
     /// The result of an `EventsRead`.
@@ -94,17 +65,35 @@ encoded! {
     pub struct KeyEvent {
         /// The log index of the change.
         pub position: Index,
-        /// Milliseconds of cluster time since then.
+        /// The leader's wall time of the change, in milliseconds since 1970. It never falls.
+        pub wall_ms: u64,
+        /// Milliseconds of wall time since then.
         pub age_ms: u64,
         /// What has happened to the key.
         pub kind: ChangeKind,
-        /// For an append: the length of the value before it, in bytes.
+        /// For an append: how many bytes of the value in `record` were there before.
         pub kept_len: u32,
-        /// The key before. `None`: it did not exist.
+        /// The key before. `None`: it did not exist, or a brief read leaves it out.
         pub previous: Option<KeyRecord>,
-        /// The key afterwards, with its whole value. `None`: it is gone.
+        /// The key afterwards. `None`: it is gone.
         pub record: Option<KeyRecord>,
     }
+}
+
+/// What a [`KeyEvent`] has changed, as watches report it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Change {
+    /// The log index of the change. Those of a transaction have the same.
+    pub position: Index,
+    /// What has happened to the key.
+    pub kind: ChangeKind,
+    /// The key.
+    pub key: Vec<u8>,
+    /// The key's version afterwards; the last one if the key is gone.
+    pub version: u64,
+    /// The new value, or the appended bytes. Empty if the key is gone, or if only keys were
+    /// requested.
+    pub value: Vec<u8>,
 }
 
 impl ChangeKind {
@@ -120,6 +109,13 @@ impl ChangeKind {
 }
 
 impl EventsRead {
+    /// Waits for changes of these keys after `since`, with no more than a [`Change`] needs.
+    pub fn watch(keys: RangeRead, since: Index, wait_ms: u32) -> EventsRead {
+        let RangeRead { from, to, keys_only, .. } = keys;
+        let (since, wait_ms) = (Some(since), Some(wait_ms));
+        EventsRead { from, to, since, keys_only, brief: true, wait_ms, ..EventsRead::default() }
+    }
+
     /// The read that continues this one after its page.
     pub fn after(self, page: &EventsPage) -> EventsRead {
         EventsRead { since: Some(page.position), cursor: page.cursor, ..self }
@@ -148,10 +144,9 @@ impl KeyEvent {
 
 impl From<KeyEvent> for Change {
     fn from(KeyEvent { position, kind, kept_len, previous, record, .. }: KeyEvent) -> Change {
-        let gone =
-            previous.map(|previous| KeyRecord { value: Vec::new(), lease: None, ..previous });
-        let KeyRecord { key, mut value, version, lease, .. } = record.or(gone).unwrap_or_default();
+        let gone = previous.map(|previous| KeyRecord { value: Vec::new(), ..previous });
+        let KeyRecord { key, mut value, version, .. } = record.or(gone).unwrap_or_default();
         value.drain(..value.len().min(kept_len as usize));
-        Change { position, kind, key, version, value, leased: lease.is_some() }
+        Change { position, kind, key, version, value }
     }
 }

@@ -1,4 +1,4 @@
-//! What an admin can do to the history of the keys.
+//! What an admin can do to the history of the keys, and what limits it.
 
 use crate::RejectedReason;
 use crate::limits::{HISTORY_BYTES_MAX, HISTORY_BYTES_MIN};
@@ -22,6 +22,74 @@ encoded! {
             /// and each node keeps only recent changes in memory.
             bytes: u64,
         } = 2,
+        /// Sets for how long changes are kept, as long as they fit.
+        SetAge {
+            /// In milliseconds of cluster time.
+            age_ms: u64,
+        } = 3,
+    }
+
+    /// The largest history that machines allow, in bytes. The default allows any.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct HistoryRoom {
+        /// By their memory.
+        pub memory_bytes: u32,
+        /// By the size of their disks.
+        pub disk_bytes: u32,
+        /// By the space that other programs leave there.
+        pub free_space_bytes: u32,
+    }
+
+    /// What decides the size of the history.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub enum HistoryLimit {
+        /// The budget that an admin has set, or the default.
+        #[default]
+        Setting = 0,
+        /// The memory of the smallest member.
+        Memory = 1,
+        /// The disk of the smallest member.
+        Disk = 2,
+        /// The free disk space of a majority.
+        FreeSpace = 3,
+    }
+}
+
+impl Default for HistoryRoom {
+    fn default() -> HistoryRoom {
+        let any = HistoryRoom::clamp(u64::MAX);
+        HistoryRoom { memory_bytes: any, disk_bytes: any, free_space_bytes: any }
+    }
+}
+
+impl HistoryRoom {
+    /// This size, or `HISTORY_BYTES_MAX` if that is less.
+    pub fn clamp(bytes: u64) -> u32 {
+        u32::try_from(bytes.min(HISTORY_BYTES_MAX)).expect("the maximum fits")
+    }
+}
+
+impl HistoryLimit {
+    /// As in the output for scripts.
+    pub fn name(self) -> &'static str {
+        match self {
+            HistoryLimit::Setting => "setting",
+            HistoryLimit::Memory => "memory",
+            HistoryLimit::Disk => "disk",
+            HistoryLimit::FreeSpace => "free-space",
+        }
+    }
+}
+
+/// Completes the words "limited by".
+impl std::fmt::Display for HistoryLimit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            HistoryLimit::Setting => "its setting",
+            HistoryLimit::Memory => "the smallest member's memory",
+            HistoryLimit::Disk => "the smallest member's disk",
+            HistoryLimit::FreeSpace => "the members' free disk space",
+        })
     }
 }
 

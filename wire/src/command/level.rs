@@ -2,24 +2,18 @@
 
 use crate::codec::Version;
 
-/// The highest level that this program supports. An operation or a format that older programs do
-/// not know needs a new one.
-pub const LEVEL_MAX: u16 = if cfg!(feature = "next-level") { 6 } else { 5 };
+/// The level of every new cluster. Lower numbers belong to builds from before the first release.
+pub const LEVEL_MIN: u16 = 5;
 
-/// From this level on, sessions, leases and claims have owners, and a user may have several tokens.
-/// Programs that support it accept forwarded requests.
-pub const OWNERS_LEVEL: u16 = 4;
-
-/// From this level on, the history is replicated, keys know when they were created, and all keys of
-/// a lease end at one position. It adds full transactions, chosen ids of leases, and values above 1
-/// MiB.
-pub const HISTORY_LEVEL: u16 = 5;
+/// The highest level that this program supports. A release gets a new one if it adds operations or
+/// formats that the release before it does not know.
+pub const LEVEL_MAX: u16 = LEVEL_MIN + cfg!(feature = "next-level") as u16;
 
 encoded! {
     /// What all members may use: operations, formats, and how the digest of the state is computed.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClusterLevel {
-        /// The level, from 1. It only rises.
+        /// The level, from [`LEVEL_MIN`]. It only rises.
         pub level: u16,
         /// The version that introduced it: older programs cannot take part.
         pub version: String as Version,
@@ -28,12 +22,14 @@ encoded! {
     }
 }
 
-impl ClusterLevel {
+impl Default for ClusterLevel {
     /// The level of every new cluster.
-    pub fn first() -> ClusterLevel {
-        ClusterLevel { level: 1, version: "0.2.0".to_owned(), pinned: None }
+    fn default() -> ClusterLevel {
+        ClusterLevel { level: LEVEL_MIN, version: "0.3.0".to_owned(), pinned: None }
     }
+}
 
+impl ClusterLevel {
     /// An entry either raises the level or changes its limit. The other half of it may be out of
     /// date, since it was written before entries in front of it were applied.
     pub fn apply(&mut self, entry: ClusterLevel) {
@@ -54,12 +50,12 @@ mod tests {
     #[test]
     fn a_level_never_falls_and_never_passes_its_limit() {
         let entry = |level, pinned| ClusterLevel { level, version: format!("0.{level}"), pinned };
-        let mut raised = ClusterLevel::first();
+        let mut raised = entry(1, None);
         for next in [entry(2, None), entry(1, Some(1))] {
             raised.apply(next); // the limit was requested before the level rose
         }
         assert_eq!(raised, entry(2, Some(2)));
-        let mut pinned = ClusterLevel::first();
+        let mut pinned = entry(1, None);
         for next in [entry(1, Some(1)), entry(2, None)] {
             pinned.apply(next); // the other way round
         }

@@ -5,7 +5,8 @@ use std::fmt;
 use crate::client::reasons::RejectedReason;
 use crate::codec::{Field, decode};
 use crate::command::{COMMAND_VERSION, CallId, Op, SHORT_COMMAND_LEN};
-use crate::limits::FRAME_BODY_LEN_MAX;
+use crate::limits::{FRAME_BODY_LEN_MAX, KEY_LEN_MAX};
+use crate::{Step, Txn, prefix_end};
 
 /// The code of `Command::Write`.
 const WRITE: u8 = 1;
@@ -32,12 +33,26 @@ impl From<Op<'_>> for OwnedOp {
 }
 
 impl OwnedOp {
+    /// A transaction that deletes all keys with this prefix. An empty prefix means all keys.
+    pub fn delete_prefix(prefix: &[u8]) -> OwnedOp {
+        if prefix.len() > KEY_LEN_MAX {
+            return OwnedOp::invalid(RejectedReason::KeyTooLong);
+        }
+        let end = prefix_end(prefix);
+        let then = vec![Step::DeleteRange { from: prefix, to: end.as_deref() }];
+        OwnedOp::from(&Txn { then, ..Txn::default() })
+    }
+
+    pub(crate) fn invalid(reason: RejectedReason) -> OwnedOp {
+        OwnedOp { bytes: Vec::new(), validity: Err(reason) }
+    }
+
     /// The result of [`Op::validate`].
     pub fn validate(&self) -> Result<(), RejectedReason> {
         self.validity
     }
 
-    /// The same, borrowed. `None`: a node would reject it.
+    /// The decoded operation. `None`: a node would reject it.
     pub fn borrow(&self) -> Option<Op<'_>> {
         self.validity.ok().and_then(|()| decode(&self.bytes).ok())
     }
@@ -69,10 +84,9 @@ mod tests {
     use raft::Index;
 
     use super::*;
-    use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX};
+    use crate::limits::NAME_LEN_MAX;
     use crate::{
-        KeyWrite, LeaseOp, OwnedTransaction, Request, SessionId, UserOp, encode_request,
-        encode_write, encode_write_request,
+        LeaseOp, Request, SessionId, UserOp, encode_request, encode_write, encode_write_request,
     };
 
     #[test]
@@ -80,7 +94,7 @@ mod tests {
         let call =
             CallId { session: SessionId(1), birth_index: Index(2), seq: 4, first_unanswered: 3 };
         for key in [b"k".as_slice(), &vec![0; KEY_LEN_MAX + 1]] {
-            let op = Op::Put { key, value: b"v" };
+            let op = Op::put(key, b"v");
             let owned = OwnedOp::from(op);
             let [mut bytes, mut command, mut expected, mut request] = [const { Vec::new() }; 4];
             op.encode(&mut bytes);
@@ -94,16 +108,10 @@ mod tests {
 
     #[test]
     fn an_invalid_operation_keeps_its_reason_even_if_it_cannot_be_encoded() {
-        let mut uncountable = OwnedTransaction::default();
-        (0..=u16::MAX).for_each(|_| uncountable.write(KeyWrite::Delete { key: b"k" }));
         for (op, reason) in [
-            (Op::Delete { key: b"" }, RejectedReason::KeyEmpty),
-            (
-                Op::Put { key: b"k", value: &vec![0; FRAME_BODY_LEN_MAX + 1] },
-                RejectedReason::ValueTooLong,
-            ),
+            (Op::delete(b""), RejectedReason::KeyEmpty),
+            (Op::put(b"k", &vec![0; FRAME_BODY_LEN_MAX + 1]), RejectedReason::ValueTooLong),
             (Op::Lease(LeaseOp::Grant { ttl_ms: 0 }), RejectedReason::Ttl),
-            (Op::Transaction(uncountable.borrow()), RejectedReason::TooLarge),
             (
                 Op::User(UserOp::Remove { name: &"n".repeat(NAME_LEN_MAX + 1) }),
                 RejectedReason::TooLarge,

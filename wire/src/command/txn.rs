@@ -1,13 +1,9 @@
-//! Full transactions: compares choose one of two lists of writes, reads and further transactions.
-//!
-//! A [`Transaction`] is the case with only writes, and without a second list. It has a shorter
-//! encoding, which older programs know.
+//! Transactions: compares choose one of two lists of writes, reads and further transactions.
 
 use crate::codec::{DecodeError, Field, Reader, decode};
-use crate::command::transaction::Check;
 use crate::limits::{TRANSACTION_LEN_MAX, TXN_DEPTH_MAX, TXN_ITEMS_MAX};
 use crate::{
-    At, KeyWrite, LeaseId, NewLease, Op, OwnedOp, RangeRead, RejectedReason, Transaction,
+    At, Condition, NewLease, Op, OwnedOp, RangeRead, RejectedReason, Write, prefix_end,
     validate_key, validate_range,
 };
 
@@ -32,7 +28,12 @@ encoded! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Compare<'a> {
         /// A check of one key or lock.
-        Key(Check<'a>) = 1,
+        Key {
+            /// The key, or the name of the lock.
+            key: &'a [u8],
+            /// What must hold.
+            condition: Condition<'a>,
+        } = 1,
         /// It must hold for each key of a range. If there is none, numbers count as 0, and no
         /// compare of a value holds.
         Range {
@@ -79,27 +80,23 @@ encoded! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Step<'a> {
         /// Writes or deletes a key.
-        Write(KeyWrite<'a>) = 1,
-        /// Writes a key that must exist, and keeps its value or its lease.
-        Update {
+        Write {
             /// The key.
             key: &'a [u8],
-            /// The new value. `None`: as it is.
-            value: Option<&'a [u8]>,
-            /// The new lease, or that it has none. `None`: as it is.
-            lease: Option<Option<LeaseId>>,
-        } = 2,
+            /// What to do to it.
+            write: Write<'a>,
+        } = 1,
         /// Deletes any number of keys.
         DeleteRange {
             /// The start of the range, included.
             from: &'a [u8],
             /// The end of the range, excluded. `None`: no end.
             to: Option<&'a [u8]>,
-        } = 3,
+        } = 2,
         /// Reads keys, now or at a position. The result is one page.
-        Read(RangeRead) = 4,
+        Read(RangeRead) = 3,
         /// Another transaction.
-        Nested(Txn<'a>) = 5,
+        Nested(Txn<'a>) = 4,
     }
 }
 
@@ -121,6 +118,18 @@ impl<'a> Txn<'a> {
     /// All steps that it may take.
     pub fn all_steps(&self) -> impl Iterator<Item = &Step<'a>> {
         self.all().into_iter().flat_map(|txn| txn.then.iter().chain(&txn.otherwise))
+    }
+
+    /// Whether it may compare, read or delete a range. Otherwise it names all keys that it uses.
+    pub fn has_ranges(&self) -> bool {
+        self.all_compares().any(|compare| matches!(compare, Compare::Range { .. }))
+            || self.all_steps().any(|step| matches!(step, Step::DeleteRange { .. } | Step::Read(_)))
+    }
+
+    /// The prefix, if all that it does is to delete the keys with a prefix. Logs show it that way.
+    pub fn deleted_prefix(&self) -> Option<&'a [u8]> {
+        let [Step::DeleteRange { from, to }] = self.then[..] else { return None };
+        (self.compares.is_empty() && to == prefix_end(from).as_deref()).then_some(from)
     }
 
     /// The steps that are taken, in order, without the nested transactions themselves. `holds`
@@ -156,17 +165,16 @@ impl<'a> Txn<'a> {
     /// Checks the limits of keys, values and leases.
     pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
         self.all_compares().try_for_each(|compare| match *compare {
-            Compare::Key(check) => validate_key(check.key),
+            Compare::Key { key, .. } => validate_key(key),
             Compare::Range { from, to, .. } => validate_range(from, to),
         })?;
         self.all_steps().try_for_each(|step| match *step {
-            Step::Write(write) => Op::from(write).validate(),
-            Step::Update { key, value, .. } => {
-                Op::Put { key, value: value.unwrap_or_default() }.validate()
-            }
+            Step::Write { key, write } => write.validate(key),
             Step::DeleteRange { from, to } => validate_range(from, to),
             // A repeated call must read the same.
-            Step::Read(RangeRead { at: At::AgeMs(_), .. }) => Err(RejectedReason::NoSuchPosition),
+            Step::Read(RangeRead { at: At::AgeMs(_) | At::WallMs(_), .. }) => {
+                Err(RejectedReason::NoSuchPosition)
+            }
             Step::Read(ref read) => validate_range(&read.from, read.to.as_deref()),
             Step::Nested(_) => Ok(()),
         })?;
@@ -182,36 +190,17 @@ impl<'a> Txn<'a> {
 impl<'a> Step<'a> {
     /// The single key that it writes or deletes.
     pub fn key(&self) -> Option<&'a [u8]> {
-        match self {
-            Step::Write(write) => Some(write.key()),
-            Step::Update { key, .. } => Some(key),
-            Step::DeleteRange { .. } | Step::Read(_) | Step::Nested(_) => None,
-        }
+        if let Step::Write { key, .. } = self { Some(key) } else { None }
     }
 
     /// Whether its key exists afterwards.
     pub fn stores(&self) -> bool {
-        self.key().is_some() && !matches!(self, Step::Write(KeyWrite::Delete { .. }))
+        matches!(self, Step::Write { write, .. } if !write.traits().deletes)
     }
 
     /// The lease that it gives to its key.
     pub fn lease(&self) -> Option<NewLease> {
-        match *self {
-            Step::Write(KeyWrite::PutLeased { lease, .. }) => Some(lease),
-            Step::Update { lease, .. } => lease?.map(NewLease::from),
-            _ => None,
-        }
-    }
-}
-
-impl<'a> From<Transaction<'a>> for Txn<'a> {
-    fn from(transaction: Transaction<'a>) -> Txn<'a> {
-        let compares = transaction.checks().map(Compare::Key).collect();
-        Txn {
-            compares,
-            then: transaction.writes().map(Step::Write).collect(),
-            otherwise: Vec::new(),
-        }
+        if let Step::Write { write, .. } = self { write.traits().lease } else { None }
     }
 }
 
@@ -272,7 +261,7 @@ mod tests {
             assert_eq!(OwnedOp::from(&most).borrow().unwrap().txn(), Some(most));
             assert_eq!(OwnedOp::from(&more).validate(), Err(RejectedReason::TooLarge));
         }
-        let endless = [0, 0, 1, 0, 5].repeat(200_000);
+        let endless = [0, 0, 1, 0, 4].repeat(200_000);
         assert_eq!(Op::Txn { encoded: &endless }.validate(), Err(RejectedReason::TooLarge));
     }
 }

@@ -58,7 +58,6 @@ impl Field<'_> for TokenHash {
     }
 }
 
-/// Up to one token has the bytes of an optional one, which programs below level 4 expect.
 struct Tokens;
 
 impl Field<'_, Vec<TokenHash>> for Tokens {
@@ -114,14 +113,14 @@ encoded! {
             /// The hash of the token.
             token: TokenHash,
         } = 5,
-        /// Gives a user one more token. It exists from level 4 on.
+        /// Gives a user one more token.
         AddToken {
             /// Its name.
             name: &'a str as Name,
             /// The hash of the token.
             token: TokenHash,
         } = 6,
-        /// Ends all tokens of a user but the newest. It exists from level 4 on.
+        /// Ends all tokens of a user but the newest.
         RevokeTokens {
             /// Its name.
             name: &'a str as Name,
@@ -197,7 +196,7 @@ encoded! {
         pub host: &'a str as Name,
     }
 
-    /// Who has made a lease or a claim. Below level 4 all fields are empty.
+    /// Who has made a lease or a claim.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct Holder {
         /// The user that owns it. Empty: there were no users.

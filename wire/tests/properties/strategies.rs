@@ -10,16 +10,16 @@ use raft::{
     AppendOutcome, ClusterId, DiskId, EntryHeader, EntryId, EntryKind, Incarnation, Index, Message,
     NodeId, ReadTag, Start, Term,
 };
-use wire::client::WriteError;
 use wire::limits::{
     ADDRESS_LEN_MAX, MEMBERS_MAX, MESSAGE_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX, VERSION_LEN_MAX,
 };
 use wire::{
-    AccessToken, Announce, BusyReason, CallId, ChangeKind, ClaimState, ClusterLevel, Command,
-    Condition, Expect, Grant, Hello, KeyLease, KeyWrite, LeaseId, LeaseOp, LeaseStatus, LockClaim,
-    LockOp, Member, MemberAddress, MemberChange, MemberRole, MemberStatus, NewLease, NodeStatus,
-    Op, OwnedTransaction, PeerFrame, PeerHello, Purpose, Refused, RefusedReason, RejectedReason,
-    Reply, Request, Role, RoleName, SessionId, TokenHash, User, UserError, UserOp, Value, Welcome,
+    AccessToken, Announce, At, BusyReason, CallId, ChangeKind, ClaimState, ClusterLevel, Command,
+    Condition, EventsPage, EventsRead, Grant, Hello, KeyEvent, KeyLease, KeyRecord, LeaseId,
+    LeaseOp, LeaseStatus, LockClaim, LockOp, Member, MemberAddress, MemberChange, MemberRole,
+    MemberStatus, NewLease, NodeStatus, Op, OwnedOp, PeerFrame, PeerHello, Purpose, Query,
+    RangePage, RangeRead, Refused, RefusedReason, RejectedReason, Reply, Request, Role, RoleName,
+    SessionId, TokenHash, TxnBuilder, User, UserError, UserOp, Welcome, Write, WriteError,
     WriteOutcome, Written,
 };
 
@@ -192,119 +192,68 @@ fn refused() -> impl Strategy<Value = Refused> {
 #[derive(Clone, Debug)]
 pub(crate) enum OwnedRequest {
     Write(Vec<u8>),
-    Get(Vec<u8>),
-    GetStale(Vec<u8>),
-    GetMany(bool, Vec<Vec<u8>>),
-    Scan { stale: bool, keys_only: bool, from: Vec<u8>, to: Option<Vec<u8>>, limit: Option<u64> },
-    ScanNext(u64),
-    Watch { from: Vec<u8>, to: Option<Vec<u8>>, since: Index, keys_only: bool, wait_ms: u32 },
-    Status,
-    Members,
-    ChangeMembers(Option<Index>, MemberChange),
-    TransferLeader(Option<String>),
-    PinLevel(Option<u16>),
+    Other(Request<'static>),
 }
 
 impl OwnedRequest {
     pub(crate) fn request(&self) -> Request<'_> {
         match self {
             OwnedRequest::Write(command) => Request::Write { command },
-            OwnedRequest::Get(key) => Request::Get { key },
-            OwnedRequest::GetStale(key) => Request::GetStale { key },
-            OwnedRequest::GetMany(stale, keys) => {
-                Request::GetMany { stale: *stale, keys: keys.iter().map(Vec::as_slice).collect() }
-            }
-            OwnedRequest::Scan { stale, keys_only, from, to, limit } => Request::Scan(wire::Scan {
-                stale: *stale,
-                keys_only: *keys_only,
-                from,
-                to: to.as_deref(),
-                limit: *limit,
-            }),
-            OwnedRequest::ScanNext(scan) => Request::ScanNext { scan: *scan },
-            OwnedRequest::Watch { from, to, since, keys_only, wait_ms } => {
-                Request::Watch(wire::Watch {
-                    from,
-                    to: to.as_deref(),
-                    since: *since,
-                    keys_only: *keys_only,
-                    wait_ms: *wait_ms,
-                })
-            }
-            OwnedRequest::Status => Request::Status,
-            OwnedRequest::Members => Request::Members,
-            OwnedRequest::ChangeMembers(tried_after, change) => {
-                Request::ChangeMembers { tried_after: *tried_after, change: change.clone() }
-            }
-            OwnedRequest::PinLevel(level) => Request::PinLevel { level: *level },
-            OwnedRequest::TransferLeader(to) => Request::TransferLeader { to: to.clone() },
+            OwnedRequest::Other(request) => request.clone(),
         }
     }
 }
 
 pub(crate) fn request() -> impl Strategy<Value = OwnedRequest> {
-    let scan = (any::<[bool; 2]>(), bytes(), option::of(bytes()), option::of(any::<u64>()))
-        .prop_map(|([stale, keys_only], from, to, limit)| OwnedRequest::Scan {
-            stale,
-            keys_only,
-            from,
-            to,
-            limit,
-        });
-    let watch = (bytes(), option::of(bytes()), index(), any::<bool>(), any::<u32>()).prop_map(
-        |(from, to, since, keys_only, wait_ms)| OwnedRequest::Watch {
-            from,
-            to,
-            since,
-            keys_only,
-            wait_ms,
+    let other = prop_oneof![
+        8 => query().prop_map(Request::Read),
+        1 => select(vec![Request::Status, Request::Members]),
+        1 => (option::of(index()), member_change())
+            .prop_map(|(tried_after, change)| Request::ChangeMembers { tried_after, change }),
+        1 => option::of(text(NAME_LEN_MAX)).prop_map(|to| Request::TransferLeader { to }),
+        1 => any::<Option<u16>>().prop_map(|level| Request::PinLevel { level }),
+    ];
+    prop_oneof![payload().prop_map(OwnedRequest::Write), other.prop_map(OwnedRequest::Other)]
+}
+
+fn query() -> impl Strategy<Value = Query> {
+    let range = (bytes(), option::of(bytes()), any::<([Option<u64>; 2], [bool; 5])>()).prop_map(
+        |(from, to, ([at, limit], [stale, view, keys_only, descending, count]))| {
+            let at = at.map_or(At::Now, At::Position);
+            let read = RangeRead { from, to, at, limit, keys_only, descending, count };
+            Query::Range { stale, view, read }
         },
     );
     prop_oneof![
-        1 => watch,
-        1 => bytes().prop_map(OwnedRequest::GetStale),
-        1 => (any::<bool>(), vec(bytes(), 0..4))
-            .prop_map(|(stale, keys)| OwnedRequest::GetMany(stale, keys)),
-        2 => scan,
-        1 => any::<u64>().prop_map(OwnedRequest::ScanNext),
-        4 => payload().prop_map(OwnedRequest::Write),
-        2 => bytes().prop_map(OwnedRequest::Get),
-        1 => Just(OwnedRequest::Status),
-        1 => Just(OwnedRequest::Members),
-        1 => (proptest::option::of(index()), member_change()).prop_map(
-            |(tried_after, change)| OwnedRequest::ChangeMembers(tried_after, change)
-        ),
-        1 => option::of(text(NAME_LEN_MAX)).prop_map(OwnedRequest::TransferLeader),
-        1 => option::of(any::<u16>()).prop_map(OwnedRequest::PinLevel),
+        (vec(bytes(), 0..4), any::<bool>()).prop_map(|(keys, stale)| Query::get_many(keys, stale)),
+        range,
+        any::<u64>().prop_map(|scan| Query::ScanNext { scan }),
+        events_read().prop_map(Query::Events),
     ]
 }
 
 fn written() -> impl Strategy<Value = Written> {
     use WriteOutcome::*;
-    let failed = WriteFailed { write: 1, error: WriteError::Overflow };
-    let incremented = [Incremented(-1), NotANumber, Overflow];
-    let others = [
-        Done,
-        Deleted,
-        NotFound,
-        Swapped,
-        NotSwapped,
-        ValueTooLong,
-        Committed,
-        CheckFailed(7),
-        failed,
-        LeaseNotFound,
-        DeletedMany(3),
-        Waiting,
-        ClaimNotFound,
-        UserUnchanged(UserError::LastAdmin),
-    ];
-    let outcome = select([&incremented[..], &others].concat());
-    (outcome, any::<u64>(), index()).prop_map(|(outcome, version, position)| Written {
-        outcome,
-        version,
-        position,
-    })
+    let outcome = (any::<u64>(), index()).prop_flat_map(|(version, revision)| {
+        select(vec![
+            Done,
+            Stored { version },
+            Swapped { version },
+            NotSwapped { version },
+            Incremented { sum: -1, version },
+            Deleted,
+            NotFound,
+            Decided { branches: 5, deleted: 3, has_reads: true, revision },
+            CheckFailed { check: 2, revision },
+            Failed { step: Some(1), error: WriteError::Overflow },
+            WriteError::PositionGone { oldest: revision }.into(),
+            Waiting,
+            ClaimNotFound,
+            UserUnchanged(UserError::LastAdmin),
+            LeaseExists,
+        ])
+    });
+    (outcome, index()).prop_map(|(outcome, position)| Written { outcome, position })
 }
 
 fn lease_id() -> impl Strategy<Value = LeaseId> {
@@ -356,40 +305,61 @@ fn holders() -> impl Strategy<Value = Vec<wire::Holder>> {
     )
 }
 
-pub(crate) fn reply() -> impl Strategy<Value = Reply> {
-    let value = || {
-        (bytes(), any::<u64>(), index(), option::of(key_lease()))
-            .prop_map(|(value, version, modified, lease)| Value { value, version, modified, lease })
-    };
-    let stale_value = (option::of(value()), index(), option::of(any::<u64>()))
-        .prop_map(|(value, position, age_ms)| Reply::StaleValue { value, position, age_ms });
-    let item = (bytes(), bytes(), any::<u64>(), index(), option::of(key_lease())).prop_map(
-        |(key, value, version, modified, lease)| wire::Item {
-            key,
-            value,
-            version,
-            modified,
-            lease,
-        },
-    );
-    let page = (any::<u64>(), index(), option::of(any::<u64>()), any::<bool>(), vec(item, 0..4))
-        .prop_map(|(scan, position, age_ms, last, items)| {
-            Reply::Page(wire::Page { scan, position, age_ms, last, items })
-        });
-    let kind =
-        select(vec![ChangeKind::Put, ChangeKind::Append, ChangeKind::Delete, ChangeKind::Expire]);
-    let change = (index(), kind, bytes(), any::<u64>(), bytes(), any::<bool>()).prop_map(
-        |(position, kind, key, version, value, leased)| wire::Change {
+prop_compose! {
+    fn record()(
+        key in bytes(), value in bytes(), [version, writes] in any::<[u64; 2]>(),
+        modified in index(), created in index(), lease in option::of(lease_id()),
+        remaining_ms in any::<Option<u64>>(),
+    ) -> KeyRecord {
+        KeyRecord { key, value, version, modified, created, writes, lease, remaining_ms }
+    }
+}
+
+prop_compose! {
+    fn events_read()(
+        from in bytes(), to in option::of(bytes()), since in option::of(index()),
+        [keys_only, previous_values, brief] in any::<[bool; 3]>(),
+        cursor in any::<Option<u64>>(), [wait_ms, bytes_max] in any::<[Option<u32>; 2]>(),
+    ) -> EventsRead {
+        EventsRead {
+            from, to, since, cursor, keys_only, previous_values, brief, wait_ms, bytes_max
+        }
+    }
+}
+
+fn events_page() -> impl Strategy<Value = EventsPage> {
+    use ChangeKind::*;
+    let records = (option::of(record()), option::of(record()));
+    let event = (index(), select(vec![Put, Append, Delete, Expire]), any::<(u64, u32)>(), records)
+        .prop_map(|(position, kind, (age_ms, kept_len), (previous, record))| KeyEvent {
             position,
+            wall_ms: !age_ms,
+            age_ms,
             kind,
-            key,
-            version,
-            value,
-            leased,
+            kept_len,
+            previous,
+            record,
+        });
+    ([index(), index(), index()], any::<Option<u64>>(), vec(event, 0..4)).prop_map(
+        |([position, revision, oldest], cursor, events)| EventsPage {
+            position,
+            cursor,
+            revision,
+            oldest,
+            events,
+        },
+    )
+}
+
+pub(crate) fn reply() -> impl Strategy<Value = Reply> {
+    let records = (index(), any::<Option<u64>>(), vec(record(), 0..4))
+        .prop_map(|(position, age_ms, records)| Reply::Records { position, age_ms, records });
+    let numbers = any::<(u64, [Option<u64>; 2])>();
+    let page = (index(), index(), numbers, option::of(bytes()), vec(record(), 0..4)).prop_map(
+        |(position, revision, (count, [age_ms, scan]), rest, records)| {
+            Reply::Range(RangePage { position, revision, age_ms, count, rest, scan, records })
         },
     );
-    let changes = (index(), vec(change, 0..4))
-        .prop_map(|(position, changes)| Reply::Changes { position, changes });
     let busy = select(vec![
         BusyReason::Uncommitted,
         BusyReason::Waiting,
@@ -419,8 +389,6 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
     );
     prop_oneof![
         written().prop_map(Reply::Written),
-        (option::of(value()), index())
-            .prop_map(|(value, position)| Reply::Value { value, position }),
         status().prop_map(|status| Reply::Status(Box::new(status))),
         (option::of(node()), member_addresses())
             .prop_map(|(leader, members)| Reply::Members { leader, members }),
@@ -431,9 +399,9 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         Just(Reply::Replaced),
         Just(Reply::LeadershipLost),
         Just(Reply::SessionExpired),
-        stale_value,
+        records,
         page,
-        changes,
+        events_page().prop_map(Reply::Events),
         index().prop_map(|oldest| Reply::PositionGone { everywhere: false, oldest }),
         (option::of(user()), any::<bool>())
             .prop_map(|(user, enforced)| Reply::Caller { user, enforced }),
@@ -562,10 +530,10 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                     level,
                     level_max: 1,
                     refused: String::new(),
-                    setup: formed.then_some(wire::client::status::NodeSetup {
+                    setup: wire::client::status::NodeSetup {
                         origin: Some(7),
                         foreign_peers: vec!["n1=h:1".into()],
-                        history: None,
+                        history: Default::default(),
                         disk_free_bytes: Some(n[0]),
                         election_us: n[1],
                         heartbeat_us: n[2],
@@ -588,7 +556,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                             idle_ms: n[2],
                         }),
                         measured: Default::default(),
-                    }),
+                    },
                 }
             },
         )
@@ -598,7 +566,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
 #[derive(Clone, Debug)]
 pub(crate) enum OwnedCommand {
     Write { call: CallId, op: u8, key: Vec<u8>, expect: (u8, Vec<u8>, u64), value: Vec<u8> },
-    Transaction(CallId, OwnedTransaction),
+    Transaction(CallId, OwnedOp),
     Announce(Announce),
     SetLevel(ClusterLevel),
     Expire,
@@ -611,7 +579,7 @@ impl OwnedCommand {
     pub(crate) fn command(&self) -> Command<'_> {
         match self {
             OwnedCommand::Transaction(call, transaction) => {
-                Command::Write { call: *call, op: Op::Transaction(transaction.borrow()) }
+                Command::Write { call: *call, op: transaction.borrow().expect("it is valid") }
             }
             OwnedCommand::Announce(announce) => Command::Announce(announce.clone()),
             OwnedCommand::SetLevel(level) => Command::SetLevel(level.clone()),
@@ -629,7 +597,7 @@ impl OwnedCommand {
                         return Command::WriteBy {
                             author: wire::Author { user: name, host: "::1" },
                             call: *call,
-                            op: Op::DeletePrefix { prefix },
+                            op: Op::delete(prefix),
                         };
                     }
                     _ => UserOp::SetToken { name, token: TokenHash([*which; 32]) },
@@ -639,24 +607,27 @@ impl OwnedCommand {
             OwnedCommand::EndCaches(tokens) => Command::EndCaches { tokens: tokens.clone() },
             OwnedCommand::Write { call, op, key, expect, value } => {
                 let expect = match expect {
-                    (0, ..) => Expect::Absent,
-                    (1, value, _) => Expect::Value(value),
-                    (_, _, version) => Expect::Version(*version),
+                    (0, ..) => Condition::Absent,
+                    (1, value, _) => Condition::Value(value),
+                    (_, _, version) => Condition::Version(*version),
                 };
                 let op = match op {
-                    0 => Op::Put { key, value },
-                    1 => Op::Append { key, value },
-                    2 => Op::Delete { key },
-                    3 => Op::Cas { key, expect, value },
-                    4 => Op::PutLeased {
+                    0 => Op::put(key, value),
+                    1 => Op::append(key, value),
+                    2 => Op::delete(key),
+                    3 => Op::cas(key, expect, value),
+                    4 => Op::Key {
                         key,
-                        expect: Some(expect),
-                        lease: new_lease(call.seq),
-                        value,
+                        only_if: Some(expect),
+                        write: Write::Put { lease: Some(new_lease(call.seq)), value },
                     },
-                    5 => Op::PutLeased { key, expect: None, lease: new_lease(call.seq), value },
+                    5 => Op::put_leased(key, value, new_lease(call.seq)),
                     6 => Op::Lease(lease_op(call.seq)),
-                    7 => Op::DeletePrefix { prefix: key },
+                    7 => Op::Key {
+                        key,
+                        only_if: Some(expect),
+                        write: Write::Update { value: Some(value), lease: Some(None) },
+                    },
                     8 => Op::Lock(LockOp::Claim {
                         name: key,
                         shared: call.seq.is_multiple_of(2),
@@ -668,7 +639,7 @@ impl OwnedCommand {
                         shared: call.seq.is_multiple_of(2),
                         ttl_ms: call.seq,
                     }),
-                    _ => Op::Incr { key, amount: call.seq.cast_signed() },
+                    _ => Op::incr(key, call.seq.cast_signed()),
                 };
                 Command::Write { call: *call, op }
             }
@@ -691,11 +662,11 @@ fn lease_op(number: u64) -> LeaseOp {
     }
 }
 
-fn transaction() -> impl Strategy<Value = OwnedTransaction> {
+fn transaction() -> impl Strategy<Value = OwnedOp> {
     let checks = vec((bytes(), 0..6, bytes(), index()), 0..4);
     let writes = vec((bytes(), 0..5, bytes(), any::<i64>()), 0..4);
     (checks, writes).prop_map(|(checks, writes)| {
-        let mut transaction = OwnedTransaction::default();
+        let mut transaction = TxnBuilder::default();
         for (key, which, value, index) in &checks {
             let condition = match which {
                 0 => Condition::Absent,
@@ -705,18 +676,19 @@ fn transaction() -> impl Strategy<Value = OwnedTransaction> {
                 4 => Condition::Locked(*index),
                 _ => Condition::UnchangedSince(*index),
             };
-            transaction.check(key, condition);
+            transaction.check(&[b"k", &key[..]].concat(), condition);
         }
-        for (key, which, value, amount) in &writes {
-            transaction.write(match which {
-                0 => KeyWrite::Put { key, value },
-                1 => KeyWrite::Append { key, value },
-                2 => KeyWrite::Delete { key },
-                3 => KeyWrite::PutLeased { key, lease: new_lease(amount.cast_unsigned()), value },
-                _ => KeyWrite::Incr { key, amount: *amount },
-            });
+        for (number, (key, which, value, amount)) in (0..).zip(&writes) {
+            let write = match which {
+                0 => Write::put(value),
+                1 => Write::Append { value },
+                2 => Write::Delete,
+                3 => Write::Put { lease: Some(NewLease::Ttl { ttl_ms: 500 }), value },
+                _ => Write::Incr { amount: *amount },
+            };
+            transaction.write(&[&[number], &key[..]].concat(), write);
         }
-        transaction
+        transaction.build()
     })
 }
 
@@ -833,6 +805,7 @@ fn append() -> impl Strategy<Value = (Message, Vec<u8>)> {
                 let header = EntryHeader {
                     term,
                     time_ms,
+                    wall_ms: 0,
                     payload_len: u32::try_from(payload.len()).unwrap(),
                     kind,
                 };
@@ -930,7 +903,12 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = OwnedPeerFrame> {
     let bare = prop_oneof![
         Just(PeerFrame::Ping),
         any::<[u16; 3]>().prop_map(|[recent_sync_ms, next_sync_ms, commit_ms]| PeerFrame::Pong {
-            timings: wire::peer::Timings { recent_sync_ms, next_sync_ms, commit_ms }
+            timings: wire::peer::Timings {
+                recent_sync_ms,
+                next_sync_ms,
+                commit_ms,
+                history_room: Some(Default::default())
+            }
         }),
         Just(PeerFrame::Progress),
         (any::<u64>(), option::of(text(NAME_LEN_MAX)), text(NAME_LEN_MAX)).prop_map(

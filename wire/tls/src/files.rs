@@ -259,7 +259,7 @@ impl Node {
         accept(&self.server, socket)
     }
 
-    /// The same, but the other side may have no certificate. Then it must identify itself in
+    /// Accepts a connection even without a certificate. The other side must then identify itself in
     /// another way.
     pub fn accept_anyone<S>(&self, socket: S) -> Result<Socket<S>, Refusal> {
         accept(&self.for_anyone, socket)

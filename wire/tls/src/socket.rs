@@ -87,8 +87,7 @@ impl<S> Socket<S> {
         }))
     }
 
-    /// The same for a socket that was accepted, but TLS is optional. The first bytes of the other
-    /// side decide.
+    /// Makes TLS optional for an accepted socket. The first bytes of the other side decide.
     #[must_use]
     pub fn or_plain(mut self) -> Socket<S> {
         if let Socket::Tls(secured) = &mut self {

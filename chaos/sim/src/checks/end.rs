@@ -9,7 +9,7 @@ use node::limits::{CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use raft::{Index, Term};
 
 use crate::checks::history::history;
-use crate::checks::ledger::timeless;
+use crate::checks::ledger::value_of;
 use crate::clients::clerks;
 use crate::clients::contents::shorten;
 use crate::faults::effects::Effect;
@@ -30,7 +30,9 @@ const ANSWERS_ALONE: Limits = Limits { steps_max: 20_000, states_max: 20_000 };
 
 pub(crate) fn has_converged(world: &World) -> bool {
     let everywhere = |host: &Host| {
-        let applied = host.process.as_ref().map(|node| node.state().digest().0.index);
+        // A leader may begin to trim the history although no client writes.
+        let whole = host.process.as_ref().filter(|node| !node.state().is_partial());
+        let applied = whole.map(|node| node.state().digest().0.index);
         applied == Some(world.checker.applied_index()) && host.damage.is_none()
     };
     world.member_change.is_none()
@@ -72,6 +74,9 @@ pub(crate) fn judge(world: &mut World) {
     world.report.simulated_us = world.now_us;
     world.report.reached = std::mem::take(&mut world.checker.reached);
     world.report.effects[Effect::LevelRaised] = world.clerks.ledger.levels.raised_count;
+    let nodes = members(world).filter_map(|host| host.process.as_ref());
+    let oldest = nodes.map(|node| node.status().setup.history.oldest).max();
+    world.report.has_trimmed = oldest > Some(world.clerks.ledger.compacted);
     let digests: BTreeSet<(Index, Term, u64)> = members(world)
         .filter_map(|host| host.process.as_ref())
         .map(|node| node.state().digest())
@@ -146,7 +151,7 @@ fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
                 clerks::submit(
                     world,
                     clerk,
-                    Request::Scan(Range::default()),
+                    Request::from(Range::default()),
                     end_us.saturating_sub(world.now_us),
                 ),
             )
@@ -193,7 +198,7 @@ fn compare_states(world: &World) {
             known.pinned
         );
         for key in ledger.keys() {
-            let (held, known) = (node.state().get(key).map(timeless), ledger.value(key));
+            let (held, known) = (node.state().get(key).map(value_of), ledger.value(key));
             let name = &host.identity.name;
             must!(
                 held.as_ref() == known,

@@ -4,28 +4,30 @@
 use std::collections::BTreeMap;
 
 use checker::{Answer as RecordedAnswer, Call as RecordedCall, History, Op};
-use clerk::{Answer, ClerkError, Range, Reason, Request};
+use clerk::{Answer, At, ClerkError, KeyRecord, Query, Reason, Request};
 use raft::Index;
 use wire::client::{WriteOutcome, Written};
 use wire::command::Command;
-use wire::limits::{LEN_MAX_BELOW_LEVEL_5, VALUES_LEN_MAX};
+use wire::limits::{VALUE_LEN_MAX, VALUES_LEN_MAX};
 use wire::{
-    ClaimState, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, Op as Write, RejectedReason,
-    Transaction,
+    ClaimState, Compare, Condition, LeaseId, LeaseOp, LockOp, RejectedReason, Step, Txn, Write,
+    WriteError,
 };
 
-use crate::checks::ledger::{Identity, Ledger, own_ttl_ms, timeless};
-use crate::checks::pages::{expected, first_difference};
+use crate::checks::ledger::{Identity, Ledger, own_ttl_ms};
+use crate::checks::lists;
+use crate::checks::pages;
 use crate::checks::past;
 use crate::checks::watches;
 use crate::clients::bank;
 use crate::clients::clerks::Call;
 use crate::clients::contents::{STROKE, as_read, shorten};
 use crate::clients::operator::is_impossible;
+use crate::clients::past::{QUIET_HISTORY_BYTES, QUIET_PREFIX};
 use crate::clients::workload::LEASED;
 use crate::faults::effects::Effect;
 use crate::report::failure::must;
-use crate::report::words::{Named, ShowWritten, instead, tried};
+use crate::report::words::{Named, ShowWritten, tried};
 use crate::world::World;
 use crate::world::event::{Due, Event};
 
@@ -69,29 +71,28 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
     let may_be_cut = ledger.is_history_cut
         || workload.bounds.history_bytes_max < node::limits::HISTORY_BYTES_DEFAULT
         || workload.long_value_len_max.is_some();
+    let is_quiet = QUIET_HISTORY_BYTES <= workload.bounds.history_bytes_max
+        && match call.request.query() {
+            Some(Query::Range { read, .. }) => read.from == QUIET_PREFIX,
+            Some(Query::Events(read)) => read.from == QUIET_PREFIX,
+            _ => false,
+        };
     report.calls += 1;
     match call.outcome.as_ref().expect("it is over") {
         Ok(Answer::Written(written)) => {
             report.acknowledged += 1;
-            check_write(call, written, ledger);
-            report.committed += u64::from(written.outcome == WriteOutcome::Committed);
+            check_write(call, written, None, may_be_cut, ledger);
+            report.committed += u64::from(matches!(written.outcome, WriteOutcome::Decided { .. }));
             report.checks_failed +=
-                u64::from(matches!(written.outcome, WriteOutcome::CheckFailed(_)));
-            if granted_ttl_ms(&call.request).is_some()
-                && matches!(
-                    written.outcome,
-                    WriteOutcome::Done
-                        | WriteOutcome::Waiting
-                        | WriteOutcome::Swapped
-                        | WriteOutcome::Committed
-                )
+                u64::from(matches!(written.outcome, WriteOutcome::CheckFailed { .. }));
+            if granted_ttl_ms(&call.request).is_some() && clerk::error::effective(*written).is_ok()
             {
                 world.clerks.asks.granted(LeaseId::granted_at(written.position));
             }
-            if let Some(Write::Lease(LeaseOp::GrantAs { lease, .. })) = call.request.op() {
+            if let Some(wire::Op::Lease(LeaseOp::GrantAs { lease, .. })) = call.request.op() {
                 world.clerks.asks.granted(lease);
             }
-            if matches!(call.request.op(), Some(Write::Lock(LockOp::Claim { .. }))) {
+            if matches!(call.request.op(), Some(wire::Op::Lock(LockOp::Claim { .. }))) {
                 world.clerks.asks.claimed(written.position);
             }
             for key in call.request.op().map(|op| op.keys()).unwrap_or_default() {
@@ -104,95 +105,41 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 world.clerks.asks.saw(key, value);
             }
         }
-        Ok(Answer::Value { value, position } | Answer::StaleValue { value, position, .. }) => {
+        Ok(Answer::Records { position, records, .. }) => {
             report.reads += 1;
-            let (Request::Get { key } | Request::GetStale { key }) = &call.request else {
-                panic!("a value answers a get: {:?}", call.request)
-            };
-            let known = ledger.value_at(key, *position);
-            must!(
-                value.clone().map(timeless).as_ref() == known,
-                "a read shows the state at its position",
-                "{call}, found at {position} {}",
-                instead(value.as_ref(), known)
-            );
-            report.longest_value =
-                report.longest_value.max(value.as_ref().map_or(0, |value| value.value.len()));
-            world
-                .clerks
-                .asks
-                .saw(key, value.as_ref().map(|value| (&value.value[..], value.version)));
-        }
-        Ok(Answer::Page { page, .. }) => {
-            report.scans += 1;
-            let shown =
-                page.items.iter().map(|item| (&item.key[..], &item.value[..], item.version));
-            let differs = match &call.request {
-                Request::Scan(range) => {
-                    first_difference(shown, expected(range, page.position, ledger))
-                }
-                Request::GetMany { keys, .. } => {
-                    let value = |key: &'_ Vec<u8>| {
-                        ledger
-                            .value_at(key, page.position)
-                            .map(|value| (value.value.clone(), value.version))
-                    };
-                    let known: Vec<_> =
-                        keys.iter().filter_map(|key| Some((key, value(key)?))).collect();
-                    first_difference(
-                        shown,
-                        known
-                            .iter()
-                            .map(|(key, (value, version))| (&key[..], &value[..], *version)),
-                    )
-                }
-                other => panic!("a page answers a scan: {other:?}"),
-            };
-            must!(
-                differs.is_none(),
-                "a scan shows the state at its position",
-                "{call}, at {}: {}",
-                page.position,
-                differs.unwrap_or_default()
-            );
-            if let Request::GetMany { keys, .. } = &call.request {
-                for key in keys {
-                    world.clerks.asks.saw(
-                        key,
-                        ledger
-                            .value_at(key, page.position)
-                            .map(|value| (&value.value[..], value.version)),
-                    );
-                }
-                let has_all_accounts = bank::accounts().eq(keys.iter().cloned());
-                let wrong = has_all_accounts
-                    .then(|| bank::wrong_total(page.items.iter().map(|item| &item.value[..])))
-                    .flatten();
-                must!(
-                    wrong.is_none(),
-                    "transfers keep the total",
-                    "{call}, at {}: {}",
-                    page.position,
-                    wrong.unwrap_or_default()
-                );
+            pages::check_get(call, *position, records, ledger);
+            let Some(Query::Get { keys, .. }) = call.request.query() else { panic!("{call}") };
+            for key in keys.iter() {
+                let found = records.iter().find(|record| record.key == key);
+                world.clerks.asks.saw(key, found.map(|found| (&found.value[..], found.version)));
             }
+            let values = || records.iter().map(|record| &record.value[..]);
+            report.longest_value = values().map(<[u8]>::len).fold(report.longest_value, usize::max);
+            let wrong =
+                bank::accounts().eq(keys.iter()).then(|| bank::wrong_total(values())).flatten();
+            must!(
+                wrong.is_none(),
+                "transfers keep the total",
+                "{call}, at {position}: {}",
+                wrong.unwrap_or_default()
+            );
         }
         Ok(Answer::Transacted(done)) => {
             report.acknowledged += 1;
             report.full_transactions += 1;
-            check_write(call, &done.written(), ledger);
-            past::check_transacted(call, done, ledger);
+            check_write(call, &done.written(), done.reads.as_deref(), may_be_cut, ledger);
             must!(
                 done.reads.is_some() || may_be_cut,
                 "the history keeps what fits its budget",
                 "{call}: its reads are gone"
             );
         }
-        Ok(Answer::Range(page)) => {
-            report.old_reads += 1;
-            past::check_range(call, page, ledger);
+        Ok(Answer::Range { page, .. }) => {
+            report.scans += 1;
+            report.old_reads +=
+                u64::from(matches!(call.request.query(), Some(Query::Range { view: false, .. })));
+            pages::check_range(call, page, ledger);
         }
-        Ok(Answer::Events(page)) => past::check_events(call, page, ledger),
         Ok(Answer::LeaseKeys(page)) => {
             let lease = page.status.as_ref().map(|status| status.lease);
             let records = ledger
@@ -204,7 +151,8 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 .filter(|key| past::is_within(key, b"", page.rest.as_deref()));
             must!(keys.eq(page.keys.iter().cloned()), "a lease lists its keys", "{call}: {page:?}");
         }
-        Err(ClerkError::Denied { .. }) if matches!(call.request.op(), Some(Write::History(_))) => {}
+        Err(ClerkError::Denied { .. })
+            if matches!(call.request.op(), Some(wire::Op::History(_))) => {}
         Ok(Answer::Transferred { .. }) => report.effects[Effect::LeaderTransferred] += 1,
         Ok(Answer::Changed { .. }) if matches!(call.request, Request::PinLevel { .. }) => {
             report.effects[Effect::LevelPinned] += 1
@@ -217,22 +165,30 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         Err(ClerkError::Declined { .. }) => {
             report.effects[Effect::ChangeRefused] += u64::from(is_impossible(&call.request))
         }
-        Ok(Answer::Changes { position, changes }) => {
-            report.changes += changes.len() as u64;
-            watches::check(call, *position, changes, ledger);
+        Ok(Answer::Events(page)) => {
+            report.changes += page.events.len() as u64;
+            watches::check(call, page, ledger);
         }
         Err(ClerkError::PositionGone { oldest }) => {
             report.positions_gone += 1;
-            let is_early = ledger.history_from.is_none_or(|from| *oldest <= from)
-                || ledger.renumbered_at.contains(oldest);
+            let is_early = *oldest == Index(0) || ledger.renumbered_at.contains(oldest);
             must!(
                 is_early || may_be_cut,
                 "the history keeps what fits its budget",
                 "{call}: it begins at {oldest}"
             );
+            must!(
+                is_early || !is_quiet || *oldest <= ledger.quiet_lost_until,
+                "a quiet prefix keeps its history",
+                "{call}: it begins at {oldest}"
+            );
         }
+        // Another leader's clock is far behind.
+        Err(ClerkError::Rejected { reason: RejectedReason::NoSuchPosition })
+            if let Some(Query::Range { read, .. }) = call.request.query()
+                && let At::WallMs(_) = read.at => {}
         Ok(Answer::Claim(state)) => {
-            let Request::WaitLock { name, token, .. } = &call.request else {
+            let Request::Read(Query::WaitLock { name, token, .. }) = &call.request else {
                 panic!("it answers who waits for a lock: {:?}", call.request)
             };
             let holds = ledger.leases().and_then(|leases| leases.holds(name, *token));
@@ -248,14 +204,13 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 "{call}: {state:?}, and it is {holds:?}"
             );
         }
-        Ok(
-            Answer::Status(_)
-            | Answer::Leases { .. }
-            | Answer::Locks { .. }
-            | Answer::Users(_)
-            | Answer::Caller { .. }
-            | Answer::Backup { .. },
-        ) => {}
+        Ok(answer @ (Answer::Leases { .. } | Answer::Locks { .. } | Answer::Backup { .. })) => {
+            report.lists += 1;
+            lists::check(call, answer, ledger);
+        }
+        Err(ClerkError::Denied { .. })
+            if matches!(call.request.query(), Some(Query::Backup { .. })) => {}
+        Ok(Answer::Status(_) | Answer::Users(_) | Answer::Caller { .. }) => {}
         Err(ClerkError::Unknown { .. }) => {
             report.unknown += 1;
             // The operator may switch off a removed node that has just taken the write. A session
@@ -278,18 +233,18 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         }
         Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }) => {
             report.too_long += 1;
-            let Some(Write::Append { key, value }) = call.request.op() else {
+            let Some(wire::Op::Key { key, write, .. }) = call.request.op() else {
                 panic!("it was not too long when it was sent: {call}")
             };
             let longest = ledger.longest(key);
             must!(
-                LEN_MAX_BELOW_LEVEL_5 < longest + value.len(),
+                VALUE_LEN_MAX < longest + write.traits().value.map_or(0, <[u8]>::len),
                 "only values that would be too long are refused as too long",
                 "{call}: {longest} bytes were there"
             );
         }
         Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => {
-            let Request::GetMany { keys, .. } = &call.request else {
+            let Request::Read(Query::Get { keys, .. }) = &call.request else {
                 panic!("it was not too large when it was sent: {call}")
             };
             let longest: usize = keys.iter().map(|key| ledger.longest(key)).sum();
@@ -298,11 +253,6 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 "only values that are too large together are refused",
                 "{call}: at most {longest} bytes"
             );
-        }
-        Err(ClerkError::Rejected { reason: RejectedReason::Level }) => {
-            let is_new = call.request.op().is_some_and(|op| op.level() > 1)
-                || matches!(call.request, Request::Range { .. } | Request::Events(_));
-            must!(is_new, "only an operation above the level is refused because of it", "{call}");
         }
         Err(error) => {
             panic!("nothing that is asked here should end so: {error}")
@@ -320,7 +270,7 @@ pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
         let grants = LeaseId::granted_at(written.position) == lease;
         let ttl_ms = match call.request.op() {
             _ if grants => granted_ttl_ms(&call.request),
-            Some(Write::Lease(LeaseOp::Keep { lease: kept }))
+            Some(wire::Op::Lease(LeaseOp::Keep { lease: kept }))
                 if kept == lease && written.outcome == WriteOutcome::Done =>
             {
                 ttl_ms(world, lease)
@@ -374,7 +324,7 @@ fn check_forgotten(world: &World, place: usize) {
 /// The time of the lease that this call grants.
 fn granted_ttl_ms(request: &Request) -> Option<u64> {
     match request.op()? {
-        Write::Lease(LeaseOp::Grant { ttl_ms }) => Some(ttl_ms),
+        wire::Op::Lease(LeaseOp::Grant { ttl_ms }) => Some(ttl_ms),
         op => own_ttl_ms(&op),
     }
 }
@@ -384,7 +334,13 @@ fn is_leased(key: &[u8]) -> bool {
 }
 
 /// A result "done" must match the client's own write, as it was applied.
-fn check_write(call: &Call, written: &Written, ledger: &Ledger) {
+fn check_write(
+    call: &Call,
+    written: &Written,
+    reads: Option<&[wire::RangePage]>,
+    may_be_cut: bool,
+    ledger: &Ledger,
+) {
     let at = written.position;
     let identity = ledger.identity_at(at);
     let is_own = identity.is_some_and(|identity| call.identities.contains(&identity));
@@ -397,27 +353,38 @@ fn check_write(call: &Call, written: &Written, ledger: &Ledger) {
     let Some(op) = call.request.op() else {
         panic!("a read was answered as a write: {:?}", call.request)
     };
-    let expected = ledger.txns.get(&at).filter(|_| matches!(op, Write::Txn { .. }));
-    if let (Some(Ok(effect)), WriteOutcome::WriteFailed { error, .. }) = (expected, written.outcome)
-    {
-        must!(
-            error == wire::client::WriteError::PositionGone,
-            "a possible transaction is not refused",
-            "{call}: {error:?} instead of {effect:?}"
-        );
-    }
-    let changed = if let (Some(Ok(effect)), WriteOutcome::Decided { .. }) =
-        (expected, written.outcome)
-    {
-        !effect.changes.is_empty()
-    } else if let Write::History(_) = op {
-        false
-    } else {
-        use WriteOutcome::{Committed, Deleted, DeletedMany, Done, Incremented, Swapped, Waiting};
-        matches!(
-            written.outcome,
-            Done | Waiting | Deleted | Swapped | Incremented(_) | Committed | DeletedMany(1..)
-        )
+    let changed = match (op, written.outcome) {
+        (wire::Op::History(_), _) => false,
+        (wire::Op::Lease(_) | wire::Op::Lock(_) | wire::Op::User(_), outcome) => {
+            matches!(outcome, WriteOutcome::Done | WriteOutcome::Waiting)
+        }
+        // The model knows neither what the history has dropped, nor who owns a chosen lease.
+        (
+            wire::Op::Txn { .. },
+            WriteOutcome::Failed { error: WriteError::PositionGone { .. }, .. },
+        ) => false,
+        (_, WriteOutcome::Failed { step: None, error: WriteError::LeaseNotFound })
+            if op.leases().iter().any(|lease| lease.position().is_none()) =>
+        {
+            false
+        }
+        (wire::Op::Key { .. } | wire::Op::Txn { .. }, outcome) => {
+            let possible = ledger.expected.get(&at).map_or(&[][..], Vec::as_slice);
+            let mut allowed = possible.iter().filter(|one| may_be_cut || !one.needs_cut_history);
+            let expected = allowed.find(|one| one.has_outcome(outcome));
+            must!(
+                expected.is_some(),
+                "a reply reports what happened",
+                "{call}: {outcome:?} at {at} instead of {possible:?}"
+            );
+            // Whichever attempt was answered, the reply has the reads of the one that ran.
+            must!(
+                expected.zip(reads).is_none_or(|(expected, reads)| expected.has_reads(reads)),
+                "a transaction returns its first reads, or says that they are gone",
+                "{call}: {reads:?} instead of {expected:?}"
+            );
+            expected.is_some_and(|expected| expected.changes_keys)
+        }
     };
     let effect = identity.and_then(|identity| ledger.possible_effect(&identity));
     must!(
@@ -426,40 +393,6 @@ fn check_write(call: &Call, written: &Written, ledger: &Ledger) {
         "{call}: {}, and it took effect {}",
         ShowWritten(written),
         effect.map_or("never".into(), |at| format!("at {at}"))
-    );
-    // The checker does not support compare-and-swap by version, so a wrong refusal is found here.
-    if let Write::Cas { key, expect: Expect::Version(version), .. } = op {
-        let found = ledger.value_at(key, Index(at.0 - 1)).map_or(0, |value| value.version);
-        must!(
-            changed == (found == version),
-            "a reply reports what happened",
-            "{call}: {}, and found version {found}",
-            ShowWritten(written)
-        );
-        must!(
-            !changed || written.version == version + 1,
-            "a reply reports what happened",
-            "{call}: {}",
-            ShowWritten(written)
-        );
-    }
-    let Some(key) = op.key() else { return };
-    if let WriteOutcome::Incremented(sum) = written.outcome {
-        let is_told =
-            ledger.value_at(key, at).is_some_and(|value| value.value == sum.to_string().as_bytes());
-        must!(
-            is_told,
-            "a reply reports what happened",
-            "{call}: {}, and not the sum",
-            ShowWritten(written)
-        );
-    }
-    let version = ledger.value_at(key, at).map_or(0, |value| value.version);
-    must!(
-        version == written.version,
-        "a reply reports what happened",
-        "{call}: {}, and left version {version}",
-        ShowWritten(written)
     );
 }
 
@@ -488,104 +421,44 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
     let op =
         |asked| Op::new(1_000 * call.clerk + call.unknown_count, asked, call.called_us * 1_000);
     let write = call.request.op();
-    match write {
-        Some(
-            Write::PutLeased { .. }
-            | Write::DeletePrefix { .. }
-            | Write::Lease(_)
-            | Write::Lock(_)
-            | Write::User(_)
-            | Write::Txn { .. }
-            | Write::History(_),
-        ) => return None,
-        Some(Write::Transaction(transaction))
-            if transaction.writes().all(|write| is_leased(write.key())) =>
-        {
-            return None;
-        }
-        _ => {}
+    if write.is_some_and(|write| write.keys().into_iter().all(is_leased)) {
+        return None;
     }
     let mut op = match (&call.request, call.outcome.as_ref()) {
-        (
-            Request::GetStale { .. }
-            | Request::GetMany { stale: true, .. }
-            | Request::Scan(Range { stale: true, .. } | Range { keys_only: true, .. })
-            | Request::ScanNext { .. }
-            | Request::Watch { .. }
-            | Request::Status { .. }
-            | Request::ChangeMembers(_)
-            | Request::TransferLeader { .. }
-            | Request::PinLevel { .. }
-            | Request::Leases { .. }
-            | Request::WaitLock { .. }
-            | Request::Locks { .. }
-            | Request::Range { .. }
-            | Request::Events(_)
-            | Request::LeaseKeys { .. }
-            | Request::Users
-            | Request::Backup { .. }
-            | Request::WhoAmI,
-            _,
-        ) => return None,
-        (Request::Get { key }, _) if is_leased(key) => return None,
-        (Request::Scan(_), Some(Ok(Answer::Page { page, .. })))
-            if page.items.iter().any(|item| {
-                is_leased(&item.key) || item.key.starts_with(crate::clients::hostile::PREFIX)
-            }) =>
-        {
-            return None;
-        }
-        (Request::Get { key }, Some(Ok(Answer::Value { value, position }))) => {
-            let answer =
-                RecordedAnswer::Value(value.as_ref().map(|value| as_read(key, &value.value)));
-            let version = value.as_ref().map_or(0, |value| value.version);
-            Op {
-                version: Some(version),
-                ..op(RecordedCall::Get { key: shorten(key) })
-                    .ok(returned_ns?, answer)
-                    .at(position.0)
-            }
-        }
-        (Request::Scan(range), Some(Ok(Answer::Page { page, .. }))) => {
-            let asked = RecordedCall::Scan {
-                from: Some(shorten(&range.from)),
-                to: range.to.as_deref().map(shorten),
-                limit: range.limit,
+        (Request::Read(query), Some(Ok(answer))) => {
+            let (asked, found, position) = read(query, answer)?;
+            let op = op(asked);
+            let mut items: Vec<_> = found
+                .iter()
+                .map(|item| (shorten(&item.key), as_read(&item.key, &item.value)))
+                .collect();
+            let (answer, version) = match op.call {
+                RecordedCall::Get { .. } => (
+                    RecordedAnswer::Value(items.pop().map(|(_, value)| value)),
+                    Some(found.first().map_or(0, |record| record.version)),
+                ),
+                RecordedCall::GetMany { .. } => {
+                    (RecordedAnswer::List(BTreeMap::from_iter(items).into_iter().collect()), None)
+                }
+                _ => (RecordedAnswer::List(items), None),
             };
-            let items = page
-                .items
-                .iter()
-                .map(|item| (shorten(&item.key), as_read(&item.key, &item.value)))
-                .collect();
-            op(asked).ok(returned_ns?, RecordedAnswer::List(items)).at(page.position.0)
+            Op { version, ..op.ok(returned_ns?, answer).at(position.0) }
         }
-        (Request::GetMany { keys, .. }, Some(Ok(Answer::Page { page, .. }))) => {
-            let items: BTreeMap<_, _> = page
-                .items
-                .iter()
-                .map(|item| (shorten(&item.key), as_read(&item.key, &item.value)))
-                .collect();
-            let asked =
-                RecordedCall::GetMany { keys: keys.iter().map(|key| shorten(key)).collect() };
-            op(asked)
-                .ok(returned_ns?, RecordedAnswer::List(items.into_iter().collect()))
-                .at(page.position.0)
-        }
-        (Request::Get { .. } | Request::GetMany { .. } | Request::Scan(_), _) => return None,
+        (request, _) if !matches!(request, Request::Write(_)) => return None,
         (_, Some(Ok(Answer::Written(written))))
-            if let Some(Write::Transaction(transaction)) = write =>
+            if let Some(txn) = write.and_then(|write| write.txn()) =>
         {
-            let failed = if let WriteOutcome::CheckFailed(check) = written.outcome {
+            let failed = if let WriteOutcome::CheckFailed { check, .. } = written.outcome {
                 Some(usize::from(check))
             } else {
                 None
             };
-            let asked = transaction_asked(transaction, failed, ledger);
+            let asked = transaction_asked(&txn, failed, ledger);
             match (&asked, written.outcome) {
-                (_, WriteOutcome::Committed) => {
+                (_, WriteOutcome::Decided { .. }) => {
                     op(asked).ok(returned_ns?, RecordedAnswer::Done).at(written.position.0)
                 }
-                (RecordedCall::Transaction { checks, .. }, WriteOutcome::CheckFailed(_)) => {
+                (RecordedCall::Transaction { checks, .. }, WriteOutcome::CheckFailed { .. }) => {
                     let last = checks.len() - 1;
                     op(asked)
                         .ok(returned_ns?, RecordedAnswer::CheckFailed(last))
@@ -596,18 +469,20 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
             }
         }
         (request, Some(Ok(Answer::Written(written)))) => {
-            let done = written.outcome;
-            let answer = match write? {
-                Write::Delete { .. } => RecordedAnswer::Flag(done == WriteOutcome::Deleted),
-                Write::Cas { expect: Expect::Version(_), .. } if done == WriteOutcome::Swapped => {
-                    RecordedAnswer::Done
+            let is_by_version =
+                matches!(write?, wire::Op::Key { only_if: Some(Condition::Version(_)), .. });
+            let swapped = matches!(written.outcome, WriteOutcome::Swapped { .. });
+            let answer = match written.outcome {
+                WriteOutcome::Swapped { .. } if is_by_version => RecordedAnswer::Done,
+                WriteOutcome::Deleted | WriteOutcome::Swapped { .. } => RecordedAnswer::Flag(true),
+                WriteOutcome::NotFound | WriteOutcome::NotSwapped { .. } => {
+                    RecordedAnswer::Flag(false)
                 }
-                Write::Cas { .. } => RecordedAnswer::Flag(done == WriteOutcome::Swapped),
                 _ => RecordedAnswer::Done,
             };
-            let asked = asked(request, done == WriteOutcome::Swapped, ledger);
+            let asked = asked(request, swapped, ledger);
             Op {
-                version: Some(written.version),
+                version: written.version(),
                 ..op(asked).ok(returned_ns?, answer).at(written.position.0)
             }
         }
@@ -627,31 +502,58 @@ fn operation(call: &Call, ledger: Option<&Ledger>) -> Option<Op> {
     Some(op)
 }
 
+/// A linearizable read as a call of the checker, with its records and its position. `None`: only
+/// the ledger can judge it.
+fn read<'a>(query: &Query, answer: &'a Answer) -> Option<(RecordedCall, &'a [KeyRecord], Index)> {
+    match (query, answer) {
+        (Query::Get { stale: false, keys }, Answer::Records { position, records, .. }) => {
+            let asked = match keys.single() {
+                Some(key) => RecordedCall::Get { key: shorten(key) },
+                None => RecordedCall::GetMany { keys: keys.iter().map(shorten).collect() },
+            };
+            (!keys.iter().any(is_leased)).then_some((asked, records, *position))
+        }
+        (Query::Range { stale: false, read, .. }, Answer::Range { page, .. })
+            if read.at == At::Now && !read.descending && !read.keys_only =>
+        {
+            let (from, to) = (Some(shorten(&read.from)), read.to.as_deref().map(shorten));
+            let asked = RecordedCall::Scan { from, to, limit: read.limit };
+            let is_known = |KeyRecord { key, .. }: &KeyRecord| {
+                !is_leased(key) && !key.starts_with(crate::clients::hostile::PREFIX)
+            };
+            page.records.iter().all(is_known).then_some((asked, &page.records, page.position))
+        }
+        _ => None,
+    }
+}
+
 /// A write as an operation of the checker, which does not support compare-and-swap by version. A
 /// successful one becomes a put with a checked version; a failed one becomes a compare-and-swap
 /// that expects a value which no client writes.
 fn asked(request: &Request, swapped: bool, ledger: Option<&Ledger>) -> RecordedCall {
-    let write = request.op().unwrap_or_else(|| panic!("no valid write: {request:?}"));
-    if let Write::Transaction(transaction) = write {
-        return transaction_asked(transaction, None, ledger);
-    }
-    let key = shorten(write.key().expect("it writes one key"));
+    let op = request.op().unwrap_or_else(|| panic!("no valid write: {request:?}"));
+    let wire::Op::Key { key, only_if, write } = op else {
+        return transaction_asked(&op.txn().expect("it writes keys"), None, ledger);
+    };
+    let expect = match only_if {
+        None => return write_asked(key, write),
+        Some(Condition::Absent) => None,
+        Some(Condition::Value(expect)) => Some(shorten(expect)),
+        Some(_) if swapped => return write_asked(key, write),
+        Some(_) => Some(NEVER_WRITTEN.to_vec()),
+    };
+    let Write::Put { value, .. } = write else { panic!("the checker does not know {op:?}") };
+    RecordedCall::Cas { key: shorten(key), expect, value: shorten(value) }
+}
+
+/// Any other write is drawn only for keys that the checker does not see.
+fn write_asked(key: &[u8], write: Write<'_>) -> RecordedCall {
+    let key = shorten(key);
     match write {
-        Write::Append { value, .. } => RecordedCall::Append { key, value: shorten(value) },
-        Write::Delete { .. } => RecordedCall::Delete { key },
-        Write::Incr { .. } => RecordedCall::Append { key, value: STROKE.to_vec() },
-        Write::Cas { expect: Expect::Absent, value, .. } => {
-            RecordedCall::Cas { key, expect: None, value: shorten(value) }
-        }
-        Write::Cas { expect: Expect::Value(expect), value, .. } => {
-            RecordedCall::Cas { key, expect: Some(shorten(expect)), value: shorten(value) }
-        }
-        Write::Cas { expect: Expect::Version(_), value, .. } if !swapped => {
-            RecordedCall::Cas { key, expect: Some(NEVER_WRITTEN.to_vec()), value: shorten(value) }
-        }
-        Write::Put { value, .. } | Write::Cas { value, .. } => {
-            RecordedCall::Put { key, value: shorten(value) }
-        }
+        Write::Put { value, lease: None } => RecordedCall::Put { key, value: shorten(value) },
+        Write::Append { value } => RecordedCall::Append { key, value: shorten(value) },
+        Write::Delete => RecordedCall::Delete { key },
+        Write::Incr { amount: 1 } => RecordedCall::Append { key, value: STROKE.to_vec() },
         other => panic!("the checker does not know {other:?}"),
     }
 }
@@ -660,7 +562,7 @@ fn asked(request: &Request, swapped: bool, ledger: Option<&Ledger>) -> RecordedC
 /// with leases. The ledger knows the value of a version; other conditions are left out. `failed`:
 /// the check that did not hold; it becomes the last one.
 fn transaction_asked(
-    transaction: Transaction<'_>,
+    txn: &Txn<'_>,
     failed: Option<usize>,
     ledger: Option<&Ledger>,
 ) -> RecordedCall {
@@ -677,25 +579,18 @@ fn transaction_asked(
     };
     let mut checks = Vec::new();
     for (number, check) in
-        transaction.checks().enumerate().take(failed.map_or(usize::MAX, |failed| failed + 1))
+        txn.compares.iter().enumerate().take(failed.map_or(usize::MAX, |failed| failed + 1))
     {
-        let expected = expected(check.key, check.condition)
+        let Compare::Key { key, condition } = *check else {
+            panic!("the checker does not know {check:?}")
+        };
+        let expected = expected(key, condition)
             .or_else(|| (failed == Some(number)).then(|| Some(NEVER_WRITTEN.to_vec())));
-        checks.extend(expected.map(|value| (shorten(check.key), value)));
+        checks.extend(expected.map(|value| (shorten(key), value)));
     }
-    let write = |write: KeyWrite<'_>| {
-        let key = shorten(write.key());
-        match write {
-            KeyWrite::Put { value, .. } | KeyWrite::PutLeased { value, .. } => {
-                RecordedCall::Put { key, value: shorten(value) }
-            }
-            KeyWrite::Append { value, .. } => RecordedCall::Append { key, value: shorten(value) },
-            KeyWrite::Delete { .. } => RecordedCall::Delete { key },
-            KeyWrite::Incr { .. } => RecordedCall::Append { key, value: STROKE.to_vec() },
-        }
-    };
-    RecordedCall::Transaction {
-        checks,
-        writes: transaction.writes().filter(|write| !is_leased(write.key())).map(write).collect(),
-    }
+    let writes = txn.then.iter().filter_map(|step| match *step {
+        Step::Write { key, write } => (!is_leased(key)).then(|| write_asked(key, write)),
+        _ => panic!("the checker does not know {step:?}"),
+    });
+    RecordedCall::Transaction { checks, writes: writes.collect() }
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use raft::Index;
 use wire::limits::ENDED_PER_ENTRY_MAX;
-use wire::{Condition, KeyLease, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp, NewLease, Op};
+use wire::{
+    Compare, Condition, KeyLease, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp, NewLease, Op,
+};
 
 /// See the [module](self).
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Leases {
-    /// Whether all keys of a lease end at one position.
-    pub(crate) end_whole: bool,
     known: BTreeMap<LeaseId, Lease>,
     /// The lease of each key that has one.
     pub(crate) keys: BTreeMap<Vec<u8>, LeaseId>,
@@ -78,7 +78,7 @@ impl Leases {
                 self.known.remove(&id);
             }
         }
-        let rest = self.keys.extract_if(.., |_, lease| self.end_whole && Some(*lease) == begun);
+        let rest = self.keys.extract_if(.., |_, lease| Some(*lease) == begun);
         gone.extend(rest.map(|(key, _)| key));
         self.end_unused();
         gone
@@ -184,31 +184,24 @@ impl Leases {
     /// Whether a client has claimed a key for its cache that this operation must not write.
     pub(crate) fn forbid(&self, op: &Op<'_>) -> bool {
         let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
-        let is_checked = |name: &[u8], token: Index| match op {
-            Op::Transaction(transaction) => transaction
-                .checks()
-                .any(|check| check.key == name && check.condition == Condition::Locked(token)),
-            _ => false,
+        let txn = super::writes::as_txn(op).unwrap_or_default();
+        let is_checked = |key: &[u8], token: Index| {
+            let check = Compare::Key { key, condition: Condition::Locked(token) };
+            op.key().is_none() && txn.otherwise.is_empty() && txn.compares.contains(&check)
         };
-        let deletes = |prefix: &[u8], step: &wire::Step<'_>| match *step {
+        let writes = |prefix: &[u8], step: &wire::Step<'_>| match *step {
             wire::Step::DeleteRange { from, to } => {
                 from.starts_with(prefix) || super::past::is_within(prefix, from, to)
             }
-            _ => false,
+            _ => step.key().is_some_and(|key| key.starts_with(prefix)),
         };
         let mut caches = self.claims.iter().filter(|(_, claim)| claim.cache);
         caches.any(|((prefix, token), claim)| match op {
-            Op::DeletePrefix { prefix: deleted } => overlap(prefix, deleted),
             Op::Lease(LeaseOp::Revoke { lease }) => claim.lease == *lease,
             Op::Lock(LockOp::Cache { prefix: other, shared, .. }) => {
                 overlap(prefix, other) && !(claim.shared && *shared)
             }
-            op if op.txn().is_some_and(|txn| txn.all_steps().any(|step| deletes(prefix, step))) => {
-                true
-            }
-            op => {
-                op.keys().iter().any(|key| key.starts_with(prefix)) && !is_checked(prefix, *token)
-            }
+            _ => txn.all_steps().any(|step| writes(prefix, step)) && !is_checked(prefix, *token),
         })
     }
 

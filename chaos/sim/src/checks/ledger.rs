@@ -7,17 +7,15 @@ use std::ops::Bound;
 
 use node::State;
 use raft::{ENTRY_HEADER_LEN, EntryHeader, EntryId, EntryKind, Index, NodeId};
-use wire::command::transaction::Check;
 use wire::command::{ClusterLevel, Command, Op, SessionId, decode_membership};
-use wire::image::Life;
-use wire::limits::VALUE_LEN_MAX;
-use wire::{
-    Condition, KeyLease, KeyRecord, KeyWrite, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Value,
-};
+use wire::image::Generation;
+use wire::{HistoryOp, KeyLease, KeyRecord, LeaseId, LeaseOp, LockClaim, LockOp, NewLease};
 
 use crate::checks::leases::Leases;
 use crate::checks::levels::Levels;
 use crate::checks::past;
+use crate::checks::writes::{Changes, Expected, Model, as_txn};
+use crate::clients::past::QUIET_HISTORY_BYTES;
 use crate::report::failure::must;
 use crate::report::words::{Named, ShowOp, held, shown};
 
@@ -29,7 +27,7 @@ pub(crate) struct Ledger {
     /// All values that a key has had, each with the index from which on it had it.
     keys: BTreeMap<Vec<u8>, Vec<(Index, Option<Value>)>>,
     /// The highest version of any deleted key: the next new key starts above it.
-    deleted_version: u64,
+    pub(super) deleted_version: u64,
     /// Cluster time of the last entry.
     time_ms: u64,
     /// After each entry that has changed them.
@@ -41,14 +39,16 @@ pub(crate) struct Ledger {
     /// Renewals of a lease in the same millisecond as another one. The state does not show whether
     /// they had an effect or were refused.
     unseen: BTreeMap<Identity, Index>,
-    /// The entry that has raised the level to 5.
-    pub(crate) history_from: Option<Index>,
     /// The positions at which recovered clusters have begun.
     pub(crate) renumbered_at: Vec<Index>,
     /// Whether any entry has compacted or trimmed the history.
     pub(crate) is_history_cut: bool,
-    /// What each full transaction in the log would do, or has done.
-    pub(crate) txns: BTreeMap<Index, Result<past::TxnEffect, wire::client::WriteError>>,
+    /// Up to here, an admin or a very small machine may have taken the history of quiet keys.
+    pub(crate) quiet_lost_until: Index,
+    /// The highest position that a client has tried to compact.
+    pub(crate) compacted: Index,
+    /// For each write of keys in the log: the replies that agree with what the state shows.
+    pub(crate) expected: BTreeMap<Index, Vec<Expected>>,
     pub(crate) levels: Levels,
     /// The number of entries that had no effect because the write was repeated or refused.
     pub(crate) refused_count: u64,
@@ -94,7 +94,6 @@ impl Ledger {
             "cluster time never goes back",
             "{id} at {index}: {time_ms} after {earlier_ms} ms"
         );
-        leases.end_whole = self.history_from.is_some();
         let mut ended = leases.pass(time_ms);
         self.timed_out.extend(before.timed_out(&leases, time_ms));
         ended.iter().for_each(|key| self.set(key, index, None));
@@ -102,14 +101,7 @@ impl Ledger {
             self.write(identity, &op, index, state, &mut leases, &mut ended);
         }
         ended_caches(entry).into_iter().for_each(|token| leases.end_cache(token));
-        if wire::HISTORY_LEVEL <= state.level().level {
-            self.history_from.get_or_insert(index);
-        }
-        self.is_history_cut |= matches!(write_in(entry), Some((_, Op::History(_))))
-            || matches!(
-                Command::decode(&entry[ENTRY_HEADER_LEN..]),
-                Ok(Command::TrimHistory { .. })
-            );
+        self.note_history(entry);
         let lost = ended
             .iter()
             .chain(leases.keys.keys())
@@ -127,9 +119,39 @@ impl Ledger {
         }
     }
 
+    fn note_history(&mut self, entry: &[u8]) {
+        let until = match (write_in(entry), Command::decode(&entry[ENTRY_HEADER_LEN..])) {
+            (Some((_, Op::History(HistoryOp::Compact { position, .. }))), _) => {
+                self.compacted = self.compacted.max(Index(position));
+                position
+            }
+            (Some((_, Op::History(HistoryOp::SetBudget { bytes: 0 }))), _) => u64::MAX,
+            (Some((_, Op::History(_))), _) => 0,
+            (_, Ok(Command::TrimHistory { room })) => {
+                let bytes = room.memory_bytes.min(room.disk_bytes).min(room.free_space_bytes);
+                if (bytes as usize) < QUIET_HISTORY_BYTES { u64::MAX } else { 0 }
+            }
+            _ => return,
+        };
+        self.is_history_cut = true;
+        self.quiet_lost_until = self.quiet_lost_until.max(Index(until));
+    }
+
+    /// The wall time of an entry, or 0 if there is none.
+    pub(crate) fn wall_ms(&self, index: Index) -> u64 {
+        let entry = (Index(0) < index).then(|| self.entries.get(place(index))).flatten();
+        entry
+            .and_then(|(entry, _)| EntryHeader::decode(entry).ok())
+            .map_or(0, |header| header.wall_ms)
+    }
+
     /// The leases after the last entry.
     pub(crate) fn leases(&self) -> Option<&Leases> {
         self.leases.last().map(|(_, leases)| leases)
+    }
+
+    pub(crate) fn leases_at(&self, position: Index) -> Option<&Leases> {
+        self.leases.iter().rfind(|(at, _)| *at <= position).map(|(_, leases)| leases)
     }
 
     fn set(&mut self, key: &[u8], index: Index, after: Option<Value>) {
@@ -195,121 +217,59 @@ impl Ledger {
             }
             return;
         }
-        if let Op::DeletePrefix { prefix } = op {
-            let keys: Vec<Vec<u8>> = self
-                .keys()
-                .filter(|key| key.starts_with(prefix) && self.value(key).is_some())
-                .cloned()
-                .collect();
-            if !keys.is_empty() && keys.iter().all(|key| state.get(key).is_none()) {
-                takes_effect(self);
-                for key in keys {
-                    leases.written(&key, None);
-                    self.set(&key, index, None);
-                }
-                leases.end_unused();
-            }
+        let changes = self.shown_changes(op, index, state, leases);
+        if changes.is_empty() {
             return;
         }
-        let effect = op.txn().filter(|_| matches!(op, Op::Txn { .. })).map(|txn| {
-            past::run(
-                &txn,
-                index,
-                self.deleted_version,
-                |lease| leases.is_alive(lease, time_ms),
-                self,
-            )
-        });
-        self.txns.extend(effect.clone().map(|effect| (index, effect)));
-        let changes = match &effect {
-            Some(Ok(effect)) if !effect.changes.is_empty() => Some(
-                effect
-                    .changes
-                    .iter()
-                    .map(|(key, after)| (&key[..], after.clone().map(value_of)))
-                    .collect(),
-            ),
-            _ => self.changes(op, index, leases, time_ms),
-        };
-        match changes {
-            Some(changes) if changes.iter().all(|(key, after)| found(state, key) == *after) => {
-                takes_effect(self);
-                if let Some(ttl_ms) = own_ttl_ms(op) {
-                    leases.grant(LeaseId::granted_at(index), ttl_ms, time_ms, true);
-                }
-                for (key, after) in changes {
-                    leases.written(
-                        key,
-                        after.as_ref().and_then(|value| value.lease).map(|lease| lease.lease),
-                    );
-                    self.set(key, index, after);
-                }
-                leases.end_unused();
-            }
-            changes => {
-                for key in op.keys() {
-                    let (before, is_now) = (self.value(key), found(state, key));
-                    must!(
-                        is_now.as_ref() == before,
-                        "a command has its specified effect",
-                        "{} at {index} found {} under {}, and left {}",
-                        ShowOp(op),
-                        held(before),
-                        shown(key),
-                        held(is_now.as_ref())
-                    );
-                }
-                self.refused_count += u64::from(changes.is_some());
-            }
+        takes_effect(self);
+        if let Some(ttl_ms) = own_ttl_ms(op) {
+            leases.grant(LeaseId::granted_at(index), ttl_ms, time_ms, true);
         }
+        for (key, after) in changes {
+            leases.written(&key, after.as_ref().and_then(|record| record.lease));
+            self.set(&key, index, after.map(value_of));
+        }
+        leases.end_unused();
     }
 
-    /// The new values of the keys if this write runs; `None`: no change.
-    fn changes<'a>(
-        &self,
-        op: &Op<'a>,
+    /// Compares the state with the model of a write, and keeps the replies that would be true.
+    /// Returns the changes of keys. A repeated or refused call has none.
+    fn shown_changes(
+        &mut self,
+        op: &Op<'_>,
         index: Index,
+        state: &State,
         leases: &Leases,
-        time_ms: u64,
-    ) -> Option<Vec<(&'a [u8], Option<Value>)>> {
-        let has_lease = |op: &Op<'_>| match op {
-            Op::PutLeased { lease: NewLease::Existing { lease }, .. } => {
-                leases.is_alive(*lease, time_ms)
-            }
-            _ => true,
+    ) -> Changes {
+        let model = Model { ledger: self, leases, index, time_ms: state.time_ms() };
+        let mut possible = model.possibilities(op);
+        let modelled = possible.iter().flat_map(|(_, changes)| changes).map(|(key, _)| &key[..]);
+        let changed: BTreeMap<_, _> = modelled
+            .chain(op.keys())
+            .map(|key| (key.to_vec(), found(state, key)))
+            .filter(|(key, is_now)| is_now.as_ref() != self.value(key))
+            .collect();
+        let is_shown = |(key, after): &(Vec<u8>, Option<KeyRecord>)| {
+            changed.get(key) == Some(&after.clone().map(value_of))
         };
-        let Op::Transaction(transaction) = op else {
-            let key = op.key().filter(|_| has_lease(op))?;
-            return Some(vec![(
-                key,
-                outcome(op, self.value(key), self.deleted_version + 1, index)?,
-            )]);
-        };
-        let is_true = |check: Check<'_>| match check.condition {
-            Condition::Locked(token) => leases.holds(check.key, token) == Some(true),
-            condition => holds(condition, self.value(check.key)),
-        };
-        if !transaction.checks().all(is_true) {
-            return None;
+        let writes_keys = !possible.is_empty();
+        possible
+            .retain(|(_, changes)| changes.len() == changed.len() && changes.iter().all(is_shown));
+        if let Some((key, is_now)) = changed.first_key_value() {
+            must!(
+                !possible.is_empty(),
+                "a command has its specified effect",
+                "{} at {index} found {} under {}, and left {}",
+                ShowOp(op),
+                held(self.value(key)),
+                shown(key),
+                held(is_now.as_ref())
+            );
         }
-        if !transaction.writes().all(|write| has_lease(&Op::from(write))) {
-            return None;
-        }
-        let (mut deleted_version, mut changes) = (self.deleted_version, Vec::new());
-        for write in transaction.writes() {
-            let before = self.value(write.key());
-            match outcome(&Op::from(write), before, deleted_version + 1, index) {
-                Some(after) => {
-                    let deleted =
-                        before.filter(|_| after.is_none()).map_or(0, |deleted| deleted.version);
-                    deleted_version = deleted_version.max(deleted);
-                    changes.push((write.key(), after));
-                }
-                None if matches!(write, KeyWrite::Delete { .. }) => {} // there is no such key
-                None => return None,
-            }
-        }
-        (!changes.is_empty()).then_some(changes)
+        self.refused_count += u64::from(writes_keys && possible.is_empty());
+        let (expected, mut changes): (_, Vec<_>) = possible.into_iter().unzip();
+        self.expected.insert(index, expected);
+        changes.pop().unwrap_or_default()
     }
 
     // After the loss of a majority.
@@ -339,7 +299,8 @@ impl Ledger {
     /// The new cluster continues at `position`, which is the version of all its keys. Claims end.
     pub(crate) fn renumber(&mut self, position: Index) {
         let (term, time_ms) = (raft::Term(0), self.time_ms);
-        let skipped = EntryHeader { term, time_ms, payload_len: 0, kind: EntryKind::NoOp };
+        let skipped =
+            EntryHeader { term, time_ms, wall_ms: 0, payload_len: 0, kind: EntryKind::NoOp };
         self.entries.resize(place(position.next()), (skipped.encode().to_vec(), 0));
         for history in self.keys.values_mut() {
             if let Some((_, Some(last))) = history.last().cloned() {
@@ -370,7 +331,6 @@ impl Ledger {
         self.effects.retain(|_, at| *at <= last);
         self.unseen.retain(|_, at| *at <= last);
         self.leases.retain(|(at, _)| *at <= last);
-        self.history_from.take_if(|at| last < *at);
         self.time_ms = self.entries.last().map_or(0, |(entry, _)| {
             EntryHeader::decode(entry).expect("what was applied is an entry").time_ms
         });
@@ -416,11 +376,20 @@ impl Ledger {
 
     /// All keys at `position`.
     pub(crate) fn records_at(&self, position: Index) -> past::Records {
-        let record = |key: &Vec<u8>| {
-            let (_, life) = self.lives_of(key).take_while(|(at, _)| *at <= position).last()?;
-            Some((key.clone(), record_of(key, life?)))
-        };
-        self.keys().filter_map(record).collect()
+        self.keys().filter_map(|key| Some((key.clone(), self.record_at(key, position)?))).collect()
+    }
+
+    pub(crate) fn record_at(&self, key: &[u8], position: Index) -> Option<KeyRecord> {
+        self.value_at(key, position)?;
+        let (_, generation) =
+            self.generations_of(key).take_while(|(at, _)| *at <= position).last()?;
+        Some(record_of(key, generation?))
+    }
+
+    /// Whether this cluster has deleted the key after `position`.
+    pub(crate) fn was_deleted_since(&self, key: &[u8], position: Index) -> bool {
+        let since = self.renumbered_at.last().map_or(position, |first| position.max(*first));
+        self.keys.get(key).into_iter().flatten().any(|(at, value)| since < *at && value.is_none())
     }
 
     /// The record of a key after each of its changes.
@@ -428,17 +397,22 @@ impl Ledger {
         &self,
         key: &[u8],
     ) -> impl Iterator<Item = (Index, Option<KeyRecord>)> {
-        self.lives_of(key).map(|(at, life)| (at, life.map(|life| record_of(key, life))))
+        self.generations_of(key)
+            .map(|(at, generation)| (at, generation.map(|generation| record_of(key, generation))))
     }
 
-    /// Below level 5 every write counts as the first.
-    fn lives_of(&self, key: &[u8]) -> impl Iterator<Item = (Index, Option<(&Value, Life)>)> {
-        self.keys[key].iter().scan(None, |life: &mut Option<Life>, (at, value)| {
-            let continued = life.filter(|_| self.history_from.is_some_and(|from| from < *at));
-            let Life { created, writes } = continued.unwrap_or(Life { created: *at, writes: 0 });
-            let is_write = continued.is_none() || !self.renumbered_at.contains(at);
-            *life = value.as_ref().map(|_| Life { created, writes: writes + u64::from(is_write) });
-            Some((*at, value.as_ref().zip(*life)))
+    fn generations_of(
+        &self,
+        key: &[u8],
+    ) -> impl Iterator<Item = (Index, Option<(&Value, Generation)>)> {
+        self.keys[key].iter().scan(None, |generation: &mut Option<Generation>, (at, value)| {
+            let Generation { created, writes } =
+                generation.unwrap_or(Generation { created: *at, writes: 0 });
+            let is_write = generation.is_none() || !self.renumbered_at.contains(at);
+            *generation = value
+                .as_ref()
+                .map(|_| Generation { created, writes: writes + u64::from(is_write) });
+            Some((*at, value.as_ref().zip(*generation)))
         })
     }
 
@@ -505,7 +479,7 @@ impl Ledger {
         self.effects.get(identity).copied()
     }
 
-    /// The same, also if the state does not show it.
+    /// The position at which this write may have taken effect, even if the state does not show it.
     pub(crate) fn possible_effect(&self, identity: &Identity) -> Option<Index> {
         self.effect(identity).or_else(|| self.unseen.get(identity).copied())
     }
@@ -575,23 +549,13 @@ fn ended_caches(entry: &[u8]) -> Vec<Index> {
     }
 }
 
-fn holds(condition: Condition<'_>, is_now: Option<&Value>) -> bool {
-    match condition {
-        Condition::Absent => is_now.is_none(),
-        Condition::AbsentSince(_) => unreachable!("no workload has it"),
-        Condition::Present => is_now.is_some(),
-        Condition::Value(value) => is_now.is_some_and(|is_now| is_now.value == value),
-        Condition::Version(version) => is_now.is_some_and(|is_now| is_now.version == version),
-        Condition::Locked(_) => unreachable!("it is about a lock"),
-        Condition::UnchangedSince(position) => {
-            is_now.is_some_and(|is_now| is_now.modified <= position)
-        }
-    }
-}
-
-/// A value as it stands here: without the remaining time of its lease.
-pub(crate) fn timeless(value: Value) -> Value {
-    Value { lease: value.lease.map(|lease| of(lease.lease)), ..value }
+/// A key after one of its changes. The rest of its record follows from the changes before.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Value {
+    pub(crate) value: Vec<u8>,
+    pub(crate) version: u64,
+    pub(crate) modified: Index,
+    pub(crate) lease: Option<KeyLease>,
 }
 
 /// Whether the state has these leases and claims of locks.
@@ -601,11 +565,14 @@ fn shows(state: &State, leases: &Leases) -> bool {
     leases.list(state.time_ms()) == state.leases() && claims.eq(leases.claims())
 }
 
-fn value_of(KeyRecord { value, version, modified, lease, .. }: KeyRecord) -> Value {
+pub(crate) fn value_of(KeyRecord { value, version, modified, lease, .. }: KeyRecord) -> Value {
     Value { value, version, modified, lease: lease.map(of) }
 }
 
-fn record_of(key: &[u8], (value, Life { created, writes }): (&Value, Life)) -> KeyRecord {
+fn record_of(
+    key: &[u8],
+    (value, Generation { created, writes }): (&Value, Generation),
+) -> KeyRecord {
     let Value { value, version, modified, lease } = value.clone();
     KeyRecord {
         key: key.to_vec(),
@@ -615,11 +582,12 @@ fn record_of(key: &[u8], (value, Life { created, writes }): (&Value, Life)) -> K
         created,
         writes,
         lease: lease.map(|lease| lease.lease),
+        remaining_ms: None,
     }
 }
 
 fn found(state: &State, key: &[u8]) -> Option<Value> {
-    state.get(key).map(timeless)
+    state.get(key).map(value_of)
 }
 
 fn of(lease: LeaseId) -> KeyLease {
@@ -629,60 +597,13 @@ fn of(lease: LeaseId) -> KeyLease {
 /// The time of the lease that this write grants for its own keys.
 pub(crate) fn own_ttl_ms(op: &Op<'_>) -> Option<u64> {
     match op {
-        Op::PutLeased { lease: NewLease::Ttl { ttl_ms }, .. } => Some(*ttl_ms),
         Op::Lock(
             LockOp::Claim { lease: NewLease::Ttl { ttl_ms }, .. } | LockOp::Cache { ttl_ms, .. },
         ) => Some(*ttl_ms),
-        Op::Transaction(transaction) => transaction.writes().find_map(|write| match write {
-            KeyWrite::PutLeased { .. } => own_ttl_ms(&Op::from(write)),
-            _ => None,
+        _ => as_txn(op)?.all_steps().find_map(|step| match step.lease()? {
+            NewLease::Ttl { ttl_ms } => Some(ttl_ms),
+            NewLease::Existing { .. } => None,
         }),
-        _ => None,
-    }
-}
-
-/// The new value of the key if this write runs; `None`: no change.
-fn outcome(
-    op: &Op<'_>,
-    before: Option<&Value>,
-    new_version: u64,
-    index: Index,
-) -> Option<Option<Value>> {
-    let lease = match op {
-        Op::Append { .. } | Op::Incr { .. } => before.and_then(|before| before.lease),
-        Op::PutLeased { lease: NewLease::Existing { lease }, .. } => Some(of(*lease)),
-        Op::PutLeased { lease: NewLease::Ttl { .. }, .. } => Some(of(LeaseId::granted_at(index))),
-        _ => None,
-    };
-    let set = |value: &[u8]| {
-        let version = before.map_or(new_version, |before| before.version + 1);
-        Some(Some(Value { value: value.to_vec(), version, modified: index, lease }))
-    };
-    match op {
-        Op::Put { value, .. } => set(value),
-        Op::PutLeased { expect, value, .. }
-            if expect.is_none_or(|expect| holds(expect.into(), before)) =>
-        {
-            set(value)
-        }
-        Op::PutLeased { .. } => None,
-        Op::Lease(_) | Op::Lock(_) | Op::DeletePrefix { .. } | Op::User(_) | Op::History(_) => {
-            unreachable!("it has no key")
-        }
-        Op::Append { value, .. } => {
-            let whole = [before.map_or(&[][..], |before| &before.value), value].concat();
-            if whole.len() > VALUE_LEN_MAX { None } else { set(&whole) }
-        }
-        Op::Delete { .. } => before.map(|_| None),
-        Op::Cas { expect, value, .. } if holds((*expect).into(), before) => set(value),
-        Op::Cas { .. } => None,
-        Op::Transaction(_) | Op::Txn { .. } => unreachable!("its writes are judged one by one"),
-        Op::Incr { amount, .. } => {
-            let number = before.map_or(Some(0), |before| {
-                std::str::from_utf8(&before.value).ok()?.parse::<i64>().ok()
-            })?;
-            set(number.checked_add(*amount)?.to_string().as_bytes())
-        }
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Levels {
 
 impl Default for Levels {
     fn default() -> Levels {
-        Levels { level: 1, pinned: None, raised_count: 0, announced: BTreeMap::new() }
+        Levels { level: wire::LEVEL_MIN, pinned: None, raised_count: 0, announced: BTreeMap::new() }
     }
 }
 

@@ -1,11 +1,85 @@
-//! What a scan must show.
+//! What a read of keys or of a range must show.
 
-use clerk::Range;
+use clerk::{At, KeyRecord, Query, Range, RangePage, RangeRead};
 use raft::Index;
-use wire::Value;
 
-use crate::checks::ledger::Ledger;
-use crate::report::words::shown;
+use crate::checks::ledger::{Ledger, Value, value_of};
+use crate::checks::past::{is_within, select};
+use crate::clients::clerks::Call;
+use crate::report::failure::must;
+use crate::report::words::{instead, shown};
+
+const RULE: &str = "a read shows the state at its position";
+
+pub(crate) fn check_get(call: &Call, position: Index, found: &[KeyRecord], ledger: &Ledger) {
+    let Some(Query::Get { keys, .. }) = call.request.query() else { panic!("keys answer {call}") };
+    let known: Vec<_> = keys.iter().filter_map(|key| ledger.record_at(key, position)).collect();
+    check_records(call, position, found, &known);
+}
+
+/// `all` has the records and the count of all pages.
+pub(crate) fn check_range(call: &Call, all: &RangePage, ledger: &Ledger) {
+    let Some(Query::Range { read, .. }) = call.request.query() else {
+        panic!("a range answers {call}")
+    };
+    let position =
+        if let At::Position(position) = read.at { Index(position) } else { all.position };
+    if let At::WallMs(wall_ms) = read.at {
+        check_time(call, read, wall_ms, all, ledger);
+    }
+    let (known, count) = select(&ledger.records_at(position), read);
+    check_records(call, position, &all.records, &known);
+    must!(
+        (all.count, all.position) == (count, position),
+        RULE,
+        "{call}: {} keys at {} instead of {count} at {position}",
+        all.count,
+        all.position
+    );
+}
+
+/// A read at a time shows no later change. It shows every earlier one, unless a leader before had a
+/// clock that was further ahead.
+fn check_time(call: &Call, read: &RangeRead, wall_ms: u64, page: &RangePage, ledger: &Ledger) {
+    let is_later = |at: &Index| wall_ms < ledger.wall_ms(*at);
+    let first_later = (1..=page.revision.0).map(Index).find(is_later);
+    let known_until = first_later.map_or(page.revision, Index::prev);
+    // The times start again where the whole history does.
+    let start = ledger.renumbered_at.iter().copied().fold(ledger.quiet_lost_until, Index::max);
+    let wrong = ledger
+        .changes_from(&read.from)
+        .filter(|(at, key, ..)| start < *at && is_within(key, &read.from, read.to.as_deref()))
+        .map(|(at, ..)| at)
+        .find(|at| if *at <= page.position { is_later(at) } else { *at <= known_until });
+    must!(
+        wrong.is_none(),
+        "a read at a time shows the state at that time",
+        "{call} was answered at {}, despite the change at {}",
+        page.position,
+        wrong.unwrap_or_default()
+    );
+}
+
+fn check_records(call: &Call, position: Index, found: &[KeyRecord], known: &[KeyRecord]) {
+    let value = |record: Option<&KeyRecord>| record.cloned().map(value_of);
+    let origin = |record: Option<&KeyRecord>| {
+        record.map_or("no key".into(), |KeyRecord { key, created, writes, .. }| {
+            format!("{} with {writes} writes since {created}", shown(key))
+        })
+    };
+    for place in 0..found.len().max(known.len()) {
+        let found = found.get(place).map(|found| KeyRecord { remaining_ms: None, ..found.clone() });
+        let (found, known) = (found.as_ref(), known.get(place));
+        must!(
+            found == known,
+            RULE,
+            "{call}, found at {position} {}: {} instead of {}",
+            instead(value(found).as_ref(), value(known).as_ref()),
+            origin(found),
+            origin(known)
+        );
+    }
+}
 
 /// An item: its key, value and version.
 type Shown<'a> = (&'a [u8], &'a [u8], u64);
@@ -34,19 +108,17 @@ pub(crate) fn first_difference<'a>(
     known.next().map(|known| format!("{} is missing at the end", item(known)))
 }
 
-/// The correct result of a scan at `position`.
+/// The keys of a watched range at `position`.
 pub(crate) fn expected<'a>(
     range: &'a Range,
     position: Index,
     ledger: &'a Ledger,
 ) -> impl Iterator<Item = (&'a [u8], &'a [u8], u64)> {
-    let limit =
-        range.limit.map_or(usize::MAX, |limit| usize::try_from(limit).expect("a small limit"));
     let is_within = |(key, _): &(&[u8], &Value)| range.to.as_ref().is_none_or(|to| *key < &to[..]);
     let show = |(key, value): (&'a [u8], &'a Value)| {
         let shown = if range.keys_only { &[][..] } else { &value.value };
         (key, shown, value.version)
     };
     let found = ledger.values_from(&range.from, position).take_while(is_within);
-    found.map(show).take(limit)
+    found.map(show)
 }

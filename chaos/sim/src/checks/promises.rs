@@ -3,7 +3,8 @@
 
 use node::ClientId;
 use raft::{AppendOutcome, EntryId, HardState, Index, Message, NodeId, Term};
-use wire::client::{Reply, Request, Scan};
+use wire::client::{Reply, Request};
+use wire::{At, Query};
 
 use super::Checker;
 use crate::machine::Host;
@@ -138,7 +139,12 @@ impl Checker {
         request_id: u64,
         request: &Request<'_>,
     ) {
-        if matches!(request, Request::Get { .. } | Request::Scan(Scan { stale: false, .. })) {
+        let is_linearizable = match request {
+            Request::Read(Query::Get { stale, .. }) => !stale,
+            Request::Read(Query::Range { stale, read, .. }) => !stale && read.at == At::Now,
+            _ => false,
+        };
+        if is_linearizable {
             self.reads.entry((id, client, request_id)).or_insert(self.acknowledged);
         }
     }
@@ -153,8 +159,8 @@ impl Checker {
     ) {
         let Some(floor) = self.reads.remove(&(id, client, request_id)) else { return };
         let position = match reply {
-            Reply::Value { position, .. } => *position,
-            Reply::Page(page) if page.age_ms.is_none() => page.position,
+            Reply::Records { position, .. } => *position,
+            Reply::Range(page) => page.position,
             _ => return,
         };
         let rule = "a read sees what was acknowledged before it began";

@@ -1,70 +1,72 @@
 //! Judges the answers to watches: all changes between two positions, each once, in the order of the
 //! log.
 
-use clerk::{Change, ChangeKind, Request};
+use std::collections::BTreeMap;
+
+use clerk::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord, Query, Request};
 use raft::Index;
-use wire::Value;
 
 use crate::checks::ledger::Ledger;
+use crate::checks::past::is_within;
 use crate::clients::clerks::Call;
 use crate::report::failure::must;
-use crate::report::words::shown;
 
-/// A change as the ledger knows it: position, key, the value before and after.
-type Known<'a> = (Index, &'a [u8], Option<&'a Value>, Option<&'a Value>);
+/// A change as the ledger knows it: its position, and the records before and after it.
+type Known = (Index, Option<KeyRecord>, Option<KeyRecord>);
 
-/// `call` was told of these changes, and that there are no others up to `position`.
-pub(crate) fn check(call: &Call, position: Index, changes: &[Change], ledger: &Ledger) {
-    let Request::Watch { range, since, .. } = &call.request else {
-        panic!("changes answer a watch: {:?}", call.request)
-    };
-    let is_ordered = *since <= position && changes.is_sorted_by_key(|change| change.position);
+/// `call` was told of these changes, and that there are no others up to the page's position.
+pub(crate) fn check(call: &Call, page: &EventsPage, ledger: &Ledger) {
+    let Request::Read(Query::Events(read)) = &call.request else { panic!("events answer {call}") };
+    let since = read.since.unwrap_or(page.oldest);
+    let end = if page.cursor.is_some() { page.position.next() } else { page.position };
+    let positions = page.events.iter().map(|event| event.position).chain([end]);
     must!(
-        is_ordered,
+        since <= page.position && positions.is_sorted(),
         "a watch returns changes in the order of the log",
-        "{call}: {changes:?} up to {position}"
+        "{call}: {page:?}"
     );
-    let is_watched = |(at, key, ..): &Known<'_>| {
-        *since < *at && *at <= position && range.to.as_ref().is_none_or(|to| *key < &to[..])
+    let changes_of = |key| {
+        let all = ledger.records_of(key).scan(None, |before, (at, after)| {
+            Some((at, std::mem::replace(before, after.clone()), after))
+        });
+        (key, all.filter(|(at, ..)| since < *at))
     };
-    let mut known: Vec<Known<'_>> = ledger.changes_from(&range.from).filter(is_watched).collect();
-    known.sort_by_key(|(at, key, ..)| (*at, *key));
-    let mut found: Vec<&Change> = changes.iter().collect();
-    // a transaction has no order among its writes
-    found.sort_by_key(|change| (change.position, &change.key));
-    let differs = (0..known.len().max(found.len())).find(|place| {
-        match (found.get(*place), known.get(*place)) {
-            (Some(found), Some(known)) => !is_same(found, known, range.keys_only),
-            _ => true,
-        }
-    });
+    // By key, because a transaction has no order among its writes.
+    let keys = ledger.keys().filter(|key| is_within(key, &read.from, read.to.as_deref()));
+    let mut known: BTreeMap<_, _> = keys.map(Vec::as_slice).map(changes_of).collect();
+    for event in &page.events {
+        let next = known.get_mut(event.key()).and_then(Iterator::next);
+        must!(
+            next.clone().is_some_and(|next| shows(event, next, read)),
+            "a watch returns every change once",
+            "{call}: {event:?} instead of {next:?}"
+        );
+    }
+    let missing = known.into_values().flatten().find(|(at, ..)| *at <= page.position);
     must!(
-        differs.is_none(),
+        missing.is_none(),
         "a watch returns every change once",
-        "{call}, up to {position}: {:?} instead of {:?}",
-        differs.and_then(|place| found.get(place)),
-        differs.and_then(|place| known.get(place)).map(|(at, key, _, after)| (
-            at,
-            shown(key),
-            after
-        ))
+        "{call}: {page:?} lacks {missing:?}"
     );
 }
 
-fn is_same(found: &Change, (at, key, before, after): &Known<'_>, keys_only: bool) -> bool {
-    let Change { position, kind, key: found_key, version, value, leased } = found;
-    let is_value = match (kind, after) {
-        (ChangeKind::Delete | ChangeKind::Expire, None) => {
-            before.is_some_and(|before| before.version == *version) && value.is_empty()
-        }
-        (_, Some(after)) if after.version != *version => false,
-        (ChangeKind::Put | ChangeKind::Append, Some(_)) if keys_only => value.is_empty(),
-        (ChangeKind::Put, Some(after)) => after.value == *value,
-        (ChangeKind::Append, Some(after)) => {
-            after.value == [before.map_or(&[][..], |before| &before.value), value].concat()
-        }
-        _ => false,
+fn shows(event: &KeyEvent, (at, mut before, mut after): Known, read: &EventsRead) -> bool {
+    let old = before.as_ref().map_or(&[][..], |before| &before.value);
+    let mut kept_len = match (event.kind, &after) {
+        (ChangeKind::Delete | ChangeKind::Expire, None) | (ChangeKind::Put, Some(_)) => 0,
+        (ChangeKind::Append, Some(after)) if after.value.starts_with(old) => old.len(),
+        _ => return false,
     };
-    let is_leased = after.is_some_and(|after| after.lease.is_some());
-    (position, &found_key[..], *leased) == (at, *key, is_leased) && is_value
+    if let Some(after) = after.as_mut().filter(|_| read.brief) {
+        after.value.drain(..kept_len);
+        (before, kept_len) = (None, 0);
+    }
+    if let Some(before) = before.as_mut().filter(|_| read.keys_only || !read.previous_values) {
+        before.value.clear();
+    }
+    if let Some(after) = after.as_mut().filter(|_| read.keys_only) {
+        after.value.clear();
+    }
+    (event.position, event.kept_len as usize, &event.previous, &event.record)
+        == (at, kept_len, &before, &after)
 }

@@ -5,7 +5,7 @@
 //! shows which transfers it has seen.
 
 use fastrand::Rng;
-use wire::{Condition, KeyWrite, OwnedTransaction};
+use wire::{Condition, TxnBuilder, Write};
 
 /// Few, so that most transfers meet others.
 const ACCOUNTS: usize = 8;
@@ -55,8 +55,8 @@ pub fn transfer(seen: impl Fn(&[u8]) -> Option<Account>, name: &str, rng: &mut R
 }
 
 /// The transaction that makes these changes. It checks values or versions.
-pub fn transaction(changes: &[Change], rng: &mut Rng) -> OwnedTransaction {
-    let mut transaction = OwnedTransaction::default();
+pub fn transaction(changes: &[Change], rng: &mut Rng) -> TxnBuilder {
+    let mut transaction = TxnBuilder::default();
     for Change { key, found, value } in changes {
         let condition = match found {
             None => Condition::Absent,
@@ -66,7 +66,7 @@ pub fn transaction(changes: &[Change], rng: &mut Rng) -> OwnedTransaction {
             Some(Account { value, .. }) => Condition::Value(value),
         };
         transaction.check(key, condition);
-        transaction.write(KeyWrite::Put { key, value });
+        transaction.write(key, Write::put(value));
     }
     transaction
 }

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use clerk::cache::{Job, Upkeep};
 use clerk::core::Core;
-use clerk::{Answer, CallNumber, ClerkError, Range, Reading, Request};
+use clerk::{Answer, CallNumber, ClerkError, Query, Range, Reading, Request};
 use fastrand::Rng;
 use raft::Index;
-use wire::{Condition, KeyWrite, Op, OwnedTransaction, Value, WriteOutcome};
+use wire::{Compare, Condition, KeyRecord, Op, OwnedOp, TxnBuilder, Write, WriteOutcome};
 
-use crate::checks::ledger::timeless;
+use crate::checks::ledger::value_of;
+use crate::checks::writes::as_txn;
 use crate::clients::clerks;
 use crate::clients::clerks::Clerk;
 use crate::clients::workload::{LEASED, OWNED, owned_key};
@@ -164,15 +165,13 @@ impl Cache {
             return None;
         }
         let Buffer { token, written } = std::mem::take(&mut self.buffer);
-        let mut transaction = OwnedTransaction::default();
-        written
-            .iter()
-            .for_each(|(key, (_, value))| transaction.write(KeyWrite::Put { key, value }));
+        let mut transaction = TxnBuilder::default();
+        written.iter().for_each(|(key, (_, value))| transaction.write(key, Write::put(value)));
         transaction.check(self.prefix, Condition::Locked(token));
         let keys: Vec<Vec<u8>> = written.keys().cloned().collect();
         self.upkeep.writes(&keys);
         let found = written.into_iter().map(|(key, (version, _))| (key, version)).collect();
-        Some((Op::Transaction(transaction.borrow()).into(), OwnWrite { token, keys, found }))
+        Some((transaction.build().into(), OwnWrite { token, keys, found }))
     }
 
     /// The versions that a buffered write has found, if this is one.
@@ -189,7 +188,9 @@ impl Cache {
     ) -> bool {
         if let Some(OwnWrite { token, keys, .. }) = self.writes.remove(&call) {
             let written = match outcome {
-                Ok(Answer::Written(written)) if written.outcome == WriteOutcome::Committed => {
+                Ok(Answer::Written(written))
+                    if matches!(written.outcome, WriteOutcome::Decided { .. }) =>
+                {
                     Ok(Some(written.position))
                 }
                 Err(ClerkError::Unknown { .. }) => Err(()),
@@ -210,13 +211,16 @@ impl Cache {
     /// The clerk has read this from the cluster.
     pub(crate) fn learn(&mut self, request: &Request, outcome: &Result<Answer, ClerkError>) {
         match (request, outcome) {
-            (Request::Get { key }, Ok(Answer::Value { value, position })) => {
-                self.upkeep.has_read(*position, key.clone(), value.clone())
+            (
+                Request::Read(Query::Get { keys, stale: false }),
+                Ok(Answer::Records { position, records, .. }),
+            ) if let Some(key) = keys.single() => {
+                self.upkeep.has_read(*position, key.to_vec(), records.first().cloned())
             }
-            (Request::Scan(range), Ok(Answer::Page { page, .. }))
-                if *range == Range::prefix(self.prefix) =>
+            (_, Ok(Answer::Range { page, .. }))
+                if *request == Range::prefix(self.prefix).into() =>
             {
-                self.upkeep.has_read_all(page.position, page.items.clone());
+                self.upkeep.has_read_all(page.position, page.records.clone());
             }
             _ => {}
         }
@@ -234,32 +238,28 @@ impl Cache {
         self.upkeep.get(key, self.clock_us(now_us)).filter(|_| key.starts_with(self.prefix))
     }
 
-    /// The same write as a transaction that checks the claim, if there is one.
+    /// Turns a write into a transaction that checks the claim, if there is one.
     pub(crate) fn check_claim(&mut self, request: &Request) -> Option<(Request, OwnWrite)> {
         if self.is_exclusive {
             return None; // it would overtake what is buffered
         }
-        let mut transaction = OwnedTransaction::default();
-        match request.op()? {
-            Op::Transaction(asked) => {
-                asked.checks().for_each(|check| transaction.check(check.key, check.condition));
-                asked.writes().for_each(|write| transaction.write(write));
+        let op = request.op()?;
+        let len = match op {
+            Op::Txn { encoded } => encoded.len(),
+            Op::Key { key, only_if: None, write: Write::Put { value, .. } } => {
+                key.len() + value.len()
             }
-            Op::Put { key, value } => transaction.write(KeyWrite::Put { key, value }),
             _ => return None,
-        }
-        let keys: Vec<Vec<u8>> =
-            transaction.borrow().writes().map(|write| write.key().to_vec()).collect();
-        let is_long = transaction.borrow().encoded_len() > wire::limits::TRANSACTION_LEN_MAX / 2;
+        };
+        let mut txn = as_txn(&op).filter(|txn| txn.otherwise.is_empty() && !txn.has_ranges())?;
+        let keys: Vec<Vec<u8>> = op.keys().into_iter().map(Vec::from).collect();
+        let is_long = len > wire::limits::TRANSACTION_LEN_MAX / 2;
         if is_long || !keys.iter().any(|key| key.starts_with(self.prefix)) {
             return None;
         }
         let token = self.upkeep.writes(&keys)?;
-        transaction.check(self.prefix, Condition::Locked(token));
-        Some((
-            Op::Transaction(transaction.borrow()).into(),
-            OwnWrite { token, keys, found: Vec::new() },
-        ))
+        txn.compares.push(Compare::Key { key: self.prefix, condition: Condition::Locked(token) });
+        Some((OwnedOp::from(&txn).into(), OwnWrite { token, keys, found: Vec::new() }))
     }
 
     /// The write that `check_claim` has returned was submitted.
@@ -321,7 +321,7 @@ pub(crate) fn write_later(world: &mut World, number: u64) -> bool {
             world.report.buffered_writes += 1;
         } else {
             // next time it is known
-            clerks::submit(world, number, Request::Get { key }, BUFFER_TIMEOUT_US);
+            clerks::submit(world, number, Request::Read(Query::get(key)), BUFFER_TIMEOUT_US);
         }
     }
     write_buffer(world, number);
@@ -357,19 +357,24 @@ pub(crate) fn check_buffered(
 
 /// What a clerk's memory has for this call, if that is possible.
 pub(crate) fn read_cached(world: &mut World, number: u64, request: &Request) -> Option<Answer> {
-    let Request::Get { key } = request else { return None };
+    let Request::Read(Query::Get { keys, stale: false }) = request else { return None };
+    let key = keys.single()?;
     world.clerks.living.get(&number)?.cache.as_ref()?.set_used(key);
     let value = read_memory(world, number, key)?;
     // The memory may have been filled long before, and shows the state of this moment.
-    Some(Answer::Value { value, position: world.clerks.ledger.last_index() })
+    Some(Answer::Records {
+        records: Vec::from_iter(value),
+        age_ms: None,
+        position: world.clerks.ledger.last_index(),
+    })
 }
 
-fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<Value>> {
+fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<KeyRecord>> {
     let Reading { value, .. } =
         world.clerks.living.get(&number)?.cache.as_ref()?.read(world.now_us, key)?;
     let latest = world.clerks.ledger.value(key);
     must!(
-        value.clone().map(timeless).as_ref() == latest,
+        value.clone().map(value_of).as_ref() == latest,
         "a cache is never out of date",
         "c{number} reads {} under {}, and the log has {:?}",
         value.as_ref().map_or("nothing".into(), |value| format!("version {}", value.version)),

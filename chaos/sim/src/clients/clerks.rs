@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use clerk::core::{Action, ConnectionId, Core, CoreConfig};
-use clerk::{Answer, CallNumber, ClerkError, Page, Request, ResumeToken};
+use clerk::{Answer, CallNumber, ClerkError, RangePage, Request, ResumeToken};
 use fastrand::Rng;
 use raft::Index;
 use wire::client::Reply;
 use wire::command::SessionId;
-use wire::{Item, WriteOutcome, Written};
+use wire::{WriteOutcome, Written};
 
 use crate::checks::history;
 use crate::checks::ledger::{Identity, Ledger};
@@ -22,7 +22,7 @@ use crate::clients::workload::{RequestGenerator, range};
 use crate::clients::{caches, connections};
 use crate::faults::recovery;
 use crate::report::trace::{Seconds, record};
-use crate::report::words::{Scans, ShowOp, shown};
+use crate::report::words::{ShowOp, ShowQuery};
 use crate::world::World;
 use crate::world::event::{Due, Event};
 
@@ -83,8 +83,8 @@ pub(crate) struct Call {
     pub(crate) identities: Vec<Identity>,
     /// The node that answered.
     pub(crate) node: Option<usize>,
-    /// The items of a scan so far.
-    pub(crate) items: Vec<Item>,
+    /// The records and the count of a range so far.
+    pub(crate) pages: RangePage,
     pub(crate) resumes: u32,
     /// After this write no older call of its session may take effect: it belongs to a load that was
     /// resumed.
@@ -98,18 +98,7 @@ impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "c{} ", self.clerk)?;
         match &self.request {
-            Request::Get { key } => write!(f, "get {}", shown(key))?,
-            Request::GetStale { key } => write!(f, "get {} --stale", shown(key))?,
-            Request::GetMany { keys, .. } => write!(
-                f,
-                "get {}",
-                keys.iter().map(|key| shown(key)).collect::<Vec<_>>().join(" ")
-            )?,
-            Request::Scan(range) => Scans(range).fmt(f)?,
-            Request::ScanNext { .. } => f.write_str("next page")?,
-            Request::Watch { range, since, .. } => {
-                write!(f, "watch after {since}: {}", Scans(range))?
-            }
+            Request::Read(query) => ShowQuery(query).fmt(f)?,
             Request::Status { address } => write!(f, "status of {address}")?,
             Request::ChangeMembers(change) => write!(f, "{change:?}")?,
             Request::TransferLeader { to: Some(to) } => write!(f, "transfer-leader {to}")?,
@@ -332,7 +321,7 @@ fn note_call(world: &mut World, number: u64, request: Request, timeout_us: u64) 
         outcome: None,
         identities: Vec::new(),
         node: None,
-        items: Vec::new(),
+        pages: RangePage { revision: raft::Index(u64::MAX), ..RangePage::default() },
         resumes: 0,
         fence: None,
         fenced_at: None,
@@ -438,8 +427,11 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
         if cache.finished(world.now_us, call, &outcome) {
             return caches::write_buffer(world, number);
         }
-        if let Ok(Answer::Written(Written { outcome: WriteOutcome::Committed, position, .. })) =
-            &outcome
+        if let Ok(Answer::Written(Written {
+            outcome: WriteOutcome::Decided { .. },
+            position,
+            ..
+        })) = &outcome
         {
             caches::check_buffered(world, number, &found, *position);
         }
@@ -463,21 +455,21 @@ fn finished(world: &mut World, number: u64, call: CallNumber, outcome: Result<An
     let place = clerk.in_flight.remove(&call).expect("a call finishes once");
     let record = &mut world.clerks.calls[place];
     let outcome = match outcome {
-        // A scan is one call, even if it takes several pages.
-        Ok(Answer::Page { mut page, next }) => {
+        // A range is one call, even if it takes several pages.
+        Ok(Answer::Range { mut page, next }) => {
             world.report.pages += 1;
-            record.items.append(&mut page.items);
-            if let Some(cursor) = next {
+            record.pages.records.append(&mut page.records);
+            record.pages.count += page.count;
+            // The node of the first page has chosen the position. Later ones may know more.
+            record.pages.revision = record.pages.revision.min(page.revision);
+            if let Some(request) = next {
                 let timeout_us = record.deadline_us.saturating_sub(world.now_us);
-                let next =
-                    clerk.core.submit(world.now_us, Request::ScanNext { cursor }, timeout_us);
+                let next = clerk.core.submit(world.now_us, request, timeout_us);
                 clerk.in_flight.insert(next, place);
                 return;
             }
-            Ok(Answer::Page {
-                page: Page { items: std::mem::take(&mut record.items), ..page },
-                next,
-            })
+            let RangePage { records, count, revision, .. } = std::mem::take(&mut record.pages);
+            Ok(Answer::Range { page: RangePage { records, count, revision, ..page }, next })
         }
         outcome => outcome,
     };
@@ -587,6 +579,7 @@ fn call(world: &mut World) {
     }
     let workload = world.plan.workload.clone();
     world.clerks.asks.position = world.clerks.ledger.last_index();
+    world.clerks.asks.wall_ms = world.clerks.ledger.wall_ms(world.clerks.asks.position);
     let rng = &mut world.clerks.rng;
     let is_burst = rng.f64() < workload.bursts / 8.0;
     let count = if is_burst { 1 << rng.u32(1..=6) } else { 1 };

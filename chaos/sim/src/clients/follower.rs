@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use clerk::{
-    Answer, CallNumber, Change, ChangeKind, ClerkError, Range, Request, Update, WatchOptions,
-    WatchState,
+    Answer, CallNumber, Change, ChangeKind, ClerkError, Query, Range, Request, Update,
+    WatchOptions, WatchState,
 };
 use raft::Index;
-use wire::Item;
+use wire::KeyRecord;
 
 use crate::checks::ledger::Ledger;
 use crate::checks::pages::{expected, first_difference};
 use crate::report::failure::must;
-use crate::report::words::Scans;
+use crate::report::words::ShowQuery;
 
 /// See the [module](self).
 pub(crate) struct Follower {
@@ -66,7 +66,7 @@ impl Follower {
                 self.view.extend(
                     items
                         .into_iter()
-                        .map(|Item { key, version, value, .. }| (key, (version, value))),
+                        .map(|KeyRecord { key, version, value, .. }| (key, (version, value))),
                 );
                 if last {
                     self.check(position, ledger);
@@ -98,7 +98,8 @@ impl Follower {
     }
 
     fn check(&mut self, position: Index, ledger: &Ledger) {
-        let range = Scans(&self.range);
+        let query = Query::scan(self.range.clone().into(), false);
+        let range = ShowQuery(&query);
         must!(
             self.reached <= position,
             "a follower never goes back",

@@ -9,12 +9,13 @@ use node::{ClientId, Credentials};
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, KEYS_MAX, TTL_MS_MAX, VALUE_LEN_MAX};
 use wire::{
-    BusyReason, CallId, Condition, EventsRead, Expect, HistoryOp, KeyWrite, LeaseId, LeaseOp,
-    LockOp, MemberChange, NewLease, Op, OwnedTransaction, RangeRead, Reply, Request, Role, Scan,
-    SessionId, Step, TokenHash, Txn, UserOp, Watch, WriteOutcome,
+    BusyReason, CallId, Condition, EventsRead, HistoryOp, LeaseId, LeaseOp, LockOp, MemberChange,
+    NewLease, Op, OwnedOp, Query, RangeRead, Reply, Request, Role, SessionId, Step, TokenHash, Txn,
+    TxnBuilder, UserOp, Write, WriteOutcome,
 };
 
 use crate::clients::past;
+use crate::clients::writes::Writes;
 use crate::machine::environment::Source;
 use crate::machine::process;
 use crate::plan::profile::Profile;
@@ -94,7 +95,7 @@ pub(crate) fn attack(world: &mut World) {
         hostile.removal_us <= world.now_us,
     );
     world.after(rng.u64(..40_000), Event::Hostile);
-    if process::is_paused(world, node) || world.clerks.ledger.levels.level < wire::OWNERS_LEVEL {
+    if process::is_paused(world, node) {
         return;
     }
     if let Some(op) = STEPS.get(step).filter(|_| !has_roles || is_removal_due) {
@@ -138,7 +139,7 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
         0 => attempt(
             world,
             node,
-            Some(Request::Range { stale: rng.bool(), read }),
+            Some(Request::Read(Query::range(read, rng.bool()))),
             None,
             !is_own,
             None,
@@ -151,7 +152,7 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
                 previous_values: true,
                 ..EventsRead::default()
             };
-            attempt(world, node, Some(Request::Events(events)), None, !is_own, None);
+            attempt(world, node, Some(Request::Read(Query::Events(events))), None, !is_own, None);
         }
         2 => attempt(
             world,
@@ -170,7 +171,9 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
             Some(Index(lease.0.get())),
         ),
         5..8 => {
-            let mut txn = past::txn(&[b"h~0", b"h~1", b"h~2", PREFIX_END], last, 2, rng);
+            let keys = &[b"h~0", b"h~1", b"h~2", PREFIX_END];
+            let writes = Writes { keys, version_of: &|_| 1, claim: (PREFIX, last), last };
+            let mut txn = writes.txn(2, rng);
             let hidden = if rng.bool() {
                 Step::Read(read)
             } else {
@@ -179,7 +182,7 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
             txn.otherwise.extend(
                 (!is_own).then(|| Step::Nested(Txn { otherwise: vec![hidden], ..Txn::default() })),
             );
-            attempt(world, node, None, wire::OwnedOp::from(&txn).borrow(), !is_own, None);
+            attempt(world, node, None, OwnedOp::from(&txn).borrow(), !is_own, None);
         }
         _ => {}
     }
@@ -221,50 +224,55 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
             None => (key, Index((last.0 + 5).saturating_sub(rng.u64(0..10)).max(1))),
         };
         let (lease, stale, mut transaction) =
-            (LeaseId::granted_at(token), rng.bool(), OwnedTransaction::default());
+            (LeaseId::granted_at(token), rng.bool(), TxnBuilder::default());
         let mut request =
             |request, is_forbidden| attempt(world, node, Some(request), None, is_forbidden, None);
+        let built;
         let (op, is_forbidden, guessed) = match kind {
             0..=11 => {
                 match kind {
                     0 | 1 => request(
-                        Request::Scan(Scan {
+                        Request::Read(Query::scan(
+                            RangeRead {
+                                from: key[..2].to_vec(),
+                                to: Some(end.to_vec()),
+                                ..RangeRead::default()
+                            },
                             stale,
-                            keys_only: false,
-                            from: &key[..2],
-                            to: Some(end),
-                            limit: None,
-                        }),
+                        )),
                         !is_own,
                     ),
                     2 => request(
-                        Request::Watch(Watch {
-                            from: key,
-                            to: Some(key),
-                            since: token.min(last),
-                            keys_only: false,
-                            wait_ms: 3_000,
-                        }),
+                        Request::Read(Query::Events(EventsRead::watch(
+                            RangeRead::key(key),
+                            token.min(last),
+                            3_000,
+                        ))),
                         !is_own,
                     ),
-                    3 => request(
-                        if stale { Request::GetStale { key } } else { Request::Get { key } },
-                        !is_own,
-                    ),
+                    3 => request(Request::Read(Query::get_many([key], stale)), !is_own),
                     4 => request(
-                        Request::GetMany { stale, keys: vec![key; rng.usize(1..=KEYS_MAX + 1)] },
+                        Request::Read(Query::get_many(
+                            vec![key; rng.usize(1..=KEYS_MAX + 1)],
+                            stale,
+                        )),
                         !is_own,
                     ),
-                    5 => request(Request::ScanNext { scan: rng.u64(..2_000) }, false),
+                    5 => request(Request::Read(Query::ScanNext { scan: rng.u64(..2_000) }), false),
                     6 => request(
-                        Request::WaitLock { name, token, wait_ms: 100, unused: stale },
+                        Request::Read(Query::WaitLock {
+                            name: name.to_vec(),
+                            token,
+                            wait_ms: 100,
+                            unused: stale,
+                        }),
                         !name.starts_with(b"h"),
                     ),
                     7 => request(
                         if stale {
-                            Request::Leases { after: token.0 }
+                            Request::Read(Query::Leases { after: token.0 })
                         } else {
-                            Request::Locks { from: b"", after: token }
+                            Request::Read(Query::Locks { from: b"".to_vec(), after: token })
                         },
                         false,
                     ),
@@ -283,10 +291,11 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                         },
                         true,
                     ),
-                    10 => request(Request::Users, true),
+                    10 => request(Request::Read(Query::Users), true),
                     _ => request(
-                        [Request::Status, Request::Members, Request::WhoAmI][rng.usize(..3)]
-                            .clone(),
+                        [Request::Status, Request::Members, Request::Read(Query::WhoAmI)]
+                            [rng.usize(..3)]
+                        .clone(),
                         false,
                     ),
                 }
@@ -294,11 +303,7 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
             }
             12 | 13 => (Op::Lease(LeaseOp::Revoke { lease }), false, Some(token)),
             14 => (Op::Lease(LeaseOp::Keep { lease }), false, Some(token)),
-            15 => (
-                Op::PutLeased { key, expect: None, lease: lease.into(), value },
-                !is_own,
-                Some(token),
-            ),
+            15 => (Op::put_leased(key, value, lease.into()), !is_own, Some(token)),
             16 => {
                 (Op::Lock(LockOp::Release { name, token }), !name.starts_with(PREFIX), Some(token))
             }
@@ -309,24 +314,21 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
             ),
             18 => {
                 transaction.check(name, Condition::Locked(token));
-                transaction.write(KeyWrite::Put { key, value });
-                (Op::Transaction(transaction.borrow()), !is_own, Some(token))
+                transaction.write(key, Write::put(value));
+                built = transaction.build();
+                (built.borrow().unwrap_or(Op::Txn { encoded: b"invalid" }), !is_own, Some(token))
             }
             19 => {
                 for number in 0..if count == 1 && stale { KEYS_MAX } else { 0 } {
-                    transaction.write(KeyWrite::Delete {
-                        key: &[PREFIX, number.to_string().as_bytes()].concat(),
-                    });
+                    transaction
+                        .write(&[PREFIX, number.to_string().as_bytes()].concat(), Write::Delete);
                 }
-                (Op::Transaction(transaction.borrow()), false, None)
+                built = transaction.build();
+                (built.borrow().expect("it is valid"), false, None)
             }
             20 => (Op::Lease(LeaseOp::Grant { ttl_ms }), false, None),
             21 => (Op::Lock(LockOp::Cache { prefix: key, shared: true, ttl_ms }), !is_own, None),
-            22 => (
-                Op::PutLeased { key, expect: None, lease: NewLease::Ttl { ttl_ms }, value },
-                !is_own,
-                None,
-            ),
+            22 => (Op::put_leased(key, value, NewLease::Ttl { ttl_ms }), !is_own, None),
             23 => (
                 Op::User(UserOp::Grant { name: NAME, role: Role::Write, prefix: key }),
                 !is_own,
@@ -341,18 +343,17 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                 true,
                 None,
             ),
-            25 => (
-                if stale { Op::DeletePrefix { prefix: key } } else { Op::Delete { key } },
-                !is_own,
-                None,
-            ),
+            25 => {
+                built = OwnedOp::delete_prefix(key);
+                (built.borrow().filter(|_| stale).unwrap_or(Op::delete(key)), !is_own, None)
+            }
             26 => (
-                if stale { Op::Append { key, value } } else { Op::Incr { key, amount: i64::MAX } },
+                if stale { Op::append(key, value) } else { Op::incr(key, i64::MAX) },
                 !is_own,
                 None,
             ),
-            27 => (Op::Cas { key, expect: Expect::Absent, value }, !is_own, None),
-            _ => (Op::Put { key, value }, !is_own, None),
+            27 => (Op::cas(key, Condition::Absent, value), !is_own, None),
+            _ => (Op::put(key, value), !is_own, None),
         };
         attempt(world, node, None, Some(op), is_forbidden, guessed);
     }
@@ -412,13 +413,9 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
     let Some(Attempt { shown, is_forbidden, guessed }) = hostile.sent.remove(&id) else { return };
     let position = match reply {
         Reply::Written(written) | Reply::Transacted { written, .. } => written.position,
-        Reply::Range(page) => page.revision,
-        Reply::Events(page) => page.revision,
-        Reply::Page(page) => page.position,
-        Reply::Value { position, .. }
-        | Reply::StaleValue { position, .. }
-        | Reply::Changes { position, .. }
-        | Reply::Claim { position, .. } => *position,
+        Reply::Range(page) => page.revision.max(page.position),
+        Reply::Events(page) => page.revision.max(page.position),
+        Reply::Records { position, .. } | Reply::Claim { position, .. } => *position,
         Reply::Users { position, .. }
         | Reply::Leases { position, .. }
         | Reply::Locks { position, .. }
@@ -444,7 +441,10 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
         Reply::Written(written)
             if matches!(
                 written.outcome,
-                WriteOutcome::Done | WriteOutcome::Waiting | WriteOutcome::Committed
+                WriteOutcome::Done
+                    | WriteOutcome::Stored { .. }
+                    | WriteOutcome::Waiting
+                    | WriteOutcome::Decided { .. }
             )
     );
     let ledger = &world.clerks.ledger;

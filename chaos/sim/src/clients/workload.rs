@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use clerk::core::Timeouts;
-use clerk::{Expect, Range, Request};
+use clerk::{EventsRead, Query, Range, Request};
 use fastrand::Rng;
 use node::Bounds;
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
-use wire::{Condition, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedTransaction};
+use wire::{Condition, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedOp, TxnBuilder, Write};
 
 use crate::clients::bank::{self, Account};
 use crate::clients::contents::{COUNTER, long_len, word};
+use crate::clients::writes::Writes;
 use crate::network::addresses::Address;
 
 /// The settings of a run's clients. Times in microseconds.
@@ -85,7 +86,7 @@ pub struct Weights {
     pub bank: u32,
     /// Leases, and keys that belong to them.
     pub lease: u32,
-    /// Old reads, compactions and full transactions.
+    /// Old reads, compactions, and every kind of write and transaction.
     pub past: u32,
 }
 
@@ -136,8 +137,8 @@ impl Workload {
             } else {
                 defaults.view_bytes_max
             },
-            history_bytes_max: if rng.u32(0..4) > 0 {
-                rng.usize(1_000..40_000)
+            history_bytes_max: if rng.u32(0..8) > 0 {
+                rng.usize(1_000..8_000)
             } else {
                 defaults.history_bytes_max
             },
@@ -239,7 +240,7 @@ impl Workload {
         }
     }
 
-    /// The same without client faults and unusual settings.
+    /// This workload without client faults and unusual settings.
     pub fn calm(self) -> Workload {
         let (clerk_count, bounds) = (self.clerk_count.min(4), Bounds::default());
         let small =
@@ -265,6 +266,9 @@ pub(crate) struct RequestGenerator {
     seen: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
     /// The last position that any node has applied.
     pub(crate) position: Index,
+    /// The wall time of that entry.
+    pub(crate) wall_ms: u64,
+    quiet_writes: u32,
     /// The last leases that were granted.
     leases: VecDeque<LeaseId>,
     /// The tokens of the last claims of the lock.
@@ -277,8 +281,8 @@ const VALUE_LEN_ENOUGH: usize = 8 << 10;
 /// The times of leases.
 const TTLS_MS: [u64; 3] = [300, 1_000, 3_000];
 
-/// The prefix of keys that only writes with a lease create. The checker, which does not know
-/// leases, does not see them; the ledger judges them.
+/// The prefix of the keys for leases, and for all other writes that the checker does not know. It
+/// does not see these keys; the ledger judges them.
 pub(crate) const LEASED: &[u8] = b"leased";
 
 /// The number of these keys: few, so that they change their leases often.
@@ -328,17 +332,17 @@ impl RequestGenerator {
         };
         match rng.u32(0..3) {
             0 => Op::Lock(LockOp::Release { name: LOCK, token }).into(),
-            1 => Request::WaitLock {
+            1 => Request::Read(Query::WaitLock {
                 name: LOCK.to_vec(),
                 token,
                 wait_ms: rng.u32(0..3_000),
                 unused: false,
-            },
+            }),
             _ => {
-                let mut transaction = OwnedTransaction::default();
+                let mut transaction = TxnBuilder::default();
                 transaction.check(LOCK, Condition::Locked(token));
                 self.write_leased(&mut transaction, rng);
-                Op::Transaction(transaction.borrow()).into()
+                transaction.build().into()
             }
         }
     }
@@ -352,31 +356,27 @@ impl RequestGenerator {
             (_, 0) | (None, 1..6) => Op::Lease(LeaseOp::Grant { ttl_ms }).into(),
             (Some(lease), 1..6) => Op::Lease(LeaseOp::Keep { lease }).into(),
             (Some(lease), 6) => Op::Lease(LeaseOp::Revoke { lease }).into(),
-            (Some(lease), 7..10) => {
-                Op::PutLeased { key: &key, expect: None, lease: lease.into(), value: b"owned" }
-                    .into()
-            }
-            (_, 10) => Op::PutLeased {
+            (Some(lease), 7..10) => Op::put_leased(&key, b"owned", lease.into()).into(),
+            (_, 10) => Op::Key {
                 key: &key,
-                expect: Some(Expect::Absent),
-                lease: own,
-                value: b"first",
+                only_if: Some(Condition::Absent),
+                write: Write::Put { lease: Some(own), value: b"first" },
             }
             .into(),
-            (_, 11..14) => Request::Get { key },
-            (_, 14) => Op::DeletePrefix { prefix: LEASED }.into(),
+            (_, 11..14) => Request::Read(Query::get(key)),
+            (_, 14) => OwnedOp::delete_prefix(LEASED).into(),
             (_, 18..) => self.lock(lease, ttl_ms, rng),
             (_, 15 | 16) => {
-                let mut transaction = OwnedTransaction::default();
+                let mut transaction = TxnBuilder::default();
                 self.write_leased(&mut transaction, rng);
-                Op::Transaction(transaction.borrow()).into()
+                transaction.build().into()
             }
-            _ => Op::PutLeased { key: &key, expect: None, lease: own, value: b"own" }.into(),
+            _ => Op::put_leased(&key, b"own", own).into(),
         }
     }
 
     /// Writes a key with a lease, and writes or deletes another one.
-    fn write_leased(&self, transaction: &mut OwnedTransaction, rng: &mut Rng) {
+    fn write_leased(&self, transaction: &mut TxnBuilder, rng: &mut Rng) {
         let (first, ttl_ms) = (rng.u8(0..LEASED_KEYS), TTLS_MS[rng.usize(0..TTLS_MS.len())]);
         let (second, deleted) = ((first + rng.u8(1..LEASED_KEYS)) % LEASED_KEYS, rng.usize(0..3));
         for (place, number) in [first, second].into_iter().enumerate() {
@@ -385,11 +385,8 @@ impl RequestGenerator {
                 .leases
                 .get(rng.usize(0..2 * LEASES_USED))
                 .map_or(NewLease::Ttl { ttl_ms }, |lease| (*lease).into());
-            transaction.write(if place == deleted {
-                KeyWrite::Delete { key }
-            } else {
-                KeyWrite::PutLeased { key, lease, value: b"both" }
-            });
+            let put = Write::Put { lease: Some(lease), value: b"both" };
+            transaction.write(key, if place == deleted { Write::Delete } else { put });
         }
     }
 
@@ -435,56 +432,60 @@ impl RequestGenerator {
             is_this
         };
         if is(get) {
-            Request::Get { key }
+            Request::Read(Query::get(key))
         } else if is(put) {
-            Op::Put { key: &key, value: &self.value(workload, rng) }.into()
+            Op::put(&key, &self.value(workload, rng)).into()
         } else if is(append) {
             let enough = workload
                 .long_value_len_max
                 .map_or(VALUE_LEN_ENOUGH, |longest| longest + VALUE_LEN_ENOUGH);
             let is_long = self.seen.get(&key).is_some_and(|(value, _)| value.len() > enough);
             let (key, value) = (&key, &self.value(workload, rng));
-            Request::from(if is_long { Op::Put { key, value } } else { Op::Append { key, value } })
+            Request::from(if is_long { Op::put(key, value) } else { Op::append(key, value) })
         } else if is(delete) {
-            Op::Delete { key: &key }.into()
+            Op::delete(&key).into()
         } else if is(cas) {
             let expect = match (self.seen.get(&key), rng.u32(0..8)) {
-                (None, _) | (_, 0) => Expect::Absent,
-                (Some((value, _)), 1..4) => Expect::Value(value),
-                (Some((_, version)), _) => Expect::Version(*version),
+                (None, _) | (_, 0) => Condition::Absent,
+                (Some((value, _)), 1..4) => Condition::Value(value),
+                (Some((_, version)), _) => Condition::Version(*version),
             };
-            Op::Cas { key: &key, expect, value: &self.value(workload, rng) }.into()
+            Op::cas(&key, expect, &self.value(workload, rng)).into()
         } else if is(incr) {
             let key: Vec<u8> = COUNTER.into();
-            if rng.bool() { Op::Incr { key: &key, amount: 1 }.into() } else { Request::Get { key } }
+            if rng.bool() { Op::incr(&key, 1).into() } else { Request::Read(Query::get(key)) }
         } else if is(transaction) {
             let transaction = self.transaction(&key, workload, rng);
-            let op = Op::Transaction(transaction.borrow());
+            let op = transaction.build();
             // with the longest keys and values it is too large
-            Request::from(if op.validate().is_ok() { op } else { Op::Delete { key: &key } })
+            if op.validate().is_ok() { op.into() } else { Op::delete(&key).into() }
         } else if is(get_many) {
             let keys = [key, COUNTER.into()]
                 .into_iter()
                 .chain((0..rng.u32(0..3)).map(|_| self.key(workload, rng)))
                 .collect();
-            Request::GetMany { keys, stale: rng.u32(0..4) == 0 }
+            Request::Read(Query::Get { keys, stale: rng.u32(0..4) == 0 })
         } else if is(scan) {
-            Request::Scan(range(workload, rng))
+            Request::from(range(workload, rng))
         } else if is(get_stale) {
-            Request::GetStale { key }
+            Request::Read(Query::get_stale(key))
         } else if is(scan_stale) {
-            Request::Scan(Range { stale: true, ..range(workload, rng) })
+            Request::from(Range { stale: true, ..range(workload, rng) })
         } else if is(watch) {
             let since = Index(self.position.0.saturating_sub(rng.u64(0..100)));
-            Request::Watch {
-                range: Range { limit: None, ..range(workload, rng) },
-                since,
-                wait_ms: rng.u32(0..3_000),
-            }
+            let keys = range(workload, rng).into();
+            Request::Read(Query::Events(EventsRead::watch(keys, since, rng.u32(0..3_000))))
         } else if is(past) {
+            if self.quiet_writes < super::past::QUIET_WRITES {
+                self.quiet_writes += 1;
+                return Op::put(super::past::QUIET, &word(&self.count.to_string(), 0)).into();
+            }
+            if rng.u32(..5) < 3 {
+                return self.any_write(rng);
+            }
             super::past::draw(
                 range(workload, rng),
-                self.position,
+                wire::image::Dated { position: self.position, wall_ms: self.wall_ms },
                 workload.write_us_max.is_none(),
                 rng,
             )
@@ -493,7 +494,7 @@ impl RequestGenerator {
         } else if is(status) {
             Request::Status { address: Address::first(rng.usize(0..3)).for_clients() }
         } else if rng.bool() {
-            Request::GetMany { keys: bank::accounts().collect(), stale: rng.u32(0..4) == 0 }
+            Request::Read(Query::get_many(bank::accounts(), rng.u32(0..4) == 0))
         } else {
             let seen = |key: &[u8]| {
                 self.seen.get(key).map(|(value, version)| Account {
@@ -502,13 +503,13 @@ impl RequestGenerator {
                 })
             };
             let changes = bank::transfer(seen, &format!("w{}", self.count), rng);
-            Op::Transaction(bank::transaction(&changes, rng).borrow()).into()
+            bank::transaction(&changes, rng).build().into()
         }
     }
 
     /// Checks one key or none, and writes it together with the counter and perhaps another key.
-    fn transaction(&mut self, key: &[u8], workload: &Workload, rng: &mut Rng) -> OwnedTransaction {
-        let mut transaction = OwnedTransaction::default();
+    fn transaction(&mut self, key: &[u8], workload: &Workload, rng: &mut Rng) -> TxnBuilder {
+        let mut transaction = TxnBuilder::default();
         let condition = match (self.seen.get(key), rng.u32(0..8)) {
             (None, _) => Some(Condition::Absent),
             (_, 0..3) => None,
@@ -517,19 +518,30 @@ impl RequestGenerator {
             (Some((_, version)), _) => Some(Condition::Version(*version)),
         };
         condition.into_iter().for_each(|condition| transaction.check(key, condition));
-        transaction.write(KeyWrite::Incr { key: COUNTER.as_ref(), amount: 1 });
+        transaction.write(COUNTER.as_ref(), Write::Incr { amount: 1 });
         let value = self.value(workload, rng);
-        transaction.write(KeyWrite::Put { key, value: &value });
+        transaction.write(key, Write::put(&value));
         let other = self.key(workload, rng);
         if other != key {
             self.count += 1; // no two values are equal
             let value = self.value(workload, rng);
-            transaction.write(KeyWrite::Append { key: &other, value: &value });
+            transaction.write(&other, Write::Append { value: &value });
         }
         if workload.weights.lease > 0 && rng.bool() {
             self.write_leased(&mut transaction, rng);
         }
         transaction
+    }
+
+    fn any_write(&self, rng: &mut Rng) -> Request {
+        let keys: Vec<Vec<u8>> = (0..=LEASED_KEYS).map(leased_key).collect();
+        let writes = Writes {
+            keys: &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(),
+            version_of: &|key| self.seen.get(key).map_or(1, |(_, version)| *version),
+            claim: (LOCK, rng.choice(&self.claims).copied().unwrap_or_default()),
+            last: self.position,
+        };
+        writes.draw(rng).into()
     }
 
     /// The next call that writes.

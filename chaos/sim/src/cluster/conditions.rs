@@ -50,7 +50,7 @@ impl Conditions {
         }
     }
 
-    /// The same, and replies are reordered by seconds.
+    /// An unreliable network that also reorders replies by seconds.
     pub fn long_reordering() -> Conditions {
         Conditions { long_reordering: true, ..Conditions::unreliable() }
     }

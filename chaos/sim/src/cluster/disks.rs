@@ -23,6 +23,12 @@ impl Cluster {
         self.world.hosts[node].disk.set_space(Some(bytes));
     }
 
+    /// The sizes of a machine's memory and disk, as its node sees them from its next start on.
+    pub fn set_machine(&mut self, node: usize, memory_bytes: u64, disk_bytes: u64) {
+        self.world.plan.memory_bytes[node] = Some(memory_bytes);
+        self.world.plan.disk_bytes[node] = Some(disk_bytes);
+    }
+
     /// The disk has free space again.
     pub fn free_disk(&mut self, node: usize) {
         self.world.hosts[node].free_disk();

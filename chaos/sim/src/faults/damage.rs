@@ -4,13 +4,12 @@
 //! - a majority of the disks;
 //! - one of the two copies of `identity` and of `promised`;
 //! - the last batches beyond what `promised` records, because their loss looks like a torn write;
-//! - a directory that is not protected yet, unless the plan has only older programs.
+//! - a cluster that is not formed yet, because its elections need every vote.
 
 use data::fake::Rot;
 use data::limits::BLOCK_LEN;
 use data::{FakeDisk, Options, Promised, Record, Store};
 use fastrand::Rng;
-use node::PROTECTED_LEVEL;
 
 use crate::faults::effects::Effect;
 use crate::faults::inject;
@@ -34,7 +33,7 @@ pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_u
     let is_whole = world.checker.members().voters.len() == world.hosts.len();
     if !is_whole
         || !inject::may_lose_disk(world, node)
-        || !is_exposed(world, node)
+        || !world.formed
         || world.hosts[node].is_former
     {
         return;
@@ -53,11 +52,7 @@ pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_u
 /// Whether a power cut garbles a sector that this node is writing.
 pub(crate) fn may_garble(world: &World, node: usize) -> bool {
     let has_bad_copy = world.hosts[node].damage.as_ref().is_some_and(|damage| damage.has_bad_copy);
-    world.plan.kinds.contains(&FaultKind::Damage) && is_exposed(world, node) && !has_bad_copy
-}
-
-fn is_exposed(world: &World, node: usize) -> bool {
-    world.plan.level_max < PROTECTED_LEVEL || world.hosts[node].disk.survives("identity.copy", 0, 0)
+    world.plan.kinds.contains(&FaultKind::Damage) && !has_bad_copy
 }
 
 /// Forgets the damage of a disk once the node is done, and its files have everything again.
@@ -78,7 +73,7 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
     disk.set_space(None);
     let opens_whole = Store::open(disk, &host.identity, Options::default())
         .is_ok_and(|(store, _)| store.damage().is_none());
-    if opens_whole && !running.status().setup.unwrap_or_default().refilling {
+    if opens_whole && !running.status().setup.refilling {
         host.damage = None;
         record!(world, "the files of n{} are whole", node + 1);
     }
@@ -89,8 +84,8 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
 fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
     let disk = &mut stopped(&host.disk);
     let promised = Promised::read(disk, &host.identity).ok()?;
-    let last = promised.as_ref().map(|promised| promised.segment.name.to_string());
-    let prefix = [last.as_deref().unwrap_or("log/"), "log/", "snapshot/", ""][rng.usize(..4)];
+    let last = promised.segment.name.to_string();
+    let prefix = [&last, "log/", "snapshot/", ""][rng.usize(..4)];
     let path = rng.choice(
         disk.files().into_iter().filter(|path| path.starts_with(prefix)).collect::<Vec<_>>(),
     )?;
@@ -104,18 +99,16 @@ fn place(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
     let offset = rng.usize(from..len);
     let block = offset - offset % BLOCK_LEN;
     let offset = if rng.bool() { offset.min(block + rng.usize(..200)) } else { offset };
-    let is_allowed = match promised {
-        Some(_) if !path.contains('/') => ["identity", "promised"].iter().all(|file| {
+    let is_allowed = if !path.contains('/') {
+        ["identity", "promised"].iter().all(|file| {
             let copy = format!("{file}.copy");
             disk.content(file) == disk.content(&copy)
                 && [file, &*copy].iter().all(|path| disk.survives(path, 0, 8))
-        }),
-        Some(promised)
-            if Some(&path) == last.as_ref() && !matches!(rot, Rot::Truncated | Rot::Deleted) =>
-        {
-            (block as u64) < unproven_from(disk, &promised)
-        }
-        _ => true,
+        })
+    } else {
+        path != last
+            || matches!(rot, Rot::Truncated | Rot::Deleted)
+            || (block as u64) < unproven_from(disk, &promised)
     };
     is_allowed.then_some((path, offset))
 }

@@ -159,8 +159,9 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
             world.joins_due.push(node);
         }
     }
-    let hard_state = world.hosts[best].disk.hard_state();
-    world.hosts[best].set_disk(new, WatchedDisk::of_new_cluster(disk, last, hard_state.term));
+    // A killed process may have written a term that it had not synced yet.
+    let term = world.hosts[best].disk.hard_state().term.max(read_disk(world, best).hard_state.term);
+    world.hosts[best].set_disk(new, WatchedDisk::of_new_cluster(disk, last, term));
     world.hosts[best].former_disks.clear();
     start_all(world);
     join_next(world, OVERLAP_US);
@@ -194,10 +195,13 @@ fn copy_of_disk(world: &World, node: usize) -> FakeDisk {
     copy
 }
 
+fn read_disk(world: &World, node: usize) -> Recovered {
+    data::verify(&mut copy_of_disk(world, node), &world.hosts[node].identity)
+        .expect("the directory of a stopped node is whole")
+}
+
 fn last_entry(world: &World, node: usize) -> EntryId {
-    let verified = data::verify(&mut copy_of_disk(world, node), &world.hosts[node].identity);
-    let Recovered { entries, base, .. } =
-        verified.expect("the directory of a stopped node is whole");
+    let Recovered { entries, base, .. } = read_disk(world, node);
     entries.last().map_or(base, |meta| meta.id())
 }
 
@@ -207,10 +211,8 @@ fn forget_calls(world: &mut World, common: Index) {
     let position = |call: &Call| match &call.outcome {
         Some(Ok(Answer::Written(written))) => Some(written.position),
         Some(Ok(Answer::Transacted(done))) => Some(done.position),
-        Some(Ok(Answer::Value { position, .. } | Answer::StaleValue { position, .. })) => {
-            Some(*position)
-        }
-        Some(Ok(Answer::Page { page, .. })) => Some(page.position),
+        Some(Ok(Answer::Records { position, .. })) => Some(*position),
+        Some(Ok(Answer::Range { page, .. })) => Some(page.position),
         _ => None,
     };
     clerks::remove_clerks(world);

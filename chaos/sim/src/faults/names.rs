@@ -1,63 +1,41 @@
 //! The names of faults, for `chaos sim`, `chaos run` and `chaos inject` alike.
 
-macro_rules! names {
-    ($($constant:ident = $name:literal $(or $alias:literal)?,)*) => {
-        $(pub const $constant: &str = $name;)*
+// For real and for simulated nodes.
+pub const KILL: &str = "kill";
+pub const CRASH_LOOP: &str = "crash-loop";
+pub const PAUSE: &str = "pause";
+pub const PARTITION: &str = "partition";
+pub const LOSS: &str = "loss";
+pub const RESET: &str = "reset";
+pub const DELAY: &str = "delay";
+pub const REORDER: &str = "reorder";
+pub const RATE: &str = "rate";
+pub const DISK_FULL: &str = "disk-full";
+pub const WIPE: &str = "wipe";
+pub const MOVE: &str = "move";
+pub const REPLACE: &str = "replace";
+pub const REMOVE: &str = "remove";
+pub const RECOVER: &str = "recover";
+pub const TRANSFER: &str = "transfer";
+pub const SLOW_DISK: &str = "slow-disk";
+pub const CLOCK_SKEW: &str = "clock-skew";
 
-        /// The name for which `word` is an alias; any other word is returned as it is.
-        pub fn canonical(word: &str) -> &str {
-            match word {
-                $($($alias => $name,)?)*
-                _ => word,
-            }
-        }
+// Kinds of their own only for real nodes.
+pub const RESTART: &str = "restart";
+pub const ONE_WAY: &str = "one-way";
+pub const JITTER: &str = "jitter";
+pub const DUPLICATE: &str = "duplicate";
+pub const TRUNCATE: &str = "truncate";
+pub const FLIP: &str = "flip";
 
-        /// The alias of a name, or the name if it has none. Seeds depend on this spelling.
-        pub(crate) fn alias(name: &str) -> &str {
-            match name {
-                $($($name => $alias,)?)*
-                _ => name,
-            }
-        }
-    };
-}
-
-names! {
-    // For real and for simulated nodes.
-    KILL = "kill" or "kills",
-    CRASH_LOOP = "crash-loop" or "crash-loops",
-    PAUSE = "pause" or "pauses",
-    PARTITION = "partition" or "cuts",
-    LOSS = "loss",
-    RESET = "reset" or "resets",
-    DELAY = "delay" or "delays",
-    REORDER = "reorder" or "reordering",
-    RATE = "rate" or "queues",
-    DISK_FULL = "disk-full" or "full-disks",
-    WIPE = "wipe" or "wipes",
-    MOVE = "move" or "moves",
-    REPLACE = "replace" or "replacements",
-    REMOVE = "remove" or "removals",
-    RECOVER = "recover" or "recoveries",
-    TRANSFER = "transfer" or "transfers",
-    SLOW_DISK = "slow-disk" or "slow-syncs",
-    CLOCK_SKEW = "clock-skew" or "clocks",
-    // Kinds of their own only for real nodes.
-    RESTART = "restart",
-    ONE_WAY = "one-way",
-    JITTER = "jitter",
-    DUPLICATE = "duplicate",
-    TRUNCATE = "truncate",
-    FLIP = "flip",
-    // Only for simulated nodes.
-    POWER_CUT = "power-cut" or "power-cuts",
-    LATE_TICK = "late-tick" or "late-ticks",
-    REFUSE = "refuse" or "refused-dials",
-    DEGRADED_LINK = "degraded-link" or "degraded-links",
-    REPLAY = "replay" or "replays",
-    SYNC_ERROR = "sync-error" or "sync-errors",
-    WRITE_ERROR = "write-error" or "write-errors",
-    LATE_START = "late-start" or "late-starts",
-    UPGRADE = "upgrade" or "upgrades",
-    DAMAGE = "damage",
-}
+// Only for simulated nodes.
+pub const POWER_CUT: &str = "power-cut";
+pub const LATE_TICK: &str = "late-tick";
+pub const REFUSE: &str = "refuse";
+pub const DEGRADED_LINK: &str = "degraded-link";
+pub const REPLAY: &str = "replay";
+pub const SYNC_ERROR: &str = "sync-error";
+pub const WRITE_ERROR: &str = "write-error";
+pub const LATE_START: &str = "late-start";
+pub const UPGRADE: &str = "upgrade";
+pub const DAMAGE: &str = "damage";

@@ -226,8 +226,7 @@ pub(crate) fn begin_last_write(world: &mut World) {
 fn write_late(world: &mut World, clerk: u64) -> usize {
     let value = format!("late {};", world.clerks.calls.len()).into_bytes();
     let may_be_full = world.plan.max_data_bytes.iter().all(Option::is_some);
-    let op =
-        if may_be_full { Op::Delete { key: b"h0" } } else { Op::Put { key: b"h0", value: &value } };
+    let op = if may_be_full { Op::delete(b"h0") } else { Op::put(b"h0", &value) };
     clerks::submit(world, clerk, op.into(), bound_us(&world.plan.ticks))
 }
 

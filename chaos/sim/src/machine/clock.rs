@@ -31,7 +31,12 @@ impl Clock {
         (now_us - self.started_us) * self.rate_permille / 1_000
     }
 
-    /// The same as an `Instant`. Instants of different clocks must not be compared.
+    /// Its wall time, which goes on across restarts. The machines drift apart.
+    pub(crate) fn wall_us(&self, now_us: u64) -> u64 {
+        now_us * self.rate_permille / 1_000
+    }
+
+    /// The time on this clock. Instants of different clocks must not be compared.
     pub(crate) fn instant(&self, now_us: u64) -> Instant {
         self.origin + Duration::from_micros(self.micros(now_us))
     }

@@ -300,9 +300,6 @@ impl Watch {
         let Some(header) = Header::decode(bytes) else { return };
         let (len, is_base, hard_state, first_index) =
             (header.batch_len, header.is_base, header.hard_state, header.first_index);
-        if self.crashed && !is_base {
-            return; // recovery writes the last good batch again
-        }
         let segment = segment_number(path);
         let prev_term = self.log.term_at(first_index.prev()).unwrap_or_default();
         let entries = header.entries(bytes);
@@ -436,7 +433,7 @@ struct Header {
 }
 
 const HEADER_LEN: usize = 64;
-/// In a recycled segment it is written with each batch, and the next batch overwrites it.
+/// It is written with each batch, and the next batch overwrites it.
 const END_MARK_LEN: usize = 8;
 const ENTRY_HEADER_LEN: usize = 24;
 
@@ -472,7 +469,7 @@ impl Header {
     fn entries(&self, batch: &[u8]) -> Vec<(Term, u64)> {
         let mut rest = &batch[HEADER_LEN..];
         let mut entry = || {
-            let (entry, behind) = rest.split_at(ENTRY_HEADER_LEN + u32_at(rest, 16));
+            let (entry, behind) = rest.split_at(ENTRY_HEADER_LEN + (u32_at(rest, 20) & 0xff_ffff));
             rest = behind;
             (Term(u64_at(entry, 0)), digest(entry))
         };
@@ -650,8 +647,13 @@ mod tests {
     use super::*;
 
     fn save(store: &mut Store, first: u64, term: u64) {
-        let header =
-            EntryHeader { term: Term(term), time_ms: 0, payload_len: 1, kind: EntryKind::Command };
+        let header = EntryHeader {
+            term: Term(term),
+            time_ms: 0,
+            wall_ms: 0,
+            payload_len: 1,
+            kind: EntryKind::Command,
+        };
         let meta = |index| EntryMeta {
             index: Index(index),
             term: Term(term),

@@ -88,6 +88,10 @@ impl Environment for Simulated<'_, '_> {
         self.clock.micros(self.now_us)
     }
 
+    fn wall_us(&self) -> u64 {
+        self.clock.wall_us(self.now_us)
+    }
+
     fn take_ticks(&mut self) -> u32 {
         if matches!(self.kind, TurnKind::AfterSync) {
             0

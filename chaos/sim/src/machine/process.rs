@@ -75,6 +75,8 @@ pub(crate) fn start(world: &mut World, node: usize) {
         heartbeat_ticks: ticks.heartbeat_ticks,
         tick_us: ticks.tick_us,
         max_data_bytes: world.plan.max_data_bytes[node],
+        memory_bytes: world.plan.memory_bytes[node],
+        disk_bytes: world.plan.disk_bytes[node],
         max_log_bytes: world.plan.max_log_bytes,
         first_admin: None,
         max_log_entries: world.plan.max_log_entries,

@@ -58,13 +58,7 @@ pub(crate) fn draw(seed: u64, kinds: &BTreeSet<FaultKind>, scope: &Scope) -> Vec
     for (kind, weight) in
         favours.into_iter().filter(|(kind, weight)| kinds.contains(kind) && *weight > 0)
     {
-        // With other names for these streams, every seed would get other faults.
-        let purpose = if kind == FaultKind::DegradedLinks {
-            "weather"
-        } else {
-            crate::names::alias(kind.name())
-        };
-        let mut rng = stream(seed, purpose);
+        let mut rng = stream(seed, kind.name());
         let mean_us = scope.every_us * weight_sum / weight;
         // Wipes before the cluster is formed are tested too: other rules apply then.
         let mut at_us = if kind == FaultKind::Wipes { 0 } else { scope.quiet_us };
@@ -239,16 +233,16 @@ fn draw_one(kind: FaultKind, scope: &Scope, rng: &mut Rng) -> Fault {
                 come_back: rng.bool(),
             }
         }
-        FaultKind::Upgrades if rng.u32(0..4) == 0 => {
-            Fault::PinLevel { level: rng.bool().then(|| rng.u16(1..=wire::LEVEL_MAX + 1)) }
-        }
+        FaultKind::Upgrades if rng.u32(0..4) == 0 => Fault::PinLevel {
+            level: rng.bool().then(|| rng.u16(wire::LEVEL_MIN..=wire::LEVEL_MAX + 1)),
+        },
         FaultKind::Upgrades => {
             let mut order: Vec<usize> = (0..node_count).collect();
             rng.shuffle(&mut order);
             order.truncate(if rng.u32(0..3) == 0 { rng.usize(1..=node_count) } else { node_count });
             Fault::Install {
                 order,
-                level: rng.u16(1..=wire::LEVEL_MAX + 1),
+                level: rng.u16(wire::LEVEL_MIN..=wire::LEVEL_MAX + 1),
                 every_us: rng.u64(0..500_000),
                 down_us: rng.u64(10_000..300_000),
             }

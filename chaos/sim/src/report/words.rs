@@ -4,14 +4,15 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use clerk::{Answer, ClerkError, Range, Tried};
-use wire::client::{Reply, Request, Value, Written};
-use wire::command::{Command, Expect, Op};
+use clerk::{Answer, ClerkError, Query, Tried};
+use wire::client::{Reply, Request, Written};
+use wire::command::{Command, Op};
 use wire::frame::FrameBuffer;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::peer::PeerFrame;
+use wire::{At, Compare, Condition, Step, Txn};
 
-use crate::checks::ledger::Identity;
+use crate::checks::ledger::{Identity, Value};
 use crate::clients::contents::shorten;
 
 /// The maximum number of bytes of a key or value that are shown.
@@ -85,44 +86,7 @@ impl fmt::Display for ShowRequest<'_> {
                 )
                 | Err(_) => f.write_str("what no client writes"),
             },
-            request @ (Request::Range { .. } | Request::Events(_) | Request::LeaseKeys { .. }) => {
-                write!(f, "{request:?}")
-            }
-            Request::WhoAmI => f.write_str("whoami"),
-            Request::Get { key } => write!(f, "get {}", shown(key)),
-            Request::GetStale { key } => write!(f, "get {} --stale", shown(key)),
-            Request::GetMany { stale, keys } => {
-                let keys: Vec<_> = keys.iter().map(|key| shown(key)).collect();
-                write!(f, "get {}{}", keys.join(" "), if *stale { " --stale" } else { "" })
-            }
-            Request::Scan(scan) => {
-                let to = scan.to.map_or(Cow::Borrowed("the end"), shown);
-                write!(
-                    f,
-                    "scan {} to {to}{}",
-                    shown(scan.from),
-                    if scan.stale { " --stale" } else { "" }
-                )
-            }
-            Request::ScanNext { scan } => write!(f, "next page of scan {scan}"),
-            Request::Watch(watch) => {
-                write!(
-                    f,
-                    "watch {} to {} after {}",
-                    shown(watch.from),
-                    watch.to.map_or(Cow::Borrowed("the end"), shown),
-                    watch.since
-                )
-            }
-            Request::Leases { after } => write!(f, "leases after {after}"),
-            Request::WaitLock { name, token, .. } => {
-                write!(f, "wait for lock {}, claimed at {token}", shown(name))
-            }
-            Request::Locks { from, after } => {
-                write!(f, "lock --list {} after {after}", shown(from))
-            }
-            Request::Backup { part } => write!(f, "backup, part {part}"),
-            Request::Users => f.write_str("user list"),
+            Request::Read(query) => ShowQuery(query).fmt(f),
             Request::Status => f.write_str("status"),
             Request::Members => f.write_str("members"),
             Request::ChangeMembers { change, .. } => write!(f, "{change:?}"),
@@ -139,27 +103,23 @@ impl fmt::Display for ShowReply<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Reply::Written(written) => ShowWritten(written).fmt(f),
-            Reply::Value { value: None, position } => write!(f, "no such key at {position}"),
-            Reply::Value { value: Some(value), position } => {
-                write!(f, "{} at {position}, version {}", shown(&value.value), value.version)
+            Reply::Records { position, age_ms, records } => {
+                match &records[..] {
+                    [] => write!(f, "no such key at {position}")?,
+                    [one] => {
+                        write!(f, "{} at {position}, version {}", shown(&one.value), one.version)?
+                    }
+                    all => write!(f, "{} keys at {position}", all.len())?,
+                }
+                age_ms.map_or(Ok(()), |ms| write!(f, ", {ms} ms old"))
             }
-            Reply::StaleValue { value, position, age_ms } => {
-                let value = value
-                    .as_ref()
-                    .map_or(Cow::Borrowed("no such key"), |value| shown(&value.value));
-                write!(f, "{value} at {position}, {age_ms:?} ms old")
+            Reply::Range(page) => {
+                let end =
+                    if page.scan.is_none() && page.rest.is_none() { ", the last" } else { "" };
+                write!(f, "{} keys at {}{end}", page.records.len(), page.position)
             }
-            Reply::Page(page) => {
-                write!(
-                    f,
-                    "{} keys at {}{}",
-                    page.items.len(),
-                    page.position,
-                    if page.last { ", the last" } else { "" }
-                )
-            }
-            Reply::Changes { position, changes } => {
-                write!(f, "{} changes up to {position}", changes.len())
+            Reply::Events(page) => {
+                write!(f, "{} changes up to {}", page.events.len(), page.position)
             }
             Reply::NotLeader { leader: Some(leader), .. } => write!(f, "not leader, {leader} is"),
             Reply::NotLeader { leader: None, .. } => f.write_str("not leader, no leader known"),
@@ -179,54 +139,93 @@ pub(crate) struct ShowOp<'a>(pub(crate) &'a Op<'a>);
 impl fmt::Display for ShowOp<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Op::Put { key, value } => write!(f, "put {} {}", shown(key), shown(value)),
-            Op::Append { key, value } => write!(f, "append {} {}", shown(key), shown(value)),
-            Op::Delete { key } => write!(f, "delete {}", shown(key)),
-            Op::Cas { key, expect, value } => {
-                write!(f, "cas {} {}", shown(key), shown(value))?;
-                match expect {
-                    Expect::Absent => f.write_str(" --absent"),
-                    Expect::Value(value) => write!(f, " --expect {}", shown(value)),
-                    Expect::Version(version) => write!(f, " --version {version}"),
+            Op::Key { key, only_if, write } => {
+                let traits = write.traits();
+                write!(f, "{} {}", write.name(*only_if), shown(key))?;
+                traits.value.iter().try_for_each(|value| write!(f, " {}", shown(value)))?;
+                traits.number.iter().try_for_each(|(_, number)| write!(f, " {number}"))?;
+                traits.lease.iter().try_for_each(|lease| write!(f, " with {lease:?}"))?;
+                match only_if {
+                    None => Ok(()),
+                    Some(Condition::Absent) => f.write_str(" --absent"),
+                    Some(Condition::Value(value)) => write!(f, " --expect {}", shown(value)),
+                    Some(Condition::Version(version)) => write!(f, " --version {version}"),
+                    Some(other) => write!(f, " if {other:?}"),
                 }
-            }
-            Op::Incr { key, amount } => write!(f, "incr {} {amount}", shown(key)),
-            Op::PutLeased { key, lease, value, .. } => {
-                write!(f, "put {} {} with {lease:?}", shown(key), shown(value))
             }
             Op::Lease(op) => write!(f, "lease {op:?}"),
             Op::Lock(op) => write!(f, "lock {op:?}"),
             Op::User(op) => write!(f, "user {op:?}"),
-            op @ Op::Txn { .. } => write!(f, "{:?}", op.txn().unwrap_or_default()),
+            op @ Op::Txn { .. } => show_txn(&op.txn().unwrap_or_default(), f),
             Op::History(op) => write!(f, "{op:?}"),
-            Op::DeletePrefix { prefix } => write!(f, "delete --prefix {}", shown(prefix)),
-            Op::Transaction(transaction) => {
-                f.write_str("txn")?;
-                transaction.checks().try_for_each(|check| {
-                    write!(f, "; check {} {:?}", shown(check.key), check.condition)
-                })?;
-                transaction
-                    .writes()
-                    .try_for_each(|write| write!(f, "; {}", ShowOp(&Op::from(write))))
-            }
         }
     }
 }
 
-/// The range of a scan as command-line options.
-pub(crate) struct Scans<'a>(pub(crate) &'a Range);
-
-impl fmt::Display for Scans<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Range { from, to, limit, keys_only, stale } = self.0;
-        f.write_str("scan")?;
-        if !from.is_empty() {
-            write!(f, " --from {}", shown(from))?;
+fn show_txn(txn: &Txn<'_>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if let Some(prefix) = txn.deleted_prefix() {
+        return write!(f, "delete --prefix {}", shown(prefix));
+    }
+    f.write_str("txn")?;
+    txn.compares.iter().try_for_each(|compare| match compare {
+        Compare::Key { key, condition } => write!(f, "; check {} {condition:?}", shown(key)),
+        Compare::Range { .. } => write!(f, "; check {compare:?}"),
+    })?;
+    txn.then.iter().try_for_each(|step| match *step {
+        Step::Write { key, write } => {
+            write!(f, "; {}", ShowOp(&Op::Key { key, only_if: None, write }))
         }
-        to.as_ref().map_or(Ok(()), |to| write!(f, " --to {}", shown(to)))?;
-        limit.map_or(Ok(()), |limit| write!(f, " --limit {limit}"))?;
-        f.write_str(if *keys_only { " --keys-only" } else { "" })?;
-        f.write_str(if *stale { " --stale" } else { "" })
+        _ => write!(f, "; {step:?}"),
+    })?;
+    txn.otherwise.iter().try_for_each(|step| write!(f, "; else {step:?}"))
+}
+
+/// A read, as on the command line.
+pub(crate) struct ShowQuery<'a>(pub(crate) &'a Query);
+
+impl fmt::Display for ShowQuery<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Query::Get { keys, .. } => {
+                write!(f, "get {}", Vec::from_iter(keys.iter().map(shown)).join(" "))
+            }
+            Query::Range { view, read, .. } => {
+                f.write_str(if *view { "scan" } else { "range" })?;
+                if !read.from.is_empty() {
+                    write!(f, " --from {}", shown(&read.from))?;
+                }
+                read.to.as_ref().map_or(Ok(()), |to| write!(f, " --to {}", shown(to)))?;
+                read.limit.map_or(Ok(()), |limit| write!(f, " --limit {limit}"))?;
+                f.write_str(if read.keys_only { " --keys-only" } else { "" })?;
+                f.write_str(if read.descending { " --reverse" } else { "" })?;
+                f.write_str(if read.count { " --count" } else { "" })?;
+                match read.at {
+                    At::Now => Ok(()),
+                    At::Position(position) => write!(f, " --at {position}"),
+                    At::AgeMs(ms) => write!(f, " --at {ms}ms"),
+                    At::WallMs(ms) => write!(f, " --at the time {ms} ms"),
+                }
+            }
+            Query::ScanNext { scan } => write!(f, "next page of scan {scan}"),
+            Query::Events(read) => {
+                let to = read.to.as_deref().map_or(Cow::Borrowed("the end"), shown);
+                write!(f, "watch {} to {to}", shown(&read.from))?;
+                read.since.map_or(Ok(()), |since| write!(f, " after {since}"))
+            }
+            Query::Leases { after } => write!(f, "leases after {after}"),
+            Query::WaitLock { name, token, .. } => {
+                write!(f, "wait for lock {}, claimed at {token}", shown(name))
+            }
+            Query::Locks { from, after } => {
+                write!(f, "lock --list {} after {after}", shown(from))
+            }
+            Query::Backup { part } => write!(f, "backup, part {part}"),
+            Query::Users => f.write_str("user list"),
+            Query::WhoAmI => f.write_str("whoami"),
+            Query::WhoIs { .. } => f.write_str("who has this token"),
+            Query::LeaseKeys { lease, .. } => write!(f, "lease keys {lease}"),
+        }?;
+        f.write_str(if self.0.is_stale() { " --stale" } else { "" })
     }
 }
 
@@ -245,7 +244,7 @@ pub(crate) struct ShowWritten<'a>(pub(crate) &'a Written);
 impl fmt::Display for ShowWritten<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let outcome = self.0.outcome.name().replace('_', " ");
-        write!(f, "{outcome} at {}, version {}", self.0.position, self.0.version)
+        write!(f, "{outcome} at {}, version {}", self.0.position, self.0.version().unwrap_or(0))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Clients that make one call after the other until they are stopped, while faults are injected.
 
-use clerk::{Answer, ClerkError, Op, Request};
+use clerk::{Answer, ClerkError, Op, Query, Request};
 use sim::{CallId, ClerkId, Cluster, Conditions, Limits};
 
 /// The behaviour of a client.
@@ -270,7 +270,7 @@ pub(crate) fn key(client: usize) -> Vec<u8> {
 
 /// The value of a key, read by a new client.
 #[track_caller]
-pub(crate) fn get(cluster: &mut Cluster, key: impl Into<Vec<u8>>) -> Option<clerk::Value> {
+pub(crate) fn get(cluster: &mut Cluster, key: impl Into<Vec<u8>>) -> Option<clerk::KeyRecord> {
     let clerk = cluster.clerk();
     get_by(cluster, clerk, key)
 }
@@ -280,9 +280,9 @@ pub(crate) fn get_by(
     cluster: &mut Cluster,
     clerk: ClerkId,
     key: impl Into<Vec<u8>>,
-) -> Option<clerk::Value> {
-    match cluster.done(clerk, Request::Get { key: key.into() }) {
-        Answer::Value { value, .. } => value,
+) -> Option<clerk::KeyRecord> {
+    match cluster.done(clerk, Request::Read(Query::get(key.into()))) {
+        Answer::Records { mut records, .. } => records.pop(),
         other => panic!("{other:?} answers no get"),
     }
 }
@@ -294,7 +294,7 @@ pub(crate) fn put_by(
     key: impl Into<Vec<u8>>,
     value: impl Into<Vec<u8>>,
 ) -> clerk::Written {
-    written(&cluster.done(clerk, Op::Put { key: &key.into(), value: &value.into() }.into()))
+    written(&cluster.done(clerk, Op::put(&key.into(), &value.into()).into()))
 }
 
 #[track_caller]

@@ -12,14 +12,14 @@ fn cluster(seed: u64, max_log: Option<u64>) -> Cluster {
 }
 
 fn increment(number: usize) -> Request {
-    Op::Append { key: b"counter", value: token(0, number).as_bytes() }.into()
+    Op::append(b"counter", token(0, number).as_bytes()).into()
 }
 
 /// SUBMIT: returns the next value. The time limit is that of the labs, ten seconds.
 #[track_caller]
 fn inc(cluster: &mut Cluster, number: usize) -> u64 {
     let clerk = cluster.clerk();
-    written(&cluster.done(clerk, increment(number))).version
+    written(&cluster.done(clerk, increment(number))).version().expect("a key was written")
 }
 
 fn counts(cluster: &Cluster, node: usize) -> u64 {
@@ -83,7 +83,8 @@ fn m_r2_fifty_increments_at_once_count_to_fifty() {
             .iter()
             .map(|call| {
                 written(cluster.outcome(*call).expect("it is over").as_ref().expect("it is done"))
-                    .version
+                    .version()
+                    .expect("a key was written")
             })
             .collect();
         told.sort_unstable();
@@ -131,7 +132,10 @@ fn m_r4_increments_sent_to_an_isolated_leader_never_happen_and_are_answered() {
         );
         let clerk = cluster.clerk();
         cluster.reach_only(clerk, &others);
-        assert_eq!(written(&cluster.done(clerk, increment(1))).version, 2);
+        assert_eq!(
+            written(&cluster.done(clerk, increment(1))).version().expect("a key was written"),
+            2
+        );
         // Different from the labs, whose leader answers none of them while it is cut off: this one
         // steps down without a majority (check-quorum), and answers all pending calls that their
         // outcome is unknown.
@@ -170,8 +174,7 @@ fn m_r5_after_a_power_cut_of_all_nodes_every_increment_is_replayed_once() {
 /// client must get a result within eleven seconds, while no node is up, and the state after the
 /// restart must match these results.
 fn burst_and_power_cut(cluster: &mut Cluster) {
-    let burst =
-        |number: usize| Op::Append { key: b"burst", value: token(number, 0).as_bytes() }.into();
+    let burst = |number: usize| Op::append(b"burst", token(number, 0).as_bytes()).into();
     let began_ms = cluster.now_ms();
     let calls: Vec<CallId> = (0..100)
         .map(|number| {

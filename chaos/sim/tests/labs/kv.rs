@@ -1,6 +1,6 @@
 //! K: clients with their own or with common keys, with the network and node faults of the labs.
 
-use clerk::{Answer, Op, Request};
+use clerk::{Answer, Op, Query, Request};
 use sim::Cluster;
 
 use crate::clients::{
@@ -109,12 +109,12 @@ impl Behaviour for FixedKey {
     fn next(&mut self, cluster: &mut Cluster) -> Request {
         let key = key(self.client);
         if self.expected.is_none() {
-            return Op::Put { key: &key, value: b"" }.into();
+            return Op::put(&key, b"").into();
         }
         if cluster.draw(2) == 0 {
-            Op::Append { key: &key, value: token(self.client, self.count).as_bytes() }.into()
+            Op::append(&key, token(self.client, self.count).as_bytes()).into()
         } else {
-            Request::Get { key }
+            Request::Read(Query::get(key))
         }
     }
 
@@ -125,8 +125,8 @@ impl Behaviour for FixedKey {
                 expected.push_str(&token(self.client, self.count));
                 self.count += 1;
             }
-            (Answer::Value { value, .. }, Some(expected)) => {
-                let value = value.as_ref().map(|value| String::from_utf8_lossy(&value.value));
+            (Answer::Records { records, .. }, Some(expected)) => {
+                let value = records.first().map(|value| String::from_utf8_lossy(&value.value));
                 assert_eq!(value.as_deref(), Some(expected.as_str()), "client {}", self.client);
             }
             (other, _) => panic!("{other:?} answers nothing that was asked"),
@@ -149,9 +149,9 @@ impl Behaviour for RandomKeys {
         let value = format!("x {} {} {} y", self.round, self.client, self.count).into_bytes();
         self.count += 1;
         match cluster.draw(100) {
-            0..50 => Op::Append { key: &key, value: &value }.into(),
-            50..55 => Op::Put { key: &key, value: &value }.into(),
-            _ => Request::Get { key },
+            0..50 => Op::append(&key, &value).into(),
+            50..55 => Op::put(&key, &value).into(),
+            _ => Request::Read(Query::get(key)),
         }
     }
 
@@ -166,10 +166,9 @@ fn a_thousand_appends(max_log: Option<u64>) {
         let (began_ms, mut last, mut longest_ms) = (cluster.now_ms(), None, 0);
         for count in 0..1000 {
             let call_ms = cluster.now_ms();
-            let written = written(&cluster.done(
-                clerk,
-                Op::Append { key: b"speed", value: token(0, count).as_bytes() }.into(),
-            ));
+            let written = written(
+                &cluster.done(clerk, Op::append(b"speed", token(0, count).as_bytes()).into()),
+            );
             // Otherwise a clerk that answers before the append is in the log would pass.
             assert!(last < Some(written.position), "each append has its own place in the log");
             last = Some(written.position);
@@ -210,7 +209,7 @@ fn k_a5_five_clients_append_to_one_key_with_loss() {
     struct TenAppends(usize, usize);
     impl Behaviour for TenAppends {
         fn next(&mut self, _: &mut Cluster) -> Request {
-            Op::Append { key: b"one", value: token(self.0, self.1).as_bytes() }.into()
+            Op::append(b"one", token(self.0, self.1).as_bytes()).into()
         }
         fn answered(&mut self, _: &Answer) {
             self.1 += 1;
@@ -250,8 +249,8 @@ fn one_partition(seed: u64) {
     for clerk in inside {
         cluster.reach_only(clerk, &minority);
     }
-    let put = cluster.ask(inside[0], Op::Put { key: b"1", value: b"15" }.into(), 60_000);
-    let read = cluster.ask(inside[1], Request::Get { key: b"1".into() }, 60_000);
+    let put = cluster.ask(inside[0], Op::put(b"1", b"15").into(), 60_000);
+    let read = cluster.ask(inside[1], Request::Read(Query::get(b"1")), 60_000);
     cluster.run_for_ms(1_000);
     assert!(
         cluster.outcome(put).is_none() && cluster.outcome(read).is_none(),

@@ -128,7 +128,11 @@ fn r_c4_entries_of_older_terms_are_not_committed_by_counting_while_leaders_crash
         let (mut cluster, mut values) = (cluster(seed, 5, Conditions::reliable()), Values(0));
         cluster.agree(&values.next(), 1);
         let mut crashes = 0;
-        for _ in 0..1000 {
+        for round in 0..2000 {
+            // The labs make 1,000 rounds. With some seeds, few of them find a leader.
+            if round >= 1000 && crashes > 50 {
+                break;
+            }
             let taken = offer_to_all(&mut cluster, &values.next());
             figure_8_pause(&mut cluster);
             if let Some((node, _)) = taken {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{Answer, Expect, Op, Request, WriteOutcome};
+use clerk::{Answer, Condition, Op, Query, Request, WriteOutcome};
 use sim::{ClerkId, Cluster};
 
 use crate::clients::{
@@ -15,22 +15,19 @@ use crate::under_seeds;
 
 const LABS_MAX: Option<u64> = Some(1000);
 
-fn expectation(version: u64) -> Expect<'static> {
-    if version == 0 { Expect::Absent } else { Expect::Version(version) }
+fn expectation(version: u64) -> Condition<'static> {
+    if version == 0 { Condition::Absent } else { Condition::Version(version) }
 }
 
 /// A conditional put that must succeed; returns the new version.
 #[track_caller]
 fn put(cluster: &mut Cluster, clerk: ClerkId, key: &str, value: &str, version: u64) -> u64 {
     let written = written(
-        &cluster.done(
-            clerk,
-            Op::Cas { key: key.as_bytes(), expect: expectation(version), value: value.as_bytes() }
-                .into(),
-        ),
+        &cluster
+            .done(clerk, Op::cas(key.as_bytes(), expectation(version), value.as_bytes()).into()),
     );
-    assert_eq!((written.outcome, written.version), (WriteOutcome::Swapped, version + 1), "{key}");
-    written.version
+    assert_eq!(written.outcome, WriteOutcome::Swapped { version: version + 1 }, "{key}");
+    version + 1
 }
 
 /// The labs' driver.
@@ -158,12 +155,12 @@ impl Contender {
 impl Behaviour for Contender {
     fn next(&mut self, cluster: &mut Cluster) -> Request {
         if self.has_put {
-            return Request::Get { key: self.key.clone() };
+            return Request::Read(Query::get(&self.key));
         }
         self.key = format!("k{}", cluster.draw(self.keys)).into_bytes();
         self.count += 1;
         let version = self.seen.get(&self.key).copied().unwrap_or(0);
-        Op::Cas { key: &self.key, expect: expectation(version), value: &self.value() }.into()
+        Op::cas(&self.key, expectation(version), &self.value()).into()
     }
 
     fn answered(&mut self, answer: &Answer) {
@@ -173,22 +170,20 @@ impl Behaviour for Contender {
                 let version = self.seen.get(&self.key).copied().unwrap_or(0);
                 self.mine = None;
                 match written.outcome {
-                    WriteOutcome::Swapped => {
-                        assert_eq!(written.version, version + 1, "a put makes the next version");
+                    WriteOutcome::Swapped { version: now } => {
+                        assert_eq!(now, version + 1, "a put makes the next version");
                         *self.puts.entry(self.key.clone()).or_default() += 1;
-                        self.mine = Some((written.version, self.value()));
+                        self.mine = Some((now, self.value()));
                     }
-                    WriteOutcome::NotSwapped => {
-                        assert_ne!(
-                            written.version, version,
-                            "a put is refused though it found what it is for"
-                        );
+                    WriteOutcome::NotSwapped { version: now } => {
+                        assert_ne!(now, version, "a put is refused though it found what it is for");
                         self.refused += 1;
                     }
                     other => panic!("{other:?} answers no conditional put"),
                 }
             }
-            Answer::Value { value, .. } => {
+            Answer::Records { records, .. } => {
+                let value = records.first();
                 self.has_put = false;
                 let version = value.as_ref().map_or(0, |value| value.version);
                 if let Some((_, mine)) = self.mine.take_if(|(made, _)| *made == version) {
@@ -264,9 +259,9 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
             cluster.reach_only(clerk, &minority);
         }
         // It expects the version that the majority will create next.
-        let request = Op::Cas { key: b"1", expect: expectation(3), value: b"15" }.into();
+        let request = Op::cas(b"1", expectation(3), b"15").into();
         let late = cluster.ask(inside[0], request, 60_000);
-        let read = cluster.ask(inside[1], Request::Get { key: b"1".into() }, 60_000);
+        let read = cluster.ask(inside[1], Request::Read(Query::get(b"1")), 60_000);
         cluster.run_for_ms(1_000);
         assert!(
             cluster.outcome(late).is_none() && cluster.outcome(read).is_none(),
@@ -289,7 +284,7 @@ fn m_k5_a_minority_answers_no_client_and_serves_them_after_healing_with_loss() {
         );
         let written =
             written(cluster.outcome(late).expect("it is over").as_ref().expect("it is done"));
-        assert_eq!((written.outcome, written.version), (WriteOutcome::Swapped, 4));
+        assert_eq!(written.outcome, WriteOutcome::Swapped { version: 4 });
         assert!(cluster.outcome(read).is_some_and(Result::is_ok));
         assert_eq!(
             get(&mut cluster, "1").map(|value| (value.value, value.version)),

@@ -63,9 +63,8 @@ impl PutAndScan {
             for member in clients.members {
                 let Scanner { client, count, .. } = member.behaviour;
                 for number in 0..count {
-                    let written = written(
-                        &cluster.done(reader, Op::Delete { key: &key(client, number) }.into()),
-                    );
+                    let written =
+                        written(&cluster.done(reader, Op::delete(&key(client, number)).into()));
                     assert_eq!(written.outcome, WriteOutcome::Deleted);
                 }
             }
@@ -150,7 +149,7 @@ fn tokens(client: usize, count: usize) -> Vec<Vec<u8>> {
 }
 
 fn all_of(client: usize) -> Request {
-    Request::Scan(Range::prefix(format!("{client} ")))
+    Request::from(Range::prefix(format!("{client} ")))
 }
 
 #[track_caller]
@@ -160,7 +159,7 @@ fn scan(cluster: &mut Cluster, clerk: ClerkId, client: usize) -> Vec<Vec<u8>> {
 
 fn values(answer: &Answer) -> Vec<Vec<u8>> {
     match answer {
-        Answer::Page { page, .. } => page.items.iter().map(|item| item.value.clone()).collect(),
+        Answer::Range { page, .. } => page.records.iter().map(|item| item.value.clone()).collect(),
         other => panic!("{other:?} answers no scan"),
     }
 }
@@ -179,17 +178,17 @@ impl Behaviour for Scanner {
         if !self.is_put {
             return all_of(self.client);
         }
-        Op::Put {
-            key: &key(self.client, self.count),
-            value: token(self.client, self.count).as_bytes(),
-        }
-        .into()
+        Op::put(&key(self.client, self.count), token(self.client, self.count).as_bytes()).into()
     }
 
     fn answered(&mut self, answer: &Answer) {
         if self.is_put {
             // All keys of the round before were deleted.
-            assert_eq!(written(answer).version, self.round + 1, "the key is new, and put once");
+            assert_eq!(
+                written(answer).version(),
+                Some(self.round + 1),
+                "the key is new, and put once"
+            );
             self.count += 1;
         } else {
             assert_eq!(values(answer), tokens(self.client, self.count), "client {}", self.client);
@@ -300,7 +299,7 @@ fn t_b11_restarts_and_partitions_and_drops_and_five_clients() {
 
 #[test]
 fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
-    const ENTRIES: u64 = 12; // a new cluster logs its members and levels
+    const ENTRIES: u64 = 12; // a new cluster logs its members
     under_seeds(10, |seed| {
         let mut cluster = Cluster::new(seed, 3, conditions(false), limits(Some(ENTRIES)));
         let clerk = cluster.clerk();
@@ -318,7 +317,7 @@ fn t_c1_a_disconnected_node_gets_new_keys_and_loses_deleted_ones() {
             put_by(&mut cluster, clerk, format!("k{number}"), "v");
         }
         assert_eq!(
-            written(&cluster.done(clerk, Op::Delete { key: b"k2" }.into())).outcome,
+            written(&cluster.done(clerk, Op::delete(b"k2").into())).outcome,
             WriteOutcome::Deleted
         );
         cluster.run_for_ms(500);

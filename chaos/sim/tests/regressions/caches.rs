@@ -2,18 +2,24 @@
 
 use raft::Index;
 use sim::{Cluster, RequestId};
-use wire::{BusyReason, ClaimState, LeaseId, LeaseOp, LockOp, Op, Reply, Request, WriteOutcome};
+use wire::{
+    BusyReason, ClaimState, LeaseId, LeaseOp, LockOp, Op, Query, Reply, Request, WriteOutcome,
+};
 
 use crate::{cluster, lose_nothing};
 
 const PREFIX: &[u8] = b"app/";
-const PUT: Op<'_> = Op::Put { key: b"app/k", value: b"new" };
+const PUT: Op<'_> = Op::put(b"app/k", b"new");
 const CACHE: Op<'_> = Op::Lock(LockOp::Cache { prefix: PREFIX, shared: true, ttl_ms: 10_000 });
 
 /// The log index of a write that has had an effect.
 fn written(cluster: &Cluster, request: RequestId) -> Option<Index> {
     match cluster.reply(request)? {
-        Reply::Written(written) if written.outcome == WriteOutcome::Done => Some(written.position),
+        Reply::Written(written)
+            if matches!(written.outcome, WriteOutcome::Done | WriteOutcome::Stored { .. }) =>
+        {
+            Some(written.position)
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -27,7 +33,10 @@ fn claim(cluster: &mut Cluster, leader: usize) -> Index {
 
 /// A client's question about its claim. `unused`: it reads no more from memory.
 fn wait(cluster: &mut Cluster, node: usize, token: Index, unused: bool) -> RequestId {
-    cluster.request(node, Request::WaitLock { name: PREFIX, token, wait_ms: 60_000, unused })
+    cluster.request(
+        node,
+        Request::Read(Query::WaitLock { name: PREFIX.to_vec(), token, wait_ms: 60_000, unused }),
+    )
 }
 
 fn state(cluster: &Cluster, request: RequestId) -> Option<ClaimState> {
@@ -41,15 +50,13 @@ fn state(cluster: &Cluster, request: RequestId) -> Option<ClaimState> {
 fn a_write_waits_until_no_client_reads_the_old_value_from_memory() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
-    cluster.run_for_ms(1_000); // until the level has risen
+    cluster.run_for_ms(1_000); // until the cluster is formed
     let tokens = [(); 2].map(|()| claim(&mut cluster, leader));
     let waits = tokens.map(|token| wait(&mut cluster, leader, token, false));
     cluster.run_for_ms(100);
     assert_eq!(waits.map(|wait| state(&cluster, wait)), [None; 2], "nobody writes");
-    let (put, other) = (
-        cluster.write(leader, &PUT),
-        cluster.write(leader, &Op::Put { key: b"other", value: b"v" }),
-    );
+    let (put, other) =
+        (cluster.write(leader, &PUT), cluster.write(leader, &Op::put(b"other", b"v")));
     cluster.run_for_ms(100);
     assert_eq!(waits.map(|wait| state(&cluster, wait)), [Some(ClaimState::Unwanted); 2]);
     assert!(written(&cluster, put).is_none() && written(&cluster, other).is_some());

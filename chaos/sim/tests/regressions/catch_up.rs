@@ -32,7 +32,7 @@ impl Loaded {
         let behind = Vec::from_iter((1..=node_count / 2).map(|n| (leader + n) % node_count));
         behind.iter().for_each(|node| cluster.crash(*node));
         for n in 0..10 {
-            cluster.done(clerk, Op::Put { key: &[n], value: &vec![n; 200_000] }.into());
+            cluster.done(clerk, Op::put(&[n], &vec![n; 200_000]).into());
         }
         let mut loaded = Loaded { cluster, leader, behind, value: vec![1; 5_000] };
         loaded.set_round_trip_ms(100);
@@ -63,7 +63,7 @@ impl Loaded {
         for _ in 0..ms / 20 {
             self.leader = self.cluster.leader().unwrap_or(self.leader);
             if self.cluster.leads(self.leader) {
-                self.cluster.write(self.leader, &Op::Put { key: b"busy", value: &self.value });
+                self.cluster.write(self.leader, &Op::put(b"busy", &self.value));
             }
             self.cluster.run_for_ms(20);
         }
@@ -153,7 +153,7 @@ fn a_far_member_gets_many_chunks_in_one_round_trip() {
     let node = loaded.behind[0];
     loaded.cluster.start(node);
     loaded.run_until(20_000, |loaded| {
-        let awaited = loaded.cluster.status(node).setup.unwrap().awaited_snapshot;
+        let awaited = loaded.cluster.status(node).setup.awaited_snapshot;
         awaited.is_some_and(|awaited| awaited.received_bytes > 0)
     });
     loaded.run_until(2_000, |loaded| loaded.installs() == 1);
@@ -232,7 +232,7 @@ fn a_leader_that_is_short_of_space_drops_the_entries_and_accepts_writes() {
 #[test]
 fn writers_that_are_faster_than_a_member_are_slowed_until_it_has_caught_up() {
     let (mut loaded, node) = Loaded::receiving();
-    loaded.cluster.set_sync_ms(node, 200);
+    loaded.cluster.set_sync_ms(node, 500);
     loaded.set_round_trip_ms(20);
     loaded.value = vec![1; 500_000];
     let before = loaded.committed();
@@ -245,7 +245,7 @@ fn writers_that_are_faster_than_a_member_are_slowed_until_it_has_caught_up() {
 #[test]
 fn only_short_writes_pass_while_writers_wait_for_a_member() {
     let (mut loaded, node) = Loaded::receiving();
-    loaded.cluster.set_sync_ms(node, 200);
+    loaded.cluster.set_sync_ms(node, 500);
     loaded.set_round_trip_ms(20);
     loaded.value = vec![1; 500_000];
     loaded.run_for_ms(8_000);

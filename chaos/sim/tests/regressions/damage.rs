@@ -16,7 +16,7 @@ fn held_by_two() -> (Cluster, [usize; 3]) {
     let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
     let (holder, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.crash(behind);
-    cluster.done(clerk, Op::Put { key: b"k", value: VALUE }.into());
+    cluster.done(clerk, Op::put(b"k", VALUE).into());
     cluster.run_for_ms(500);
     (cluster, [leader, holder, behind])
 }
@@ -39,9 +39,7 @@ fn found(cluster: &Cluster, node: usize) -> String {
 }
 
 fn wait_repaired(cluster: &mut Cluster, node: usize, repairs: u64) {
-    let is_done = |cluster: &mut Cluster| {
-        cluster.status(node).setup.is_some_and(|setup| setup.repairs == repairs)
-    };
+    let is_done = |cluster: &mut Cluster| cluster.status(node).setup.repairs == repairs;
     assert!(cluster.run_until(30_000, is_done), "{}", cluster.describe());
     assert_eq!(cluster.peek(node, b"k").expect("it was acknowledged").value, VALUE);
 }
@@ -99,9 +97,7 @@ fn a_leader_that_cannot_read_an_entry_for_a_follower_heals_and_leads_on() {
     let (mut cluster, [leader, _, behind]) = held_by_two();
     let (term, clerk) = (cluster.term(leader), cluster.clerk());
     // More than it keeps in memory.
-    (0..24).for_each(|_| {
-        _ = cluster.done(clerk, Op::Put { key: b"large", value: &vec![1; 1 << 20] }.into())
-    });
+    (0..24).for_each(|_| _ = cluster.done(clerk, Op::put(b"large", &vec![1; 1 << 20]).into()));
     cluster.damage(leader, VALUE, Rot::UnreadableBlock, 1);
     cluster.start(behind);
     assert!(

@@ -1,20 +1,20 @@
 //! Slow and full disks: who leads, what clients are told, and which promises must not be made.
 
 use sim::{Cluster, RequestId};
-use wire::{BusyReason, Op, Reply};
+use wire::{BusyReason, Op, OwnedOp, Reply};
 
-use crate::{GET, cluster};
+use crate::{cluster, get};
 
 const DISK_FULL: Reply = Reply::Busy { reason: BusyReason::NoSpace };
 
 /// Writes a value that no prepared part of the log can hold, so a full disk is noticed only when it
 /// is saved.
 fn write_large(cluster: &mut Cluster, leader: usize) -> RequestId {
-    cluster.write(leader, &Op::Put { key: b"large", value: &[1; 200_000] })
+    cluster.write(leader, &Op::put(b"large", &[1; 200_000]))
 }
 
 fn write_small(cluster: &mut Cluster, leader: usize) -> RequestId {
-    cluster.write(leader, &Op::Put { key: b"small", value: b"v" })
+    cluster.write(leader, &Op::put(b"small", b"v"))
 }
 
 fn reply_within(cluster: &mut Cluster, ms: u64, request: RequestId) -> Option<Reply> {
@@ -25,9 +25,9 @@ fn reply_within(cluster: &mut Cluster, ms: u64, request: RequestId) -> Option<Re
 /// Sends a read per second to the leader; returns how many of them were answered.
 fn reads_answered(cluster: &mut Cluster, seconds: usize) -> usize {
     let is_answered = |_: &usize| {
-        let read = cluster.leader().map(|leader| cluster.request(leader, GET));
+        let read = cluster.leader().map(|leader| cluster.request(leader, get()));
         cluster.run_for_ms(1_000);
-        read.is_some_and(|read| matches!(cluster.reply(read), Some(Reply::Value { .. })))
+        read.is_some_and(|read| matches!(cluster.reply(read), Some(Reply::Records { .. })))
     };
     (0..seconds).filter(is_answered).count()
 }
@@ -36,6 +36,7 @@ fn reads_answered(cluster: &mut Cluster, seconds: usize) -> usize {
 fn a_single_node_leads_on_however_slow_its_disk_is() {
     let mut cluster =
         Cluster::new(crate::SEED, 1, sim::Conditions::reliable(), sim::Limits::default());
+    cluster.run_for_ms(2_000); // it records its roster
     let term = cluster.term(0);
     cluster.set_sync_ms(0, 3_000);
     let write = write_small(&mut cluster, 0);
@@ -49,7 +50,7 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
     let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
     cluster.fill_disk(leader);
     for _ in 0..200 {
-        cluster.done(clerk, Op::Put { key: b"k", value: &vec![1; 1_000] }.into());
+        cluster.done(clerk, Op::put(b"k", &vec![1; 1_000]).into());
     }
     assert_ne!(cluster.leader(), Some(leader));
     // It still receives messages, and catches up when it has space.
@@ -62,7 +63,7 @@ fn a_leader_that_cannot_save_a_write_steps_down_and_its_reads_are_answered() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.fill_disk(leader);
-    let (write, read) = (write_large(&mut cluster, leader), cluster.request(leader, GET));
+    let (write, read) = (write_large(&mut cluster, leader), cluster.request(leader, get()));
     assert_eq!(reply_within(&mut cluster, 3_000, write), Some(Reply::LeadershipLost));
     assert!(reply_within(&mut cluster, 3_000, read).is_some());
     assert_ne!(cluster.one_leader(), leader);
@@ -74,9 +75,8 @@ fn while_all_disks_are_full_reads_are_answered_and_leaders_rarely_change() {
     let mut cluster = cluster();
     (0..3).for_each(|node| cluster.fill_disk(node));
     let is_refused = |cluster: &mut Cluster| {
-        let write = cluster
-            .leader()
-            .map(|leader| cluster.write(leader, &Op::Put { key: b"k", value: &[1; 1_000] }));
+        let write =
+            cluster.leader().map(|leader| cluster.write(leader, &Op::put(b"k", &[1; 1_000])));
         cluster.run_for_ms(9);
         write.is_some_and(|write| cluster.reply(write) == Some(&DISK_FULL))
     };
@@ -118,7 +118,7 @@ fn a_leader_whose_followers_have_full_disks_refuses_writes_and_answers_reads() {
     let small = write_small(&mut cluster, leader);
     assert_eq!(reply_within(&mut cluster, 100, small), Some(DISK_FULL));
     assert_eq!((reads_answered(&mut cluster, 60), cluster.leader()), (60, Some(leader)));
-    let delete = cluster.write(leader, &Op::Delete { key: b"k" });
+    let delete = cluster.write(leader, &Op::delete(b"k"));
     assert_eq!(reply_within(&mut cluster, 100, delete), Some(DISK_FULL));
     // With one of the followers the leader has a majority.
     cluster.free_disk(followers[0]);
@@ -134,7 +134,7 @@ fn with_disks(mib: u64) -> Cluster {
 }
 
 fn put_long(key: u8) -> clerk::Request {
-    Op::Put { key: &[b'k', key], value: &[key; 100_000] }.into()
+    Op::put(&[b'k', key], &[key; 100_000]).into()
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn deletes_make_room_when_the_data_has_filled_all_disks() {
         assert!((0..3).all(|node| cluster.status(node).disk_full));
         let write = write_small(&mut cluster, leader);
         assert_eq!(reply_within(&mut cluster, 100, write), Some(DISK_FULL));
-        cluster.done(clerk, Op::DeletePrefix { prefix: b"k" }.into());
+        cluster.done(clerk, OwnedOp::delete_prefix(b"k").into());
         cluster.run_for_ms(200);
     }
 }

@@ -4,7 +4,7 @@
 use sim::{Cluster, DiskCopy};
 use wire::{Op, Reply};
 
-use crate::{GET, cluster, is_append, lose_nothing, stopped};
+use crate::{cluster, get, is_append, lose_nothing, stopped};
 
 /// Whether no other node has a connection with this one.
 fn is_refused(cluster: &mut Cluster, node: usize) -> bool {
@@ -46,7 +46,7 @@ fn an_incomplete_cluster_elects_no_leader_and_names_the_missing_node() {
     cluster.start(1);
     cluster.run_for_ms(5_000);
     assert_eq!(cluster.leader(), None);
-    let requests = [cluster.write(0, &Op::Put { key: b"k", value: b"v" }), cluster.request(1, GET)];
+    let requests = [cluster.write(0, &Op::put(b"k", b"v")), cluster.request(1, get())];
     for request in requests {
         assert_eq!(cluster.reply(request), Some(&Reply::Forming { missing: vec!["n3".into()] }));
     }
@@ -122,6 +122,10 @@ fn without_a_leader_that_alone_knew_all_disks_a_wiped_node_cannot_help_to_elect_
     );
     cluster.start(leader);
     assert_eq!(cluster.status(leader).last_log_index.0, 5, "the batch has survived the crash");
+    cluster.lose(|_, _, frame| matches!(frame, wire::PeerFrame::Raft { .. }));
+    cluster.run_for_ms(2_000);
+    assert!(!cluster.has_connection(wiped, leader), "the batch counts before it is committed");
+    lose_nothing(&mut cluster);
     cluster.agree(b"x", 2);
     assert_eq!(cluster.status(wiped).last_log_index.0, 1);
     assert!(is_refused(&mut cluster, wiped));

@@ -10,9 +10,9 @@ const OUTAGE_MS: u64 = 13_000;
 fn left_ms_after(node_count: usize, disturb: impl FnOnce(&mut Cluster, usize)) -> u64 {
     let mut cluster = Cluster::new(1, node_count, Conditions::reliable(), Limits::default());
     let leader = cluster.one_leader();
-    cluster.run_for_ms(1_000); // until the level has risen
+    cluster.run_for_ms(1_000); // until the cluster is formed
     let lease = NewLease::Ttl { ttl_ms: TTL_MS };
-    cluster.write(leader, &Op::PutLeased { key: b"k", expect: None, value: b"v", lease });
+    cluster.write(leader, &Op::put_leased(b"k", b"v", lease));
     cluster.run_for_ms(TTL_MS - 4_000);
     disturb(&mut cluster, leader);
     assert!(cluster.run_until(TTL_MS, |cluster| cluster.leader().is_some()));

@@ -6,6 +6,7 @@ mod catch_up; // members that need a snapshot while clients write
 mod damage; // files that have lost bytes
 mod disks; // slow and full ones
 mod formation; // first elections, and wiped disks
+mod history; // its limit and its times
 mod leases; // outages and elections
 mod overload; // more writes than a cluster can take at once
 mod requests; // writes and reads that wait
@@ -13,10 +14,13 @@ mod snapshots; // interrupted transfers, and logs that grow too long
 mod timeouts; // slow disks and links, and slow leaders
 
 use sim::{Cluster, Conditions, Limits};
-use wire::{PeerFrame, Request};
+use wire::{PeerFrame, Query, Request};
 
 const SEED: u64 = 2;
-const GET: Request<'_> = Request::Get { key: b"k" };
+
+fn get() -> Request<'static> {
+    Request::Read(Query::get("k"))
+}
 
 fn cluster() -> Cluster {
     Cluster::new(SEED, 3, Conditions::reliable(), Limits::default())

@@ -22,7 +22,7 @@ fn slow_cluster() -> (Cluster, usize, LeaseId) {
 
 fn upload(cluster: &mut Cluster, node: usize, mib: usize) -> Vec<RequestId> {
     let value = &vec![1; 1 << 20];
-    (0..mib).map(|_| cluster.write(node, &Op::Put { key: b"k", value })).collect()
+    (0..mib).map(|_| cluster.write(node, &Op::put(b"k", value))).collect()
 }
 
 fn written_count(cluster: &Cluster, writes: &[RequestId]) -> usize {
@@ -105,7 +105,7 @@ fn a_follower_with_slow_syncs_is_sent_more_at_once() {
     let leader = cluster.one_leader();
     let slow = (leader + 1) % 3;
     cluster.set_sync_ms(slow, 500);
-    cluster.write(leader, &Op::Delete { key: b"k" });
+    cluster.write(leader, &Op::delete(b"k"));
     cluster.run_for_ms(3_000);
     let before = cluster.status(slow).last_log_index;
     cluster.lose(move |from, _, frame| {

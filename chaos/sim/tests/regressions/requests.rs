@@ -1,9 +1,9 @@
 //! Requests that wait while others are handled, or while their leader is lost.
 
 use raft::Index;
-use wire::{CallId, Expect, Op, Reply, Request, SessionId, WriteOutcome};
+use wire::{CallId, Condition, Op, Reply, Request, SessionId, WriteOutcome};
 
-use crate::{GET, cluster, is_append, lose_nothing};
+use crate::{cluster, get, is_append, lose_nothing};
 
 #[test]
 fn of_two_concurrent_swaps_of_the_same_version_one_succeeds() {
@@ -12,13 +12,16 @@ fn of_two_concurrent_swaps_of_the_same_version_one_succeeds() {
     // Both are in the log before either is applied: a swap compares with the value at the time when
     // it is applied.
     let swaps = [b"one", b"two"]
-        .map(|value| cluster.write(leader, &Op::Cas { key: b"k", expect: Expect::Absent, value }));
+        .map(|value| cluster.write(leader, &Op::cas(b"k", Condition::Absent, value)));
     cluster.run_for_ms(100);
     let outcomes = swaps.map(|swap| match cluster.reply(swap) {
         Some(Reply::Written(written)) => written.outcome,
         other => panic!("{other:?}"),
     });
-    assert_eq!(outcomes, [WriteOutcome::Swapped, WriteOutcome::NotSwapped]);
+    assert_eq!(
+        outcomes,
+        [WriteOutcome::Swapped { version: 1 }, WriteOutcome::NotSwapped { version: 1 }]
+    );
 }
 
 /// On a slow link a long write takes longer than the retry interval of a client.
@@ -29,7 +32,7 @@ fn a_pending_write_that_is_repeated_is_appended_once() {
     cluster.lose(|_, _, frame| is_append(frame));
     let call = CallId { session: SessionId(9), birth_index: Index(1), seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
-    wire::encode_write(&call, &Op::Put { key: b"k", value: &[1; 100_000] }, &mut command);
+    wire::encode_write(&call, &Op::put(b"k", &[1; 100_000]), &mut command);
     let before = cluster.status(leader).last_log_index;
     let writes = [(); 3].map(|()| cluster.request(leader, Request::Write { command: &command }));
     assert_eq!(cluster.status(leader).last_log_index, before.next());
@@ -51,7 +54,7 @@ fn a_confirmed_read_on_a_follower_ends_when_the_follower_loses_its_leader() {
     let follower = (cluster.one_leader() + 1) % 3;
     cluster.lose(move |_, to, frame| to == follower && is_append(frame));
     cluster.agree(b"x", 2);
-    let read = cluster.request(follower, GET);
+    let read = cluster.request(follower, get());
     cluster.run_for_ms(100);
     assert_eq!(
         cluster.reply(read),
@@ -74,9 +77,8 @@ fn a_second_of_work_that_is_committed_at_once_causes_no_election() {
     cluster.agree(b"x", 3);
     let (term, began_ms) = (cluster.term(leader), cluster.now_ms());
     cluster.lose(|_, _, frame| is_append(frame));
-    cluster.write(leader, &Op::Put { key: b"k", value: &vec![1; 1 << 20] });
-    let appends =
-        [(); 1_000].map(|()| cluster.write(leader, &Op::Append { key: b"k", value: b"+" }));
+    cluster.write(leader, &Op::put(b"k", &vec![1; 1 << 20]));
+    let appends = [(); 1_000].map(|()| cluster.write(leader, &Op::append(b"k", b"+")));
     cluster.run_for_ms(20);
     lose_nothing(&mut cluster);
     assert!(cluster.run_until(5_000, |cluster| cluster.reply(appends[999]).is_some()));

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use raft::EntryId;
 use sim::{Cluster, Conditions, Limits};
-use wire::{BusyReason, Op, PeerFrame, Reply, Request};
+use wire::{BusyReason, Op, PeerFrame, Query, Reply, Request};
 
 use crate::{SEED, is_append, lose_nothing};
 
@@ -58,7 +58,7 @@ fn with_one_behind(values: u8) -> (Cluster, usize) {
     let (behind, clerk) = ((cluster.one_leader() + 1) % 3, cluster.clerk());
     cluster.crash(behind);
     for n in 0..values {
-        cluster.done(clerk, Op::Put { key: &[n], value: &vec![n; VALUE_LEN] }.into());
+        cluster.done(clerk, Op::put(&[n], &vec![n; VALUE_LEN]).into());
     }
     cluster.run_for_ms(300);
     let leader = cluster.one_leader();
@@ -107,7 +107,7 @@ fn is_completed_beside_a_newer_snapshot(delay_ms: u64) -> bool {
     // A snapshot takes 32 ticks and its transfer 16. So the leader's next one must be under way, to
     // be complete during the transfer.
     cluster.run_for_ms(1_000);
-    cluster.write(leader, &Op::Put { key: b"busy", value: &[1; 70_000] });
+    cluster.write(leader, &Op::put(b"busy", &[1; 70_000]));
     cluster.run_for_ms(delay_ms);
     cluster.start(behind);
     let mut writes = 0;
@@ -115,7 +115,7 @@ fn is_completed_beside_a_newer_snapshot(delay_ms: u64) -> bool {
         writes += 1;
         assert!(writes < 300, "{writes} snapshots of its leader, and it has none");
         // More than the log may hold: the leader takes a snapshot for each of them.
-        cluster.write(leader, &Op::Put { key: b"busy", value: &[1; 70_000] });
+        cluster.write(leader, &Op::put(b"busy", &[1; 70_000]));
     }
     let (first, _) = transfers.fetches.borrow()[0];
     let was_newer = first.index < cluster.status(leader).snapshot_index;
@@ -128,8 +128,7 @@ fn a_leader_refuses_writes_while_four_times_the_limit_of_its_log_is_uncommitted(
     let (mut cluster, _) = with_one_behind(8);
     let leader = cluster.one_leader();
     cluster.lose(|_, _, frame| is_append(frame));
-    let write =
-        |cluster: &mut Cluster| cluster.write(leader, &Op::Put { key: b"k", value: &[1; 20_000] });
+    let write = |cluster: &mut Cluster| cluster.write(leader, &Op::put(b"k", &[1; 20_000]));
     let writes = [(); 15].map(|()| write(&mut cluster));
     // Four times 64 KiB are 13 of these, and one goes beyond.
     assert_eq!(
@@ -171,13 +170,13 @@ fn a_node_that_receives_a_snapshot_answers_reads_only_afterwards() {
     assert!(cluster.run_until(1_000, |cluster| cluster.status(behind).leader.is_some()));
     cluster.run_for_ms(1_000);
     let stale_age_ms = |cluster: &mut Cluster| {
-        let read = cluster.request(behind, Request::GetStale { key: b"k" });
+        let read = cluster.request(behind, Request::Read(Query::get_stale(b"k")));
         match cluster.reply(read) {
-            Some(Reply::StaleValue { age_ms, .. }) => *age_ms,
+            Some(Reply::Records { age_ms, .. }) => *age_ms,
             other => panic!("{other:?}"),
         }
     };
-    let read = cluster.request(behind, Request::Get { key: &[7] });
+    let read = cluster.request(behind, Request::Read(Query::get([7])));
     cluster.run_for_ms(100);
     assert_eq!(cluster.reply(read), None);
     assert_eq!(stale_age_ms(&mut cluster), None, "it was not up to date since its start");
@@ -185,7 +184,7 @@ fn a_node_that_receives_a_snapshot_answers_reads_only_afterwards() {
     cluster.agree(b"x", 3);
     assert!(matches!(
         cluster.reply(read),
-        Some(Reply::Value { value: Some(value), .. }) if value.value == [7; VALUE_LEN]
+        Some(Reply::Records { records, .. }) if records[0].value == [7; VALUE_LEN]
     ));
     assert!(stale_age_ms(&mut cluster).is_some_and(|ms| ms <= 50));
 }
@@ -201,7 +200,7 @@ fn a_follower_with_a_full_disk_does_not_make_its_leader_take_snapshots() {
     cluster.start(behind);
     let before = cluster.status(leader).snapshot_index;
     for _ in 0..60 {
-        cluster.write(leader, &Op::Put { key: b"little", value: b"v" });
+        cluster.write(leader, &Op::put(b"little", b"v"));
         cluster.run_for_ms(1_000);
     }
     assert!(

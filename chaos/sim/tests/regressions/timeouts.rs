@@ -3,11 +3,11 @@
 use raft::Message;
 use sim::Cluster;
 use wire::client::health::{Context, findings};
-use wire::{Op, PeerFrame, Reply, Request};
+use wire::{Op, PeerFrame, Query, Reply, Request};
 
-use crate::{GET, cluster};
+use crate::{cluster, get};
 
-const PUT: Op<'_> = Op::Put { key: b"k", value: b"v" };
+const PUT: Op<'_> = Op::put(b"k", b"v");
 
 /// Makes the disk or the links of a node take so many milliseconds.
 type Slow = fn(&mut Cluster, usize, u64);
@@ -23,7 +23,7 @@ fn write_for_ms(cluster: &mut Cluster, ms: u64) {
 }
 
 fn timeout_ms(cluster: &Cluster, node: usize) -> u64 {
-    cluster.status(node).setup.unwrap().measured.election_us / 1_000
+    cluster.status(node).setup.measured.election_us / 1_000
 }
 
 fn found(cluster: &Cluster, node: usize) -> String {
@@ -71,9 +71,9 @@ fn one_slow_follower_raises_only_its_own_timeout_until_the_leader_needs_it() {
         slow(&mut cluster, slow_one, 500);
         write_for_ms(&mut cluster, 6_000);
         assert_eq!([leader, other].map(|node| timeout_ms(&cluster, node)), [300, 300]);
-        let read = cluster.request(slow_one, GET);
+        let read = cluster.request(slow_one, get());
         cluster.run_until(5_000, |cluster| cluster.reply(read).is_some());
-        assert!(matches!(cluster.reply(read), Some(Reply::Value { .. })));
+        assert!(matches!(cluster.reply(read), Some(Reply::Records { .. })));
         cluster.crash(other);
         write_for_ms(&mut cluster, 5_000);
         assert!(timeout_ms(&cluster, leader) > 2_000);
@@ -131,9 +131,9 @@ fn a_leader_that_was_paused_and_cut_off_tells_the_true_age_of_its_state() {
     cluster.disconnect(leader);
     cluster.pause(leader, 5_000);
     cluster.run_for_ms(5_020);
-    let read = cluster.request(leader, Request::GetStale { key: b"k" });
+    let read = cluster.request(leader, Request::Read(Query::get_stale(b"k")));
     let reply = cluster.reply(read);
-    assert!(matches!(reply, Some(Reply::StaleValue { age_ms: Some(5_000..), .. })), "{reply:?}");
+    assert!(matches!(reply, Some(Reply::Records { age_ms: Some(5_000..), .. })), "{reply:?}");
 }
 
 #[test]
@@ -205,4 +205,26 @@ fn a_lost_vote_does_not_cost_a_slow_cluster_another_term() {
     cluster.crash(old);
     assert!(cluster.run_until(40_000, |cluster| cluster.leader().is_some()));
     assert_eq!(cluster.term((old + 1) % 3), term.map(raft::Term::next));
+}
+
+#[test]
+fn only_a_leader_that_reaches_a_majority_denies_a_write() {
+    use wire::{Op, Role, TokenHash, UserOp};
+    let mut cluster = cluster();
+    let (leader, name) = (cluster.one_leader(), "admin");
+    let is_denied = |cluster: &mut Cluster, op| {
+        let write = cluster.write(leader, &op);
+        cluster.run_until(5_000, |cluster| cluster.reply(write).is_some());
+        matches!(cluster.reply(write).expect("a reply"), Reply::Refused { .. })
+    };
+    for op in [
+        UserOp::Add { name },
+        UserOp::AddToken { name, token: TokenHash([1; 32]) },
+        UserOp::Grant { name, role: Role::Admin, prefix: b"" },
+    ] {
+        assert!(!is_denied(&mut cluster, Op::User(op)));
+    }
+    assert!(is_denied(&mut cluster, Op::delete(b"k")));
+    cluster.disconnect(leader);
+    assert!(!is_denied(&mut cluster, Op::delete(b"k")));
 }

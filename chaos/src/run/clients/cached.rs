@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use checker::{Answer, Call, Op, Outcome};
 use clerk::{
-    CacheOptions, Cached, Clerk, ClerkError, Listing, Page, Range, Reading, WriteOutcome, Written,
+    CacheOptions, Cached, Clerk, ClerkError, Listing, Range, Reading, WriteOutcome, Written,
 };
 
 use super::Client;
@@ -78,25 +78,16 @@ impl Client {
 
 /// Makes a call through a cache. The reads of a transaction become its checks.
 fn perform(cached: &Cached, call: &mut Call) -> Ended {
-    let written = |position| {
-        clerk::Answer::Written(Written { outcome: WriteOutcome::Committed, version: 0, position })
-    };
+    let written =
+        |position| clerk::Answer::Written(Written { outcome: WriteOutcome::Done, position });
+    let read = |records, position| clerk::Answer::Records { position, age_ms: None, records };
     let answer = match call {
-        Call::Get { key } => cached
-            .get(key)
-            .map(|Reading { value, position }| clerk::Answer::Value { value, position }),
+        Call::Get { key } => {
+            cached.get(key).map(|Reading { value, position }| read(Vec::from_iter(value), position))
+        }
         Call::Scan { from: Some(from), to, .. } => {
             let range = Range { from: from.clone(), to: to.clone(), ..Range::default() };
-            let page = |Listing { items, position }| Page {
-                scan: 0,
-                position,
-                age_ms: None,
-                last: true,
-                items,
-            };
-            cached
-                .scan(range)
-                .map(|listing| clerk::Answer::Page { page: page(listing), next: None })
+            cached.scan(range).map(|Listing { items, position }| read(items, position))
         }
         Call::Put { key, value } => cached.put(key, value).map(written),
         Call::Delete { key } => cached.delete(key).map(written),
@@ -120,5 +111,5 @@ fn perform(cached: &Cached, call: &mut Call) -> Ended {
         }
         other => unreachable!("no call of this workload: {other:?}"),
     };
-    Ended::answered(answer, b"")
+    Ended::answered(answer).for_call(call)
 }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use clerk::{Answer, ClerkError, Driver, KeepAlive, WriteOutcome};
-use wire::{Condition, KeyWrite, Op, OwnedTransaction};
+use wire::{Condition, TxnBuilder, Write};
 
 use super::Client;
 use crate::run::events::{EventKind, LockStep};
@@ -140,15 +140,16 @@ impl Client {
     /// Writes a key if the claim holds its lock. The value is the token.
     fn write_under(&mut self, clerk: &mut Driver, claim: &Claim) -> Result<(), String> {
         let (key, token) = (claim.name.as_bytes(), claim.lock.token());
-        let mut transaction = OwnedTransaction::default();
+        let mut transaction = TxnBuilder::default();
         transaction.check(key, Condition::Locked(token));
-        transaction.write(KeyWrite::Put { key, value: token.to_string().as_bytes() });
+        transaction.write(key, Write::put(token.to_string().as_bytes()));
         let call_ns = now_ns(self.options.start);
-        let call = clerk.submit(Op::Transaction(transaction.borrow()).into(), self.options.timeout);
+        let call = clerk.submit(transaction.build().into(), self.options.timeout);
         match clerk.wait(call) {
             Ok(Answer::Written(written)) => {
-                let step =
-                    LockStep::Write { is_refused: written.outcome != WriteOutcome::Committed };
+                let step = LockStep::Write {
+                    is_refused: !matches!(written.outcome, WriteOutcome::Decided { .. }),
+                };
                 self.tell_step(Some(call_ns), Some(written.position.0), claim, step)
             }
             Ok(other) => unreachable!("nobody asked for {other:?}"),

@@ -3,8 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use clerk::{Answer, Clerk, LeaseId, NewLease, Range, Request, WriteOutcome, Written};
-use wire::{LeaseOp, Op};
+use clerk::{
+    Answer, Clerk, LeaseId, NewLease, Query, Range, RangePage, Request, WriteOutcome, Written,
+};
+use wire::{LeaseOp, Op, WriteError};
 
 use super::Client;
 use super::watcher::found;
@@ -63,7 +65,10 @@ impl Client {
             };
             match written {
                 None => return Ok(None),
-                Some(Written { outcome: WriteOutcome::LeaseNotFound, .. }) => return Ok(Some(())),
+                Some(Written {
+                    outcome: WriteOutcome::Failed { error: WriteError::LeaseNotFound, .. },
+                    ..
+                }) => return Ok(Some(())),
                 Some(_) => {}
             }
         }
@@ -103,12 +108,7 @@ impl Client {
                 EventKind::Put { key: key.clone(), value: value.clone(), lease: lease.0.get() },
             ),
         };
-        self.write(
-            clerk,
-            Op::PutLeased { key: key.as_bytes(), expect: None, lease, value: value.as_bytes() }
-                .into(),
-            what,
-        )
+        self.write(clerk, Op::put_leased(key.as_bytes(), value.as_bytes(), lease).into(), what)
     }
 
     /// `None`: no definite answer.
@@ -125,8 +125,9 @@ impl Client {
             Ok(other) => unreachable!("nobody asked for {other:?}"),
             Err(error) => self.tolerate(&error).map(|()| None)?,
         };
-        let is_refused =
-            written.as_ref().is_some_and(|written| written.outcome == WriteOutcome::LeaseNotFound);
+        let is_refused = written
+            .as_ref()
+            .is_some_and(|written| written.outcome == WriteError::LeaseNotFound.into());
         let what = match what {
             EventKind::Keep { lease, .. }
             | EventKind::Put { lease, .. }
@@ -147,15 +148,18 @@ impl Client {
         let key = (self.rng.u32(..4) > 0)
             .then(|| format!("{PREFIX}{service}/{}", self.rng.usize(..KEYS)));
         let request = match &key {
-            None => Request::Scan(Range { stale: is_stale, ..Range::prefix(PREFIX) }),
-            Some(key) => Request::GetMany { keys: vec![key.clone().into()], stale: is_stale },
+            None => Request::from(Range { stale: is_stale, ..Range::prefix(PREFIX) }),
+            Some(key) => Request::Read(Query::get_many([key], is_stale)),
         };
         let call_ns = now_ns(self.options.start);
         let call = clerk.submit(request, self.options.timeout);
         match call.wait() {
-            Ok(Answer::Page { page, .. }) => {
-                let what = EventKind::Read { key, found: page.items.iter().map(found).collect() };
-                self.tell((!is_stale).then_some(call_ns), Some(page.position.0), what)
+            Ok(
+                Answer::Records { position, records, .. }
+                | Answer::Range { page: RangePage { position, records, .. }, .. },
+            ) => {
+                let what = EventKind::Read { key, found: records.iter().map(found).collect() };
+                self.tell((!is_stale).then_some(call_ns), Some(position.0), what)
             }
             Ok(other) => unreachable!("nobody asked for {other:?}"),
             Err(error) => self.tolerate(&error),

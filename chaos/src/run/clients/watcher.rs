@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clerk::{Change, ChangeKind, Item, Range, Update, WatchOptions};
+use clerk::{Change, ChangeKind, KeyRecord, Range, Update, WatchOptions};
 
 use super::Client;
 use crate::run::events::{EventKind, KeyState};
@@ -23,7 +23,7 @@ fn changed(change: &Change) -> KeyState {
     KeyState { key: text(&change.key), position: change.position.0, version: change.version, value }
 }
 
-pub(super) fn found(item: &Item) -> KeyState {
+pub(super) fn found(item: &KeyRecord) -> KeyState {
     KeyState {
         key: text(&item.key),
         position: item.modified.0,

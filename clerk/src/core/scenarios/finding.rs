@@ -30,10 +30,13 @@ fn a_read_is_sent_to_any_connected_node() {
     let seen = script.take();
     assert_eq!(
         (seen.address.as_str(), seen.what.clone()),
-        ("n1:1", RequestKind::Get(b"k".to_vec()))
+        ("n1:1", RequestKind::Read(Query::get("k")))
     );
-    script.reply(&seen, &Reply::Value { value: None, position: Index(9) });
-    assert_eq!(script.outcome(call).unwrap(), Answer::Value { value: None, position: Index(9) });
+    script.reply(&seen, &no_such_key(9));
+    assert_eq!(
+        script.outcome(call).unwrap(),
+        Answer::Records { position: Index(9), age_ms: None, records: Vec::new() }
+    );
 }
 
 #[test]

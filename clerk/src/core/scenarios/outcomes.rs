@@ -209,9 +209,9 @@ fn a_rejection_is_final_unless_an_earlier_attempt_may_have_taken_effect() {
 #[test]
 fn an_append_that_would_grow_too_long_is_rejected() {
     let (mut script, _) = with_leader();
-    let call = script.submit(Op::Append { key: b"k", value: b"v" }.into());
+    let call = script.submit(Op::append(b"k", b"v").into());
     let seen = script.take();
-    let too_long = Written { outcome: WriteOutcome::ValueTooLong, version: 1, position: Index(12) };
+    let too_long = Written { outcome: wire::WriteError::ValueTooLong.into(), position: Index(12) };
     script.reply(&seen, &Reply::Written(too_long));
     assert!(matches!(
         script.outcome(call),
@@ -222,8 +222,8 @@ fn an_append_that_would_grow_too_long_is_rejected() {
 #[test]
 fn invalid_requests_are_never_sent() {
     let mut script = Script::new(&["n1:1"]);
-    let big = |len| Op::Put { key: b"k", value: &vec![0; len] }.into();
-    let long = |len| Request::Get { key: vec![0; len] };
+    let big = |len| Op::put(b"k", &vec![0; len]).into();
+    let long = |len| Request::Read(Query::get(vec![0; len]));
     let cases = [
         (put(""), RejectedReason::KeyEmpty),
         (get(""), RejectedReason::KeyEmpty),
@@ -280,7 +280,7 @@ fn a_reply_of_the_wrong_type_proves_nothing() {
     let (mut script, _) = with_leader();
     let call = script.submit_for(put("k"), 100 * MS);
     let seen = script.take();
-    script.reply(&seen, &Reply::Value { value: None, position: Index(9) });
+    script.reply(&seen, &no_such_key(9));
     assert_eq!(script.closed_count, 1);
     script.pass(100 * MS);
     assert!(matches!(script.outcome(call), Err(ClerkError::Unknown { .. })));
@@ -292,7 +292,7 @@ fn replies_may_be_reordered_duplicated_and_split() {
     let calls = [script.submit(put("a")), script.submit(get("b"))];
     let seen = std::mem::take(&mut script.asked);
     let mut bytes = Vec::new();
-    wire::encode_reply(seen[1].id, &Reply::Value { value: None, position: Index(11) }, &mut bytes);
+    wire::encode_reply(seen[1].id, &no_such_key(11), &mut bytes);
     wire::encode_reply(seen[0].id, &written(12), &mut bytes);
     wire::encode_reply(seen[0].id, &written(12), &mut bytes);
     wire::encode_reply(999, &written(99), &mut bytes);

@@ -3,12 +3,12 @@
 use super::*;
 
 fn scan(stale: bool) -> Request {
-    Request::Scan(Range { stale, ..Range::prefix("a") })
+    Request::Read(Query::scan(RangeRead::prefix("a"), stale))
 }
 
 fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
     match answer {
-        Ok(Answer::Page { next: Some(cursor), .. }) => cursor,
+        Ok(Answer::Range { next: Some(Request::Next(cursor)), .. }) => cursor,
         other => panic!("{other:?}"),
     }
 }
@@ -17,10 +17,7 @@ fn cursor(answer: Result<Answer, ClerkError>) -> Cursor {
 fn begun(script: &mut Script) -> Cursor {
     let call = script.submit(scan(false));
     let seen = script.take();
-    assert_eq!(
-        seen.what,
-        RequestKind::Scan { from: b"a".to_vec(), to: Some(b"b".to_vec()), stale: false }
-    );
+    assert_eq!(seen.what, RequestKind::Read(Query::scan(RangeRead::prefix("a"), false)));
     script.reply(&seen, &page("a1", false));
     cursor(script.outcome(call))
 }
@@ -29,13 +26,16 @@ fn begun(script: &mut Script) -> Cursor {
 fn a_scan_stays_on_its_node_until_the_last_page() {
     let (mut script, n1) = with_leader();
     let cursor = begun(&mut script);
-    let call = script.submit(Request::ScanNext { cursor });
+    let call = script.submit(Request::Next(cursor));
     let seen = script.take();
-    assert_eq!((seen.connection, &seen.what), (n1, &RequestKind::ScanNext(7)));
+    assert_eq!(
+        (seen.connection, &seen.what),
+        (n1, &RequestKind::Read(Query::ScanNext { scan: 7 }))
+    );
     script.reply(&seen, &page("a2", true));
     match script.outcome(call) {
-        Ok(Answer::Page { page: wire::Page { items, position, .. }, next: None }) => {
-            assert_eq!((items[0].key.as_slice(), position), (&b"a2"[..], Index(20)))
+        Ok(Answer::Range { page: wire::RangePage { records, position, .. }, next: None }) => {
+            assert_eq!((records[0].key.as_slice(), position), (&b"a2"[..], Index(20)))
         }
         other => panic!("{other:?}"),
     }
@@ -53,7 +53,7 @@ fn a_missing_first_page_is_requested_from_another_node() {
     script.welcome("n3:1", None);
     let seen = script.take();
     script.reply(&seen, &page("a1", true));
-    assert!(matches!(script.outcome(call), Ok(Answer::Page { next: None, .. })));
+    assert!(matches!(script.outcome(call), Ok(Answer::Range { next: None, .. })));
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn the_loss_of_a_later_page_ends_the_scan() {
         if how == 2 {
             script.end(n1);
         }
-        let call = script.submit(Request::ScanNext { cursor });
+        let call = script.submit(Request::Next(cursor));
         match how {
             0 => {
                 let seen = script.take();
@@ -88,13 +88,13 @@ fn the_loss_of_a_later_page_ends_the_scan() {
 fn the_next_page_may_take_the_whole_timeout() {
     let (mut script, n1) = with_leader();
     let cursor = begun(&mut script);
-    let call = script.submit(Request::ScanNext { cursor });
+    let call = script.submit(Request::Next(cursor.clone()));
     let seen = script.take();
     script.pass(4_900 * MS);
     assert!(script.dialled().is_empty() && script.open.contains_key(&n1));
     script.reply(&seen, &page("a2", true));
     assert!(script.outcome(call).is_ok());
-    let late = script.submit(Request::ScanNext { cursor });
+    let late = script.submit(Request::Next(cursor));
     script.pass(5_000 * MS);
     assert!(matches!(
         script.outcome(late),
@@ -114,7 +114,7 @@ fn a_scan_does_not_survive_a_new_connection() {
     script.submit(Request::Status { address: "n1:1".into() });
     let again = script.welcome("n1:1", Some(1));
     assert_eq!(script.take().connection, again, "n1 is back");
-    let call = script.submit(Request::ScanNext { cursor });
+    let call = script.submit(Request::Next(cursor));
     assert!(matches!(script.outcome(call), Err(ClerkError::ScanLost { .. })));
     assert!(script.asked.is_empty());
 }
@@ -122,15 +122,19 @@ fn a_scan_does_not_survive_a_new_connection() {
 #[test]
 fn a_stale_read_is_sent_to_any_connected_node_and_needs_no_leader() {
     let (mut script, _) = with_leader();
-    let call = script.submit(Request::GetStale { key: b"k".to_vec() });
+    let call = script.submit(Request::Read(Query::get_stale(b"k")));
     let seen = script.take();
     assert_eq!(
         (seen.address.as_str(), &seen.what),
-        ("n1:1", &RequestKind::GetStale(b"k".to_vec()))
+        ("n1:1", &RequestKind::Read(Query::get_stale("k")))
     );
-    script.reply(&seen, &Reply::StaleValue { value: None, position: Index(9), age_ms: Some(3) });
+    script
+        .reply(&seen, &Reply::Records { records: Vec::new(), position: Index(9), age_ms: Some(3) });
     let answer = script.outcome(call).unwrap();
-    assert_eq!(answer, Answer::StaleValue { value: None, position: Index(9), age_ms: Some(3) });
+    assert_eq!(
+        answer,
+        Answer::Records { records: Vec::new(), position: Index(9), age_ms: Some(3) }
+    );
 
     let mut script = Script::new(&["n2:1", "n1:1"]);
     let call = script.submit(scan(true));

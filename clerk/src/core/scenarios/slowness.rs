@@ -54,7 +54,7 @@ fn attempt_us(script: &mut Script) -> u64 {
 }
 
 fn large_put() -> Request {
-    wire::Op::Put { key: b"k", value: &vec![0; 1 << 20] }.into()
+    wire::Op::put(b"k", &vec![0; 1 << 20]).into()
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn a_paused_node_delays_only_the_first_read() {
     for _ in 0..10 {
         let seen = script.take();
         assert_eq!(seen.address, "n2:1");
-        script.reply(&seen, &Reply::Value { value: None, position: Index(9) });
+        script.reply(&seen, &no_such_key(9));
         script.pass(SECOND);
         script.submit(get("k"));
     }

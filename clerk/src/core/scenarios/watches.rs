@@ -1,20 +1,22 @@
 //! Watches.
 
+use wire::{EventsPage, EventsRead};
+
 use super::*;
 
 const SINCE: Index = Index(9);
 
 fn watch() -> Request {
-    Request::Watch { range: Range::prefix("a"), since: SINCE, wait_ms: 5_000 }
+    Request::Read(Query::Events(EventsRead::watch(RangeRead::prefix("a"), SINCE, 5_000)))
 }
 
 /// The request that a node gets. The answer shall come after `wait_ms` at the latest.
 fn waiting(wait_ms: u32) -> RequestKind {
-    RequestKind::Watch { since: SINCE, wait_ms }
+    RequestKind::Read(Query::Events(EventsRead::watch(RangeRead::prefix("a"), SINCE, wait_ms)))
 }
 
 fn nothing_up_to(position: u64) -> Reply {
-    Reply::Changes { position: Index(position), changes: Vec::new() }
+    Reply::Events(EventsPage { position: Index(position), ..EventsPage::default() })
 }
 
 #[test]
@@ -32,7 +34,7 @@ fn a_node_may_wait_for_a_change_and_a_silent_one_is_replaced() {
     script.reply(&seen, &nothing_up_to(12));
     assert_eq!(
         script.outcome(call).unwrap(),
-        Answer::Changes { position: Index(12), changes: Vec::new() }
+        Answer::Events(EventsPage { position: Index(12), ..EventsPage::default() })
     );
     // The next watch stays there, although n1 comes first.
     script.pass(10_000 * MS);
@@ -62,7 +64,7 @@ fn changes_are_gone_only_if_no_node_has_them() {
         asked.sort();
         assert_eq!(asked, ["n1:1", "n2:1", "n3:1"]);
         match script.outcome(call) {
-            Ok(Answer::Changes { .. }) => assert!(last_has_them),
+            Ok(Answer::Events(_)) => assert!(last_has_them),
             Err(ClerkError::PositionGone { oldest: Index(20) }) => assert!(!last_has_them),
             other => panic!("{other:?}"),
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use wire::{
-    Condition, KeyWrite, NewLease, OwnedTransaction, RejectedReason, Value, WriteOutcome, Written,
+    Condition, KeyRecord, NewLease, RejectedReason, TxnBuilder, Write, WriteOutcome, Written,
 };
 
 use crate::error::{ClerkError, effective};
@@ -17,7 +17,7 @@ pub(crate) type Versions = BTreeMap<Vec<u8>, u64>;
 #[derive(Default, Debug)]
 pub(super) struct Draft {
     /// `None`: the key did not exist.
-    read: BTreeMap<Vec<u8>, Option<Value>>,
+    read: BTreeMap<Vec<u8>, Option<KeyRecord>>,
     written: Writes,
     leases: BTreeMap<Vec<u8>, NewLease>,
     pub(super) required: Vec<Fence>,
@@ -33,7 +33,7 @@ impl Draft {
     }
 
     /// Returns the value that this run sees. Of concurrent reads, the first counts.
-    pub(super) fn has_read(&mut self, key: &[u8], value: Option<Value>) -> Option<Vec<u8>> {
+    pub(super) fn has_read(&mut self, key: &[u8], value: Option<KeyRecord>) -> Option<Vec<u8>> {
         self.read.entry(key.to_vec()).or_insert(value);
         self.known(key).flatten()
     }
@@ -73,8 +73,8 @@ impl Draft {
 
     /// A transaction that checks the locks, then that the keys read are unchanged, and makes the
     /// writes.
-    pub(super) fn checked(&self) -> OwnedTransaction {
-        let mut transaction = OwnedTransaction::default();
+    pub(super) fn checked(&self) -> TxnBuilder {
+        let mut transaction = TxnBuilder::default();
         for fence in &self.required {
             transaction.check(&fence.name, Condition::Locked(fence.token));
         }
@@ -85,11 +85,9 @@ impl Draft {
             );
         }
         for (key, value) in &self.written {
-            transaction.write(match (value, self.leases.get(key)) {
-                (None, _) => KeyWrite::Delete { key },
-                (Some(value), None) => KeyWrite::Put { key, value },
-                (Some(value), Some(lease)) => KeyWrite::PutLeased { key, lease: *lease, value },
-            });
+            let lease = self.leases.get(key).copied();
+            let write = value.as_ref().map_or(Write::Delete, |value| Write::Put { lease, value });
+            transaction.write(key, write);
         }
         transaction
     }
@@ -97,10 +95,10 @@ impl Draft {
     /// Judges the answer to `checked`. False: a key has changed, so another run may succeed.
     pub(super) fn is_committed(&self, written: Written) -> Result<bool, ClerkError> {
         match written.outcome {
-            WriteOutcome::CheckFailed(check) if usize::from(check) < self.required.len() => {
+            WriteOutcome::CheckFailed { check, .. } if usize::from(check) < self.required.len() => {
                 Err(ClerkError::LockLost)
             }
-            WriteOutcome::CheckFailed(_) => Ok(false),
+            WriteOutcome::CheckFailed { .. } => Ok(false),
             _ => effective(written).map(|_| true),
         }
     }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use wire::Query;
+
 use crate::answer::Answer;
 use crate::core::{CallNumber, ConnectionId};
 use crate::error::{ClerkError, local};
@@ -22,6 +24,8 @@ const CONNECTION_BITS: u32 = 40;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Plain,
+    /// Reads pages, which may be long, and must not hold up writes.
+    Pages,
     /// Acquires, renews or releases a lock or lease.
     Upkeep,
     /// Waits at the node.
@@ -57,15 +61,14 @@ impl<T> Lanes<T> {
         caller: T,
     ) {
         let lane = match &request {
-            Request::ScanNext { cursor } => usize::try_from(cursor.connection.0 >> CONNECTION_BITS)
+            Request::Next(cursor) => usize::try_from(cursor.connection.0 >> CONNECTION_BITS)
                 .ok()
                 .filter(|lane| *lane < self.kinds.len())
                 .unwrap_or(0),
-            Request::Watch { .. } | Request::Events(_) | Request::WaitLock { .. } => {
-                self.choose(Kind::Waiting)
-            }
+            Request::Read(Query::Events(_) | Query::WaitLock { .. }) => self.choose(Kind::Waiting),
+            Request::Read(Query::Range { .. }) => self.choose(Kind::Pages),
             // The reply to a renewal lacks the TTL, so a caller may have to read that, too.
-            Request::LeaseKeys { from: None, .. } => self.choose(Kind::Upkeep),
+            Request::Read(Query::LeaseKeys { from: None, .. }) => self.choose(Kind::Upkeep),
             request if request.is_renewal() => self.choose(Kind::Upkeep),
             _ => self.choose(kind),
         };
@@ -131,16 +134,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_renewal_shares_no_connection_with_other_writes() {
+    fn a_renewal_shares_no_connection_with_other_writes_or_pages() {
         let mut lanes = Lanes::new(vec!["n1:1".into()], Options::default()).unwrap();
         let lease = LeaseId::granted_at(raft::Index(3));
         for request in [
-            Op::Delete { key: b"k" }.into(),
+            Op::delete(b"k").into(),
             Op::Lease(LeaseOp::Keep { lease }).into(),
-            Request::LeaseKeys { lease, from: None },
+            Request::Read(Query::LeaseKeys { lease, from: None }),
+            crate::Range::default().into(),
         ] {
             lanes.submit(Kind::Plain, request, None, Duration::MAX, ());
         }
-        assert!(lanes.calls.keys().map(|(lane, _)| *lane).eq([0, 1, 1]));
+        assert!(lanes.calls.keys().map(|(lane, _)| *lane).eq([0, 1, 1, 2]));
     }
 }

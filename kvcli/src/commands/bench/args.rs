@@ -71,7 +71,7 @@ pub(crate) struct BenchArgs {
     /// that cannot be settled are errors.
     #[arg(long)]
     pub failover: bool,
-    /// The same as `-o json`.
+    /// Short for `-o json`.
     #[arg(long)]
     pub json: bool,
 }

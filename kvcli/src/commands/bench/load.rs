@@ -9,7 +9,7 @@ use clerk::namespace::Namespace;
 use clerk::request::Request;
 use clerk::resume_token::ResumeToken;
 use clerk::transport::{Finished, Transport, micros};
-use wire::{Condition, KeyWrite, Op, OwnedTransaction, WriteOutcome, Written};
+use wire::{Condition, Op, Query, TxnBuilder, Write, WriteOutcome, Written};
 
 use super::meter::{Meter, Report};
 use super::{BenchArgs, BenchOp};
@@ -190,10 +190,12 @@ impl Load {
         // stay down.
         let may_try_again = self.failover && matches!(self.phase, Phase::Running { .. });
         match outcome {
-            Ok(
-                Answer::Value { value: None, .. }
-                | Answer::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. }),
-            ) => self.meter.missed(&format!("no value at {}", name(call.key))),
+            Ok(Answer::Records { records, .. }) if records.is_empty() => {
+                self.meter.missed(&format!("no value at {}", name(call.key)))
+            }
+            Ok(Answer::Written(Written { outcome: WriteOutcome::CheckFailed { .. }, .. })) => {
+                self.meter.missed(&format!("no value at {}", name(call.key)))
+            }
             Ok(_) => {
                 if let Phase::Running { from_us, until_us } = self.phase
                     && (from_us..until_us).contains(&now_us)
@@ -283,19 +285,19 @@ impl Load {
         let key = self.namespace.key(name(call.key).as_bytes());
         let value = || &self.random_bytes[call.value_at..call.value_at + self.value_len];
         match call.kind {
-            Kind::Put => Op::Put { key: &key, value: value() }.into(),
-            Kind::Empty => Op::Put { key: &key, value: b"" }.into(),
-            Kind::Append => Op::Append { key: &key, value: value() }.into(),
-            Kind::Get => Request::Get { key },
+            Kind::Put => Op::put(&key, value()).into(),
+            Kind::Empty => Op::put(&key, b"").into(),
+            Kind::Append => Op::append(&key, value()).into(),
+            Kind::Get => Request::Read(Query::get(key)),
             Kind::Txn => {
                 let (next, value) =
                     (self.namespace.key(name((call.key + 1) % self.keys).as_bytes()), value());
-                let mut transaction = OwnedTransaction::default();
+                let mut transaction = TxnBuilder::default();
                 for key in [&key, &next].into_iter().take(if key == next { 1 } else { 2 }) {
                     transaction.check(key, Condition::Present);
-                    transaction.write(KeyWrite::Put { key, value });
+                    transaction.write(key, Write::put(value));
                 }
-                Op::Transaction(transaction.borrow()).into()
+                transaction.build().into()
             }
         }
     }

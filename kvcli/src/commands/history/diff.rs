@@ -23,11 +23,11 @@ use crate::output::{self, document, json};
 pub(crate) struct DiffArgs {
     /// Only keys with this prefix.
     prefix: Option<OsString>,
-    /// The earlier state: a position, or an age such as 10m.
-    #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at)]
+    /// The earlier state: a position, an age such as 10m, or a time such as 14:30.
+    #[arg(long, value_name = "WHEN", value_parser = parse_at)]
     at: At,
     /// The later state.
-    #[arg(long, value_name = "POSITION|AGE", value_parser = parse_at, default_value = "now")]
+    #[arg(long, value_name = "WHEN", value_parser = parse_at, default_value = "now")]
     until: At,
 }
 
@@ -90,7 +90,7 @@ impl<'a> Differences<'a> {
         [before, after]: [At; 2],
         settings: &'a Settings,
     ) -> Result<Differences<'a>, Failure> {
-        let open = |at| Records::open(keys.clone().at(at), false, settings);
+        let open = |at| Records::open(keys.clone().at(at), settings);
         Ok(Differences { before: open(before)?, after: open(after)? })
     }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{ArgGroup, Args};
-use clerk::{At, ClerkError, Index, LeaseId, RangeRead, Request};
+use clerk::{At, ClerkError, Index, LeaseId, Query, RangeRead, Request};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use text::words::quote;
@@ -46,8 +46,8 @@ pub(crate) struct RevertArgs {
     /// Revert all keys, or all keys of the namespace.
     #[arg(long)]
     all: bool,
-    /// The state to return to: a position, or an age such as 10m.
-    #[arg(long = "to", value_name = "POSITION|AGE", value_parser = parse_at)]
+    /// The state to return to: a position, an age such as 10m, or a time such as 14:30.
+    #[arg(long = "to", value_name = "WHEN", value_parser = parse_at)]
     #[arg(required_unless_present = "plan")]
     target: Option<At>,
     /// Print every change, and make none.
@@ -248,7 +248,7 @@ fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
 
 fn cluster_id(settings: &Settings) -> Result<String, Failure> {
     let mut clerk = clerk(settings)?;
-    let no_keys = Request::GetMany { keys: Vec::new(), stale: false };
+    let no_keys = Request::Read(Query::position(false));
     crate::calls::run(&mut clerk, no_keys, settings, |_| String::new())?;
     Ok(clerk.cluster_id().expect("a node has answered").to_string())
 }

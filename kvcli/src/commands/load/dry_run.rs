@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use clerk::{Answer, ClerkError, KeyRecord, Request};
+use clerk::{Answer, ClerkError, KeyRecord, Query, Request};
 use wire::RejectedReason;
 use wire::limits::KEYS_MAX;
 
@@ -46,10 +46,10 @@ pub(super) fn run(
 
 /// Prints and counts the pairs that differ from the cluster.
 fn compare(pairs: &[Pair], counts: &mut Counts, settings: &Settings) -> Result<(), Failure> {
-    let keys = pairs.iter().map(|pair| settings.namespace.key(&pair.key)).collect();
-    let mut items = match ask(Request::GetMany { keys, stale: false }, settings) {
-        Ok(Answer::Page { page, .. }) => page.items,
-        Ok(_) => unreachable!("a read of several keys is answered by a page"),
+    let keys = pairs.iter().map(|pair| settings.namespace.key(&pair.key));
+    let mut items = match ask(Request::Read(Query::get_many(keys, false)), settings) {
+        Ok(Answer::Records { records, .. }) => records,
+        Ok(_) => unreachable!("the core answers what was asked"),
         Err(Failure::Clerk {
             error: ClerkError::Rejected { reason: RejectedReason::TooLarge },
             ..

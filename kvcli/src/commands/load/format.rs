@@ -176,12 +176,6 @@ fn verified_backup(
 ) -> Result<Converted, backup::Error> {
     file.seek(start)?;
     let summary = backup::read(&file, |_| true, |_| {})?;
-    if summary.cluster_time_ms.is_none() {
-        warnings.push(
-            "this backup of an older version has no leases: keys that had one will never expire"
-                .to_owned(),
-        );
-    }
     if summary.users + summary.leases > 0 {
         let backup::Summary { users, leases, .. } = summary;
         warnings.push(format!(
@@ -193,6 +187,6 @@ fn verified_backup(
     Ok(Converted::backup(
         backup::Reader::new(file)?,
         args.prefix().to_vec(),
-        summary.cluster_time_ms.unwrap_or(0),
+        summary.cluster_time_ms,
     ))
 }

@@ -3,40 +3,27 @@
 
 use std::time::Duration;
 
-use clerk::{Answer, CallNumber, ClerkError, Cursor, Driver, Item, Page, Request};
-use raft::Index;
+use clerk::{Answer, CallNumber, ClerkError, Driver, KeyRecord, RangePage, Request};
 
 #[derive(Debug)]
 pub(crate) struct Scan<'a> {
     clerk: &'a mut Driver,
-    position: Index,
-    age_ms: Option<u64>,
-    items: Vec<Item>,
+    /// The keys that the pages so far have counted.
+    pub(crate) count: u64,
+    items: Vec<KeyRecord>,
     next: Option<CallNumber>,
 }
 
 impl<'a> Scan<'a> {
-    /// Continues after a first page and its cursor, which [`Request::Scan`] has returned.
+    /// Continues after a first page with the request for the next.
     pub(crate) fn new(
         clerk: &'a mut Driver,
-        first: Page,
-        next: Option<Cursor>,
+        first: RangePage,
+        next: Option<Request>,
     ) -> Result<Scan<'a>, ClerkError> {
-        let Page { items, position, age_ms, .. } = first;
-        let mut scan = Scan { clerk, position, age_ms, items, next: None };
+        let mut scan = Scan { clerk, count: first.count, items: first.records, next: None };
         scan.prefetch(next)?;
         Ok(scan)
-    }
-
-    /// The log index of its point in time.
-    pub(crate) fn position(&self) -> Index {
-        self.position
-    }
-
-    /// For a stale scan: milliseconds since the node was up to date with its leader, when the scan
-    /// began. `None`: not since it started.
-    pub(crate) fn age_ms(&self) -> Option<u64> {
-        self.age_ms
     }
 
     /// The next page; empty at the end. Calls `stop` after every event, also of descriptors that
@@ -44,13 +31,14 @@ impl<'a> Scan<'a> {
     pub(crate) fn next_items_unless(
         &mut self,
         mut stop: impl FnMut() -> bool,
-    ) -> Result<Option<Vec<Item>>, ClerkError> {
+    ) -> Result<Option<Vec<KeyRecord>>, ClerkError> {
         while self.items.is_empty()
             && let Some(call) = self.next.take()
         {
             match self.clerk.wait_within_timeout(call, &mut stop)? {
-                Some(Answer::Page { page, next }) => {
-                    self.items = page.items;
+                Some(Answer::Range { page, next }) => {
+                    self.count += page.count;
+                    self.items = page.records;
                     self.prefetch(next)?;
                 }
                 Some(_) => unreachable!("the core answers what was asked"),
@@ -61,9 +49,9 @@ impl<'a> Scan<'a> {
     }
 
     /// The call has no deadline. Its timeout starts when the caller waits for it.
-    fn prefetch(&mut self, next: Option<Cursor>) -> Result<(), ClerkError> {
-        if let Some(cursor) = next {
-            self.next = Some(self.clerk.submit(Request::ScanNext { cursor }, Duration::MAX));
+    fn prefetch(&mut self, next: Option<Request>) -> Result<(), ClerkError> {
+        if let Some(request) = next {
+            self.next = Some(self.clerk.submit(request, Duration::MAX));
             self.clerk.step(Duration::ZERO)?;
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! The events that a watch reports: each is a line of the output, or a run of the user's command.
 
-use clerk::{Change, ChangeKind, Item};
+use clerk::{Change, ChangeKind, KeyRecord};
 use raft::Index;
 
 pub(super) struct Event<'a> {
@@ -29,8 +29,8 @@ impl<'a> Event<'a> {
         Event { name: "complete", position, key: None }
     }
 
-    pub(super) fn exists(item: &'a Item, keys_only: bool) -> Event<'a> {
-        let Item { key, value, version, modified, lease: _ } = item;
+    pub(super) fn exists(item: &'a KeyRecord, keys_only: bool) -> Event<'a> {
+        let KeyRecord { key, value, version, modified, .. } = item;
         let key = Key { name: key, version: *version, value: (!keys_only).then_some(value) };
         Event { name: "exists", position: *modified, key: Some(key) }
     }

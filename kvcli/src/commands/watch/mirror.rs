@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use clerk::{Change, ChangeKind, Item};
+use clerk::{Change, ChangeKind, KeyRecord};
 use wire::checksum;
 
 use super::file_name::unfit;
@@ -88,7 +88,7 @@ impl Mirror {
     /// Takes a page of all keys. After the last one the directory is equal to them.
     pub(super) fn take_state(
         &mut self,
-        items: Vec<Item>,
+        items: Vec<KeyRecord>,
         is_first: bool,
         is_last: bool,
     ) -> io::Result<()> {
@@ -263,10 +263,10 @@ mod tests {
 
     use super::*;
 
-    fn items(pairs: &[(&str, &str)]) -> Vec<Item> {
+    fn items(pairs: &[(&str, &str)]) -> Vec<KeyRecord> {
         let item = |(key, value): &(&str, &str)| {
             let (key, value) = (key.as_bytes().to_vec(), value.as_bytes().to_vec());
-            Item { key, value, version: 1, modified: Index(1), lease: None }
+            KeyRecord { key, value, version: 1, modified: Index(1), ..KeyRecord::default() }
         };
         pairs.iter().map(item).collect()
     }
@@ -278,7 +278,6 @@ mod tests {
             key: key.as_bytes().to_vec(),
             version: 2,
             value: value.into(),
-            leased: false,
         }
     }
 

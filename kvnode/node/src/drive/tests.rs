@@ -65,9 +65,9 @@ fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
     let Member { mut node, .. } = Member::leader();
     let mut outbox = Acknowledgements { sent: Vec::new() };
     for (seq, op) in (1..).zip([
-        Op::Put { key: b"k", value: b"" },
-        Op::Put { key: b"k2", value: b"" },
-        Op::DeletePrefix { prefix: b"k" },
+        Op::put(b"k", b""),
+        Op::put(b"k2", b""),
+        wire::OwnedOp::delete_prefix(b"k").borrow().unwrap(),
     ]) {
         let mut command = Vec::new();
         wire::encode_write(
@@ -79,7 +79,7 @@ fn followers_are_due_to_learn_of_a_commit_while_its_deletion_is_unfinished() {
     }
     node.drive(&mut outbox).unwrap();
     node.replica.tell_commit_at_us = None;
-    node.allow_work(7 * CHANGE_WORK);
+    node.allow_work(6 * CHANGE_WORK);
 
     let outcome = AppendOutcome::Accepted { match_index: node.raft().log().last_index() };
     node.peer_message(NodeId(2), Message::AppendReply { term: node.raft().term(), outcome }, &[])

@@ -5,7 +5,9 @@ use std::time::Duration;
 use raft::{EntryId, EntryKind, Index, Message, NodeId, TERM_AND_INDEX_LIMIT, Term};
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::peer::Timings;
-use wire::{Frame, FrameBuffer, Kind, MemberAddress, PeerFrame, PeerHello, RefusedReason, Reply};
+use wire::{
+    Frame, FrameBuffer, Kind, MemberAddress, PeerFrame, PeerHello, Query, RefusedReason, Reply,
+};
 
 use crate::ClientId;
 use crate::fixture::{INCARNATION, Member, append, entry, request_write};
@@ -13,7 +15,10 @@ use crate::limits::TIMEOUT_US_MAX;
 
 fn heartbeat_at(member: &mut Member, time_ms: u64) {
     let message = Message::Heartbeat { term: Term(5), leader_commit: Index(0), read_tag: None };
-    member.node.peer_message(NodeId(2), message, &time_ms.to_le_bytes()).expect("no entries");
+    member
+        .node
+        .peer_message(NodeId(2), message, [time_ms, 0].map(u64::to_le_bytes).as_flattened())
+        .expect("no entries");
 }
 
 #[test]
@@ -72,7 +77,7 @@ fn a_new_leader_takes_no_write_while_its_backlog_may_hold_the_first_admin() {
 fn a_new_member_answers_no_read_from_a_state_before_its_own_entry() {
     let Member { mut node, .. } = Member::new();
     node.replica.config.identity.node = NodeId(900);
-    node.request(ClientId(1), 1, wire::Request::GetStale { key: b"k" }, 0);
+    node.request(ClientId(1), 1, wire::Request::Read(Query::get_stale(b"k")), 0);
     let read = node.requests.reads.pop_ready().expect("a stale read needs no leader");
     assert!(matches!(node.answer(read, |_| usize::MAX), Some((_, Reply::NotLeader { .. }))));
 }
@@ -100,9 +105,6 @@ fn a_leader_waits_for_more_writes_only_if_the_last_batch_had_more() {
 #[test]
 fn an_idle_leader_tells_the_others_what_is_committed_before_the_next_tick() {
     let mut leader = Member::leader();
-    while leader.node.raft().commit_index() < leader.node.raft().log().last_index() {
-        leader.both_accept(); // it raises the level
-    }
     let at_us = leader.node.next_turn_us().expect("the others have not heard of the last commit");
     assert!(at_us < leader.now_us + 10_000 && !leader.node.has_work());
     leader.node.pass_time(at_us - 1);
@@ -380,7 +382,7 @@ fn a_node_that_lags_accepts_a_name_for_which_a_member_vouches() {
 
 #[test]
 fn absurd_timings_count_only_if_the_peer_is_needed_and_only_up_to_the_maximum() {
-    let absurd = Timings { recent_sync_ms: u16::MAX, next_sync_ms: u16::MAX, commit_ms: 0 };
+    let absurd = Timings { recent_sync_ms: u16::MAX, next_sync_ms: u16::MAX, ..Timings::default() };
     for (third, timeout_us) in [(Timings::default(), 300_000), (absurd, TIMEOUT_US_MAX)] {
         let mut member = Member::leader();
         member.node.ponged(NodeId(2), Duration::from_secs(3_600), absurd, 0);

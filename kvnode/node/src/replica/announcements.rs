@@ -335,7 +335,8 @@ impl Announcements {
             );
             return Err(Refused { reason: RefusedReason::OldCopy, message });
         }
-        let fix = match members.formed() {
+        // A member that is still catching up knows from its invitation that the cluster is formed.
+        let fix = match members.formed() || self.own.origin.is_some() {
             true => when_data_is_lost(name, &hello.peer_addr, members),
             false => "The cluster was not formed yet and holds nothing: to start over, empty the \
                       data directories of all members and run `kvnode init` for each"
@@ -570,6 +571,15 @@ mod tests {
             announcements.check(&members, Index(9), &hello(4, 1)).unwrap_err().reason,
             RefusedReason::NotAMember
         );
+    }
+
+    #[test]
+    fn a_joining_member_never_advises_emptying_all_directories() {
+        let joining = Announcements::new(PeerHello { origin: Some(7), ..hello(1, 11) });
+        let mut members = three();
+        members.announce(announce(2, 12));
+        let message = joining.check(&members, Index(9), &hello(2, 99)).unwrap_err().message;
+        assert!(message.contains("kvcli member replace n2"), "{message}");
     }
 
     #[test]

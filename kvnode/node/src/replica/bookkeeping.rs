@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use data::{Recycling, StoreError};
+use data::StoreError;
 
 use crate::limits::{
     BOOKKEEPING_TIME_PARTS, IDLE_SYNCS, IDLE_US, PACING_SYNC_US_MAX, RECORD_BUSY_SYNCS,
@@ -15,10 +15,6 @@ use crate::limits::{
 };
 use crate::replica::Replica;
 use crate::state::State;
-use crate::state::hash::mix;
-
-/// Below this level a node may be downgraded to a version that cannot read recycled segments.
-const RECYCLING_LEVEL: u16 = 2;
 
 #[derive(Default)]
 pub(crate) struct Bookkeeping {
@@ -34,10 +30,7 @@ pub(crate) struct Bookkeeping {
 impl Replica {
     /// Works on the files of the node, a little at a time. Call it at the end of each turn.
     pub(crate) fn maintain(&mut self, state: &State) -> Result<(), StoreError> {
-        if state.level.level >= RECYCLING_LEVEL {
-            let free_bytes_max = self.config.log_limit(self.store.snapshot());
-            self.store.set_recycling(Recycling { free_bytes_max, secret: mix(self.config.seed) });
-        }
+        self.store.set_recycling(self.config.log_limit(self.store.snapshot()));
         self.maintain_repairs(state)?;
         if !self.store.prepare_will_sync() {
             self.store.prepare_slice()?;
@@ -52,7 +45,7 @@ impl Replica {
         // Each step returns whether it has synced. The reach goes first, to bound its lag.
         self.bookkeeping.wants_turn = std::mem::take(&mut self.bookkeeping.has_synced)
             || self.paced(Replica::reach_step)?
-            || self.urgent_step(state)?
+            || self.urgent_step()?
             || self.paced(Replica::deferrable_step)?;
         if self.bookkeeping.wants_turn {
             self.timing.synced(self.store.last_disk_sync_us(), self.clock.now_us);
@@ -77,12 +70,8 @@ impl Replica {
         Ok(true)
     }
 
-    /// Leaves a proof that the last save was synced: see `data::recovery`. A directory that is not
-    /// protected has only the seal for that.
+    /// Leaves a proof that the last save was synced: see `data::recovery`.
     fn reach_step(&mut self) -> Result<bool, StoreError> {
-        if self.store.promised().is_none() && self.is_log_idle() && self.store.needs_seal() {
-            return Ok(self.store.make_room_step()? || self.store.seal().map(|()| true)?);
-        }
         let Some(since_us) = self.bookkeeping.unrecorded_since_us else { return Ok(false) };
         let is_due = self.is_log_idle() && self.store.has_unrecorded_reach()
             || since_us + self.syncs_us(RECORD_BUSY_SYNCS).max(RECORD_BUSY_US) <= self.clock.now_us;
@@ -95,12 +84,13 @@ impl Replica {
 
     /// The next segment comes last: heavy writers could need one in every turn, but the other work
     /// ends while their save waits.
-    fn urgent_step(&mut self, state: &State) -> Result<bool, StoreError> {
+    fn urgent_step(&mut self) -> Result<bool, StoreError> {
         if self.store.has_unrecorded_roster() {
             return self.store.record_step().map(|()| true);
         }
-        Ok(self.protect_step(state)?
-            || self.store.trim_is_late() && self.trim_step()?
+        // A repair ends only when the damaged files are gone.
+        let must_trim = self.store.trim_is_late() || self.store.damage().is_some();
+        Ok(must_trim && self.trim_step()?
             || self.finish_snapshot_step()?
             || self.receiver.is_complete() && self.store.sync_incoming()?
             || self.store.make_room_step()?)
@@ -111,7 +101,10 @@ impl Replica {
         if self.is_log_idle() && self.store.sync_snapshot_part()? || self.trim_step()? {
             return Ok(true);
         }
-        if !self.store.needs_prepare() || !self.store.prepare_will_sync() {
+        if !self.store.needs_prepare()
+            || !self.store.prepare_will_sync()
+            || self.store.lacks_descriptors()
+        {
             return Ok(false);
         }
         self.store.prepare_slice().map(|()| !self.store.no_space())

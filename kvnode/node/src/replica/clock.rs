@@ -44,7 +44,30 @@ impl ClusterClock {
     }
 }
 
+/// Wall time only labels changes for people, so it may be wrong or jump.
+#[derive(Default)]
+pub(crate) struct WallClock {
+    /// This node's wall time minus its monotonic time, wrapping around.
+    offset_us: u64,
+    /// The leader's wall time minus this node's, as of its last heartbeat.
+    leader_ahead_ms: i64,
+}
+
 impl Replica {
+    /// The wall clock has shown `wall_us` at the monotonic time `now_us`.
+    pub(crate) fn read_wall_clock(&mut self, wall_us: u64, now_us: u64) {
+        self.wall_clock.offset_us = wall_us.wrapping_sub(now_us);
+    }
+
+    pub(crate) fn own_wall_ms(&self) -> u64 {
+        self.clock.now_us.wrapping_add(self.wall_clock.offset_us) / 1000
+    }
+
+    pub(crate) fn leader_wall_ms(&self) -> u64 {
+        let ahead_ms = if self.raft.is_leader() { 0 } else { self.wall_clock.leader_ahead_ms };
+        self.own_wall_ms().saturating_add_signed(ahead_ms)
+    }
+
     /// Lets a leader's clock run on if it could renew a lease now, and stops it otherwise. Call it
     /// before raft counts new ticks, which would make the replies that were just read seem old.
     pub(super) fn run_clock_if_serving(&mut self) {
@@ -63,7 +86,8 @@ impl Replica {
 
     /// A heartbeat of the present leader has this time. A follower continues from there if it is
     /// elected, so an election does not restart leases.
-    pub(crate) fn follow_clock(&mut self, time_ms: u64) {
+    pub(crate) fn follow_clock(&mut self, time_ms: u64, wall_ms: u64) {
+        self.wall_clock.leader_ahead_ms = wall_ms.wrapping_sub(self.own_wall_ms()).cast_signed();
         // Otherwise this log may have a renewal that the leader lacks, from a slower clock.
         if self.raft.log().last().term == self.raft.term() {
             self.clock.passed_us =

@@ -17,8 +17,8 @@ use raft::NodeId;
 use crate::config::MaxLogBytes;
 use crate::event::Event;
 use crate::limits::{
-    FILES_MEASURED_EVERY_US, HAND_OVER_EVERY_ELECTIONS, HISTORY_BYTES_DEFAULT,
-    HISTORY_BYTES_ON_FULL_DISK, RESERVED_SEGMENTS, SMALL_STATE_SLICES, SNAPSHOT_PACE_SHORT,
+    FILES_MEASURED_EVERY_US, HAND_OVER_EVERY_ELECTIONS, RESERVED_SEGMENTS, SMALL_STATE_SLICES,
+    SNAPSHOT_PACE_SHORT,
 };
 use crate::replica::Replica;
 use crate::state::State;
@@ -34,12 +34,8 @@ impl Replica {
         }
         let (free, snapshot) =
             (self.store.disk_free_bytes().unwrap_or(u64::MAX), self.next_snapshot_len(state));
-        // Tiny segments are extended for the writes of one turn.
-        let segment = self
-            .store
-            .segment_len()
-            .max((SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64);
-        if !(Space { free, usable: free, segment }).is_full(snapshot + state.history_bytes()) {
+        let segment = self.segment_len();
+        if !(Space { free, usable: free, segment }).is_full(snapshot) {
             self.space = None;
             return Ok(());
         }
@@ -56,6 +52,17 @@ impl Replica {
             if self.store.snapshot_in_progress() { self.own_snapshot.done_bytes } else { 0 };
         self.space = Some(Space { free: free + written, usable, segment });
         if self.is_space_short(state) { self.compact(state) } else { Ok(()) }
+    }
+
+    /// Tiny segments are extended for the writes of one turn.
+    fn segment_len(&self) -> u64 {
+        self.store.segment_len().max((SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64)
+    }
+
+    /// The longest snapshot with which a disk of this size is not full: see `Space::is_full`.
+    pub(super) fn snapshot_len_max(&self, usable: u64) -> u64 {
+        let with_log = (usable / 2).saturating_sub(RESERVED_SEGMENTS * self.segment_len());
+        with_log / (SNAPSHOT_PACE_SHORT + 1) * SNAPSHOT_PACE_SHORT
     }
 
     /// An upper bound for the length of a snapshot, once the proposed entries are applied.
@@ -132,32 +139,6 @@ impl Replica {
             self.coverage.mark("a leader at its limit of memory hands over");
         }
         true
-    }
-
-    /// The history gives way to data: a leader halves it while disks or memory are too small for
-    /// it.
-    pub(crate) fn fit_history(&mut self, state: &State) {
-        let bytes = state.history_bytes();
-        if bytes <= HISTORY_BYTES_ON_FULL_DISK
-            || !self.raft.is_leader()
-            || self.is_pending(self.history_trimmed, state)
-        {
-            return;
-        }
-        // With room for it to double, so that no write is refused first.
-        let lacks_disk =
-            self.space.is_some_and(|space| space.is_full(self.next_snapshot_len(state) + bytes))
-                || self.is_disk_full()
-                || !self.raft.majority_has_room();
-        let lacks_memory = self
-            .config
-            .max_data_bytes
-            .is_some_and(|max| bytes > max.max(HISTORY_BYTES_DEFAULT as u64) / 2);
-        if (lacks_disk || lacks_memory) && self.has_room_for_deletes() {
-            let mut payload = Vec::new();
-            wire::Command::TrimHistory { bytes: bytes / 2 }.encode(&mut payload);
-            self.history_trimmed = self.append(&payload).unwrap_or_default();
-        }
     }
 
     /// Returns whether a transfer of leadership has begun.

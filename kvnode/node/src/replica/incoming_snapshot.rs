@@ -108,6 +108,13 @@ impl SnapshotReceiver {
         self.incoming.as_ref().is_some_and(|incoming| incoming.complete.is_some())
     }
 
+    /// A connection with this peer is new, so the last request or its answer may have been lost.
+    pub(crate) fn fetch_again(&mut self, from: NodeId) {
+        if let Some(incoming) = self.incoming.as_mut().filter(|incoming| incoming.from == from) {
+            incoming.unanswered += u32::from(incoming.asked_us.take().is_some());
+        }
+    }
+
     /// Part of a chunk has arrived.
     pub(crate) fn progress(&mut self, from: NodeId, now_us: u64) {
         if let Some(IncomingSnapshot { asked_us: Some(asked_us), arrived_us, .. }) =

@@ -269,6 +269,19 @@ mod tests {
     }
 
     #[test]
+    fn a_fetch_is_repeated_at_once_when_the_sender_connects() {
+        let mut member = Member::new();
+        let offer = Message::InstallSnapshot { term: LAST.term, last_included: LAST };
+        member.node.peer_message(NodeId(2), offer, &[]).expect("no entries");
+        member.drive();
+        for (peer, is_repeated) in [(3, false), (2, true)] {
+            member.node.link_accepted(NodeId(peer), wire::Purpose::Snapshot);
+            let incoming = member.node.replica.receiver.incoming.as_ref().expect("it was offered");
+            assert_eq!(incoming.is_fetch_due(member.now_us, 1_000_000), is_repeated);
+        }
+    }
+
+    #[test]
     fn the_level_in_a_damaged_chunk_does_not_stop_the_node() {
         let mut member = with_later_snapshot(|file| file[file.len() - 1] ^= 1);
         member.drive();

@@ -1,4 +1,4 @@
-//! When a node protects its directory, updates its roster, and scrubs its files. `data` says how.
+//! When a node updates its roster and scrubs its files. `data` says how.
 //!
 //! A running node repairs damage with a snapshot of its state: see `take_snapshot`. If a start
 //! finds that entries are lost, the node *refills*: raft has a floor, and the state is an old one
@@ -11,20 +11,15 @@ use data::{Missing, Notice, StoreError};
 use raft::EntryId;
 
 use crate::event::Event;
-use crate::limits::{DAY_US, SNAPSHOT_PAUSE_US};
+use crate::limits::DAY_US;
 use crate::replica::Replica;
 use crate::replica::roster::Roster;
 use crate::state::State;
-
-/// Below this level a node may be downgraded to a version that cannot read a protected directory.
-pub const PROTECTED_LEVEL: u16 = 3;
 
 #[derive(Default)]
 pub(crate) struct Repairs {
     /// Members or level have changed since the roster was recorded.
     pub(super) is_roster_due: bool,
-    /// Pause after a full disk.
-    protect_at_us: u64,
     scrub_at_us: u64,
     pass_began_us: Option<u64>,
     /// When the last pass of the scrub ended.
@@ -77,24 +72,9 @@ impl Replica {
             .roster
             .as_ref()
             .is_none_or(|roster| roster.index < state.last_applied().index);
-        if is_newer && std::mem::take(&mut self.repairs.is_roster_due) {
+        if is_newer && state.members.formed() && std::mem::take(&mut self.repairs.is_roster_due) {
             self.store.set_roster(Roster::encode(state, self.id()));
         }
-    }
-
-    /// Returns whether it has made a sync towards protecting the directory.
-    pub(super) fn protect_step(&mut self, state: &State) -> Result<bool, StoreError> {
-        let (now_us, starts) = (self.clock.now_us, &self.announcements.own.starts);
-        let may_try =
-            !starts.is_empty() && self.repairs.protect_at_us <= now_us && !self.store.is_syncing();
-        if !self.store.needs_protection() || state.level.level < PROTECTED_LEVEL || !may_try {
-            return Ok(false);
-        }
-        let had_room = self.store.protect_step(Roster::encode(state, self.id()), starts.clone())?;
-        if !had_room {
-            self.repairs.protect_at_us = now_us + SNAPSHOT_PAUSE_US;
-        }
-        Ok(had_room)
     }
 
     /// Call it at the end of each turn.
@@ -103,10 +83,7 @@ impl Replica {
             return Ok(());
         }
         let now_us = self.clock.now_us;
-        if !self.store.needs_protection()
-            && self.repairs.scrub_at_us <= now_us
-            && !self.store.lacks_descriptors()
-        {
+        if self.repairs.scrub_at_us <= now_us && !self.store.lacks_descriptors() {
             self.scrub()?;
         }
         // A leader has all committed entries.
@@ -151,7 +128,7 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use raft::{AppendOutcome, Index, Message};
-    use wire::{CallId, Op, RefusedReason, Request, Scan, SessionId, TokenHash};
+    use wire::{CallId, Op, Query, RangeRead, RefusedReason, Request, SessionId, TokenHash};
 
     use super::*;
     use crate::fixture::Member;
@@ -159,7 +136,7 @@ mod tests {
 
     /// The value is longer than the log may be, so a snapshot follows.
     fn put(leader: &mut Member, key: &[u8]) -> Result<(), NodeError> {
-        write(leader, &Op::Put { key, value: &[1; 200] })
+        write(leader, &Op::put(key, &[1; 200]))
     }
 
     fn write(leader: &mut Member, op: &Op<'_>) -> Result<(), NodeError> {
@@ -196,17 +173,21 @@ mod tests {
                 (0..9).try_for_each(|_| put(&mut leader, b"other")),
                 Err(NodeError::Memory)
             ));
+            while leader.node.replica.finish_snapshot_step().unwrap() {}
             assert_eq!(leader.node.store().snapshot(), before);
         }
     }
 
     #[test]
     fn what_has_rotted_in_memory_reaches_no_client() {
-        let scan = |from| {
-            Request::Scan(Scan { stale: true, keys_only: false, from, to: None, limit: None })
+        let scan = |from: &[u8]| {
+            Request::Read(Query::scan(
+                RangeRead { from: from.into(), ..RangeRead::default() },
+                true,
+            ))
         };
         for (request, value, version_change) in
-            [(Request::GetStale { key: b"k" }, 3, 0), (scan(b"a"), 3, 0), (scan(b""), 1, 4)]
+            [(Request::Read(Query::get_stale(b"k")), 3, 0), (scan(b"a"), 3, 0), (scan(b""), 1, 4)]
         {
             let mut leader = rotten(&[value; 200], version_change);
             leader.node.request(ClientId(1), 1, request, leader.now_us);
@@ -216,15 +197,18 @@ mod tests {
 
     #[test]
     fn what_has_rotted_in_memory_decides_no_cas() {
-        let cas = Op::Cas { key: b"k", expect: wire::Expect::Value(&[3; 200]), value: b"" };
+        let cas = Op::cas(b"k", wire::Condition::Value(&[3; 200]), b"");
         assert!(matches!(write(&mut rotten(&[3; 200], 0), &cas), Err(NodeError::Memory)));
+        // The comparison itself notices it, not only the next snapshot.
+        let mut keyspace = rotten(&[3; 200], 0).node.state.keyspace;
+        keyspace.apply(raft::Index(99), 0, &cas);
+        assert!(keyspace.is_rotten());
     }
 
     #[test]
     fn a_stop_waits_for_the_snapshot_that_repairs_damage() {
         let mut leader = Member::leader();
         (0..9).for_each(|_| put(&mut leader, b"k").unwrap());
-        assert!(leader.node.store().promised().is_some());
         leader.node.hand_over();
         (0..70).for_each(|_| leader.tick(0));
         assert!(!leader.node.hand_over(), "nobody has taken over in time");
@@ -246,7 +230,7 @@ mod tests {
             Credentials { certificate: None, token: Some(TokenHash([1; 32])), from: String::new() },
         );
         assert_eq!(refused.map_err(|refused| refused.reason), Err(RefusedReason::Loading));
-        node.request(ClientId(2), 1, Request::GetStale { key: b"k" }, 0);
+        node.request(ClientId(2), 1, Request::Read(Query::get_stale(b"k")), 0);
         assert!(node.requests.reads.pop_ready().is_none(), "its state may be an old one");
     }
 }

@@ -1,5 +1,9 @@
 //! The members and the level of the cluster, as a node keeps them beside its log. If it loses the
 //! log, it still knows its peers and their disks.
+//!
+//! A node records its first roster when it learns that the cluster is formed. If it loses its log
+//! before that, it is in the position of a new member: it dials the members that its identity
+//! names, and its floor keeps it from being elected.
 
 use raft::{Index, NodeId};
 use wire::ClusterLevel;
@@ -8,6 +12,7 @@ use wire::image::{ImageHead, Record, decode_record};
 use crate::state::State;
 use crate::state::members::Members;
 
+#[derive(Default)]
 pub(crate) struct Roster {
     /// The last entry that was applied when it was recorded.
     pub(crate) index: Index,
@@ -37,6 +42,9 @@ impl Roster {
     }
 
     pub(crate) fn decode(roster: &data::Roster) -> Option<Roster> {
+        if roster.bytes.is_empty() {
+            return Some(Roster::default());
+        }
         let (index, head) = roster.bytes.split_first_chunk()?;
         let (Record::Head(head), _) = decode_record(head).ok()?? else { return None };
         Some(Roster {

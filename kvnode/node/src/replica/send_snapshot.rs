@@ -94,13 +94,14 @@ impl Replica {
         {
             let Transfer { peer, last, next_offset: offset, .. } = transfer;
             bytes.clear();
-            // If the snapshot is gone, send nothing: the next heartbeat offers a newer one.
+            // If the snapshot is gone or too long, send nothing: a heartbeat offers a newer one.
             if let Some(file_len) = self.store.read_snapshot(
                 last,
                 offset,
                 self.config.bounds.chunk_bytes_max,
                 &mut bytes,
-            )? {
+            )? && !self.is_too_long_for(peer, file_len, state)
+            {
                 // For an offset after the end, send the end. The peer has bytes of another file,
                 // and will start again.
                 outbox.send_auxiliary(

@@ -5,7 +5,7 @@
 //! instead of refused.
 
 use data::StoreError;
-use raft::Index;
+use raft::{Index, NodeId};
 
 use crate::config::MaxLogBytes;
 use crate::error::NodeError;
@@ -24,6 +24,11 @@ impl Replica {
     pub(crate) fn log_is_full(&self) -> bool {
         self.raft.uncommitted_bytes() as u64
             > self.config.log_limit(self.store.snapshot()).saturating_mul(4)
+    }
+
+    /// The changes that the unfinished snapshot has still to write.
+    pub(crate) fn frozen_history_bytes(&self) -> u64 {
+        self.own_snapshot.taking.as_ref().map_or(0, ImageEncoder::history_bytes)
     }
 
     /// A save has finished: the snapshot must keep up with it.
@@ -61,12 +66,11 @@ impl Replica {
     fn default_entries_max(&self, state: &State) -> Option<u64> {
         let is_default = self.config.max_log_entries.is_none()
             && self.config.max_log_bytes == MaxLogBytes::Default;
-        is_default.then(|| {
-            self.config
-                .bounds
-                .log_entries_default
-                .max(state.keyspace.key_count() / LOG_ENTRIES_PER_KEYS)
-        })
+        // A snapshot writes the whole history, so it waits until that has been replaced once.
+        let history = &state.keyspace.history;
+        let changes = if history.is_replicated() { history.change_count() } else { 0 };
+        let for_state = state.keyspace.key_count() / LOG_ENTRIES_PER_KEYS + changes;
+        is_default.then(|| self.config.bounds.log_entries_default.max(for_state))
     }
 
     fn is_snapshot_due(&self, state: &State) -> bool {
@@ -81,8 +85,32 @@ impl Replica {
         let repairs = self.sender.suspects(newest)
             || self.store.is_snapshot_damaged()
             || newest.index < self.store.repair_index(applied);
-        is_worth_it && (needs_space || self.is_log_above_limit(state))
+        is_worth_it && (needs_space || self.has_shrunk(state) || self.is_log_above_limit(state))
             || newest.index <= applied && repairs
+    }
+
+    /// Whether a new snapshot would give much disk space back, for example after a burst has left
+    /// the history.
+    fn has_shrunk(&self, state: &State) -> bool {
+        let slack = self.config.bounds.log_bytes_default;
+        let history = &state.keyspace.history;
+        let limit = if history.is_replicated() { history.limit().0 } else { 0 };
+        let is_large = |len| {
+            slack < len && slack + 2 * state.image_len_max() < len
+                || exceeds_history(len, limit, state)
+        };
+        self.config.max_log_bytes != MaxLogBytes::Never
+            && self.store.snapshot().is_some_and(|snapshot| is_large(snapshot.len))
+            && !history.needs_trim(self.clock.now_ms())
+    }
+
+    /// Whether a snapshot of this length has more history than the peer has memory for. The limit
+    /// of the history follows that peer, so a shorter one will soon be taken.
+    pub(super) fn is_too_long_for(&self, peer: NodeId, len: u64, state: &State) -> bool {
+        let room = self.timing.history_room(peer).unwrap_or_default();
+        exceeds_history(len, room.memory_bytes.into(), state)
+            && self.config.max_log_bytes != MaxLogBytes::Never
+            && !self.is_disk_full()
     }
 
     /// Whether `take_slice` has something to do.
@@ -262,6 +290,12 @@ impl Replica {
             Index(0)
         }
     }
+}
+
+/// Whether a snapshot is clearly longer than the present data and a history of `limit` bytes.
+fn exceeds_history(len: u64, limit: u64, state: &State) -> bool {
+    len.checked_sub(limit + wire::limits::HISTORY_BYTES_MIN)
+        .is_some_and(|rest| 2 * (state.image_len_max() - state.history_bytes()) < rest)
 }
 
 #[derive(Default)]

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use raft::NodeId;
+use wire::HistoryRoom;
 use wire::client::status::{Measured, RoundTrip};
 use wire::limits::TIMEOUT_FACTOR;
 use wire::peer::Timings;
@@ -85,13 +86,19 @@ impl Timing {
         (peer.timings, peer.silent_ticks) = (timings, 0);
     }
 
+    /// What the peer has said in a pong of the last seconds.
+    pub(super) fn history_room(&self, peer: NodeId) -> Option<HistoryRoom> {
+        self.peers.get(&peer)?.timings.history_room
+    }
+
     /// What this node says in its pongs.
-    pub(crate) fn own(&self) -> Timings {
+    pub(crate) fn own(&self, history_room: Option<HistoryRoom>) -> Timings {
         let millis = |us: u64| u16::try_from(us / 1_000).unwrap_or(u16::MAX);
         Timings {
             recent_sync_ms: millis(self.sync.recent_us),
             next_sync_ms: millis(self.sync.next_us),
             commit_ms: self.commit_us.map_or(u16::MAX, |us| millis(us.max(self.sync.next_us))),
+            history_room,
         }
     }
 }

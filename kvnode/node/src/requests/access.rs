@@ -1,14 +1,14 @@
 //! Access control. A write is checked when it is proposed, a read when it is answered, with the
 //! roles at that time. Applying an entry checks no role: its writer may have lost one since.
-//! `authorize` and `authorize_write` have all rules, and no default: a new request does not compile
+//! The `authorize` methods have all rules, and no default: a new request does not compile
 //! without its own.
 
 use std::rc::Rc;
 
 use raft::Index;
 use wire::{
-    BusyReason, Command, Compare, Condition, Credentials, LeaseId, LeaseOp, LockOp, NewLease, Op,
-    Refused, RefusedReason, Reply, Request, Role, Scan, Step, TokenHash, Txn, User, UserOp, Watch,
+    BusyReason, Command, Compare, Condition, Credentials, LeaseId, LeaseOp, LockOp, Op, Query,
+    Refused, RefusedReason, Reply, Request, Role, Step, TokenHash, Txn, User, UserOp,
 };
 
 use super::request_id::{Caller, ClientId, RequestId};
@@ -19,8 +19,6 @@ use crate::state::users::{FIRST_ADMIN, is_admin};
 
 /// Longer keys are cut in messages.
 const KEY_SHOWN_MAX: usize = 100;
-/// The lowest level of the cluster that supports users.
-const ADMIN_LEVEL: u16 = 2;
 
 /// The account of clients with a name that is not, or no longer, that of a user. Health probes have
 /// no name, and so another account.
@@ -102,40 +100,10 @@ impl Node {
 
     fn authorize(&self, user: &User, request: &Request<'_>) -> Check {
         match *request {
-            // They say nothing of keys or of other users. Monitoring needs them, and so does a
-            // client that wants to know why it is denied.
-            Request::Status | Request::Members | Request::WhoAmI => Ok(()),
-            Request::Get { key } | Request::GetStale { key } => need(user, Role::Read, key),
-            // Without keys it only proves that a majority answers. `kvcli wait` and `status` of all
-            // versions ask like this.
-            Request::GetMany { ref keys, .. } => {
-                keys.iter().try_for_each(|key| need(user, Role::Read, key))
-            }
-            Request::Scan(Scan { from, to, .. }) | Request::Watch(Watch { from, to, .. }) => {
-                need_range(user, Role::Read, from, to)
-            }
-            // Today's roles decide about old values, too.
-            Request::Range { ref read, .. } => {
-                need_range(user, Role::Read, &read.from, read.to.as_deref())
-            }
-            Request::Events(ref read) => {
-                need_range(user, Role::Read, &read.from, read.to.as_deref())
-            }
-            Request::LeaseKeys { lease, .. } => {
-                need(user, Role::Read, b"").or_else(|_| self.need_lease(user, lease))
-            }
-            // A scan belongs to its connection, and ends with its role. The lists have only what
-            // the user may see.
-            Request::ScanNext { .. } | Request::Leases { .. } | Request::Locks { .. } => {
-                need_any(user, Role::Read)
-            }
-            Request::WaitLock { name, unused: false, .. } => need(user, Role::Read, name),
-            Request::WaitLock { name, token, unused: true, .. } => {
-                self.need_claim(user, name, token)
-            }
-            Request::Users
-            | Request::Backup { .. }
-            | Request::ChangeMembers { .. }
+            // They say nothing of keys or of users, and monitoring needs them.
+            Request::Status | Request::Members => Ok(()),
+            Request::Read(ref query) => self.authorize_read(user, query),
+            Request::ChangeMembers { .. }
             | Request::TransferLeader { .. }
             | Request::PinLevel { .. } => need(user, Role::Admin, b""),
             Request::Write { command } => {
@@ -152,26 +120,42 @@ impl Node {
         }
     }
 
+    fn authorize_read(&self, user: &User, query: &Query) -> Check {
+        match query {
+            // A client may always learn why it is denied.
+            Query::WhoAmI => Ok(()),
+            // The hash of a token is as hard to guess as the token.
+            Query::WhoIs { .. } => Ok(()),
+            // Without keys it only proves that a majority answers, as `kvcli wait` needs.
+            Query::Get { keys, .. } => keys.iter().try_for_each(|key| need(user, Role::Read, key)),
+            // Today's roles decide about old values, too.
+            Query::Range { read, .. } => {
+                need_range(user, Role::Read, &read.from, read.to.as_deref())
+            }
+            Query::Events(read) => need_range(user, Role::Read, &read.from, read.to.as_deref()),
+            Query::LeaseKeys { lease, .. } => {
+                need(user, Role::Read, b"").or_else(|_| self.need_lease(user, *lease))
+            }
+            // A scan belongs to its connection, and ends with its role. The lists have only what
+            // the user may see.
+            Query::ScanNext { .. } | Query::Leases { .. } | Query::Locks { .. } => {
+                need_any(user, Role::Read)
+            }
+            Query::WaitLock { name, unused: false, .. } => need(user, Role::Read, name),
+            Query::WaitLock { name, token, unused: true, .. } => {
+                self.need_claim(user, name, *token)
+            }
+            Query::Users | Query::Backup { .. } => need(user, Role::Admin, b""),
+        }
+    }
+
     fn authorize_write(&self, user: &User, op: &Op<'_>) -> Check {
         match *op {
-            Op::Put { key, .. }
-            | Op::Append { key, .. }
-            | Op::Delete { key }
-            | Op::Cas { key, .. }
-            | Op::Incr { key, .. } => need(user, Role::Write, key),
-            #[cfg(feature = "next-level")]
-            Op::Touch { key } => need(user, Role::Write, key),
-            Op::DeletePrefix { prefix } | Op::Lock(LockOp::Cache { prefix, .. }) => {
-                need(user, Role::Write, prefix)
-            }
-            Op::PutLeased { key, lease, .. } | Op::Lock(LockOp::Claim { name: key, lease, .. }) => {
+            Op::Key { key, .. } | Op::Lock(LockOp::Claim { name: key, .. }) => {
                 need(user, Role::Write, key)?;
-                if let NewLease::Existing { lease } = lease {
-                    self.need_lease(user, lease)
-                } else {
-                    Ok(())
-                }
+                op.leases().into_iter().try_for_each(|lease| self.need_lease(user, lease))
             }
+            Op::Lock(LockOp::Cache { prefix, .. }) => need(user, Role::Write, prefix),
             Op::Lock(LockOp::Release { name, token }) => self.need_claim(user, name, token),
             Op::Lease(LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }) => {
                 need_any(user, Role::Write)
@@ -181,13 +165,12 @@ impl Node {
             }
             Op::User(change) => need(user, Role::Admin, change.prefix()),
             Op::History(_) => need(user, Role::Admin, b""),
-            Op::Transaction(_) | Op::Txn { .. } => {
+            Op::Txn { .. } => {
                 let txn = op.txn().unwrap_or_default();
                 txn.all_compares().try_for_each(|compare| self.authorize_compare(user, compare))?;
                 // Both lists count, whichever is taken.
                 txn.all_steps().try_for_each(|step| match *step {
-                    Step::Write(write) => need(user, Role::Write, write.key()),
-                    Step::Update { key, .. } => need(user, Role::Write, key),
+                    Step::Write { key, .. } => need(user, Role::Write, key),
                     Step::DeleteRange { from, to } => need_range(user, Role::Write, from, to),
                     Step::Read(ref read) => {
                         need_range(user, Role::Read, &read.from, read.to.as_deref())
@@ -204,21 +187,20 @@ impl Node {
     fn authorize_compare(&self, user: &User, compare: &Compare<'_>) -> Check {
         let caches = &self.state.keyspace.locks.caches;
         match *compare {
-            Compare::Key(check) => match check.condition {
+            Compare::Key { key, condition } => match condition {
                 // The check of a cache lets the write pass its claim.
                 Condition::Locked(token)
                     if self.is_ahead(token) || caches.prefix(token).is_some() =>
                 {
-                    self.need_claim(user, check.key, token)
+                    self.need_claim(user, key, token)
                 }
-                _ => need(user, Role::Read, check.key),
+                _ => need(user, Role::Read, key),
             },
             Compare::Range { from, to, .. } => need_range(user, Role::Read, from, to),
         }
     }
 
-    /// Whether the entry with this index is not applied yet. What it creates has no owner so far,
-    /// and no client can have been told its id.
+    /// Whether the entry with this index is not applied yet. What it creates has no owner so far.
     fn is_ahead(&self, index: Index) -> bool {
         self.state.last_applied().index < index
     }
@@ -343,8 +325,8 @@ impl Node {
 
     // When the rules are applied.
 
-    pub(super) fn allows(&self, caller: &Caller, request: &Request<'_>) -> bool {
-        !self.is_restricted() || self.authorize(self.user(caller), request).is_ok()
+    pub(super) fn allows(&self, caller: &Caller, query: &Query) -> bool {
+        !self.is_restricted() || self.authorize_read(self.user(caller), query).is_ok()
     }
 
     fn deny(&self, caller: &Caller, request: &Request<'_>) -> Option<Reply> {
@@ -353,25 +335,25 @@ impl Node {
         Some(match self.state.users.are_enforced() {
             true => Reply::Refused { message: missing.explain(&user.name), denied: true },
             false => Reply::Unavailable {
-                message: "the first admin is added as soon as all members are up and support \
-                          level 2"
-                    .to_owned(),
+                message: "the first admin is added as soon as all members are up".to_owned(),
             },
         })
     }
 
     /// The reply if this read is not allowed.
-    pub(super) fn deny_read(&self, caller: &Caller, request: &Request<'_>) -> Option<Reply> {
+    pub(super) fn deny_read(&self, caller: &Caller, query: &Query) -> Option<Reply> {
         if self.is_before_own_entry() {
             return Some(self.not_leader());
         }
-        self.if_removed()
-            .or_else(|| if self.is_restricted() { self.deny(caller, request) } else { None })
+        self.refusal_if_excluded().or_else(|| match self.allows(caller, query) {
+            true => None,
+            false => self.deny(caller, &Request::Read(query.clone())),
+        })
     }
 
     /// The reply if this change is not allowed. Only a leader that has applied an entry of its own
     /// term knows all changes of roles.
-    pub(super) fn deny_change(&mut self, id: &RequestId, request: &Request<'_>) -> Option<Reply> {
+    pub(super) fn deny_change(&self, id: &RequestId, request: &Request<'_>) -> Option<Reply> {
         let raft = &self.replica.raft;
         // After a pause another node may lead, and roles, leases and members may have changed.
         if raft.is_leader() && !raft.has_heard_majority_within(raft.election_ticks()) {
@@ -387,10 +369,15 @@ impl Node {
             return Some(Reply::Busy { reason: BusyReason::Uncommitted });
         }
         let denied = self.deny(&id.caller, request)?;
-        if matches!(denied, Reply::Refused { .. }) {
-            self.audit_denied(id, request);
-        }
-        Some(denied)
+        // The next leader may have committed that entry, and told its owner.
+        let made = match self.authorize(self.user(&id.caller), request) {
+            Err(Missing::Lease(lease)) => lease.position(),
+            Err(Missing::Claim(token)) => Some(token),
+            _ => None,
+        };
+        let is_open =
+            made.is_some_and(|made| self.is_ahead(made) && made <= raft.log().last_index());
+        Some(if is_open { Reply::Busy { reason: BusyReason::Uncommitted } } else { denied })
     }
 
     /// The reply if nobody might be able to act as an admin after this write.
@@ -430,18 +417,17 @@ impl Node {
         {
             return;
         }
-        let scans = self
-            .requests
-            .scans
-            .iter()
-            .filter(|(_, caller, range)| !self.allows(caller, &range.request()));
+        let scans =
+            self.requests.scans.iter().filter(|&(_, caller, read)| {
+                !self.allows(caller, &Query::scan(read.clone(), false))
+            });
         for scan in scans.map(|(scan, ..)| scan).collect::<Vec<_>>() {
             self.requests.scans.close(&mut self.state.keyspace, scan);
         }
         let watches = self
             .requests
             .watches
-            .unchanged_where(|request, wanted| !self.allows(&request.caller, &wanted.request()));
+            .unchanged_where(|request, wanted| !self.allows(&request.caller, wanted));
         self.requests.watches.wake(watches);
         self.requests.shares.retain(|name| {
             ["", FORMER_USERS].contains(&name) || self.state.users.get(name).is_some()
@@ -477,13 +463,12 @@ impl Node {
         self.awaited_admin().is_some() && !self.replica.is_refilling()
     }
 
-    /// Logs the admin that `kvnode init --admin-token-file` has named, as soon as the level allows
-    /// it.
+    /// Logs the admin that `kvnode init --admin-token-file` has named, once the cluster is formed.
     pub(crate) fn add_first_admin(&mut self) {
         let Some(token) = self.awaited_admin() else { return };
         let raft = &self.replica.raft;
         let is_idle = raft.log().last_index() == self.state.last_applied().index;
-        if raft.is_leader() && is_idle && ADMIN_LEVEL <= self.state.level.level {
+        if raft.is_leader() && is_idle && self.state.members.formed() {
             let mut payload = Vec::new();
             Command::AddAdmin { token }.encode(&mut payload);
             let _ = self.replica.append(&payload); // if the log is busy, the next tick tries again

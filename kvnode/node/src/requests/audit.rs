@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use raft::{EntryId, Index, Term};
-use wire::{Command, HistoryOp, LeaseOp, LockOp, Op, Request, Step, Txn, UserOp};
+use wire::{Command, HistoryOp, LeaseOp, LockOp, Op, Request, Step, UserOp};
 
 use super::members;
 use super::request_id::RequestId;
@@ -191,6 +191,11 @@ impl Audit {
             let ((_, term), record) = first.remove_entry();
             let outcome = match applied.change {
                 _ if term != applied.entry.term => continue,
+                Change::Write(_, WriteResult::Executed(_))
+                    if record.operations[0].name == DELETE_PREFIX =>
+                {
+                    "deleted_many"
+                }
                 Change::Write(_, WriteResult::Executed(written)) => written.outcome.name(),
                 Change::Write(_, WriteResult::Repeated(written)) => {
                     self.note(AuditRecord {
@@ -229,6 +234,7 @@ impl Audit {
     }
 }
 
+const DELETE_PREFIX: &str = "delete prefix";
 const REPEATED: &str = "repeated";
 
 /// The operation of a repeated call is not recorded: it has not run, and may differ from the one
@@ -239,16 +245,19 @@ fn repeated() -> Vec<Operation> {
 
 /// One for each key or range that a transaction may write, in either list; never none.
 pub(super) fn operations(op: &Op<'_>) -> Vec<Operation> {
+    let Some(txn) = op.txn() else { return vec![operation(op)] };
+    if let Some(prefix) = txn.deleted_prefix() {
+        return vec![Operation { name: DELETE_PREFIX, key: Some(prefix.to_vec()), what: None }];
+    }
     let of_step = |step: &Step<'_>| match *step {
-        Step::Write(write) => Some(operation(&write.into())),
-        Step::Update { key, .. } => Some(operation(&Op::Put { key, value: b"" })),
+        Step::Write { key, write } => Some(operation(&Op::Key { key, only_if: None, write })),
         Step::DeleteRange { from, to } => {
             let what = to.map(|to| format!("to {}", to.escape_ascii()));
             Some(Operation { name: "delete range", key: Some(from.to_vec()), what })
         }
         Step::Read(_) | Step::Nested(_) => None,
     };
-    let writes: Vec<_> = op.txn().iter().flat_map(Txn::all_steps).filter_map(of_step).collect();
+    let writes: Vec<_> = txn.all_steps().filter_map(of_step).collect();
     if writes.is_empty() { vec![operation(op)] } else { writes }
 }
 
@@ -256,11 +265,7 @@ fn operation(op: &Op<'_>) -> Operation {
     let of_key = |name, key: &[u8]| Operation { name, key: Some(key.to_vec()), what: None };
     let of = |name, what: String| Operation { name, key: None, what: Some(what) };
     match op {
-        Op::Append { key, .. } => of_key("append", key),
-        Op::Delete { key } => of_key("delete", key),
-        Op::Cas { key, .. } => of_key("cas", key),
-        Op::Incr { key, .. } => of_key("incr", key),
-        Op::DeletePrefix { prefix } => of_key("delete prefix", prefix),
+        Op::Key { key, only_if, write } => of_key(write.name(*only_if), key),
         Op::Lock(LockOp::Claim { name, .. }) => of_key("lock", name),
         Op::Lock(LockOp::Release { name, .. }) => of_key("unlock", name),
         Op::Lock(LockOp::Cache { prefix, .. }) => of_key("cache", prefix),
@@ -290,10 +295,8 @@ fn operation(op: &Op<'_>) -> Operation {
         }
         Op::History(HistoryOp::Compact { position, .. }) => of("compact", position.to_string()),
         Op::History(HistoryOp::SetBudget { bytes }) => of("cluster history", bytes.to_string()),
-        Op::Transaction(_) | Op::Txn { .. } => Operation { name: "txn", ..Operation::default() },
-        Op::Put { key, .. } | Op::PutLeased { key, .. } => of_key("put", key),
-        #[cfg(feature = "next-level")]
-        Op::Touch { key } => of_key("touch", key),
+        Op::History(HistoryOp::SetAge { age_ms }) => of("cluster history", format!("{age_ms}ms")),
+        Op::Txn { .. } => Operation { name: "txn", ..Operation::default() },
     }
 }
 
@@ -308,7 +311,7 @@ mod tests {
         let record = |index| AuditRecord {
             user: None,
             from: String::new(),
-            operations: operations(&Op::Put { key: b"a", value: b"" }),
+            operations: operations(&Op::put(b"a", b"")),
             position: Some(Index(index)),
             outcome: "unknown",
             room: RequestId::of(1).hold,
@@ -331,7 +334,7 @@ mod tests {
         let mut audit = audit(&[6, 7, 8, 9]);
         let call =
             CallId { session: SessionId(1), birth_index: Index(1), seq: 1, first_unanswered: 1 };
-        let written = Written { outcome: WriteOutcome::Done, version: 1, position: Index(6) };
+        let written = Written { outcome: WriteOutcome::Stored { version: 1 }, position: Index(6) };
         let mut apply = |index, term, result| {
             audit.applied(&Applied {
                 entry: EntryId { index: Index(index), term: Term(term) },

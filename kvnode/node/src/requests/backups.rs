@@ -102,7 +102,7 @@ mod tests {
         for key in [b"a", b"b", b"c"] {
             state.keyspace.restore(
                 &KeyImage {
-                    life: None,
+                    generation: None,
                     version: 1,
                     modified: Index(0),
                     key,

@@ -6,11 +6,19 @@
 //! whatever a leader believes.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::ops::ControlFlow::{Break, Continue};
 
 use raft::Index;
+use wire::{BusyReason, Command, LeaseOp, LockOp, Op, Reply};
 
-use crate::limits::CACHED_WAIT_US_MAX;
-use crate::requests::request_id::{ClientId, RequestId};
+use super::request_id::{ClientId, RequestId};
+use super::shares::Resource;
+use super::write_path::{NewWrite, Stop};
+use crate::limits::{self, CACHED_WAIT_US_MAX, ENDED_CACHES_MAX};
+use crate::node::Node;
+use crate::state::locks::ClaimId;
+use crate::work::STEP_WORK;
 
 type Write = (RequestId, Vec<u8>);
 
@@ -47,6 +55,114 @@ enum ClaimUse {
     Unused,
     /// Its end is in the log, so later entries need not wait.
     Ending,
+}
+
+impl Node {
+    /// Lets a write wait while caches of its keys are in use, then logs the end of their claims.
+    pub(super) fn pass_caches(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop> {
+        if self.is_unwanted_cache(write) {
+            return Stop::busy(BusyReason::Unwanted);
+        }
+        let NewWrite { ref mut request, command, ref op, since, .. } = *write;
+        let claims = self.state.keyspace.locks.caches.against(op);
+        write.work += STEP_WORK * claims.len();
+        let awaited = self.notify_caches(&claims);
+        // Pending claims count like waiting writes, so that a burst of them cannot go far beyond
+        // their limit.
+        if since.is_none() && (awaited.is_some() || matches!(op, Op::Lock(LockOp::Cache { .. }))) {
+            let Some(hold) = request.account().try_hold(Resource::CachedWrites, command.len())
+            else {
+                return Stop::busy(BusyReason::Unwanted);
+            };
+            request.hold = hold;
+        }
+        let Some(claim) = awaited else { return self.end_caches(claims) };
+        self.requests.cached.wait(
+            claim,
+            since,
+            self.replica.clock.now_us,
+            request.clone(),
+            command,
+        );
+        Break(Stop::Waiting)
+    }
+
+    /// Whether the write renews or makes a claim that is in the way of writers, or one too many.
+    fn is_unwanted_cache(&self, write: &NewWrite<'_>) -> bool {
+        let (cached, caches) = (&self.requests.cached, &self.state.keyspace.locks.caches);
+        match write.op {
+            Op::Lease(LeaseOp::Keep { lease }) => cached.is_unwanted(Index(lease.0.get())),
+            Op::Lock(LockOp::Cache { prefix, .. }) => {
+                let has_writers = |token| cached.is_unwanted(token) && cached.is_used(token);
+                let is_at_limit = write.request.account().is_limited()
+                    && caches.count_of(self.owner(&write.request.caller))
+                        >= limits::USER_CACHES_MAX;
+                is_at_limit
+                    || write.since.is_none() && self.caches_of(prefix).into_iter().any(has_writers)
+            }
+            _ => false,
+        }
+    }
+
+    /// The claims of all caches that have keys with this prefix.
+    pub(super) fn caches_of(&self, prefix: &[u8]) -> Vec<Index> {
+        let exclusive = Op::Lock(LockOp::Cache { prefix, shared: false, ttl_ms: 0 });
+        self.state.keyspace.locks.caches.against(&exclusive)
+    }
+
+    /// Tells the clients of these claims of caches that they are unwanted. Returns one that a write
+    /// must wait for.
+    fn notify_caches(&mut self, claims: &[Index]) -> Option<Index> {
+        let cached = &mut self.requests.cached;
+        for token in claims {
+            if cached.want_end(*token)
+                && let Some(claim) = self.state.keyspace.locks.cache(*token)
+            {
+                self.requests.watches.claim_changed(&claim);
+            }
+        }
+        // Clients confirm in about the order in which they were told. A write that waited for the
+        // first would be handled again after each.
+        claims.iter().copied().rfind(|token| cached.is_used(*token))
+    }
+
+    /// Logs the end of these claims of caches. None of them is used any more.
+    fn end_caches(&mut self, mut tokens: Vec<Index>) -> ControlFlow<Stop> {
+        tokens.retain(|token| !self.requests.cached.is_ending(*token));
+        for tokens in tokens.chunks(ENDED_CACHES_MAX) {
+            let mut payload = Vec::new();
+            Command::EndCaches { tokens: tokens.to_vec() }.encode(&mut payload);
+            self.append_command(&payload)?;
+            tokens.iter().for_each(|token| self.requests.cached.ending(*token));
+        }
+        Continue(())
+    }
+
+    /// These claims have ended, or have got their lock.
+    pub(crate) fn claims_changed(&mut self, claims: &[ClaimId]) {
+        let refused = self.requests.cached.take_refused(self.replica.clock.now_us);
+        self.write_again(refused);
+        for claim in claims {
+            let writes = self.requests.cached.ended(claim.1);
+            self.write_again(writes);
+        }
+    }
+
+    /// Answers writes that have waited for long, so that their clients retry instead of treating
+    /// this node as dead.
+    pub(crate) fn answer_late_writes(&mut self) {
+        let late = self.requests.cached.take_late(self.replica.clock.now_us);
+        self.requests.replies.extend(
+            late.into_iter().map(|request| (request, Reply::Busy { reason: BusyReason::Unwanted })),
+        );
+    }
+
+    /// Handles writes that have waited for the end of a claim.
+    pub(super) fn write_again(&mut self, writes: Vec<(Since, (RequestId, Vec<u8>))>) {
+        for (since, (request, command)) in writes {
+            self.resume_write(request, &command, Some(since));
+        }
+    }
 }
 
 impl CachedWrites {

@@ -10,11 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use raft::{Index, NodeId};
-use wire::{
-    BusyReason, Command, Credentials, OWNERS_LEVEL, Op, PeerFrame, Reply, Request, WriteOutcome,
-};
+use wire::{BusyReason, Command, Credentials, Op, PeerFrame, Query, Reply, Request, WriteOutcome};
 
-use super::reads::{ReadQuery, WaitingRead};
+use super::reads::{WaitingRead, Wanted};
 use super::request_id::{Caller, ClientId, RequestId, RequestKind};
 use super::shares::{Hold, Resource};
 use crate::limits::{FORWARDED_ELECTIONS_MAX, WATCH_WAIT_US_MAX};
@@ -46,7 +44,7 @@ struct Forwarded {
     leader: NodeId,
     /// When it last made progress, or when the wait that it has asked for ends.
     since_us: u64,
-    /// Its command, if it is a full transaction.
+    /// Its command, if it is a transaction.
     txn: Option<Vec<u8>>,
     _room: Option<Hold>,
 }
@@ -83,14 +81,13 @@ impl Node {
             | Request::TransferLeader { .. } => true,
             // Only the leader knows whether a cache is unwanted. A claim that is not applied here
             // yet may be that of a cache.
-            Request::WaitLock { token, .. } => {
+            Request::Read(Query::WaitLock { token, .. }) => {
                 self.state.last_applied().index < token
                     || self.state.keyspace.locks.caches.prefix(token).is_some()
             }
             _ => false,
         };
-        (needs_leader && OWNERS_LEVEL <= self.replica.announcements.heard.get(&leader)?.level)
-            .then_some(leader)
+        needs_leader.then_some(leader)
     }
 
     pub(super) fn forward(
@@ -116,7 +113,7 @@ impl Node {
             }
             _ => None,
         };
-        let wait_us = if let Request::WaitLock { wait_ms, .. } = request {
+        let wait_us = if let Request::Read(Query::WaitLock { wait_ms, .. }) = request {
             WATCH_WAIT_US_MAX.min(u64::from(wait_ms) * 1000)
         } else {
             0
@@ -156,12 +153,12 @@ impl Node {
         forwarding.answered_id = Some(forwarding.answered_id.map_or(id, |other| other.min(id)));
         match (reply, txn) {
             (Reply::Written(written), Some(command))
-                if matches!(written.outcome, WriteOutcome::Decided { .. }) =>
+                if matches!(written.outcome, WriteOutcome::Decided { has_reads: true, .. }) =>
             {
                 if forwarding.decided.is_empty() {
                     forwarding.applied.1 = self.replica.clock.now_us;
                 }
-                let read = WaitingRead { request, wanted: ReadQuery::TxnReads(command, written) };
+                let read = WaitingRead { request, wanted: Wanted::TxnReads(command, written) };
                 forwarding.decided.insert((written.position, id), read);
                 self.finish_forwarded();
             }

@@ -2,7 +2,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use raft::{Index, ReadId};
-use wire::{BusyReason, Command, RejectedReason, Reply, WriteOutcome, Written};
+use wire::{
+    BusyReason, Command, KeyRecord, RangePage, RejectedReason, Reply, WriteOutcome, Written,
+};
 
 use super::audit::Audit;
 use super::backups::Backups;
@@ -10,16 +12,17 @@ use super::cached::CachedWrites;
 use super::forwarding::Forwarding;
 use super::operators::WaitingOperators;
 use super::queued::QueuedWrites;
-use super::reads::{ReadQuery, WaitingRead, WaitingReads};
+use super::reads::{WaitingRead, WaitingReads, Wanted};
 use super::request_id::{AddressedReply, Caller, ClientId, RequestId};
 use super::scans::Scans;
-use super::shares::{Account, REQUEST_WORK, Resource, STEP_WORK, Shares, is_within_share};
+use super::shares::{Account, Resource, Shares, is_within_share};
 use super::staleness::Staleness;
 use super::watches::Watches;
 use super::writes::WaitingWrites;
 use crate::state::history::History;
 use crate::state::locks::ClaimId;
 use crate::state::{Applied, Change, WriteResult, payload};
+use crate::work::{REQUEST_WORK, STEP_WORK};
 
 /// Pending requests, and replies to be sent.
 pub struct Requests {
@@ -41,9 +44,12 @@ pub struct Requests {
     /// The digest of the users when scans and watches were last checked against them.
     pub(super) checked_users: u64,
     pub(crate) cached: CachedWrites,
-    pub(super) callers: BTreeMap<ClientId, Rc<Caller>>,
+    pub(crate) callers: BTreeMap<ClientId, Rc<Caller>>,
     pub audit: Audit,
     pub(super) replies: Vec<AddressedReply>,
+    /// At most one record of an earlier get, whose memory the next get reuses. A list, a key and a
+    /// value would otherwise cost three allocations.
+    pub(super) spare_records: Vec<KeyRecord>,
     page_bytes_max: usize,
 }
 
@@ -73,6 +79,7 @@ impl Requests {
             callers: BTreeMap::new(),
             audit: Audit::default(),
             replies: Vec::new(),
+            spare_records: Vec::new(),
             page_bytes_max,
         }
     }
@@ -84,6 +91,16 @@ impl Requests {
             || self.watches.is_due(now_us)
             || self.forwarding.has_work()
             || self.audit.has_records()
+    }
+
+    /// This reply was sent.
+    #[inline]
+    pub(crate) fn recycle(&mut self, reply: Reply) {
+        if let Reply::Records { records, .. } = reply
+            && records.len() == 1
+        {
+            self.spare_records = records;
+        }
     }
 
     pub(crate) fn take_replies(&mut self) -> Vec<AddressedReply> {
@@ -100,8 +117,10 @@ impl Requests {
         };
         self.writes.applied(applied.entry.index, written, |request, reply| match reply {
             Reply::Busy { .. } => self.cached.refused(request, as_requested(entry)),
-            Reply::Written(written @ Written { outcome: WriteOutcome::Decided { .. }, .. }) => {
-                let wanted = ReadQuery::TxnReads(as_requested(entry), written);
+            Reply::Written(
+                written @ Written { outcome: WriteOutcome::Decided { has_reads: true, .. }, .. },
+            ) => {
+                let wanted = Wanted::TxnReads(as_requested(entry), written);
                 self.reads.wait_for_room(WaitingRead { request, wanted });
             }
             reply => self.replies.push((request, reply)),
@@ -227,16 +246,9 @@ fn as_requested(entry: &[u8]) -> Vec<u8> {
 pub(crate) fn reply_work(reply: &Reply) -> usize {
     STEP_WORK
         + match reply {
-            Reply::Value { value: Some(value), .. }
-            | Reply::StaleValue { value: Some(value), .. } => value.value.len(),
-            Reply::Page(page) => page
-                .items
+            Reply::Records { records, .. } | Reply::Range(RangePage { records, .. }) => records
                 .iter()
-                .map(|item| 4 * STEP_WORK + item.key.len() + item.value.len())
-                .sum(),
-            Reply::Changes { changes, .. } => changes
-                .iter()
-                .map(|change| 4 * STEP_WORK + change.key.len() + change.value.len())
+                .map(|record| 4 * STEP_WORK + record.key.len() + record.value.len())
                 .sum(),
             Reply::Locks { claims, .. } => {
                 claims.iter().map(|claim| REQUEST_WORK + claim.name.len()).sum()

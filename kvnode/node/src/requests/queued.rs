@@ -11,8 +11,9 @@ use wire::Request;
 
 use super::cached::Since;
 use super::request_id::RequestId;
-use super::shares::{Account, REQUEST_WORK, Resource};
+use super::shares::{Account, Resource};
 use crate::node::Node;
+use crate::work::REQUEST_WORK;
 
 pub(super) struct QueuedWrite {
     pub(super) request: RequestId,

@@ -4,127 +4,28 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::{Index, ReadId};
-use wire::{Request, Scan};
+use wire::Query;
 
 use crate::limits::QUEUE_CAPACITY_KEPT;
 use crate::requests::request_id::{ClientId, RequestId};
-use crate::state::locks::ClaimId;
-use crate::state::map::key::Key;
-use crate::state::map::key::KeyRange;
 
 pub(crate) struct WaitingRead {
     pub(crate) request: RequestId,
-    pub(crate) wanted: ReadQuery,
+    pub(crate) wanted: Wanted,
 }
 
 /// What to read.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ReadQuery {
-    Value(Key),
-    /// The same, from the state that this node has applied.
-    StaleValue(Key),
-    /// Several keys.
-    Values(Vec<Box<[u8]>>),
-    /// The same, from the state that this node has applied.
-    StaleValues(Vec<Box<[u8]>>),
-    Scan(Range),
-    /// The same, from the state that this node has applied.
-    StaleScan(Range),
-    /// The next page of the scan with this id.
-    Page(u64),
-    /// The part of a backup with this number.
-    Backup(u64),
-    /// The changes in a range after a position.
-    Changes(Range, Index),
-    /// The same with their records.
-    Events(Box<wire::EventsRead>),
-    /// Keys at any position.
-    Range(Box<wire::RangeRead>),
+pub(crate) enum Wanted {
+    Query(Query),
     /// The reads of the transaction in this command, which has taken effect.
     TxnReads(Vec<u8>, wire::Written),
-    /// A lease, and its keys from this one on.
-    LeaseKeys(wire::LeaseId, Option<Key>),
-    /// Leases with a higher id.
-    Leases(u64),
-    /// The state of a claim of a lock.
-    Claim(ClaimId),
-    /// The claims of locks after this one.
-    Claims(ClaimId),
-    Users,
-    Caller,
+    /// Nothing but the proof that this node still led in this term when it denied a write.
+    Denial(Box<wire::Reply>, raft::Term),
 }
 
-impl ReadQuery {
-    /// The keys of a watch, and the position up to which its client knows their changes.
-    pub(crate) fn watched(&self) -> Option<(KeyRange<'_>, Index)> {
-        match self {
-            ReadQuery::Changes(range, since) => Some((range.keys(), *since)),
-            ReadQuery::Events(read) => {
-                Some((KeyRange { from: &read.from, to: read.to.as_deref() }, read.since?))
-            }
-            _ => None,
-        }
-    }
-
-    /// The watched keys have no new changes up to here.
-    pub(crate) fn skip_to(&mut self, position: Index) {
-        match self {
-            ReadQuery::Changes(_, since) => *since = position.max(*since),
-            ReadQuery::Events(read) => read.since = read.since.max(Some(position)),
-            _ => {}
-        }
-    }
-
-    /// A request that needs the same roles.
-    pub(crate) fn request(&self) -> Request<'_> {
-        match self {
-            ReadQuery::Value(key) | ReadQuery::StaleValue(key) => Request::Get { key },
-            ReadQuery::Values(keys) | ReadQuery::StaleValues(keys) => {
-                Request::GetMany { stale: false, keys: keys.iter().map(|key| &**key).collect() }
-            }
-            ReadQuery::Scan(range) | ReadQuery::StaleScan(range) | ReadQuery::Changes(range, _) => {
-                range.request()
-            }
-            ReadQuery::Page(scan) => Request::ScanNext { scan: *scan },
-            ReadQuery::Backup(part) => Request::Backup { part: *part },
-            ReadQuery::Leases(after) => Request::Leases { after: *after },
-            ReadQuery::Claim((name, token)) => {
-                Request::WaitLock { name, token: *token, wait_ms: 0, unused: false }
-            }
-            ReadQuery::Claims((from, after)) => Request::Locks { from, after: *after },
-            ReadQuery::Events(read) => Request::Events(*read.clone()),
-            ReadQuery::Range(read) => Request::Range { stale: false, read: *read.clone() },
-            ReadQuery::TxnReads(command, _) => Request::Write { command },
-            ReadQuery::LeaseKeys(lease, _) => Request::LeaseKeys { lease: *lease, from: None },
-            ReadQuery::Users => Request::Users,
-            ReadQuery::Caller => Request::WhoAmI,
-        }
-    }
-}
-
-/// The keys of a scan or a watch.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Range {
-    pub(crate) from: Box<[u8]>,
-    pub(crate) to: Option<Box<[u8]>>,
-    pub(crate) keys_only: bool,
-    pub(crate) limit: Option<u64>,
-}
-
-impl Range {
-    pub(crate) fn keys(&self) -> KeyRange<'_> {
-        KeyRange { from: &self.from, to: self.to.as_deref() }
-    }
-
-    /// A request that needs the same roles.
-    pub(crate) fn request(&self) -> Request<'_> {
-        Request::Scan(Scan {
-            stale: false,
-            keys_only: self.keys_only,
-            from: &self.from,
-            to: self.to.as_deref(),
-            limit: self.limit,
-        })
+impl WaitingRead {
+    pub(crate) fn new(request: RequestId, query: Query) -> WaitingRead {
+        WaitingRead { request, wanted: Wanted::Query(query) }
     }
 }
 
@@ -257,13 +158,13 @@ mod tests {
     use super::*;
 
     fn read(client: u64, key: &[u8]) -> WaitingRead {
-        WaitingRead { request: RequestId::of(client), wanted: ReadQuery::Value(key.into()) }
+        WaitingRead::new(RequestId::of(client), Query::get(key))
     }
 
     fn next_key(waiting: &mut WaitingReads) -> Option<Box<[u8]>> {
         match waiting.pop_ready()?.wanted {
-            ReadQuery::Value(key) => Some(key[..].into()),
-            other => panic!("{other:?}"),
+            Wanted::Query(Query::Get { keys, .. }) => keys.single().map(Box::from),
+            _ => panic!("only gets wait here"),
         }
     }
 

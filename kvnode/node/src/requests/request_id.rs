@@ -1,7 +1,7 @@
 use std::rc::Rc;
 
 use raft::NodeId;
-use wire::{Credentials, Reply, Request};
+use wire::{Credentials, Query, Reply, Request};
 
 use super::shares::{Account, Hold, Resource};
 
@@ -83,24 +83,24 @@ impl RequestKind {
     pub(crate) fn of(request: &Request<'_>) -> RequestKind {
         match request {
             Request::Write { .. } => RequestKind::Write,
-            Request::Get { .. } | Request::GetStale { .. } | Request::GetMany { .. } => {
-                RequestKind::Get
+            Request::Read(Query::Get { .. }) => RequestKind::Get,
+            Request::Read(Query::Range { .. } | Query::ScanNext { .. } | Query::Backup { .. }) => {
+                RequestKind::Scan
             }
-            Request::Scan(_)
-            | Request::Range { .. }
-            | Request::ScanNext { .. }
-            | Request::Backup { .. } => RequestKind::Scan,
-            Request::Watch(_) | Request::Events(_) | Request::WaitLock { .. } => RequestKind::Watch,
+            Request::Read(Query::Events(_) | Query::WaitLock { .. }) => RequestKind::Watch,
             Request::Status
             | Request::Members
             | Request::ChangeMembers { .. }
             | Request::TransferLeader { .. }
             | Request::PinLevel { .. }
-            | Request::Leases { .. }
-            | Request::LeaseKeys { .. }
-            | Request::Users
-            | Request::WhoAmI
-            | Request::Locks { .. } => RequestKind::Other,
+            | Request::Read(
+                Query::Leases { .. }
+                | Query::LeaseKeys { .. }
+                | Query::Users
+                | Query::WhoAmI
+                | Query::WhoIs { .. }
+                | Query::Locks { .. },
+            ) => RequestKind::Other,
         }
     }
 }

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use raft::CoverageMarks;
-use wire::{Item, Page, Reply};
+use wire::{KeyRecord, RangePage, RangeRead, Reply};
 
 use crate::limits::{Bounds, CLIENT_SCANS_MAX, SCAN_IDLE_US_MAX};
 use crate::replica::clock::ClusterClock;
-use crate::requests::reads::Range;
 use crate::requests::request_id::{Caller, ClientId, RequestId};
 use crate::requests::shares::{Hold, Resource};
 use crate::state::keyspace::Keyspace;
@@ -26,15 +25,12 @@ struct Scan {
     client: ClientId,
     caller: Rc<Caller>,
     _place: Hold,
-    range: Range,
+    range: RangeRead,
     /// Keys still to return; `None`: no limit.
     left: Option<u64>,
     age_ms: Option<u64>,
     last_used_us: u64,
 }
-
-/// Bytes of an item in a page besides its key and value.
-const ITEM_OVERHEAD: usize = 24;
 
 impl Scans {
     pub(crate) fn new(page_bytes_max: usize) -> Scans {
@@ -56,7 +52,7 @@ impl Scans {
         keyspace: &mut Keyspace,
         position: raft::Index,
         request: &RequestId,
-        range: &Range,
+        range: &RangeRead,
         age_ms: Option<u64>,
         clock: &ClusterClock,
     ) -> Reply {
@@ -91,7 +87,7 @@ impl Scans {
     }
 
     /// The open scans.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (ViewId, &Caller, &Range)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ViewId, &Caller, &RangeRead)> {
         self.open.iter().map(|(id, scan)| (*id, &*scan.caller, &scan.range))
     }
 
@@ -108,21 +104,17 @@ impl Scans {
             return Reply::ScanLost;
         };
         open.last_used_us = clock.now_us;
-        let mut items = Vec::new();
+        let mut records = Vec::new();
         let mut bytes = 0;
         let (keys_only, page_bytes_max) = (open.range.keys_only, self.page_bytes_max);
         let left = &mut open.left;
         let slice = keyspace.read_view(id, *left != Some(0), |key, slot, leases| {
             let value = if keys_only { Vec::new() } else { slot.value.to_vec() };
-            bytes += ITEM_OVERHEAD + key.len() + value.len();
-            let lease = slot.lease.map(|lease| leases.of_key(lease, clock.now_ms()));
-            items.push(Item {
-                key: key.to_vec(),
-                value,
-                version: slot.version,
-                modified: slot.modified,
-                lease,
-            });
+            let remaining_ms =
+                slot.lease.map(|lease| leases.of_key(lease, clock.now_ms()).remaining_ms);
+            let record = KeyRecord { remaining_ms, ..slot.record(key.to_vec(), value) };
+            bytes += record.encoded_len();
+            records.push(record);
             if let Some(left) = left {
                 *left -= 1;
             }
@@ -138,7 +130,9 @@ impl Scans {
         if last {
             self.close(keyspace, id);
         }
-        Reply::Page(Page { scan, position: slice.position, age_ms, last, items })
+        let (position, revision) = (slice.position, keyspace.history.revision());
+        let (count, scan) = (records.len() as u64, (!last).then_some(scan));
+        Reply::Range(RangePage { position, revision, age_ms, count, rest: None, scan, records })
     }
 
     /// Moves the coverage marks hit since the last call to `out`.
@@ -194,21 +188,17 @@ mod tests {
     fn keyspace(keys: usize, value: &[u8]) -> Keyspace {
         let mut keyspace = Keyspace::default();
         for n in 0..keys {
-            keyspace.apply(
-                Index(n as u64 + 1),
-                0,
-                &Op::Put { key: format!("k{n:05}").as_bytes(), value },
-            );
+            keyspace.apply(Index(n as u64 + 1), 0, &Op::put(format!("k{n:05}").as_bytes(), value));
         }
         keyspace
     }
 
-    fn all(limit: Option<u64>) -> Range {
-        Range { from: b"k"[..].into(), to: None, keys_only: false, limit }
+    fn all(limit: Option<u64>) -> RangeRead {
+        RangeRead { from: b"k".into(), limit, ..RangeRead::default() }
     }
 
-    fn page(reply: Reply) -> Page {
-        let Reply::Page(page) = reply else { panic!("{reply:?}") };
+    fn page(reply: Reply) -> RangePage {
+        let Reply::Range(page) = reply else { panic!("{reply:?}") };
         page
     }
 
@@ -224,12 +214,12 @@ mod tests {
             None,
             &CLOCK,
         ));
-        let (scan, mut keys, mut pages) = (got.scan, got.items.len(), 1);
-        while !got.last {
-            assert!(got.items.len() <= PAGE_BYTES_MAX / 1000 + 1);
+        let (scan, mut keys, mut pages) = (got.scan.unwrap(), got.records.len(), 1);
+        while got.scan.is_some() {
+            assert!(got.records.len() <= PAGE_BYTES_MAX / 1000 + 1);
             got = page(scans.next(&mut keyspace, ME, scan, &CLOCK));
             assert_eq!(got.position, Index(1000));
-            keys += got.items.len();
+            keys += got.records.len();
             pages += 1;
         }
         assert_eq!(keys, 1000);
@@ -251,10 +241,10 @@ mod tests {
                 None,
                 &CLOCK,
             ));
-            let mut keys = got.items.len();
-            while !got.last {
-                got = page(scans.next(&mut keyspace, ME, got.scan, &CLOCK));
-                keys += got.items.len();
+            let mut keys = got.records.len();
+            while let Some(scan) = got.scan {
+                got = page(scans.next(&mut keyspace, ME, scan, &CLOCK));
+                keys += got.records.len();
             }
             assert_eq!(keys as u64, limit.min(1000));
             assert_eq!(keyspace.views().count(), 0);
@@ -273,9 +263,12 @@ mod tests {
             None,
             &CLOCK,
         ));
-        assert_eq!(scans.next(&mut keyspace, ClientId(2), got.scan, &CLOCK), Reply::ScanLost);
+        assert_eq!(
+            scans.next(&mut keyspace, ClientId(2), got.scan.unwrap(), &CLOCK),
+            Reply::ScanLost
+        );
         scans.client_gone(&mut keyspace, ME);
-        assert_eq!(scans.next(&mut keyspace, ME, got.scan, &CLOCK), Reply::ScanLost);
+        assert_eq!(scans.next(&mut keyspace, ME, got.scan.unwrap(), &CLOCK), Reply::ScanLost);
         scans.open(&mut keyspace, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK);
         scans.close_idle(&mut keyspace, &Bounds::default(), SCAN_IDLE_US_MAX);
         assert_eq!(keyspace.views().count(), 1);
@@ -295,8 +288,9 @@ mod tests {
             None,
             &CLOCK,
         ))
-        .scan;
-        keyspace.apply(Index(11), 0, &wire::Op::DeletePrefix { prefix: b"k" });
+        .scan
+        .unwrap();
+        keyspace.apply(Index(11), 0, &wire::OwnedOp::delete_prefix(b"k").borrow().unwrap());
         keyspace.remove_some();
         for (idle_us, is_lost) in [(bounds.scan_stall_us, false), (bounds.scan_stall_us + 1, true)]
         {
@@ -310,12 +304,14 @@ mod tests {
         let (mut old, mut scans) = (keyspace(1000, &[7; 1000]), Scans::new(PAGE_BYTES_MAX));
         let lost =
             page(scans.open(&mut old, Index(1000), &RequestId::of(ME.0), &all(None), None, &CLOCK))
-                .scan;
+                .scan
+                .unwrap();
         let (mut new, mut scans) =
             (keyspace(1000, &[8; 1000]).replacing(&old), Scans::new(PAGE_BYTES_MAX));
         let later =
             page(scans.open(&mut new, Index(1001), &RequestId::of(ME.0), &all(None), None, &CLOCK))
-                .scan;
+                .scan
+                .unwrap();
         assert_eq!(scans.next(&mut new, ME, lost, &CLOCK), Reply::ScanLost);
         assert_eq!(page(scans.next(&mut new, ME, later, &CLOCK)).position, Index(1001));
     }

@@ -22,14 +22,9 @@ use crate::limits::{
 };
 use crate::work::WorkMeter;
 
-/// The work for a request, or for a key that is written, besides its bytes.
-pub const REQUEST_WORK: usize = 256;
-/// The work of looking at one item of a table.
-pub(crate) const STEP_WORK: usize = 16;
-
 /// A user's work in a turn: some milliseconds.
 const TURN_WORK_MAX: usize = 1 << 20;
-/// The same for a heavy user. A turn with half of this is a busy one.
+/// A heavy user's work in a turn. A turn with half of this is a busy one.
 const HEAVY_TURN_WORK_MAX: usize = 32 << 10;
 /// A user is active for this long after a request or a reply.
 const ACTIVE_US: u64 = 2_000;
@@ -129,7 +124,7 @@ impl Account {
         self.has_room_of(resource, resource.limits().0)
     }
 
-    /// The same if there is `max` for all users together.
+    /// Whether it may take more, if there is `max` for all users together.
     pub fn has_room_of(&self, resource: Resource, max: usize) -> bool {
         let total = self.totals[resource as usize].get();
         if self.is_limited() {
@@ -240,8 +235,8 @@ impl Shares {
         }
     }
 
-    /// The same, also in a cluster without users: for work that neither the length of the request
-    /// nor that of the reply limits.
+    /// Counts work even in a cluster without users. It is for work that neither the length of the
+    /// request nor that of the reply limits.
     pub(crate) fn charge_anyone(&self, account: &Rc<Account>, work: usize) {
         let mut pace = account.pace.borrow_mut();
         pace.turn_work += work;
@@ -300,6 +295,7 @@ impl Shares {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::work::REQUEST_WORK;
 
     #[test]
     fn each_user_gets_half_of_what_is_left_and_admins_get_the_rest() {

@@ -7,14 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::Index;
+use wire::Query;
 
 use crate::limits::{WATCH_COUNTED_US, WATCH_PACE_PER_REPLY_US, WATCH_PACE_US, WATCH_WAIT_US_MAX};
 use crate::requests::ranges::Ranges;
-use crate::requests::reads::{ReadQuery, WaitingRead};
+use crate::requests::reads::WaitingRead;
 use crate::requests::request_id::{ClientId, RequestId};
 use crate::state::history::History;
 use crate::state::locks::ClaimId;
 use crate::state::map::key::KeyRange;
+
+/// Only a snapshot brings more entries at once. Matching all its changes would stall the node, so
+/// each watch then looks for its own.
+const UNMATCHED_ENTRIES_MAX: u64 = 16_384;
 
 #[derive(Default)]
 pub(crate) struct Watches {
@@ -50,15 +55,15 @@ impl ReplyCount {
                 if passed_us < 2 * WATCH_COUNTED_US { (self.before + self.count) / 2 } else { 0 };
             *self = ReplyCount { since_us: now_us, count: 0, before };
         }
-        WATCH_PACE_US.max(self.before * WATCH_PACE_PER_REPLY_US)
+        (self.before * WATCH_PACE_PER_REPLY_US).clamp(WATCH_PACE_US, WATCH_COUNTED_US)
     }
 }
 
 struct Watch {
     request: RequestId,
-    /// `Changes`, after a position up to which there is no change that its client does not know, or
-    /// `Claim`.
-    wanted: ReadQuery,
+    /// `Events`, after a position up to which there is no change that its client does not know, or
+    /// `WaitLock`.
+    wanted: Query,
     is_changed: bool,
     /// It is answered at this time or later.
     paced_us: u64,
@@ -81,12 +86,12 @@ impl Watches {
     pub(crate) fn wait(
         &mut self,
         request: RequestId,
-        wanted: ReadQuery,
+        wanted: Query,
         is_changed: bool,
         wait_us: u64,
         now_us: u64,
     ) {
-        let pace_us = if wanted.watched().is_some() {
+        let pace_us = if matches!(wanted, Query::Events(_)) {
             self.replies.entry(request.account().id).or_default().pace_us(now_us)
         } else {
             0
@@ -99,7 +104,7 @@ impl Watches {
         &mut self,
         pace_us: u64,
         request: RequestId,
-        wanted: ReadQuery,
+        wanted: Query,
         is_changed: bool,
         wait_us: u64,
         now_us: u64,
@@ -111,7 +116,9 @@ impl Watches {
         let due_us = if is_changed { paced_us } else { now_us + wait_us };
         match &wanted {
             _ if is_changed => {}
-            ReadQuery::Claim(claim) => drop(self.claims.insert((claim.clone(), id))),
+            Query::WaitLock { name, token, .. } => {
+                self.claims.insert(((name[..].into(), *token), id));
+            }
             wanted => self.unchanged.insert(range(wanted).from, range(wanted).to, id),
         }
         self.timers.insert((due_us, id));
@@ -127,10 +134,14 @@ impl Watches {
             return;
         }
         let is_lost = |range: KeyRange<'_>| seen < history.oldest(range).position;
+        if seen.0 + UNMATCHED_ENTRIES_MAX < applied.0 {
+            let all = self.unchanged_where(|_, wanted| matches!(wanted, Query::Events(_)));
+            return all.into_iter().for_each(|id| self.changed(id, seen));
+        }
         if is_lost(KeyRange::ALL) {
             // The history does not go back to `seen` for these keys, so the replies will say that.
             let lost = self.unchanged_where(|_, wanted| {
-                wanted.watched().is_some_and(|(range, _)| is_lost(range))
+                matches!(wanted, Query::Events(_)) && is_lost(range(wanted))
             });
             lost.into_iter().for_each(|id| self.changed(id, seen));
         }
@@ -144,7 +155,7 @@ impl Watches {
     /// The watches that still wait for a change, and meet a condition.
     pub(crate) fn unchanged_where(
         &self,
-        condition: impl Fn(&RequestId, &ReadQuery) -> bool,
+        condition: impl Fn(&RequestId, &Query) -> bool,
     ) -> Vec<u64> {
         self.waiting
             .iter()
@@ -179,7 +190,7 @@ impl Watches {
     fn changed(&mut self, id: u64, unchanged: Index) {
         let Some(watch) = self.waiting.get_mut(&id) else { return };
         watch.is_changed = true;
-        watch.wanted.skip_to(unchanged);
+        skip_to(&mut watch.wanted, unchanged);
         remove_unchanged(&mut self.unchanged, &mut self.claims, &watch.wanted, id);
         self.timers.remove(&(watch.due_us, id));
         watch.due_us = watch.paced_us;
@@ -194,13 +205,13 @@ impl Watches {
     pub(crate) fn pop_due(&mut self, now_us: u64) -> Option<WaitingRead> {
         let (_, id) = *self.timers.first().filter(|(due_us, _)| *due_us <= now_us)?;
         let Watch { request, mut wanted, is_changed, .. } = self.remove(id)?;
-        if wanted.watched().is_some() {
+        if matches!(wanted, Query::Events(_)) {
             self.replies.entry(request.account().id).or_default().count += u64::from(is_changed);
         }
         if !is_changed {
-            wanted.skip_to(self.seen);
+            skip_to(&mut wanted, self.seen);
         }
-        Some(WaitingRead { request, wanted })
+        Some(WaitingRead::new(request, wanted))
     }
 
     /// The client has disconnected.
@@ -224,25 +235,35 @@ impl Watches {
 fn remove_unchanged(
     unchanged: &mut Ranges,
     claims: &mut BTreeSet<(ClaimId, u64)>,
-    wanted: &ReadQuery,
+    wanted: &Query,
     id: u64,
 ) {
     match wanted {
-        ReadQuery::Claim(claim) => drop(claims.remove(&(claim.clone(), id))),
+        Query::WaitLock { name, token, .. } => {
+            claims.remove(&((name[..].into(), *token), id));
+        }
         wanted => unchanged.remove(range(wanted).from, id),
     }
 }
 
-fn range(wanted: &ReadQuery) -> KeyRange<'_> {
-    wanted.watched().expect("only keys and claims are watched").0
+fn range(wanted: &Query) -> KeyRange<'_> {
+    let Query::Events(read) = wanted else { unreachable!("only keys and claims are watched") };
+    KeyRange::of_events(read)
+}
+
+/// The watched keys have no new changes up to here.
+fn skip_to(wanted: &mut Query, position: Index) {
+    if let Query::Events(read) = wanted {
+        read.since = read.since.max(Some(position));
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use wire::ChangeKind;
+    use wire::{ChangeKind, EventsRead, RangeRead};
 
     use super::*;
-    use crate::requests::reads::Range;
+    use crate::requests::reads::Wanted;
     use crate::state::history::change::Moment;
 
     fn at(position: u64) -> Moment {
@@ -255,10 +276,14 @@ mod tests {
     fn the_end_of_a_claim_is_reported_after_its_pace() {
         let (mut watches, claim): (_, ClaimId) =
             (Watches::default(), (b"app/"[..].into(), Index(7)));
-        watches.wait_at_least(100, request(1), ReadQuery::Claim(claim.clone()), false, WAIT_US, 0);
+        watches.wait_at_least(100, request(1), wait_for(claim.clone()), false, WAIT_US, 0);
         assert!(!watches.is_due(100));
         watches.claim_changed(&claim);
         assert!(!watches.is_due(99) && watches.is_due(100));
+    }
+
+    fn wait_for((name, token): ClaimId) -> Query {
+        Query::WaitLock { name: name.to_vec(), token, wait_ms: 0, unused: false }
     }
 
     fn request(client: u64) -> RequestId {
@@ -266,18 +291,16 @@ mod tests {
     }
 
     /// Changes of the keys from `from` to `to`.
-    fn keys(from: &[u8], to: &[u8], since: u64) -> ReadQuery {
-        ReadQuery::Changes(
-            Range { from: from.into(), to: Some(to.into()), keys_only: false, limit: None },
-            Index(since),
-        )
+    fn keys(from: &[u8], to: &[u8], since: u64) -> Query {
+        let keys = RangeRead { from: from.into(), to: Some(to.into()), ..RangeRead::default() };
+        Query::Events(EventsRead::watch(keys, Index(since), 0))
     }
 
     /// The clients of all watches that are due, with the position from which each reply begins.
     fn due(watches: &mut Watches, now_us: u64) -> Vec<(u64, u64)> {
         let read = |WaitingRead { request, wanted }| match wanted {
-            ReadQuery::Changes(_, since) => (request.client.0, since.0),
-            other => panic!("{other:?}"),
+            Wanted::Query(Query::Events(read)) => (request.client.0, read.since.unwrap().0),
+            _ => panic!("only keys are watched here"),
         };
         std::iter::from_fn(|| watches.pop_due(now_us)).map(read).collect()
     }
@@ -328,16 +351,18 @@ mod tests {
         assert_eq!(replies.pace_us(0), WATCH_PACE_US);
         replies.count = 200;
         assert_eq!(replies.pace_us(WATCH_COUNTED_US), 100 * WATCH_PACE_PER_REPLY_US);
-        assert_eq!(replies.pace_us(3 * WATCH_COUNTED_US), WATCH_PACE_US);
+        replies.count = 9_000;
+        assert_eq!(replies.pace_us(2 * WATCH_COUNTED_US), WATCH_COUNTED_US);
+        assert_eq!(replies.pace_us(4 * WATCH_COUNTED_US), WATCH_PACE_US);
     }
 
     #[test]
     fn a_lock_waiter_is_answered_at_once_when_its_claim_changes() {
         let (mut watches, claim) = (Watches::default(), |token| (b"lock"[..].into(), Index(token)));
         for (client, token) in [(1, 5), (2, 6), (3, 5)] {
-            watches.wait(request(client), ReadQuery::Claim(claim(token)), false, WAIT_US, 0);
+            watches.wait(request(client), wait_for(claim(token)), false, WAIT_US, 0);
         }
-        watches.wait(request(4), ReadQuery::Claim(claim(7)), true, WAIT_US, 0);
+        watches.wait(request(4), wait_for(claim(7)), true, WAIT_US, 0);
         let mut answered = |changed: Option<u64>, now_us| {
             changed.into_iter().for_each(|token| watches.claim_changed(&claim(token)));
             std::iter::from_fn(|| watches.pop_due(now_us))
@@ -356,7 +381,7 @@ mod tests {
         let mut watches = Watches::default();
         watches.applied(&History::default(), Index(5));
         watches.wait(request(1), keys(b"a", b"b", 2), false, WAIT_US, 0);
-        let installed = History::new(at(9), 0);
+        let installed = History::default().restarted(Index(9));
         watches.applied(&installed, Index(9));
         let answered = due(&mut watches, WATCH_PACE_US);
         assert_eq!(answered, [(1, 5)]);

@@ -148,7 +148,7 @@ mod tests {
     }
 
     fn done() -> Reply {
-        Reply::Written(Written { outcome: WriteOutcome::Done, version: 1, position: Index(5) })
+        Reply::Written(Written { outcome: WriteOutcome::Stored { version: 1 }, position: Index(5) })
     }
 
     fn applied(

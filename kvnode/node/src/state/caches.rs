@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use raft::Index;
-use wire::{Condition, LeaseOp, LockOp, Op, Step, prefixes_of};
+use wire::{Compare, Condition, LeaseOp, LockOp, Op, Step, prefixes_of};
 
 use super::map::key::KeyRange;
 
@@ -69,7 +69,6 @@ impl Caches {
         }
         let (mut found, mut checked) = (BTreeMap::new(), BTreeSet::new());
         match op {
-            Op::DeletePrefix { prefix } => found.extend(self.overlapping(prefix)),
             Op::Lock(LockOp::Cache { prefix, shared, .. }) => found
                 .extend(self.overlapping(prefix).filter(|(_, claims)| !(*shared && claims.shared))),
             Op::Lease(LeaseOp::Revoke { lease }) => {
@@ -98,20 +97,16 @@ impl Caches {
                     }));
                 }
                 found.extend(self.beginning_within(ranges));
-                // A full transaction may write even if a check fails.
-                let checks = if let Op::Transaction(transaction) = op {
-                    Some(transaction.checks())
-                } else {
-                    None
-                };
-                checked.extend(checks.into_iter().flatten().filter_map(
-                    |check| match check.condition {
-                        Condition::Locked(token) if self.prefix(token) == Some(check.key) => {
-                            Some(token)
-                        }
-                        _ => None,
-                    },
-                ));
+                // With a second list it would write even if its check of a claim fails.
+                let checks = txn.compares.iter().filter(|_| txn.otherwise.is_empty());
+                checked.extend(checks.filter_map(|compare| match *compare {
+                    Compare::Key { key, condition: Condition::Locked(token) }
+                        if self.prefix(token) == Some(key) =>
+                    {
+                        Some(token)
+                    }
+                    _ => None,
+                }));
             }
             op => found.extend(op.key().into_iter().flat_map(|key| self.of_key(key))),
         }

@@ -8,8 +8,7 @@ pub(crate) fn mix(x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// Adds the name of an owner to a digest. An empty one changes nothing, so states without owners
-/// have the digests of lower levels.
+/// Adds the name of an owner to a digest. An empty one changes nothing.
 pub(crate) fn mix_name(digest: u64, name: &str) -> u64 {
     if name.is_empty() { digest } else { mix(digest ^ u64::from(crc32c::crc32c(name.as_bytes()))) }
 }

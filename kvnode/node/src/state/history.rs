@@ -1,67 +1,61 @@
 //! The latest changes of keys. They serve watches, reads of the past, and the reads of
-//! transactions.
+//! transactions. docs/design/history.md gives the reasons.
 //!
 //! **It is an undo log.** A change keeps only the record that it has replaced. The record after it
 //! is in the next change of its key, or else in the map. An append keeps no value at all: the old
 //! one is the beginning of the next.
 //!
-//! **It is replicated** from level 5 on: in snapshots and in the digest, and cut at the same change
-//! on every node. Below that level, and with a budget of 0, each node has its own in memory, since
-//! watches need one.
+//! **It has two parts.** The *recent* changes are complete. A change leaves them when it is too
+//! old, or when they take three quarters of the limit. Among the *older* changes, those of the
+//! busiest keys are dropped first.
 //!
-//! **Users share one budget.** The keys are divided into parts by the prefixes that users may
-//! write, and the largest part gives way. So a user who changes many keys pushes out only the
-//! changes under its own prefix.
+//! **It is replicated**: in snapshots and in the digest, and cut at the same change on every node.
+//! With a budget of 0, each node has its own in memory instead, since watches need one.
 
+mod branch; // the older changes, by prefix
 pub(crate) mod change; // one change, and the order of changes
 pub(crate) mod image; // the history in a snapshot
+mod index; // finds the changes of a key
+mod queue; // changes in the order of the log
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::rc::Rc;
 
+use branch::{BATCH_BYTES_MAX, BRANCH_BYTES, Branch};
 use change::{Change, Moment, Stamp};
+use index::KeyIndex;
 use itertools::Itertools as _;
+use queue::Queue;
 use raft::Index;
-use wire::image::HistoryImage;
-use wire::{ChangeKind, Grant, Role, prefix_end, prefixes_of};
+use wire::image::{Dated, HistoryImage, KeptImage};
+use wire::{ChangeKind, HistoryLimit, HistoryRoom, HistoryStatus};
 
-use crate::limits::{FORMER_HISTORY_PARTS_MAX, HISTORY_BYTES_DEFAULT};
+use crate::limits::Bounds;
 use crate::state::hash::mix;
-use crate::state::map::key::{Key, KeyRange};
+use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
-use crate::state::map::sorted_keys::common_len;
+use crate::work::CHANGE_WORK;
+
+/// Keys share a leaf, and so their losses, only if it has less than this part of the older changes.
+const LEAF_PARTS: u64 = 512;
+
+/// A reader that is more changes behind than this does not simply pass over all of them.
+pub(crate) const FEW_CHANGES: usize = 1024;
+
+/// The time of a beginning that only the next entry can tell.
+const UNDATED: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(crate) struct History {
     head: HistoryImage,
-    /// Whether the head is replicated: from level 5 on.
-    has_head: bool,
-    pub(super) default_budget: u64,
-    /// By prefix. The empty prefix is always there.
-    parts: BTreeMap<Box<[u8]>, Part>,
-    /// The changes that have replaced a record. With an index for each kind, a search for one kind
-    /// skips no others.
-    puts: ByKey,
-    appends: ByKey,
-    deletes: ByKey,
-    bytes: u64,
-    changes_digest: u64,
-}
-
-type ByKey = BTreeMap<(Key, Stamp), Rc<Change>>;
-
-#[derive(Clone, Default, Debug)]
-struct Part {
-    /// For the keys that have no longer prefix: all their changes after this are kept.
-    oldest: Moment,
-    /// A part outlives its grant, but gets no more changes.
-    is_granted: bool,
-    /// In the order of the log.
-    changes: VecDeque<Rc<Change>>,
-    bytes: u64,
+    kept: KeptImage,
+    recent: Queue,
+    older: Branch,
+    index: KeyIndex,
+    /// The wall time of the entry that is being applied.
+    entry_wall_ms: u64,
+    pub(super) bounds: Bounds,
 }
 
 /// Some changes are missing; those after this position are kept.
@@ -70,51 +64,36 @@ pub(crate) struct Gone(pub(crate) Index);
 
 impl Default for History {
     fn default() -> History {
-        History::new(Moment::default(), HISTORY_BYTES_DEFAULT as u64)
+        History {
+            head: HistoryImage { revision: Index(1), ..HistoryImage::default() },
+            kept: KeptImage::default(),
+            recent: Queue::default(),
+            older: Branch::new(b"", false, None),
+            index: KeyIndex::default(),
+            entry_wall_ms: 0,
+            bounds: Bounds::default(),
+        }
     }
 }
 
 impl History {
-    /// An empty one of this node alone.
-    pub(crate) fn new(oldest: Moment, default_budget: u64) -> History {
-        let all = Part { oldest, is_granted: true, ..Part::default() };
-        History {
-            head: HistoryImage::default(),
-            has_head: false,
-            default_budget,
-            parts: BTreeMap::from([(Box::default(), all)]),
-            puts: ByKey::new(),
-            appends: ByKey::new(),
-            deletes: ByKey::new(),
-            bytes: 0,
-            changes_digest: 0,
-        }
-    }
-
-    /// An empty one of level 5, with the same budget and grants.
-    pub(crate) fn restarted(&self, oldest: Moment) -> History {
+    /// An empty history with the same settings, which begins after `position`.
+    pub(crate) fn restarted(&self, position: Index) -> History {
         // Clients may watch from the revision on, including its own changes.
-        let head = HistoryImage {
-            revision: oldest.position.next(),
-            ..if self.has_head { self.head } else { HistoryImage::default() }
-        };
-        let granted = self.parts.iter().filter(|(_, part)| part.is_granted);
-        let parts = granted
-            .map(|(prefix, _)| {
-                (prefix.clone(), Part { oldest, is_granted: true, ..Part::default() })
-            })
-            .collect();
-        History { head, has_head: true, parts, ..History::new(oldest, self.default_budget) }
+        let head = HistoryImage { revision: position.next(), ..self.head };
+        let mut history = History { head, bounds: self.bounds, ..History::default() };
+        history.begin_after(position);
+        history
     }
 
-    /// Whether the cluster has level 5.
-    pub(crate) fn has_level(&self) -> bool {
-        self.has_head
+    /// Notes that no change up to this position is known.
+    pub(super) fn begin_after(&mut self, position: Index) {
+        self.kept.start = Dated { position, wall_ms: UNDATED };
     }
 
     /// Whether all nodes keep the same changes.
     pub(crate) fn is_replicated(&self) -> bool {
-        self.has_head && self.head.budget != Some(0)
+        self.head.budget != Some(0)
     }
 
     /// The position of the last change.
@@ -122,255 +101,287 @@ impl History {
         self.head.revision
     }
 
+    /// The wall time of the last change.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.kept.wall_ms
+    }
+
     /// About its memory, and more than its length in a snapshot.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.recent.bytes() + self.older_bytes()
     }
 
-    pub(crate) fn budget(&self) -> u64 {
-        match self.head.budget {
-            Some(0) => self.default_budget / 2,
-            set => set.unwrap_or(self.default_budget),
-        }
+    fn older_bytes(&self) -> u64 {
+        self.older.total.bytes - BRANCH_BYTES
     }
 
-    /// The latest changes up to this size are always kept, for all users.
-    pub(crate) fn spared_bytes(&self) -> u64 {
-        wire::HistoryStatus::spared_bytes(self.budget())
+    /// The size of all changes that were ever made.
+    pub(crate) fn added_bytes(&self) -> u64 {
+        self.head.added_bytes
+    }
+
+    pub(crate) fn change_count(&self) -> u64 {
+        self.index.count
     }
 
     /// Covers what is replicated.
     pub(crate) fn digest(&self) -> u64 {
-        let HistoryImage { budget, revision, compacted, added_bytes } = self.head;
-        let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes]
-            .into_iter()
-            .filter(|_| self.has_head);
-        let changes =
-            self.parts.values().map(|part| part.oldest.position.0).chain([self.changes_digest]);
-        head.chain(changes.filter(|_| self.is_replicated()))
-            .fold(0, |digest, number| mix(digest ^ number))
+        let KeptImage { start, wall_ms, older_offset, room, .. } = self.kept;
+        let lost = self.oldest(KeyRange::ALL).position.0;
+        let kept = [start.position.0, wall_ms, older_offset, lost, self.bytes()];
+        let room = [room.memory_bytes, room.disk_bytes, room.free_space_bytes].map(u64::from);
+        self.digest_with(kept.into_iter().chain(room).filter(|_| self.is_replicated()))
     }
 
-    // Adding changes.
-
-    /// Records a change, and drops old ones that no longer fit.
-    pub(crate) fn push(
-        &mut self,
-        at: Moment,
-        kind: ChangeKind,
-        key: &[u8],
-        old: Option<Slot<&[u8]>>,
-    ) {
-        self.head.revision = at.position;
-        let change = Rc::new(Change::new(self.head.added_bytes, at, kind, key, old));
-        self.head.added_bytes = change.offset;
-        if at.position <= self.part_mut(key, false).oldest.position {
-            return; // others of this position are missing already
-        }
-
-        self.index(&change);
-        self.part_mut(key, true).push(change);
-        self.trim(self.budget(), usize::MAX);
+    /// Covers the settings, these numbers, and the replicated changes.
+    pub(super) fn digest_with(&self, numbers: impl Iterator<Item = u64>) -> u64 {
+        let HistoryImage { budget, revision, compacted, added_bytes, age_ms } = self.head;
+        let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes].into_iter();
+        let changes = self.is_replicated().then_some(self.index.digest);
+        head.chain(age_ms).chain(numbers).chain(changes).fold(0, |sum, number| mix(sum ^ number))
     }
 
-    fn index(&mut self, change: &Rc<Change>) {
-        self.bytes += change.bytes();
-        self.changes_digest = self.changes_digest.wrapping_add(change.digest());
-        if change.old.is_some() {
-            self.index_of(change.kind)
-                .insert((change.key.clone(), change.stamp()), Rc::clone(change));
+    pub(crate) fn status(&self, wall_ms: u64) -> HistoryStatus {
+        let (oldest, (limit, limited_by)) = (self.oldest(KeyRange::ALL), self.limit());
+        let age_ms = wall_ms.saturating_sub(oldest.wall_ms.max(self.kept.first_wall_ms));
+        HistoryStatus {
+            oldest: oldest.position.max(self.head.compacted),
+            age_ms,
+            bytes: self.bytes(),
+            budget_bytes: if self.is_replicated() { limit } else { 0 },
+            limited_by,
+            wanted_age_ms: self.age_ms(),
+            is_short: self.is_replicated() && oldest != self.kept.start && age_ms < self.age_ms(),
         }
     }
 
-    fn index_of(&mut self, kind: ChangeKind) -> &mut ByKey {
-        match kind {
-            ChangeKind::Put => &mut self.puts,
-            ChangeKind::Append => &mut self.appends,
-            ChangeKind::Delete | ChangeKind::Expire => &mut self.deletes,
-        }
+    // Limits. After a change of one, `trim` drops what no longer fits.
+
+    /// The size that the history may have, and the reason for it.
+    pub(crate) fn limit(&self) -> (u64, HistoryLimit) {
+        let Bounds { history_bytes_max, old_history_bytes, .. } = self.bounds;
+        let budget = match self.head.budget {
+            Some(0) => (history_bytes_max as u64).min(old_history_bytes) / 2,
+            set => set.unwrap_or(history_bytes_max as u64),
+        };
+        let HistoryRoom { memory_bytes, disk_bytes, free_space_bytes } = self.kept.room;
+        (budget, HistoryLimit::Setting)
+            .min((memory_bytes.into(), HistoryLimit::Memory))
+            .min((disk_bytes.into(), HistoryLimit::Disk))
+            .min((free_space_bytes.into(), HistoryLimit::FreeSpace))
     }
 
-    // Dropping changes.
+    fn recent_limit(&self) -> u64 {
+        HistoryStatus::spared_bytes(self.limit().0)
+    }
 
-    /// Call `trim` afterwards.
-    pub(crate) fn set_budget(&mut self, bytes: u64) {
+    fn older_limit(&self, now_ms: u64) -> u64 {
+        let limit = self.limit().0;
+        let left = limit - self.recent.bytes().min(HistoryStatus::spared_bytes(limit));
+        let are_all_old = self.is_old(self.kept.older_time_ms, now_ms);
+        if are_all_old { left.min(self.bounds.old_history_bytes) } else { left }
+    }
+
+    fn age_ms(&self) -> u64 {
+        self.head.age_ms.unwrap_or(self.bounds.history_age_ms)
+    }
+
+    fn is_old(&self, time_ms: u64, now_ms: u64) -> bool {
+        self.age_ms() < now_ms.saturating_sub(time_ms)
+    }
+
+    pub(crate) fn room(&self) -> HistoryRoom {
+        self.kept.room
+    }
+
+    pub(super) fn set_room(&mut self, room: HistoryRoom) {
+        self.kept.room = room;
+    }
+
+    pub(super) fn set_age(&mut self, age_ms: u64) {
+        self.head.age_ms = Some(age_ms);
+    }
+
+    /// `position` is that of the present entry.
+    pub(super) fn set_budget(&mut self, bytes: u64, position: Index) {
+        if bytes > 0 && !self.is_replicated() {
+            // Nodes have kept different changes so far, but agree on when the last one was.
+            let wall_ms = self.entry_wall_ms;
+            *self = self.restarted(self.revision().min(position));
+            self.begin_entry(wall_ms);
+        }
+        if bytes == 0 {
+            self.kept.room = HistoryRoom::default(); // leaders no longer update it
+        }
         self.head.budget = Some(bytes);
     }
 
-    /// Drops changes until at most `bytes_max` are left. Returns false if it has stopped after
-    /// about `count_max` of them.
-    pub(crate) fn trim(&mut self, bytes_max: u64, mut count_max: usize) -> bool {
-        while self.bytes > bytes_max && count_max > 0 {
-            let spared = self.head.added_bytes.saturating_sub(self.spared_bytes());
-            let rank = |part: &&mut Part| {
-                (part.changes.front().is_some_and(|first| first.offset <= spared), part.bytes)
-            };
-            let largest = self.parts.values_mut().max_by_key(rank).expect("there are parts");
-            // Several at once, since the choice takes a step for each part.
-            let end = largest.changes[0].offset + (bytes_max / 256).min(16 << 10);
-            let dropped = largest.take(usize::MAX, |change| change.offset <= end);
-            count_max = count_max.saturating_sub(dropped.len());
-            dropped.iter().for_each(|change| self.forget(change));
-        }
-        self.bytes <= bytes_max
-    }
-
-    /// Refuses reads before `position`, and gives up the changes up to `last`. Call `drop_up_to`
-    /// afterwards.
-    pub(crate) fn compact(&mut self, position: Index, last: Index) -> Result<(), Gone> {
+    /// Refuses reads before `position`, and gives up the changes up to `last`.
+    pub(super) fn compact(&mut self, position: Index, last: Index) -> Result<(), Gone> {
         if position <= self.head.compacted {
             return Err(Gone(self.head.compacted));
         }
         self.head.compacted = position;
-        let before = self.last_where(KeyRange::ALL, |at| at.position <= last);
-        self.give_up(b"", Moment { position: last, ..before });
+        let mut wall_ms = self.last_where(KeyRange::ALL, |at| at.position <= last).wall_ms;
+        if self.revision() <= last {
+            // No time needs to stay in order, so a clock that was ahead can be forgotten.
+            wall_ms = wall_ms.min(self.entry_wall_ms);
+            self.kept.wall_ms = wall_ms;
+        }
+        self.kept.start = Dated { position: last.max(self.kept.start.position), wall_ms };
         Ok(())
     }
 
-    /// Drops up to `count_max` changes at or before `last`. Returns whether none are left.
-    pub(crate) fn drop_up_to(&mut self, last: Index, count_max: usize) -> bool {
-        let mut dropped = Vec::new();
-        for part in self.parts.values_mut() {
-            dropped
-                .extend(part.take(count_max - dropped.len(), |change| change.at.position <= last));
+    // Adding and dropping changes.
+
+    /// The next changes belong to an entry with this wall time.
+    pub(super) fn begin_entry(&mut self, wall_ms: u64) {
+        self.entry_wall_ms = wall_ms;
+        if self.kept.first_wall_ms == 0 {
+            self.kept.first_wall_ms = wall_ms;
         }
-        dropped.iter().for_each(|change| self.forget(change));
-        dropped.len() < count_max
-    }
-
-    /// The keys with this prefix have no history up to `at`.
-    pub(crate) fn give_up(&mut self, prefix: &[u8], at: Moment) {
-        self.add_part(prefix);
-        let later = self.parts.range_mut::<[u8], _>((Included(prefix), Unbounded));
-        later
-            .take_while(|(longer, _)| longer.starts_with(prefix))
-            .for_each(|(_, part)| part.lose(at));
-        self.merge_former_parts();
-    }
-
-    /// The change was taken from its part.
-    fn forget(&mut self, change: &Change) {
-        self.bytes -= change.bytes();
-        self.changes_digest = self.changes_digest.wrapping_sub(change.digest());
-        if change.old.is_some() {
-            self.index_of(change.kind).remove(&(change.key.clone(), change.stamp()));
-        }
-        self.part_mut(&change.key, false).lose(change.at);
-    }
-
-    // Parts.
-
-    /// These are the roles of all users from now on.
-    pub(crate) fn divide<'a>(&mut self, grants: impl Iterator<Item = &'a Grant>) {
-        self.parts.values_mut().skip(1).for_each(|part| part.is_granted = false);
-        for grant in grants.filter(|grant| Role::Write <= grant.role) {
-            self.add_part(&grant.prefix).is_granted = true;
-        }
-        self.merge_former_parts();
-    }
-
-    fn add_part(&mut self, prefix: &[u8]) -> &mut Part {
-        let oldest = self.part_mut(prefix, false).oldest;
-        self.parts.entry(prefix.into()).or_insert(Part { oldest, ..Part::default() })
-    }
-
-    /// Limits the number of parts without a grant. A wider part gets their changes, and lacks what
-    /// they lacked. So those that lack least go first.
-    fn merge_former_parts(&mut self) {
-        let former = self.parts.iter().filter(|(_, part)| !part.is_granted);
-        let ranked =
-            former.map(|(prefix, part)| (part.oldest, part.bytes, prefix.clone())).sorted().rev();
-        for (.., prefix) in ranked.skip(FORMER_HISTORY_PARTS_MAX) {
-            let part = self.parts.remove(&prefix).expect("it was just listed");
-            self.part_mut(&prefix, false).lose(part.oldest);
-            let Some(first) = part.changes.front() else { continue };
-            let wider = self.part_mut(&prefix, true);
-            let later = wider
-                .changes
-                .split_off(wider.changes.partition_point(|change| change.offset < first.offset));
-            wider.changes.extend(
-                later.into_iter().merge_by(part.changes, |one, other| one.offset < other.offset),
-            );
-            wider.bytes += part.bytes;
+        if self.kept.start.wall_ms == UNDATED {
+            (self.kept.start.wall_ms, self.kept.wall_ms) = (wall_ms, wall_ms);
         }
     }
 
-    /// The keys from `first` to `last` are about to be deleted, and would not fit. Their common
-    /// prefix gives up its past, unless that is wider than a grant for them.
-    pub(crate) fn skip(&mut self, first: &[u8], last: &[u8], at: Moment) {
-        let common = &first[..common_len(first, last)];
-        let is_narrower =
-            |(prefix, part): (&[u8], &Part)| part.is_granted && common.len() < prefix.len();
-        if !self.parts_of(first).chain(self.parts_of(last)).any(is_narrower) {
-            self.give_up(common, at);
+    /// Records a change, and drops no more than it takes to make room for that one.
+    pub(crate) fn push(
+        &mut self,
+        now: Moment,
+        kind: ChangeKind,
+        key: &[u8],
+        old: Option<Slot<&[u8]>>,
+    ) {
+        self.kept.wall_ms = self.kept.wall_ms.max(self.entry_wall_ms);
+        let change = Change::new(self.head.added_bytes, now, self.kept.wall_ms, kind, key, old);
+        (self.head.revision, self.head.added_bytes) = (now.position, change.offset);
+        let limit = self.limit().0;
+        let recent_max = self.recent.bytes().max(HistoryStatus::spared_bytes(limit));
+        let (bytes_max, change) = (self.bytes().max(limit), Rc::new(change));
+        self.index.add(&change);
+        self.recent.push(change);
+        while self.recent.bytes() > recent_max {
+            self.move_to_older(now.time_ms);
+        }
+        while self.bytes() > bytes_max && self.older_bytes() > self.older_limit(now.time_ms) {
+            self.drop_busiest(now.time_ms);
         }
     }
 
-    /// The parts whose prefix the key has, the longest first.
-    fn parts_of<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a [u8], &'a Part)> {
-        prefixes_of(key, |key| {
-            let before = self.parts.range::<[u8], _>((Unbounded, Included(key))).next_back();
-            before.map(|(prefix, part)| (&**prefix, part))
-        })
+    /// Whether `trim` has enough to do that it is worth an entry.
+    pub(crate) fn needs_trim(&self, now_ms: u64) -> bool {
+        self.has_compacted()
+            || self.older_bytes() > self.older_limit(now_ms)
+            || self.must_move(now_ms.saturating_sub(self.age_ms() / 16))
     }
 
-    fn part_mut(&mut self, key: &[u8], must_be_granted: bool) -> &mut Part {
-        if self.parts.len() == 1 {
-            return self.parts.values_mut().next().expect("there is one");
+    /// Takes one short step towards the limits. Returns its work, or `None` if they are met.
+    pub(super) fn trim(&mut self, now_ms: u64) -> Option<usize> {
+        let (count, bytes) = (self.index.count, self.bytes());
+        let start = self.kept.start.position;
+        if self.older.total.first <= start {
+            self.older.drop_up_to(BATCH_BYTES_MAX, start, &mut |change| self.index.remove(change));
+        } else if self.has_compacted() {
+            self.index.remove(self.recent.pop()?);
+        } else if self.older_bytes() > self.older_limit(now_ms) {
+            self.drop_busiest(now_ms);
+        } else if self.must_move(now_ms) {
+            self.move_to_older(now_ms);
+        } else {
+            return None;
         }
-        let found = self.parts_of(key).find(|(_, part)| part.is_granted || !must_be_granted);
-        let len = found.map_or(0, |(prefix, _)| prefix.len());
-        self.parts.get_mut(&key[..len]).expect("it was just found")
+        let steps = (count - self.index.count).max(1);
+        usize::try_from(steps * CHANGE_WORK as u64 + bytes.saturating_sub(self.bytes())).ok()
     }
 
-    /// The parts that may have changes of these keys: first those that begin within the range, then
-    /// ever wider ones.
-    fn parts_for<'a>(&'a self, range: KeyRange<'a>) -> impl Iterator<Item = (&'a [u8], &'a Part)> {
-        let later = self
-            .parts
-            .range::<[u8], _>((Excluded(range.from), Unbounded))
-            .map(|(prefix, part)| (&**prefix, part));
-        later.take_while(move |(prefix, _)| range.contains(prefix)).chain(self.parts_of(range.from))
+    /// Frees about `count` changes of a replaced state. Returns false once none are left.
+    pub(super) fn drop_some(&mut self, count: usize) -> bool {
+        self.begin_after(self.revision());
+        let mut steps = std::iter::from_fn(|| self.trim(0));
+        steps.try_fold(count * CHANGE_WORK, usize::checked_sub).is_none()
+    }
+
+    fn has_compacted(&self) -> bool {
+        let start = self.kept.start.position;
+        self.older.total.first <= start
+            || self.recent.first().is_some_and(|first| first.at.position <= start)
+    }
+
+    /// Whether the first recent change belongs to the older ones. Its age does not matter while
+    /// all changes would fit there.
+    fn must_move(&self, now_ms: u64) -> bool {
+        self.recent.bytes() > self.recent_limit()
+            || self.bytes() > self.bounds.old_history_bytes
+                && self.recent.first().is_some_and(|first| self.is_old(first.time_ms, now_ms))
+    }
+
+    fn move_to_older(&mut self, now_ms: u64) {
+        let change = self.recent.pop().expect("there are recent changes");
+        (self.kept.older_offset, self.kept.older_position, self.kept.older_time_ms) =
+            (change.offset, change.at.position, change.time_ms);
+        self.older.add(change, self.older_limit(now_ms) / LEAF_PARTS);
+    }
+
+    fn drop_busiest(&mut self, now_ms: u64) {
+        let leaf_bytes = self.older_limit(now_ms) / LEAF_PARTS;
+        self.older.drop_busiest(0, leaf_bytes, &mut |change| self.index.remove(change));
     }
 
     // Reading.
 
     /// All changes of these keys after this are kept. The other methods must not be asked about an
-    /// earlier time.
-    pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Moment {
-        let covers = |prefix: &[u8]| {
-            prefix <= range.from
-                && prefix_end(prefix).is_none_or(|end| range.to.is_some_and(|to| *to <= *end))
-        };
-        let parts = self.parts_for(range).take_while_inclusive(|(prefix, _)| !covers(prefix));
-        parts.map(|(_, part)| part.oldest).max().unwrap_or_default()
+    /// earlier time, unless the keys have not changed from then to this one.
+    pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Dated {
+        let start = self.kept.start;
+        self.older.last_lost(range).filter(|lost| start.position < lost.position).unwrap_or(start)
     }
 
-    /// The oldest position at which a client may read these keys.
-    pub(crate) fn oldest_readable(&self, range: KeyRange<'_>) -> Index {
-        self.oldest(range).position.max(self.head.compacted)
+    /// No changes up to here may be shown, of any key.
+    pub(super) fn start(&self) -> Index {
+        self.kept.start.position
     }
 
-    /// A position at which these keys were as at this cluster time. `None` is before the cluster
-    /// existed.
-    pub(crate) fn position_at(
-        &self,
-        range: KeyRange<'_>,
-        time_ms: Option<u64>,
-    ) -> Result<Index, Gone> {
-        let oldest = self.oldest(range);
-        let time_ms = time_ms
-            .filter(|time_ms| oldest.time_ms <= *time_ms)
-            .ok_or(Gone(self.oldest_readable(range)))?;
-        Ok(self.last_where(range, |at| at.time_ms <= time_ms).position.max(oldest.position))
+    /// No key may be read at an earlier position.
+    pub(super) fn compacted(&self) -> Index {
+        self.head.compacted
     }
 
-    fn last_where(&self, range: KeyRange<'_>, is_early: impl Fn(Moment) -> bool) -> Moment {
-        let last = |(_, part): (_, &Part)| {
-            let count = part.changes.partition_point(|change| is_early(change.at));
-            Some(part.changes[count.checked_sub(1)?].at)
-        };
-        self.parts_for(range).filter_map(last).max().unwrap_or_default()
+    /// A position at which these keys were as at this wall time. `None`: later changes are gone.
+    pub(super) fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Option<Index> {
+        let is_early = |at: Dated| at.position <= self.start() || at.wall_ms <= wall_ms;
+        (self.oldest(range).wall_ms <= wall_ms).then(|| self.last_where(range, is_early).position)
+    }
+
+    /// The last change that `is_early`, kept or not, or else the start. Other keys may be ignored.
+    fn last_where(&self, range: KeyRange<'_>, is_early: impl Fn(Dated) -> bool) -> Dated {
+        let last_of = |queue: &Queue| Some(queue.split(&|change| is_early(change.at)).0?.at);
+        let last = last_of(&self.recent).or_else(|| {
+            let of_branch =
+                |of: &Branch| last_of(&of.changes).max(of.lost.filter(|at| is_early(*at)));
+            self.older.within(range).filter_map(of_branch).max()
+        });
+        last.filter(|last| self.start() < last.position).unwrap_or(self.kept.start)
+    }
+
+    /// Whether it may take more than `FEW_CHANGES` steps to pass over the changes after `since`.
+    pub(crate) fn is_far_back(&self, since: Index) -> bool {
+        let mut later = self.recent.split(&|change| change.at.position <= since).1;
+        since < self.kept.older_position || later.nth(FEW_CHANGES).is_some()
+    }
+
+    /// The branches that a search for the changes of these keys after `since` looks at.
+    fn branches<'a>(
+        &'a self,
+        range: KeyRange<'a>,
+        since: Index,
+    ) -> impl Iterator<Item = &'a Branch> {
+        (since < self.kept.older_position).then(|| self.older.within(range)).into_iter().flatten()
+    }
+
+    /// The number of these branches.
+    pub(super) fn search_steps(&self, range: KeyRange<'_>, since: Index) -> usize {
+        self.branches(range, since).count()
     }
 
     /// The changes after `since` and after the offset `cursor`, in the order of the log. Some may
@@ -381,38 +392,36 @@ impl History {
         since: Index,
         cursor: u64,
     ) -> impl Iterator<Item = &'a Change> {
-        let is_known =
-            move |change: &Rc<Change>| change.at.position <= since || change.offset <= cursor;
-        let changed = self
-            .parts_for(range)
-            .filter(move |(_, part)| !part.changes.back().is_none_or(is_known));
-        let parts = changed.map(move |(_, part)| {
-            part.changes.range(part.changes.partition_point(is_known)..).map(Rc::as_ref)
-        });
-        parts.kmerge_by(|one, other| one.offset < other.offset)
+        let later = move |queue: &'a Queue| {
+            queue.split(&|change| change.at.position <= since || change.offset <= cursor).1
+        };
+        let older = self.branches(range, since).map(move |branch| later(&branch.changes));
+        let older = older.kmerge_by(|one, other| one.offset < other.offset);
+        older.chain(later(&self.recent)).map(Rc::as_ref)
     }
 
-    /// The deletes of these keys, by key and then by time.
-    pub(crate) fn deletes(
-        &self,
-        range: KeyRange<'_>,
-    ) -> impl DoubleEndedIterator<Item = &Change> + use<'_> {
-        let first = |key: &[u8]| (Key::from(key), Stamp::before(Index(0)));
-        let end = range.to.map_or(Unbounded, |to| Excluded(first(to.max(range.from))));
-        self.deletes.range((Included(first(range.from)), end)).map(|(_, change)| &**change)
+    /// See `KeyIndex::deletes`.
+    pub(super) fn deletes<'a>(
+        &'a self,
+        range: KeyRange<'a>,
+        then: Stamp,
+        descending: bool,
+    ) -> impl Iterator<Item = &'a Change> {
+        self.index.deletes(range, then, descending)
     }
 
     /// Whether every node knows that the key was deleted after `position`.
-    pub(crate) fn was_deleted_since(&self, key: &[u8], position: Index) -> bool {
-        let next = self
-            .deletes
-            .range((Excluded((Key::from(key), Stamp::after(position))), Unbounded))
-            .next();
-        self.is_replicated() && next.is_some_and(|((of, _), _)| **of == *key)
+    pub(super) fn was_deleted_since(&self, key: &[u8], position: Index) -> bool {
+        self.is_replicated() && self.index.next_delete(key, Stamp::after(position)).is_some()
+    }
+
+    /// The first change of a record of this key after `then`. A creation is none.
+    pub(super) fn next_change(&self, key: &[u8], then: Stamp) -> Option<&Change> {
+        self.index.next(key, then)[0]
     }
 
     /// The record of a key at `then`, given the `present` one.
-    pub(crate) fn undo<'a>(
+    pub(super) fn undo<'a>(
         &'a self,
         key: &[u8],
         present: Option<Slot<&'a [u8]>>,
@@ -422,17 +431,7 @@ impl History {
         if present.as_ref().is_some_and(is_older) {
             return present;
         }
-        let from = (Key::from(key), then);
-        let next = |index: &'a ByKey| {
-            let first = index.range((Excluded(&from), Unbounded)).next();
-            first.filter(|((of, _), _)| *of == from.0).map(|(_, change)| change)
-        };
-        let replacing = next(&self.puts)
-            .into_iter()
-            .chain(next(&self.deletes))
-            .min_by_key(|change| change.stamp());
-        let first =
-            replacing.into_iter().chain(next(&self.appends)).min_by_key(|change| change.stamp())?;
+        let [Some(first), replacing] = self.index.next(key, then) else { return None };
         // If that record is newer, the key was created in between.
         let old = first.old().filter(is_older)?;
         if first.kind != ChangeKind::Append {
@@ -440,29 +439,5 @@ impl History {
         }
         let longer = replacing.map_or(present, |change| change.old())?;
         Some(old.with(&longer.value[..first.kept_len as usize]))
-    }
-}
-
-impl Part {
-    fn push(&mut self, change: Rc<Change>) {
-        self.bytes += change.bytes();
-        self.changes.push_back(change);
-    }
-
-    /// Removes up to `count_max` of the first changes.
-    fn take(&mut self, count_max: usize, is_old: impl Fn(&Change) -> bool) -> Vec<Rc<Change>> {
-        let taken: Vec<_> = std::iter::from_fn(|| self.changes.pop_front_if(|first| is_old(first)))
-            .take(count_max)
-            .collect();
-        self.bytes -= taken.iter().map(|change| change.bytes()).sum::<u64>();
-        if self.changes.capacity() > 4 * self.changes.len() {
-            self.changes.shrink_to_fit();
-        }
-        taken
-    }
-
-    fn lose(&mut self, at: Moment) {
-        self.oldest.position = self.oldest.position.max(at.position);
-        self.oldest.time_ms = self.oldest.time_ms.max(at.time_ms);
     }
 }

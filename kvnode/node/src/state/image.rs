@@ -1,14 +1,12 @@
-//! Converts the replicated state to the content of a snapshot, in slices from frozen views, and
-//! back. It knows nothing of files or peers.
+//! Converts the replicated state to the content of a snapshot, in slices while writes continue,
+//! and back. It knows nothing of files or peers.
 //!
 //! Nodes that have applied the same entries produce the same content: users by name, sessions and
 //! leases by id, locks by name, keys in byte order, and nothing specific to a node.
 
 use data::SnapshotMeta;
-use wire::image::{
-    HorizonImage, ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len,
-};
-use wire::{LeaseId, User};
+use wire::LeaseId;
+use wire::image::{ImageHead, KeyImage, Record, decode_record, decode_unleased_key, missing_len};
 
 use super::State;
 use super::history::History;
@@ -20,18 +18,16 @@ use super::users::Users;
 use super::views::ViewId;
 use crate::error::{ImageError, TooOld};
 
-const NEVER_DROPPED: &str = "the view of a snapshot is never dropped";
+/// An ordered map whose clones share their memory, so that a snapshot can freeze it at no cost. The
+/// keys need a denser map, which is frozen by [views](super::views) instead.
+pub(super) type Table<K, V> = imbl::GenericOrdMap<K, V, imbl::shared_ptr::RcK>;
 
 /// The state at one log position, being encoded.
 pub(crate) struct ImageEncoder {
     /// Until it is written.
     head: Option<ImageHead>,
-    /// The same.
-    users: Vec<User>,
-    horizons: Vec<HorizonImage>,
-    sessions: Option<ViewId>,
-    leases: Option<ViewId>,
-    locks: Option<ViewId>,
+    /// The records of users, sessions, leases and claims that are not written yet.
+    tables: Box<dyn Iterator<Item = Vec<u8>>>,
     keys: Option<ViewId>,
     history: HistoryEncoder,
 }
@@ -48,17 +44,16 @@ impl ImageEncoder {
         ImageEncoder::with_history(state, None)
     }
 
-    /// The same with an empty history, for a backup: its positions mean nothing in a restored
-    /// cluster, and it may hold deleted secrets.
+    /// Starts a backup. It leaves out the history, whose positions mean nothing in a restored
+    /// cluster, and which may hold deleted secrets.
     pub(crate) fn begin_backup(state: &mut State) -> ImageEncoder {
-        let history = &state.keyspace.history;
-        let empty = history.has_level().then(|| history.restarted(state.moment()));
-        ImageEncoder::with_history(state, empty.as_ref())
+        let empty = state.keyspace.history.restarted(state.position.last.index);
+        ImageEncoder::with_history(state, Some(&empty))
     }
 
     fn with_history(state: &mut State, other: Option<&History>) -> ImageEncoder {
         let history = other.unwrap_or(&state.keyspace.history);
-        let (digest, position) = (state.digest_with(history), state.position.last.index);
+        let (digest, position) = (state.digest_with(history.digest()), state.position.last.index);
         let history = HistoryEncoder::begin(history);
         let State { keyspace, sessions, members, users, level, .. } = state;
         let head = ImageHead {
@@ -72,13 +67,17 @@ impl ImageEncoder {
             members: members.image(),
             removed: members.removed_image(),
         };
+        let of_users = encoded(|out| {
+            users.list().iter().for_each(|user| user.encode(out));
+            sessions.horizons().for_each(|horizon| horizon.encode(out));
+        });
+        let tables = std::iter::once(of_users)
+            .chain(sessions.records())
+            .chain(keyspace.leases.records())
+            .chain(keyspace.locks.records());
         ImageEncoder {
             head: Some(head),
-            users: users.list(),
-            horizons: sessions.horizons().collect(),
-            sessions: Some(sessions.open_view(position)),
-            leases: Some(keyspace.leases.open_view(position)),
-            locks: Some(keyspace.locks.open_view(position)),
+            tables: Box::new(tables),
             keys: Some(keyspace.open_whole(position)),
             history,
         }
@@ -94,34 +93,11 @@ impl ImageEncoder {
         let end = out.len() + bytes_max;
         if let Some(head) = self.head.take() {
             head.encode(out);
-            self.users.drain(..).for_each(|user| user.encode(out));
-            self.horizons.drain(..).for_each(|horizon| horizon.encode(out));
         }
-        if let Some(view) = self.sessions {
-            let is_read = state.sessions.read_view(view, |user, session| {
-                session.encode(user, out);
-                out.len() < end
-            });
-            if let Some(status) = end_part(&mut self.sessions, is_read) {
-                return status;
-            }
-        }
-        if let Some(view) = self.leases {
-            let is_read = state.keyspace.leases.read_view(view, |lease| {
-                lease.encode(out);
-                out.len() < end
-            });
-            if let Some(status) = end_part(&mut self.leases, is_read) {
-                return status;
-            }
-        }
-        if let Some(view) = self.locks {
-            let is_read = state.keyspace.locks.read_view(view, |claim| {
-                claim.encode(out);
-                out.len() < end
-            });
-            if let Some(status) = end_part(&mut self.locks, is_read) {
-                return status;
+        for record in &mut self.tables {
+            out.extend(record);
+            if end <= out.len() {
+                return SliceStatus::More;
             }
         }
         if let Some(view) = self.keys {
@@ -131,14 +107,15 @@ impl ImageEncoder {
                     value: slot.value,
                     version: slot.version,
                     modified: slot.modified,
-                    life: slot.longer_life(),
+                    generation: slot.generation_if_rewritten(),
                 }
                 .encode(slot.lease, out);
                 out.len() < end
             });
-            if let Some(status) = end_part(&mut self.keys, slice.map(|slice| slice.is_last)) {
-                return status;
+            if !slice.expect("the view of a snapshot is never dropped").is_last {
+                return SliceStatus::More;
             }
+            self.keys = None;
         }
         let is_done = self.history.slice(end, out);
         *state.keyspace.is_rotten.get_mut() |= self.history.is_rotten;
@@ -150,28 +127,24 @@ impl ImageEncoder {
         self.keys.map_or(0, |view| state.keyspace.views().kept_bytes(view))
     }
 
-    /// Frees the views.
+    /// The size of the changes that are not encoded yet.
+    pub(crate) fn history_bytes(&self) -> u64 {
+        self.history.bytes()
+    }
+
+    /// Frees the view of the keys.
     pub(crate) fn close(self, state: &mut State) {
         if let Some(view) = self.keys {
             state.keyspace.close_view(view);
         }
-        if let Some(view) = self.sessions {
-            state.sessions.close_view(view);
-        }
-        if let Some(view) = self.leases {
-            state.keyspace.leases.close_view(view);
-        }
-        if let Some(view) = self.locks {
-            state.keyspace.locks.close_view(view);
-        }
     }
 }
 
-/// Ends a part if all of it was read: then the next one follows. Otherwise returns how the slice
-/// ends.
-fn end_part(part: &mut Option<ViewId>, is_read: Option<bool>) -> Option<SliceStatus> {
-    part.take_if(|_| is_read.expect(NEVER_DROPPED));
-    part.map(|_| SliceStatus::More)
+/// The bytes that `encode` appends.
+pub(super) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut out = Vec::with_capacity(128);
+    encode(&mut out);
+    out
 }
 
 /// Builds a state from the content of a snapshot.
@@ -185,6 +158,8 @@ pub(crate) struct Loading {
     users: Users,
     sessions: Sessions,
     keyspace: Keyspace,
+    /// The digest of a backup from before the first release covers these numbers.
+    former_parts: Vec<u64>,
 }
 
 impl Loading {
@@ -258,8 +233,16 @@ impl Loading {
                 leases.joined(claim.lease);
                 Ok(())
             }
-            (Record::History(head), Some(_)) if history.restore(head) => Ok(()),
-            (Record::Part(part), _) if history.restore_part(&part) => Ok(()),
+            (Record::History(head), Some(_)) => {
+                history.restore(head);
+                Ok(())
+            }
+            (Record::FormerPart(oldest), Some(_)) => {
+                self.former_parts.push(oldest.0);
+                Ok(())
+            }
+            (Record::Kept(kept), Some(_)) if history.restore_kept(kept) => Ok(()),
+            (Record::Branch(branch), Some(_)) if history.restore_branch(&branch) => Ok(()),
             (Record::Change(change), _) if history.restore_change(&change) => Ok(()),
             (Record::Key(lease, image), _) => self.add_key(&image, lease),
             _ => Err(ImageError::Order),
@@ -277,7 +260,8 @@ impl Loading {
 
     /// All content was added: returns the state at `position`.
     pub(crate) fn finish(self, position: SnapshotMeta) -> Result<State, ImageError> {
-        let Loading { level_max: _, partial, head, mut users, sessions, keyspace } = self;
+        let Loading { level_max: _, partial, head, mut users, sessions, keyspace, former_parts } =
+            self;
         users.update();
         let counts = (sessions.count(), keyspace.key_count());
         let found = ImageError::Count { sessions: counts.0, keys: counts.1 };
@@ -287,7 +271,7 @@ impl Loading {
             return Err(found);
         };
         let members = Members::of_head(&head);
-        let state = State {
+        let mut state = State {
             keyspace: keyspace.with_deleted_version_max(head.deleted_version_max),
             sessions,
             members,
@@ -296,7 +280,13 @@ impl Loading {
             position,
             ..State::default()
         };
-        let found = state.content_digest();
+        let mut found = state.content_digest();
+        if state.level.level < wire::LEVEL_MIN {
+            // A backup from before the first release, of a cluster that had no history.
+            (found, state.level) = (state.digest_with(0), wire::ClusterLevel::default());
+        } else if !former_parts.is_empty() {
+            found = state.digest_with(state.keyspace.history.digest_with(former_parts.into_iter()));
+        }
         if found != head.digest {
             return Err(ImageError::Digest { found, expected: head.digest });
         }
@@ -350,14 +340,20 @@ mod tests {
             let header = EntryHeader {
                 term: Term(1),
                 time_ms: index.0,
+                wall_ms: 0,
                 payload_len: u32::try_from(command.len()).unwrap(),
                 kind: EntryKind::Command,
             };
             self.apply(index, &[&header.encode()[..], &command].concat()).unwrap();
         }
 
+        /// Makes the first call of a new session.
+        fn run(&mut self, op: &Op<'_>) {
+            self.write(u128::MAX - u128::from(self.position.last.index.0), 1, op);
+        }
+
         fn put(&mut self, session: u128, seq: u64, key: &str, value: &[u8]) {
-            self.write(session, seq, &Op::Put { key: key.as_bytes(), value });
+            self.write(session, seq, &Op::put(key.as_bytes(), value));
         }
 
         fn take(&mut self, bytes_max: usize, mut between: impl FnMut(&mut State)) -> Vec<u8> {
@@ -390,29 +386,16 @@ mod tests {
             );
         }
         for name in ["ann", "bob"] {
-            state.write(
-                u128::from(name.len() as u64) + 40,
-                1 + u64::from(name == "bob"),
-                &Op::User(wire::UserOp::Add { name }),
-            );
+            state.run(&Op::User(wire::UserOp::Add { name }));
         }
-        state.write(
-            49,
-            1,
-            &Op::User(wire::UserOp::Grant { name: "bob", role: wire::Role::Write, prefix: b"k" }),
-        );
+        state.run(&Op::User(wire::UserOp::Grant {
+            name: "bob",
+            role: wire::Role::Write,
+            prefix: b"k",
+        }));
         for n in 0..20_u128 {
             let lease = wire::NewLease::Ttl { ttl_ms: 1_000_000 };
-            state.write(
-                50 + n,
-                1,
-                &Op::PutLeased {
-                    key: format!("leased {n}").as_bytes(),
-                    expect: None,
-                    lease,
-                    value: b"v",
-                },
-            );
+            state.write(50 + n, 1, &Op::put_leased(format!("leased {n}").as_bytes(), b"v", lease));
             state.write(50 + n, 2, &Op::Lease(wire::LeaseOp::Grant { ttl_ms: 2_000_000 }));
             let name = format!("lock {}", n % 7);
             state.write(
@@ -437,7 +420,7 @@ mod tests {
             state.write(
                 u128::from(2000 + count),
                 1,
-                &Op::Delete { key: format!("key {:03}", 299 - count % 300).as_bytes() },
+                &Op::delete(format!("key {:03}", 299 - count % 300).as_bytes()),
             );
             let leases: Vec<wire::LeaseId> =
                 state.leases().iter().map(|lease| lease.lease).collect();
@@ -517,20 +500,20 @@ mod tests {
         let mut state = state();
         for seq in 1..=3 {
             state.put(7000, seq, "key 299", b"made again");
-            state.write(7001, seq, &Op::Delete { key: b"key 299" });
+            state.write(7001, seq, &Op::delete(b"key 299"));
         }
         let content = state.take(1 << 20, |_| {});
         let mut image = load(&content, 100).unwrap();
-        let again = Op::Put { key: b"key 299", value: b"v" };
+        let again = Op::put(b"key 299", b"v");
         let written = image.keyspace.apply(Index(9999), 0, &again);
         assert_eq!(written, state.keyspace.apply(Index(9999), 0, &again));
-        assert!(written.version > 3, "{written:?}");
+        assert!(written.version() > Some(3), "{written:?}");
     }
 
     #[test]
     fn a_key_before_the_head_or_after_a_greater_key_is_refused() {
         let (content, mut key) = (state().take(1 << 20, |_| {}), Vec::new());
-        KeyImage { life: None, key: b"a", value: b"v", version: 1, modified: Index(1) }
+        KeyImage { generation: None, key: b"a", value: b"v", version: 1, modified: Index(1) }
             .encode(None, &mut key);
         assert_eq!(load(&key, 64).err(), Some(ImageError::Order));
         assert_eq!(load(&[content, key].concat(), 64).err(), Some(ImageError::Order));
@@ -549,7 +532,7 @@ mod tests {
         let twice = [&content[..], &content[..]].concat();
         assert_eq!(load(&twice, 64).err(), Some(ImageError::Order));
         let mut other = content.clone();
-        *other.last_mut().unwrap() ^= 1;
+        other[content.windows(4).position(|value| value == b"vvvv").unwrap()] ^= 1;
         assert!(matches!(load(&other, 64), Err(ImageError::Digest { .. })));
         let mut unordered = Vec::new();
         let session = |id| SessionImage {
@@ -565,7 +548,7 @@ mod tests {
             deleted_version_max: 0,
             session_count: 2,
             key_count: 0,
-            level: wire::ClusterLevel::first(),
+            level: wire::ClusterLevel::default(),
             formed: true,
             members: Vec::new(),
             removed: Default::default(),
@@ -581,6 +564,17 @@ mod tests {
     }
 
     #[test]
+    fn the_backup_of_a_cluster_that_was_pinned_below_the_first_level_is_loaded_at_that_level() {
+        let (mut state, mut content) = (state(), Vec::new());
+        (state.level.level, state.level.pinned) = (4, Some(4));
+        let mut image = ImageEncoder::begin(&mut state);
+        image.history = HistoryEncoder::default();
+        image.head.as_mut().unwrap().digest = state.digest_with(0);
+        assert_eq!(image.slice(&mut state, 1 << 20, &mut content), SliceStatus::End);
+        assert_eq!(load(&content, 1000).unwrap().level, wire::ClusterLevel::default());
+    }
+
+    #[test]
     fn a_snapshot_of_a_later_level_names_the_version_that_can_read_it() {
         let mut state = State::with_members();
         state.level = wire::ClusterLevel {
@@ -589,9 +583,10 @@ mod tests {
             pinned: None,
         };
         let mut content = state.take(1 << 20, |_| {});
-        // no removed members, and a later field of the head, which is the only record
-        content.extend_from_slice(b"\0\0\0y");
-        let len = u32::from_le_bytes(content[1..5].try_into().unwrap()) + 4;
+        let len = u32::from_le_bytes(content[1..5].try_into().unwrap());
+        content.truncate(5 + len as usize);
+        content.extend_from_slice(b"\0\0\0y"); // no removed members, and a later field of the head
+        let len = len + 4;
         content[1..5].copy_from_slice(&len.to_le_bytes());
         content.extend_from_slice(&[4, 0, 0, 0, 0]); // a record of an unknown type
         let error = load(&content, 1 << 20).err().expect("this program is too old");
@@ -605,6 +600,7 @@ mod tests {
     #[test]
     fn three_members_one_session_and_one_key_fit_into_500_bytes() {
         let mut state = State::with_members();
+        state.keyspace.history.set_budget(0, Index(10)); // as in the labs
         state.put(1, 1, "x", b"0");
         let len = 72 + state.take(1 << 20, |_| {}).len();
         println!("a snapshot of three members, one session and one key: {len} bytes");

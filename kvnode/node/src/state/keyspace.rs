@@ -1,6 +1,7 @@
 //! The map of keys with their leases, and what each operation does to it. Applying never fails: a
 //! lost cas is a reply, the same on every node. It knows nothing of raft, sessions or sockets.
 
+mod effect; // what each write does to its key
 pub(crate) mod past; // reads at any position
 mod removal; // removing many keys in slices
 mod txn; // transactions
@@ -11,28 +12,27 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use crc32c::{crc32c, crc32c_append};
+use effect::{Effect, effect};
 use raft::Index;
-use wire::client::{Value, WriteError, WriteOutcome, Written};
-use wire::command::transaction::{Condition, KeyWrite};
-use wire::command::{Expect, Op};
-use wire::image::{KeyImage, Life};
-use wire::limits::{LEN_MAX_BELOW_LEVEL_5, VALUE_LEN_MAX};
+use wire::client::{WriteError, WriteOutcome, Written};
+use wire::image::{Generation, KeyImage};
+use wire::limits::VALUE_LEN_MAX;
 use wire::{
-    ChangeKind, ClaimState, Holder, LeaseId, LeaseOp, LockClaim, LockOp, NewLease, Role, Step, User,
+    ChangeKind, ClaimState, Condition, Holder, KeyRecord, LeaseId, LeaseOp, LockClaim, LockOp,
+    NewLease, Op, Role, User, Write,
 };
 
-use crate::limits::{Bounds, EARLIER_HISTORY_MS};
-use crate::requests::shares::STEP_WORK;
+use crate::limits::Bounds;
 use crate::state::hash::mix;
 use crate::state::history::History;
 use crate::state::history::change::Moment;
 use crate::state::leases::Leases;
 use crate::state::locks::{ClaimId, Listed, Locks};
 use crate::state::map::Map;
-use crate::state::map::key::{Key, KeyRange};
+use crate::state::map::key::Key;
 use crate::state::map::slot::{NewValue, Slot};
-use crate::state::views::{LiveMap, Slice, ViewId, Views};
-use crate::work::{CHANGE_WORK, WorkMeter};
+use crate::state::views::{Slice, ViewId, Views};
+use crate::work::{CHANGE_WORK, STEP_WORK, WorkMeter};
 
 /// Memory of a key besides its own bytes and its value, if it is alone in its leaf of the map. Most
 /// keys need a sixth of this. The separator of a leaf is not counted: keys of many KiB that differ
@@ -42,16 +42,17 @@ pub(crate) const KEY_BYTES: u64 = 192;
 #[derive(Default)]
 pub(crate) struct Keyspace {
     map: Map,
-    views: Views<Key, Slot<Vec<u8>>>,
+    views: Views,
     pub(crate) history: History,
-    /// This node's own history up to the beginning of the replicated one, so that watches continue.
-    earlier: Option<(Moment, History)>,
     /// The entry that is being applied, the keys that its command has deleted, and what it has
     /// still to remove.
     now: Moment,
     deleted: u64,
     removals: VecDeque<removal::Removal>,
     unfinished: Option<txn::Progress>,
+    /// The reads of the last transaction that had any, and of a few earlier ones whose own changes
+    /// were too many for the history, each with its position.
+    planned_reads: VecDeque<(Index, txn::Reads)>,
     /// Counts reads and writes. An entry is interrupted when the allowance is spent.
     pub(crate) work: WorkMeter,
     data_bytes: u64,
@@ -77,37 +78,15 @@ impl Keyspace {
     /// Then call `resume_transaction` and `remove_some` until each is done, and `finished`.
     pub(crate) fn apply(&mut self, index: Index, time_ms: u64, op: &Op<'_>) -> Written {
         self.now = Moment { position: index, time_ms };
-        let (outcome, version) = match *op {
-            Op::Put { key, value } => (WriteOutcome::Done, self.put(index, key, value, None)),
-            Op::PutLeased { key, expect, lease, value } => {
-                self.put_leased(index, time_ms, key, expect, lease, value)
-            }
-            Op::Lease(op) => (self.change_lease(index, time_ms, op), 0),
-            Op::Lock(op) => (self.change_lock(index, time_ms, op), 0),
-            Op::User(_) => unreachable!("users are not keys"),
+        let outcome = match *op {
+            Op::Key { key, only_if, write } => self.write_if(key, only_if, &write),
+            Op::Txn { .. } => self.transaction(&op.txn().unwrap_or_default()),
+            Op::Lease(op) => self.change_lease(index, time_ms, op),
+            Op::Lock(op) => self.change_lock(index, time_ms, op),
             Op::History(op) => self.change_history(op),
-            Op::DeletePrefix { prefix } => {
-                self.delete_later(KeyRange {
-                    from: prefix,
-                    to: wire::prefix_end(prefix).as_deref(),
-                });
-                (WriteOutcome::DeletedMany(0), 0)
-            }
-            Op::Append { key, value } => self.append(index, key, value),
-            Op::Delete { key } => match self.remove(key, ChangeKind::Delete) {
-                true => (WriteOutcome::Deleted, 0),
-                false => (WriteOutcome::NotFound, 0),
-            },
-            Op::Cas { key, expect, value } => self.cas(index, key, expect, value),
-            Op::Incr { key, amount } => self.incr(index, key, amount),
-            Op::Transaction(_) | Op::Txn { .. } => self.transaction(op),
-            #[cfg(feature = "next-level")]
-            Op::Touch { key } => {
-                let value = self.get(key, time_ms).map_or(Vec::new(), |value| value.value);
-                (WriteOutcome::Done, self.put(index, key, &value, None))
-            }
+            Op::User(_) => unreachable!("users are not keys"),
         };
-        Written { outcome, version, position: index }
+        Written { outcome, position: index }
     }
 
     /// Names the holder of the lease and the claim that `op` has just made at `index`, if it has.
@@ -126,20 +105,32 @@ impl Keyspace {
 
     /// The length of the stored values that `op` must read or may have to copy.
     pub(crate) fn changed_len(&self, op: &Op<'_>) -> usize {
-        let of_step = |step: &Step<'_>| match step {
-            Step::Write(KeyWrite::Append { key, .. } | KeyWrite::Incr { key, .. })
-            | Step::Update { key, .. } => self.value_len(key),
-            _ => 0,
-        };
-        match op {
-            Op::Append { key, .. } | Op::Incr { key, .. } => self.value_len(key),
-            _ => op.txn().map_or(0, |txn| txn.all_steps().map(of_step).sum()),
-        }
+        let mut len = 0;
+        op.for_each_write(|key, write| {
+            if write.traits().reads_old {
+                len += self.value_len(key);
+            }
+        });
+        len
     }
 
     /// `now_ms` is the cluster time, for the remaining time of its lease.
-    pub(crate) fn get(&self, key: &[u8], now_ms: u64) -> Option<Value> {
-        self.checked(key).map(|slot| self.value(slot, now_ms))
+    pub(crate) fn get(&self, key: &[u8], now_ms: u64) -> Option<KeyRecord> {
+        let mut record = KeyRecord::default();
+        self.get_into(&mut record, key, now_ms).then_some(record)
+    }
+
+    /// Like `get`, but overwrites a record and reuses its memory. Returns whether the key exists.
+    #[inline]
+    pub(crate) fn get_into(&self, record: &mut KeyRecord, key: &[u8], now_ms: u64) -> bool {
+        let Some(slot) = self.checked(key) else { return false };
+        key.clone_into(&mut record.key);
+        slot.value.clone_into(&mut record.value);
+        (record.version, record.modified, record.lease) = (slot.version, slot.modified, slot.lease);
+        (record.created, record.writes) = (slot.generation.created, slot.generation.writes);
+        record.remaining_ms =
+            slot.lease.map(|lease| self.leases.of_key(lease, now_ms).remaining_ms);
+        true
     }
 
     fn checked(&self, key: &[u8]) -> Option<Slot<&[u8]>> {
@@ -150,10 +141,6 @@ impl Keyspace {
         self.work.add(slot.value.len());
         self.is_rotten.update(|before| before || crc32c(slot.value) != slot.checksum);
         slot
-    }
-
-    fn value_len_max(&self) -> usize {
-        if self.history.has_level() { VALUE_LEN_MAX } else { LEN_MAX_BELOW_LEVEL_5 }
     }
 
     /// Whether a read has found that a key or a value differs from what was written.
@@ -177,19 +164,6 @@ impl Keyspace {
             })
             .unwrap()
         });
-    }
-
-    fn value(
-        &self,
-        Slot { value, version, modified, lease, .. }: Slot<&[u8]>,
-        now_ms: u64,
-    ) -> Value {
-        Value {
-            value: value.to_vec(),
-            version,
-            modified,
-            lease: lease.map(|lease| self.leases.of_key(lease, now_ms)),
-        }
     }
 
     /// 0 if the key does not exist.
@@ -251,9 +225,6 @@ impl Keyspace {
     /// Frees up to `count` old values of closed views.
     pub(crate) fn free_old_values(&mut self, count: usize) {
         self.views.free_some(count);
-        self.earlier.take_if(|(end, earlier)| {
-            end.time_ms + EARLIER_HISTORY_MS < self.now.time_ms && earlier.trim(0, count)
-        });
     }
 
     /// The claims of locks after this one, by name, those of a lock in order.
@@ -285,7 +256,7 @@ impl Keyspace {
             .or_else(|| first(&|from| self.locks.next_lock(lease, from).map(<[u8]>::to_vec)))
     }
 
-    pub(crate) fn views(&self) -> &Views<Key, Slot<Vec<u8>>> {
+    pub(crate) fn views(&self) -> &Views {
         &self.views
     }
 
@@ -321,9 +292,9 @@ impl Keyspace {
     /// exist.
     #[inline(always)]
     pub(crate) fn restore(&mut self, image: &KeyImage<'_>, lease: Option<LeaseId>) -> bool {
-        let KeyImage { key, value, version, modified, life } = *image;
-        let life = life.unwrap_or(Life { created: modified, writes: 1 });
-        let slot = Slot { value, checksum: crc32c(value), version, modified, life, lease };
+        let KeyImage { key, value, version, modified, generation } = *image;
+        let generation = generation.unwrap_or(Generation { created: modified, writes: 1 });
+        let slot = Slot { value, checksum: crc32c(value), version, modified, generation, lease };
         let is_valid =
             lease.is_none_or(|lease| self.leases.contains(lease)) && self.map.try_push(key, &slot);
         if is_valid {
@@ -364,15 +335,9 @@ impl Keyspace {
             for key in &keys {
                 let new = self.map.write(key, |old| {
                     let old = old.expect("the key was just listed");
-                    let life = if self.history.has_level() {
-                        old.life
-                    } else {
-                        Life { created: position, writes: 1 }
-                    };
                     Slot {
                         version: position.0,
                         modified: position,
-                        life,
                         ..old.with(NewValue { kept_len: old.value.len(), added: &[] })
                     }
                 });
@@ -389,85 +354,93 @@ impl Keyspace {
         self
     }
 
-    /// With these limits. A history that is not replicated begins `now`.
-    pub(crate) fn bounded(mut self, now: Moment, bounds: Bounds) -> Keyspace {
+    /// With these limits. A history that is not replicated begins after `position`.
+    pub(crate) fn bounded(mut self, position: Index, bounds: Bounds) -> Keyspace {
         self.views.set_saved_bytes_max(bounds.view_bytes_max);
         if !self.history.is_replicated() {
-            self.history.give_up(b"", now);
+            self.history.begin_after(position);
         }
-        self.history.default_budget = bounds.history_bytes_max as u64;
+        self.history.bounds = bounds;
         self
-    }
-
-    /// Whether no key was ever written.
-    pub(crate) fn is_new(&self) -> bool {
-        self.key_count() == 0 && self.deleted_version_max == 0
-    }
-
-    /// The present entry raises the level to 5, or the budget from 0.
-    pub(crate) fn replicate_history(&mut self) {
-        let oldest = match self.now.position {
-            _ if self.is_new() => Moment { position: Index(0), ..self.now },
-            position if position == self.history.revision() => self.now,
-            position => Moment { position: position.prev(), ..self.now },
-        };
-        let replicated = self.history.restarted(oldest);
-        self.earlier = Some((oldest, std::mem::replace(&mut self.history, replicated)));
     }
 
     /// Drops about `count` keys of a replaced state. Freeing all at once would stall the node.
     /// Returns false once few are left.
     pub(crate) fn drop_some(&mut self, count: usize) -> bool {
-        self.map.drop_some(count) || !self.history.trim(0, count)
+        self.map.drop_some(count) || self.history.drop_some(count)
     }
 
-    /// The key belongs to this lease from now on.
-    fn put(&mut self, index: Index, key: &[u8], value: &[u8], lease: Option<LeaseId>) -> u64 {
-        self.write(index, ChangeKind::Put, key, value, lease)
-    }
-
-    fn append(&mut self, index: Index, key: &[u8], value: &[u8]) -> (WriteOutcome, u64) {
-        match self.map.get(key) {
-            Some(old) if old.value.len() + value.len() > self.value_len_max() => {
-                (WriteOutcome::ValueTooLong, old.version)
+    fn write_if(
+        &mut self,
+        key: &[u8],
+        only_if: Option<Condition<'_>>,
+        write: &Write<'_>,
+    ) -> WriteOutcome {
+        if only_if.is_some_and(|condition| !self.holds(key, condition)) {
+            return WriteOutcome::NotSwapped { version: self.version(key) };
+        }
+        match self.write_key(key, write) {
+            Ok(WriteOutcome::Stored { version }) if only_if.is_some() => {
+                WriteOutcome::Swapped { version }
             }
-            old => (
-                WriteOutcome::Done,
-                self.write(index, ChangeKind::Append, key, value, old.and_then(|old| old.lease)),
-            ),
+            Ok(outcome) => outcome,
+            Err(error) => error.into(),
         }
     }
 
-    fn cas(
-        &mut self,
-        index: Index,
+    /// Makes a write, alone or as a step of a transaction. After an error nothing has changed.
+    fn write_key(&mut self, key: &[u8], write: &Write<'_>) -> Result<WriteOutcome, WriteError> {
+        let Moment { position: index, time_ms } = self.now;
+        let effect = self.effect_on(key, write, time_ms)?;
+        let named = write.traits().lease.and_then(|lease| self.leases.open(index, time_ms, lease));
+        let mut store =
+            |kind, bytes: &[u8], kept| self.write(index, kind, key, bytes, named.or(kept));
+        Ok(match effect {
+            Effect::Put { value, kept_lease } => {
+                WriteOutcome::Stored { version: store(ChangeKind::Put, &value, kept_lease) }
+            }
+            Effect::PutNumber { number, kept_lease } => {
+                let version = store(ChangeKind::Put, number.to_string().as_bytes(), kept_lease);
+                WriteOutcome::Incremented { sum: number, version }
+            }
+            Effect::Append { added, kept_lease, .. } => {
+                WriteOutcome::Stored { version: store(ChangeKind::Append, added, kept_lease) }
+            }
+            Effect::Rewrite { kept_lease, .. } => {
+                let value = self.checked(key).map_or(Vec::new(), |old| old.value.to_vec());
+                let version = self.write(index, ChangeKind::Put, key, &value, named.or(kept_lease));
+                WriteOutcome::Stored { version }
+            }
+            Effect::Delete => match self.remove(key, ChangeKind::Delete) {
+                true => WriteOutcome::Deleted,
+                false => WriteOutcome::NotFound,
+            },
+        })
+    }
+
+    /// What a write would do to the key at this cluster time, or why it is impossible.
+    #[inline]
+    fn effect_on<'a>(
+        &self,
         key: &[u8],
-        expect: Expect<'_>,
-        value: &[u8],
-    ) -> (WriteOutcome, u64) {
-        match self.holds(key, expect.into()) {
-            true => (WriteOutcome::Swapped, self.put(index, key, value, None)),
-            false => (WriteOutcome::NotSwapped, self.version(key)),
-        }
-    }
-
-    fn put_leased(
-        &mut self,
-        index: Index,
+        write: &Write<'a>,
         time_ms: u64,
-        key: &[u8],
-        expect: Option<Expect<'_>>,
-        lease: NewLease,
-        value: &[u8],
-    ) -> (WriteOutcome, u64) {
-        if expect.is_some_and(|expect| !self.holds(key, expect.into())) {
-            return (WriteOutcome::NotSwapped, self.version(key));
-        }
-        let Some(lease) = self.leases.open(index, time_ms, lease) else {
-            return (WriteOutcome::LeaseNotFound, self.version(key));
+    ) -> Result<Effect<'a>, WriteError> {
+        let old = match write {
+            _ if !write.traits().reads_old => None,
+            // Their effects do not depend on the old bytes, which would take long to check.
+            Write::Append { .. } | Write::Update { .. } => self.map.get(key),
+            _ => self.checked(key),
         };
-        let outcome = if expect.is_some() { WriteOutcome::Swapped } else { WriteOutcome::Done };
-        (outcome, self.put(index, key, value, Some(lease)))
+        let effect = effect(write, old)?;
+        let lease = write.traits().lease.and_then(NewLease::existing);
+        if effect.value_len() > VALUE_LEN_MAX {
+            Err(WriteError::ValueTooLong)
+        } else if lease.is_some_and(|lease| !self.leases.is_alive(lease, time_ms)) {
+            Err(WriteError::LeaseNotFound)
+        } else {
+            Ok(effect)
+        }
     }
 
     fn change_lease(&mut self, index: Index, time_ms: u64, op: LeaseOp) -> WriteOutcome {
@@ -491,14 +464,14 @@ impl Keyspace {
             }
             LeaseOp::Revoke { .. } => false,
         };
-        if is_found { WriteOutcome::Done } else { WriteOutcome::LeaseNotFound }
+        if is_found { WriteOutcome::Done } else { WriteError::LeaseNotFound.into() }
     }
 
     fn change_lock(&mut self, index: Index, time_ms: u64, op: LockOp<'_>) -> WriteOutcome {
         match op {
             LockOp::Claim { name, shared, lease } => {
                 let Some(lease) = self.leases.open(index, time_ms, lease) else {
-                    return WriteOutcome::LeaseNotFound;
+                    return WriteError::LeaseNotFound.into();
                 };
                 self.leases.joined(lease);
                 if self.locks.claim(name, index, lease, shared) {
@@ -534,20 +507,6 @@ impl Keyspace {
         lease.map(|lease| self.leases.left(lease)).is_some()
     }
 
-    fn incr(&mut self, index: Index, key: &[u8], amount: i64) -> (WriteOutcome, u64) {
-        match self.sum(key, amount) {
-            Ok(sum) => {
-                let lease = self.map.get(key).and_then(|slot| slot.lease);
-                (
-                    WriteOutcome::Incremented(sum),
-                    self.put(index, key, sum.to_string().as_bytes(), lease),
-                )
-            }
-            Err(WriteError::Overflow) => (WriteOutcome::Overflow, self.version(key)),
-            Err(_) => (WriteOutcome::NotANumber, self.version(key)),
-        }
-    }
-
     fn holds(&self, key: &[u8], condition: Condition<'_>) -> bool {
         if let Condition::Locked(token) = condition {
             return self.locks.state(&(key.into(), token)) == ClaimState::Held;
@@ -576,15 +535,6 @@ impl Keyspace {
         self.map.get(key).map_or(0, |slot| slot.version)
     }
 
-    /// The number under `key`, plus `amount`.
-    fn sum(&self, key: &[u8], amount: i64) -> Result<i64, WriteError> {
-        let number = self
-            .checked(key)
-            .map_or(Some(0), |slot| number_in(slot.value))
-            .ok_or(WriteError::NotANumber)?;
-        number.checked_add(amount).ok_or(WriteError::Overflow)
-    }
-
     /// Puts or appends. Returns the new version.
     fn write(
         &mut self,
@@ -598,7 +548,7 @@ impl Keyspace {
         let new = self.map.write(key, |old| {
             self.work.add(CHANGE_WORK + old.map_or(0, |old| old.value.len()) + added.len());
             if let Some(old) = old {
-                self.views.before_write_with(key, old.modified, || old.with(old.value.to_vec()));
+                self.views.before_write(key, old);
                 self.slots_digest =
                     self.slots_digest.wrapping_sub(old.digest(key_sums, old.value.len()));
                 self.data_bytes -= weight(key, old.value.len());
@@ -608,9 +558,11 @@ impl Keyspace {
                 .filter(|_| kind == ChangeKind::Append)
                 .map_or((0, 0), |old| (old.value.len(), old.checksum));
             let version = old.map_or(self.deleted_version_max, |old| old.version) + 1;
-            let life = match old.filter(|_| self.history.has_level()) {
-                Some(Slot { life, .. }) => Life { writes: life.writes + 1, ..life },
-                None => Life { created: index, writes: 1 },
+            let generation = match old {
+                Some(Slot { generation, .. }) => {
+                    Generation { writes: generation.writes + 1, ..generation }
+                }
+                None => Generation { created: index, writes: 1 },
             };
             self.history.push(self.now, kind, key, old);
             Slot {
@@ -618,7 +570,7 @@ impl Keyspace {
                 checksum: crc32c_append(checksum, added),
                 version,
                 modified: index,
-                life,
+                generation,
                 lease,
             }
         });
@@ -631,7 +583,7 @@ impl Keyspace {
         self.work.add(CHANGE_WORK + key.len());
         self.map.remove(key, |slot| {
             self.work.add(slot.value.len());
-            self.views.before_write_with(key, slot.modified, || slot.with(slot.value.to_vec()));
+            self.views.before_write(key, slot);
             self.leases.moved(key, slot.lease, None);
             self.slots_digest =
                 self.slots_digest.wrapping_sub(slot.digest(key_sums(key), slot.value.len()));
@@ -641,10 +593,6 @@ impl Keyspace {
             self.history.push(self.now, kind, key, Some(slot));
         })
     }
-}
-
-fn number_in(value: &[u8]) -> Option<i64> {
-    std::str::from_utf8(value).ok()?.parse().ok()
 }
 
 fn weight(key: &[u8], value_len: usize) -> u64 {
@@ -658,24 +606,24 @@ fn key_sums(key: &[u8]) -> [u64; 2] {
 
 #[cfg(test)]
 mod tests {
-    use wire::OwnedTransaction;
+    use wire::TxnBuilder;
 
     use super::*;
 
     fn put<'a>(key: &'a [u8], value: &'a [u8]) -> Op<'a> {
-        Op::Put { key, value }
+        Op::put(key, value)
     }
 
     fn append<'a>(key: &'a [u8], value: &'a [u8]) -> Op<'a> {
-        Op::Append { key, value }
+        Op::append(key, value)
     }
 
-    fn run(ops: &[Op<'_>]) -> (Keyspace, Vec<(WriteOutcome, u64)>) {
+    fn run(ops: &[Op<'_>]) -> (Keyspace, Vec<WriteOutcome>) {
         let mut keyspace = Keyspace::default();
         let answers = (1..)
             .zip(ops)
             .map(|(index, op)| keyspace.apply(Index(index), 0, op))
-            .map(|w| (w.outcome, w.version))
+            .map(|w| w.outcome)
             .collect();
         (keyspace, answers)
     }
@@ -683,13 +631,22 @@ mod tests {
     #[test]
     fn versions_count_writes_and_a_recreated_key_repeats_none() {
         use WriteOutcome::*;
-        let delete = Op::Delete { key: b"k" };
+        let delete = Op::delete(b"k");
         let (keyspace, answers) =
             run(&[put(b"k", b"a"), append(b"k", b"b"), delete, delete, append(b"k", b"c")]);
-        assert_eq!(answers, [(Done, 1), (Done, 2), (Deleted, 0), (NotFound, 0), (Done, 3)]);
         assert_eq!(
-            keyspace.get(b"k", 0),
-            Some(Value { value: b"c".to_vec(), version: 3, modified: Index(5), lease: None })
+            answers,
+            [
+                Stored { version: 1 },
+                Stored { version: 2 },
+                Deleted,
+                NotFound,
+                Stored { version: 3 }
+            ]
+        );
+        assert_eq!(
+            keyspace.get(b"k", 0).map(|got| (got.value, got.version, got.modified, got.lease)),
+            Some((b"c".to_vec(), 3, Index(5), None))
         );
         assert_eq!((keyspace.key_count(), keyspace.data_bytes()), (1, KEY_BYTES + 2));
     }
@@ -697,43 +654,45 @@ mod tests {
     #[test]
     fn a_cas_never_mistakes_a_recreated_key_for_the_deleted_one() {
         use WriteOutcome::*;
-        let cas =
-            |version| Op::Cas { key: b"k", expect: Expect::Version(version), value: b"clobbered" };
-        let (_, answers) = run(&[
-            put(b"k", b"mine"),
-            Op::Delete { key: b"k" },
-            put(b"k", b"yours"),
-            cas(1),
-            cas(2),
-        ]);
-        assert_eq!(answers, [(Done, 1), (Deleted, 0), (Done, 2), (NotSwapped, 2), (Swapped, 3)]);
-        // The deletion of any key raises the first version of all new ones.
+        let cas = |version| Op::cas(b"k", Condition::Version(version), b"clobbered");
         let (_, answers) =
-            run(&[put(b"a", b""), put(b"a", b""), Op::Delete { key: b"a" }, put(b"b", b"")]);
-        assert_eq!(answers.last(), Some(&(Done, 3)));
+            run(&[put(b"k", b"mine"), Op::delete(b"k"), put(b"k", b"yours"), cas(1), cas(2)]);
+        assert_eq!(
+            answers,
+            [
+                Stored { version: 1 },
+                Deleted,
+                Stored { version: 2 },
+                NotSwapped { version: 2 },
+                Swapped { version: 3 }
+            ]
+        );
+        // The deletion of any key raises the first version of all new ones.
+        let (_, answers) = run(&[put(b"a", b""), put(b"a", b""), Op::delete(b"a"), put(b"b", b"")]);
+        assert_eq!(answers.last(), Some(&Stored { version: 3 }));
     }
 
     #[test]
     fn cas_swaps_only_the_expected_value_and_reports_the_current_one() {
         use WriteOutcome::*;
-        let cas = |expect, value| Op::Cas { key: b"k", expect, value };
+        let cas = |expect, value| Op::cas(b"k", expect, value);
         let (keyspace, answers) = run(&[
-            cas(Expect::Value(b""), b"x"),
-            cas(Expect::Version(0), b"x"),
-            cas(Expect::Absent, b"a"),
-            cas(Expect::Absent, b"b"),
-            cas(Expect::Value(b"a"), b"b"),
-            cas(Expect::Version(1), b"c"),
-            cas(Expect::Version(2), b"c"),
+            cas(Condition::Value(b""), b"x"),
+            cas(Condition::Version(0), b"x"),
+            cas(Condition::Absent, b"a"),
+            cas(Condition::Absent, b"b"),
+            cas(Condition::Value(b"a"), b"b"),
+            cas(Condition::Version(1), b"c"),
+            cas(Condition::Version(2), b"c"),
         ]);
         let expected = [
-            (NotSwapped, 0),
-            (NotSwapped, 0),
-            (Swapped, 1),
-            (NotSwapped, 1),
-            (Swapped, 2),
-            (NotSwapped, 2),
-            (Swapped, 3),
+            NotSwapped { version: 0 },
+            NotSwapped { version: 0 },
+            Swapped { version: 1 },
+            NotSwapped { version: 1 },
+            Swapped { version: 2 },
+            NotSwapped { version: 2 },
+            Swapped { version: 3 },
         ];
         assert_eq!(answers, expected);
         assert_eq!(keyspace.get(b"k", 0).unwrap().value, b"c");
@@ -742,7 +701,7 @@ mod tests {
     #[test]
     fn an_increment_adds_to_a_number_and_refuses_anything_else() {
         use WriteOutcome::*;
-        let incr = |amount| Op::Incr { key: b"k", amount };
+        let incr = |amount| Op::incr(b"k", amount);
         let (keyspace, answers) = run(&[
             incr(2),
             incr(-5),
@@ -752,17 +711,17 @@ mod tests {
             put(b"k", b"1 "),
             incr(1),
         ]);
-        let max = Incremented(i64::MAX);
+
         assert_eq!(
             answers,
             [
-                (Incremented(2), 1),
-                (Incremented(-3), 2),
-                (Done, 3),
-                (Overflow, 3),
-                (max, 4),
-                (Done, 5),
-                (NotANumber, 5)
+                Incremented { sum: 2, version: 1 },
+                Incremented { sum: -3, version: 2 },
+                Stored { version: 3 },
+                WriteError::Overflow.into(),
+                Incremented { sum: i64::MAX, version: 4 },
+                Stored { version: 5 },
+                WriteError::NotANumber.into()
             ]
         );
         assert_eq!(keyspace.get(b"k", 0).unwrap().value, b"1 ");
@@ -771,29 +730,28 @@ mod tests {
     #[test]
     fn a_transaction_writes_all_or_nothing_and_names_what_stopped_it() {
         let mut keyspace = Keyspace::default();
-        let mut run = |index, checks: &[(&[u8], Condition<'_>)], writes: &[KeyWrite<'_>]| {
-            let mut transaction = OwnedTransaction::default();
+        let revision = Index(0); // only `finished` sets it
+        let committed =
+            WriteOutcome::Decided { branches: 1, deleted: 0, has_reads: false, revision };
+        let mut run = |index, checks: &[(&[u8], Condition<'_>)], writes: &[(&[u8], Write<'_>)]| {
+            let mut transaction = TxnBuilder::default();
             checks.iter().for_each(|(key, condition)| transaction.check(key, *condition));
-            writes.iter().for_each(|write| transaction.write(*write));
+            writes.iter().for_each(|(key, write)| transaction.write(key, *write));
             let before = keyspace.digest();
-            let written = keyspace.apply(Index(index), 0, &Op::Transaction(transaction.borrow()));
-            assert_eq!(
-                keyspace.digest() == before,
-                written.outcome != WriteOutcome::Committed,
-                "{written:?}"
-            );
+            let written = keyspace.apply(Index(index), 0, &transaction.build().borrow().unwrap());
+            assert_eq!(keyspace.digest() == before, written.outcome != committed, "{written:?}");
             written.outcome
         };
         let (a, b, c) = (b"a".as_slice(), b"b".as_slice(), b"c".as_slice());
         let move_one = [
-            KeyWrite::Incr { key: a, amount: -1 },
-            KeyWrite::Incr { key: b, amount: 1 },
-            KeyWrite::Append { key: c, value: b"x" },
+            (a, Write::Incr { amount: -1 }),
+            (b, Write::Incr { amount: 1 }),
+            (c, Write::Append { value: b"x" }),
         ];
-        assert_eq!(run(1, &[(a, Condition::Absent)], &move_one), WriteOutcome::Committed);
+        assert_eq!(run(1, &[(a, Condition::Absent)], &move_one), committed);
         assert_eq!(
             run(2, &[(a, Condition::Present), (c, Condition::Absent)], &move_one),
-            WriteOutcome::CheckFailed(1)
+            WriteOutcome::CheckFailed { check: 1, revision }
         );
         assert_eq!(
             run(
@@ -801,27 +759,30 @@ mod tests {
                 &[(a, Condition::UnchangedSince(Index(1))), (c, Condition::Value(b"x"))],
                 &move_one
             ),
-            WriteOutcome::Committed
+            committed
         );
         assert_eq!(
             run(4, &[(a, Condition::UnchangedSince(Index(2)))], &move_one),
-            WriteOutcome::CheckFailed(0)
+            WriteOutcome::CheckFailed { check: 0, revision }
         );
-        assert_eq!(run(5, &[(a, Condition::Version(1))], &move_one), WriteOutcome::CheckFailed(0));
-        let not_a_number = [KeyWrite::Delete { key: a }, KeyWrite::Incr { key: c, amount: 1 }];
+        assert_eq!(
+            run(5, &[(a, Condition::Version(1))], &move_one),
+            WriteOutcome::CheckFailed { check: 0, revision }
+        );
+        let not_a_number = [(a, Write::Delete), (c, Write::Incr { amount: 1 })];
         assert_eq!(
             run(6, &[], &not_a_number),
-            WriteOutcome::WriteFailed { write: 1, error: WriteError::NotANumber }
+            WriteOutcome::Failed { step: Some(1), error: WriteError::NotANumber }
         );
-        let too_long = [KeyWrite::Append { key: c, value: &vec![0; VALUE_LEN_MAX] }];
+        let too_long = [(c, Write::Append { value: &vec![0; VALUE_LEN_MAX] })];
         assert_eq!(
             run(7, &[], &too_long),
-            WriteOutcome::WriteFailed { write: 0, error: WriteError::ValueTooLong }
+            WriteOutcome::Failed { step: Some(0), error: WriteError::ValueTooLong }
         );
-        let overflow = [KeyWrite::Incr { key: b, amount: i64::MAX }];
+        let overflow = [(b, Write::Incr { amount: i64::MAX })];
         assert_eq!(
             run(8, &[], &overflow),
-            WriteOutcome::WriteFailed { write: 0, error: WriteError::Overflow }
+            WriteOutcome::Failed { step: Some(0), error: WriteError::Overflow }
         );
         let values = [a, b, c].map(|key| keyspace.get(key, 0).map(|found| found.value));
         assert_eq!(values, [Some(b"-2".to_vec()), Some(b"2".to_vec()), Some(b"xx".to_vec())]);
@@ -847,16 +808,18 @@ mod tests {
 
     #[test]
     fn an_append_past_the_limit_is_refused_and_changes_nothing() {
-        let full = vec![b'v'; LEN_MAX_BELOW_LEVEL_5];
+        let full = vec![b'v'; VALUE_LEN_MAX];
         let (mut keyspace, _) = run(&[put(b"k", &full[1..])]);
-        assert_eq!(keyspace.apply(Index(2), 0, &append(b"k", b"x")).outcome, WriteOutcome::Done);
+        assert_eq!(
+            keyspace.apply(Index(2), 0, &append(b"k", b"x")).outcome,
+            WriteOutcome::Stored { version: 2 }
+        );
         let digest = keyspace.digest();
-        let refused =
-            Written { outcome: WriteOutcome::ValueTooLong, version: 2, position: Index(3) };
+        let refused = Written { outcome: WriteError::ValueTooLong.into(), position: Index(3) };
         assert_eq!(keyspace.apply(Index(3), 0, &append(b"k", b"x")), refused);
         assert_eq!(
             (keyspace.digest(), keyspace.get(b"k", 0).unwrap().value.len()),
-            (digest, LEN_MAX_BELOW_LEVEL_5)
+            (digest, VALUE_LEN_MAX)
         );
     }
 
@@ -869,14 +832,13 @@ mod tests {
         other.apply(Index(2), 0, &put(b"b", b"2"));
         other.apply(Index(1), 0, &put(b"a", b"1"));
         assert_eq!(one.digest(), other.digest());
-        for change in [put(b"a", b"2"), append(b"a", b""), Op::Delete { key: b"a" }, put(b"c", b"")]
-        {
+        for change in [put(b"a", b"2"), append(b"a", b""), Op::delete(b"a"), put(b"c", b"")] {
             let before = one.digest();
             one.apply(Index(3), 0, &change);
             assert_ne!(one.digest(), before, "{change:?}");
         }
-        one.apply(Index(4), 0, &Op::Delete { key: b"b" });
-        one.apply(Index(5), 0, &Op::Delete { key: b"c" });
+        one.apply(Index(4), 0, &Op::delete(b"b"));
+        one.apply(Index(5), 0, &Op::delete(b"c"));
         assert_eq!((one.slots_digest, one.data_bytes()), (0, 0), "no key is left");
         assert_ne!(
             one.digest(),

@@ -10,7 +10,7 @@ use wire::image::LeaseImage;
 use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
 
 use crate::state::hash::{mix, mix_name};
-use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
+use crate::state::image::{Table, encoded};
 
 /// Memory of a lease, in bytes.
 const LEASE_BYTES: u64 = 256;
@@ -20,7 +20,7 @@ const LEASED_KEY_BYTES: u64 = 64;
 
 #[derive(Default)]
 pub(crate) struct Leases {
-    table: BTreeMap<LeaseId, Lease>,
+    table: Table<LeaseId, Lease>,
     /// By the cluster time at which they end.
     by_end: BTreeSet<(u64, LeaseId)>,
     /// The leases of each user.
@@ -30,7 +30,6 @@ pub(crate) struct Leases {
     /// Memory of `keys`, in bytes.
     keys_bytes: u64,
     digest: u64,
-    views: Views<LeaseId, Lease>,
 }
 
 #[derive(Clone)]
@@ -54,24 +53,6 @@ pub(crate) enum Ended {
     Lease(LeaseId),
 }
 
-impl HeapSize for LeaseId {
-    fn bytes(&self) -> usize {
-        size_of::<LeaseId>()
-    }
-}
-
-impl HeapSize for Lease {
-    fn bytes(&self) -> usize {
-        size_of::<Lease>()
-    }
-}
-
-impl LastWrite for Lease {
-    fn written_at(&self) -> Index {
-        self.renewed
-    }
-}
-
 impl Leases {
     /// The lease for a key that is written at `index`: grants it, or finds it. `None`: it does not
     /// exist, or has ended.
@@ -93,7 +74,7 @@ impl Leases {
         self.grant_as(LeaseId::granted_at(index), index, time_ms, ttl_ms, is_own);
     }
 
-    /// The same with an id that no lease has.
+    /// Grants a lease with an id that no other has.
     pub(crate) fn grant_as(
         &mut self,
         id: LeaseId,
@@ -141,7 +122,6 @@ impl Leases {
 
     fn set_end(&mut self, index: Index, id: LeaseId, end_ms: impl FnOnce(&Lease) -> u64) -> bool {
         let Some(lease) = self.table.get_mut(&id) else { return false };
-        self.views.before_write(&id, lease);
         self.digest = self.digest.wrapping_sub(lease_digest(id, lease));
         self.by_end.remove(&(lease.end_ms, id));
         (lease.end_ms, lease.renewed) = (end_ms(lease), index);
@@ -227,7 +207,6 @@ impl Leases {
         {
             self.by_user.remove(&lease.holder.user);
         }
-        self.views.before_write(&id, &lease);
         self.digest = self.digest.wrapping_sub(lease_digest(id, &lease));
         self.by_end.remove(&(lease.end_ms, id));
     }
@@ -253,8 +232,8 @@ impl Leases {
         )
     }
 
-    /// The same for the leases of a user. The one right after `after` is included if it has no
-    /// owner, so that its client can ask for it.
+    /// A page of the leases of a user. The one right after `after` is included if it has no owner,
+    /// so that its client can ask for it.
     pub(crate) fn list_of(
         &self,
         user: &str,
@@ -310,33 +289,13 @@ impl Leases {
         self.table.contains_key(&id)
     }
 
-    /// Opens a view of the leases as they are now.
-    pub(crate) fn open_view(&mut self, position: Index) -> ViewId {
-        self.views.open_whole(position)
-    }
-
-    /// Continues to read a view until `take` has enough. Returns whether the end was reached;
-    /// `None`: the view was dropped.
-    pub(crate) fn read_view(
-        &mut self,
-        id: ViewId,
-        mut take: impl FnMut(LeaseImage) -> bool,
-    ) -> Option<bool> {
-        let image = |id: &LeaseId, lease: &Lease| LeaseImage {
-            id: *id,
-            ttl_ms: lease.ttl_ms,
-            end_ms: lease.end_ms,
-            renewed: lease.renewed,
-            is_own: lease.is_own,
-            holder: Holder::clone(&lease.holder),
-        };
-        self.views
-            .read(id, &self.table, true, |id, lease| take(image(id, lease)))
-            .map(|slice| slice.is_last)
-    }
-
-    pub(crate) fn close_view(&mut self, id: ViewId) {
-        self.views.close(id);
+    /// The encoded records of the leases as they are now. Later changes do not affect them.
+    pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
+        self.table.clone().into_iter().map(|(id, lease)| {
+            let Lease { ttl_ms, end_ms, renewed, is_own, .. } = lease;
+            let holder = Holder::clone(&lease.holder);
+            encoded(|out| LeaseImage { id, ttl_ms, end_ms, renewed, is_own, holder }.encode(out))
+        })
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -367,9 +326,9 @@ fn lease_digest(id: LeaseId, lease: &Lease) -> u64 {
 #[cfg(test)]
 mod tests {
     use wire::client::{WriteError, WriteOutcome};
-    use wire::command::{Expect, Op};
+
     use wire::limits::ENDED_PER_ENTRY_MAX;
-    use wire::{KeyWrite, LeaseOp, OwnedTransaction};
+    use wire::{Condition, LeaseOp, Op, TxnBuilder, Write};
 
     use super::*;
     use crate::state::keyspace::Keyspace;
@@ -397,10 +356,7 @@ mod tests {
         }
 
         fn put(&mut self, time_ms: u64, key: &str, lease: NewLease) -> WriteOutcome {
-            self.apply(
-                time_ms,
-                &Op::PutLeased { key: key.as_bytes(), expect: None, lease, value: b"1" },
-            )
+            self.apply(time_ms, &Op::put_leased(key.as_bytes(), b"1", lease))
         }
 
         /// Passes time, and returns the keys that are left.
@@ -422,13 +378,13 @@ mod tests {
     fn keys_go_when_the_time_of_their_lease_has_passed_since_its_last_renewal() {
         let mut log = Log::default();
         let lease = log.grant(1_000, 100);
-        assert_eq!(log.put(1_050, "a", lease.into()), WriteOutcome::Done);
-        assert_eq!(log.put(1_060, "b", OWN), WriteOutcome::Done);
+        assert_eq!(log.put(1_050, "a", lease.into()), WriteOutcome::Stored { version: 1 });
+        assert_eq!(log.put(1_060, "b", OWN), WriteOutcome::Stored { version: 1 });
         assert_eq!(log.keys(1_099), "a b");
         assert_eq!(log.apply(1_099, &Op::Lease(LeaseOp::Keep { lease })), WriteOutcome::Done);
         assert_eq!(
-            log.keyspace.get(b"a", 1_100).unwrap().lease,
-            Some(KeyLease { lease, remaining_ms: 99 })
+            log.keyspace.get(b"a", 1_100).map(|record| (record.lease, record.remaining_ms)),
+            Some((Some(lease), Some(99)))
         );
         // It may have been granted at the end of its first millisecond.
         assert_eq!(
@@ -436,13 +392,21 @@ mod tests {
             ("a b".into(), "a".into(), "a".into(), "".into())
         );
         for op in [LeaseOp::Keep { lease }, LeaseOp::Revoke { lease }] {
-            assert_eq!(log.apply(1_200, &Op::Lease(op)), WriteOutcome::LeaseNotFound);
+            assert_eq!(log.apply(1_200, &Op::Lease(op)), WriteError::LeaseNotFound.into());
         }
-        assert_eq!(log.put(1_200, "a", lease.into()), WriteOutcome::LeaseNotFound);
+        assert_eq!(log.put(1_200, "a", lease.into()), WriteError::LeaseNotFound.into());
         assert_eq!(
             (log.keys(1_200), log.keyspace.leases.count(), log.keyspace.data_bytes()),
             (String::new(), 0, 0)
         );
+    }
+
+    #[test]
+    fn the_end_of_one_lease_does_not_take_the_last_millisecond_of_the_next() {
+        let mut log = Log::default();
+        log.put(0, "a", OWN);
+        log.put(1, "b", OWN);
+        assert_eq!(log.keys(101), "b");
     }
 
     #[test]
@@ -451,10 +415,10 @@ mod tests {
         for key in ["append", "cas", "incr", "put"] {
             log.put(0, key, OWN);
         }
-        log.apply(1, &Op::Append { key: b"append", value: b"2" });
-        log.apply(1, &Op::Incr { key: b"incr", amount: 2 });
-        log.apply(1, &Op::Put { key: b"put", value: b"2" });
-        log.apply(1, &Op::Cas { key: b"cas", expect: Expect::Value(b"1"), value: b"2" });
+        log.apply(1, &Op::append(b"append", b"2"));
+        log.apply(1, &Op::incr(b"incr", 2));
+        log.apply(1, &Op::put(b"put", b"2"));
+        log.apply(1, &Op::cas(b"cas", Condition::Value(b"1"), b"2"));
         assert_eq!(log.keyspace.leases.count(), 2, "a lease of its own is removed with its key");
         assert_eq!(log.keys(101), "cas put");
     }
@@ -462,10 +426,14 @@ mod tests {
     #[test]
     fn a_failed_condition_grants_no_lease() {
         let mut log = Log::default();
-        let op = Op::PutLeased { key: b"k", expect: Some(Expect::Absent), lease: OWN, value: b"1" };
+        let op = Op::Key {
+            key: b"k",
+            only_if: Some(Condition::Absent),
+            write: Write::Put { lease: Some(OWN), value: b"1" },
+        };
         assert_eq!(
             (log.apply(0, &op), log.apply(1, &op)),
-            (WriteOutcome::Swapped, WriteOutcome::NotSwapped)
+            (WriteOutcome::Swapped { version: 1 }, WriteOutcome::NotSwapped { version: 1 })
         );
         assert_eq!(log.keyspace.leases.count(), 1);
     }
@@ -482,15 +450,16 @@ mod tests {
     }
 
     #[test]
-    fn many_keys_go_over_several_entries_but_their_lease_has_ended_at_once() {
+    fn many_leases_go_over_several_entries_but_all_have_ended_at_once() {
         let mut log = Log::default();
-        let lease = log.grant(0, 100);
-        for n in 0..2 * ENDED_PER_ENTRY_MAX {
-            log.put(0, &format!("{n:04}"), lease.into());
+        for n in 1..2 * ENDED_PER_ENTRY_MAX {
+            log.put(0, &format!("{n:04}"), OWN);
         }
+        let lease = log.grant(0, 100);
+        log.put(0, "last", lease.into());
         assert_eq!(
             log.apply(101, &Op::Lease(LeaseOp::Keep { lease })),
-            WriteOutcome::LeaseNotFound
+            WriteError::LeaseNotFound.into()
         );
         assert_eq!(log.keyspace.key_count(), ENDED_PER_ENTRY_MAX as u64);
         assert!(
@@ -507,17 +476,20 @@ mod tests {
     fn the_keys_of_a_transaction_share_a_lease_and_none_is_written_without_one() {
         let mut log = Log::default();
         let lease = log.grant(0, 50);
-        let mut transaction = OwnedTransaction::default();
+        let mut transaction = TxnBuilder::default();
         for (key, lease) in [(&b"a"[..], OWN), (b"b", OWN), (b"c", lease.into())] {
-            transaction.write(KeyWrite::PutLeased { key, lease, value: b"1" });
+            transaction.write(key, Write::Put { lease: Some(lease), value: b"1" });
         }
-        assert_eq!(log.apply(0, &Op::Transaction(transaction.borrow())), WriteOutcome::Committed);
+        assert!(matches!(
+            log.apply(0, &transaction.build().borrow().unwrap()),
+            WriteOutcome::Decided { .. }
+        ));
         assert_eq!(
             (log.keyspace.leases.count(), log.keys(51), log.keys(101)),
             (2, "a b".into(), String::new())
         );
-        let failed = WriteOutcome::WriteFailed { write: 2, error: WriteError::LeaseNotFound };
-        assert_eq!(log.apply(101, &Op::Transaction(transaction.borrow())), failed);
+        let failed = WriteOutcome::Failed { step: Some(2), error: WriteError::LeaseNotFound };
+        assert_eq!(log.apply(101, &transaction.build().borrow().unwrap()), failed);
         assert_eq!((log.keys(101), log.keyspace.leases.count()), (String::new(), 0));
     }
 
@@ -526,10 +498,13 @@ mod tests {
         let mut log = Log::default();
         log.put(0, "a", OWN);
         let lease = LeaseId::granted_at(Index(log.index));
-        let mut transaction = OwnedTransaction::default();
-        transaction.write(KeyWrite::Delete { key: b"a" });
-        transaction.write(KeyWrite::PutLeased { key: b"b", lease: lease.into(), value: b"1" });
-        assert_eq!(log.apply(0, &Op::Transaction(transaction.borrow())), WriteOutcome::Committed);
+        let mut transaction = TxnBuilder::default();
+        transaction.write(b"a", Write::Delete);
+        transaction.write(b"b", Write::Put { lease: Some(lease.into()), value: b"1" });
+        assert!(matches!(
+            log.apply(0, &transaction.build().borrow().unwrap()),
+            WriteOutcome::Decided { .. }
+        ));
         assert_eq!((log.keys(100), log.keyspace.leases.count()), ("b".into(), 1));
         assert_eq!((log.keys(101), log.keyspace.leases.count()), (String::new(), 0));
     }

@@ -5,7 +5,7 @@
 //! The claims of caches are here, too. They never wait: a claim of keys that others have claimed
 //! has no effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ use wire::{ClaimState, Holder, LeaseId};
 
 use crate::state::caches::Caches;
 use crate::state::hash::{mix, mix_name};
-use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
+use crate::state::image::{Table, encoded};
 
 /// Memory of a claim besides the name of its lock, which it stores twice.
 const CLAIM_BYTES: u64 = 192;
@@ -26,7 +26,7 @@ pub(crate) type ClaimId = (Box<[u8]>, Index);
 
 #[derive(Default)]
 pub(crate) struct Locks {
-    claims: BTreeMap<ClaimId, Claim>,
+    claims: Table<ClaimId, Claim>,
     /// The exclusive claims of locks.
     exclusive: BTreeSet<ClaimId>,
     /// The shared ones. Many caches may have the same name, so `claims` is not searched for them.
@@ -36,7 +36,6 @@ pub(crate) struct Locks {
     data_bytes: u64,
     pub(crate) caches: Caches,
     digest: u64,
-    views: Views<ClaimId, Claim>,
     /// Claims that have got their lock or ended, since they were last taken.
     changed: Vec<ClaimId>,
 }
@@ -59,24 +58,6 @@ pub(crate) struct Listed<'a> {
     pub(crate) shared: bool,
     pub(crate) held: bool,
     pub(crate) cache: bool,
-}
-
-impl HeapSize for ClaimId {
-    fn bytes(&self) -> usize {
-        self.0.len()
-    }
-}
-
-impl HeapSize for Claim {
-    fn bytes(&self) -> usize {
-        0
-    }
-}
-
-impl LastWrite for Claim {
-    fn written_at(&self) -> Index {
-        self.token
-    }
 }
 
 impl Locks {
@@ -143,7 +124,6 @@ impl Locks {
     /// The reverse of `insert`.
     fn take(&mut self, id: &ClaimId) -> Option<Claim> {
         let claim = self.claims.remove(id)?;
-        self.views.before_write(id, &claim);
         self.digest = self.digest.wrapping_sub(claim_digest(&id.0, &claim));
         self.data_bytes -= data_bytes(id);
         self.by_lease.remove(&(claim.lease, id.clone()));
@@ -223,7 +203,7 @@ impl Locks {
     /// Adds a claim from a snapshot. Returns false if it does not sort after the last one.
     pub(crate) fn restore(&mut self, image: &ClaimImage<'_>) -> bool {
         let id: ClaimId = (image.name.into(), image.token);
-        let is_next = self.claims.last_key_value().is_none_or(|(last, _)| *last < id);
+        let is_next = self.claims.get_max().is_none_or(|(last, _)| *last < id);
         if is_next {
             self.insert(
                 id,
@@ -239,33 +219,13 @@ impl Locks {
         is_next
     }
 
-    /// Opens a view of the claims as they are now.
-    pub(crate) fn open_view(&mut self, position: Index) -> ViewId {
-        self.views.open_whole(position)
-    }
-
-    /// Continues to read a view until `take` has enough. Returns whether the end was reached;
-    /// `None`: the view was dropped.
-    pub(crate) fn read_view(
-        &mut self,
-        id: ViewId,
-        mut take: impl FnMut(ClaimImage<'_>) -> bool,
-    ) -> Option<bool> {
-        let slice = self.views.read(id, &self.claims, true, |(name, token), claim| {
-            take(ClaimImage {
-                token: *token,
-                lease: claim.lease,
-                shared: claim.shared,
-                cache: claim.cache,
-                name,
-                holder: Holder::clone(&claim.holder),
-            })
-        });
-        slice.map(|slice| slice.is_last)
-    }
-
-    pub(crate) fn close_view(&mut self, id: ViewId) {
-        self.views.close(id);
+    /// The encoded records of the claims as they are now. Later changes do not affect them.
+    pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
+        self.claims.clone().into_iter().map(|((name, _), claim)| {
+            let Claim { token, lease, shared, cache, .. } = claim;
+            let (name, holder) = (&*name, Holder::clone(&claim.holder));
+            encoded(|out| ClaimImage { token, lease, shared, cache, name, holder }.encode(out))
+        })
     }
 
     /// The claims of locks, held or waiting, and those of caches.

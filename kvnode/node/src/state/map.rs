@@ -17,8 +17,6 @@ use separators::{RangeId, Separators};
 use slot::{NewValue, Slot};
 use sorted_keys::common_len;
 
-use crate::state::views::LiveMap;
-
 pub(crate) struct Map {
     leaves: Separators<Leaf>,
     count: usize,
@@ -178,13 +176,11 @@ impl Map {
         let right = leaf.split_off(number);
         self.leaves.insert_after(range, separator, right);
     }
-}
 
-impl LiveMap<Slot<Vec<u8>>> for Map {
-    type Key = [u8];
-    type Value<'a> = Slot<&'a [u8]>;
-
-    fn iter_from(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (&[u8], Slot<&[u8]>)> {
+    pub(crate) fn iter_from(
+        &self,
+        from: Bound<&[u8]>,
+    ) -> impl Iterator<Item = (&[u8], Slot<&[u8]>)> {
         let key = if let Included(key) | Excluded(key) = from { key } else { &[] };
         let range = self.leaves.find(key);
         let search = self.leaves.value(range).search(key);
@@ -195,10 +191,6 @@ impl LiveMap<Slot<Vec<u8>>> for Map {
             (std::mem::take(&mut first)..leaf.count())
                 .map(|number| (leaf.key(number), leaf.slot(number)))
         })
-    }
-
-    fn borrow_value(saved: &Slot<Vec<u8>>) -> Slot<&[u8]> {
-        saved.with(&saved.value[..])
     }
 }
 
@@ -222,7 +214,7 @@ mod tests {
 
     fn slot(added: &[u8]) -> Slot<NewValue<'_>> {
         Slot {
-            life: wire::image::Life { created: Index(1), writes: 1 },
+            generation: wire::image::Generation { created: Index(1), writes: 1 },
             value: NewValue { kept_len: 0, added },
             checksum: 7,
             version: 8,
@@ -254,7 +246,7 @@ mod tests {
             let (mut map, mut model) = (Map::default(), BTreeMap::<Vec<u8>, Slot<Vec<u8>>>::new());
             for (step, (action, key, len, from)) in (1..=u8::MAX).zip(steps) {
                 let (added, old) = (vec![step; len], model.remove(&key));
-                let old = old.as_ref().map(Map::borrow_value);
+                let old = old.as_ref().map(Slot::borrowed);
                 if action < 2 {
                     assert_eq!(map.remove(&key, |slot| assert_eq!(Some(slot), old)), old.is_some());
                 } else {
@@ -277,7 +269,7 @@ mod tests {
                 }
                 assert_eq!(
                     (map.count(), map.get(&from)),
-                    (model.len(), model.get(&from).map(Map::borrow_value))
+                    (model.len(), model.get(&from).map(Slot::borrowed))
                 );
                 assert_eq!(map.ends_before(&from), model.keys().all(|key| *key < from));
                 let mut first_keys =
@@ -289,7 +281,7 @@ mod tests {
                 );
                 for from in [Unbounded, Included(&from[..]), Excluded(&from[..])] {
                     let expected = model.range::<[u8], _>((from, Unbounded))
-                        .map(|(key, slot)| (&key[..], Map::borrow_value(slot)));
+                        .map(|(key, slot)| (&key[..], Slot::borrowed(slot)));
                     assert!(map.iter_from(from).eq(expected), "from {from:?}");
                 }
             }

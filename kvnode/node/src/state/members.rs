@@ -278,8 +278,13 @@ pub fn first_entry(members: &[InitialMember]) -> Vec<u8> {
     let mut payload = Vec::new();
     wire::command::encode_membership(&members.iter().map(voter).collect::<Vec<_>>(), &mut payload);
     let payload_len = u32::try_from(payload.len()).expect("a membership is short");
-    let header =
-        EntryHeader { term: Term(0), time_ms: 0, payload_len, kind: EntryKind::Membership };
+    let header = EntryHeader {
+        term: Term(0),
+        time_ms: 0,
+        wall_ms: 0,
+        payload_len,
+        kind: EntryKind::Membership,
+    };
     [&header.encode()[..], &payload].concat()
 }
 

@@ -11,14 +11,11 @@
 //! the most, and raises only that user's horizon. So a user who opens many sessions ends none of
 //! another who has few.
 
-pub(crate) mod session_map; // finds a session by its id
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use byteorder::{ByteOrder, LE};
 use raft::{CoverageMarks, Index};
-use session_map::SessionMap;
 use smallvec::SmallVec;
 use wire::client::Written;
 use wire::command::{CallId, SessionId};
@@ -27,18 +24,19 @@ use wire::limits::SESSION_WINDOW;
 
 use crate::limits::Bounds;
 use crate::state::hash::{mix, mix_name};
-use crate::state::views::{HeapSize, LastWrite, ViewId, Views};
+use crate::state::image::{Table, encoded};
 
 #[derive(Default)]
 pub(crate) struct Sessions {
-    table: SessionMap<Session>,
+    /// Boxed, because a third of the places in the tree are empty.
+    table: Table<SessionId, Box<Session>>,
     /// Every session, with index and cluster time of some call of it. A call changes nothing here:
     /// only an eviction needs the exact order, and `evict` restores it. Cluster time never falls,
     /// so all nodes evict the same sessions. At most one session is active at each index.
     by_activity: BTreeMap<Index, (u64, SessionId)>,
     /// An unknown session born at or below this index is refused.
     horizon: Index,
-    /// The same for single users, where it is higher.
+    /// The horizons of single users, where they are higher than the common one.
     horizons: BTreeMap<Rc<str>, Index>,
     /// The places of each user's sessions in `by_activity`. The empty name has those that were
     /// opened without a user.
@@ -46,7 +44,6 @@ pub(crate) struct Sessions {
     digest: u64,
     /// Kept replies of all sessions.
     reply_count: usize,
-    views: Views<SessionId, Session>,
     bounds: Bounds,
     coverage: CoverageMarks,
 }
@@ -90,24 +87,6 @@ fn in_window(call: &CallId, first_unanswered: u64) -> Admission {
     let in_window =
         call.seq >= first_unanswered.max(1) && call.seq - first_unanswered < SESSION_WINDOW;
     if in_window { Admission::Run } else { Admission::OutOfWindow }
-}
-
-impl HeapSize for SessionId {
-    fn bytes(&self) -> usize {
-        size_of::<SessionId>()
-    }
-}
-
-impl HeapSize for Session {
-    fn bytes(&self) -> usize {
-        self.replies.capacity() * size_of::<(u64, Written)>()
-    }
-}
-
-impl LastWrite for Session {
-    fn written_at(&self) -> Index {
-        self.last_active_index
-    }
 }
 
 /// Whether a call may run.
@@ -159,7 +138,6 @@ impl Sessions {
         if session.is_foreign(user) {
             return Admission::Foreign;
         }
-        self.views.before_write(&call.session, session);
         self.digest = self.digest.wrapping_sub(session_digest(call.session, session));
         session.last_active_index = index;
         session.last_active_ms = time_ms;
@@ -215,8 +193,9 @@ impl Sessions {
     /// Adds a session from a snapshot. Returns false if it exists already, or another one was
     /// active at the same index.
     pub(crate) fn restore(&mut self, user: &str, image: SessionImage) -> bool {
-        let SessionImage { id, last_active_index, last_active_ms, first_unanswered, replies } =
-            image;
+        let SessionImage { id, last_active_index, last_active_ms, first_unanswered, .. } = image;
+        let replies: SmallVec<_> =
+            image.replies.iter().map(|(ahead, written)| (image.seq(*ahead), *written)).collect();
         let is_new =
             self.table.get(&id).is_none() && !self.by_activity.contains_key(&last_active_index);
         if is_new {
@@ -228,7 +207,7 @@ impl Sessions {
                     last_active_index,
                     last_active_ms,
                     first_unanswered,
-                    replies: SmallVec::from_slice(&replies),
+                    replies,
                     seq_max,
                 },
             );
@@ -236,32 +215,18 @@ impl Sessions {
         is_new
     }
 
-    /// Opens a view of the sessions as they are now.
-    pub(crate) fn open_view(&mut self, position: Index) -> ViewId {
-        self.views.open_whole(position)
-    }
-
-    /// Continues to read a view until `take` has enough. Returns whether the end was reached;
-    /// `None`: the view was dropped.
-    pub(crate) fn read_view(
-        &mut self,
-        id: ViewId,
-        mut take: impl FnMut(&str, SessionImage) -> bool,
-    ) -> Option<bool> {
-        let image = |id: &SessionId, session: &Session| SessionImage {
-            id: *id,
-            last_active_index: session.last_active_index,
-            last_active_ms: session.last_active_ms,
-            first_unanswered: session.first_unanswered,
-            replies: session.replies.to_vec(),
-        };
-        self.views
-            .read(id, &self.table, true, |id, session| take(&session.user, image(id, session)))
-            .map(|slice| slice.is_last)
-    }
-
-    pub(crate) fn close_view(&mut self, id: ViewId) {
-        self.views.close(id);
+    /// The encoded records of the sessions as they are now. Later changes do not affect them.
+    pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
+        self.table.clone().into_iter().map(|(id, session)| {
+            let Session { last_active_index, last_active_ms, first_unanswered, .. } = *session;
+            let relative = |&(seq, written): &(u64, Written)| {
+                (u8::try_from(seq - first_unanswered).expect("it is within the window"), written)
+            };
+            let replies = session.replies.iter().map(relative).collect();
+            let image =
+                SessionImage { id, last_active_index, last_active_ms, first_unanswered, replies };
+            encoded(|out| image.encode(&session.user, out))
+        })
     }
 
     /// An unknown session born at or below this index is refused.
@@ -328,7 +293,7 @@ impl Sessions {
         self.by_activity.insert(session.last_active_index, (session.last_active_ms, id));
         self.by_user.entry(Rc::clone(&session.user)).or_default().insert(session.last_active_index);
         self.reply_count += session.replies.len();
-        self.table.insert(id, session)
+        self.table.entry(id).or_insert(Box::new(session))
     }
 
     fn evict_idle(&mut self, time_ms: u64) {
@@ -387,7 +352,6 @@ impl Sessions {
             self.by_user.remove(&session.user);
         }
         let session = self.table.remove(&id).expect(SAME);
-        self.views.before_write(&id, &session);
         self.reply_count -= session.replies.len();
         self.digest = self.digest.wrapping_sub(session_digest(id, &session));
         true
@@ -415,7 +379,7 @@ mod tests {
     }
 
     fn written(index: u64) -> Written {
-        Written { outcome: WriteOutcome::Done, version: 1, position: Index(index) }
+        Written { outcome: WriteOutcome::Stored { version: 1 }, position: Index(index) }
     }
 
     fn run(sessions: &mut Sessions, call: &CallId, index: u64, time_ms: u64) {
@@ -573,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_of_sessions_that_wrote_once_takes_at_most_17_mib() {
+    fn a_full_table_of_sessions_that_wrote_once_takes_at_most_18_mib() {
         let mut sessions = Sessions::default();
         let mut random = 1_u128;
         let bytes = counting::kept_by(|| {
@@ -587,7 +551,7 @@ mod tests {
             }
         });
         assert_eq!(sessions.count(), SESSIONS_MAX as u64);
-        assert!(bytes <= 17 << 20, "{bytes} bytes, {} each", bytes / SESSIONS_MAX);
+        assert!(bytes <= 18 << 20, "{bytes} bytes, {} each", bytes / SESSIONS_MAX);
         assert!(
             bytes > SESSIONS_MAX * size_of::<Session>(),
             "{bytes} bytes: they were not counted"

@@ -55,7 +55,7 @@ impl Users {
         }
     }
 
-    pub(crate) fn grants(&self) -> impl Iterator<Item = &Grant> {
+    fn grants(&self) -> impl Iterator<Item = &Grant> {
         self.table.values().flat_map(|user| &user.grants)
     }
 

@@ -1,4 +1,4 @@
-//! Frozen views: a map as it was at one log position, read in slices while writes continue.
+//! Frozen views: the keys as they were at one log position, read in slices between writes.
 //!
 //! A view is a cursor over the *live* map. Before a write changes a key ahead of the cursor, the
 //! old value is saved; keys behind the cursor have been read already. So a view costs no memory
@@ -22,74 +22,35 @@ use std::rc::Rc;
 use raft::Index;
 
 use crate::limits::{CLIENT_SCANS_MAX, EXTRA_SAVES_MAX, VIEW_BYTES_MAX, VIEW_STEPS_MAX};
+use crate::state::map::Map;
+use crate::state::map::key::Key;
+use crate::state::map::slot::Slot;
 
 /// Identifies a view for the life of the process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ViewId(pub(crate) u64);
 
-/// Memory needed to save an old value.
-pub(crate) trait HeapSize {
-    /// Bytes on the heap.
-    fn bytes(&self) -> usize;
-}
-
-/// A value with the position of its last write.
-pub(crate) trait LastWrite {
-    fn written_at(&self) -> Index;
-}
-
-impl<V: LastWrite> LastWrite for &V {
-    fn written_at(&self) -> Index {
-        V::written_at(self)
-    }
-}
-
-/// A map that views can read. They save its values as `V`.
-pub(crate) trait LiveMap<V: 'static>: 'static {
-    type Key: Ord + ToOwned + ?Sized;
-    type Value<'a>: LastWrite;
-
-    fn iter_from(
-        &self,
-        from: Bound<&Self::Key>,
-    ) -> impl Iterator<Item = (&Self::Key, Self::Value<'_>)>;
-    fn borrow_value(saved: &V) -> Self::Value<'_>;
-}
-
-impl<K: Ord + Clone + 'static, V: LastWrite + 'static> LiveMap<V> for BTreeMap<K, V> {
-    type Key = K;
-    type Value<'a> = &'a V;
-
-    fn iter_from(&self, from: Bound<&K>) -> impl Iterator<Item = (&K, &V)> {
-        self.range((from, Bound::Unbounded))
-    }
-
-    fn borrow_value(saved: &V) -> &V {
-        saved
-    }
-}
-
 /// The open views of a map.
-pub(crate) struct Views<K, V> {
-    open: BTreeMap<ViewId, View<K, V>>,
+pub(crate) struct Views {
+    open: BTreeMap<ViewId, View>,
     last_id: u64,
     /// Memory of all old values. Shared ones count once.
     saved_bytes: usize,
     /// The fixed part of their limit.
     saved_bytes_max: usize,
     /// Old values of closed views, which are freed a few at a time.
-    retired: Vec<btree_set::IntoIter<SavedValue<K, V>>>,
+    retired: Vec<btree_set::IntoIter<SavedValue>>,
 }
 
 /// An old value, shared by all views that need it. Ordered by key.
-struct SavedValue<K, V>(Rc<OldValue<K, V>>);
+struct SavedValue(Rc<OldValue>);
 
-struct OldValue<K, V> {
-    key: K,
-    value: V,
+struct OldValue {
+    key: Key,
+    value: Slot<Vec<u8>>,
 }
 
-struct View<K, V> {
+struct View {
     /// The account of a user with limits, or 0.
     owner: u64,
     /// Old values since the last read that many older views of its owner have needed, too.
@@ -98,11 +59,11 @@ struct View<K, V> {
     /// The memory of the map when the view was opened. `None` for a snapshot.
     map_bytes: Option<usize>,
     /// Keys before it have been read.
-    from: Bound<K>,
+    from: Bound<Key>,
     /// The end of the range, excluded.
-    to: Option<K>,
+    to: Option<Key>,
     /// Old values of keys ahead that have changed or gone since.
-    saved: BTreeSet<SavedValue<K, V>>,
+    saved: BTreeSet<SavedValue>,
     /// Includes shared values: measures how far this view has fallen behind.
     saved_bytes: usize,
 }
@@ -115,8 +76,8 @@ pub(crate) struct Slice {
     pub(crate) is_last: bool,
 }
 
-impl<K, V> Default for Views<K, V> {
-    fn default() -> Views<K, V> {
+impl Default for Views {
+    fn default() -> Views {
         Views {
             open: BTreeMap::new(),
             last_id: 0,
@@ -127,10 +88,10 @@ impl<K, V> Default for Views<K, V> {
     }
 }
 
-impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views<K, V> {
+impl Views {
     /// Continues the ids of another map, whose readers may still use them. Call it before any view
     /// is opened.
-    pub(crate) fn continue_ids_after(&mut self, others: &Views<K, V>) {
+    pub(crate) fn continue_ids_after(&mut self, others: &Views) {
         self.last_id = others.last_id;
     }
 
@@ -139,8 +100,8 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
     pub(crate) fn open(
         &mut self,
         position: Index,
-        from: K,
-        to: Option<K>,
+        from: Key,
+        to: Option<Key>,
         map_bytes: usize,
     ) -> ViewId {
         self.insert(View {
@@ -169,7 +130,7 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         })
     }
 
-    fn insert(&mut self, view: View<K, V>) -> ViewId {
+    fn insert(&mut self, view: View) -> ViewId {
         self.last_id += 1;
         let id = ViewId(self.last_id);
         self.open.insert(id, view);
@@ -191,7 +152,7 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
         self.open.len()
     }
 
-    pub(crate) fn close(&mut self, id: ViewId) {
+    fn close(&mut self, id: ViewId) {
         if let Some(view) = self.open.remove(&id) {
             view.saved.into_iter().for_each(|saved| self.release(saved));
         }
@@ -225,26 +186,16 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
     }
 
     /// Call it before `key` changes from `value` or is removed.
-    pub(crate) fn before_write(&mut self, key: &K, value: &V) {
-        self.before_write_with(key, value.written_at(), || value.clone());
-    }
-
-    /// The same for a value that `copy` returns. `copy` is called only if a view needs the value.
-    pub(crate) fn before_write_with<Q>(
-        &mut self,
-        key: &Q,
-        written_at: Index,
-        copy: impl FnOnce() -> V,
-    ) where
-        Q: Ord + ToOwned + ?Sized,
-        K: Borrow<Q> + From<Q::Owned>,
-    {
+    pub(crate) fn before_write(&mut self, key: &[u8], value: Slot<&[u8]>) {
         // A key written after the view was opened is saved already, or did not exist then.
-        let is_needed = |view: &View<K, V>| written_at <= view.position && view.is_ahead(key);
+        let is_needed = |view: &View| value.modified <= view.position && view.is_ahead(key);
         if !self.open.values().any(is_needed) {
             return;
         }
-        let saved = SavedValue(Rc::new(OldValue { key: K::from(key.to_owned()), value: copy() }));
+        let saved = SavedValue(Rc::new(OldValue {
+            key: Key::from(key),
+            value: value.with(value.value.to_vec()),
+        }));
         self.saved_bytes += saved.content();
         let (mut counts, mut dropped) = (BTreeMap::new(), Vec::new());
         for (id, view) in self.open.iter_mut().filter(|(_, view)| is_needed(view)) {
@@ -297,7 +248,7 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
     }
 
     /// A view no longer needs this value. It is freed if no other does.
-    fn release(&mut self, saved: SavedValue<K, V>) {
+    fn release(&mut self, saved: SavedValue) {
         self.saved_bytes -=
             SAVED_OVERHEAD + if Rc::strong_count(&saved.0) == 1 { saved.content() } else { 0 };
     }
@@ -305,30 +256,26 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
     /// Continues to read: passes keys and values in order to `take` until it returns false, or
     /// until many newer keys were skipped. Without `any`, reads nothing. `None`: the view was
     /// dropped or closed.
-    pub(crate) fn read<M>(
+    pub(crate) fn read(
         &mut self,
         id: ViewId,
-        map: &M,
+        map: &Map,
         any: bool,
-        mut take: impl FnMut(&M::Key, M::Value<'_>) -> bool,
-    ) -> Option<Slice>
-    where
-        M: LiveMap<V>,
-        K: Borrow<M::Key> + From<<M::Key as ToOwned>::Owned>,
-    {
+        mut take: impl FnMut(&[u8], Slot<&[u8]>) -> bool,
+    ) -> Option<Slice> {
         let view = self.open.get_mut(&id)?;
         view.extra_saves = 0;
         if !any {
             return Some(Slice { position: view.position, is_last: false });
         }
         let stopped_after = {
-            let (from, to) = (view.from.as_ref().map(K::borrow), view.to.as_ref().map(K::borrow));
+            let (from, to) = (view.from.as_ref().map(|from| &**from), view.to.as_deref());
             let mut live =
                 map.iter_from(from).take_while(|(key, _)| to.is_none_or(|to| *key < to)).peekable();
             let mut saved = view
                 .saved
                 .iter()
-                .map(|saved| (saved.0.key.borrow(), M::borrow_value(&saved.0.value)))
+                .map(|SavedValue(old)| (&*old.key, old.value.borrowed()))
                 .peekable();
             let mut stepped_over = 0;
             loop {
@@ -339,14 +286,14 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
                     next_saved.as_ref().is_none_or(|(key, _)| key == live_key)
                 });
                 let Some((key, value)) = next_saved.or(next_live) else { break None };
-                let is_enough = if view.position < value.written_at() {
+                let is_enough = if view.position < value.modified {
                     stepped_over += 1;
                     stepped_over == VIEW_STEPS_MAX
                 } else {
                     !take(key, value)
                 };
                 if is_enough {
-                    break Some(K::from(key.to_owned()));
+                    break Some(Key::from(key));
                 }
             }
         };
@@ -371,49 +318,46 @@ impl<K: Ord + Clone + HeapSize, V: Clone + HeapSize + LastWrite + 'static> Views
 /// Memory of a saved value for each view, besides key and value.
 const SAVED_OVERHEAD: usize = 128;
 
-impl<K: HeapSize, V: HeapSize> SavedValue<K, V> {
+impl SavedValue {
     fn content(&self) -> usize {
-        self.0.key.bytes() + self.0.value.bytes()
+        self.0.key.heap_len() + self.0.value.value.len()
     }
 }
 
-impl<K, V> Borrow<K> for SavedValue<K, V> {
-    fn borrow(&self) -> &K {
+impl Borrow<Key> for SavedValue {
+    fn borrow(&self) -> &Key {
         &self.0.key
     }
 }
 
-impl<K: Ord, V> Ord for SavedValue<K, V> {
+impl Ord for SavedValue {
     fn cmp(&self, other: &Self) -> Ordering {
         self.0.key.cmp(&other.0.key)
     }
 }
 
-impl<K: Ord, V> PartialOrd for SavedValue<K, V> {
+impl PartialOrd for SavedValue {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<K: Ord, V> PartialEq for SavedValue<K, V> {
+impl PartialEq for SavedValue {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl<K: Ord, V> Eq for SavedValue<K, V> {}
+impl Eq for SavedValue {}
 
-impl<K, V> View<K, V> {
-    fn is_ahead<Q: Ord + ?Sized>(&self, key: &Q) -> bool
-    where
-        K: Borrow<Q>,
-    {
+impl View {
+    fn is_ahead(&self, key: &[u8]) -> bool {
         let begun = match &self.from {
-            Bound::Included(from) => from.borrow() <= key,
-            Bound::Excluded(from) => from.borrow() < key,
+            Bound::Included(from) => &from[..] <= key,
+            Bound::Excluded(from) => &from[..] < key,
             Bound::Unbounded => true,
         };
-        begun && self.to.as_ref().is_none_or(|to| key < to.borrow())
+        begun && self.to.as_ref().is_none_or(|to| key < &to[..])
     }
 }
 
@@ -429,7 +373,7 @@ mod tests {
     type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
     fn put(keyspace: &mut Keyspace, index: u64, key: &[u8], value: &[u8]) {
-        keyspace.apply(Index(index), 0, &Op::Put { key, value });
+        keyspace.apply(Index(index), 0, &Op::put(key, value));
     }
 
     /// Reads up to `most` keys. Returns them, and whether the end was reached. `None`: the view was
@@ -458,7 +402,7 @@ mod tests {
         put(&mut keyspace, 6, b"b", b"new"); // ahead of it
         put(&mut keyspace, 7, b"b", b"newer");
         put(&mut keyspace, 8, b"bb", b"new"); // did not exist
-        keyspace.apply(Index(9), 0, &Op::Delete { key: b"c" });
+        keyspace.apply(Index(9), 0, &Op::delete(b"c"));
         let old = |key: &[u8]| (key.to_vec(), b"old".to_vec());
         assert_eq!(
             read(&mut keyspace, view, 9),
@@ -478,7 +422,7 @@ mod tests {
             put(&mut keyspace, 3 + n as u64, format!("k{n:06}").as_bytes(), b"new");
         }
         put(&mut keyspace, 3 + count as u64, b"k000000", b"newer");
-        keyspace.apply(Index(4 + count as u64), 0, &Op::Delete { key: b"k000001" });
+        keyspace.apply(Index(4 + count as u64), 0, &Op::delete(b"k000001"));
         assert_eq!(keyspace.views().saved_bytes, 0);
         let old = |key: &[u8]| (key.to_vec(), b"old".to_vec());
         assert_eq!(read(&mut keyspace, view, 9), Some((vec![old(b"a")], false)));
@@ -614,7 +558,7 @@ mod tests {
                 index += 1;
                 match value {
                     Some(value) => put(&mut keyspace, index, &[*key], &[*value]),
-                    None => drop(keyspace.apply(Index(index), 0, &Op::Delete { key: &[*key] })),
+                    None => drop(keyspace.apply(Index(index), 0, &Op::delete(&[*key]))),
                 }
                 prop_assert_eq!(keyspace.views().saved_bytes, held(&keyspace));
                 if *most > 0 && !done {

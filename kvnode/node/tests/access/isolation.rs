@@ -1,12 +1,14 @@
 //! `USER` may write `a`, and tries to harm `OTHER`, who may write `a` and `b`.
 
-use wire::limits::{KEY_LEN_MAX, LEN_MAX_BELOW_LEVEL_5, TOKENS_MAX};
+use wire::limits::{KEY_LEN_MAX, TOKENS_MAX};
 use wire::{
-    BusyReason, ClaimState, Compare, EventsRead, HistoryOp, Operand, OwnedOp, RangeRead,
+    BusyReason, ClaimState, Compare, EventsRead, HistoryOp, Operand, Query, RangeRead,
     RejectedReason, Relation, Step, TokenHash, Txn, UserError, WriteOutcome, Written,
 };
 
 use super::*;
+
+const LONG_VALUE_LEN: usize = 1 << 20;
 
 const OTHER: ClientId = ClientId(3);
 const MINUTE: NewLease = NewLease::Ttl { ttl_ms: 60_000 };
@@ -63,11 +65,22 @@ fn is_denied(reply: &Reply) -> bool {
 }
 
 fn watch<'a>(from: &'a [u8], to: &'a [u8], since: Index, wait_ms: u32) -> Request<'a> {
-    Request::Watch(Watch { from, to: Some(to), since, keys_only: false, wait_ms })
+    let keys = RangeRead { from: from.into(), to: Some(to.into()), ..RangeRead::default() };
+    Request::Read(Query::Events(EventsRead::watch(keys, since, wait_ms)))
 }
 
-const SCAN: Request<'static> =
-    Request::Scan(Scan { stale: false, keys_only: false, from: b"a", to: Some(b"b"), limit: None });
+#[test]
+fn a_lease_that_is_logged_but_not_applied_is_neither_used_nor_denied() {
+    let mut world = World::of_two_users();
+    let (birth_index, mut command) = (world.position(), Vec::new());
+    let call = CallId { session: SessionId(999), birth_index, seq: 1, first_unanswered: 1 };
+    wire::encode_write(&call, &Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }), &mut command);
+    world.node.request(USER, 0, Request::Write { command: &command }, world.now_us);
+    let keep = Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(birth_index.next()) });
+    let replies = world.write(USER, &keep);
+    assert!(replies.iter().any(|(.., reply)| matches!(reply, Reply::Busy { .. })), "{replies:?}");
+    assert_eq!(world.done(USER, keep).outcome, WriteOutcome::Done);
+}
 
 #[test]
 fn only_its_owner_and_an_admin_use_a_lease_or_a_claim() {
@@ -80,25 +93,25 @@ fn only_its_owner_and_an_admin_use_a_lease_or_a_claim() {
         .position;
     let next = world.position().next();
     for (lease, token) in [(lease, token), (LeaseId::granted_at(next), next)] {
-        let mut transaction = OwnedTransaction::default();
-        transaction.write(KeyWrite::PutLeased { key: b"a", lease: lease.into(), value: b"" });
+        let mut transaction = TxnBuilder::default();
+        transaction.write(b"a", Write::Put { lease: Some(lease.into()), value: b"" });
         for op in [
             Op::Lease(LeaseOp::Keep { lease }),
             Op::Lease(LeaseOp::Revoke { lease }),
-            Op::PutLeased { key: b"a", expect: None, lease: lease.into(), value: b"" },
+            Op::put_leased(b"a", b"", lease.into()),
             Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: lease.into() }),
             Op::Lock(LockOp::Release { name: b"a", token }),
-            Op::Transaction(transaction.borrow()),
+            transaction.build().borrow().unwrap(),
         ] {
             assert!(is_denied(&world.answer(USER, op)), "{op:?}");
         }
     }
     assert!(matches!(
-        only(world.ask(USER, Request::Leases { after: 0 })),
+        only(world.ask(USER, Request::Read(Query::Leases { after: 0 }))),
         Reply::Leases { leases, .. } if leases.is_empty()
     ));
     let Reply::Locks { holders, .. } =
-        only(world.ask(USER, Request::Locks { from: b"", after: Index(0) }))
+        only(world.ask(USER, Request::Read(Query::Locks { from: b"".to_vec(), after: Index(0) })))
     else {
         panic!()
     };
@@ -111,28 +124,42 @@ fn only_its_owner_and_an_admin_use_a_lease_or_a_claim() {
 }
 
 #[test]
+fn a_transaction_with_an_else_list_waits_for_the_cache_that_it_checks() {
+    let mut world = World::of_two_users();
+    let cache = Op::Lock(LockOp::Cache { prefix: b"a", shared: true, ttl_ms: 60_000 });
+    let condition = Condition::Locked(world.done(USER, cache).position);
+    let delete = vec![Step::Write { key: b"ab", write: Write::Delete }];
+    for (otherwise, replies) in [(Vec::new(), 1), (delete.clone(), 0)] {
+        let compares = vec![Compare::Key { key: b"a", condition }];
+        let txn = OwnedOp::from(&Txn { compares, then: delete.clone(), otherwise });
+        assert_eq!(world.write(USER, &txn.borrow().unwrap()).len(), replies);
+    }
+}
+
+#[test]
 fn only_its_owner_passes_or_gives_up_a_cache() {
     let mut world = World::of_two_users();
     let token = world
         .done(OTHER, Op::Lock(LockOp::Cache { prefix: b"a", shared: true, ttl_ms: 60_000 }))
         .position;
-    let mut transaction = OwnedTransaction::default();
+    let mut transaction = TxnBuilder::default();
     transaction.check(b"a", Condition::Locked(token));
-    transaction.write(KeyWrite::Delete { key: b"ab" });
-    assert!(is_denied(&world.answer(USER, Op::Transaction(transaction.borrow()))));
-    let state =
-        only(world.ask(USER, Request::WaitLock { name: b"a", token, wait_ms: 0, unused: true }));
+    transaction.write(b"ab", Write::Delete);
+    assert!(is_denied(&world.answer(USER, transaction.build().borrow().unwrap())));
+    let wait = |unused| Query::WaitLock { name: b"a".to_vec(), token, wait_ms: 0, unused };
+    assert!(is_denied(&only(world.ask(USER, Request::Read(wait(true))))));
+    let state = only(world.ask(USER, Request::Read(wait(false))));
     assert!(matches!(state, Reply::Claim { state: ClaimState::Held, .. }), "{state:?}");
-    assert_eq!(
-        world.done(OTHER, Op::Transaction(transaction.borrow())).outcome,
-        WriteOutcome::Committed
-    );
+    assert!(matches!(
+        world.done(OTHER, transaction.build().borrow().unwrap()).outcome,
+        WriteOutcome::Decided { .. }
+    ));
 }
 
 #[test]
 fn a_user_neither_uses_nor_evicts_the_session_of_another() {
     let mut world = World::of_two_users();
-    let (session, append) = (SessionId(u128::MAX), Op::Append { key: b"a", value: b"+" });
+    let (session, append) = (SessionId(u128::MAX), Op::append(b"a", b"+"));
     let first = only(world.write_in(session, OTHER, &append));
     assert!(is_denied(&only(world.write_in(session, USER, &append))));
     let (call, mut own) = (
@@ -167,7 +194,7 @@ fn a_removed_user_loses_its_watches_and_scans_and_writes_nothing_but_its_lock_on
     let token = world
         .done(USER, Op::Lock(LockOp::Claim { name: b"a", shared: false, lease: MINUTE }))
         .position;
-    world.ask(USER, SCAN);
+    world.ask(USER, Request::Read(Query::scan(RangeRead::prefix("a"), false)));
     assert_eq!(
         (world.ask(USER, watch(b"a", b"b", token, 60_000)), world.node.open_scans()),
         (Vec::new(), 1)
@@ -180,18 +207,23 @@ fn a_removed_user_loses_its_watches_and_scans_and_writes_nothing_but_its_lock_on
     );
     for op in [
         Op::Lease(LeaseOp::Keep { lease: LeaseId::granted_at(token) }),
-        Op::Transaction(OwnedTransaction::default().borrow()),
+        TxnBuilder::default().build().borrow().unwrap(),
     ] {
         assert!(is_denied(&world.answer(USER, op)), "{op:?}");
     }
-    assert!(is_denied(&only(world.ask(USER, Request::Locks { from: b"", after: Index(0) }))));
+    assert!(is_denied(&only(
+        world.ask(USER, Request::Read(Query::Locks { from: b"".to_vec(), after: Index(0) }))
+    )));
     assert_eq!(world.node.state().claims().len(), 1);
 }
 
 #[test]
 fn a_user_gets_only_its_share_of_watches_and_scans() {
     let (mut world, long) = (World::of_two_users(), vec![b'a'; KEY_LEN_MAX]);
-    for request in [SCAN, watch(&long, &long, world.position(), 60_000)] {
+    for request in [
+        Request::Read(Query::scan(RangeRead::prefix("a"), false)),
+        watch(&long, &long, world.position(), 60_000),
+    ] {
         let mut is_busy = |client, name| {
             world.connect(ClientId(client), name);
             matches!(world.ask(ClientId(client), request.clone())[..], [(.., Reply::Busy { .. })])
@@ -203,16 +235,13 @@ fn a_user_gets_only_its_share_of_watches_and_scans() {
 
 #[test]
 fn a_user_who_fills_the_memory_leaves_room_for_others_and_can_be_removed() {
-    let (mut world, value) = (World::of_two_users(), vec![0; LEN_MAX_BELOW_LEVEL_5]);
+    let (mut world, value) = (World::of_two_users(), vec![0; LONG_VALUE_LEN]);
     let fill = |world: &mut World, client: ClientId| {
-        for len in [LEN_MAX_BELOW_LEVEL_5, 20_000, 0] {
+        for len in [LONG_VALUE_LEN, 20_000, 0] {
             let mut puts = (0..1_000).map(|number| {
                 world.answer(
                     client,
-                    Op::Put {
-                        key: format!("a{} {len} {number}", client.0).as_bytes(),
-                        value: &value[..len],
-                    },
+                    Op::put(format!("a{} {len} {number}", client.0).as_bytes(), &value[..len]),
                 )
             });
             assert!(
@@ -221,42 +250,39 @@ fn a_user_who_fills_the_memory_leaves_room_for_others_and_can_be_removed() {
         }
     };
     fill(&mut world, USER);
-    world.done(OTHER, Op::Put { key: b"b", value: &value });
+    world.done(OTHER, Op::put(b"b", &value));
     fill(&mut world, ADMIN);
     world.done(
         ADMIN,
         Op::User(UserOp::Grant { name: "other", role: Role::Read, prefix: &value[..1_000] }),
     );
     world.done(ADMIN, Op::User(UserOp::Remove { name: "user" }));
-    world.done(ADMIN, Op::DeletePrefix { prefix: b"a" });
+    world.done(ADMIN, OwnedOp::delete_prefix(b"a").borrow().unwrap());
 }
 
 #[test]
 fn a_flood_of_changes_ends_no_watch_of_other_keys() {
     let mut world = World::of_two_users();
     let since = world.position();
-    world.done(ADMIN, Op::Put { key: b"c", value: b"new" });
+    world.done(ADMIN, Op::put(b"c", b"new"));
     let lease = LeaseId::granted_at(
         world.done(USER, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })).position,
     );
     for len in KEY_LEN_MAX - 50..KEY_LEN_MAX {
-        world.done(
-            USER,
-            Op::PutLeased { key: &vec![b'a'; len], expect: None, lease: lease.into(), value: b"" },
-        );
+        world.done(USER, Op::put_leased(&vec![b'a'; len], b"", lease.into()));
     }
     world.done(USER, Op::Lease(LeaseOp::Revoke { lease }));
     assert!(matches!(
         only(world.ask(ADMIN, watch(b"b", b"z", since, 0))),
-        Reply::Changes { changes, .. } if changes.len() == 1
+        Reply::Events(page) if page.events.len() == 1
     ));
     assert!(
         matches!(only(world.ask(ADMIN, watch(b"", b"z", since, 0))), Reply::PositionGone { .. }),
         "nothing is skipped silently"
     );
-    (0..50).for_each(|_| _ = world.done(ADMIN, Op::Put { key: b"c", value: &[0; 100_000] }));
+    (0..50).for_each(|_| _ = world.done(ADMIN, Op::put(b"c", &[0; 100_000])));
     assert!(
-        matches!(only(world.ask(OTHER, watch(b"b", b"c", since, 0))), Reply::Changes { .. }),
+        matches!(only(world.ask(OTHER, watch(b"b", b"c", since, 0))), Reply::Events(_)),
         "not even a flood of an admin"
     );
 }
@@ -264,21 +290,25 @@ fn a_flood_of_changes_ends_no_watch_of_other_keys() {
 #[test]
 fn many_scans_do_not_multiply_the_work_of_a_delete() {
     let mut world = World::of_two_users();
-    (0..2_000).for_each(|number| {
-        _ = world.done(USER, Op::Put { key: format!("a{number}").as_bytes(), value: b"" })
-    });
+    (0..2_000)
+        .for_each(|number| _ = world.done(USER, Op::put(format!("a{number}").as_bytes(), b"")));
     let open = |client| {
         world.connect(ClientId(client), "user");
-        let Reply::Page(page) = only(world.ask(ClientId(client), SCAN)) else { panic!() };
-        (ClientId(client), page.scan)
+        let Reply::Range(page) = only(
+            world.ask(ClientId(client), Request::Read(Query::scan(RangeRead::prefix("a"), false))),
+        ) else {
+            panic!()
+        };
+        (ClientId(client), page.scan.expect("it has more pages"))
     };
     let scans: Vec<_> = (10..40).map(open).collect();
-    world.done(USER, Op::DeletePrefix { prefix: b"a" });
+    world.done(USER, OwnedOp::delete_prefix(b"a").borrow().unwrap());
     assert_eq!(
         scans
             .into_iter()
-            .filter(|&(client, scan)| only(world.ask(client, Request::ScanNext { scan }))
-                != Reply::ScanLost)
+            .filter(|&(client, scan)| only(
+                world.ask(client, Request::Read(Query::ScanNext { scan }))
+            ) != Reply::ScanLost)
             .count(),
         8
     );
@@ -286,31 +316,33 @@ fn many_scans_do_not_multiply_the_work_of_a_delete() {
 
 #[test]
 fn long_fields_and_requests_that_cause_much_work_are_rejected() {
-    let (mut world, long) = (World::of_two_users(), vec![b'a'; LEN_MAX_BELOW_LEVEL_5]);
+    let (mut world, long) = (World::of_two_users(), vec![b'a'; LONG_VALUE_LEN]);
     for request in [
-        Request::Scan(Scan {
-            stale: false,
-            keys_only: false,
-            from: b"a",
-            to: Some(&long),
-            limit: None,
-        }),
+        Request::Read(Query::scan(
+            RangeRead { to: Some(long.clone()), ..RangeRead::prefix("a") },
+            false,
+        )),
         watch(&long, b"b", Index(0), 0),
-        Request::Locks { from: &long, after: Index(0) },
-        Request::WaitLock { name: &long, token: Index(1), wait_ms: 0, unused: false },
+        Request::Read(Query::Locks { from: long.clone(), after: Index(0) }),
+        Request::Read(Query::WaitLock {
+            name: long.clone(),
+            token: Index(1),
+            wait_ms: 0,
+            unused: false,
+        }),
     ] {
         assert_eq!(
             only(world.ask(USER, request)),
             Reply::Rejected { reason: RejectedReason::KeyTooLong }
         );
     }
-    let mut transaction = OwnedTransaction::default();
+    let mut transaction = TxnBuilder::default();
     for key in (1..=17).map(|len| &long[..len]) {
-        world.done(USER, Op::Put { key, value: &long });
-        transaction.write(KeyWrite::Incr { key, amount: 1 });
+        world.done(USER, Op::put(key, &long));
+        transaction.write(key, Write::Incr { amount: 1 });
     }
     assert_eq!(
-        world.answer(USER, Op::Transaction(transaction.borrow())),
+        world.answer(USER, transaction.build().borrow().unwrap()),
         Reply::Rejected { reason: RejectedReason::TooLarge }
     );
 }
@@ -340,14 +372,13 @@ fn writes_are_busy_until_their_audit_records_have_room() {
     world.node.keep_audit();
     let done = (0..200)
         .take_while(|_| {
-            world.answer(USER, Op::Delete { key: &key })
-                != Reply::Busy { reason: BusyReason::Audit }
+            world.answer(USER, Op::delete(&key)) != Reply::Busy { reason: BusyReason::Audit }
         })
         .count();
     assert!(done < 200 && world.audited.len() == done, "{done}");
-    world.done(OTHER, Op::Delete { key: &key });
+    world.done(OTHER, Op::delete(&key));
     world.audited.clear();
-    world.done(USER, Op::Delete { key: &key });
+    world.done(USER, Op::delete(&key));
 }
 
 #[test]
@@ -355,7 +386,7 @@ fn a_repeated_call_forges_no_audit_record_and_denials_are_counted() {
     let mut world = World::of_two_users();
     world.node.keep_audit();
     for key in [&b"a real"[..], b"a forged"] {
-        world.write_in(SessionId(0), USER, &Op::Put { key, value: b"" });
+        world.write_in(SessionId(0), USER, &Op::put(key, b""));
     }
     let keys: Vec<_> =
         world.audited.drain(..).filter_map(|mut record| record.operations.remove(0).key).collect();
@@ -403,14 +434,15 @@ fn tokens_overlap_until_the_older_ones_are_revoked() {
 #[test]
 fn the_present_roles_decide_about_the_past_and_about_both_lists_of_a_transaction() {
     let mut world = World::of_two_users();
-    let at = world.done(OTHER, Op::Put { key: b"b", value: b"old" }).position;
+    let at = world.done(OTHER, Op::put(b"b", b"old")).position;
     world.done(ADMIN, Op::User(UserOp::Revoke { name: "other", role: Role::Write, prefix: b"b" }));
     for (key, is_allowed) in [(b"a", true), (b"b", false)] {
         let read = RangeRead::key(key).at(at);
         let (from, to) = (&read.from[..], read.to.as_deref());
         let events =
             EventsRead { from: from.to_vec(), to: read.to.clone(), ..EventsRead::default() };
-        for request in [Request::Range { stale: true, read: read.clone() }, Request::Events(events)]
+        for request in
+            [Request::Read(Query::range(read.clone(), true)), Request::Read(Query::Events(events))]
         {
             assert_ne!(is_denied(&only(world.ask(OTHER, request))), is_allowed);
         }
@@ -422,8 +454,8 @@ fn the_present_roles_decide_about_the_past_and_about_both_lists_of_a_transaction
         }];
         for step in [
             Step::Read(read.clone()),
-            Step::Write(KeyWrite::Delete { key }),
-            Step::Update { key, value: None, lease: None },
+            Step::Write { key, write: Write::Delete },
+            Step::Write { key, write: Write::Update { value: None, lease: None } },
             Step::DeleteRange { from: b"a", to },
             Step::Nested(Txn { compares, ..Txn::default() }),
         ] {
@@ -461,7 +493,9 @@ fn a_chosen_lease_belongs_to_its_user_even_before_its_grant_is_applied() {
     assert_eq!(world.done(USER, grant).outcome, WriteOutcome::LeaseExists);
     assert!(
         is_denied(&world.answer(USER, revoke))
-            && is_denied(&only(world.ask(USER, Request::LeaseKeys { lease, from: None })))
+            && is_denied(&only(
+                world.ask(USER, Request::Read(Query::LeaseKeys { lease, from: None }))
+            ))
     );
     assert_eq!(world.done(OTHER, revoke).outcome, WriteOutcome::Done);
 }

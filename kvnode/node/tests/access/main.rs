@@ -13,8 +13,8 @@ use node::{Bounds, ClientId, Credentials, Node, NodeConfig, Outbox};
 use proptest::prelude::*;
 use raft::{Index, Message, NodeId};
 use wire::{
-    AccessToken, CallId, Condition, Expect, KeyWrite, LeaseId, LeaseOp, LockOp, NewLease, Op,
-    OwnedTransaction, PeerFrame, Reply, Request, Role, Scan, SessionId, UserOp, Watch, prefix_end,
+    AccessToken, CallId, Condition, EventsRead, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedOp,
+    PeerFrame, Query, RangeRead, Reply, Request, Role, SessionId, TxnBuilder, UserOp, Write,
 };
 
 const ADMIN: ClientId = ClientId(1);
@@ -70,6 +70,8 @@ impl World {
         let config = NodeConfig {
             first_admin: Some(token),
             max_data_bytes: Some(64 << 20),
+            memory_bytes: None,
+            disk_bytes: None,
             // a scan has several pages
             bounds: Bounds {
                 page_bytes_max: 30,
@@ -116,7 +118,7 @@ impl World {
             assert!(world.now_us < 1_000 * TICK_US, "there is no admin");
         }
         for key in KEYS {
-            world.write(ADMIN, &Op::Put { key, value: key });
+            world.write(ADMIN, &Op::put(key, key));
         }
         world
     }
@@ -195,10 +197,10 @@ impl World {
                 .position(|(asked, _)| asked == request)
                 .expect("one reply to each request");
             let (_, needs) = self.asked.remove(place);
-            if let Reply::Page(page) = reply
-                && !page.last
+            if let Reply::Range(page) = reply
+                && let Some(scan) = page.scan
             {
-                self.scan = Some((page.scan, needs.clone()));
+                self.scan = Some((scan, needs.clone()));
             }
             let is_allowed = needs.iter().all(|(role, key)| self.may(*role, key));
             let is_denied = matches!(reply, Reply::Refused { denied: true, .. });
@@ -217,11 +219,9 @@ impl World {
 /// The keys in a reply. The value of each is its key.
 fn shown(reply: &Reply) -> Vec<Vec<u8>> {
     match reply {
-        Reply::Value { value, .. } | Reply::StaleValue { value, .. } => {
-            value.iter().map(|value| value.value.clone()).collect()
-        }
-        Reply::Page(page) => page.items.iter().map(|item| item.key.clone()).collect(),
-        Reply::Changes { changes, .. } => changes.iter().map(|change| change.key.clone()).collect(),
+        Reply::Records { records, .. } => records.iter().map(|value| value.value.clone()).collect(),
+        Reply::Range(page) => page.records.iter().map(|item| item.key.clone()).collect(),
+        Reply::Events(page) => page.events.iter().map(|event| event.key().to_vec()).collect(),
         Reply::Locks { claims, .. } => claims.iter().map(|claim| claim.name.clone()).collect(),
         _ => Vec::new(),
     }
@@ -252,16 +252,9 @@ fn step() -> impl Strategy<Value = Step> {
 fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
     let read = |key: &[u8]| (Role::Read, key.to_vec());
     let write = |key: &[u8]| (Role::Write, key.to_vec());
-    let to = prefix_end(prefix);
-    let scan = Scan {
-        stale: what.is_multiple_of(2),
-        keys_only: false,
-        from: prefix,
-        to: to.as_deref(),
-        limit: None,
-    };
+    let scan = |read| Request::Read(Query::scan(read, what.is_multiple_of(2)));
     let watch = |since, wait_ms| {
-        Request::Watch(Watch { from: prefix, to: to.as_deref(), since, keys_only: false, wait_ms })
+        Request::Read(Query::Events(EventsRead::watch(RangeRead::prefix(prefix), since, wait_ms)))
     };
     let ask = |world: &mut World, needs: Needs, request: Request<'_>| {
         world.check(needs, |world| world.ask(USER, request))
@@ -269,31 +262,35 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
     let op = |world: &mut World, needs: Needs, op: Op<'_>| {
         world.check(needs, |world| world.write(USER, &op))
     };
-    let lease = world.node.state().get(key).and_then(|value| value.lease).map(|lease| lease.lease);
+    let lease = world.node.state().get(key).and_then(|value| value.lease);
     match what {
-        0 => ask(world, vec![read(key)], Request::Get { key }),
-        1 => ask(world, vec![read(key)], Request::GetStale { key }),
+        0 => ask(world, vec![read(key)], Request::Read(Query::get(key))),
+        1 => ask(world, vec![read(key)], Request::Read(Query::get_stale(key))),
         2 | 3 => ask(
             world,
             vec![read(key), read(other)],
-            Request::GetMany { stale: what == 2, keys: vec![key, other] },
+            Request::Read(Query::get_many([key, other], what == 2)),
         ),
-        4 | 5 => ask(world, vec![read(prefix)], Request::Scan(scan)),
+        4 | 5 => ask(world, vec![read(prefix)], scan(RangeRead::prefix(prefix))),
         6 => ask(world, vec![read(prefix)], watch(Index(1), 0)),
         // It is answered later, perhaps with other roles.
         7 => ask(world, vec![read(prefix)], watch(world.node.state().last_applied().index, 50)),
-        8 => ask(world, vec![read(SOME_KEY)], Request::Locks { from: b"", after: Index(0) }),
-        9 => ask(world, vec![read(SOME_KEY)], Request::Leases { after: 0 }),
-        10 => ask(world, vec![(Role::Admin, Vec::new())], Request::Users),
-        11 => op(world, vec![write(key)], Op::Put { key, value: key }),
-        12 => op(world, vec![write(key)], Op::Delete { key }),
-        13 => op(world, vec![write(key)], Op::Cas { key, expect: Expect::Value(key), value: key }),
-        14 => op(world, vec![write(prefix)], Op::DeletePrefix { prefix }),
+        8 => ask(
+            world,
+            vec![read(SOME_KEY)],
+            Request::Read(Query::Locks { from: b"".to_vec(), after: Index(0) }),
+        ),
+        9 => ask(world, vec![read(SOME_KEY)], Request::Read(Query::Leases { after: 0 })),
+        10 => ask(world, vec![(Role::Admin, Vec::new())], Request::Read(Query::Users)),
+        11 => op(world, vec![write(key)], Op::put(key, key)),
+        12 => op(world, vec![write(key)], Op::delete(key)),
+        13 => op(world, vec![write(key)], Op::cas(key, Condition::Value(key), key)),
+        14 => op(world, vec![write(prefix)], OwnedOp::delete_prefix(prefix).borrow().unwrap()),
         15 => {
-            let mut transaction = OwnedTransaction::default();
+            let mut transaction = TxnBuilder::default();
             transaction.check(key, Condition::Value(key));
-            transaction.write(KeyWrite::Put { key: other, value: other });
-            op(world, vec![read(key), write(other)], Op::Transaction(transaction.borrow()));
+            transaction.write(other, Write::put(other));
+            op(world, vec![read(key), write(other)], transaction.build().borrow().unwrap());
         }
         16 => op(
             world,
@@ -312,9 +309,13 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
         18 => op(world, vec![(Role::Admin, Vec::new())], Op::User(UserOp::Add { name: "admin" })),
         19 => ask(world, vec![(Role::Admin, Vec::new())], Request::PinLevel { level: None }),
         // No prefix but the empty one has such a range.
-        23 => ask(world, vec![read(b"")], Request::Scan(Scan { from: key, to: None, ..scan })),
+        23 => ask(
+            world,
+            vec![read(b"")],
+            scan(RangeRead { from: key.to_vec(), ..RangeRead::default() }),
+        ),
         22 if let Some((scan, needs)) = world.scan.take() => {
-            ask(world, needs, Request::ScanNext { scan })
+            ask(world, needs, Request::Read(Query::ScanNext { scan }))
         }
         // If it were allowed, writes would wait for it.
         24 if !prefix.is_empty() && !world.may(Role::Write, prefix) => {
@@ -328,11 +329,7 @@ fn user_asks(world: &mut World, what: u8, [key, other, prefix]: [&[u8]; 3]) {
             op(world, vec![(Role::Admin, Vec::new())], Op::Lease(LeaseOp::Revoke { lease }))
         }
         21 if let Some(lease) = lease => {
-            op(
-                world,
-                vec![(Role::Admin, Vec::new())],
-                Op::PutLeased { key: other, expect: None, lease: lease.into(), value: other },
-            );
+            op(world, vec![(Role::Admin, Vec::new())], Op::put_leased(other, other, lease.into()));
         }
         _ => {
             let lease = LeaseId(NonZeroU64::new(1 << 50).unwrap());
@@ -352,7 +349,10 @@ fn a_connection_loses_its_user_with_the_token() {
         .identify(USER, Credentials { token: Some(old), ..Credentials::default() })
         .expect("it is the token of the user");
     let get = |world: &mut World| {
-        matches!(world.ask(USER, Request::Get { key: b"a" })[..], [(.., Reply::Value { .. })])
+        matches!(
+            world.ask(USER, Request::Read(Query::get(b"a")))[..],
+            [(.., Reply::Records { .. })]
+        )
     };
     assert!(get(&mut world));
     world.write(ADMIN, &Op::User(UserOp::SetToken { name: "user", token: new }));
@@ -371,37 +371,20 @@ fn a_scan_goes_on_only_with_the_role_that_it_needs() {
     let (name, role, prefix) = ("user", Role::Read, &b"a"[..]);
     world.write(ADMIN, &Op::User(UserOp::Grant { name, role, prefix }));
     world.write(ADMIN, &Op::User(UserOp::Grant { name, role, prefix: b"c" }));
-    let first = world.ask(
-        USER,
-        Request::Scan(Scan {
-            stale: false,
-            keys_only: false,
-            from: prefix,
-            to: Some(b"b"),
-            limit: None,
-        }),
-    );
-    let [(.., Reply::Page(page))] = &first[..] else { panic!("{first:?}") };
-    assert!(!page.last, "there are more pages");
+    let first = world.ask(USER, Request::Read(Query::scan(RangeRead::prefix(prefix), false)));
+    let [(.., Reply::Range(page))] = &first[..] else { panic!("{first:?}") };
+    let scan = page.scan.expect("there are more pages");
     world.write(ADMIN, &Op::User(UserOp::Revoke { name, role, prefix }));
-    let next = world.ask(USER, Request::ScanNext { scan: page.scan });
+    let next = world.ask(USER, Request::Read(Query::ScanNext { scan }));
     assert!(matches!(next[..], [(.., Reply::ScanLost)]), "{next:?}");
 }
 
 #[test]
 fn a_refusal_does_not_name_the_keys_of_another_users_lease() {
     let mut world = World::new();
-    world.write(
-        ADMIN,
-        &Op::PutLeased {
-            key: b"secret",
-            expect: None,
-            lease: NewLease::Ttl { ttl_ms: 60_000 },
-            value: b"",
-        },
-    );
+    world.write(ADMIN, &Op::put_leased(b"secret", b"", NewLease::Ttl { ttl_ms: 60_000 }));
     let lease =
-        world.node.state().get(b"secret").and_then(|value| value.lease).expect("it has one").lease;
+        world.node.state().get(b"secret").and_then(|value| value.lease).expect("it has one");
     let replies = world.write(USER, &Op::Lease(LeaseOp::Keep { lease }));
     assert!(
         matches!(
@@ -445,8 +428,8 @@ proptest! {
                     let key = KEYS[key];
                     let lease = NewLease::Ttl { ttl_ms: 60_000 };
                     let op = if leased {
-                        Op::PutLeased { key, expect: None, lease, value: key }
-                    } else { Op::Put { key, value: key } };
+                        Op::put_leased(key, key, lease)
+                    } else { Op::put(key, key) };
                     let replies = world.write(ADMIN, &op);
                     world.check_replies(&replies);
                 }

@@ -34,6 +34,8 @@ pub(crate) fn init(disk: &FakeDisk) -> NodeConfig {
         heartbeat_ticks: 5,
         tick_us: TICK_US,
         max_data_bytes: None,
+        memory_bytes: None,
+        disk_bytes: None,
         max_log_bytes: MaxLogBytes::Never,
         first_admin: None,
         max_log_entries: None,

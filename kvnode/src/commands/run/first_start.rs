@@ -225,13 +225,8 @@ pub(crate) fn join_anew(
     let (dir, joined) = (&args.data_dir, joined(&invitation, &identity.name, identity.disk_id));
     let (_lock, mut disk) = (lock(dir)?, open_disk(dir)?);
     let cannot = || format!("cannot initialise {} again", dir.display());
-    if joined.cluster_id == identity.cluster_id {
-        // The log holds nothing but the first entry, which is the same everywhere.
-        data::replace_identity(&mut disk, &joined).or_exit(Exit::Io, cannot)?;
-    } else {
-        data::undo_init(&mut disk).or_exit(Exit::Io, cannot)?;
-        data::init_empty(&mut disk, &joined).or_exit(Exit::Io, cannot)?;
-    }
+    data::undo_init(&mut disk).or_exit(Exit::Io, cannot)?;
+    data::init_empty(&mut disk, &joined).or_exit(Exit::Io, cannot)?;
     Ok(ControlFlow::Continue(()))
 }
 

@@ -4,8 +4,8 @@
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 
-/// For example "process 4711 (kvnode)".
-pub(crate) fn find(address: SocketAddr) -> Option<String> {
+/// The id and the name of the process.
+pub(crate) fn find(address: SocketAddr) -> Option<(u32, String)> {
     let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
         .find_map(|table| listener_inode(&fs::read_to_string(table).ok()?, address))?;
@@ -15,8 +15,8 @@ pub(crate) fn find(address: SocketAddr) -> Option<String> {
         let Ok(descriptors) = fs::read_dir(process.path().join("fd")) else { continue };
         for descriptor in descriptors.flatten() {
             if fs::read_link(descriptor.path()).is_ok_and(|link| link.to_string_lossy() == wanted) {
-                let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
-                return Some(format!("process {pid} ({})", name.trim()));
+                let name = fs::read_to_string(process.path().join("comm")).ok()?;
+                return Some((pid, name.trim().to_owned()));
             }
         }
     }
@@ -75,6 +75,6 @@ mod tests {
     fn a_listener_of_this_process_is_found() {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let holder = find(socket.local_addr().unwrap()).unwrap();
-        assert!(holder.starts_with(&format!("process {} (", std::process::id())), "{holder}");
+        assert_eq!(holder.0, std::process::id());
     }
 }

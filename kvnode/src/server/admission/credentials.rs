@@ -7,7 +7,7 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use tls::Socket;
 use wire::limits::NAME_LEN_MAX;
-use wire::{AccessToken, Credentials, Refused, RefusedReason, Request};
+use wire::{AccessToken, Credentials, Query, Refused, RefusedReason, Request};
 
 use super::error_limits::ErrorLimits;
 use crate::server::Server;
@@ -29,7 +29,12 @@ impl Server {
         let waits = is_first_check && token.is_some_and(|token| self.node.may_lack_token(token));
         if waits {
             connection.token_check = TokenCheck::CatchingUp;
-            self.node.request(client_id(key), 0, Request::WhoAmI, self.clock.micros(now));
+            self.node.request(
+                client_id(key),
+                0,
+                Request::Read(Query::WhoAmI),
+                self.clock.micros(now),
+            );
         }
         waits
     }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use raft::Index;
 use wire::{
-    BusyReason, Change, EventsPage, EventsRead, Page, RangeRead, Reply, Request, Scan, Value,
-    Watch, WriteOutcome, Written, prefix_end,
+    BusyReason, EventsPage, EventsRead, KeyRecord, Query, Reply, Request, WriteError, WriteOutcome,
+    Written,
 };
 
 use super::body::Framing;
@@ -51,108 +51,31 @@ pub(crate) struct Exchange {
 pub(crate) enum HttpRequestKind {
     /// Whether it could answer a linearizable read.
     IsReady,
+    /// A read of one key, now or in the past.
     Get {
-        key: Vec<u8>,
+        query: Query,
         /// Versions that the client has: its `If-None-Match`.
         known: String,
-        stale: bool,
     },
     Write {
         command: Vec<u8>,
-        key: Vec<u8>,
-        /// The version after a transaction, whose reply does not say it. 0: there is none.
-        next_version: u64,
-    },
-    /// The current version of a key, after the condition of a write did not hold.
-    Version {
-        key: Vec<u8>,
+        has_condition: bool,
     },
     /// The user of this client, and its roles.
     Caller,
-    /// Like `Get`, at any position.
-    GetAt {
-        read: RangeRead,
-        known: String,
-        stale: bool,
-    },
-    /// Here and below, values are cut after `cut` bytes.
-    Lines {
-        list: List,
-        cut: usize,
-    },
-    List {
-        keys: Keys,
-        cut: usize,
-        limit: Option<u64>,
-        stale: bool,
-    },
-    /// The next page of a list.
-    Page {
-        scan: u64,
-        cut: usize,
-    },
-    Watch {
-        keys: Keys,
-        since: Index,
-        wait_ms: u32,
-    },
-    /// A watch within a position whose changes take several replies.
-    WatchInParts(EventsRead),
-}
-
-/// All keys with a prefix, and where they end.
-#[derive(Debug)]
-pub(crate) struct Keys(Vec<u8>, Option<Vec<u8>>);
-
-impl Keys {
-    pub(crate) fn with_prefix(prefix: Vec<u8>) -> Keys {
-        let end = prefix_end(&prefix);
-        Keys(prefix, end)
-    }
-
-    /// Only those from this key on.
-    pub(crate) fn starting_at(self, key: Option<Vec<u8>>) -> Keys {
-        Keys(key.unwrap_or_default().max(self.0), self.1)
-    }
-
-    pub(crate) fn into_read(self) -> RangeRead {
-        RangeRead { from: self.0, to: self.1, ..RangeRead::default() }
-    }
+    Lines(List),
+    Watch(EventsRead),
 }
 
 impl HttpRequestKind {
     pub(crate) fn request(&self) -> Request<'_> {
         match self {
-            HttpRequestKind::IsReady | HttpRequestKind::Caller => Request::WhoAmI,
-            HttpRequestKind::GetAt { read, stale, .. } => {
-                Request::Range { stale: *stale, read: read.clone() }
+            HttpRequestKind::IsReady | HttpRequestKind::Caller => Request::Read(Query::WhoAmI),
+            HttpRequestKind::Get { query, .. } | HttpRequestKind::Lines(List { query, .. }) => {
+                Request::Read(query.clone())
             }
-            HttpRequestKind::Lines { list, .. } => list.request(),
-            HttpRequestKind::WatchInParts(read) => Request::Events(read.clone()),
-            HttpRequestKind::Get { key, stale: true, .. } => Request::GetStale { key },
-            HttpRequestKind::Get { key, .. } | HttpRequestKind::Version { key } => {
-                Request::Get { key }
-            }
+            HttpRequestKind::Watch(read) => Request::Read(Query::Events(read.clone())),
             HttpRequestKind::Write { command, .. } => Request::Write { command },
-            HttpRequestKind::List { keys: Keys(from, to), limit, stale, .. } => {
-                Request::Scan(Scan {
-                    stale: *stale,
-                    keys_only: false,
-                    from,
-                    to: to.as_deref(),
-                    limit: *limit,
-                })
-            }
-            HttpRequestKind::Page { scan, .. } => Request::ScanNext { scan: *scan },
-            HttpRequestKind::Watch { keys: Keys(from, to), since, wait_ms } => {
-                Request::Watch(Watch {
-                    from,
-                    to: to.as_deref(),
-                    since: *since,
-                    keys_only: false,
-                    wait_ms: *wait_ms,
-                })
-            }
         }
     }
 }
@@ -210,7 +133,7 @@ impl Exchange {
         );
         let max = match self.ask {
             HttpRequestKind::IsReady => Duration::ZERO,
-            HttpRequestKind::Watch { .. } => HTTP_WATCH_RETRY_MAX + extra,
+            HttpRequestKind::Watch(_) => HTTP_WATCH_RETRY_MAX + extra,
             _ => HTTP_RETRY_MAX + extra,
         };
         self.failing_since = is_passing.then(|| self.failing_since.unwrap_or(now));
@@ -229,70 +152,42 @@ impl Exchange {
         let mut body = Vec::new();
         let response = match (&self.ask, reply) {
             (HttpRequestKind::IsReady, Reply::Caller { .. }) => Response::text("200 OK", "ready"),
-            (HttpRequestKind::Get { known, .. }, Reply::Value { position, value }) => {
-                found(value.as_ref(), *position, known)
-            }
-            (HttpRequestKind::Get { known, .. }, Reply::StaleValue { position, value, age_ms }) => {
-                found(value.as_ref(), *position, known).with(&format!(
-                    "{AGE}: {}",
-                    age_ms.map_or("unknown".to_owned(), |ms| ms.to_string())
-                ))
-            }
             (
-                HttpRequestKind::Write { key, .. },
-                Reply::Written(Written { outcome: WriteOutcome::CheckFailed(_), .. }),
+                HttpRequestKind::Get { query, known },
+                Reply::Records { position, age_ms, records },
             ) => {
-                (self.ask, self.goes_on) = (HttpRequestKind::Version { key: key.clone() }, true);
-                return;
+                let response = found(records.first(), *position, known);
+                match age_ms {
+                    Some(ms) => response.with(&format!("{AGE}: {ms}")),
+                    None if query.is_stale() => response.with(&format!("{AGE}: unknown")),
+                    None => response,
+                }
             }
-            (HttpRequestKind::Write { next_version, .. }, Reply::Written(written)) => {
-                done(written, *next_version)
+            (HttpRequestKind::Get { known, .. }, Reply::Range(page)) => {
+                found(page.records.first(), page.position, known)
             }
-            (HttpRequestKind::Version { .. }, Reply::Value { value, .. }) => {
-                precondition_failed(value.as_ref().map_or(0, |value| value.version))
-            }
-            (HttpRequestKind::GetAt { known, .. }, Reply::Range(page)) => {
-                let value = page.records.first().map(|record| Value {
-                    version: record.version,
-                    modified: record.modified,
-                    value: record.value.clone(),
-                    lease: None,
-                });
-                return self.respond(&found(value.as_ref(), page.position, known), out);
+            (HttpRequestKind::Write { has_condition, .. }, Reply::Written(written)) => {
+                done(written, *has_condition)
             }
             (HttpRequestKind::Caller, Reply::Caller { user, enforced }) => {
                 lines::caller(user.as_ref(), *enforced, &mut body);
                 Response { status: "200 OK", fields: String::new(), body: body.into() }
                     .with(&format!("Content-Type: {JSON_LINES}"))
             }
-            (&HttpRequestKind::Lines { ref list, cut }, _)
-                if let Some((position, rest)) = list.write(reply, cut, &mut body) =>
+            (HttpRequestKind::Lines(list), _)
+                if let Some((position, rest)) = list.write(reply, &mut body) =>
             {
-                self.begin(JSON_LINES, position, out);
+                let age_ms = match (&list.query, reply) {
+                    (Query::Range { view: true, .. }, Reply::Range(page)) => page.age_ms,
+                    _ => None,
+                };
+                let age = age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"));
+                self.begin(&format!("{JSON_LINES}{age}"), position, out);
                 response::part(self.is_chunked, out, |out| out.append(&mut body));
-                return self
-                    .continue_with(rest.map(|list| HttpRequestKind::Lines { list, cut }), out);
+                return self.continue_with(rest.map(HttpRequestKind::Lines), out);
             }
-            (
-                HttpRequestKind::List { cut, .. } | HttpRequestKind::Page { cut, .. },
-                Reply::Page(page),
-            ) => {
-                return self.page(page, *cut, out);
-            }
-            // The changes of the next position may only be too many for one reply.
-            (
-                HttpRequestKind::Watch { keys: Keys(from, to), since, .. },
-                Reply::PositionGone { everywhere: true, .. },
-            ) => {
-                let (from, to, since) = (from.clone(), to.clone(), Some(*since));
-                let read = EventsRead { from, to, since, ..EventsRead::default() };
-                return self.continue_with(Some(HttpRequestKind::WatchInParts(read)), out);
-            }
-            (HttpRequestKind::WatchInParts(read), Reply::Events(page)) => {
+            (HttpRequestKind::Watch(read), Reply::Events(page)) => {
                 return self.events(read.clone().after(page), page, out);
-            }
-            (HttpRequestKind::Watch { .. }, Reply::Changes { position, changes }) => {
-                return self.changes(*position, changes, out);
             }
             _ if self.is_begun => return self.abort(&refusal(reply), out),
             (HttpRequestKind::Write { .. }, _) if self.may_be_done => unknown(),
@@ -318,18 +213,6 @@ impl Exchange {
         }
     }
 
-    fn page(&mut self, page: &Page, cut: usize, out: &mut Vec<u8>) {
-        let age = page.age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"));
-        self.begin(&format!("{JSON_LINES}{age}"), page.position, out);
-        response::part(self.is_chunked, out, |out| {
-            page.items.iter().for_each(|item| lines::item(item, cut, out))
-        });
-        self.continue_with(
-            (!page.last).then_some(HttpRequestKind::Page { scan: page.scan, cut }),
-            out,
-        );
-    }
-
     /// Asks the node again when everything is sent, or ends the response.
     fn continue_with(&mut self, next: Option<HttpRequestKind>, out: &mut Vec<u8>) {
         match next {
@@ -339,31 +222,17 @@ impl Exchange {
         }
     }
 
-    /// When the position is complete, the watch continues as usual.
-    fn events(&mut self, next: EventsRead, page: &EventsPage, out: &mut Vec<u8>) {
-        let next = match page.cursor {
-            Some(_) => HttpRequestKind::WatchInParts(next),
-            None => HttpRequestKind::Watch {
-                keys: Keys(next.from, next.to),
-                since: page.position,
-                wait_ms: 0,
-            },
-        };
-        self.continue_with(Some(next), out);
-        let changes: Vec<Change> = page.events.iter().cloned().map(Change::from).collect();
-        self.changes(page.position, &changes, out);
-    }
-
     /// Each change is an event. The id of an event is the position from which the client can
     /// resume, so the changes of a transaction share one id.
-    fn changes(&mut self, reached: Index, changes: &[Change], out: &mut Vec<u8>) {
+    fn events(&mut self, next: EventsRead, page: &EventsPage, out: &mut Vec<u8>) {
+        let (reached, changes) = (page.position, &page.events);
         // Otherwise nginx keeps the events until its buffer is full.
         self.begin("text/event-stream\r\nX-Accel-Buffering: no", reached, out);
         response::part(self.is_chunked, out, |out| {
             let mut told = None;
             for (place, change) in changes.iter().enumerate() {
                 out.extend_from_slice(b"data: ");
-                lines::change(change, out);
+                lines::change(&change.clone().into(), out);
                 let next = changes.get(place + 1).map_or(reached.next(), |next| next.position);
                 if change.position < next {
                     told = Some(change.position);
@@ -376,20 +245,21 @@ impl Exchange {
                 out.extend_from_slice(format!("id: {}\n\n", reached.0).as_bytes());
             }
         });
-        if let HttpRequestKind::Watch { since, wait_ms, .. } = &mut self.ask {
-            (*since, *wait_ms, self.goes_on) = (reached, HTTP_WATCH_MS, true);
-        }
+        let next = EventsRead { wait_ms: Some(HTTP_WATCH_MS), ..next };
+        self.continue_with(Some(HttpRequestKind::Watch(next)), out);
     }
 
     /// Whether only the client can end the response.
     pub(crate) fn is_endless(&self) -> bool {
-        matches!(self.ask, HttpRequestKind::Watch { .. } | HttpRequestKind::WatchInParts(_))
+        matches!(self.ask, HttpRequestKind::Watch(_))
     }
 
     /// Whether the node should have replied by now.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
-        let wait_ms =
-            if let HttpRequestKind::Watch { wait_ms, .. } = self.ask { wait_ms } else { 0 };
+        let wait_ms = match &self.ask {
+            HttpRequestKind::Watch(read) => read.wait_ms.unwrap_or(0),
+            _ => 0,
+        };
         now.duration_since(self.since) >= HTTP_ANSWER_MAX + Duration::from_millis(wait_ms.into())
     }
 
@@ -410,7 +280,7 @@ const POSITION: &str = "Kvraft-Position";
 /// How old the state of a stale read may be, in milliseconds.
 const AGE: &str = "Kvraft-Age-Ms";
 
-fn found<'a>(value: Option<&'a Value>, position: Index, known: &str) -> Response<'a> {
+fn found<'a>(value: Option<&'a KeyRecord>, position: Index, known: &str) -> Response<'a> {
     let position = format!("{POSITION}: {}", position.0);
     let Some(value) = value else { return no_such_key().with(&position) };
     let tag = format!("\"{}\"", value.version);
@@ -420,31 +290,29 @@ fn found<'a>(value: Option<&'a Value>, position: Index, known: &str) -> Response
     let (status, body) =
         if is_known { ("304 Not Modified", &[][..]) } else { ("200 OK", &value.value[..]) };
     let response = Response { status, fields: String::new(), body: Cow::Borrowed(body) };
-    let response = value.lease.iter().fold(response, |response, lease| {
-        response.with(&format!("Kvraft-Ttl-Ms: {}", lease.remaining_ms))
-    });
+    let response = value
+        .remaining_ms
+        .iter()
+        .fold(response, |response, ms| response.with(&format!("Kvraft-Ttl-Ms: {ms}")));
     response
         .with("Content-Type: application/octet-stream")
         .with(&format!("ETag: {tag}"))
         .with(&position)
 }
 
-fn done(written: &Written, next_version: u64) -> Response<'static> {
-    let version = match written.outcome {
-        WriteOutcome::NotFound => return no_such_key(),
-        WriteOutcome::NotSwapped => return precondition_failed(written.version),
-        WriteOutcome::ValueTooLong | WriteOutcome::WriteFailed { .. } => return too_long(),
-        WriteOutcome::NotANumber => {
+fn done(written: &Written, has_condition: bool) -> Response<'static> {
+    let version = written.version().unwrap_or(0);
+    let response = match written.outcome {
+        WriteOutcome::NotFound if !has_condition => return no_such_key(),
+        WriteOutcome::NotSwapped { version } => return precondition_failed(version),
+        WriteOutcome::Failed { error: WriteError::NotANumber, .. } => {
             return Response::text("409 Conflict", "the value is not a number");
         }
-        WriteOutcome::Overflow => {
+        WriteOutcome::Failed { error: WriteError::Overflow, .. } => {
             return Response::text("409 Conflict", "the sum does not fit into 64 bits");
         }
-        WriteOutcome::Committed => next_version,
-        _ => written.version,
-    };
-    let response = match written.outcome {
-        WriteOutcome::Incremented(sum) => Response::text("200 OK", sum.to_string()),
+        WriteOutcome::Failed { .. } => return too_long(),
+        WriteOutcome::Incremented { sum, .. } => Response::text("200 OK", sum.to_string()),
         _ => Response { status: "204 No Content", fields: String::new(), body: Cow::Borrowed(&[]) },
     };
     response.with_version(version).with(&format!("{POSITION}: {}", written.position.0))
@@ -466,15 +334,14 @@ fn no_such_key() -> Response<'static> {
 #[cfg(test)]
 mod tests {
     use raft::NodeId;
-    use wire::{BusyReason, RejectedReason};
+    use wire::{BusyReason, KeyEvent, KeyRecord, RangePage, RangeRead, RejectedReason};
 
     use super::*;
 
     /// The response to a write.
     fn response(reply: &Reply, earlier: Option<Reply>) -> String {
         let mut exchange = Exchange::new(Instant::now());
-        exchange.ask =
-            HttpRequestKind::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
+        exchange.ask = HttpRequestKind::Write { command: Vec::new(), has_condition: false };
         assert!(earlier.is_none_or(|earlier| exchange.retries(
             &earlier,
             Duration::ZERO,
@@ -489,8 +356,7 @@ mod tests {
     fn a_request_is_repeated_for_longer_in_a_slow_cluster() {
         let (start, extra) = (Instant::now(), Duration::from_secs(3));
         let mut exchange = Exchange::new(start);
-        exchange.ask =
-            HttpRequestKind::Write { command: Vec::new(), key: b"k".to_vec(), next_version: 0 };
+        exchange.ask = HttpRequestKind::Write { command: Vec::new(), has_condition: false };
         let times = [start, start + HTTP_RETRY_MAX, start + HTTP_RETRY_MAX + extra];
         let retries = times.map(|now| exchange.retries(&Reply::Replaced, extra, now));
         assert_eq!(retries, [true, true, false]);
@@ -531,15 +397,10 @@ mod tests {
     #[test]
     fn a_response_that_has_begun_ends_without_its_end_if_the_node_cannot_go_on() {
         let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
-        exchange.ask = HttpRequestKind::List {
-            keys: Keys::with_prefix(Vec::new()),
-            limit: None,
-            cut: usize::MAX,
-            stale: false,
-        };
-        let page =
-            Page { scan: 7, position: Index(9), age_ms: None, last: false, items: Vec::new() };
-        exchange.reply(&Reply::Page(page), &mut out);
+        let all = Query::scan(RangeRead::default(), false);
+        exchange.ask = HttpRequestKind::Lines(List::new(all, usize::MAX));
+        let page = RangePage { scan: Some(7), position: Index(9), ..RangePage::default() };
+        exchange.reply(&Reply::Range(page), &mut out);
         assert!(exchange.goes_on && !exchange.closes);
         exchange.reply(&Reply::ScanLost, &mut out);
         assert!(
@@ -552,29 +413,26 @@ mod tests {
     #[test]
     fn the_changes_of_a_transaction_have_one_id_together() {
         let (mut exchange, mut out) = (Exchange::new(Instant::now()), Vec::new());
-        exchange.ask = HttpRequestKind::Watch {
-            keys: Keys::with_prefix(Vec::new()),
-            since: Index(1),
-            wait_ms: 0,
-        };
-        let change = |position, key: &str| Change {
+        let watch = |since, wait_ms| EventsRead::watch(RangeRead::default(), Index(since), wait_ms);
+        exchange.ask = HttpRequestKind::Watch(watch(1, 0));
+        let event = |position| KeyEvent {
             position: Index(position),
+            wall_ms: 0,
+            age_ms: 0,
             kind: wire::ChangeKind::Delete,
-            key: key.into(),
-            version: 1,
-            value: Vec::new(),
-            leased: false,
+            kept_len: 0,
+            previous: Some(KeyRecord::default()),
+            record: None,
         };
-        let changes = vec![change(5, "a"), change(5, "b"), change(6, "c")];
-        exchange.reply(&Reply::Changes { position: Index(8), changes }, &mut out);
+        // More changes at position 9 are to come, so it has no id yet.
+        let (events, cursor) = ([5, 5, 6, 9].map(event).into(), Some(77));
+        let page = EventsPage { position: Index(8), cursor, events, ..EventsPage::default() };
+        exchange.reply(&Reply::Events(page), &mut out);
         let text = String::from_utf8(out).unwrap();
         let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
-        assert_eq!((ids, text.matches("data: ").count()), (vec!["5", "6", "8"], 3), "{text}");
-        assert!(
-            matches!(
-                exchange.ask,
-                HttpRequestKind::Watch { since: Index(8), wait_ms: HTTP_WATCH_MS, .. }
-            ) && exchange.goes_on
-        );
+        assert_eq!((ids, text.matches("data: ").count()), (vec!["5", "6", "8"], 4), "{text}");
+        let next = EventsRead { cursor, ..watch(8, HTTP_WATCH_MS) };
+        assert!(matches!(exchange.ask, HttpRequestKind::Watch(read) if read == next));
+        assert!(exchange.goes_on);
     }
 }

@@ -3,12 +3,11 @@
 use percent_encoding::percent_decode_str;
 use raft::Index;
 use wire::{
-    At, CallId, Condition, EventsRead, Expect, KeyWrite, LeaseId, NewLease, Op, OwnedTransaction,
-    RangeRead, encode_write,
+    At, CallId, Condition, EventsRead, LeaseId, NewLease, Op, Query, RangeRead, encode_write,
 };
 
 use super::Task;
-use super::exchange::{HttpRequestKind, Keys};
+use super::exchange::HttpRequestKind;
 use super::head::Head;
 use super::lists::List;
 use super::response::Response;
@@ -18,7 +17,7 @@ use super::response::Response;
 pub(crate) struct Write {
     key: Vec<u8>,
     verb: Verb,
-    expected: Option<Expect<'static>>,
+    expected: Option<Condition<'static>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +41,7 @@ pub(crate) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static
         "/history" => history(head.query),
         "/leases" => leases(head.query),
         "/locks" | "/whoami" if !head.query.is_empty() => Err(bad("there are no parameters here")),
-        "/locks" => lines(List::Locks { from: Vec::new(), after: Index(0) }, None),
+        "/locks" => lines(Query::Locks { from: Vec::new(), after: Index(0) }, None),
         "/whoami" => Ok(Task::Request(HttpRequestKind::Caller)),
         path if let Some(key) = path.strip_prefix("/kv/") => {
             of_key(head, percent_decode_str(key).collect())
@@ -62,23 +61,10 @@ fn list(query: &str) -> Result<Task, Response<'static>> {
         .map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys")))
         .transpose()?;
     let from = from.max(after.map(|key| [&key[..], &[0]].concat()));
-    let (keys, stale) =
-        (Keys::with_prefix(prefix.unwrap_or_default()).starting_at(from), is_stale(stale)?);
-    match at {
-        None => Ok(Task::Request(HttpRequestKind::List {
-            keys,
-            cut: value_len_max(cut)?,
-            limit,
-            stale,
-        })),
-        Some(at) => lines(
-            List::Records {
-                read: RangeRead { limit, at: moment(&at)?, ..keys.into_read() },
-                stale,
-            },
-            cut,
-        ),
-    }
+    let (keys, stale) = (RangeRead::prefix(prefix.unwrap_or_default()), is_stale(stale)?);
+    let (view, at) = (at.is_none(), at.map_or(Ok(At::Now), |at| moment(&at))?);
+    let read = RangeRead { from: from.unwrap_or_default().max(keys.from), limit, at, ..keys };
+    lines(Query::Range { stale, view, read }, cut)
 }
 
 /// `GET /history?key=KEY`.
@@ -88,20 +74,20 @@ fn history(query: &str) -> Result<Task, Response<'static>> {
         key.filter(|key| !key.is_empty()).ok_or_else(|| bad("name a key: /history?key=KEY"))?;
     let RangeRead { from, to, .. } = RangeRead::key(key);
     let read = EventsRead { from, to, previous_values: true, ..EventsRead::default() };
-    lines(List::History { read, end: None }, cut)
+    lines(Query::Events(read), cut)
 }
 
 /// `GET /leases`, or `GET /leases?id=ID` for the keys of one.
 fn leases(query: &str) -> Result<Task, Response<'static>> {
     let [Some(id)] = parameters(query, ["id"])? else {
-        return lines(List::Leases { after: 0 }, None);
+        return lines(Query::Leases { after: 0 }, None);
     };
     let lease = number(&id).map(LeaseId).ok_or_else(|| bad("id is the number of a lease"))?;
-    lines(List::LeaseKeys { lease, from: Vec::new() }, None)
+    lines(Query::LeaseKeys { lease, from: Some(Vec::new()) }, None)
 }
 
-fn lines(list: List, cut: Option<Vec<u8>>) -> Result<Task, Response<'static>> {
-    Ok(Task::Request(HttpRequestKind::Lines { list, cut: value_len_max(cut)? }))
+fn lines(query: Query, cut: Option<Vec<u8>>) -> Result<Task, Response<'static>> {
+    Ok(Task::Request(HttpRequestKind::Lines(List::new(query, value_len_max(cut)?))))
 }
 
 fn value_len_max(cut: Option<Vec<u8>>) -> Result<usize, Response<'static>> {
@@ -109,8 +95,14 @@ fn value_len_max(cut: Option<Vec<u8>>) -> Result<usize, Response<'static>> {
 }
 
 fn moment(at: &[u8]) -> Result<At, Response<'static>> {
-    At::parse(&String::from_utf8_lossy(at), |age| humantime::parse_duration(age).ok())
-        .map_err(|expected| bad(&format!("at: {expected}")))
+    let parse_time = |text: &str| {
+        let age = humantime::parse_duration(text).map(At::from).ok();
+        age.or_else(|| humantime::parse_rfc3339(text).map(At::from).ok())
+    };
+    At::parse(&String::from_utf8_lossy(at), parse_time).ok_or_else(|| {
+        bad("at: expected a position such as 4711, an age such as 10m, a time such as \
+             2027-01-31T14:30:00Z, or `now`")
+    })
 }
 
 /// `GET /watch?prefix=P&since=N`. Without N it begins at `now`.
@@ -122,7 +114,7 @@ fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'stati
     let since = if since.is_empty() { Some(now) } else { number(&since).map(Index) };
     let since = since.ok_or_else(|| bad("since is a position, which is a number"))?;
     // The first reply comes at once, and decides the status.
-    Ok(HttpRequestKind::Watch { keys: Keys::with_prefix(prefix), since, wait_ms: 0 })
+    Ok(HttpRequestKind::Watch(EventsRead::watch(RangeRead::prefix(prefix), since, 0)))
 }
 
 fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
@@ -131,14 +123,11 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
             let [stale, at] = parameters(head.query, ["stale", "at"])?;
             let (stale, known) =
                 (is_stale(stale)?, head.if_none_match.unwrap_or_default().to_owned());
-            return Ok(Task::Request(match at {
-                None => HttpRequestKind::Get { key, known, stale },
-                Some(at) => HttpRequestKind::GetAt {
-                    read: RangeRead::key(key).at(moment(&at)?),
-                    known,
-                    stale,
-                },
-            }));
+            let query = match at {
+                None => Query::get_many([key], stale),
+                Some(at) => Query::range(RangeRead::key(key).at(moment(&at)?), stale),
+            };
+            return Ok(Task::Request(HttpRequestKind::Get { query, known }));
         }
         "PUT" => {
             let [ttl] = parameters(head.query, ["ttl"])?;
@@ -169,35 +158,24 @@ fn of_key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
 impl Write {
     /// The request to the node. A write is the only call of its session.
     pub(super) fn with_value(self, value: &[u8], call: CallId) -> Task {
-        let (key, mut transaction, mut next_version) =
-            (&self.key[..], OwnedTransaction::default(), 0);
-        let op = match (self.verb, self.expected) {
-            (Verb::Put(Some(lease)), expect) => Op::PutLeased { key, expect, lease, value },
-            (Verb::Put(None), None) => Op::Put { key, value },
-            (Verb::Append, None) => Op::Append { key, value },
-            (Verb::Put(None), Some(expect)) | (Verb::Append, Some(expect @ Expect::Absent)) => {
-                Op::Cas { key, expect, value }
-            }
-            (Verb::Incr(_), _) if !value.is_empty() => {
+        let write = match self.verb {
+            Verb::Put(lease) => wire::Write::Put { lease, value },
+            // It can only create the key, which watches see as a put.
+            Verb::Append if self.expected == Some(Condition::Absent) => wire::Write::put(value),
+            Verb::Append => wire::Write::Append { value },
+            Verb::Incr(_) if !value.is_empty() => {
                 return Task::Respond(bad("incr takes no body: write the amount as in ?incr=5"));
             }
-            (Verb::Incr(amount), _) => Op::Incr { key, amount },
-            (Verb::Delete, None) => Op::Delete { key },
-            // Only transactions can append or delete on a condition.
-            (Verb::Append | Verb::Delete, Some(expect)) => {
-                transaction.check(key, Condition::from(expect));
-                if let (Verb::Append, Expect::Version(version)) = (self.verb, expect) {
-                    transaction.write(KeyWrite::Append { key, value });
-                    next_version = version.saturating_add(1);
-                } else {
-                    transaction.write(KeyWrite::Delete { key });
-                }
-                Op::Transaction(transaction.borrow())
-            }
+            Verb::Incr(amount) => wire::Write::Incr { amount },
+            Verb::Delete => wire::Write::Delete,
         };
         let mut command = Vec::new();
-        encode_write(&call, &op, &mut command);
-        Task::Request(HttpRequestKind::Write { command, key: self.key, next_version })
+        encode_write(
+            &call,
+            &Op::Key { key: &self.key, only_if: self.expected, write },
+            &mut command,
+        );
+        Task::Request(HttpRequestKind::Write { command, has_condition: self.expected.is_some() })
     }
 }
 
@@ -210,14 +188,14 @@ fn is_stale(value: Option<Vec<u8>>) -> Result<bool, Response<'static>> {
 }
 
 /// The condition of a write.
-fn expected(head: &Head<'_>) -> Result<Option<Expect<'static>>, Response<'static>> {
+fn expected(head: &Head<'_>) -> Result<Option<Condition<'static>>, Response<'static>> {
     match (head.if_match, head.if_none_match) {
         (None, None) => Ok(None),
-        (None, Some("*")) => Ok(Some(Expect::Absent)),
+        (None, Some("*")) => Ok(Some(Condition::Absent)),
         (Some(tag), None) => {
             let version = number(tag.trim_matches('"').as_bytes());
             version
-                .map(|version| Some(Expect::Version(version)))
+                .map(|version| Some(Condition::Version(version)))
                 .ok_or_else(|| bad("If-Match takes one version, as an ETag of this key"))
         }
         _ => Err(bad("a write takes If-Match with a version, or If-None-Match: *")),

@@ -3,7 +3,7 @@
 use raft::Index;
 use serde::Serialize;
 use text::text_or_base64;
-use wire::{Change, ChangeKind, Holder, Item, KeyEvent, KeyRecord, LeaseStatus, LockClaim, User};
+use wire::{Change, ChangeKind, Holder, KeyEvent, KeyRecord, LeaseStatus, LockClaim, User};
 
 /// A JSON object that is being written. Its fields keep their order.
 struct Line<'a> {
@@ -51,7 +51,7 @@ impl<'a> Line<'a> {
             .field("position", change.position.0)
     }
 
-    /// Below level 4 nothing is known of a holder. `now_ms` is the cluster time.
+    /// `now_ms` is the cluster time.
     fn holder(self, holder: &Holder, now_ms: u64) -> Self {
         let [user, host] =
             [&holder.user, &holder.host].map(|text| (!text.is_empty()).then_some(text));
@@ -68,12 +68,12 @@ pub(crate) fn key(key: &[u8], out: &mut Vec<u8>) {
     Line::new(out).bytes("key", key).end();
 }
 
-pub(crate) fn item(item: &Item, cut: usize, out: &mut Vec<u8>) {
+pub(crate) fn item(item: &KeyRecord, cut: usize, out: &mut Vec<u8>) {
     Line::new(out)
         .pair(&item.key, Some(&item.value), item.version, cut)
         .field("modified", item.modified.0)
-        .optional("lease", item.lease.map(|lease| lease.lease.0))
-        .optional("remaining_ms", item.lease.map(|lease| lease.remaining_ms))
+        .optional("lease", item.lease.map(|lease| lease.0))
+        .optional("remaining_ms", item.remaining_ms)
         .end();
 }
 
@@ -92,7 +92,8 @@ pub(crate) fn change(change: &Change, out: &mut Vec<u8>) {
 }
 
 pub(crate) fn event(event: &KeyEvent, cut: usize, out: &mut Vec<u8>) {
-    Line::new(out).change(&event.clone().into(), cut).field("age_ms", event.age_ms).end();
+    let line = Line::new(out).change(&event.clone().into(), cut);
+    line.field("age_ms", event.age_ms).field("time_ms", event.wall_ms).end();
 }
 
 /// A key at the `oldest` position of its history.

@@ -1,64 +1,41 @@
-//! Lists for which the node keeps no scan: keys in the past, a key's history, leases and locks.
+//! Lists that may take several replies: keys, a key's history, leases and locks.
 //! Each reply of the node becomes JSON lines, and tells what to ask next.
 
 use raft::Index;
-use wire::{EventsRead, LeaseId, RangeRead, Reply, Request};
+use wire::{Query, Reply};
 
 use super::lines;
 
 /// What is left of a list.
 #[derive(Debug)]
-pub(crate) enum List {
-    Records {
-        read: RangeRead,
-        stale: bool,
-    },
-    /// It ends at the last change that the first reply knew.
-    History {
-        read: EventsRead,
-        end: Option<Index>,
-    },
-    Leases {
-        after: u64,
-    },
-    LeaseKeys {
-        lease: LeaseId,
-        from: Vec<u8>,
-    },
-    Locks {
-        from: Vec<u8>,
-        after: Index,
-    },
+pub(crate) struct List {
+    pub(crate) query: Query,
+    /// Values are cut after so many bytes.
+    cut: usize,
+    /// A history ends at the last change that its first reply knew.
+    end: Option<Index>,
 }
 
 impl List {
-    pub(crate) fn request(&self) -> Request<'_> {
-        match self {
-            List::Records { read, stale } => Request::Range { stale: *stale, read: read.clone() },
-            List::History { read, .. } => Request::Events(read.clone()),
-            List::Leases { after } => Request::Leases { after: *after },
-            List::LeaseKeys { lease, from } => {
-                Request::LeaseKeys { lease: *lease, from: Some(from) }
-            }
-            List::Locks { from, after } => Request::Locks { from, after: *after },
-        }
+    pub(crate) fn new(query: Query, cut: usize) -> List {
+        List { query, cut, end: None }
     }
 
-    /// Writes the lines of a reply, with at most `cut` bytes of each value. Returns its position,
-    /// and the rest of the list. `None`: the reply is a refusal.
-    pub(crate) fn write(
-        &self,
-        reply: &Reply,
-        cut: usize,
-        out: &mut Vec<u8>,
-    ) -> Option<(Index, Option<List>)> {
-        Some(match (self, reply) {
-            (List::Records { read, stale }, Reply::Range(page)) => {
+    /// Writes the lines of a reply. Returns its position, and the rest of the list. `None`: the
+    /// reply is a refusal.
+    pub(crate) fn write(&self, reply: &Reply, out: &mut Vec<u8>) -> Option<(Index, Option<List>)> {
+        let List { cut, mut end, .. } = *self;
+        let (position, next) = match (&self.query, reply) {
+            (Query::Range { view: false, read, stale }, Reply::Range(page)) => {
                 page.records.iter().for_each(|record| lines::record(record, cut, out));
-                (page.position, read.after(page).map(|read| List::Records { read, stale: *stale }))
+                (page.position, read.after(page).map(|read| Query::range(read, *stale)))
             }
-            (List::History { read, end }, Reply::Events(page)) => {
-                let (mut read, end) = (read.clone().after(page), end.unwrap_or(page.revision));
+            (_, Reply::Range(page)) => {
+                page.records.iter().for_each(|record| lines::item(record, cut, out));
+                (page.position, page.scan.map(|scan| Query::ScanNext { scan }))
+            }
+            (Query::Events(read), Reply::Events(page)) => {
+                let (mut read, end) = (read.clone().after(page), *end.get_or_insert(page.revision));
                 for event in &page.events {
                     // Only the first change has replaced a value that no other line shows.
                     if std::mem::take(&mut read.previous_values)
@@ -67,28 +44,36 @@ impl List {
                         lines::exists(previous, page.oldest, cut, out);
                     }
                     lines::event(event, cut, out);
+                    read.brief = true;
                 }
-                (end, (page.position < end).then_some(List::History { read, end: Some(end) }))
+                (end, (page.position < end).then_some(Query::Events(read)))
             }
             (_, Reply::Leases { position, last, leases, holders, time_ms }) => {
                 for (lease, holder) in leases.iter().zip(holders) {
                     lines::lease(lease, holder, *time_ms, out);
                 }
                 let end = leases.last().filter(|_| !last);
-                (*position, end.map(|end| List::Leases { after: end.lease.0.get() }))
+                (*position, end.map(|end| Query::Leases { after: end.lease.0.get() }))
             }
-            (&List::LeaseKeys { lease, .. }, Reply::LeaseKeys(page)) if page.status.is_some() => {
+            (&Query::LeaseKeys { lease, .. }, Reply::LeaseKeys(page)) if page.status.is_some() => {
                 page.keys.iter().for_each(|key| lines::key(key, out));
-                (page.revision, page.rest.clone().map(|from| List::LeaseKeys { lease, from }))
+                (
+                    page.revision,
+                    page.rest.clone().map(|from| Query::LeaseKeys { lease, from: Some(from) }),
+                )
             }
             (_, Reply::Locks { position, last, claims, holders, time_ms }) => {
                 for (claim, holder) in claims.iter().zip(holders) {
                     lines::claim(claim, holder, *time_ms, out);
                 }
                 let end = claims.last().filter(|_| !last);
-                (*position, end.map(|end| List::Locks { from: end.name.clone(), after: end.token }))
+                (
+                    *position,
+                    end.map(|end| Query::Locks { from: end.name.clone(), after: end.token }),
+                )
             }
             _ => return None,
-        })
+        };
+        Some((position, next.map(|query| List { query, cut, end })))
     }
 }

@@ -37,7 +37,7 @@ impl Host {
             events: Events::with_capacity(100),
             _dir: dir,
         };
-        while host.server.node.state().level().level < wire::LEVEL_MAX {
+        while !host.server.node.status().formed {
             host.turn();
         }
         host
@@ -481,8 +481,8 @@ fn the_past_is_read_across_several_replies() {
         assert_eq!(values, expected, "{text}");
     }
     for (target, expected) in [
-        ("/kv/b?at=1d", "Kvraft-Oldest: "),
-        ("/kv/?at=1d", " 410 "),
+        ("/kv/b?at=1d", " 404 "),
+        ("/kv/?at=2020-01-31T14:30:00Z", " 200 "),
         ("/kv/b?at=999999", "has not reached"),
         ("/kv/b?at=soon", " 400 "),
         ("/kv/d?at=now", " 404 "),

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use clerk::{Answer, ClerkError, Item, KeyWrite, Op, RejectedReason, Request, WriteOutcome};
+use clerk::{Answer, ClerkError, KeyRecord, Op, Query, RejectedReason, Request, WriteOutcome};
 use serde::Serialize;
 use text::Progress;
-use wire::OwnedTransaction;
+use wire::TxnBuilder;
 
 use super::plan::{self, PlanFile, Step};
 use crate::cli::settings::Settings;
@@ -94,30 +94,28 @@ fn write<'a>(
     settings: &Settings,
 ) -> Result<Option<Obstacle<'a>>, Failure> {
     let Some(&first) = steps.first() else { return Ok(None) };
-    let mut transaction = OwnedTransaction::default();
+    let mut transaction = TxnBuilder::default();
     for step in steps {
         transaction.check(&step.key, step.condition());
-        transaction.write(step.write());
+        transaction.write(&step.key, step.write());
     }
     // The longest key with the longest value fits into a cas, but into no transaction.
-    let fits = transaction.borrow().encoded_len() <= wire::limits::TRANSACTION_LEN_MAX;
-    let op = match (fits, first.write(), first.expect()) {
-        (false, KeyWrite::Put { key, value }, expect) => Op::Cas { key, expect, value },
-        (false, KeyWrite::PutLeased { key, lease, value }, expect) => {
-            Op::PutLeased { key, expect: Some(expect), lease, value }
-        }
-        _ => Op::Transaction(transaction.borrow()),
+    let op = if transaction.encoded_len() <= wire::limits::TRANSACTION_LEN_MAX {
+        transaction.build()
+    } else {
+        Op::Key { key: &first.key, only_if: Some(first.condition()), write: first.write() }.into()
     };
     let Answer::Written(written) = ask(op.into(), settings)? else {
         unreachable!("the core answers what was asked")
     };
     let step = |number: u16| steps.get(usize::from(number)).copied().unwrap_or(first);
     Ok(match written.outcome {
-        WriteOutcome::NotSwapped => Some(Obstacle::Changed(first)),
-        WriteOutcome::CheckFailed(check) => Some(Obstacle::Changed(step(check))),
-        WriteOutcome::LeaseNotFound => Some(Obstacle::LeaseEnded(first)),
+        WriteOutcome::NotSwapped { .. } => Some(Obstacle::Changed(first)),
+        WriteOutcome::CheckFailed { check, .. } => Some(Obstacle::Changed(step(check))),
         // Nothing else can make a valid put or delete impossible.
-        WriteOutcome::WriteFailed { write, .. } => Some(Obstacle::LeaseEnded(step(write))),
+        WriteOutcome::Failed { step: number, .. } => {
+            Some(Obstacle::LeaseEnded(number.map_or(first, step)))
+        }
         _ => {
             outcome.reverted += steps.len();
             outcome.position = Some(written.position.0);
@@ -157,10 +155,10 @@ fn keep_possible(
 }
 
 /// The keys of these steps that exist.
-fn read(steps: &[&Step], settings: &Settings) -> Result<Vec<Item>, Failure> {
-    let keys = steps.iter().map(|step| step.key.clone()).collect();
-    match ask(Request::GetMany { keys, stale: false }, settings) {
-        Ok(Answer::Page { page, .. }) => Ok(page.items),
+fn read(steps: &[&Step], settings: &Settings) -> Result<Vec<KeyRecord>, Failure> {
+    let keys = steps.iter().map(|step| step.key.clone());
+    match ask(Request::Read(Query::get_many(keys, false)), settings) {
+        Ok(Answer::Records { records, .. }) => Ok(records),
         Ok(_) => unreachable!("the core answers what was asked"),
         Err(Failure::Clerk {
             error: ClerkError::Rejected { reason: RejectedReason::TooLarge },

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use clerk::{Expect, Item, KeyWrite, LeaseId, Namespace, NewLease};
+use clerk::{KeyRecord, LeaseId, Namespace, NewLease};
 use serde::{Deserialize, Serialize};
 use text::words::quote;
 use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
@@ -23,7 +23,7 @@ use crate::commands::history::diff::Difference;
 /// The first line, up to the id of the cluster.
 const HEADER: &str = "kvcli revert, format 1, cluster ";
 /// An upper bound of an encoded check and write, besides the keys and the value, in bytes.
-const STEP_OVERHEAD: usize = 32;
+const STEP_OVERHEAD: usize = 40;
 
 /// The write of one key.
 #[derive(Serialize, Deserialize)]
@@ -75,29 +75,22 @@ impl Step {
         )
     }
 
-    pub(super) fn expect(&self) -> Expect<'static> {
-        self.seen.map_or(Expect::Absent, Expect::Version)
-    }
-
     /// The existing lease that the key gets.
     pub(super) fn lease(&self) -> Option<LeaseId> {
         self.put.as_ref()?.lease.map(LeaseId)
     }
 
-    pub(super) fn write(&self) -> KeyWrite<'_> {
-        let key = &self.key;
-        let Some(Put { value, ttl, .. }) = &self.put else { return KeyWrite::Delete { key } };
-        match self.lease().map(NewLease::from).or(ttl.map(NewLease::from)) {
-            Some(lease) => KeyWrite::PutLeased { key, lease, value },
-            None => KeyWrite::Put { key, value },
-        }
+    pub(super) fn write(&self) -> wire::Write<'_> {
+        let Some(Put { value, ttl, .. }) = &self.put else { return wire::Write::Delete };
+        let lease = self.lease().map(NewLease::from).or(ttl.map(NewLease::from));
+        wire::Write::Put { lease, value }
     }
 
     /// Whether the key is as this step would leave it.
-    pub(super) fn is_done(&self, present: Option<&Item>) -> bool {
+    pub(super) fn is_done(&self, present: Option<&KeyRecord>) -> bool {
         match (&self.put, present) {
             (Some(put), Some(item)) => {
-                let lease = item.lease.map(|lease| lease.lease);
+                let lease = item.lease;
                 put.value == item.value
                     && if put.ttl.is_some() { lease.is_some() } else { lease == self.lease() }
             }
@@ -231,10 +224,10 @@ mod tests {
 
     #[test]
     fn batches_stay_within_the_limits_of_a_transaction() {
-        let (mut transaction, one) = (wire::OwnedTransaction::default(), step(0, 9));
-        transaction.check(&one.key, one.expect().into());
-        transaction.write(one.write());
-        assert!(transaction.borrow().encoded_len() <= one.encoded_len());
+        let (mut transaction, one) = (wire::TxnBuilder::default(), step(0, 9));
+        transaction.check(&one.key, one.condition());
+        transaction.write(&one.key, one.write());
+        assert!(transaction.encoded_len() <= one.encoded_len());
         let lens = |count, value_len| {
             let steps: Vec<Step> = (0..count).map(|_| step(0, value_len)).collect();
             batches(&steps).map(<[Step]>::len).collect::<Vec<_>>()

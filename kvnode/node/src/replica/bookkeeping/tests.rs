@@ -15,7 +15,6 @@ struct Leader {
 }
 
 impl Leader {
-    /// Its directory is not protected yet.
     fn new(sync_us: u64) -> Leader {
         let member = Member::elected();
         member.disk.set_sync_us(sync_us);
@@ -27,7 +26,7 @@ impl Leader {
         let mut leader = Leader::new(sync_us);
         leader.member.node.replica.config.max_log_bytes = MaxLogBytes::Never;
         leader.idle(20 * sync_us + 200_000);
-        leader.put(1);
+        leader.put(60_000); // too long for the first segment
         leader.idle(100 * sync_us + 2_000_000);
         leader.extra_syncs = 0;
         leader
@@ -37,7 +36,7 @@ impl Leader {
         let session = SessionId(self.member.now_us.into());
         let call = CallId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
-        wire::encode_write(&call, &Op::Put { key: b"k", value: &vec![1; value_len] }, &mut command);
+        wire::encode_write(&call, &Op::put(b"k", &vec![1; value_len]), &mut command);
         self.member.node.replica.append(&command).unwrap();
         self.turn();
     }
@@ -72,12 +71,11 @@ impl Leader {
 }
 
 #[test]
-fn protection_segments_and_snapshots_advance_by_one_sync_per_turn_and_none_starves() {
+fn segments_and_snapshots_advance_by_one_sync_per_turn_and_none_starves() {
     for value_len in [200, 70_000] {
         let mut leader = Leader::new(1_000_000);
         (0..150).for_each(|_| leader.put(value_len));
         let Member { node, disk, .. } = &leader.member;
-        assert!(!node.store().needs_protection());
         assert!(node.raft().snapshot().index > Index(60), "{}", node.raft().snapshot());
         assert!(disk.files().len() < 25, "{:?}", disk.files());
     }

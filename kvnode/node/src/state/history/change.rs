@@ -3,6 +3,7 @@
 use crc32c::crc32c;
 use raft::Index;
 use wire::ChangeKind;
+use wire::image::Dated;
 
 use crate::state::hash::mix;
 use crate::state::map::key::Key;
@@ -35,7 +36,9 @@ impl Stamp {
 pub(crate) struct Change {
     /// The size of all changes up to this one. It identifies the change, and measures its age.
     pub(crate) offset: u64,
-    pub(crate) at: Moment,
+    pub(crate) at: Dated,
+    /// Its cluster time, which decides how long it is kept.
+    pub(super) time_ms: u64,
     pub(crate) kind: ChangeKind,
     pub(crate) key: Key,
     /// For an append: the length of the value before it.
@@ -47,7 +50,8 @@ pub(crate) struct Change {
 impl Change {
     pub(super) fn new(
         last_offset: u64,
-        at: Moment,
+        Moment { position, time_ms }: Moment,
+        wall_ms: u64,
         kind: ChangeKind,
         key: &[u8],
         old: Option<Slot<&[u8]>>,
@@ -57,7 +61,8 @@ impl Change {
             value.split_at(if kind == ChangeKind::Append { value.len() } else { 0 });
         Change {
             offset: last_offset + Change::bytes_for(key, replaced),
-            at,
+            at: Dated { position, wall_ms },
+            time_ms,
             kind,
             key: key.into(),
             kept_len: u32::try_from(kept.len()).expect("at most VALUE_LEN_MAX"),
@@ -99,7 +104,7 @@ impl Change {
     pub(super) fn digest(&self) -> u64 {
         let old = self.old().map_or(0, |old| old.digest([0, 0], self.kept_len as usize));
         let key = u64::from(crc32c(&self.key)) << 8 | self.kind as u64;
-        [key, self.offset, self.at.position.0, self.at.time_ms]
+        [key, self.offset, self.at.position.0, self.at.wall_ms ^ self.time_ms.rotate_left(32)]
             .into_iter()
             .fold(old, |digest, part| mix(digest ^ part))
     }

@@ -1,21 +1,25 @@
 //! The history in a snapshot. Changes are never modified, so a snapshot shares them with the live
 //! history.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use wire::image::{ChangeImage, HistoryImage, OldImage, PartImage};
+use wire::image::{BranchImage, ChangeImage, HistoryImage, KeptImage, OldImage};
 
-use super::change::{Change, Moment};
-use super::{History, Part};
+use super::History;
+use super::branch::Branch;
+use super::change::Change;
+use super::queue::Queue;
 use crate::state::map::slot::Slot;
 
-/// What is still to be encoded.
+/// What is still to be encoded, in this order.
 #[derive(Default, Debug)]
 pub(crate) struct HistoryEncoder {
     head: Option<HistoryImage>,
-    parts: BTreeMap<Box<[u8]>, Part>,
-    current: Part,
+    kept: Option<KeptImage>,
+    current: Queue,
+    /// With their depths. The last is next.
+    branches: Vec<(u16, Rc<Branch>)>,
+    recent: Queue,
     changes_digest: u64,
     /// A change differs from what was written.
     pub(crate) is_rotten: bool,
@@ -23,86 +27,93 @@ pub(crate) struct HistoryEncoder {
 
 impl HistoryEncoder {
     pub(crate) fn begin(history: &History) -> HistoryEncoder {
-        let head = history.has_head.then_some(history.head);
+        let head = HistoryEncoder { head: Some(history.head), ..HistoryEncoder::default() };
         if !history.is_replicated() {
-            return HistoryEncoder { head, ..HistoryEncoder::default() };
+            return head;
         }
-        let parts = history.parts.clone();
         HistoryEncoder {
-            head,
-            parts,
-            changes_digest: history.changes_digest,
-            ..HistoryEncoder::default()
+            kept: Some(history.kept),
+            branches: vec![(0, Rc::new(history.older.clone()))],
+            recent: history.recent.clone(),
+            changes_digest: history.index.digest,
+            ..head
         }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        let older: u64 = self.branches.iter().map(|(_, branch)| branch.total.bytes).sum();
+        self.current.bytes() + older + self.recent.bytes()
     }
 
     /// Appends records until `out` is `end` bytes long. Returns whether all are encoded.
     pub(crate) fn slice(&mut self, end: usize, out: &mut Vec<u8>) -> bool {
         self.head.take().inspect(|head| head.encode(out));
-        while out.len() < end {
-            if let Some(change) = self.current.changes.pop_front() {
+        self.kept.take().inspect(|kept| kept.encode(out));
+        while self.current.bytes() + self.recent.bytes() > 0 || !self.branches.is_empty() {
+            if end <= out.len() {
+                return false;
+            } else if let Some(change) = self.current.pop() {
                 self.is_rotten |= !change.is_intact();
                 self.changes_digest = self.changes_digest.wrapping_sub(change.digest());
                 image_of(&change).encode(out);
-            } else if let Some((prefix, part)) = self.parts.pop_first() {
-                let Moment { position: oldest, time_ms: oldest_ms } = part.oldest;
-                PartImage { oldest, oldest_ms, is_granted: part.is_granted, prefix: &prefix }
-                    .encode(out);
-                self.current = part;
+            } else if let Some((depth, branch)) = self.branches.pop() {
+                let Branch { prefix, is_key, lost, changes, children, .. } =
+                    Rc::unwrap_or_clone(branch);
+                BranchImage { depth, is_key, lost, prefix: &prefix }.encode(out);
+                self.current = changes;
+                self.branches
+                    .extend(children.into_iter().rev().map(|(_, child)| (depth + 1, child)));
             } else {
-                break;
+                self.current = std::mem::take(&mut self.recent);
             }
         }
-        let is_done = self.parts.is_empty() && self.current.changes.is_empty();
-        self.is_rotten |= is_done && self.changes_digest != 0;
-        is_done
+        self.is_rotten |= self.changes_digest != 0;
+        true
     }
 }
 
 fn image_of(change: &Change) -> ChangeImage<'_> {
-    let Change { offset, at: Moment { position, time_ms }, kind, ref key, kept_len, .. } = *change;
-    let old = change.old().map(|Slot { value, checksum, version, modified, life, lease }| {
-        OldImage { value, checksum, version, modified, life, lease }
+    let Change { offset, at, time_ms, kind, ref key, kept_len, .. } = *change;
+    let old = change.old().map(|Slot { value, checksum, version, modified, generation, lease }| {
+        OldImage { value, checksum, version, modified, generation, lease }
     });
-    ChangeImage { offset, position, time_ms, kind, kept_len, key, old }
+    ChangeImage { offset, at, time_ms, kind, kept_len, key, old }
 }
 
-/// Each method adds a record of a snapshot, and returns false if it is out of order or invalid.
+/// Each method adds a record of a snapshot. False means that it is out of order or invalid.
 impl History {
-    pub(crate) fn restore(&mut self, head: HistoryImage) -> bool {
+    pub(crate) fn restore(&mut self, head: HistoryImage) {
         self.head = head;
-        !std::mem::replace(&mut self.has_head, true)
     }
 
-    pub(crate) fn restore_part(&mut self, image: &PartImage<'_>) -> bool {
-        let is_first = self.parts.len() == 1 && self.bytes == 0;
-        let is_next =
-            is_first || self.parts.last_key_value().is_some_and(|(last, _)| **last < *image.prefix);
-        let oldest = Moment { position: image.oldest, time_ms: image.oldest_ms };
-        self.parts.insert(
-            image.prefix.into(),
-            Part { oldest, is_granted: image.is_granted, ..Part::default() },
-        );
-        self.is_replicated() && is_next
+    pub(crate) fn restore_kept(&mut self, kept: KeptImage) -> bool {
+        self.kept = kept;
+        self.is_replicated() && self.bytes() == 0
+    }
+
+    pub(crate) fn restore_branch(&mut self, image: &BranchImage<'_>) -> bool {
+        let branch = Branch::new(image.prefix, image.is_key, image.lost);
+        if let Some(depth) = image.depth.checked_sub(1) {
+            return self.older.restore(branch, depth);
+        }
+        let is_root = self.bytes() == 0 && image.prefix.is_empty() && !image.is_key;
+        self.older = branch;
+        is_root
     }
 
     pub(crate) fn restore_change(&mut self, image: &ChangeImage<'_>) -> bool {
-        let ChangeImage { offset, position, time_ms, kind, kept_len, key, old } = *image;
-        let old = old.map(|OldImage { value, checksum, version, modified, life, lease }| Slot {
-            value: value.into(),
-            checksum,
-            version,
-            modified,
-            life,
-            lease,
+        let ChangeImage { offset, at, time_ms, kind, kept_len, key, old } = *image;
+        let old = old.map(|OldImage { value, checksum, version, modified, generation, lease }| {
+            Slot { value: value.into(), checksum, version, modified, generation, lease }
         });
-        let at = Moment { position, time_ms };
-        let change = Rc::new(Change { offset, at, kind, key: key.into(), kept_len, old });
-        self.index(&change);
-        let part = self.parts.values_mut().next_back().expect("there are parts");
-        let is_valid =
-            change.is_intact() && part.changes.back().is_none_or(|last| last.offset < offset);
-        part.push(change);
-        self.is_replicated() && is_valid
+        let change = Rc::new(Change { offset, at, time_ms, kind, key: key.into(), kept_len, old });
+        let is_valid = self.is_replicated() && change.is_intact();
+        self.index.add(&change);
+        if offset <= self.kept.older_offset {
+            self.older.add(change, u64::MAX);
+        } else {
+            self.recent.push(change);
+        }
+        is_valid
     }
 }

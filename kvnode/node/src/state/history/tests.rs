@@ -2,61 +2,71 @@
 //! model.
 
 use raft::{EntryHeader, EntryKind, Term};
-use wire::client::WriteError;
-use wire::limits::{CHANGES_LEN_MAX, ENDED_PER_ENTRY_MAX, LEN_MAX_BELOW_LEVEL_5};
+use wire::limits::ENDED_PER_ENTRY_MAX;
 use wire::{
-    CallId, ClusterLevel, Command, Compare, EventsRead, HISTORY_LEVEL, HistoryOp, KeyRecord,
-    KeyWrite, LeaseId, LeaseOp, NewLease, Op, Operand, OwnedOp, RangeRead, Relation, SessionId,
-    Step, Txn, UserOp, WriteOutcome, Written,
+    CallId, Command, Compare, EventsRead, HistoryOp, KeyRecord, LeaseId, LeaseOp, NewLease, Op,
+    Operand, OwnedOp, RangeRead, Relation, SessionId, Step, Txn, Write, WriteError, WriteOutcome,
+    Written,
 };
 
 use super::*;
 use crate::state::image::{ImageEncoder, Loading, SliceStatus};
 use crate::state::keyspace::past::Allowance;
-use crate::state::members::tests::{announce, three};
 use crate::{Bounds, State, WriteResult};
 
 const PLENTY: Allowance = Allowance { steps: usize::MAX, bytes: usize::MAX };
 
-/// Each entry takes a millisecond.
+/// Each entry takes a millisecond of cluster time, and a second of wall time.
 struct Log {
     state: State,
     bounds: Bounds,
+    wall_ms: u64,
 }
 
 impl Log {
-    fn below_level_5(history_bytes_max: usize) -> Log {
-        let bounds = Bounds { history_bytes_max, turn_work_max: 100_000, ..Bounds::default() };
-        let mut members = three();
-        (1..=3).for_each(|id| {
-            members.announce(wire::Announce { level: HISTORY_LEVEL, ..announce(id, id.into()) })
-        });
-        Log { state: State { members, ..State::default() }.bounded(bounds), bounds }
-    }
-
     fn new(history_bytes_max: usize) -> Log {
-        let mut log = Log::below_level_5(history_bytes_max);
-        log.raise_level();
-        log
+        Log::with(Bounds { history_bytes_max, turn_work_max: 100_000, ..Bounds::default() })
     }
 
-    fn raise_level(&mut self) {
-        self.apply(&Command::SetLevel(ClusterLevel {
-            level: HISTORY_LEVEL,
-            ..ClusterLevel::first()
-        }));
+    fn with(bounds: Bounds) -> Log {
+        let mut log = Log { state: State::default().bounded(bounds), bounds, wall_ms: 0 };
+        log.apply(&Command::Expire); // the first entry of a cluster is never a write
+        log
     }
 
     fn last(&self) -> Index {
         self.state.last_applied().index
     }
 
+    fn now(&self) -> Dated {
+        Dated { position: self.last(), wall_ms: self.wall_ms }
+    }
+
+    fn history(&self) -> &History {
+        &self.state.keyspace.history
+    }
+
+    /// Logs the entries that a leader would, and returns their number.
+    fn trim(&mut self) -> u64 {
+        let first = self.last();
+        while self.history().needs_trim(self.last().0) {
+            self.apply(&Command::TrimHistory { room: self.history().room() });
+        }
+        self.last().0 - first.0
+    }
+
     fn apply(&mut self, command: &Command<'_>) -> crate::Change {
         let (mut payload, index) = (Vec::new(), self.last().next());
         command.encode(&mut payload);
         let payload_len = payload.len().try_into().unwrap();
-        let header =
-            EntryHeader { term: Term(1), time_ms: index.0, payload_len, kind: EntryKind::Command };
+        self.wall_ms += 1_000;
+        let header = EntryHeader {
+            term: Term(1),
+            time_ms: index.0,
+            wall_ms: self.wall_ms,
+            payload_len,
+            kind: EntryKind::Command,
+        };
         let entry = [&header.encode()[..], &payload].concat();
         std::iter::repeat_with(|| {
             self.state.keyspace.work.allow(self.bounds.turn_work_max);
@@ -79,7 +89,7 @@ impl Log {
     }
 
     fn put(&mut self, key: &str, value: impl AsRef<[u8]>) -> Index {
-        self.write(Op::Put { key: key.as_bytes(), value: value.as_ref() }).position
+        self.write(Op::put(key.as_bytes(), value.as_ref())).position
     }
 
     fn fill(&mut self, prefix: &str, count: usize) -> Index {
@@ -114,7 +124,9 @@ impl Log {
         since: Index,
         mut allowance: Allowance,
     ) -> Result<(Index, Vec<wire::Change>), Gone> {
-        self.state.keyspace.changes(KeyRange::ALL, false, [since, self.last()], &mut allowance)
+        let read = EventsRead::watch(RangeRead::default(), since, 0);
+        let page = self.state.keyspace.events(&read, self.now(), &mut allowance)?;
+        Ok((page.position, page.events.into_iter().map(Into::into).collect()))
     }
 
     fn image(&mut self, begin: fn(&mut State) -> ImageEncoder) -> Vec<u8> {
@@ -124,10 +136,15 @@ impl Log {
     }
 
     fn loaded(&self, content: &[u8]) -> Log {
-        let mut loading = Loading::new(HISTORY_LEVEL);
+        let mut loading = Loading::new(wire::LEVEL_MAX);
         loading.push(content).unwrap();
         Log { state: loading.finish(self.state.position).unwrap().bounded(self.bounds), ..*self }
     }
+}
+
+/// The outcome of a transaction whose compares have held, and that has changed keys.
+fn decided(deleted: u32, has_reads: bool, written: Written) -> WriteOutcome {
+    WriteOutcome::Decided { branches: 1, deleted, has_reads, revision: written.position }
 }
 
 fn steps(then: Vec<Step<'_>>) -> Txn<'_> {
@@ -136,29 +153,36 @@ fn steps(then: Vec<Step<'_>>) -> Txn<'_> {
 
 #[test]
 fn every_kept_position_reads_as_it_did_also_at_a_node_that_loads_snapshots() {
+    compare_with_copies(Bounds { history_bytes_max: 60_000, ..Bounds::default() });
+}
+
+#[test]
+fn every_kept_position_reads_as_it_did_while_changes_age() {
+    for old_history_bytes in [3_000, 400_000] {
+        compare_with_copies(Bounds { history_age_ms: 50, old_history_bytes, ..Bounds::default() });
+    }
+}
+
+fn compare_with_copies(bounds: Bounds) {
     let (mut rng, mut copies) = (fastrand::Rng::with_seed(1), Vec::new());
-    let mut logs = [Log::new(60_000), Log::new(60_000)];
-    logs[1].bounds.turn_work_max = 1;
+    let mut logs = [Log::with(bounds), Log::with(Bounds { turn_work_max: 1, ..bounds })];
     for round in 0..3_000 {
-        let (key, value) =
-            (&[rng.u8(b'a'..b'e'), rng.u8(..12)][..], &vec![rng.u8(..); rng.usize(..600)][..]);
-        let (name, role, prefix) = ("ann", Role::Write, &key[..1]);
+        let key = &[rng.u8(b'a'..b'e'), rng.u8(..4), rng.u8(..3)][..rng.usize(1..9).min(3)];
+        let value = &vec![rng.u8(..); rng.usize(..600)][..];
+        let delete_prefix = OwnedOp::delete_prefix(&key[..1]);
+        let position = logs[0].last().0.saturating_sub(rng.u64(30..100));
         let op = match rng.u32(..100) {
-            0 => Op::User(UserOp::Add { name }),
-            1 => Op::User(UserOp::Grant { name, role, prefix }),
-            2 => Op::User(UserOp::Revoke { name, role, prefix }),
-            3 => Op::DeletePrefix { prefix },
-            4..20 => Op::Delete { key },
-            20..50 => Op::Append { key, value },
-            50..80 => Op::PutLeased {
-                key,
-                expect: None,
-                lease: NewLease::Ttl { ttl_ms: rng.u64(..20) },
-                value,
-            },
-            _ => Op::Put { key, value },
+            _ if round % 1_300 == 0 => {
+                Op::History(HistoryOp::Compact { position, keep_changes: false })
+            }
+            3 => delete_prefix.borrow().unwrap(),
+            4..20 => Op::delete(key),
+            20..50 => Op::append(key, value),
+            50..80 => Op::put_leased(key, value, NewLease::Ttl { ttl_ms: rng.u64(..20) }),
+            _ => Op::put(key, value),
         };
-        let [one, other] = logs.each_mut().map(|log| (log.write(op), log.state.digest()));
+        let [one, other] =
+            logs.each_mut().map(|log| (log.write(op), log.trim(), log.state.digest()));
         assert_eq!(one, other);
         let log = &mut logs[1];
         copies.push((log.last(), log.read(RangeRead::default(), log.last()).unwrap()));
@@ -166,11 +190,15 @@ fn every_kept_position_reads_as_it_did_also_at_a_node_that_loads_snapshots() {
             let content = log.image(ImageEncoder::begin);
             *log = log.loaded(&content);
         }
-        let (position, copy) = &copies[round - rng.usize(..=round.min(200))];
-        let read =
-            RangeRead { descending: rng.bool(), ..RangeRead::prefix(&key[..rng.usize(..=2)]) };
-        let mut expected =
-            copy.iter().filter(|record| record.key.starts_with(&read.from)).cloned().collect_vec();
+        let (position, copy) =
+            &copies[round - rng.usize(..=round.min(if round % 2 == 0 { 200 } else { 1_500 }))];
+        let keys = match key.get(..rng.usize(..=4)) {
+            Some(prefix) => RangeRead::prefix(prefix),
+            None => RangeRead::key(key),
+        };
+        let read = RangeRead { descending: rng.bool(), ..keys };
+        let is_read = |record: &&KeyRecord| KeyRange::of(&read).contains(&record.key);
+        let mut expected = copy.iter().filter(is_read).cloned().collect_vec();
         if read.descending {
             expected.reverse();
         }
@@ -180,7 +208,7 @@ fn every_kept_position_reads_as_it_did_also_at_a_node_that_loads_snapshots() {
                 assert!(*position < oldest && oldest.0 + 20 < log.last().0, "{oldest}")
             }
         }
-        assert!(log.state.history_bytes() <= 60_000);
+        assert!(log.state.history_bytes() <= bounds.history_bytes_max as u64);
     }
 }
 
@@ -189,8 +217,10 @@ fn the_oldest_changes_are_dropped_and_said_to_be_gone() {
     let mut log = Log::new(10_000);
     log.fill("k", 100);
     let Gone(oldest) = log.changes(Index(1), PLENTY).unwrap_err();
-    assert_eq!(log.changes(oldest, PLENTY).unwrap().1.len(), 10_000 / (256 + 12));
-    assert_eq!((log.count("", oldest.prev()), log.count("", oldest)), (Err(Gone(oldest)), Ok(63)));
+    let kept = log.changes(oldest, PLENTY).unwrap().1.len();
+    assert!((7_500 / (256 + 12)..=10_000 / (256 + 12)).contains(&kept), "{kept}");
+    assert_eq!(log.count("", oldest.prev()), Err(Gone(oldest)));
+    assert_eq!(log.count("", oldest), Ok(100 - kept));
 }
 
 #[test]
@@ -198,9 +228,10 @@ fn an_append_does_not_copy_its_value() {
     let mut log = Log::new(1 << 20);
     let first = log.put("k", vec![1; 500_000]);
     for _ in 0..1_000 {
-        log.write(Op::Append { key: b"k", value: b"+" });
+        log.write(Op::append(b"k", b"+"));
     }
     log.put("k", "short");
+    assert_eq!(log.changes(first, PLENTY).unwrap().1[0].value, b"+", "nor does a watch");
     let [then] = &log.read(RangeRead::key("k"), Index(first.0 + 7)).unwrap()[..] else { panic!() };
     assert_eq!((then.value.len(), then.created, then.writes), (500_007, first, 8));
 }
@@ -210,11 +241,11 @@ fn a_delete_that_is_too_large_to_undo_pushes_out_no_other_changes() {
     let mut log = Log::new(100_000);
     log.fill("large/", 1_000);
     let before = log.fill("small/", 10);
-    log.write(Op::DeletePrefix { prefix: b"small/" });
-    let deleted = log.write(Op::DeletePrefix { prefix: b"large/" });
+    log.write(OwnedOp::delete_prefix(b"small/").borrow().unwrap());
+    let deleted = log.write(OwnedOp::delete_prefix(b"large/").borrow().unwrap());
     assert_eq!(
         (deleted.outcome, log.count("small/", before)),
-        (WriteOutcome::DeletedMany(1_000), Ok(10))
+        (decided(1_000, false, deleted), Ok(10))
     );
     for prefix in ["", "large/", "large/00007"] {
         assert_eq!(log.count(prefix, before), Err(Gone(deleted.position)), "{prefix}");
@@ -222,20 +253,173 @@ fn a_delete_that_is_too_large_to_undo_pushes_out_no_other_changes() {
 }
 
 #[test]
-fn neither_a_large_lease_nor_many_revoked_roles_take_the_past_of_other_keys() {
+fn a_quiet_prefix_keeps_its_past_however_the_busy_keys_are_named() {
+    let names: [fn(u64) -> String; 6] = [
+        |_| "svc".into(),
+        |n| format!("bench/{n:08}"),
+        |n| format!("{:x}", mix(n)),
+        |n| format!("svc/{}/{:x}", ["conf", "configs"][usize::from(n % 2 == 0)], mix(n)),
+        |n| format!("svc/config{}", ["", "0"][usize::from(n % 2 == 0)]),
+        |n| format!("{}{}", "s".repeat(usize::try_from(n % 300).unwrap()), mix(n)),
+    ];
+    for name in names {
+        let mut log = Log::new(4 << 20);
+        let before = log.fill("svc/config/", 10);
+        log.write(OwnedOp::delete_prefix(b"svc/config/").borrow().unwrap());
+        let start = log.last();
+        (0..15_000).for_each(|n| assert!(start < log.put(&name(n), [0; 100])));
+        assert!(log.count("", start).is_err() && log.history().bytes() <= 4 << 20);
+        let content = log.image(ImageEncoder::begin);
+        assert_eq!(log.loaded(&content).count("svc/config/", before), Ok(10), "{}", name(7));
+    }
+}
+
+#[test]
+fn a_prefix_that_becomes_busy_is_parted_from_its_neighbours_again() {
+    let mut log = Log::new(1 << 20);
+    log.fill("tenant", 20_000);
+    (0..5_000).for_each(|_| assert!(Index(0) < log.put("other", "")));
+    let before = log.last();
+    log.fill("tenant00123/", 10_000);
+    assert!(log.count("tenant00123", before).is_err());
+    assert_eq!(["tenant00122", "tenant00124"].map(|key| log.count(key, before)), [Ok(1), Ok(1)]);
+}
+
+#[test]
+fn a_key_has_its_past_since_its_last_lost_change_even_among_busy_neighbours() {
+    let mut log = Log::new(10_000);
+    let written = log.put("k00050x", "old");
+    log.fill("k", 1_000);
+    log.put("k00050x", "new");
+    let read = |at| log.read(RangeRead::key("k00050x"), at).map(|found| found[0].value.clone());
+    assert_eq!([written.prev(), written].map(read), [Err(Gone(written)), Ok(b"old".to_vec())]);
+}
+
+#[test]
+fn young_changes_stay_and_old_ones_leave_in_short_steps() {
+    let mut log = Log::with(Bounds { old_history_bytes: 1 << 20, ..Bounds::default() });
+    let before = log.put("quiet", "1");
+    log.put("quiet", "2");
+    log.fill("k", 10_000);
+    assert_eq!((log.trim(), log.count("", before)), (0, Ok(1)));
+    log.write(Op::History(HistoryOp::SetAge { age_ms: 10 }));
+    assert!(log.trim() > 100);
+    assert!((900_000..=1 << 20).contains(&log.history().bytes()));
+    assert!(log.count("k", before).is_err() && !log.history().status(log.wall_ms).is_short);
+    assert_eq!(log.read(RangeRead::prefix("q"), before).unwrap()[0].value, b"1");
+    log.write(Op::History(HistoryOp::Compact { position: log.last().0, keep_changes: false }));
+    assert_eq!((log.trim() > 10, log.history().bytes()), (true, 0));
+}
+
+#[test]
+fn a_quiet_watcher_does_not_pass_over_the_changes_of_others() {
+    let mut log = Log::new(64 << 20);
+    let since = log.fill("quiet/", 3);
+    for op in
+        [Op::delete(b"quiet/00000"), Op::append(b"quiet/00001", b"+"), Op::put(b"quiet/", b"")]
+    {
+        log.fill("busy/", 2_000);
+        log.write(op);
+    }
+    let read = EventsRead::watch(RangeRead::prefix("quiet/"), since, 0);
+    let page = log.state.keyspace.events(&read, log.now(), &mut Allowance { steps: 100, ..PLENTY });
+    let kinds = page.unwrap().events.iter().map(|event| event.kind).collect_vec();
+    assert_eq!(kinds, [ChangeKind::Delete, ChangeKind::Append, ChangeKind::Put]);
+}
+
+#[test]
+fn the_watcher_of_one_key_does_not_pass_over_all_of_a_large_delete() {
+    let mut log = Log::new(64 << 20);
+    let read = EventsRead::watch(RangeRead::key("k01000"), log.fill("k", 2_000), 0);
+    let deleted = log.write(OwnedOp::delete_prefix(b"k").borrow().unwrap()).position;
+    let page = log.state.keyspace.events(&read, log.now(), &mut Allowance { steps: 100, ..PLENTY });
+    assert_eq!(page.map(|page| (page.position, page.events.len())), Ok((deleted, 1)));
+}
+
+#[test]
+fn the_reads_of_a_transaction_take_no_step_for_earlier_deletes() {
+    let mut log = Log::new(64 << 20);
+    log.fill("q/", 2_000);
+    log.write(OwnedOp::delete_prefix(b"q/").borrow().unwrap());
+    let put = Step::Write { key: b"seen", write: Write::put(b"") };
+    let txn = steps([vec![put], vec![Step::Read(RangeRead::prefix("q/")); 500]].concat());
+    let written = log.txn(&txn);
+    assert_eq!(log.state.keyspace.reads_of(&txn, written).0.map(|pages| pages.len()), Some(500));
+}
+
+#[test]
+fn a_transaction_that_overflows_the_history_gets_its_reads_but_a_forged_retry_does_not() {
+    let mut log = Log::new(10_000);
+    log.fill("k", 100);
+    let txn = |prefix| {
+        let read = Step::Read(RangeRead::prefix(prefix));
+        steps(vec![read.clone(), Step::DeleteRange { from: b"k00001", to: None }, read])
+    };
+    let written = log.txn(&txn("k"));
+    let counts = |prefix| {
+        let pages = log.state.keyspace.reads_of(&txn(prefix), written).0?;
+        Some(pages.iter().map(|page| page.count).collect_vec())
+    };
+    assert_eq!(["k", "k0000"].map(counts), [Some(vec![100, 1]), None]);
+}
+
+#[test]
+fn a_transaction_that_overflows_the_history_reads_its_own_writes_also_after_others() {
+    let mut log = Log::new(10_000);
+    log.put("k", [0; 20_000]);
+    let write = Step::Write { key: b"k", write: Write::put(b"short") };
+    let txn = steps(vec![write, Step::Read(RangeRead::key("k"))]);
+    let [first, ..] = [(); 9].map(|()| log.txn(&txn));
+    assert_eq!(log.state.keyspace.reads_of(&txn, first).0.unwrap()[0].records[0].value, b"short");
+}
+
+#[test]
+fn an_old_read_takes_no_step_for_each_later_delete_of_its_key() {
+    let mut log = Log::new(1 << 20);
+    let first = log.put("k", "first");
+    for _ in 0..1_000 {
+        log.write(Op::delete(b"k"));
+        log.put("k", "");
+    }
+    for descending in [false, true] {
+        let (read, mut left) = (RangeRead { descending, ..RangeRead::default() }, PLENTY);
+        let page = log.state.keyspace.read_at(&read, first, &mut left).unwrap();
+        assert!(page.records[0].value == b"first" && PLENTY.steps - left.steps < 50);
+    }
+}
+
+#[test]
+fn a_long_walk_through_the_tree_drops_much() {
+    let mut tree = Branch::new(b"", false, None);
+    for (len, byte) in (0..50).cartesian_product(1..=255) {
+        let (key, at) = ([vec![0; len], vec![byte]].concat(), Moment::default());
+        tree.add(Rc::new(Change::new(0, at, 0, ChangeKind::Put, &key, None)), 0);
+    }
+    let mut counts = [0; 2];
+    tree.clone().drop_busiest(0, 0, &mut |_| counts[0] += 1);
+    tree.drop_up_to(1, Index(0), &mut |_| counts[1] += 1);
+    assert!(counts.iter().all(|count| (100..1_000).contains(count)), "{counts:?}");
+}
+
+#[test]
+fn a_quiet_key_can_be_read_by_time_after_a_compaction_that_keeps_its_last_changes() {
+    let mut log = Log::new(100_000);
+    log.put("quiet", "1");
+    let position = log.fill("k", 10);
+    log.write(Op::History(HistoryOp::Compact { position: position.0, keep_changes: true }));
+    let (keys, wall_ms) = (RangeRead::key("quiet"), log.wall_ms);
+    log.fill("k", 1_000);
+    assert_eq!(log.state.keyspace.position_at(KeyRange::of(&keys), wall_ms), Ok(position));
+}
+
+#[test]
+fn a_large_lease_does_not_take_the_past_of_other_keys() {
     let mut log = Log::new(100_000);
     let before = log.put("other", "1");
-    log.write(Op::User(UserOp::Add { name: "ann" }));
-    for number in 0..2 * FORMER_HISTORY_PARTS_MAX {
-        let (name, role, prefix) = ("ann", Role::Write, &number.to_be_bytes()[..]);
-        log.write(Op::User(UserOp::Grant { name, role, prefix }));
-        log.write(Op::Put { key: prefix, value: b"" });
-        log.write(Op::User(UserOp::Revoke { name, role, prefix }));
-    }
     let lease =
         LeaseId::granted_at(log.write(Op::Lease(LeaseOp::Grant { ttl_ms: 1_000 })).position);
     for key in [b"leased1", b"leased2"] {
-        log.write(Op::PutLeased { key, expect: None, lease: lease.into(), value: &[0; 60_000] });
+        log.write(Op::put_leased(key, &[0; 60_000], lease.into()));
     }
     log.write(Op::Lease(LeaseOp::Revoke { lease }));
     let content = log.image(ImageEncoder::begin);
@@ -245,13 +429,16 @@ fn neither_a_large_lease_nor_many_revoked_roles_take_the_past_of_other_keys() {
 #[test]
 fn a_key_that_was_created_and_deleted_meanwhile_is_not_absent_since_then() {
     let mut log = Log::new(1 << 20);
-    let positions = [log.put("k", "v").prev(), log.write(Op::Delete { key: b"k" }).position];
+    let positions = [log.put("k", "v").prev(), log.write(Op::delete(b"k")).position];
     let outcomes = positions.map(|since| {
-        let mut transaction = wire::OwnedTransaction::default();
+        let mut transaction = wire::TxnBuilder::default();
         transaction.check(b"k", wire::Condition::AbsentSince(since));
-        log.write(Op::Transaction(transaction.borrow())).outcome
+        log.write(transaction.build().borrow().unwrap()).outcome
     });
-    assert_eq!(outcomes, [WriteOutcome::CheckFailed(0), WriteOutcome::Committed]);
+    assert!(matches!(
+        outcomes,
+        [WriteOutcome::CheckFailed { check: 0, .. }, WriteOutcome::Decided { .. }]
+    ));
 }
 
 #[test]
@@ -266,10 +453,10 @@ fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_v
     let mut compact = |position| {
         log.write(Op::History(HistoryOp::Compact { position, keep_changes: false })).outcome
     };
-    let failed = |error| WriteOutcome::WriteFailed { write: 0, error };
+    let gone = WriteError::PositionGone { oldest: replaced };
     assert_eq!(
         [replaced.0, replaced.0, 9_999].map(&mut compact),
-        [WriteOutcome::Done, failed(WriteError::PositionGone), failed(WriteError::NoSuchPosition)]
+        [WriteOutcome::Done, gone.into(), WriteError::NoSuchPosition.into()]
     );
     assert_eq!(
         (log.count("key", leaked), log.changes(leaked, PLENTY)),
@@ -279,29 +466,45 @@ fn a_compacted_value_is_in_no_reply_and_no_snapshot_and_a_backup_never_has_old_v
 }
 
 #[test]
-fn an_age_is_the_last_position_before_it() {
-    let mut log = Log::new(1 << 20);
-    let first = log.put("k", "1");
-    (0..10).for_each(|_| assert_eq!(log.apply(&Command::Expire), crate::Change::Nothing));
-    let second = log.put("k", "2");
-    let at = |time_ms| log.state.keyspace.history.position_at(KeyRange::ALL, time_ms);
-    assert_eq!(
-        [Some(second.0), Some(second.0 - 1), None].map(at),
-        [Ok(second), Ok(first), Err(Gone(Index(0)))]
-    );
+fn a_time_is_the_last_position_before_it_or_gone_but_never_a_later_one() {
+    let mut log = Log::new(100_000);
+    let first = log.put("quiet", "1");
+    log.apply(&Command::Expire);
+    let second = log.put("quiet", "2");
+    let busy = log.fill("k", 10);
+    log.fill("k", 1_000);
+    let at = |prefix, wall_ms| {
+        log.state.keyspace.position_at(KeyRange::of(&RangeRead::prefix(prefix)), wall_ms)
+    };
+    let times = [0, 1_000 * second.0 - 1, 1_000 * second.0];
+    assert_eq!(times.map(|time| at("q", time)), [Index(0), first, second].map(Ok));
+    let Gone(oldest) = at("k", 1_000 * busy.0).unwrap_err();
+    assert_eq!([0, 1].map(|ms| at("k", 1_000 * oldest.0 - ms)), [Ok(oldest), Err(Gone(oldest))]);
 }
 
 #[test]
-fn a_reply_ends_between_positions() {
+fn times_do_not_fall_with_a_clock_until_all_changes_are_compacted() {
+    let mut log = Log::new(1 << 20);
+    for wall_ms in [999_000, 0] {
+        log.wall_ms = wall_ms;
+        log.put("k", "");
+        assert_eq!(log.history().wall_ms(), 1_000_000);
+    }
+    log.write(Op::History(HistoryOp::Compact { position: log.last().0, keep_changes: false }));
+    log.put("k", "");
+    assert_eq!(log.history().wall_ms(), 3_000);
+    assert!(log.state.keyspace.position_at(KeyRange::ALL, 1_999).is_err());
+}
+
+#[test]
+fn a_reply_reaches_a_position_only_with_all_its_changes() {
     let mut log = Log::new(64 << 20);
     let before = log.fill("k", 5);
-    let deleted = log.write(Op::DeletePrefix { prefix: b"k" }).position;
-    let count = CHANGES_LEN_MAX / 50_000 + 1;
-    let filled = log.fill(&"k".repeat(50_000), count);
-    let (position, changes) = log.changes(before, Allowance { bytes: 1, ..PLENTY }).unwrap();
-    assert_eq!((position, changes.len()), (deleted, 5));
-    let too_many = log.write(Op::DeletePrefix { prefix: b"k" }).position;
-    assert_eq!(log.changes(filled, PLENTY), Err(Gone(too_many)));
+    let deleted = log.write(OwnedOp::delete_prefix(b"k").borrow().unwrap()).position;
+    for (bytes, expected) in [(1, (before, 1)), (PLENTY.bytes, (deleted, 5))] {
+        let (position, changes) = log.changes(before, Allowance { bytes, ..PLENTY }).unwrap();
+        assert_eq!((position, changes.len()), expected);
+    }
 }
 
 #[test]
@@ -313,13 +516,13 @@ fn all_keys_of_a_lease_end_at_one_position_whose_events_may_take_several_replies
             [0, 1].map(|_| log.write(Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: 1_000 })).outcome);
         assert_eq!(outcomes, [WriteOutcome::Done, WriteOutcome::LeaseExists]);
         for key in (0..COUNT).map(usize::to_be_bytes) {
-            log.write(Op::PutLeased { key: &key, expect: None, lease: lease.into(), value: b"v" });
+            log.write(Op::put_leased(&key, b"v", lease.into()));
         }
         while log.state.keyspace.key_count() == COUNT as u64 {
             log.write(if is_revoked {
                 Op::Lease(LeaseOp::Revoke { lease })
             } else {
-                Op::Delete { key: b"none" }
+                Op::delete(b"none")
             });
         }
         let (mut read, mut keys) =
@@ -328,7 +531,7 @@ fn all_keys_of_a_lease_end_at_one_position_whose_events_may_take_several_replies
             let page = log
                 .state
                 .keyspace
-                .events(&read, log.state.moment(), &mut Allowance { bytes: 999, ..PLENTY })
+                .events(&read, log.now(), &mut Allowance { bytes: 999, ..PLENTY })
                 .unwrap();
             assert!(page.events.len() < 10);
             keys.extend(page.events.iter().map(|event| event.key().to_vec()));
@@ -336,32 +539,6 @@ fn all_keys_of_a_lease_end_at_one_position_whose_events_may_take_several_replies
         }
         assert_eq!(keys, (0..COUNT).map(usize::to_be_bytes).collect_vec());
     }
-}
-
-#[test]
-fn watches_continue_across_the_rise_to_level_5_and_nodes_agree_whatever_they_had_before() {
-    let mut log = Log::below_level_5(4 << 20);
-    log.put("long", vec![0; LEN_MAX_BELOW_LEVEL_5]);
-    let append = Op::Append { key: b"long", value: b"+" };
-    assert_eq!(log.write(append).outcome, WriteOutcome::ValueTooLong);
-    let (since, _) = (log.put("k", "1").prev(), log.put("k", "2"));
-    let content = log.image(ImageEncoder::begin);
-    let mut restarted = log.loaded(&content);
-    for log in [&mut log, &mut restarted] {
-        log.raise_level();
-        log.put("k", "3");
-        assert_eq!(log.write(append).outcome, WriteOutcome::Done);
-    }
-    assert_eq!(log.image(ImageEncoder::begin), restarted.image(ImageEncoder::begin));
-    assert_eq!(
-        log.changes(since, PLENTY)
-            .unwrap()
-            .1
-            .into_iter()
-            .flat_map(|change| change.value)
-            .collect_vec(),
-        b"123+"
-    );
 }
 
 #[test]
@@ -373,6 +550,8 @@ fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
     let content = log.image(ImageEncoder::begin);
     let mut restarted = log.loaded(&content);
     assert!(content.len() < 1_000 && restarted.changes(since, PLENTY).is_err());
+    assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 100);
+    let since = log.last();
     for log in [&mut log, &mut restarted] {
         log.txn(&steps(vec![
             Step::Read(RangeRead::default().at(since)),
@@ -382,7 +561,7 @@ fn with_a_budget_of_0_watches_work_but_snapshots_and_digests_have_no_changes() {
         log.put("k", "last");
     }
     assert_eq!(log.image(ImageEncoder::begin), restarted.image(ImageEncoder::begin));
-    assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 101);
+    assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 1);
 }
 
 #[test]
@@ -391,12 +570,12 @@ fn a_transaction_has_its_first_reads_until_they_are_gone() {
     log.put("a", "1");
     let read = || Step::Read(RangeRead::default());
     let (put, delete) = (
-        Step::Write(KeyWrite::Put { key: b"b", value: b"2" }),
+        Step::Write { key: b"b", write: Write::put(b"2") },
         Step::DeleteRange { from: b"a", to: Some(b"b") },
     );
     let txn = steps(vec![read(), put, read(), delete, read()]);
     let written = log.txn(&txn);
-    assert_eq!(written.outcome, WriteOutcome::Decided { branches: 1, deleted: 1 });
+    assert_eq!(written.outcome, decided(1, true, written));
     let values = |log: &Log| {
         let pages = log.state.keyspace.reads_of(&txn, written).0?.into_iter();
         Some(
@@ -409,6 +588,7 @@ fn a_transaction_has_its_first_reads_until_they_are_gone() {
         assert_eq!(values(&log).as_deref(), Some("1 12 2"));
         log.put(key, "later");
     }
+    log.txn(&steps(vec![read()])); // the reads of the last one are kept beside the history
     log.fill("k", 100);
     assert_eq!(values(&log), None);
 }
@@ -418,7 +598,7 @@ fn a_transaction_that_examines_or_returns_too_much_changes_nothing() {
     let mut log = Log::new(1 << 20);
     log.fill("k", 1_000);
     let (value, put) =
-        (vec![0; 1 << 20], |value| Step::Write(KeyWrite::Put { key: b"new", value }));
+        (vec![0; 1 << 20], |value| Step::Write { key: b"new", write: Write::put(value) });
     let all = Compare::Range {
         from: b"",
         to: None,
@@ -434,12 +614,12 @@ fn a_transaction_that_examines_or_returns_too_much_changes_nothing() {
     ] {
         assert!(matches!(
             log.txn(&txn).outcome,
-            WriteOutcome::WriteFailed { error: WriteError::TooLarge, .. }
+            WriteOutcome::Failed { error: WriteError::TooLarge, .. }
         ));
         assert_eq!(log.state.get(b"new"), None);
     }
-    let deleted = log.txn(&steps(vec![Step::DeleteRange { from: b"k", to: None }; 2])).outcome;
-    assert_eq!(deleted, WriteOutcome::Decided { branches: 1, deleted: 1_000 });
+    let deleted = log.txn(&steps(vec![Step::DeleteRange { from: b"k", to: None }; 2]));
+    assert_eq!(deleted.outcome, decided(1_000, false, deleted));
 }
 
 #[test]
@@ -451,14 +631,14 @@ fn the_result_of_an_entry_does_not_depend_on_where_turns_end() {
         let lease =
             NewLease::Existing { lease: wire::LeaseId::granted_at(log.write(grant).position) };
         for key in (0..200u8).map(|number| [b'l', number]) {
-            log.write(Op::PutLeased { key: &key, expect: None, lease, value: b"" });
+            log.write(Op::put_leased(&key, b"", lease));
         }
         log.fill("a", 600);
         log.fill("b", 600);
         let written = log.txn(&steps(vec![
             Step::DeleteRange { from: b"a", to: Some(b"b") },
             Step::DeleteRange { from: b"b", to: Some(b"c") },
-            Step::Write(wire::KeyWrite::Put { key: b"c", value: b"" }),
+            Step::Write { key: b"c", write: Write::put(b"") },
         ]));
         assert_eq!(log.state.keyspace.key_count(), 1);
         (written, log.image(ImageEncoder::begin))

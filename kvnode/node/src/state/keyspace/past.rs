@@ -3,24 +3,21 @@
 
 use itertools::{Either, Itertools as _};
 use raft::Index;
-use wire::limits::CHANGES_LEN_MAX;
+use wire::image::Dated;
 use wire::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord, RangePage, RangeRead};
 
 use super::Keyspace;
-use crate::requests::shares::STEP_WORK;
-use crate::state::history::Gone;
-use crate::state::history::change::{Change, Moment, Stamp};
+use crate::state::history::change::{Change, Stamp};
+use crate::state::history::{FEW_CHANGES, Gone};
 use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
+use crate::work::STEP_WORK;
 
 /// Steps for a record that is returned. It may need a search of the history.
 const RECORD_STEPS: usize = 16;
 
 /// Steps for a change that is looked at. Each has its own place in memory.
 const CHANGE_STEPS: usize = 2;
-
-/// Bytes of an encoded change besides its key and value.
-const CHANGE_OVERHEAD: usize = 26;
 
 /// What is left for a read. See `EXAMINED_MAX`: for transactions, the way of counting is part of
 /// the format.
@@ -46,6 +43,40 @@ impl Allowance {
 }
 
 impl Keyspace {
+    /// All changes of these keys after this position are kept.
+    pub(crate) fn oldest(&self, range: KeyRange<'_>) -> Index {
+        let (lost, start) = (self.history.oldest(range).position, self.history.start());
+        if lost == start || !range.is_one_key() {
+            return lost;
+        }
+        // The loss may be that of a neighbour. The key's record tells since when it was unchanged.
+        let record = self.history.undo(range.from, self.map.get(range.from), Stamp::after(lost));
+        record.map_or(lost, |record| record.modified.max(start))
+    }
+
+    fn oldest_readable(&self, range: KeyRange<'_>) -> Index {
+        self.oldest(range).max(self.history.compacted())
+    }
+
+    /// A position at which these keys were as at this wall time.
+    pub(crate) fn position_at(&self, range: KeyRange<'_>, wall_ms: u64) -> Result<Index, Gone> {
+        let position = self.history.position_at(range, wall_ms);
+        let position = position.ok_or_else(|| Gone(self.oldest_readable(range)))?;
+        self.count_search(range, Index(position.0.saturating_sub(1)));
+        // A compaction may keep the changes of its own position, but allows no read before them.
+        let compacted = self.history.compacted();
+        let is_same = position < compacted
+            && !(self.history.after(range, position, 0))
+                .take_while(|change| change.at.position <= compacted)
+                .inspect(|_| self.work.add(CHANGE_STEPS * STEP_WORK))
+                .any(|change| range.contains(&change.key));
+        Ok(if is_same { compacted } else { position })
+    }
+
+    fn count_search(&self, range: KeyRange<'_>, since: Index) {
+        self.work.add(RECORD_STEPS * STEP_WORK * self.history.search_steps(range, since));
+    }
+
     /// The first page of a range at `position`.
     pub(crate) fn read_at(
         &self,
@@ -53,28 +84,29 @@ impl Keyspace {
         position: Index,
         allowance: &mut Allowance,
     ) -> Result<RangePage, Gone> {
-        let oldest = self.history.oldest_readable(KeyRange::of(read));
+        let oldest = self.oldest_readable(KeyRange::of(read));
         if position < oldest {
             return Err(Gone(oldest));
         }
         let then = Stamp::after(position);
-        Ok(RangePage { position, ..self.read_page(read, then, |_, _| then, allowance) })
+        Ok(RangePage { position, ..self.read_page(read, then, |_, _| Some(then), allowance) })
     }
 
-    /// The same with a time for each key, which is not before `earliest`. The history must go back
-    /// that far.
+    /// Reads a page with a time for each key, which is not before `earliest`. The history must go
+    /// back that far. A key without a time is left out.
     pub(super) fn read_page(
         &self,
         read: &RangeRead,
         earliest: Stamp,
-        time_of: impl Fn(&[u8], &mut Allowance) -> Stamp,
+        time_of: impl Fn(&[u8], &mut Allowance) -> Option<Stamp>,
         allowance: &mut Allowance,
     ) -> RangePage {
         let mut page = RangePage { revision: self.history.revision(), ..RangePage::default() };
         let rest_from =
             |key: &[u8]| Some(if read.descending { [key, &[0]].concat() } else { key.to_vec() });
         let (mut last, mut time) = (None, None);
-        for (key, slot, deleted) in self.lives(read, earliest) {
+        for (key, slot, deleted) in self.generations(KeyRange::of(read), earliest, read.descending)
+        {
             if last.replace(key).is_some_and(|last| last != key) {
                 if allowance.is_spent() {
                     return RangePage { rest: rest_from(key), ..page };
@@ -82,13 +114,8 @@ impl Keyspace {
                 time = None;
             }
             allowance.examine(key);
-            let has_changed = earliest < deleted.unwrap_or(Stamp::after(slot.modified));
-            let then = if has_changed {
-                *time.get_or_insert_with(|| time_of(key, allowance))
-            } else {
-                earliest
-            };
-            if then < Stamp::after(slot.life.created)
+            let Some(then) = *time.get_or_insert_with(|| time_of(key, allowance)) else { continue };
+            if then < Stamp::after(slot.generation.created)
                 || deleted.is_some_and(|deleted| deleted <= then)
             {
                 continue;
@@ -106,38 +133,28 @@ impl Keyspace {
         page
     }
 
-    /// Each time that a key of the range has existed since `earliest`, and some before: its last
-    /// record, and when it was deleted. In the order of the read.
-    fn lives<'a>(
+    /// The first times that each key of the range has existed since `earliest`: its last record,
+    /// and when it was deleted. In the order of the keys.
+    fn generations<'a>(
         &'a self,
-        read: &'a RangeRead,
+        range: KeyRange<'a>,
         earliest: Stamp,
+        descending: bool,
     ) -> impl Iterator<Item = (&'a [u8], Slot<&'a [u8]>, Option<Stamp>)> {
-        let range = KeyRange::of(read);
-        let is_past = earliest < Stamp::after(self.history.revision());
-        let deletes = is_past.then(|| self.history.deletes(range)).into_iter().flatten();
-        let (live, deletes) = match read.descending {
-            false => (Either::Left(self.map.ascending(range)), Either::Left(deletes)),
-            true => (Either::Right(self.map.descending(range)), Either::Right(deletes.rev())),
+        let live = match descending {
+            false => Either::Left(self.map.ascending(range)),
+            true => Either::Right(self.map.descending(range)),
         };
+        let deletes = self.history.deletes(range, earliest, descending);
         let ended =
             deletes.filter_map(|change| Some((&*change.key, change.old()?, Some(change.stamp()))));
         live.map(|(key, slot)| (key, slot, None))
-            .merge_by(ended, |one, other| (one.0 < other.0) != read.descending)
+            .merge_by(ended, move |one, other| (one.0 < other.0) != descending)
     }
 
     fn record(&self, key: &[u8], slot: Slot<&[u8]>, with_value: bool) -> KeyRecord {
-        let Slot { version, modified, life, lease, .. } = slot;
         let value = if with_value { self.check(slot).value.to_vec() } else { Vec::new() };
-        KeyRecord {
-            key: key.to_vec(),
-            value,
-            version,
-            modified,
-            created: life.created,
-            writes: life.writes,
-            lease,
-        }
+        slot.record(key.to_vec(), value)
     }
 
     /// The record that a change has left.
@@ -145,128 +162,123 @@ impl Keyspace {
         if change.is_delete() {
             return None;
         }
-        let (key, present) = (&*change.key, self.map.get(&change.key));
-        match &self.earlier {
-            Some((end, earlier)) if change.at.position <= end.position => earlier.undo(
-                key,
-                self.history.undo(key, present, Stamp::after(end.position)),
-                change.stamp(),
-            ),
-            _ => self.history.undo(key, present, change.stamp()),
-        }
+        self.history.undo(&change.key, self.map.get(&change.key), change.stamp())
     }
 
-    /// The changes after `since` that may be of these keys.
-    pub(crate) fn changes_after<'a>(
+    /// The changes after `since` that may be of these keys. `None`: they are gone, or many.
+    pub(crate) fn few_changes_after<'a>(
         &'a self,
         range: KeyRange<'a>,
         since: Index,
-    ) -> Result<impl Iterator<Item = &'a Change>, Gone> {
-        let oldest = self.history.oldest(range).position;
-        let earlier = self
-            .earlier
-            .as_ref()
-            .filter(|(end, _)| end.position == oldest)
-            .map(|(_, earlier)| earlier);
-        let oldest = earlier.map_or(oldest, |earlier| earlier.oldest(range).position);
-        if since < oldest {
-            return Err(Gone(oldest));
-        }
-        Ok(earlier
-            .into_iter()
-            .chain([&self.history])
-            .flat_map(move |history| history.after(range, since, 0)))
+    ) -> Option<impl Iterator<Item = &'a Change>> {
+        let are_few = self.history.start() <= since && !self.history.is_far_back(since);
+        are_few.then(|| self.history.after(range, since, 0))
     }
 
-    /// An upper bound of the length of these changes with their records. `None`: that would take a
-    /// look at more than `count_max`.
-    pub(crate) fn changes_len(
-        &self,
-        range: KeyRange<'_>,
-        since: Index,
-        count_max: usize,
-    ) -> Option<usize> {
-        let Ok(mut changes) = self.changes_after(range, since) else { return Some(0) };
-        let len = |change: &Change| -> usize {
-            let slots = change.old().into_iter().chain(self.after(change));
-            slots.map(|slot| KeyRecord::OVERHEAD + change.key.len() + slot.value.len()).sum()
-        };
+    /// A position up to which these keys have not changed after `since`. If they are few, their
+    /// records tell that, so a quiet watcher need not pass over the changes of all other keys.
+    fn unchanged_until(&self, range: KeyRange<'_>, since: Index) -> Index {
+        let (then, mut until) = (Stamp::after(since), self.history.revision());
+        for (count, (key, slot, deleted)) in self.generations(range, then, false).enumerate() {
+            if count == FEW_CHANGES || until <= since {
+                return since;
+            }
+            self.work.add(RECORD_STEPS * STEP_WORK);
+            let next = match slot.generation.created {
+                created if since < created => Some(created),
+                _ if deleted.is_none() && slot.modified <= since => None,
+                _ => self.history.next_change(key, then).map(|change| change.at.position),
+            };
+            until = next.map_or(until, |next| until.min(next.prev()));
+        }
+        until.max(since)
+    }
+
+    /// The changes of these keys after `since`, found key by key. So the many watchers that one
+    /// large delete wakes do not each pass over all of it. `None`: that would take many steps.
+    fn changes_by_key<'a>(&'a self, range: KeyRange<'a>, since: Index) -> Option<Vec<&'a Change>> {
+        let mut steps = (0..FEW_CHANGES).inspect(|_| self.work.add(RECORD_STEPS * STEP_WORK));
+        let mut changes = Vec::new();
+        for key in self.generations(range, Stamp::after(since), false).map(|(key, ..)| key).dedup()
+        {
+            let mut found_until = Some(Stamp::after(since));
+            while let Some(then) = found_until {
+                steps.next()?;
+                let next = self.history.next_change(key, then);
+                let record = next.map_or_else(|| self.map.get(key), Change::old);
+                let created = record.map(|record| record.generation.created);
+                if let Some(created) = created.filter(|created| then < Stamp::after(*created)) {
+                    steps.nth(self.history.search_steps(range, created.prev()))?;
+                    let mut later = self.history.after(range, created.prev(), 0).zip(&mut steps);
+                    changes.push(later.find(|(one, _)| *one.key == *key && !one.is_delete())?.0);
+                }
+                changes.extend(next);
+                found_until = next.map(Change::stamp);
+            }
+        }
+        changes.sort_unstable_by_key(|change| change.offset);
+        Some(changes)
+    }
+
+    /// An upper bound of the length of these changes with their records. `None`: finding it would
+    /// take long.
+    pub(crate) fn changes_len(&self, range: KeyRange<'_>, since: Index) -> Option<usize> {
+        let changes = self.few_changes_after(range, since)?;
         let sum = changes
-            .by_ref()
-            .take(count_max)
             .inspect(|_| self.work.add(CHANGE_STEPS * STEP_WORK))
             .filter(|change| range.contains(&change.key))
-            .map(len)
+            .map(|change| self.records_len(change))
             .sum();
-        changes.next().is_none().then_some(sum)
+        Some(sum)
     }
 
-    /// The changes of a range after `since`, and the position up to which there are no others. It
-    /// ends between two positions. One whose changes fit into no reply counts as gone.
-    pub(crate) fn changes(
-        &self,
-        range: KeyRange<'_>,
-        keys_only: bool,
-        [since, applied]: [Index; 2],
-        allowance: &mut Allowance,
-    ) -> Result<(Index, Vec<wire::Change>), Gone> {
-        let (mut found, mut bytes, mut position) = (Vec::<wire::Change>::new(), 0, since);
-        for change in self.changes_after(range, since)? {
-            if change.at.position != position && allowance.is_spent() {
-                return Ok((position, found));
-            }
-            position = change.at.position;
-            allowance.spend(CHANGE_STEPS + change.key.len() / 256, 0);
-            if !range.contains(&change.key) {
-                continue;
-            }
-            let (key, after) = (change.key.to_vec(), self.after(change));
-            let value = after
-                .filter(|_| !keys_only)
-                .map_or(Vec::new(), |slot| slot.value[change.kept_len as usize..].to_vec());
-            let len = CHANGE_OVERHEAD + key.len() + value.len();
-            allowance.spend(RECORD_STEPS, len);
-            bytes += len;
-            if bytes > CHANGES_LEN_MAX {
-                found.retain(|change| change.position < position);
-                return if found.is_empty() {
-                    Err(Gone(position))
-                } else {
-                    Ok((position.prev(), found))
-                };
-            }
-            let version = after.or(change.old()).map_or(0, |slot| slot.version);
-            let leased = after.is_some_and(|slot| slot.lease.is_some());
-            found.push(wire::Change { position, kind: change.kind, key, version, value, leased });
-        }
-        Ok((applied, found))
+    fn records_len(&self, change: &Change) -> usize {
+        let slots = change.old().into_iter().chain(self.after(change));
+        slots.map(|slot| KeyRecord::OVERHEAD + change.key.len() + slot.value.len()).sum()
     }
 
     /// A page of changes with their records. `now` has the last applied entry and the present time.
     pub(crate) fn events(
         &self,
         read: &EventsRead,
-        now: Moment,
+        now: Dated,
         allowance: &mut Allowance,
     ) -> Result<EventsPage, Gone> {
-        let range = KeyRange { from: &read.from, to: read.to.as_deref() };
-        let oldest = self.history.oldest(range).position;
-        let since = read.since.unwrap_or(oldest);
+        let range = KeyRange::of_events(read);
+        let oldest = self.oldest(range);
+        let mut since = read.since.unwrap_or(oldest);
         if since < oldest {
             return Err(Gone(oldest));
         }
+        if self.history.is_far_back(since) {
+            since = self.unchanged_until(range, since);
+            self.count_search(range, since);
+        }
+        let cursor = read.cursor.unwrap_or(0);
+        let changes =
+            match self.history.is_far_back(since).then(|| self.changes_by_key(range, since)) {
+                Some(Some(few)) => Either::Left(few.into_iter().filter(|one| cursor < one.offset)),
+                _ => Either::Right(self.history.after(range, since, cursor)),
+            };
         let revision = self.history.revision().min(now.position);
         let mut page =
             EventsPage { position: now.position, revision, oldest, ..EventsPage::default() };
-        let mut last = None;
-        for change in self.history.after(range, since, read.cursor.unwrap_or(0)) {
-            if let Some(last) = last.replace(change).filter(|_| allowance.is_spent()) {
-                let cursor = (last.at == change.at).then_some(last.offset);
+        let (mut last, mut len) = (None::<&Change>, 0);
+        for change in changes {
+            let is_wanted = range.contains(&change.key);
+            let is_too_long = read.bytes_max.filter(|_| is_wanted).is_some_and(|bytes_max| {
+                len += self.records_len(change);
+                len > bytes_max as usize
+            });
+            let last = last.replace(change);
+            if is_too_long || last.is_some() && allowance.is_spent() {
+                let cursor =
+                    last.map_or(read.cursor, |last| (last.at == change.at).then_some(last.offset));
                 return Ok(EventsPage { position: change.at.position.prev(), cursor, ..page });
             }
             allowance.spend(CHANGE_STEPS + change.key.len() / 256, 0);
-            if range.contains(&change.key) {
-                let event = self.event(change, read, now.time_ms);
+            if is_wanted {
+                let event = self.event(change, read, now.wall_ms);
                 allowance.spend(RECORD_STEPS, event.encoded_len());
                 page.events.push(event);
             }
@@ -281,14 +293,26 @@ impl Keyspace {
             Some(after) => change.old().map(|old| old.with(&after.value[..kept_len as usize])),
             None => change.old(),
         };
+        let previous = before
+            .filter(|_| !read.brief || after.is_none())
+            .map(|slot| self.record(key, slot, read.previous_values && !read.keys_only));
+        let omitted_len = if read.brief { kept_len } else { 0 };
+        let record = after.map(|slot| match omitted_len as usize {
+            // The checksum covers the whole value, which is too much to read for every append.
+            start @ 1.. if !read.keys_only => {
+                slot.record(key.to_vec(), slot.value[start..].to_vec())
+            }
+            _ => self.record(key, slot, !read.keys_only),
+        });
+        let (age_ms, kept_len) = (now_ms.saturating_sub(at.wall_ms), kept_len - omitted_len);
         KeyEvent {
             position: at.position,
-            age_ms: now_ms.saturating_sub(at.time_ms),
+            wall_ms: at.wall_ms,
+            age_ms,
             kind,
             kept_len,
-            previous: before
-                .map(|slot| self.record(key, slot, read.previous_values && !read.keys_only)),
-            record: after.map(|slot| self.record(key, slot, !read.keys_only)),
+            previous,
+            record,
         }
     }
 }

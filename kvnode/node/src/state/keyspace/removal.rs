@@ -2,9 +2,8 @@
 //! the node serves its peers. The size of the slices does not change the result.
 
 use raft::Index;
-use wire::client::WriteError;
 use wire::limits::ENDED_PER_ENTRY_MAX;
-use wire::{ChangeKind, HistoryOp, HistoryStatus, LeaseId, WriteOutcome, Written};
+use wire::{ChangeKind, HistoryOp, LeaseId, WriteError, WriteOutcome, Written};
 
 use super::Keyspace;
 use crate::state::history::Gone;
@@ -20,10 +19,9 @@ const BATCH_COUNT_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) enum Removal {
     EndedLeases { steps_left: usize, begun: Option<LeaseId> },
-    Keys { from: Key, to: Option<Key>, has_begun: bool },
+    Keys { from: Key, to: Option<Key> },
     KeysOf(LeaseId),
-    ChangesUpTo(Index),
-    ChangesAbove { bytes: u64 },
+    Changes { work_left: u64 },
 }
 
 impl Keyspace {
@@ -43,9 +41,7 @@ impl Keyspace {
         match self.leases.next_ended(self.now.time_ms) {
             None => return false,
             Some(Ended::Key(lease, key)) => {
-                if begun.replace(lease) != Some(lease) && self.history.has_level() {
-                    self.skip_history_if_lease_is_large(lease);
-                }
+                *begun = Some(lease);
                 self.remove(&key, ChangeKind::Expire);
             }
             Some(Ended::Lease(lease)) => {
@@ -59,47 +55,41 @@ impl Keyspace {
         true
     }
 
-    /// From level 5 on, all keys of a lease end at one position.
+    /// All keys of a lease end at one position.
     pub(super) fn finish_lease(&mut self, lease: LeaseId) {
-        if self.history.has_level() {
-            self.removals.push_back(Removal::KeysOf(lease));
-        }
+        self.removals.push_back(Removal::KeysOf(lease));
     }
 
     /// Leaves these keys to `remove_some`.
     pub(super) fn delete_later(&mut self, range: KeyRange<'_>) {
         let (from, to) = (range.from.into(), range.to.map(Key::from));
-        self.removals.push_back(Removal::Keys { from, to, has_begun: false });
+        self.removals.push_back(Removal::Keys { from, to });
     }
 
-    /// Returns the outcome, and the number for `Written::version`.
-    pub(super) fn change_history(&mut self, op: HistoryOp) -> (WriteOutcome, u64) {
-        let failed = |error| WriteOutcome::WriteFailed { write: 0, error };
+    pub(super) fn change_history(&mut self, op: HistoryOp) -> WriteOutcome {
         match op {
             HistoryOp::Compact { position, .. } if self.now.position.0 <= position => {
-                return (failed(WriteError::NoSuchPosition), 0);
+                return WriteError::NoSuchPosition.into();
             }
             HistoryOp::Compact { position, keep_changes } => {
+                self.planned_reads.clear();
                 let last = Index(position.saturating_sub(keep_changes.into()));
                 if let Err(Gone(oldest)) = self.history.compact(Index(position), last) {
-                    return (failed(WriteError::PositionGone), oldest.0);
+                    return WriteError::PositionGone { oldest }.into();
                 }
-                self.earlier = None;
-                self.removals.push_back(Removal::ChangesUpTo(last));
             }
-            HistoryOp::SetBudget { bytes } => {
-                if bytes > 0 && !self.history.is_replicated() {
-                    self.replicate_history();
-                }
-                self.history.set_budget(bytes);
-                self.trim_history(self.history.budget());
-            }
+            HistoryOp::SetBudget { bytes } => self.history.set_budget(bytes, self.now.position),
+            HistoryOp::SetAge { age_ms } => self.history.set_age(age_ms),
         }
-        (WriteOutcome::Done, 0)
+        self.trim_history();
+        WriteOutcome::Done
     }
 
-    pub(crate) fn trim_history(&mut self, bytes: u64) {
-        self.removals.push_back(Removal::ChangesAbove { bytes });
+    /// Drops some thousand changes that no longer fit. The leader logs further entries for the
+    /// rest, so that no request waits for millions.
+    pub(crate) fn trim_history(&mut self) {
+        let work_left = self.history.bounds.old_history_bytes / 16;
+        self.removals.push_back(Removal::Changes { work_left });
     }
 
     /// Removes keys or changes until the allowance is spent, but at least one. Returns whether the
@@ -118,53 +108,41 @@ impl Keyspace {
 
     /// Returns whether the removal is complete.
     fn advance_removal(&mut self, removal: &mut Removal) -> bool {
-        let count = self.batch_count();
         match removal {
             Removal::EndedLeases { steps_left: 0, begun } => {
-                begun.is_none_or(|lease| !self.history.has_level() || self.expire_some(lease))
+                begun.is_none_or(|lease| self.expire_some(lease))
             }
             Removal::EndedLeases { steps_left, begun } => {
                 *steps_left -= 1;
                 !self.remove_ended(begun)
             }
-            Removal::Keys { from, to, has_begun } => {
-                self.delete_some(KeyRange { from, to: to.as_deref() }, has_begun)
-            }
+            Removal::Keys { from, to } => self.delete_some(KeyRange { from, to: to.as_deref() }),
             Removal::KeysOf(lease) => self.expire_some(*lease),
-            Removal::ChangesUpTo(last) => {
-                self.work.add(count * CHANGE_WORK);
-                self.history.drop_up_to(*last, count)
-            }
-            Removal::ChangesAbove { bytes } => {
-                self.work.add(count * CHANGE_WORK);
-                self.history.trim(*bytes, count)
+            Removal::Changes { work_left } => {
+                self.history.trim(self.now.time_ms).is_none_or(|work| {
+                    self.work.add(work);
+                    *work_left = work_left.saturating_sub(work as u64);
+                    *work_left == 0
+                })
             }
         }
     }
 
     /// Adds the numbers to the result of `apply` that are known only after the last slice.
-    pub(crate) fn finished(&self, written: Written) -> Written {
-        match written.outcome {
-            WriteOutcome::DeletedMany(_) => {
-                Written { outcome: WriteOutcome::DeletedMany(self.deleted), ..written }
+    pub(crate) fn finished(&self, mut written: Written) -> Written {
+        match &mut written.outcome {
+            WriteOutcome::Decided { deleted, revision, .. } => {
+                *deleted = u32::try_from(self.deleted).unwrap_or(u32::MAX);
+                *revision = self.history.revision();
             }
-            WriteOutcome::Decided { branches, .. } => {
-                let deleted = u32::try_from(self.deleted).unwrap_or(u32::MAX);
-                Written {
-                    outcome: WriteOutcome::Decided { branches, deleted },
-                    version: self.history.revision().0,
-                    ..written
-                }
-            }
-            _ => written,
+            WriteOutcome::CheckFailed { revision, .. } => *revision = self.history.revision(),
+            _ => {}
         }
+        written
     }
 
     /// Deletes a batch of keys. Returns whether none are left.
-    pub(super) fn delete_some(&mut self, range: KeyRange<'_>, has_begun: &mut bool) -> bool {
-        if !std::mem::replace(has_begun, true) {
-            self.skip_history_if_large(range);
-        }
+    pub(super) fn delete_some(&mut self, range: KeyRange<'_>) -> bool {
         let keys = self.map.ascending(range).take(self.batch_count()).map(|(key, _)| key.into());
         self.remove_batch(keys.collect(), ChangeKind::Delete);
         self.map.ascending(range).next().is_none()
@@ -189,34 +167,5 @@ impl Keyspace {
                 return;
             }
         }
-    }
-
-    /// A delete that does not fit into the history would push out all other changes for nothing.
-    fn skip_history_if_large(&mut self, range: KeyRange<'_>) {
-        if self.is_large(self.map.ascending(range))
-            && let Some(((first, _), (last, _))) =
-                self.map.ascending(range).zip(self.map.descending(range)).next()
-        {
-            self.history.skip(first, last, self.now);
-        }
-    }
-
-    fn skip_history_if_lease_is_large(&mut self, lease: LeaseId) {
-        let keys = || self.leases.keys_from(lease, b"");
-        if self.is_large(keys().filter_map(|key| Some((key, self.map.get(key)?))))
-            && let Some((first, last)) = keys().next().zip(keys().last())
-        {
-            self.history.skip(first, last, self.now);
-        }
-    }
-
-    fn is_large<'a>(
-        &self,
-        mut keys: impl Iterator<Item = (&'a [u8], super::Slot<&'a [u8]>)>,
-    ) -> bool {
-        keys.try_fold(self.history.spared_bytes(), |left, (key, slot)| {
-            left.checked_sub(HistoryStatus::change_bytes(key, slot.value))
-        })
-        .is_none()
     }
 }

@@ -1,5 +1,4 @@
-//! Transactions of both forms. A plan is made from the state before, and only a complete plan is
-//! carried out.
+//! Transactions. A plan is made from the state before, and only a complete plan is carried out.
 //!
 //! A session keeps no values. The node that answers gets the reads from the history, the first time
 //! and after any retry alike.
@@ -7,30 +6,36 @@
 use std::collections::BTreeMap;
 
 use raft::Index;
-use wire::client::WriteError;
 use wire::limits::{EXAMINED_MAX, VALUES_LEN_MAX};
 use wire::{
-    At, Compare, KeyRecord, KeyWrite, Op, Operand, RangePage, RangeRead, Relation, Step, Txn,
+    At, Compare, KeyRecord, Op, Operand, RangePage, RangeRead, Relation, Step, Txn, WriteError,
     WriteOutcome, Written,
 };
 
 use super::Keyspace;
 use super::past::Allowance;
-use crate::requests::shares::{REQUEST_WORK, STEP_WORK};
 use crate::state::history::Gone;
 use crate::state::history::change::{Moment, Stamp};
 use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
+use crate::work::{REQUEST_WORK, STEP_WORK};
 
 const ALLOWANCE: Allowance = Allowance { steps: EXAMINED_MAX, bytes: VALUES_LEN_MAX };
 
 /// Keys of ranges that are deleted in the order of the steps. Larger ranges follow after all steps.
 const DELETED_IN_ORDER_MAX: usize = 1024;
 
+/// Transactions whose reads are kept beside the history. Each may have `VALUES_LEN_MAX` bytes.
+const KEPT_READS_MAX: usize = 4;
+
+/// Reads with their results, by the number of their step.
+pub(super) type Reads = BTreeMap<usize, (RangeRead, RangePage)>;
+
 struct Plan<'t, 'a> {
     steps: Vec<&'t Step<'a>>,
     /// For each transaction that was reached: its first compare that does not hold.
     failed: Vec<Option<u16>>,
+    reads: Reads,
 }
 
 /// How far a plan has been carried out. Steps that replace long values may need several turns.
@@ -44,15 +49,6 @@ pub(super) struct Progress {
     is_deleting: bool,
 }
 
-/// Why a step is impossible. For `PositionGone` with the oldest position, and otherwise with 0.
-struct Impossible(WriteError, u64);
-
-impl From<WriteError> for Impossible {
-    fn from(error: WriteError) -> Impossible {
-        Impossible(error, 0)
-    }
-}
-
 /// What the steps so far have written.
 #[derive(Default)]
 struct Touched<'a> {
@@ -62,27 +58,31 @@ struct Touched<'a> {
 }
 
 impl Keyspace {
-    /// Returns the outcome, and the number for `Written::version`.
-    pub(super) fn transaction(&mut self, op: &Op<'_>) -> (WriteOutcome, u64) {
-        let txn = op.txn().unwrap_or_default();
+    pub(super) fn transaction(&mut self, txn: &Txn<'_>) -> WriteOutcome {
         let mut left = ALLOWANCE;
-        let plan = self.plan(&txn, self.now, &mut left);
+        let plan = self.plan(txn, self.now, &mut left);
         self.work.add(spent_work(left));
-        let Plan { steps, failed } = match plan {
+        let Plan { steps, failed, reads } = match plan {
             Ok(plan) => plan,
-            Err((write, Impossible(error, oldest))) => {
-                return (WriteOutcome::WriteFailed { write, error }, oldest);
-            }
+            Err((step, error)) => return WriteOutcome::Failed { step: Some(step), error },
         };
+        let (deleted, revision) = (0, Index(0)); // `finished` sets them
+        if let Some(check) = failed[0].filter(|_| txn.otherwise.is_empty()) {
+            return WriteOutcome::CheckFailed { check, revision };
+        }
         let branches =
             failed.iter().rfold(0, |later, failed| later << 1 | u64::from(failed.is_none()));
         // A lease may lose its last key before it gets another. It exists until the end.
         leases_of(&steps).for_each(|lease| self.leases.joined(lease));
-        self.take_steps(&steps, Progress { branches, ..Progress::default() });
-        if let Op::Transaction(_) = op {
-            return (failed[0].map_or(WriteOutcome::Committed, WriteOutcome::CheckFailed), 0);
+        let has_reads = steps.iter().any(|step| matches!(step, Step::Read(_)));
+        if has_reads {
+            let lost = self.oldest(KeyRange::ALL);
+            self.planned_reads.pop_back_if(|(at, _)| lost < *at);
+            self.planned_reads.push_back((self.now.position, reads));
+            self.planned_reads.drain(..self.planned_reads.len().saturating_sub(KEPT_READS_MAX));
         }
-        (WriteOutcome::Decided { branches, deleted: 0 }, 0) // `finished` adds the numbers
+        self.take_steps(&steps, Progress { branches, ..Progress::default() });
+        WriteOutcome::Decided { branches, deleted, has_reads, revision }
     }
 
     /// The work of its compares and reads, if the transaction were the entry at `at`.
@@ -99,7 +99,7 @@ impl Keyspace {
         txn: &'t Txn<'a>,
         at: Moment,
         allowance: &mut Allowance,
-    ) -> Result<Plan<'t, 'a>, (u16, Impossible)> {
+    ) -> Result<Plan<'t, 'a>, (u16, WriteError)> {
         let mut failed = Vec::new();
         let steps = txn.choose(&mut |txn| {
             let first =
@@ -108,19 +108,24 @@ impl Keyspace {
             first.is_none()
         });
         if allowance.is_spent() || failed.len() > u64::BITS as usize {
-            return Err((0, WriteError::TooLarge.into()));
+            return Err((0, WriteError::TooLarge));
         }
-        let mut touched = Touched::default();
+        let (mut touched, mut reads) = (Touched::default(), Reads::new());
         for (number, step) in (0..).zip(&steps) {
+            if let Step::Read(read) = step {
+                let page = self.plan_read(read, at.position, &touched, allowance);
+                let page = page.map_err(|error| (number, error))?;
+                reads.extend(page.map(|page| (usize::from(number), (read.clone(), page))));
+            }
             self.plan_step(step, at, &mut touched, allowance).map_err(|error| (number, error))?;
         }
-        Ok(Plan { steps, failed })
+        Ok(Plan { steps, failed, reads })
     }
 
     fn compare(&self, compare: &Compare<'_>, allowance: &mut Allowance) -> bool {
         self.work.add(REQUEST_WORK);
         let (range, relation, operand) = match *compare {
-            Compare::Key(check) => return self.holds(check.key, check.condition),
+            Compare::Key { key, condition } => return self.holds(key, condition),
             Compare::Range { from, to, relation, operand } => {
                 (KeyRange { from, to }, relation, operand)
             }
@@ -147,66 +152,55 @@ impl Keyspace {
         at: Moment,
         touched: &mut Touched<'a>,
         allowance: &mut Allowance,
-    ) -> Result<(), Impossible> {
+    ) -> Result<(), WriteError> {
         self.work.add(REQUEST_WORK);
         let value_len = match *step {
-            Step::Write(KeyWrite::Put { value, .. } | KeyWrite::PutLeased { value, .. }) => {
-                value.len()
-            }
-            Step::Write(KeyWrite::Append { key, value }) => self.value_len(key) + value.len(),
-            Step::Write(KeyWrite::Incr { key, amount }) => self.sum(key, amount)?.to_string().len(),
-            Step::Update { key, value, .. } => {
-                value.unwrap_or(self.map.get(key).ok_or(WriteError::KeyNotFound)?.value).len()
-            }
-            Step::Read(ref read) => {
-                self.plan_read(read, at.position, touched, allowance).map(|()| 0)?
-            }
-            Step::Write(KeyWrite::Delete { .. }) | Step::DeleteRange { .. } | Step::Nested(_) => 0,
+            Step::Write { key, write } => self.effect_on(key, &write, at.time_ms)?.value_len(),
+            Step::Read(_) | Step::DeleteRange { .. } | Step::Nested(_) => 0,
         };
-        let lease = step.lease().and_then(|lease| lease.existing());
-        let error = if value_len > self.value_len_max() {
-            WriteError::ValueTooLong
-        } else if lease.is_some_and(|lease| !self.leases.is_alive(lease, at.time_ms)) {
-            WriteError::LeaseNotFound
-        } else if touched.conflicts(step, allowance) {
-            WriteError::KeyWrittenTwice
-        } else if allowance.is_spent() {
-            WriteError::TooLarge
-        } else {
-            touched.add(step, value_len);
-            return Ok(());
-        };
-        Err(error.into())
+        if touched.conflicts(step, allowance) {
+            return Err(WriteError::KeyWrittenTwice);
+        }
+        touched.add(step, value_len);
+        if allowance.is_spent() { Err(WriteError::TooLarge) } else { Ok(()) }
     }
 
-    /// Spends what the read will need.
+    /// Spends what the read will need. Returns its result, unless an earlier step stores a key of
+    /// its range.
     fn plan_read(
         &self,
         read: &RangeRead,
         index: Index,
         touched: &Touched<'_>,
         allowance: &mut Allowance,
-    ) -> Result<(), Impossible> {
-        let position = match read.at {
+    ) -> Result<Option<RangePage>, WriteError> {
+        let page = match read.at {
             At::Position(position) if index.0 <= position => {
-                return Err(WriteError::NoSuchPosition.into());
+                return Err(WriteError::NoSuchPosition);
             }
             // What one node alone still has must not decide.
             At::Position(_) if !self.history.is_replicated() => {
-                return Err(Impossible(WriteError::PositionGone, index.prev().0));
+                return Err(WriteError::PositionGone { oldest: index.prev() });
             }
-            At::Position(position) => Index(position),
-            At::Now | At::AgeMs(_) => index,
+            At::Position(position) => self
+                .read_at(read, Index(position), allowance)
+                .map_err(|Gone(oldest)| WriteError::PositionGone { oldest })?,
+            At::Now | At::AgeMs(_) | At::WallMs(_) => {
+                let now = Stamp::after(index);
+                let time_of = |key: &[u8], allowance: &mut Allowance| {
+                    (!touched.contains(key, allowance)).then_some(now)
+                };
+                RangePage { position: index, ..self.read_page(read, now, time_of, allowance) }
+            }
         };
-        let page = self
-            .read_at(read, position, allowance)
-            .map_err(|Gone(oldest)| Impossible(WriteError::PositionGone, oldest.0))?;
         allowance.spend(1, overhead_of(&page));
+        let mut is_exact = true;
         for (key, value_len) in touched.within(KeyRange::of(read)) {
+            is_exact &= value_len.is_none();
             let value_len = value_len.filter(|_| !read.keys_only).unwrap_or(0);
             allowance.spend(1, KeyRecord::OVERHEAD + key.len() + value_len);
         }
-        Ok(())
+        Ok(is_exact.then_some(page))
     }
 
     /// Continues `op` if it is an unfinished transaction. Returns whether all its steps are done.
@@ -230,17 +224,9 @@ impl Keyspace {
     }
 
     fn take_step(&mut self, step: &Step<'_>, progress: &mut Progress) {
-        let Moment { position: index, time_ms } = self.now;
         match *step {
-            Step::Write(write) => {
-                let outcome = self.apply(index, time_ms, &Op::from(write)).outcome;
-                assert_ne!(outcome, WriteOutcome::LeaseNotFound, "the plan has checked {write:?}");
-            }
-            Step::Update { key, value, lease } => {
-                let old = self.checked(key).expect("the plan has found the key");
-                let (value, lease) =
-                    (value.unwrap_or(old.value).to_vec(), lease.unwrap_or(old.lease));
-                self.put(index, key, &value, lease);
+            Step::Write { key, write } => {
+                self.write_key(key, &write).expect("the plan has checked the write");
             }
             Step::DeleteRange { from, to } => {
                 let range = KeyRange { from, to };
@@ -250,12 +236,29 @@ impl Keyspace {
                 }
                 if progress.deleted_in_order == DELETED_IN_ORDER_MAX {
                     self.delete_later(range);
-                } else if self.delete_some(range, &mut progress.is_deleting) {
-                    progress.is_deleting = false;
+                } else {
+                    progress.is_deleting = !self.delete_some(range);
                 }
+            }
+            // A range that is left to `remove_some` would still be seen.
+            Step::Read(ref read) if read.at == At::Now && self.removals.is_empty() => {
+                self.complete_read(progress.steps_done, read);
             }
             Step::Read(_) | Step::Nested(_) => {}
         }
+    }
+
+    /// Finds a result that the plan could not know, because it depends on earlier steps.
+    fn complete_read(&mut self, number: usize, read: &RangeRead) {
+        let Some((position, mut reads)) = self.planned_reads.pop_back() else { return };
+        reads.entry(number).or_insert_with(|| {
+            let (now, mut left) =
+                (Stamp::after(position), Allowance { steps: usize::MAX, ..ALLOWANCE });
+            let page = self.read_page(read, now, |_, _| Some(now), &mut left);
+            self.work.add(STEP_WORK * (usize::MAX - left.steps));
+            (read.clone(), RangePage { position, ..page })
+        });
+        self.planned_reads.push_back((position, reads));
     }
 
     /// What the reads of a transaction have seen, and the steps that finding it took. `None`: the
@@ -265,25 +268,28 @@ impl Keyspace {
         txn: &Txn<'_>,
         written: Written,
     ) -> (Option<Vec<RangePage>>, usize) {
-        let WriteOutcome::Decided { branches, .. } = written.outcome else { return (None, 0) };
-        let (index, revision) = (written.position, Index(written.version));
+        let WriteOutcome::Decided { branches, revision, .. } = written.outcome else {
+            return (None, 0);
+        };
+        let index = written.position;
+        let planned = self.planned_reads.iter().find(|(at, _)| *at == index);
         // More than the plan had: keys that were deleted or created since are examined, too.
         let steps = 4 * EXAMINED_MAX;
         let (mut allowance, mut touched, mut pages) =
             (Allowance { steps, ..ALLOWANCE }, Touched::default(), Vec::new());
-        for step in txn.taken(branches) {
+        for (number, step) in txn.taken(branches).into_iter().enumerate() {
             touched.add(step, 0);
             let Step::Read(read) = step else { continue };
             let page = match read.at {
                 At::Position(position) => {
                     self.read_at(read, Index(position).min(index), &mut allowance).ok()
                 }
-                _ => (self.history.oldest(KeyRange::of(read)).position < index).then(|| {
+                _ => (self.oldest(KeyRange::of(read)) < index).then(|| {
                     let time_of = |key: &[u8], allowance: &mut Allowance| match touched
                         .contains(key, allowance)
                     {
-                        true => Stamp::after(index),
-                        false => Stamp::before(index),
+                        true => Some(Stamp::after(index)),
+                        false => Some(Stamp::before(index)),
                     };
                     RangePage {
                         position: index,
@@ -291,6 +297,11 @@ impl Keyspace {
                     }
                 }),
             };
+            // A retry may ask for other keys, and its roles were checked only for those.
+            let page = page.or_else(|| {
+                let (asked, page) = planned?.1.get(&number)?;
+                (asked == read).then(|| page.clone())
+            });
             allowance.spend(1, page.as_ref().map_or(0, overhead_of));
             match page.filter(|_| !allowance.is_spent()) {
                 Some(page) => pages.push(RangePage { revision, ..page }),
@@ -316,8 +327,10 @@ fn overhead_of(page: &RangePage) -> usize {
 
 fn relates(slot: Option<Slot<&[u8]>>, relation: Relation, operand: Operand<'_>) -> bool {
     let order = match operand {
-        Operand::Writes(writes) => slot.map_or(0, |slot| slot.life.writes).cmp(&writes),
-        Operand::Created(position) => slot.map_or(0, |slot| slot.life.created.0).cmp(&position),
+        Operand::Writes(writes) => slot.map_or(0, |slot| slot.generation.writes).cmp(&writes),
+        Operand::Created(position) => {
+            slot.map_or(0, |slot| slot.generation.created.0).cmp(&position)
+        }
         Operand::Modified(position) => slot.map_or(0, |slot| slot.modified.0).cmp(&position),
         Operand::Lease(id) => {
             slot.and_then(|slot| slot.lease).map_or(0, |lease| lease.0.get()).cmp(&id)

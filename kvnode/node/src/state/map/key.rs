@@ -3,9 +3,8 @@
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
 use std::ops::Deref;
-
-use crate::state::views::HeapSize;
 
 /// With its length and the tag, such a key takes 24 bytes, as a long one does.
 const SHORT_LEN_MAX: usize = 22;
@@ -59,6 +58,12 @@ impl Borrow<[u8]> for Key {
     }
 }
 
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (**self).hash(hasher);
+    }
+}
+
 impl Ord for Key {
     #[inline]
     fn cmp(&self, other: &Key) -> Ordering {
@@ -91,13 +96,23 @@ impl<'a> KeyRange<'a> {
         KeyRange { from: &read.from, to: read.to.as_deref() }
     }
 
+    pub(crate) fn of_events(read: &'a wire::EventsRead) -> KeyRange<'a> {
+        KeyRange { from: &read.from, to: read.to.as_deref() }
+    }
+
+    /// Whether no key but `from` can be in it.
+    pub(crate) fn is_one_key(self) -> bool {
+        self.to.and_then(|to| to.strip_suffix(&[0])) == Some(self.from)
+    }
+
     pub(crate) fn contains(self, key: &[u8]) -> bool {
         self.from <= key && self.to.is_none_or(|to| key < to)
     }
 }
 
-impl HeapSize for Key {
-    fn bytes(&self) -> usize {
+impl Key {
+    /// Its memory on the heap.
+    pub(crate) fn heap_len(&self) -> usize {
         if let Key::Long(bytes) = self { bytes.len() } else { 0 }
     }
 }

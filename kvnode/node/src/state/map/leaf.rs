@@ -23,7 +23,7 @@ use byteorder::{ByteOrder, LE};
 use foldhash::fast::FixedState;
 use raft::Index;
 use wire::LeaseId;
-use wire::image::Life;
+use wire::image::Generation;
 
 use crate::state::map::slot::{NewValue, Slot};
 
@@ -88,7 +88,7 @@ impl Leaf {
             checksum: LE::read_u32(&record[CHECKSUM_OFFSET..]),
             version: LE::read_u64(&record[VERSION_OFFSET..]),
             modified: Index(LE::read_u64(&record[MODIFIED_OFFSET..])),
-            life: Life {
+            generation: Generation {
                 created: Index(LE::read_u64(&record[CREATED_OFFSET..])),
                 writes: LE::read_u64(&record[WRITES_OFFSET..]),
             },
@@ -241,8 +241,8 @@ fn header<V>(key: &[u8], slot: &Slot<V>) -> [u8; LEASED_KEY_OFFSET] {
     LE::write_u32(&mut header[CHECKSUM_OFFSET..], slot.checksum);
     LE::write_u64(&mut header[VERSION_OFFSET..], slot.version);
     LE::write_u64(&mut header[MODIFIED_OFFSET..], slot.modified.0);
-    LE::write_u64(&mut header[CREATED_OFFSET..], slot.life.created.0);
-    LE::write_u64(&mut header[WRITES_OFFSET..], slot.life.writes);
+    LE::write_u64(&mut header[CREATED_OFFSET..], slot.generation.created.0);
+    LE::write_u64(&mut header[WRITES_OFFSET..], slot.generation.writes);
     LE::write_u64(&mut header[LEASE_OFFSET..], slot.lease.map_or(0, |lease| lease.0.get()));
     header
 }

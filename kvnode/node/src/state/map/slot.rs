@@ -1,11 +1,10 @@
 //! What the state holds for a key.
 
 use raft::Index;
-use wire::LeaseId;
-use wire::image::Life;
+use wire::image::Generation;
+use wire::{KeyRecord, LeaseId};
 
 use crate::state::hash::mix;
-use crate::state::views::{HeapSize, LastWrite};
 
 /// `V` is `&[u8]` when it is read, `NewValue` when it is written, and `Vec<u8>` when a view keeps
 /// it.
@@ -16,7 +15,7 @@ pub(crate) struct Slot<V> {
     pub(crate) checksum: u32,
     pub(crate) version: u64,
     pub(crate) modified: Index,
-    pub(crate) life: Life,
+    pub(crate) generation: Generation,
     pub(crate) lease: Option<LeaseId>,
 }
 
@@ -34,10 +33,17 @@ impl NewValue<'_> {
 }
 
 impl<V> Slot<V> {
-    /// `None`: the last write has created the key. Below level 5 that holds for all keys, so their
-    /// snapshots and digests stay as they were.
-    pub(crate) fn longer_life(&self) -> Option<Life> {
-        Some(self.life).filter(|life| *life != Life { created: self.modified, writes: 1 })
+    /// What a client gets. `value` is as much of the value as it has asked for.
+    pub(crate) fn record(&self, key: Vec<u8>, value: Vec<u8>) -> KeyRecord {
+        let Slot { version, modified, generation, lease, .. } = *self;
+        let (created, writes) = (generation.created, generation.writes);
+        KeyRecord { key, value, version, modified, created, writes, lease, remaining_ms: None }
+    }
+
+    /// `None`: the last write has created the key.
+    pub(crate) fn generation_if_rewritten(&self) -> Option<Generation> {
+        Some(self.generation)
+            .filter(|generation| *generation != Generation { created: self.modified, writes: 1 })
     }
 
     /// The first argument has the parts that depend only on the key.
@@ -47,30 +53,26 @@ impl<V> Slot<V> {
             .into_iter()
             .fold(mix(sums), |digest, part| mix(digest ^ part));
         let digest = self.lease.map_or(digest, |lease| mix(digest ^ lease.0.get()));
-        self.longer_life().map_or(digest, |life| mix(mix(digest ^ life.created.0) ^ life.writes))
+        self.generation_if_rewritten().map_or(digest, |generation| {
+            mix(mix(digest ^ generation.created.0) ^ generation.writes)
+        })
     }
 
-    /// The same slot, with its value in another form.
+    /// This slot, with its value in another form.
     pub(crate) fn with<W>(&self, value: W) -> Slot<W> {
         Slot {
             value,
             checksum: self.checksum,
             version: self.version,
             modified: self.modified,
-            life: self.life,
+            generation: self.generation,
             lease: self.lease,
         }
     }
 }
 
-impl HeapSize for Slot<Vec<u8>> {
-    fn bytes(&self) -> usize {
-        self.value.len()
-    }
-}
-
-impl<V> LastWrite for Slot<V> {
-    fn written_at(&self) -> Index {
-        self.modified
+impl Slot<Vec<u8>> {
+    pub(crate) fn borrowed(&self) -> Slot<&[u8]> {
+        self.with(&self.value[..])
     }
 }

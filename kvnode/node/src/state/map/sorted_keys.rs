@@ -82,8 +82,7 @@ impl SortedKeys {
 
     #[cfg(test)]
     pub(crate) fn allocated_len(&self) -> usize {
-        use crate::state::views::HeapSize;
-        let long_keys: usize = self.keys.iter().chain([&self.prefix]).map(Key::bytes).sum();
+        let long_keys: usize = self.keys.iter().chain([&self.prefix]).map(Key::heap_len).sum();
         long_keys
             + self.keys.capacity() * size_of::<Key>()
             + self.heads.capacity() * size_of::<u64>()

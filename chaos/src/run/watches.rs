@@ -1,0 +1,422 @@
+//! Checks etcd's guarantees for watches, while the workload `kubernetes` runs.
+//!
+//! The log of changes is the union of all acknowledged writes and all events. Only events tell of
+//! expiries and of writes of unknown outcome, so one watcher of all keys, the `WITNESS`, never
+//! skips a revision. A record is compared with the log once the witness has passed it. If all
+//! watchers miss a change, its acknowledgement, the next write of its key or a list shows that.
+//!
+//! Revisions may have gaps, and a revision may hold more changes than its writer knows of.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use serde::Serialize;
+
+use super::etcd::{Event, KeyValue, Page, Range};
+use super::findings::Findings;
+use crate::exit::Exit;
+
+/// A client, and the prefix that it watches or lists.
+pub(super) type Watcher = (usize, &'static str);
+
+pub(super) const WITNESS: Watcher = (1, "/registry/");
+
+/// A record waits for this many later ones, which tell a late event from a lost one. As many
+/// earlier ones are kept as evidence.
+const CONTEXT: usize = 5_000;
+/// The most records that wait for the witness.
+const PENDING_MAX: usize = 200_000;
+/// The length of the log: minutes of changes, while compactions keep only seconds.
+const REVISIONS_MAX: usize = 50_000;
+/// A verdict needs this many of each of `NEEDED`.
+const COUNT_MIN: usize = 10;
+const NEEDED: [&str; 7] = [WRITES, EVENTS, SHARED, PREVIOUS, RESUMED, PROGRESS, PAGES];
+const WRITES: &str = "writes";
+const EVENTS: &str = "events";
+const SHARED: &str = "revisions of several keys";
+const PREVIOUS: &str = "previous values";
+const RESUMED: &str = "watches with an event at their start";
+const PROGRESS: &str = "answers to progress requests";
+const PAGES: &str = "pages";
+const SKIPPED: &str = "changes and pages too old or too new to compare";
+
+/// What a client did or saw.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Record {
+    /// An acknowledged transaction, as the events that it must cause.
+    Wrote(Vec<Event>),
+    /// A compaction is about to be requested.
+    Compacting(i64),
+    /// `None`: the revision is said to be compacted.
+    Listed(Range, Option<Page>),
+    Watched(Watcher, Response),
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Response {
+    Created { start: i64 },
+    Events(Vec<Event>),
+    Progress { revision: i64, is_requested: bool },
+    Compacted,
+}
+
+/// A line of `watches.jsonl`.
+#[derive(Serialize)]
+pub(super) struct Line {
+    pub(super) at_ns: u64,
+    pub(super) endpoint: String,
+    #[serde(flatten)]
+    pub(super) record: Record,
+}
+
+/// An error has the name of the broken guarantee, and the evidence.
+type Checked = Result<(), (&'static str, String)>;
+
+#[derive(Default)]
+pub(crate) struct Judge {
+    log: Log,
+    pending: VecDeque<Line>,
+    judged: VecDeque<Line>,
+    watches: BTreeMap<Watcher, Watch>,
+    /// The witness has received all changes up to this revision.
+    witnessed: i64,
+    /// The highest revision that a judged record has tried to compact.
+    compacted: i64,
+    counts: BTreeMap<&'static str, usize>,
+    /// Judging ends at the first violation, since later ones may only follow from it.
+    violation: Option<String>,
+    /// The number of clients that may still write.
+    pub(super) writers: usize,
+    /// Messages about watchers that did not catch up after the last fault.
+    pub(super) late: Vec<String>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Watch {
+    start: i64,
+    /// The revision of its last event or progress notification.
+    reached: Option<i64>,
+}
+
+#[derive(Default)]
+struct Log {
+    /// The keys that each revision has changed.
+    revisions: BTreeMap<i64, Vec<String>>,
+    keys: BTreeMap<String, BTreeMap<i64, Event>>,
+    /// Up to this revision only the last change of each key is kept.
+    floor: i64,
+}
+
+impl Judge {
+    pub(super) fn witnessed(&self) -> i64 {
+        self.witnessed
+    }
+
+    /// The revision of the last known change.
+    pub(super) fn latest(&self) -> i64 {
+        self.log.revisions.last_key_value().map_or(0, |(revision, _)| *revision)
+    }
+
+    /// The first revision after this one that has changed a key with this prefix.
+    pub(super) fn change_after(&self, revision: i64, prefix: &str) -> Option<i64> {
+        Some(self.log.after(revision).find(|(_, key)| key.starts_with(prefix))?.0)
+    }
+
+    pub(super) fn add(&mut self, line: Line) {
+        if self.violation.is_some() {
+            return;
+        }
+        self.violation = line.explain(self.learn(&line.record));
+        self.pending.push_back(line);
+        while self.violation.is_none()
+            && self.pending.len() > CONTEXT
+            && (self.pending[0].record.revision() <= self.witnessed
+                || self.pending.len() > PENDING_MAX)
+        {
+            self.judge_next();
+        }
+    }
+
+    /// Judges the remaining records, and returns a summary.
+    pub(super) fn finish(&mut self, found: &mut Findings) -> String {
+        while self.violation.is_none() && !self.pending.is_empty() {
+            self.judge_next();
+        }
+        found.wrong(self.violation.clone());
+        found.0.extend(self.late.drain(..).map(|why| (Exit::Late, why)));
+        for what in NEEDED {
+            let count = *self.counts.entry(what).or_default();
+            if count < COUNT_MIN && self.violation.is_none() {
+                let why = format!("only {count} {what} were checked: a verdict needs {COUNT_MIN}");
+                found.0.push((Exit::Inconclusive, why));
+            }
+        }
+        if let Some(skipped) = self.counts.get(SKIPPED).filter(|it| **it > self.counts[EVENTS] / 10)
+        {
+            found.0.push((Exit::Inconclusive, format!("there were {skipped} {SKIPPED}")));
+        }
+        let counts = self.counts.iter().map(|(what, count)| format!("\n{count:9} {what}"));
+        format!("the check of watches saw{}", String::from_iter(counts))
+    }
+
+    /// The records around the violation, or else the last ones.
+    pub(super) fn evidence(&self) -> Vec<&Line> {
+        self.judged.iter().chain(&self.pending).collect()
+    }
+
+    fn learn(&mut self, record: &Record) -> Checked {
+        if matches!(record, Record::Watched(watcher, _) if *watcher == WITNESS) {
+            self.witnessed = self.witnessed.max(record.revision());
+        }
+        let passed = self.watches.get(&WITNESS).map_or(0, Watch::position);
+        for event in record.events() {
+            if self.log.insert(event) && event.revision() <= passed {
+                let why = format!("the watcher of all keys reached {passed} without {event}");
+                return Err(("complete", why));
+            }
+        }
+        Ok(())
+    }
+
+    fn judge_next(&mut self) {
+        let Some(line) = self.pending.pop_front() else { return };
+        self.violation = line.explain(self.judge(&line.record));
+        self.judged.push_back(line);
+        if self.judged.len() > CONTEXT {
+            self.judged.pop_front();
+        }
+    }
+
+    fn judge(&mut self, record: &Record) -> Checked {
+        match record {
+            Record::Wrote(events) => {
+                self.count(WRITES, 1);
+                events.iter().try_for_each(|event| self.judge_content(event, false))?;
+            }
+            Record::Compacting(revision) => self.compacted = self.compacted.max(*revision),
+            Record::Listed(range, Some(page)) => self.judge_page(range, page)?,
+            Record::Listed(range, None) => self.judge_compacted(range.revision)?,
+            Record::Watched(watcher, Response::Created { start }) => {
+                self.watches.insert(*watcher, Watch { start: *start, reached: None });
+            }
+            Record::Watched(watcher, Response::Compacted) => {
+                self.judge_compacted(self.watches[watcher].position() + 1)?;
+            }
+            Record::Watched(watcher, Response::Events(events)) => {
+                self.judge_order(*watcher, events)?;
+                self.advance(*watcher, events, record.revision())?;
+                events.iter().try_for_each(|event| self.judge_content(event, true))?;
+            }
+            Record::Watched(watcher, Response::Progress { revision, is_requested }) => {
+                if let Some(reached) = self.watches[watcher].reached.filter(|it| it > revision) {
+                    let why = format!("progress fell from revision {reached} to {revision}");
+                    return Err(("true progress", why));
+                }
+                self.count(if *is_requested { PROGRESS } else { "progress notifications" }, 1);
+                self.advance(*watcher, &[], *revision)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn judge_order(&mut self, watcher: Watcher, events: &[Event]) -> Checked {
+        let (watch, mut seen) = (self.watches[&watcher], BTreeSet::new());
+        for event in events {
+            if !event.kv.key.starts_with(watcher.1) {
+                return Err(("true events", format!("it got {event}, which it does not watch")));
+            } else if event.revision() < watch.start {
+                return Err(("resumable", format!("it began at {} and got {event}", watch.start)));
+            } else if event.revision() <= watch.position() || !seen.insert(event.id()) {
+                return Err(("unique", format!("it got {event} again")));
+            }
+        }
+        if let Some([a, b]) = events.array_windows().find(|[a, b]| a.revision() > b.revision()) {
+            return Err(("ordered", format!("it got {a} before {b}")));
+        }
+        let revisions = events.chunk_by(|a, b| a.revision() == b.revision());
+        self.count(SHARED, revisions.filter(|events| events.len() > 1).count());
+        self.count(RESUMED, usize::from(events[0].revision() == watch.start));
+        Ok(())
+    }
+
+    /// Checks that `events` are all that a watch lacked up to revision `to`.
+    fn advance(&mut self, watcher: Watcher, events: &[Event], to: i64) -> Checked {
+        let watch = self.watches[&watcher];
+        self.watches.insert(watcher, Watch { reached: Some(to), ..watch });
+        let (from, got) = (watch.position(), BTreeSet::from_iter(events.iter().map(Event::id)));
+        let mut due = self.log.after(from).take_while(|(revision, _)| *revision <= to);
+        let Some((revision, key)) = due.find(|id| id.1.starts_with(watcher.1) && !got.contains(id))
+        else {
+            return Ok(());
+        };
+        let missing = &self.log.keys[key][&revision];
+        let comes_later = self.comes_later(watcher, missing);
+        let is_partial = events.iter().any(|event| event.revision() == revision);
+        let guarantee = match (comes_later, is_partial) {
+            (false, false) if revision == watch.start => "resumable",
+            _ if events.is_empty() => "true progress",
+            (true, true) => "whole revisions",
+            (true, false) => "ordered",
+            (false, _) => "complete",
+        };
+        let why = format!(
+            "it began at {}, and a response with {} events took it from {from} to {to} without \
+             {missing}, which {}",
+            watch.start,
+            events.len(),
+            if comes_later { "came later" } else { "did not follow" }
+        );
+        Err((guarantee, why))
+    }
+
+    fn comes_later(&self, watcher: Watcher, event: &Event) -> bool {
+        let records = self.pending.iter().map(|line| &line.record);
+        records
+            .filter(|record| matches!(record, Record::Watched(other, _) if *other == watcher))
+            .take_while(|record| !matches!(record, Record::Watched(_, Response::Created { .. })))
+            .any(|record| record.events().iter().any(|later| later.id() == event.id()))
+    }
+
+    /// Compares an event, or a write and its guard, with the log.
+    fn judge_content(&mut self, event: &Event, is_watched: bool) -> Checked {
+        let (revision, key) = event.id();
+        if !self.knows(revision) {
+            return Ok(());
+        }
+        let known = &self.log.keys[key][&revision];
+        if (known.is_delete, &known.kv) != (event.is_delete, &event.kv) {
+            return Err(("true events", format!("it saw {event:?}, but another saw {known:?}")));
+        }
+        let (previous, expected) = (event.prev_kv.as_ref(), self.log.get(key, revision - 1));
+        // etcd reads the previous value when it sends the event, unless that is compacted by then.
+        let is_excused = is_watched && previous.is_none() && revision <= self.compacted;
+        if previous != expected && !is_excused {
+            let why = format!("{event} replaced {previous:?}, but the events left {expected:?}");
+            return Err((if is_watched { "true previous values" } else { "true guards" }, why));
+        }
+        if is_watched {
+            self.count(EVENTS, 1);
+            self.count(PREVIOUS, usize::from(previous.is_some()));
+            let has_ended = event.is_delete && previous.is_some_and(|old| old.lease != 0);
+            self.count("events of ended leases", usize::from(has_ended));
+        }
+        Ok(())
+    }
+
+    fn judge_page(&mut self, range: &Range, page: &Page) -> Checked {
+        if !self.knows(range.revision) {
+            return Ok(());
+        }
+        self.count(PAGES, 1);
+        let keys = self.log.keys.keys().filter(|key| (&range.key..&range.range_end).contains(key));
+        let mut expected = keys.filter_map(|key| self.log.get(key, range.revision));
+        let (count, mut listed) = (expected.clone().count() as u64, page.kvs.iter());
+        let mut pairs = (0..range.limit).map(|_| (listed.next(), expected.next()));
+        let why = if let Some((got, due)) = pairs.find(|(got, due)| got != due) {
+            format!("has {got:?} where the events left {due:?}")
+        } else if (page.count, page.more) != (count, count > range.limit) {
+            format!("has count {} and more {}, but the events left {count}", page.count, page.more)
+        } else {
+            return Ok(());
+        };
+        Err(("true lists", format!("{range:?} {why}")))
+    }
+
+    fn judge_compacted(&mut self, needed: i64) -> Checked {
+        self.count("refusals of compacted revisions", 1);
+        if needed < self.compacted {
+            return Ok(());
+        }
+        let why = format!("{needed} is refused, but nobody compacted beyond {}", self.compacted);
+        Err(("true compaction", why))
+    }
+
+    /// Whether the log has all keys as they were at this revision, and just before it.
+    fn knows(&mut self, revision: i64) -> bool {
+        let knows = self.log.floor < revision && revision <= self.witnessed;
+        self.count(SKIPPED, usize::from(!knows));
+        knows
+    }
+
+    fn count(&mut self, what: &'static str, count: usize) {
+        *self.counts.entry(what).or_default() += count;
+    }
+}
+
+impl Line {
+    fn explain(&self, checked: Checked) -> Option<String> {
+        let (guarantee, why) = checked.err()?;
+        let who = match self.record {
+            Record::Watched((client, prefix), _) => format!("client {client} watching {prefix}"),
+            _ => "a client".to_owned(),
+        };
+        Some(format!(
+            "the guarantee \"{guarantee}\" is broken at {:.3} s for {who} at {}: {why}. See \
+             watches.jsonl",
+            self.at_ns as f64 / 1e9,
+            self.endpoint
+        ))
+    }
+}
+
+impl Record {
+    fn events(&self) -> &[Event] {
+        match self {
+            Record::Wrote(events) | Record::Watched(_, Response::Events(events)) => events,
+            _ => &[],
+        }
+    }
+
+    /// The last revision that it says something about, or 0.
+    pub(super) fn revision(&self) -> i64 {
+        match self {
+            Record::Listed(Range { revision, .. }, Some(_))
+            | Record::Watched(_, Response::Progress { revision, .. }) => *revision,
+            _ => self.events().last().map_or(0, Event::revision),
+        }
+    }
+}
+
+impl Watch {
+    /// It needs no event up to this revision.
+    fn position(&self) -> i64 {
+        self.reached.unwrap_or(0).max(self.start - 1)
+    }
+}
+
+impl Log {
+    /// Returns whether the change is new.
+    fn insert(&mut self, event: &Event) -> bool {
+        let (revision, key) = event.id();
+        let changes = self.keys.entry(key.into()).or_default();
+        if revision <= self.floor || changes.contains_key(&revision) {
+            return false;
+        }
+        changes.insert(revision, Event { prev_kv: None, ..event.clone() });
+        self.revisions.entry(revision).or_default().push(key.into());
+        if self.revisions.len() > REVISIONS_MAX
+            && let Some((oldest, keys)) = self.revisions.pop_first()
+        {
+            self.floor = oldest;
+            for key in keys {
+                let changes = self.keys.entry(key).or_default();
+                changes.extract_if(..oldest, |_, _| true).for_each(drop);
+            }
+        }
+        true
+    }
+
+    fn get(&self, key: &str, revision: i64) -> Option<&KeyValue> {
+        let (_, event) = self.keys.get(key)?.range(..=revision).next_back()?;
+        (!event.is_delete).then_some(&event.kv)
+    }
+
+    fn after(&self, revision: i64) -> impl Iterator<Item = (i64, &str)> {
+        let later = self.revisions.range(revision + 1..);
+        later.flat_map(|(revision, keys)| keys.iter().map(|key| (*revision, key.as_str())))
+    }
+}
+
+#[cfg(test)]
+mod tests;

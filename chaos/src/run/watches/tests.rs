@@ -1,0 +1,168 @@
+use super::*;
+use crate::run::etcd::Put;
+
+const OTHER: Watcher = (5, "/registry/");
+
+fn put(key: &str, old: Option<&Event>, revision: i64) -> Event {
+    let put = Put { value: format!("v{revision}"), ..Put::default() };
+    Event::of(&format!("/registry/{key}"), Some(put), old.map(|old| old.kv.clone()), revision)
+}
+
+/// Three writes, with gaps between them. The last shares its revision with an expiry.
+fn changes() -> [Event; 4] {
+    let (a, b) = (put("a", None, 10), put("b", None, 20));
+    let (update, expiry) =
+        (put("a", Some(&a), 30), Event::of(&b.kv.key, None, Some(b.kv.clone()), 30));
+    [a, b, update, expiry]
+}
+
+fn add(judge: &mut Judge, record: Record) {
+    judge.add(Line { at_ns: 0, endpoint: "n1".into(), record });
+}
+
+/// A judge whose witness has seen the `changes`.
+fn judge() -> Judge {
+    let mut judge = Judge::default();
+    add(&mut judge, Record::Watched(WITNESS, Response::Created { start: 1 }));
+    add(&mut judge, Record::Watched(WITNESS, Response::Events(changes().into())));
+    judge
+}
+
+/// The guarantee that these records break, or "none".
+fn broken(records: impl IntoIterator<Item = Record>) -> String {
+    let (mut judge, mut found) = (judge(), Findings::default());
+    records.into_iter().for_each(|record| add(&mut judge, record));
+    judge.finish(&mut found);
+    let violation = found.0.iter().find(|(exit, _)| *exit == Exit::Violation);
+    violation.map_or("none", |(_, why)| why.split('"').nth(1).expect("a name")).into()
+}
+
+fn from(start: i64) -> Record {
+    Record::Watched(OTHER, Response::Created { start })
+}
+
+/// A response with some of the `changes`.
+fn got(numbers: &[usize]) -> Record {
+    let events = numbers.iter().map(|number| changes()[*number].clone());
+    Record::Watched(OTHER, Response::Events(events.collect()))
+}
+
+/// A response with the last revision, whose update is altered.
+fn altered(alter: impl Fn(&mut Event)) -> Record {
+    let [_, _, mut update, expiry] = changes();
+    alter(&mut update);
+    Record::Watched(OTHER, Response::Events(vec![update, expiry]))
+}
+
+fn progress(revision: i64) -> Record {
+    Record::Watched(OTHER, Response::Progress { revision, is_requested: true })
+}
+
+#[test]
+fn gaps_and_an_expiry_in_the_revision_of_a_write_are_allowed() {
+    let wrote = Record::Wrote(vec![changes()[2].clone()]);
+    let records = [wrote, from(5), got(&[0]), progress(19), from(20), got(&[1, 3, 2])];
+    assert_eq!(broken(records), "none");
+}
+
+#[test]
+fn swapped_events_are_not_ordered() {
+    assert_eq!(broken([from(1), got(&[1, 0])]), "ordered");
+    assert_eq!(broken([from(1), got(&[1]), got(&[0])]), "ordered");
+}
+
+#[test]
+fn a_repeated_event_is_not_unique() {
+    assert_eq!(broken([from(1), got(&[0, 0])]), "unique");
+    assert_eq!(broken([from(1), got(&[0]), got(&[0, 1])]), "unique");
+}
+
+#[test]
+fn a_dropped_event_is_found_even_if_no_watcher_got_it() {
+    assert_eq!(broken([from(1), got(&[0]), got(&[2, 3])]), "complete");
+    for delay in [0, 2 * CONTEXT] {
+        let unseen = Record::Wrote(vec![put("c", None, 15)]);
+        assert_eq!(broken((0..delay).map(|_| from(1)).chain([unseen])), "complete");
+    }
+}
+
+#[test]
+fn a_revision_in_two_responses_is_not_whole() {
+    assert_eq!(broken([from(21), got(&[2]), got(&[3])]), "whole revisions");
+}
+
+#[test]
+fn a_watch_must_begin_exactly_at_its_start() {
+    assert_eq!(broken([from(11), got(&[0, 1])]), "resumable");
+    assert_eq!(broken([from(10), got(&[1])]), "resumable");
+}
+
+#[test]
+fn progress_is_neither_ahead_of_the_events_nor_behind_them() {
+    assert_eq!(broken([from(1), progress(10), got(&[0])]), "true progress");
+    assert_eq!(broken([from(1), got(&[0]), progress(9)]), "true progress");
+}
+
+#[test]
+fn a_previous_value_is_never_wrong_and_missing_only_after_a_compaction() {
+    let after = |compacted, response| broken([Record::Compacting(compacted), from(30), response]);
+    assert_eq!(after(30, altered(|it| it.prev_kv = Some(it.kv.clone()))), "true previous values");
+    assert_eq!(after(29, altered(|it| it.prev_kv = None)), "true previous values");
+    assert_eq!(after(30, altered(|it| it.prev_kv = None)), "none");
+}
+
+#[test]
+fn an_event_has_the_written_record_and_a_watched_key() {
+    assert_eq!(broken([from(30), altered(|it| it.kv.version += 1)]), "true events");
+    assert_eq!(broken([from(30), altered(|it| it.kv.key = "other".into())]), "true events");
+}
+
+#[test]
+fn a_write_must_have_replaced_what_it_compared() {
+    let write = Event { prev_kv: None, ..changes()[2].clone() };
+    assert_eq!(broken([Record::Wrote(vec![write])]), "true guards");
+}
+
+#[test]
+fn a_page_has_the_keys_and_the_count_that_the_events_left() {
+    let list = |revision, count| {
+        let range = Range { key: "/".into(), range_end: "0".into(), limit: 1, revision };
+        let kvs = vec![changes()[0].kv.clone()];
+        broken([Record::Listed(
+            range,
+            Some(Page { kvs, count, more: count > 1, ..Page::default() }),
+        )])
+    };
+    assert_eq!([list(19, 1), list(29, 2)], ["none"; 2]);
+    assert_eq!([list(20, 1), list(30, 1)], ["true lists"; 2]);
+}
+
+#[test]
+fn only_a_revision_below_a_requested_compaction_may_be_refused() {
+    for (revision, expected) in [(19, "none"), (20, "true compaction")] {
+        let list = Record::Listed(Range { revision, ..Range::default() }, None);
+        for refusal in [list, Record::Watched(OTHER, Response::Compacted)] {
+            assert_eq!(broken([Record::Compacting(20), from(revision), refusal]), expected);
+        }
+    }
+}
+
+#[test]
+fn a_run_that_checked_too_little_is_inconclusive() {
+    let mut found = Findings::default();
+    judge().finish(&mut found);
+    assert_eq!(Vec::from_iter(found.0.iter().map(|it| it.0)), [Exit::Inconclusive; NEEDED.len()]);
+}
+
+#[test]
+fn a_long_run_forgets_old_changes_but_not_the_values_of_quiet_keys() {
+    let (mut judge, mut last) = (judge(), None);
+    for revision in (40..).take(REVISIONS_MAX + CONTEXT) {
+        last = Some(put("busy", last.as_ref(), revision));
+        add(&mut judge, Record::Watched(WITNESS, Response::Events(Vec::from_iter(last.clone()))));
+    }
+    assert_eq!(judge.violation, None);
+    assert_eq!(judge.log.keys["/registry/busy"].len(), REVISIONS_MAX + 1);
+    assert_eq!(judge.evidence().len(), 2 * CONTEXT);
+    assert_eq!(judge.log.get("/registry/a", judge.latest()), Some(&changes()[2].kv));
+}

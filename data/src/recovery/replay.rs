@@ -1,0 +1,194 @@
+//! Combines intact batches to a log.
+
+use std::collections::VecDeque;
+
+use raft::{EntryId, EntryMeta, HardState, Index, Term};
+
+use super::{Recovered, corrupt, to_usize};
+use crate::error::{Damage, Inconsistency, OpenError};
+use crate::log::batch::{self, BatchFields, BatchHeader, BatchKind, LogEnd};
+use crate::log::segment::{Place, SegmentName};
+use crate::snapshot::{SnapshotInfo, SnapshotMeta};
+
+/// Rebuilds the log from its batches.
+pub(super) struct Replay {
+    pub(super) begin: LogStart,
+    hard_state: HardState,
+    pub(super) commit_index: Index,
+    entries: Vec<EntryMeta>,
+    places: VecDeque<Place>,
+    last_time_ms: u64,
+    pub(super) sealed: bool,
+}
+
+/// Where the log begins, as far as it is known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum LogStart {
+    /// After this entry: at the start of the log, or at a base batch.
+    After(EntryId),
+    /// Earlier segments were deleted. Nothing was read yet.
+    Unknown,
+    /// Earlier segments were deleted. The first remaining batch begins after this index, whose term
+    /// may be known.
+    Truncated(Index, Option<Term>),
+}
+
+impl LogStart {
+    pub(super) fn base_index(&self) -> Index {
+        match self {
+            LogStart::After(base) => base.index,
+            LogStart::Unknown => Index(0),
+            LogStart::Truncated(index, _) => *index,
+        }
+    }
+
+    fn base_term(&self) -> Option<Term> {
+        match self {
+            LogStart::After(base) => Some(base.term),
+            LogStart::Unknown => None,
+            LogStart::Truncated(_, term) => *term,
+        }
+    }
+}
+
+impl Replay {
+    pub(super) fn new(from_entry_1: bool) -> Replay {
+        let begin =
+            if from_entry_1 { LogStart::After(EntryId::default()) } else { LogStart::Unknown };
+        let (hard_state, commit_index) = (HardState::default(), Index(0));
+        Replay {
+            begin,
+            hard_state,
+            commit_index,
+            entries: Vec::new(),
+            places: VecDeque::new(),
+            last_time_ms: 0,
+            sealed: false,
+        }
+    }
+
+    /// The result for raft. The log may be long, so it is moved, not copied.
+    pub(super) fn into_recovered(
+        self,
+        snapshot: Option<SnapshotInfo>,
+    ) -> (Recovered, VecDeque<Place>) {
+        let last_index = self.log_end().last_index;
+        let base = EntryId {
+            index: self.begin.base_index(),
+            term: self.begin.base_term().unwrap_or_default(),
+        };
+        let Replay { hard_state, commit_index, entries, places, last_time_ms, .. } = self;
+        let meta = snapshot.map_or(SnapshotMeta::default(), |snapshot| snapshot.meta);
+        // A snapshot covers only committed entries.
+        let commit_index = commit_index.max(meta.last.index).min(last_index);
+        let last_time_ms = if last_index == meta.last.index { meta.time_ms } else { last_time_ms };
+        (Recovered { hard_state, commit_index, snapshot, base, entries, last_time_ms }, places)
+    }
+
+    /// Determines where the log begins, once all of it is read. Returns whether the newest snapshot
+    /// ends in it.
+    pub(super) fn settle_base(
+        &mut self,
+        snapshot: Option<EntryId>,
+        oldest: SegmentName,
+    ) -> Result<bool, OpenError> {
+        let (base_index, covered) =
+            (self.begin.base_index(), snapshot.map_or(Index(0), |last| last.index));
+        if covered < base_index {
+            return Err(corrupt(oldest, 0, Damage::Hole { first: base_index.next(), snapshot }));
+        }
+        let Some(last) = snapshot else { return Ok(true) };
+        if self.begin.base_term().is_none() {
+            if base_index == last.index {
+                self.begin = LogStart::Truncated(base_index, Some(last.term));
+            } else if let (Some(entry), Some(_)) =
+                (self.entries.first().copied(), self.places.pop_front())
+            {
+                self.entries.remove(0);
+                self.begin = LogStart::Truncated(entry.index, Some(entry.term));
+            }
+        }
+        let held = match last.index.0.checked_sub(self.begin.base_index().0) {
+            Some(0) => self.begin.base_term(),
+            Some(count) => self.entries.get(to_usize(count - 1)).map(|entry| entry.term),
+            None => None,
+        };
+        Ok(held == Some(last.term) && last.term <= self.hard_state.term)
+    }
+
+    pub(super) fn log_end(&self) -> LogEnd {
+        let last_index = Index(self.begin.base_index().0 + self.entries.len() as u64);
+        // Deleted entries may have been replaced later, so only a certain beginning is a limit.
+        let base_index = if let LogStart::After(base) = self.begin { base.index } else { Index(0) };
+        LogEnd { base_index, last_index, hard_state: self.hard_state }
+    }
+
+    pub(super) fn last_entry_term(&self) -> Term {
+        self.entries.last().map_or(self.begin.base_term().unwrap_or_default(), |entry| entry.term)
+    }
+
+    pub(super) fn batch(
+        &mut self,
+        segment: SegmentName,
+        offset: u64,
+        header: &BatchHeader,
+        bytes: &[u8],
+    ) -> Result<(), Inconsistency> {
+        let BatchHeader {
+            kind,
+            first_index,
+            last_entry_term,
+            hard_state,
+            commit_index,
+            entry_count,
+            ..
+        } = *header;
+        if self.begin == LogStart::Unknown {
+            self.begin = LogStart::Truncated(
+                first_index.prev(),
+                (entry_count == 0).then_some(last_entry_term),
+            );
+        }
+        self.log_end().check_next(
+            &BatchFields { kind, first_index, last_entry_term, hard_state, commit_index },
+            entry_count,
+        )?;
+        let before = first_index.prev();
+        let kept = match kind {
+            BatchKind::Base => {
+                self.begin = LogStart::After(EntryId { index: before, term: last_entry_term });
+                0
+            }
+            BatchKind::Entries if before < self.begin.base_index() => {
+                self.begin = LogStart::Truncated(before, None);
+                0
+            }
+            BatchKind::Entries => to_usize(before.0 - self.begin.base_index().0),
+        };
+        self.entries.truncate(kept);
+        self.places.truncate(kept);
+        let body_offset = offset + batch::BATCH_HEADER_LEN as u64;
+        for (index, entry) in
+            (first_index.0..).zip(batch::entries(header, &bytes[batch::BATCH_HEADER_LEN..])?)
+        {
+            if entry.header.term < self.last_entry_term() {
+                return Err(Inconsistency::EntryTermFell);
+            }
+            self.entries.push(entry.header.meta(Index(index)));
+            self.places.push_back(Place::new(
+                segment,
+                body_offset + entry.offset as u64,
+                entry.encoded,
+            ));
+            self.last_time_ms = entry.header.time_ms;
+        }
+        if self.last_entry_term() != last_entry_term {
+            return Err(Inconsistency::Entries);
+        }
+        self.sealed =
+            kind == BatchKind::Entries && entry_count == 0 && hard_state == self.hard_state;
+        self.hard_state = hard_state;
+        self.commit_index = commit_index;
+        Ok(())
+    }
+}

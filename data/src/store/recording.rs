@@ -1,0 +1,127 @@
+//! Keeps `promised` up to date. Part of [`Store`].
+
+use raft::EntryId;
+
+use crate::directory::promised::{PROMISED, Promised, Roster};
+use crate::error::StoreError;
+use crate::limits::BLOCK_LEN;
+use crate::snapshot::files::store_error;
+use crate::store::Store;
+
+const BLOCK: u64 = BLOCK_LEN as u64;
+
+/// How far the files of `promised` have followed the record in memory. All numbers are values of
+/// its `sequence`.
+#[derive(Debug)]
+pub(super) struct Recorded {
+    files: [u64; 2],
+    /// The change that named the current segment.
+    pub(super) segment: u64,
+    /// The last change of the roster.
+    roster: u64,
+}
+
+impl Recorded {
+    /// Both files hold this record.
+    pub(super) fn up_to_date(promised: &Promised) -> Recorded {
+        Recorded { files: [promised.sequence; 2], segment: 0, roster: 0 }
+    }
+
+    /// The last change that both files have.
+    pub(super) fn in_both(&self) -> u64 {
+        self.files[0].min(self.files[1])
+    }
+}
+
+impl Store {
+    pub fn promised(&self) -> &Promised {
+        &self.promised
+    }
+
+    /// Replaces the roster. Call `record_step` until `has_unrecorded_roster` returns false.
+    pub fn set_roster(&mut self, roster: Roster) {
+        self.recorded.roster = self.change_record(|promised| promised.roster = roster);
+    }
+
+    pub fn has_unrecorded_roster(&self) -> bool {
+        self.recorded.in_both() < self.recorded.roster
+    }
+
+    /// Whether the log reaches further than `promised` says. Until `record_step` is called, the
+    /// loss of all later batches looks like a torn write.
+    pub fn has_unrecorded_reach(&self) -> bool {
+        self.promised.offset < self.reach()
+    }
+
+    /// Whether one file of `promised` is older than the record.
+    pub fn has_lagging_copy(&self) -> bool {
+        self.recorded.in_both() < self.promised.sequence
+    }
+
+    /// Brings one file of `promised` up to date, with one sync. That is the older file, so that a
+    /// torn write loses nothing.
+    pub fn record_step(&mut self) -> Result<(), StoreError> {
+        if self.pending.is_none() && self.has_unrecorded_reach() {
+            self.change_record(|_| {});
+        }
+        self.poison_on_error(|store| {
+            let (promised, files) = (&store.promised, &mut store.recorded.files);
+            let older = usize::from(files[1] < files[0]);
+            files[older] = promised.sequence;
+            promised
+                .write_copy(&mut *store.disk, &store.identity, PROMISED[older])
+                .map_err(store_error(PROMISED[older], "write"))
+        })
+    }
+
+    /// Brings both files of `promised` up to date.
+    pub fn record_reach(&mut self) -> Result<(), StoreError> {
+        self.record(|_| {})
+    }
+
+    /// Before a clean stop: seals the log, and records that it ends here.
+    pub fn close(&mut self) -> Result<(), StoreError> {
+        if self.needs_seal() {
+            self.seal()?;
+        }
+        let is_closed = self.pending.is_none();
+        self.record(|promised| promised.is_closed = is_closed)
+    }
+
+    /// A batch is synced. Records its term and vote if they are new, before anything relies on
+    /// them.
+    pub(super) fn record_vote(&mut self) -> Result<(), StoreError> {
+        let is_outdated = self.promised.hard_state != self.hard_state || self.promised.is_closed;
+        if is_outdated { self.record_reach() } else { Ok(()) }
+    }
+
+    /// Changes the record, and writes both of its files.
+    pub(super) fn record(&mut self, change: impl FnOnce(&mut Promised)) -> Result<(), StoreError> {
+        self.change_record(change);
+        PROMISED.iter().try_for_each(|_| self.record_step())
+    }
+
+    /// Changes the record in memory, and adds the synced end of the log. Returns its `sequence`.
+    pub(super) fn change_record(&mut self, change: impl FnOnce(&mut Promised)) -> u64 {
+        let (last, reach) = (self.written_last_id(), self.reach());
+        let promised = &mut self.promised;
+        if self.pending.is_none() {
+            (promised.hard_state, promised.last, promised.offset) =
+                (self.hard_state, last, promised.offset.max(reach));
+            promised.floor.take_if(|floor| floor.rank() <= last.rank());
+        }
+        promised.is_closed = false;
+        change(promised);
+        promised.sequence += 1;
+        promised.sequence
+    }
+
+    /// Where the batches end that anything relies on. Nothing relies on a seal.
+    fn reach(&self) -> u64 {
+        if self.sealed { self.used.saturating_sub(BLOCK) } else { self.used }
+    }
+
+    fn written_last_id(&self) -> EntryId {
+        EntryId { index: self.written_last(), term: self.terms.last() }
+    }
+}

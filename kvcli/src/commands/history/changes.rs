@@ -1,0 +1,193 @@
+//! `kvcli history`: the changes of a key or a prefix, printed page by page.
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt as _;
+
+use clap::Args;
+use clerk::{
+    Answer, ClerkError, EventsRead, Index, KeyEvent, KeyRecord, Query, RangeRead, Request,
+};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use wire::Change;
+
+use super::reads::{self, ask};
+use crate::cli::Mode;
+use crate::cli::settings::Settings;
+use crate::commands::stored_key;
+use crate::failure::Failure;
+use crate::output::escape::escape;
+use crate::output::{self, document, json};
+
+/// A longer table is printed in parts, since all its rows must be known to align it.
+const TABLE_ROWS_MAX: usize = 10_000;
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+pub(crate) struct HistoryArgs {
+    /// Any bytes, at most 64 KiB.
+    key: Option<OsString>,
+    /// Print the changes of all keys with this prefix. Exits 1 if there are none.
+    #[arg(long, value_name = "PREFIX", allow_hyphen_values = true)]
+    prefix: Option<OsString>,
+}
+
+pub(crate) fn run(args: &HistoryArgs, settings: &Settings) -> Result<(), Failure> {
+    let name = args.key.clone().or(args.prefix.clone()).unwrap_or_default();
+    let is_prefix = args.prefix.is_some();
+    let keys = match is_prefix {
+        true => RangeRead::prefix(settings.namespace.key(name.as_bytes())),
+        false => RangeRead::key(stored_key(settings, &name)?),
+    };
+    let out = &mut io::BufWriter::new(io::stdout().lock());
+    let mut printer =
+        Printer { out, mode: settings.mode, is_prefix, first: None, table: Vec::new() };
+    let oldest = print(keys, &mut printer, settings);
+    printer.flush()?;
+    let Index(oldest) = oldest?;
+    if is_prefix && oldest > 0 || printer.first.is_some_and(|first| first.0 < oldest) {
+        let advice = if is_prefix { "; try a longer prefix or a single key" } else { "" };
+        output::warn(settings.mode, &format!("complete only after position {oldest}{advice}"));
+    }
+    if printer.first.is_some() {
+        return Ok(());
+    }
+    let what = if is_prefix { "no changes" } else { "no such key" };
+    Err(Failure::No(format!("{what} since position {oldest}: {}", escape(name.as_bytes()))))
+}
+
+/// Prints the changes of these keys up to the present. Returns the position after which none is
+/// missing.
+fn print(
+    keys: RangeRead,
+    printer: &mut Printer<'_>,
+    settings: &Settings,
+) -> Result<Index, Failure> {
+    let (from, to) = (keys.from.clone(), keys.to.clone());
+    let mut read = EventsRead { from, to, ..EventsRead::default() };
+    let (mut oldest, mut end) = (Index(0), None);
+    loop {
+        // Only the first change of a key has replaced a value that no other row shows.
+        let shows_start = !printer.is_prefix && printer.first.is_none();
+        (read.previous_values, read.brief) = (shows_start, !shows_start);
+        let page = match ask(Request::Read(Query::Events(read.clone())), settings) {
+            Ok(Answer::Events(page)) => page,
+            Ok(_) => unreachable!("the core answers what was asked"),
+            // Busy keys lose their oldest changes while these are read.
+            Err(Failure::Clerk { error: ClerkError::PositionGone { .. }, .. })
+                if read.since.is_some() =>
+            {
+                (read.since, read.cursor) = (None, None);
+                continue;
+            }
+            Err(failure) => return Err(failure),
+        };
+        if read.since.is_none() {
+            oldest = page.oldest;
+        }
+        let end = *end.get_or_insert(page.revision);
+        read = read.after(&page);
+        for mut event in page.events {
+            settings.namespace.strip(event.previous.as_mut_slice());
+            settings.namespace.strip(event.record.as_mut_slice());
+            if let Some(first) =
+                event.previous.as_ref().filter(|_| shows_start && printer.first.is_none())
+            {
+                printer.add(&Row::exists(oldest, first.clone()))?;
+            }
+            printer.add(&Row::change(event))?;
+        }
+        if end <= page.position {
+            if shows_start && printer.first.is_none() {
+                for unchanged in reads::page(keys.at(page.position), false, settings)?.records {
+                    printer.add(&Row::exists(oldest, unchanged))?;
+                }
+            }
+            return Ok(oldest);
+        }
+    }
+}
+
+/// A change of a key, or its state at the beginning of the history.
+struct Row {
+    position: Index,
+    wall_ms: Option<u64>,
+    age_ms: Option<u64>,
+    event: &'static str,
+    key: Vec<u8>,
+    version: u64,
+    value: Option<Vec<u8>>,
+}
+
+impl Row {
+    fn exists(position: Index, KeyRecord { key, version, value, .. }: KeyRecord) -> Row {
+        let (wall_ms, age_ms) = (None, None);
+        Row { position, wall_ms, age_ms, event: "exists", key, version, value: Some(value) }
+    }
+
+    fn change(event: KeyEvent) -> Row {
+        let (wall_ms, age_ms) = (Some(event.wall_ms), Some(event.age_ms));
+        let exists = event.record.is_some();
+        let Change { position, kind, key, version, value } = event.into();
+        let value = exists.then_some(value);
+        Row { position, wall_ms, age_ms, event: kind.name(), key, version, value }
+    }
+
+    /// In a form that `--at` takes: local for people, and in UTC for scripts.
+    fn time(&self, mode: Mode) -> Option<String> {
+        let time = Timestamp::from_millisecond(self.wall_ms?.try_into().ok()?).ok()?;
+        Some(match mode {
+            Mode::Table => format!("{:.3}", TimeZone::system().to_datetime(time)),
+            _ => format!("{time:.3}"),
+        })
+    }
+}
+
+struct Printer<'a> {
+    out: &'a mut dyn Write,
+    mode: Mode,
+    is_prefix: bool,
+    /// The position of the first row.
+    first: Option<Index>,
+    table: Vec<Vec<String>>,
+}
+
+impl Printer<'_> {
+    fn add(&mut self, row: &Row) -> io::Result<()> {
+        self.first.get_or_insert(row.position);
+        if matches!(self.mode, Mode::Json | Mode::Jsonl) {
+            let event = json::Event::new(row.event, row.position).dated(row.age_ms, row.wall_ms);
+            return document(
+                &mut self.out,
+                &event.of_key(&row.key, row.version, row.value.as_deref()),
+            );
+        }
+        let [position, version] = [row.position.0, row.version].map(|number| number.to_string());
+        let [time, age] = [row.time(self.mode), row.age_ms.map(output::rough_time)]
+            .map(|text| text.unwrap_or("-".into()));
+        let (event, key) = (row.event.to_owned(), self.is_prefix.then(|| escape(&row.key)));
+        let value = |width| output::cut(row.value.as_deref().unwrap_or_default(), width);
+        if self.mode != Mode::Table {
+            let mut cells = vec![position, age, event, version, value(usize::MAX), time];
+            cells.extend(key);
+            return writeln!(self.out, "{}", cells.join("\t"));
+        }
+        let other_columns = 56 + key.as_ref().map_or(0, String::len);
+        let value = value(output::line_width().saturating_sub(other_columns));
+        self.table.push(
+            [position, time, age, event].into_iter().chain(key).chain([version, value]).collect(),
+        );
+        if self.table.len() < TABLE_ROWS_MAX { Ok(()) } else { self.flush() }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if !self.table.is_empty() {
+            let names = ["POSITION", "TIME", "AGE", "EVENT", "KEY", "VERSION", "VALUE"].into_iter();
+            let names = names.filter(|name| self.is_prefix || *name != "KEY");
+            self.table.insert(0, names.map(String::from).collect());
+            write!(self.out, "{}", text::table(&std::mem::take(&mut self.table)))?;
+        }
+        self.out.flush()
+    }
+}

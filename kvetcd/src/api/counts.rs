@@ -1,0 +1,63 @@
+//! The number of keys that a paged list has left. etcd's clients expect it with every page.
+//!
+//! A count at a revision never changes. So after the first page it is enough to count the keys that
+//! the list has passed since this gateway saw it last, and to subtract them.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use clerk::{Query, RangeRead, Request};
+
+use crate::errors::Result;
+use crate::limits::{COUNTS_MAX, SHORT_LEN_MAX};
+use crate::locked;
+use crate::users::User;
+
+/// The ranges that a user has counted lately, each at its revision. The newest comes first.
+pub(crate) type Counts = Mutex<VecDeque<(RangeRead, u64)>>;
+
+/// The number of keys in a range at a fixed position.
+pub(super) async fn count(user: &User, keys: RangeRead, stale: bool) -> Result<u64> {
+    let known = {
+        let mut counts = locked(&user.counts);
+        let place = counts.iter().position(|(wider, _)| passed(wider, &keys).is_some());
+        let known = place.and_then(|place| counts.remove(place));
+        known.and_then(|(wider, count)| Some((passed(&wider, &keys)?, count)))
+    };
+    let count = match known {
+        // The keys that were passed may have left the history, or the user's roles.
+        Some((passed, all)) if let Ok(passed) = walk(user, &passed, stale).await => all - passed,
+        _ => walk(user, &keys, stale).await?,
+    };
+    if keys.from.len() + keys.to.as_ref().map_or(0, Vec::len) <= SHORT_LEN_MAX {
+        let mut counts = locked(&user.counts);
+        counts.push_front((keys, count));
+        counts.truncate(COUNTS_MAX);
+    }
+    Ok(count)
+}
+
+/// The part of `wider` that is not in `rest`, if that is what a list in either direction leaves.
+fn passed(wider: &RangeRead, rest: &RangeRead) -> Option<RangeRead> {
+    if wider.at != rest.at {
+        None
+    } else if wider.to == rest.to && wider.from <= rest.from {
+        Some(RangeRead { to: Some(rest.from.clone()), ..wider.clone() })
+    } else if wider.from == rest.from && (wider.to.is_none() || rest.to < wider.to) {
+        Some(RangeRead { from: rest.to.clone()?, ..wider.clone() })
+    } else {
+        None
+    }
+}
+
+async fn walk(user: &User, keys: &RangeRead, stale: bool) -> Result<u64> {
+    let read = RangeRead { limit: Some(0), count: true, ..keys.clone() };
+    let (mut next, mut count) = (Some(Request::Read(Query::range(read, stale))), 0);
+    while let Some(request) = next {
+        let page;
+        (page, next) = user.page(request).await?;
+        count += page.count;
+    }
+    user.gateway.metrics.counted.inc_by(count);
+    Ok(count)
+}

@@ -1,0 +1,180 @@
+//! Memory for replies and events, from the first page that is read until the last byte is sent.
+//!
+//! Their size is not known before they are read. One that outgrows the share of its connection may
+//! go on outside the limit, but only one at a time. Any other drops what it has, waits, and starts
+//! again. Since those that wait hold nothing, they cannot block each other. While some wait,
+//! connections that hold much and read nothing are closed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Duration, Instant, sleep, timeout};
+
+use crate::errors::{Error, Result};
+use crate::gateway::RETRY_PAUSE;
+use crate::limits::{CALL_BYTES, OVERSIZE_BYTES_MAX, SHORT_LEN_MAX};
+use crate::locked;
+use crate::shares::{Account, Share};
+use crate::users::Peer;
+
+/// What all buffers of replies share, or all of events.
+pub(crate) struct Buffers {
+    wait_max: Duration,
+    unread_max: Duration,
+    oversize: Arc<Semaphore>,
+    /// The connection of the last complete response that kept that permit.
+    oversize_peer: AtomicU64,
+    /// The chunks that clients have not taken yet, the oldest first.
+    unsent: Mutex<BTreeMap<u64, (Instant, Arc<Buffer>)>>,
+    next_chunk: AtomicU64,
+    /// The least memory that a waiting connection has held since the last look at `unsent`.
+    poorest_bytes: AtomicUsize,
+}
+
+/// Accounts for the memory of one response.
+pub(crate) struct Buffer {
+    all: Arc<Buffers>,
+    peer: Arc<Peer>,
+    len: usize,
+    share: Share,
+    oversize: Option<OwnedSemaphorePermit>,
+    /// What it has asked for in its last wait, in bytes.
+    reserved: usize,
+}
+
+/// A response with its memory.
+pub(crate) struct Buffered<T>(pub(crate) T, pub(crate) Arc<Buffer>);
+
+/// Lives as long as a chunk of a response is not sent.
+pub(crate) struct Unsent(Arc<Buffers>, u64);
+
+impl Buffers {
+    /// A response waits for memory for `wait_max`, and may stay unread for `unread_max` meanwhile.
+    pub(crate) fn new(wait_max: Duration, unread_max: Duration) -> Arc<Buffers> {
+        let (unsent, next_chunk, oversize_peer) = Default::default();
+        let (oversize, poorest_bytes) = (Arc::new(Semaphore::new(1)), usize::MAX.into());
+        Arc::new(Buffers {
+            wait_max,
+            unread_max,
+            oversize,
+            oversize_peer,
+            unsent,
+            next_chunk,
+            poorest_bytes,
+        })
+    }
+
+    pub(crate) fn open(self: &Arc<Buffers>, user: &Arc<Account>, peer: &Arc<Peer>) -> Buffer {
+        let share = user.child(peer.id).charge(0);
+        Buffer { all: self.clone(), peer: peer.clone(), len: 0, share, oversize: None, reserved: 0 }
+    }
+
+    /// Keeps closing the connections that do not read, and hold far more than one that waits.
+    pub(crate) async fn close_unread(&self) {
+        loop {
+            sleep(self.unread_max / 4).await;
+            let poorest_bytes = self.poorest_bytes.swap(usize::MAX, Relaxed);
+            for (since, buffer) in locked(&self.unsent).values() {
+                let is_oversize = self.oversize.available_permits() == 0
+                    && self.oversize_peer.load(Relaxed) == buffer.peer.id;
+                let held =
+                    if is_oversize { OVERSIZE_BYTES_MAX } else { buffer.share.account.held() };
+                if poorest_bytes.max(CALL_BYTES) < held / 2 && self.unread_max < since.elapsed() {
+                    buffer.peer.close.notify_one();
+                }
+            }
+        }
+    }
+}
+
+impl Buffer {
+    /// Adds bytes. After `Error::NoRoom`, drop what was read and call `recover`.
+    pub(crate) fn grow(&mut self, len: usize) -> Result<()> {
+        self.len += len;
+        if self.len > OVERSIZE_BYTES_MAX {
+            let message = "kvetcd: the reply is too large for gRPC: read with a limit";
+            return Err(Error::Other(tonic::Code::ResourceExhausted, message.into()));
+        }
+        let is_covered = self.len <= SHORT_LEN_MAX || self.oversize.is_some();
+        if !is_covered && self.share.grow_to(self.len).is_err() {
+            self.share = self.share.account.charge(0);
+            let permit = self.all.oversize.clone().try_acquire_owned();
+            self.oversize = Some(permit.map_err(|_| Error::NoRoom)?);
+        }
+        Ok(())
+    }
+
+    /// Waits until another attempt has more room. Any error but `NoRoom` is returned.
+    pub(crate) async fn recover(&mut self, error: Error) -> Result<()> {
+        if error != Error::NoRoom {
+            return Err(error);
+        }
+        self.wait_for(self.len.max(2 * self.reserved)).await
+    }
+
+    /// Empties the buffer, and waits until it has room for this many bytes.
+    pub(crate) async fn wait_for(&mut self, len: usize) -> Result<()> {
+        (self.len, self.reserved, self.share) = (0, len, self.share.account.charge(0));
+        let Buffer { all, share, oversize: oversize @ None, .. } = self else { return Ok(()) };
+        let room = async {
+            while share.grow_to(len).is_err() {
+                all.poorest_bytes.fetch_min(share.account.held(), Relaxed);
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            permit = all.oversize.clone().acquire_owned() => *oversize = permit.ok(),
+            found = timeout(all.wait_max, room) => found.map_err(|_| Error::TooManyRequests)?,
+        }
+        Ok(())
+    }
+
+    /// The response is complete. If it fits its share after all, another may exceed the limit.
+    pub(crate) fn with<T>(mut self, response: T) -> Buffered<T> {
+        self.oversize.take_if(|_| self.share.grow_to(self.len).is_ok());
+        if self.oversize.is_some() {
+            self.all.oversize_peer.store(self.peer.id, Relaxed);
+        }
+        Buffered(response, Arc::new(self))
+    }
+
+    /// Notes that a chunk of its response waits for the client.
+    pub(crate) fn unsent(self: &Arc<Buffer>) -> Unsent {
+        let id = self.all.next_chunk.fetch_add(1, Relaxed);
+        locked(&self.all.unsent).insert(id, (Instant::now(), self.clone()));
+        Unsent(self.all.clone(), id)
+    }
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        locked(&self.0.unsent).remove(&self.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[tokio::test]
+    async fn one_response_at_a_time_exceeds_the_limit_and_those_that_wait_hold_nothing() {
+        let (all, user) = (Buffers::new(Duration::ZERO, Duration::MAX), Account::root(4 * MIB));
+        let peer = Arc::new(crate::users::tests::peer([127, 0, 0, 1]));
+        let [mut lone, mut second] = [(); 2].map(|()| all.open(&user, &peer));
+        assert_eq!([lone.grow(MIB), lone.grow(999 * MIB)], [Ok(()), Ok(())]);
+        assert_eq!([second.grow(2 * MIB), second.grow(MIB)], [Ok(()), Err(Error::NoRoom)]);
+        assert_eq!(user.held(), 0);
+        assert_eq!(second.recover(Error::NoRoom).await, Err(Error::TooManyRequests));
+        assert!(lone.grow(OVERSIZE_BYTES_MAX).is_err());
+        drop(lone);
+        assert_eq!([second.recover(Error::NoRoom).await, second.grow(MIB)], [Ok(()), Ok(())]);
+        let _fits_after_all = second.with(());
+        assert_eq!(all.open(&user, &peer).grow(9 * MIB), Ok(()));
+    }
+}

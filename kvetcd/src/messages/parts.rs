@@ -1,0 +1,191 @@
+//! Encodes a long response in chunks, as its client reads them. Each record is freed when it is
+//! encoded, so the response is in memory only once.
+
+use std::sync::Arc;
+
+use prost::encoding::{WireType, encode_key, encode_varint};
+
+use super::Json;
+use crate::buffers::{Buffer, Buffered};
+use crate::limits::CHUNK_LEN;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    Grpc,
+    Json,
+}
+
+pub(crate) trait Response: Send + 'static {
+    /// Its length in the binary encoding, in bytes.
+    fn encoded_len(&self) -> usize;
+    fn encode(&self, format: Format, out: &mut Vec<u8>);
+    /// Removes the field that has its records, if there are any.
+    fn take_long_field(&mut self) -> Option<LongField>;
+
+    /// The memory that was taken for it while it was read.
+    fn buffer(&self) -> Option<Arc<Buffer>> {
+        None
+    }
+}
+
+/// The messages of a field that are not encoded yet.
+pub(crate) struct LongField {
+    name: &'static str,
+    tag: u32,
+    brackets: [&'static str; 2],
+    is_first: bool,
+    items: Box<dyn Iterator<Item = Box<dyn Response>> + Send>,
+}
+
+/// A list of messages, or a single one.
+pub(super) trait Items:
+    IntoIterator<Item: Response, IntoIter: Send + 'static> + Default
+{
+    /// What surrounds them in JSON.
+    const BRACKETS: [&'static str; 2];
+}
+
+impl<T: Response> Items for Vec<T> {
+    const BRACKETS: [&'static str; 2] = ["[", "]"];
+}
+
+impl<T: Response> Items for Option<T> {
+    const BRACKETS: [&'static str; 2] = ["", ""];
+}
+
+impl LongField {
+    pub(super) fn take<F: Items>(field: &mut F, name: &'static str, tag: u32) -> Option<LongField> {
+        let mut items = std::mem::take(field).into_iter().peekable();
+        items.peek()?;
+        let items = Box::new(items.map(|item| Box::new(item) as Box<dyn Response>));
+        Some(LongField { name, tag, brackets: F::BRACKETS, is_first: true, items })
+    }
+}
+
+impl Format {
+    pub(super) fn encode(self, message: &(impl prost::Message + Json), out: &mut Vec<u8>) {
+        match self {
+            Format::Grpc => message.encode_raw(out),
+            Format::Json => {
+                let mut text = String::new();
+                message.write(&[], &mut text);
+                out.extend(text.as_bytes());
+            }
+        }
+    }
+}
+
+/// The bytes of a response. For gRPC they include the head of its frame.
+pub(crate) struct Chunks {
+    format: Format,
+    next: Vec<u8>,
+    /// The fields that were begun, the innermost last.
+    open: Vec<LongField>,
+}
+
+impl Chunks {
+    pub(crate) fn new(response: &mut dyn Response, format: Format) -> Chunks {
+        let len = response.encoded_len();
+        let mut chunks =
+            Chunks { format, next: Vec::with_capacity(5 + len.min(CHUNK_LEN)), open: Vec::new() };
+        if format == Format::Grpc {
+            chunks.next.push(0); // not compressed
+            chunks.next.extend(u32::try_from(len).expect("a buffer is smaller").to_be_bytes());
+        }
+        chunks.begin(response, len);
+        chunks
+    }
+
+    /// Whether the first chunk is the only one.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Encodes a short message, or a long one without its records. Fields may come in any order.
+    fn begin(&mut self, message: &mut dyn Response, len: usize) {
+        let long = if len > CHUNK_LEN { message.take_long_field() } else { None };
+        message.encode(self.format, &mut self.next);
+        if let (Some(LongField { name, brackets: [open, _], .. }), Format::Json) =
+            (&long, self.format)
+        {
+            self.next.pop(); // the closing brace
+            let comma = if self.next.ends_with(b"{") { "" } else { "," };
+            self.next.extend(format!(r#"{comma}"{name}":{open}"#).bytes());
+        }
+        self.open.extend(long);
+    }
+}
+
+impl Iterator for Chunks {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        while let Some(field) = self.open.last_mut().filter(|_| self.next.len() < CHUNK_LEN) {
+            let Some(mut item) = field.items.next() else {
+                if self.format == Format::Json {
+                    self.next.extend(field.brackets[1].bytes().chain(*b"}"));
+                }
+                self.open.pop();
+                continue;
+            };
+            let len = item.encoded_len();
+            if self.format == Format::Grpc {
+                encode_key(field.tag, WireType::LengthDelimited, &mut self.next);
+                encode_varint(len as u64, &mut self.next);
+            } else if !std::mem::take(&mut field.is_first) {
+                self.next.push(b',');
+            }
+            self.begin(&mut *item, len);
+        }
+        Some(std::mem::take(&mut self.next)).filter(|chunk| !chunk.is_empty())
+    }
+}
+
+impl<T: Response> Response for Buffered<T> {
+    fn encoded_len(&self) -> usize {
+        self.0.encoded_len()
+    }
+
+    fn encode(&self, format: Format, out: &mut Vec<u8>) {
+        self.0.encode(format, out);
+    }
+
+    fn take_long_field(&mut self) -> Option<LongField> {
+        self.0.take_long_field()
+    }
+
+    fn buffer(&self) -> Option<Arc<Buffer>> {
+        Some(self.1.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::messages::{RangeStreamResponse, TxnResponse, WatchResponse};
+
+    fn check<T: Response + prost::Message + Json + Clone>(json: Value) {
+        let whole = T::read(&json, &[]).unwrap();
+        let [binary, text] = [Format::Grpc, Format::Json].map(|format| {
+            let chunks = Vec::from_iter(Chunks::new(&mut whole.clone(), format));
+            assert!(chunks.len() > 1 && chunks.iter().all(|chunk| chunk.len() < 2 * CHUNK_LEN));
+            chunks.concat()
+        });
+        assert_eq!(binary[1..5], u32::try_from(binary.len() - 5).unwrap().to_be_bytes());
+        assert!(T::decode(&binary[5..]).unwrap() == whole);
+        assert!(T::read(&serde_json::from_slice(&text).unwrap(), &[]).unwrap() == whole);
+    }
+
+    #[test]
+    fn every_long_field_is_sent_in_chunks_that_make_the_whole_message() {
+        let kv = json!({"key": "aw==", "value": "A".repeat(20_000)});
+        let range = json!({"count": 10, "kvs": vec![&kv; 10]});
+        let delete = json!({"response_delete_range": {"prev_kvs": vec![&kv; 10]}});
+        let nested = json!({"response_txn": {"responses": [delete, {"response_put": {}}]}});
+        check::<TxnResponse>(json!({"responses": [nested, {"response_range": range}]}));
+        check::<RangeStreamResponse>(json!({"range_response": range}));
+        check::<WatchResponse>(json!({"events": vec![json!({"kv": kv}); 10]}));
+    }
+}

@@ -1,0 +1,208 @@
+//! Reads the requests of one call. Each is decoded only when it is complete, and its size is
+//! checked before every step that can make it larger.
+
+use std::any::TypeId;
+use std::io::Read as _;
+use std::sync::Arc;
+
+use flate2::bufread::MultiGzDecoder;
+use http_body_util::BodyExt as _;
+use hyper::body::{Bytes, Incoming};
+use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
+use tokio::sync::Mutex;
+use tonic::Code;
+use wire::limits::TXN_ITEMS_MAX;
+
+use crate::errors::{Error, Result};
+use crate::limits::{JSON_VALUES_MAX, SHORT_LEN_MAX};
+use crate::messages::json::Splitter;
+use crate::messages::parts::Format;
+use crate::messages::{Json, TxnRequest};
+use crate::shares::Share;
+
+/// A frame of gRPC begins with a byte that says whether it is compressed, and its length in four.
+const FRAME_HEAD_LEN: usize = 5;
+
+pub(super) trait Request: prost::Message + Json + 'static {}
+impl<T: prost::Message + Json + 'static> Request for T {}
+
+pub(super) struct Requests {
+    pub(super) body: Incoming,
+    pub(super) format: Format,
+    /// Longest request as it arrives, and after decompression, in bytes.
+    pub(super) len_max: usize,
+    /// Longest request in its binary encoding, in bytes.
+    pub(super) encoded_len_max: usize,
+    /// The calls of a connection take turns at decompressing.
+    pub(super) gzip_turn: Arc<Mutex<()>>,
+    /// For the latest request.
+    pub(super) memory: Share,
+    /// What has arrived after it.
+    pub(super) unread: Bytes,
+}
+
+impl Requests {
+    pub(super) async fn next<Q: Request>(&mut self) -> Result<Option<Q>> {
+        self.memory = self.memory.account.charge(0);
+        let request = match self.format {
+            Format::Grpc => self.next_frame().await?.map(|bytes| decode::<Q>(&bytes)),
+            Format::Json => self.next_object().await?.map(|text| parse(&text)),
+        };
+        let Some(request) = request.transpose()? else { return Ok(None) };
+        let len = request.encoded_len();
+        if len > self.encoded_len_max {
+            return Err(Error::TooLarge);
+        }
+        self.hold(2 * len)?; // the clerk has a copy
+        Ok(Some(request))
+    }
+
+    /// The first request of a call that has only one. An empty body is an empty request.
+    pub(super) async fn only<Q: Request>(&mut self) -> Result<Q> {
+        let request = self.next().await?.unwrap_or_default();
+        // HTTP/1 can use the connection again only after the end of the body.
+        while self.has_more().await? {
+            self.unread.clear();
+        }
+        Ok(request)
+    }
+
+    fn hold(&mut self, len: usize) -> Result<()> {
+        self.memory.grow_to(len.saturating_sub(2 * SHORT_LEN_MAX))
+    }
+
+    /// Waits until `unread` has bytes, or the body has ended.
+    async fn has_more(&mut self) -> Result<bool> {
+        while self.unread.is_empty() {
+            let Some(frame) = self.body.frame().await else { return Ok(false) };
+            let frame = frame.map_err(|error| Error::Other(Code::Cancelled, error.to_string()))?;
+            self.unread = frame.into_data().unwrap_or_default();
+        }
+        Ok(true)
+    }
+
+    async fn read_exact(&mut self, len: usize) -> Result<Bytes> {
+        if len <= self.unread.len() {
+            return Ok(self.unread.split_to(len));
+        }
+        let mut bytes = Vec::new();
+        while bytes.len() < len {
+            if !self.has_more().await? {
+                return Err(malformed("it is cut off"));
+            }
+            bytes
+                .extend_from_slice(&self.unread.split_to(self.unread.len().min(len - bytes.len())));
+            self.hold(bytes.len())?;
+        }
+        Ok(bytes.into())
+    }
+
+    async fn next_frame(&mut self) -> Result<Option<Bytes>> {
+        if !self.has_more().await? {
+            return Ok(None);
+        }
+        let head = self.read_exact(FRAME_HEAD_LEN).await?;
+        let len = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
+        if len > self.len_max {
+            return Err(Error::TooLarge);
+        }
+        let message = self.read_exact(len).await?;
+        if head[0] == 0 {
+            return Ok(Some(message));
+        }
+        // A few bytes may cause milliseconds of work, so other connections go first.
+        let _turn = self.gzip_turn.lock().await;
+        tokio::task::yield_now().await;
+        decompress(&message, self.len_max).map(Some)
+    }
+
+    /// The text of the next object, or at the end whatever else there is.
+    async fn next_object(&mut self) -> Result<Option<Vec<u8>>> {
+        let (mut text, mut splitter, mut end) = (Vec::new(), Splitter::default(), None);
+        while end.is_none() && self.has_more().await? {
+            end = self.unread.iter().position(|byte| splitter.is_end(*byte));
+            let len = end.map_or(self.unread.len(), |end| end + 1);
+            text.extend_from_slice(&self.unread.split_to(len));
+            if text.len() > self.len_max || splitter.values > JSON_VALUES_MAX {
+                return Err(Error::TooLarge);
+            }
+            self.hold(text.len())?;
+        }
+        Ok((!text.trim_ascii().is_empty()).then_some(text))
+    }
+}
+
+fn decompress(gzip: &[u8], len_max: usize) -> Result<Bytes> {
+    let mut plain = Vec::new();
+    MultiGzDecoder::new(gzip)
+        .take(len_max as u64 + 1)
+        .read_to_end(&mut plain)
+        .map_err(malformed)?;
+    if plain.len() > len_max { Err(Error::TooLarge) } else { Ok(plain.into()) }
+}
+
+fn decode<Q: Request>(bytes: &[u8]) -> Result<Q> {
+    // No other request has lists of messages.
+    if TypeId::of::<Q>() == TypeId::of::<TxnRequest>() {
+        check_txn_items(bytes)?;
+    }
+    Q::decode(bytes).map_err(malformed)
+}
+
+fn parse<Q: Request>(text: &[u8]) -> Result<Q> {
+    let value = serde_json::from_slice(text);
+    let value = value.map_err(|error| Error::invalid(format!("bad JSON: {error}")))?;
+    Q::read(&value, &[]).map_err(Error::invalid)
+}
+
+fn malformed(why: impl std::fmt::Display) -> Error {
+    Error::Other(Code::Internal, format!("kvetcd: cannot decode the request: {why}"))
+}
+
+/// Refuses an encoded transaction with too many items. One of two bytes takes 112 when decoded.
+fn check_txn_items(txn: &[u8]) -> Result<()> {
+    // Each is a `TxnRequest`, or else a `RequestOp`.
+    let (mut messages, mut count) = (vec![(txn, true)], 0);
+    while let Some((mut rest, is_txn)) = messages.pop() {
+        while !rest.is_empty() {
+            let (tag, kind) = decode_key(&mut rest).map_err(malformed)?;
+            let start = rest;
+            skip_field(kind, tag, &mut rest, DecodeContext::default()).map_err(malformed)?;
+            match (is_txn, tag, kind) {
+                (true, 1, _) => {}
+                (true, 2 | 3, WireType::LengthDelimited)
+                | (false, 4, WireType::LengthDelimited) => {
+                    let mut inner = &start[..start.len() - rest.len()];
+                    prost::decode_length_delimiter(&mut inner).map_err(malformed)?;
+                    messages.push((inner, !is_txn));
+                }
+                _ => continue,
+            }
+            count += 1;
+            // A nested transaction has counted twice.
+            if count > 2 * TXN_ITEMS_MAX {
+                return Err(Error::TooManyOps);
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Error, TXN_ITEMS_MAX, check_txn_items};
+    use crate::messages::{Compare, RequestOp, TxnRequest};
+
+    #[test]
+    fn nested_items_are_counted_without_decoding_them() {
+        let check = |count: usize| {
+            let inner =
+                TxnRequest { compare: vec![Compare::default(); count], ..Default::default() };
+            let op = RequestOp { request_txn: Some(Box::new(inner)), ..Default::default() };
+            let outer = TxnRequest { failure: vec![op], ..Default::default() };
+            check_txn_items(&prost::Message::encode_to_vec(&outer))
+        };
+        assert_eq!(check(TXN_ITEMS_MAX), Ok(()));
+        assert_eq!(check(2 * TXN_ITEMS_MAX), Err(Error::TooManyOps));
+    }
+}

@@ -1,0 +1,83 @@
+//! What one client can take from the others.
+
+use std::io::{Read as _, Write as _};
+
+use serde_json::json;
+use tests::{Cluster, unique};
+
+use crate::server::{Server, all_keys, fill, start};
+
+#[test]
+fn an_address_gets_half_of_the_connections() {
+    let (cluster, host) = (Cluster::start(1), unique::loopback().to_string());
+    let mut command = launcher::command("sh");
+    command.args(["-c", r#"ulimit -n 80; exec "$0" "$@""#, env!("CARGO_BIN_EXE_kvetcd")]);
+    command.args(["--listen", &format!("{host}:7379"), "--endpoints", &cluster.endpoints()]);
+    let gateway = Server::start(command, &host, &cluster);
+    gateway.wait_for_metric("connections", 1);
+    let _streams = [(); 30].map(|()| gateway.watch(json!({"key": "k"})));
+    assert_eq!(gateway.get("k").unwrap_err(), "ended");
+}
+
+#[test]
+fn connections_without_a_call_are_limited_and_disturb_no_established_one() {
+    tests::connections::allow_connections(3000);
+    let (cluster, gateway) = start("--client-timeout 1h");
+    let mut stream = gateway.watch(json!({"key": "k"}));
+    let _silent = [(); 2048].map(|()| gateway.connect());
+    assert_eq!(gateway.connect().read(&mut [0]).unwrap(), 0);
+    cluster.clerk().put("k", "").unwrap();
+    assert_eq!(stream.events().len(), 1);
+}
+
+#[test]
+fn a_long_head_and_a_get_are_refused() {
+    let (_cluster, gateway) = start("");
+    let long = format!("GET /livez HTTP/1.1\r\nOther: {}\r\n\r\n", "x".repeat(100_000));
+    for (head, status) in [(&long[..], b"431"), ("GET /v3/lease/grant HTTP/1.1\r\n\r\n", b"501")] {
+        let (mut socket, mut line) = (gateway.connect(), *b"HTTP/1.1 ???");
+        let _may_be_closed = socket.write_all(head.as_bytes());
+        socket.read_exact(&mut line).unwrap();
+        assert!(line.ends_with(status), "{}", line.escape_ascii());
+    }
+}
+
+#[test]
+fn unread_watches_keep_out_no_other_client_at_the_same_address() {
+    let (cluster, gateway) = start("--max-buffer-bytes 16MiB --client-timeout 1h");
+    // More than the sockets and a share hold, so the first watcher takes the place beyond the
+    // limit.
+    fill(&cluster, 8, 1 << 20);
+    let deleted = cluster.clerk().delete_prefix("k").unwrap().position.0;
+    let create = all_keys(json!({"start_revision": deleted, "prev_kv": true}));
+    let mut unread = gateway.watch(create.clone());
+    unread.wait_for_bytes();
+    gateway.put("other", &"v".repeat(100_000)).unwrap();
+    assert_eq!(gateway.metric("stalled_streams_total"), 0, "nobody waits yet");
+    assert_eq!(gateway.watch(create).events().len(), 8);
+    assert_eq!(gateway.metric("stalled_streams_total"), 1);
+}
+
+#[test]
+fn a_connection_full_of_watchers_leaves_room_for_another() {
+    let (_cluster, gateway) = start("--max-buffer-bytes 16MiB");
+    let mut greedy = gateway.watch(json!({"key": "k"}));
+    let create = |number| json!({"key": format!("{number:5000}")});
+    let mut responses =
+        (0..300).map(|one| greedy.send(json!({"create_request": create(one)})).next());
+    assert!(responses.any(|response| format!("{response:?}").contains("too many requests")));
+    gateway.watch(create(300));
+}
+
+#[test]
+fn an_abandoned_write_counts_while_it_is_retried() {
+    let (mut cluster, gateway) = start("");
+    gateway.put("k", "").unwrap();
+    cluster.pause(0);
+    let call = gateway.begin("kv/put", json!({"key": "k", "value": "v".repeat(100_000)}));
+    let is_counted = || gateway.metric("buffer_bytes") > 190_000;
+    tests::wait_until("it is decoded", tests::wait::WAIT_MAX, is_counted);
+    drop(call);
+    gateway.wait_for_metric("connections", 1);
+    assert!(is_counted());
+}

@@ -1,0 +1,67 @@
+//! What the jobs and monitors of operators call.
+
+use kvetcd::messages::{HealthCheckRequest, HealthCheckResponse, SnapshotResponse};
+use serde_json::json;
+
+use crate::server::{fill, start};
+
+#[test]
+fn a_snapshot_is_a_backup_with_a_length_that_etcdctl_accepts() {
+    let (cluster, gateway) = start("");
+    fill(&cluster, 5, 200_000);
+    let parts: Vec<SnapshotResponse> =
+        gateway.messages::<(), _>("Maintenance/Snapshot", json!({})).unwrap();
+    assert_eq!(parts.iter().position(|part| part.remaining_bytes == 0), Some(parts.len() - 1));
+    let file = Vec::from_iter(parts.into_iter().map(|part| part.blob)).concat();
+    let summary = backup::read(&file[..], |_| true, |_| {}).unwrap();
+    assert_eq!((summary.keys, file.len() % 512), (5, 32));
+}
+
+#[test]
+fn defrag_and_the_health_service_answer() {
+    let (_cluster, gateway) = start("");
+    gateway.call("maintenance/defragment", json!({})).unwrap();
+    let check = |service| {
+        let method = "grpc.health.v1.Health/Check";
+        gateway.grpc::<HealthCheckRequest, HealthCheckResponse>(method, json!({"service": service}))
+    };
+    assert_eq!(check("").unwrap()["status"], "SERVING");
+    assert_eq!(check("other").unwrap_err(), "5 unknown service");
+}
+
+#[test]
+fn the_series_of_common_alerts_have_values() {
+    let (_cluster, gateway) = start("");
+    gateway.put("k", "v").unwrap();
+    for name in [
+        "process_cpu_seconds_total",
+        "process_resident_memory_bytes",
+        "process_open_fds",
+        "process_max_fds",
+        "process_start_time_seconds",
+        "etcd_server_has_leader",
+        "etcd_server_leader_changes_seen_total",
+        "etcd_server_quota_backend_bytes",
+        "etcd_mvcc_db_total_size_in_bytes",
+        r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Put""#,
+        r#"grpc_server_handling_seconds_count{grpc_method="Put""#,
+    ] {
+        let is_positive = || gateway.series(name).parse::<f64>().unwrap() > 0.0;
+        tests::wait_until(name, tests::wait::WAIT_MAX, is_positive);
+    }
+}
+
+#[test]
+fn an_abandoned_call_and_a_stream_that_fails_count_as_failed() {
+    let (_cluster, gateway) = start("");
+    let lock = || gateway.begin("lock/lock", json!({"name": "ZQ=="}));
+    lock().next().unwrap();
+    let waiter = lock();
+    gateway.wait_for_metric("watchers", 1);
+    drop(waiter);
+    gateway.wait_for_metric("watchers", 0);
+    gateway.open("watch").send_text("}").next().unwrap_err();
+    for labels in [r#""Lock",code="Cancelled""#, r#""Watch",code="InvalidArgument""#] {
+        assert_eq!(gateway.metric(&format!("failed_calls_total{{method={labels}}}")), 1);
+    }
+}

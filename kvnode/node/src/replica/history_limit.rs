@@ -1,0 +1,100 @@
+//! Fits the history to the machines. All nodes must drop the same changes, so each works out how
+//! much history it has room for, and tells its peers in its pongs. The leader logs the result.
+//!
+//! Memory and the size of a disk do not change by themselves, so the smallest member decides.
+//! Free space comes and goes with other programs, and what is dropped never comes back. So it
+//! counts only if a majority lacks it, because then the cluster would refuse writes.
+
+use raft::{EntryId, NodeId};
+use wire::{Command, HistoryRoom};
+
+use super::Replica;
+use crate::event::Event;
+use crate::limits::{FILES_MEASURED_EVERY_US, HISTORY_BYTES_ON_FULL_DISK, HISTORY_MEMORY_PARTS};
+use crate::state::State;
+
+#[derive(Default)]
+pub(crate) struct HistoryFit {
+    /// What this node has room for. `None`: it has not measured yet.
+    pub(crate) own: Option<HistoryRoom>,
+    measure_at_us: u64,
+    /// Whether it has measured since it last compared the members with the log.
+    is_new: bool,
+    /// The last entry with which this node has trimmed the history.
+    trimmed: EntryId,
+    /// The limit in the last event.
+    reported_bytes: Option<u64>,
+}
+
+impl Replica {
+    /// Reports a new limit. A leader logs an entry if the limit must change, or is exceeded.
+    pub(crate) fn fit_history(&mut self, state: &State) {
+        let history = &state.keyspace.history;
+        if self.history.measure_at_us <= self.clock.now_us {
+            self.history.measure_at_us = self.clock.now_us + FILES_MEASURED_EVERY_US;
+            (self.history.own, self.history.is_new) = (Some(self.own_room(state)), true);
+        }
+        let (bytes, reason) = history.limit();
+        let default = self.config.bounds.history_bytes_max as u64;
+        if self.history.reported_bytes.replace(bytes).unwrap_or(default) != bytes {
+            self.events.push(Event::HistoryLimit { bytes, reason });
+        }
+        if !self.has_applied_own_term(state) || self.is_pending(self.history.trimmed, state) {
+            return;
+        }
+        let is_outdated = std::mem::take(&mut self.history.is_new) && history.is_replicated();
+        let room = if is_outdated { self.common_room(state) } else { history.room() };
+        let is_due = room != history.room() || history.needs_trim(self.clock.now_ms());
+        if is_due && self.has_room_for_deletes() {
+            let mut payload = Vec::new();
+            Command::TrimHistory { room }.encode(&mut payload);
+            self.history.trimmed = self.append(&payload).unwrap_or_default();
+        }
+    }
+
+    fn own_room(&mut self, state: &State) -> HistoryRoom {
+        let (any, before) = (HistoryRoom::default(), self.history.own.unwrap_or_default());
+        let mut usable = self.store.disk_free_bytes().unwrap_or(u64::MAX);
+        if self.store.no_space() || self.lacks_room_for_snapshot(state) {
+            usable = 0;
+        } else if self.room_on_disk(state, usable, 0) < any.free_space_bytes {
+            usable += self.store.files_len();
+        }
+        let memory = self.config.memory_bytes.unwrap_or(u64::MAX);
+        let disk = self.config.disk_bytes.unwrap_or(u64::MAX);
+        HistoryRoom {
+            memory_bytes: HistoryRoom::clamp(memory / HISTORY_MEMORY_PARTS),
+            disk_bytes: self.room_on_disk(state, disk, before.disk_bytes),
+            free_space_bytes: self.room_on_disk(state, usable, before.free_space_bytes),
+        }
+    }
+
+    /// Half of what the data leaves of the longest snapshot. So that it changes rarely, it is a
+    /// power of two, and rises above the value `before` only with a margin.
+    fn room_on_disk(&self, state: &State, usable: u64, before: u32) -> u32 {
+        let data = state.image_len_max() - state.history_bytes();
+        let room = self.snapshot_len_max(usable).saturating_sub(data) / 2;
+        let least = HISTORY_BYTES_ON_FULL_DISK.min(self.config.bounds.old_history_bytes / 2).max(1);
+        let rounded = |bytes: u64| HistoryRoom::clamp(1 << bytes.max(least).ilog2());
+        before.clamp(rounded(room - room / 4), rounded(room))
+    }
+
+    /// A member that is down counts with the room in the log, which its own has helped to set.
+    fn common_room(&self, state: &State) -> HistoryRoom {
+        let logged = state.keyspace.history.room();
+        let room_of = |id: NodeId| {
+            let told =
+                if id == self.id() { self.history.own } else { self.timing.history_room(id) };
+            told.unwrap_or(logged)
+        };
+        let all = || state.members.iter().map(|(id, ..)| room_of(id));
+        let of_majority = all().map(|room| room.free_space_bytes).filter(|bytes| {
+            self.raft.membership().is_quorum(|id| *bytes <= room_of(id).free_space_bytes)
+        });
+        HistoryRoom {
+            memory_bytes: all().map(|room| room.memory_bytes).min().unwrap_or(logged.memory_bytes),
+            disk_bytes: all().map(|room| room.disk_bytes).min().unwrap_or(logged.disk_bytes),
+            free_space_bytes: of_majority.max().unwrap_or(logged.free_space_bytes),
+        }
+    }
+}

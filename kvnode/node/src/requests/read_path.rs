@@ -1,0 +1,318 @@
+//! The path of a read: it waits for an index or a change, then for room for its reply. It is
+//! authorized last, so that the roles at the time of the answer decide.
+
+use raft::{Index, ReadError};
+use wire::limits::{LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
+use wire::{
+    At, BusyReason, ClaimState, KeyRecord, Keys, LeaseStatus, LockClaim, Query, RangeRead,
+    RejectedReason, Reply, Role,
+};
+
+use super::reads::{WaitingRead, Wanted};
+use super::request_id::{AddressedReply, Caller, ClientId, RequestId};
+use super::shares::Resource;
+use crate::limits;
+use crate::node::Node;
+use crate::state::locks::ClaimId;
+use crate::state::map::key::KeyRange;
+use crate::work::REQUEST_WORK;
+
+/// The longest encoded `Holder`.
+const HOLDER_LEN_MAX: usize = 2 * wire::limits::NAME_LEN_MAX + 12;
+
+impl Node {
+    /// Decides what a read waits for: a change, only room for its reply, or an index from raft.
+    ///
+    /// If a read names a position or needs a role that this node does not know, the node may be
+    /// behind. Such a read is linearizable, like one that continues within a position.
+    pub(super) fn start_read(
+        &mut self,
+        request: RequestId,
+        query: Query,
+    ) -> Option<AddressedReply> {
+        let applied = self.state.last_applied().index;
+        let may_watch = |since| since <= applied && self.allows(&request.caller, &query);
+        let is_local = match query {
+            Query::WaitLock { ref name, token, wait_ms, unused } if may_watch(token) => {
+                return self.wait_lock(request, (name[..].into(), token), wait_ms, unused);
+            }
+            Query::Events(ref read)
+                if let (Some(since), Some(wait_ms), None) =
+                    (read.since, read.wait_ms, read.cursor)
+                    && may_watch(since) =>
+            {
+                let is_changed =
+                    self.has_changes(request.account(), KeyRange::of_events(read), since);
+                let (wait_us, now_us) = (u64::from(wait_ms) * 1000, self.replica.clock.now_us);
+                self.requests.watches.wait(request, query, is_changed, wait_us, now_us);
+                return None;
+            }
+            Query::Range { stale, ref read, .. } => {
+                stale && !matches!(read.at, At::Position(position) if applied.0 < position)
+            }
+            Query::Get { stale, .. } => stale,
+            Query::ScanNext { .. } | Query::Backup { part: 1.. } => true,
+            _ => false,
+        };
+        if is_local {
+            self.requests.reads.wait_for_room(WaitingRead::new(request, query));
+        } else if self.is_forming() {
+            return Some((request, self.cannot_serve()));
+        } else {
+            self.requests.reads.wait(WaitingRead::new(request, query));
+        }
+        None
+    }
+
+    /// Answers when the claim holds its lock, has ended, or has waited for long enough. The claim
+    /// of a cache holds from the beginning: its client waits until it is unwanted, which only the
+    /// leader knows, and then, `unused`, until it has ended.
+    fn wait_lock(
+        &mut self,
+        request: RequestId,
+        claim: ClaimId,
+        wait_ms: u32,
+        unused: bool,
+    ) -> Option<AddressedReply> {
+        let is_cache = self.state.keyspace.locks.is_cache(&claim);
+        if is_cache && !self.replica.raft.is_leader() {
+            return Some((request, self.not_leader()));
+        }
+        let is_decided = match self.claim_state(&claim) {
+            ClaimState::Waiting => false,
+            ClaimState::Held => !is_cache,
+            ClaimState::Unwanted => !unused,
+            ClaimState::Ended => true,
+        };
+        if is_cache && unused {
+            let writes = self.requests.cached.unused(claim.1);
+            self.write_again(writes);
+        }
+        let pace_us = if unused && !is_decided { limits::UNUSED_CLAIM_PACE_US } else { 0 };
+        let (wait_us, now_us) = (u64::from(wait_ms) * 1000, self.replica.clock.now_us);
+        self.requests.watches.wait_at_least(
+            pace_us,
+            request,
+            Query::WaitLock { name: claim.0.to_vec(), token: claim.1, wait_ms, unused },
+            is_decided,
+            wait_us,
+            now_us,
+        );
+        None
+    }
+
+    fn claim_state(&self, claim: &ClaimId) -> ClaimState {
+        match self.state.keyspace.locks.state(claim) {
+            ClaimState::Held if self.requests.cached.is_unwanted(claim.1) => ClaimState::Unwanted,
+            state => state,
+        }
+    }
+
+    /// Asks raft for one index for all new reads.
+    pub(crate) fn start_reads(&mut self) {
+        let Some(batch) = self.requests.reads.close_batch() else { return };
+        let reply = match self.replica.raft.read(batch) {
+            Ok(()) => return,
+            Err(ReadError::NoLeader) => self.not_leader(),
+            Err(ReadError::Busy) => Reply::Busy { reason: BusyReason::Waiting },
+        };
+        self.requests.fail_reads(batch, &reply);
+    }
+
+    /// Makes the reply to a read. Reads of a client with a full output buffer stay parked:
+    /// requests of a few bytes must not fill the memory with values.
+    pub(crate) fn answer(
+        &mut self,
+        read: WaitingRead,
+        room: impl FnOnce(ClientId) -> usize,
+    ) -> Option<AddressedReply> {
+        if !read.request.account().may_work() {
+            self.requests.deferred_of(read.request.account()).reads.push(read);
+            return None;
+        }
+        let room = room(read.request.client);
+        if room < usize::MAX && self.answer_len_max(&read.wanted) > room {
+            self.requests.shares.charge(read.request.account(), REQUEST_WORK);
+            self.requests.reads.park(read);
+            return None;
+        }
+        let reply = match &read.wanted {
+            Wanted::Query(query) => self.reply_to_query(&read.request, query),
+            Wanted::TxnReads(command, written) => self.transacted(&read.request, command, *written),
+            Wanted::Denial(reply, term) if *term == self.replica.raft.term() => (**reply).clone(),
+            Wanted::Denial(..) => self.not_leader(),
+        };
+        Some((read.request, reply))
+    }
+
+    fn reply_to_query(&mut self, request: &RequestId, query: &Query) -> Reply {
+        if let Some(denied) = self.deny_read(&request.caller, query) {
+            return denied;
+        }
+        let (position, clock) = (self.state.last_applied().index, &self.replica.clock);
+        let age_ms = if query.is_stale() { self.requests.staleness.ms(clock.now_us) } else { None };
+        match query {
+            Query::Get { keys, .. } => self.records(keys, age_ms),
+            Query::Range { view: true, read, .. } if read.can_use_view() => {
+                self.open_scan(request, read, age_ms)
+            }
+            Query::Range { read, .. } => self.range(request.account(), read, age_ms),
+            Query::ScanNext { scan } => {
+                self.requests.scans.next(&mut self.state.keyspace, request.client, *scan, clock)
+            }
+            Query::Events(read) => self.events(request.account(), read),
+            Query::Leases { after } => self.leases(&request.caller, *after),
+            Query::LeaseKeys { lease, from } => self.lease_keys(*lease, from.as_deref()),
+            Query::WaitLock { name, token, .. } => self.claim(&(name[..].into(), *token)),
+            Query::Locks { from, after } => self.claims(request, (from[..].into(), *after)),
+            Query::Users => Reply::Users { position, users: self.state.users.list() },
+            Query::WhoAmI => Reply::Caller {
+                user: self.state.users.with_credentials(&request.caller.credentials).cloned(),
+                enforced: self.is_restricted(),
+            },
+            Query::WhoIs { token } => Reply::Caller {
+                user: self.state.users.with_token(token).cloned(),
+                enforced: self.is_restricted(),
+            },
+            Query::Backup { part } => {
+                self.requests.backups.part(&mut self.state, request.client, *part, clock)
+            }
+        }
+    }
+
+    fn claim(&self, claim: &ClaimId) -> Reply {
+        match self.claim_state(claim) {
+            // Without a leader this node does not hear that others release the lock. Another may.
+            ClaimState::Waiting if self.is_behind() => self.not_leader(),
+            ClaimState::Held
+                if self.state.keyspace.locks.is_cache(claim) && !self.replica.raft.is_leader() =>
+            {
+                self.not_leader()
+            }
+            state => Reply::Claim { position: self.state.last_applied().index, state },
+        }
+    }
+
+    fn leases(&self, caller: &Caller, after: u64) -> Reply {
+        let (all, user, time_ms) =
+            (&self.state.keyspace.leases, self.user(caller), self.replica.clock.now_ms());
+        let (leases, last) = match self.is_restricted() && !user.may(Role::Read, b"") {
+            true => all.list_of(&user.name, after, LEASES_PER_PAGE_MAX, time_ms),
+            false => all.list(after, LEASES_PER_PAGE_MAX, time_ms),
+        };
+        let holders =
+            leases.iter().filter_map(|status| all.holder(status.lease)).cloned().collect();
+        Reply::Leases { position: self.state.last_applied().index, last, leases, holders, time_ms }
+    }
+
+    fn lease_keys(&self, lease: wire::LeaseId, from: Option<&[u8]>) -> Reply {
+        let leases = &self.state.keyspace.leases;
+        let (mut next, _) = leases.list(lease.0.get() - 1, 1, self.replica.clock.now_ms());
+        let mut later = from.into_iter().flat_map(|from| leases.keys_from(lease, from)).peekable();
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while let Some(key) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max) {
+            bytes += size_of::<Vec<u8>>() + key.len();
+            keys.push(key.to_vec());
+        }
+        let (status, rest) =
+            (next.pop_if(|next| next.lease == lease), later.next().map(<[u8]>::to_vec));
+        Reply::LeaseKeys(wire::LeaseKeys { revision: self.revision(), status, rest, keys })
+    }
+
+    /// The claims that the user may read. It does not look at the others.
+    fn claims(&self, request: &RequestId, after: ClaimId) -> Reply {
+        let (keyspace, time_ms) = (&self.state.keyspace, self.replica.clock.now_ms());
+        let granted = self.user(&request.caller).grants.iter().map(|grant| &grant.prefix[..]);
+        let mut prefixes: Vec<&[u8]> =
+            if self.is_restricted() { granted.collect() } else { vec![b""] };
+        self.requests
+            .shares
+            .charge(request.account(), (REQUEST_WORK + after.0.len()) * prefixes.len());
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
+        let later = prefixes.into_iter().flat_map(|prefix| {
+            keyspace
+                .claims(after.clone().max((prefix.into(), Index(0))), time_ms)
+                .take_while(|claim| claim.name.starts_with(prefix))
+        });
+        let (mut later, mut claims, mut holders, mut bytes) =
+            (later.peekable(), Vec::new(), Vec::new(), 0);
+        while let Some(claim) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max)
+        {
+            bytes += size_of::<LockClaim>() + HOLDER_LEN_MAX + claim.name.len();
+            holders.extend(keyspace.locks.holder(&(claim.name[..].into(), claim.token)).cloned());
+            claims.push(claim);
+        }
+        Reply::Locks {
+            position: self.state.last_applied().index,
+            last: later.peek().is_none(),
+            claims,
+            holders,
+            time_ms,
+        }
+    }
+
+    /// Those of the keys that exist. They must fit into one reply, since they are read at one
+    /// position.
+    fn records(&mut self, keys: &Keys, age_ms: Option<u64>) -> Reply {
+        let (keyspace, now_ms) = (&self.state.keyspace, self.replica.clock.now_ms());
+        let records = match (keys.single(), &mut self.requests.spare_records[..]) {
+            (Some(key), [spare]) => match keyspace.get_into(spare, key, now_ms) {
+                true => std::mem::take(&mut self.requests.spare_records),
+                false => Vec::new(),
+            },
+            _ => {
+                if self.values_len(keys) > VALUES_LEN_MAX {
+                    return Reply::Rejected { reason: RejectedReason::TooLarge };
+                }
+                keys.iter().filter_map(|key| keyspace.get(key, now_ms)).collect()
+            }
+        };
+        Reply::Records { position: self.state.last_applied().index, age_ms, records }
+    }
+
+    fn values_len(&self, keys: &Keys) -> usize {
+        keys.iter().map(|key| self.state.keyspace.value_len(key)).sum()
+    }
+
+    fn open_scan(&mut self, request: &RequestId, range: &RangeRead, age_ms: Option<u64>) -> Reply {
+        if !self.requests.scans.may_open(request.client)
+            || !request.account().has_room(Resource::Scans)
+        {
+            return Reply::Busy { reason: BusyReason::Waiting };
+        }
+        let position = self.state.last_applied().index;
+        self.requests.scans.open(
+            &mut self.state.keyspace,
+            position,
+            request,
+            range,
+            age_ms,
+            &self.replica.clock,
+        )
+    }
+
+    /// Upper bound of the reply's length. For a page it is the largest possible, without a look at
+    /// the keys.
+    fn answer_len_max(&self, wanted: &Wanted) -> usize {
+        let page_bytes_max = self.replica.config.bounds.page_bytes_max;
+        let Wanted::Query(query) = wanted else { return page_bytes_max };
+        match query {
+            Query::Get { keys, .. } => {
+                let keys_len: usize = keys.iter().map(|key| KeyRecord::OVERHEAD + key.len()).sum();
+                64 + keys_len + self.values_len(keys).min(VALUES_LEN_MAX)
+            }
+            Query::WaitLock { .. } | Query::WhoAmI | Query::WhoIs { .. } => 64,
+            Query::Backup { .. } => limits::PAGE_BYTES_MAX,
+            Query::Range { .. }
+            | Query::ScanNext { .. }
+            | Query::LeaseKeys { .. }
+            | Query::Locks { .. } => page_bytes_max,
+            Query::Events(read) => self.changes_len(read),
+            Query::Leases { .. } => {
+                LEASES_PER_PAGE_MAX * (size_of::<LeaseStatus>() + HOLDER_LEN_MAX)
+            }
+            Query::Users => USERS_LEN_MAX,
+        }
+    }
+}

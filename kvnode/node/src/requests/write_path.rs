@@ -1,0 +1,344 @@
+//! The path of a write, from its request to its entry in the log. `pending` answers it once that
+//! entry is applied.
+
+use std::ops::ControlFlow;
+use std::ops::ControlFlow::{Break, Continue};
+
+use raft::{EntryId, ProposeError};
+use wire::limits::CHANGED_VALUES_LEN_MAX;
+use wire::{
+    Author, BusyReason, CallId, Command, LeaseOp, LockOp, Op, RejectedReason, Reply, Request, Step,
+    WriteOutcome, Written,
+};
+
+use super::cached::Since;
+use super::queued::QueuedWrite;
+use super::reads::{WaitingRead, Wanted};
+use super::request_id::{Caller, RequestId};
+use super::shares::{Account, Resource};
+use super::writes::Cost;
+use super::{audit, pending};
+use crate::node::Node;
+use crate::state::keyspace::KEY_BYTES;
+use crate::state::sessions::Admission;
+use crate::work::{REQUEST_WORK, STEP_WORK};
+
+/// A write on its way to the log.
+pub(super) struct NewWrite<'a> {
+    pub(super) request: RequestId,
+    /// `call` and `op`, encoded.
+    pub(super) command: &'a [u8],
+    call: CallId,
+    pub(super) op: Op<'a>,
+    /// When it began to wait for claims of caches, if it has waited.
+    pub(super) since: Option<Since>,
+    /// What its user is charged for it, whether or not it gets an entry.
+    pub(super) work: usize,
+}
+
+/// Why a write does not get an entry now.
+pub(super) enum Stop {
+    /// Its user lacks a role.
+    Denied(Reply),
+    /// It is invalid, or this node cannot take it.
+    Declined(Reply),
+    /// It has run before, with this result.
+    Repeated(Written),
+    /// It waits, and is handled again or answered later.
+    Waiting,
+}
+
+impl Stop {
+    pub(super) fn busy<T>(reason: BusyReason) -> ControlFlow<Stop, T> {
+        Break(Stop::Declined(Reply::Busy { reason }))
+    }
+
+    fn rejected<T>(reason: RejectedReason) -> ControlFlow<Stop, T> {
+        Break(Stop::Declined(Reply::Rejected { reason }))
+    }
+}
+
+impl Node {
+    /// Handles a write. `None`: it is pending.
+    pub(super) fn write(
+        &mut self,
+        request: RequestId,
+        command: &[u8],
+        since: Option<Since>,
+    ) -> Option<Reply> {
+        let Ok(Command::Write { call, op }) = Command::decode(command) else {
+            return Some(Reply::Rejected { reason: RejectedReason::Version });
+        };
+        let mut write = NewWrite { request, command, call, op, since, work: 0 };
+        let outcome = self.try_write(&mut write);
+        self.requests.shares.charge(write.request.account(), write.work);
+        self.audit_write(&write, &outcome);
+        self.answer_write(write, outcome)
+    }
+
+    /// The order matters. A denied user must not learn an earlier result. A repeated call needs
+    /// neither the leader nor room. And only a write that has room may end the caches of others.
+    fn try_write(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop, (EntryId, Cost)> {
+        self.admit(&write.op)?;
+        self.check_roles(write)?;
+        self.check_session(write)?;
+        self.check_as_leader(write)?;
+        self.wait_for_attempt_or_transfer(write)?;
+        let cost = self.take_share(write)?;
+        self.pass_caches(write)?;
+        Continue((self.propose(write)?, cost))
+    }
+
+    fn admit(&self, op: &Op<'_>) -> ControlFlow<Stop> {
+        if let Err(reason) = op.validate() {
+            return Stop::rejected(reason);
+        }
+        if self.state.level.level < op.level() {
+            // A rejection is final, so only a leader that has applied all levels, and will not
+            // raise it now, may give it.
+            let is_final = self.replica.has_applied_own_term(&self.state)
+                && !self.replica.may_raise_level(&self.state);
+            return match self.replica.raft.is_leader() {
+                true if is_final => Stop::rejected(RejectedReason::Level),
+                true => Stop::busy(BusyReason::Uncommitted),
+                false => Break(Stop::Declined(self.not_leader())),
+            };
+        }
+        Continue(())
+    }
+
+    fn check_roles(&self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
+        match self.deny_change(&write.request, &Request::Write { command: write.command }) {
+            None => Continue(()),
+            Some(reply @ Reply::Refused { .. }) => Break(Stop::Denied(reply)),
+            Some(reply) => Break(Stop::Declined(reply)),
+        }
+    }
+
+    /// A result in the session table is valid on any node, because its entry is committed.
+    fn check_session(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
+        let admission = self.state.sessions.check(self.owner(&write.request.caller), &write.call);
+        let Admission::Repeated(written) = admission else { return Continue(()) };
+        self.replica.coverage.mark("a repeated call is answered from the session table");
+        Break(Stop::Repeated(written))
+    }
+
+    fn check_as_leader(&self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
+        let refusal = if self.is_forming() {
+            Some(self.cannot_serve())
+        } else if !self.replica.raft.is_leader() {
+            Some(self.not_leader())
+        } else {
+            self.prevent_lockout(&write.request.caller, &write.op)
+        };
+        refusal.map_or(Continue(()), |reply| Break(Stop::Declined(reply)))
+    }
+
+    /// A write waits if an earlier attempt of it is in the log, and while this leader hands over.
+    fn wait_for_attempt_or_transfer(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
+        if self.requests.writes.join(&write.request, &write.call) {
+            return Break(Stop::Waiting);
+        }
+        if self.replica.raft.transferring_to().is_some() {
+            self.requests.parked.push((write.request.clone(), write.command.to_vec()));
+            return Break(Stop::Waiting);
+        }
+        Continue(())
+    }
+
+    /// Counts the work that a write will cause, and checks that there is room for it.
+    fn take_share(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop, Cost> {
+        let (account, op, bytes) = (write.request.account(), &write.op, write.command.len());
+        let (changed_len, key_count) = (self.state.keyspace.changed_len(op), op.key_count());
+        if changed_len > CHANGED_VALUES_LEN_MAX {
+            return Stop::rejected(RejectedReason::TooLarge);
+        }
+        let work = match *op {
+            Op::Lock(LockOp::Cache { prefix, .. }) => STEP_WORK * self.caches_of(prefix).len(),
+            Op::User(_) => {
+                STEP_WORK * (self.state.users.encoded_len() + self.requests.watches.len())
+            }
+            _ => changed_len + REQUEST_WORK * key_count.saturating_sub(1),
+        };
+        write.work += work;
+        let work = work + self.charge_examined(account, op);
+        if !account.has_room(Resource::Audit) {
+            Stop::busy(BusyReason::Audit)
+        } else if let Some(reason) = self.lacks_room(account, op, bytes) {
+            Stop::busy(reason)
+        } else if self.replica.log_is_full() && !write.request.is_renewal() {
+            Stop::busy(BusyReason::Log)
+        } else {
+            let transaction_keys = if key_count > 1 { key_count } else { 0 };
+            Continue(Cost { bytes, work, transaction_keys })
+        }
+    }
+
+    fn propose(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop, EntryId> {
+        let NewWrite { ref request, command, call, op, .. } = *write;
+        let authored = self.with_author(&request.caller, call, op);
+        self.append_command(authored.as_deref().unwrap_or(command))
+    }
+
+    pub(super) fn append_command(&mut self, command: &[u8]) -> ControlFlow<Stop, EntryId> {
+        match self.replica.append(command) {
+            Ok(entry) => Continue(entry),
+            Err(ProposeError::NotLeader { .. }) => Break(Stop::Declined(self.not_leader())),
+            Err(ProposeError::Busy) => Stop::busy(BusyReason::Uncommitted),
+        }
+    }
+
+    fn audit_write(&mut self, write: &NewWrite<'_>, outcome: &ControlFlow<Stop, (EntryId, Cost)>) {
+        let NewWrite { request, command, op, .. } = write;
+        match outcome {
+            Continue((entry, _)) => self.audit_appended(request, *entry, || audit::operations(op)),
+            Break(Stop::Denied(_)) => self.audit_denied(request, &Request::Write { command }),
+            Break(Stop::Repeated(written)) => self.audit_repeated(request, written.position),
+            Break(Stop::Declined(_) | Stop::Waiting) => {}
+        }
+    }
+
+    /// Returns the reply, or leaves the request where it will get one.
+    fn answer_write(
+        &mut self,
+        NewWrite { request, command, call, .. }: NewWrite<'_>,
+        outcome: ControlFlow<Stop, (EntryId, Cost)>,
+    ) -> Option<Reply> {
+        match outcome {
+            Continue((entry, cost)) => self.requests.writes.wait(entry.index, request, call, cost),
+            Break(Stop::Repeated(written))
+                if matches!(written.outcome, WriteOutcome::Decided { has_reads: true, .. }) =>
+            {
+                let wanted = Wanted::TxnReads(command.to_vec(), written);
+                self.requests.reads.wait_for_room(WaitingRead { request, wanted });
+            }
+            Break(Stop::Repeated(written)) => return Some(Reply::Written(written)),
+            // A denial is final. The next leader may have granted the role or the lease already.
+            Break(Stop::Denied(reply)) => {
+                let wanted = Wanted::Denial(Box::new(reply), self.replica.raft.term());
+                self.requests.reads.wait(WaitingRead { request, wanted });
+            }
+            Break(Stop::Declined(reply)) => return Some(reply),
+            Break(Stop::Waiting) => {}
+        }
+        None
+    }
+
+    /// Why this leader has no room for a write. If it is about to hand over to a node that has
+    /// room, the reason is one after which clients try again.
+    fn lacks_room(
+        &mut self,
+        account: &Account,
+        op: &Op<'_>,
+        command_len: usize,
+    ) -> Option<BusyReason> {
+        let (data_bytes, adds_data) = (self.data_bytes_after(op, command_len), !only_deletes(op));
+        let replica = &mut self.replica;
+        let majority_has_room = replica.raft.majority_has_room();
+        let has_space = if adds_data {
+            majority_has_room && !replica.is_disk_full()
+        } else {
+            replica.has_room_for_deletes()
+        };
+        if !has_space {
+            return Some(if majority_has_room {
+                BusyReason::Uncommitted
+            } else {
+                BusyReason::NoSpace
+            });
+        }
+        if adds_data
+            && replica
+                .config
+                .max_data_bytes
+                .is_some_and(|max| !pending::may_grow(account, data_bytes, max))
+        {
+            // A user is refused before memory is full, so only a leader with clearly more would
+            // help.
+            let data_bytes =
+                if account.is_limited() { data_bytes + data_bytes / 6 } else { data_bytes };
+            return Some(if replica.hand_over_for_memory(data_bytes) {
+                BusyReason::Uncommitted
+            } else {
+                BusyReason::Full
+            });
+        }
+        (adds_data && replica.pace_write(command_len)).then_some(BusyReason::Log)
+    }
+
+    /// Memory of keys and values once this command and all proposed ones are applied.
+    fn data_bytes_after(&self, op: &Op<'_>, command_len: usize) -> u64 {
+        // The keys of a transaction take little space in the log.
+        let pending = self.requests.writes.cost();
+        let keys = (pending.transaction_keys + op.key_count()) as u64;
+        let proposed = (pending.bytes + command_len) as u64 + KEY_BYTES * keys;
+        self.state.keyspace.data_bytes() + proposed
+    }
+
+    /// The command with its author, if the state needs that.
+    fn with_author(&self, caller: &Caller, call: CallId, op: Op<'_>) -> Option<Vec<u8>> {
+        let host = if op.has_holder() {
+            caller.credentials.from.rsplit_once(':').map_or("", |(host, _)| host)
+        } else {
+            ""
+        };
+        let author = Author { user: self.owner(caller), host: host.trim_matches(['[', ']']) };
+        (author != Author::default()).then(|| {
+            let mut command = Vec::with_capacity(256);
+            Command::WriteBy { author, call, op }.encode(&mut command);
+            command
+        })
+    }
+
+    pub(super) fn resume_write(
+        &mut self,
+        request: RequestId,
+        command: &[u8],
+        since: Option<Since>,
+    ) {
+        if self.must_queue(&request) {
+            return self.requests.queued.push(QueuedWrite {
+                request,
+                command: command.to_vec(),
+                since,
+            });
+        }
+        self.requests.shares.charge(request.account(), REQUEST_WORK + command.len());
+        let answer = self.write(request.clone(), command, since);
+        self.requests.replies.extend(answer.map(|reply| (request, reply)));
+    }
+
+    /// Whether the transfer is over: this node is still the leader, knows the next leader, or has
+    /// waited for one as long as a transfer may take.
+    pub(crate) fn can_release_parked(&self) -> bool {
+        let raft = &self.replica.raft;
+        !self.requests.parked.is_empty()
+            && raft.transferring_to().is_none()
+            && (raft.leader().is_some() || self.replica.is_long_without_leader())
+    }
+
+    /// Handles the parked writes like new ones.
+    pub(crate) fn release_parked(&mut self) {
+        if !self.can_release_parked() {
+            return;
+        }
+        for (request, command) in std::mem::take(&mut self.requests.parked) {
+            self.resume_write(request, &command, None);
+        }
+    }
+}
+
+/// Whether the data cannot grow. The users have a small limit of their own.
+fn only_deletes(op: &Op<'_>) -> bool {
+    match op {
+        Op::Key { write, .. } => write.traits().deletes,
+        op if let Some(txn) = op.txn() => !txn.all_steps().any(Step::stores),
+        op => matches!(
+            op,
+            Op::Lease(LeaseOp::Keep { .. } | LeaseOp::Revoke { .. })
+                | Op::Lock(LockOp::Release { .. })
+                | Op::History(_)
+                | Op::User(_)
+        ),
+    }
+}

@@ -1,0 +1,276 @@
+//! The older changes, in a tree of the prefixes of their keys. The tree decides which changes give
+//! way, and remembers which keys have lost some.
+//!
+//! **To make room, follow the largest branch from the root to a leaf, and drop its oldest
+//! changes.** So the prefixes at each fork share its space equally, and one that needs less than
+//! its share loses nothing, however many keys the others have.
+//!
+//! Branches count towards the size, so the same rule bounds the tree: once even the largest branch
+//! of a fork has no change left, the fork becomes a leaf, and its keys share what they have lost.
+
+use std::rc::Rc;
+
+use itertools::Itertools as _;
+use raft::Index;
+use wire::image::Dated;
+
+use super::change::Change;
+use super::queue::Queue;
+use crate::state::map::key::{Key, KeyRange};
+use crate::state::map::sorted_keys::common_len;
+
+/// What a branch counts besides its prefix and its changes: about its memory.
+pub(super) const BRANCH_BYTES: u64 = 384;
+
+/// Keys that agree in so many bytes are not told apart. That bounds the depth of the tree.
+const PREFIX_LEN_MAX: usize = 256;
+
+/// Changes are dropped in batches of this size at most, since each needs a walk through the tree.
+pub(super) const BATCH_BYTES_MAX: u64 = 16 << 10;
+
+/// A walk drops at least this much for each branch that it has passed on its way down. So even keys
+/// that fork at every byte cost a bounded time per byte.
+const BYTES_PER_PASSED: u64 = 8;
+
+/// The keys with one prefix. A fork has children, and only a leaf has changes. Snapshots share
+/// branches with the live tree until it changes them.
+#[derive(Clone, Debug)]
+pub(super) struct Branch {
+    pub(super) prefix: Key,
+    /// Whether it stands only for the key that equals the prefix.
+    pub(super) is_key: bool,
+    /// Any of its keys may have lost changes up to here.
+    pub(super) lost: Option<Dated>,
+    pub(super) changes: Queue,
+    /// Sorted by the byte after the prefix.
+    pub(super) children: Vec<(Option<u8>, Rc<Branch>)>,
+    pub(super) total: Total,
+}
+
+/// The summary of a branch and everything below it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Total {
+    pub(super) bytes: u64,
+    pub(super) last_lost: Option<Dated>,
+    /// The position of the oldest change or loss, or the highest possible one.
+    pub(super) first: Index,
+}
+
+impl Branch {
+    pub(super) fn new(prefix: &[u8], is_key: bool, lost: Option<Dated>) -> Branch {
+        let (changes, children) = Default::default();
+        let total = Total::of(prefix, lost, &changes);
+        Branch { prefix: prefix.into(), is_key, lost, changes, children, total }
+    }
+
+    // Adding changes.
+
+    /// Adds a change. A leaf may have several keys while it is not larger than `leaf_bytes`, which
+    /// keeps the tree small enough for the processor's caches.
+    pub(super) fn add(&mut self, change: Rc<Change>, leaf_bytes: u64) {
+        let common = &change.key[..common_len(&self.prefix, &change.key)];
+        if common.len() < self.prefix.len() || self.is_key && common.len() < change.key.len() {
+            self.widen(common, leaf_bytes);
+        }
+        self.total.first = self.total.first.min(change.at.position);
+        if self.is_leaf() {
+            self.total.bytes += change.bytes();
+            self.changes.push(change);
+            self.split_if_large(leaf_bytes);
+        } else {
+            self.add_to_child(change, leaf_bytes);
+        }
+    }
+
+    /// Gives this branch a shorter prefix. Its losses do not spread to the new keys.
+    fn widen(&mut self, prefix: &[u8], leaf_bytes: u64) {
+        let narrow = std::mem::replace(self, Branch::new(prefix, false, None));
+        if narrow.is_leaf() && narrow.lost.is_none() && narrow.changes.bytes() <= leaf_bytes {
+            self.changes = narrow.changes;
+        } else {
+            self.children.push((self.byte_of(&narrow.prefix), Rc::new(narrow)));
+        }
+        self.sum_up();
+    }
+
+    fn add_to_child(&mut self, change: Rc<Change>, leaf_bytes: u64) {
+        let (key, byte) = (&*change.key, self.byte_of(&change.key));
+        let place = self.children.partition_point(|(other, _)| *other < byte);
+        match self.children.get(place).filter(|(other, _)| *other == byte) {
+            Some((_, child)) => self.total.bytes -= child.total.bytes,
+            None => {
+                let prefix = &key[..key.len().min(PREFIX_LEN_MAX)];
+                let leaf = Branch::new(prefix, key.len() < PREFIX_LEN_MAX, None);
+                self.children.insert(place, (byte, Rc::new(leaf)));
+            }
+        }
+        let child = Rc::make_mut(&mut self.children[place].1);
+        child.add(change, leaf_bytes);
+        self.total.bytes += child.total.bytes;
+    }
+
+    fn split_if_large(&mut self, leaf_bytes: u64) {
+        if leaf_bytes < self.changes.bytes() && !self.is_key && self.prefix.len() < PREFIX_LEN_MAX {
+            while let Some(change) = self.changes.pop() {
+                self.add_to_child(change, leaf_bytes);
+            }
+            self.sum_up();
+        }
+    }
+
+    /// Adds a branch of a snapshot, `depth` forks below the last child. Returns whether it belongs
+    /// there.
+    pub(super) fn restore(&mut self, branch: Branch, depth: u16) -> bool {
+        let byte = self.byte_of(&branch.prefix);
+        self.total.add(branch.total);
+        if let Some(depth) = depth.checked_sub(1) {
+            let last = self.children.last_mut();
+            last.is_some_and(|(_, last)| Rc::make_mut(last).restore(branch, depth))
+        } else {
+            let fits = branch.prefix.starts_with(&self.prefix)
+                && branch.prefix.len() <= PREFIX_LEN_MAX
+                && (byte.is_some() || branch.is_key)
+                && !self.is_key
+                && self.children.last().is_none_or(|(last, _)| *last < byte);
+            self.children.push((byte, Rc::new(branch)));
+            fits
+        }
+    }
+
+    // Dropping changes.
+
+    /// Drops a batch of changes or some branches from the busiest keys, and at least `bytes`.
+    pub(super) fn drop_busiest(
+        &mut self,
+        bytes: u64,
+        leaf_bytes: u64,
+        dropped: &mut dyn FnMut(Rc<Change>),
+    ) {
+        self.split_if_large(leaf_bytes); // the limit may have fallen
+        let left = self.total.bytes.saturating_sub(bytes.max(1));
+        while left < self.total.bytes && !self.is_empty() {
+            let bytes = self.total.bytes - left + BYTES_PER_PASSED * self.children.len() as u64;
+            match self.children.iter_mut().max_by_key(|(_, child)| child.total.bytes) {
+                Some((_, largest)) if largest.is_empty() => self.merge_children(),
+                Some((_, largest)) => {
+                    Rc::make_mut(largest).drop_busiest(bytes, leaf_bytes, dropped)
+                }
+                None => {
+                    let last =
+                        self.drop_batch(leaf_bytes.min(BATCH_BYTES_MAX), Index(u64::MAX), dropped);
+                    self.lost = self.lost.max(last);
+                }
+            }
+            self.sum_up();
+        }
+    }
+
+    fn merge_children(&mut self) {
+        let all = self.within(KeyRange::ALL).map(|branch| branch.changes.split(&|_| false).1);
+        let all = all.kmerge_by(|one, other| one.offset < other.offset).cloned().collect_vec();
+        *self = Branch::new(&self.prefix, false, self.total.last_lost);
+        all.into_iter().for_each(|change| self.changes.push(change));
+    }
+
+    /// Drops about `bytes` of the changes and losses up to `last`, which no key needs any more.
+    pub(super) fn drop_up_to(
+        &mut self,
+        bytes: u64,
+        last: Index,
+        dropped: &mut dyn FnMut(Rc<Change>),
+    ) {
+        self.lost.take_if(|lost| lost.position <= last);
+        self.drop_batch(bytes, last, dropped);
+        let mut bytes = bytes + BYTES_PER_PASSED * self.children.len() as u64;
+        self.children.retain_mut(|(_, child)| {
+            if bytes > 0 && child.total.first <= last {
+                let before = child.total.bytes;
+                Rc::make_mut(child).drop_up_to(bytes, last, dropped);
+                bytes = bytes.saturating_sub(BRANCH_BYTES + before - child.total.bytes);
+            }
+            !child.is_empty() || child.lost.is_some()
+        });
+        self.sum_up();
+    }
+
+    /// Drops about `bytes` of the changes up to `last`. Returns when the last of them was made.
+    fn drop_batch(
+        &mut self,
+        bytes: u64,
+        last: Index,
+        dropped: &mut dyn FnMut(Rc<Change>),
+    ) -> Option<Dated> {
+        let left = self.changes.bytes().saturating_sub(bytes.max(1));
+        let mut at = None;
+        while left < self.changes.bytes() && self.changes.first()?.at.position <= last {
+            let change = self.changes.pop()?;
+            at = Some(change.at);
+            dropped(change);
+        }
+        at
+    }
+
+    fn sum_up(&mut self) {
+        self.total = Total::of(&self.prefix, self.lost, &self.changes);
+        self.children.iter().for_each(|(_, child)| self.total.add(child.total));
+    }
+
+    // Reading.
+
+    /// The last change that any of these keys may have lost.
+    pub(super) fn last_lost(&self, range: KeyRange<'_>) -> Option<Dated> {
+        if range.from <= &*self.prefix && range.to.is_none_or(|to| self.is_before(to)) {
+            return self.total.last_lost;
+        }
+        self.children_within(range).map(|child| child.last_lost(range)).fold(self.lost, Ord::max)
+    }
+
+    /// This branch, and all below it that may have some of these keys.
+    pub(super) fn within<'a>(&'a self, range: KeyRange<'a>) -> impl Iterator<Item = &'a Branch> {
+        let mut next = vec![self];
+        std::iter::from_fn(move || {
+            next.pop().inspect(|branch| next.extend(branch.children_within(range)))
+        })
+    }
+
+    fn children_within<'a>(&'a self, range: KeyRange<'a>) -> impl Iterator<Item = &'a Branch> {
+        let first = self.children.partition_point(|(_, child)| child.is_before(range.from));
+        let later = self.children[first..].iter().map(|(_, child)| &**child);
+        later.take_while(move |child| range.to.is_none_or(|to| *child.prefix < *to))
+    }
+
+    /// Whether all its keys are less than this one.
+    fn is_before(&self, key: &[u8]) -> bool {
+        *self.prefix < *key && (self.is_key || !key.starts_with(&self.prefix))
+    }
+
+    fn byte_of(&self, key: &[u8]) -> Option<u8> {
+        key.get(self.prefix.len()).copied()
+    }
+
+    fn is_leaf(&self) -> bool {
+        self.children.is_empty()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.is_leaf() && self.changes.bytes() == 0
+    }
+}
+
+impl Total {
+    fn add(&mut self, other: Total) {
+        self.bytes += other.bytes;
+        self.last_lost = self.last_lost.max(other.last_lost);
+        self.first = self.first.min(other.first);
+    }
+
+    /// Of a branch without children.
+    fn of(prefix: &[u8], lost: Option<Dated>, changes: &Queue) -> Total {
+        let first = changes.first().map(|first| first.at).into_iter().chain(lost).min();
+        Total {
+            bytes: BRANCH_BYTES + prefix.len() as u64 + changes.bytes(),
+            last_lost: lost,
+            first: first.map_or(Index(u64::MAX), |first| first.position),
+        }
+    }
+}

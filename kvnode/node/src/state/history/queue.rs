@@ -1,0 +1,67 @@
+//! Changes in the order of the log. They are kept in chunks that clones share, so a snapshot can
+//! freeze millions of them at once.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use super::change::Change;
+
+const CHUNK_COUNT_MAX: usize = if cfg!(test) { 4 } else { 1024 };
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct Queue {
+    /// None of them is empty.
+    chunks: VecDeque<Rc<VecDeque<Rc<Change>>>>,
+    bytes: u64,
+}
+
+impl Queue {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn first(&self) -> Option<&Change> {
+        Some(&self.chunks.front()?[0])
+    }
+
+    pub(super) fn push(&mut self, change: Rc<Change>) {
+        self.bytes += change.bytes();
+        match self.chunks.back_mut().filter(|last| last.len() < CHUNK_COUNT_MAX) {
+            Some(last) => Rc::make_mut(last).push_back(change),
+            None => self.chunks.push_back(Rc::new([change].into())),
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Rc<Change>> {
+        let first = Rc::make_mut(self.chunks.front_mut()?);
+        let change = pop_and_shrink(first)?;
+        if first.is_empty() {
+            pop_and_shrink(&mut self.chunks);
+        }
+        self.bytes -= change.bytes();
+        Some(change)
+    }
+
+    /// The last change that `is_early`, and all after it. The early ones must come first.
+    pub(super) fn split<'a>(
+        &'a self,
+        is_early: &dyn Fn(&Change) -> bool,
+    ) -> (Option<&'a Change>, impl Iterator<Item = &'a Rc<Change>> + use<'a>) {
+        let begun = self.chunks.partition_point(|chunk| is_early(&chunk[0]));
+        let divided = begun.checked_sub(1).map(|last| &self.chunks[last]).map(|chunk| {
+            let count = chunk.partition_point(|change| is_early(change));
+            (&*chunk[count.saturating_sub(1)], chunk.range(count..))
+        });
+        let (last, rest) = divided.unzip();
+        let later = self.chunks.range(begun..).flat_map(|chunk| chunk.iter());
+        (last, rest.into_iter().flatten().chain(later))
+    }
+}
+
+/// Removes the first item, and frees memory that the others do not need.
+pub(super) fn pop_and_shrink<T>(items: &mut VecDeque<T>) -> Option<T> {
+    if items.capacity() > 4 * items.len() {
+        items.shrink_to(2 * items.len());
+    }
+    items.pop_front()
+}

@@ -1,0 +1,252 @@
+//! Reads. A `Query` owns its bytes, so the client keeps it for retries, and the node until it can
+//! answer.
+
+use raft::Index;
+use smallvec::SmallVec;
+
+use crate::codec::{DecodeError, Field, Reader};
+use crate::limits::{KEY_LEN_MAX, KEYS_LEN_MAX, KEYS_MAX};
+use crate::{
+    EventsRead, LeaseId, RangeRead, RejectedReason, TokenHash, validate_key, validate_range,
+};
+
+encoded! {
+    /// What a client wants to read.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum Query {
+        /// Reads keys at one position. The reply is `Records`.
+        Get {
+            /// Whether to read what the node has applied; otherwise the read is linearizable.
+            stale: bool,
+            /// At most `KEYS_MAX`, with `KEYS_LEN_MAX` bytes together.
+            keys: Keys,
+        } = 1,
+        /// Reads the first page of a range, now or in the past. The reply is `Range` or
+        /// `PositionGone`.
+        Range {
+            /// Whether to read what the node has applied; otherwise the read is linearizable.
+            stale: bool,
+            /// Whether the node shall keep a view of the keys for the later pages, which makes this
+            /// a scan. It has no effect unless [`RangeRead::can_use_view`].
+            view: bool,
+            /// The keys.
+            read: RangeRead,
+        } = 2,
+        /// Reads the next page of a scan that this connection has begun.
+        ScanNext {
+            /// From the last page.
+            scan: u64,
+        } = 3,
+        /// Reads or awaits changes with their records. The reply is `Events` or `PositionGone`.
+        Events(EventsRead) = 4,
+        /// Lists leases by id: all for a user who may read all keys, otherwise its own.
+        Leases {
+            /// Only those with a higher id; 0: all.
+            after: u64,
+        } = 5,
+        /// Waits until a claim holds its lock. For that of a cache, the leader replies when it is
+        /// unwanted or has ended. The reply is `Claim`.
+        WaitLock {
+            /// The name of the lock.
+            name: Vec<u8>,
+            /// The token of the claim.
+            token: Index,
+            /// If nothing has changed after this time, the node replies all the same. It may do so
+            /// earlier.
+            wait_ms: u32,
+            /// For that of a cache: the client reads no more under it, and never will again, so
+            /// that the leader may end it.
+            unused: bool,
+        } = 6,
+        /// Lists the claims of locks by name, those of a lock by token.
+        Locks {
+            /// The name of the first lock, included.
+            from: Vec<u8>,
+            /// Only those of this lock with a higher token; 0: all.
+            after: Index,
+        } = 7,
+        /// Lists the users by name.
+        Users = 8,
+        /// Asks which user this client is. It is a linearizable read. The reply is `Caller`.
+        WhoAmI = 9,
+        /// Reads the whole state at one position, part by part. A connection has one backup at a
+        /// time.
+        Backup {
+            /// 0 begins a backup. Each further request has the next number.
+            part: u64,
+        } = 10,
+        /// Reads a lease and its keys.
+        LeaseKeys {
+            /// Its id.
+            lease: LeaseId,
+            /// The first key, included. `None`: no keys are wanted.
+            from: Option<Vec<u8>>,
+        } = 11,
+        /// Asks which user has a token, as `WhoAmI` would on a new connection with that token. A
+        /// gateway checks the tokens of its callers so.
+        WhoIs {
+            /// The SHA-256 of the token.
+            token: TokenHash,
+        } = 12,
+    }
+
+    /// A part of the whole state.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct BackupPart {
+        /// The log index of the whole backup.
+        pub position: Index,
+        /// Cluster time when it began, in milliseconds.
+        pub time_ms: u64,
+        /// An estimate of the length of all parts, in bytes.
+        pub total_len: u64,
+        /// Whether this is the last part.
+        pub last: bool,
+        /// Records of a snapshot: see [`crate::image`].
+        pub records: Vec<u8>,
+    }
+}
+
+impl Query {
+    /// A linearizable read of one key.
+    pub fn get(key: impl AsRef<[u8]>) -> Query {
+        Query::get_many([key], false)
+    }
+
+    /// A read of one key that needs no leader. The value may be old.
+    pub fn get_stale(key: impl AsRef<[u8]>) -> Query {
+        Query::get_many([key], true)
+    }
+
+    /// A read of several keys at one position.
+    pub fn get_many(keys: impl IntoIterator<Item = impl AsRef<[u8]>>, stale: bool) -> Query {
+        Query::Get { stale, keys: keys.into_iter().collect() }
+    }
+
+    /// A read of no keys, which needs no role. Unless it is stale, it proves that a leader serves.
+    pub fn position(stale: bool) -> Query {
+        Query::Get { stale, keys: Keys::default() }
+    }
+
+    /// A range whose later pages come from the history of any node.
+    pub fn range(read: RangeRead, stale: bool) -> Query {
+        Query::Range { stale, view: false, read }
+    }
+
+    /// A range whose later pages come from a view at the node that has sent the first.
+    pub fn scan(read: RangeRead, stale: bool) -> Query {
+        Query::Range { stale, view: true, read }
+    }
+
+    /// Whether its client accepts an old state.
+    pub fn is_stale(&self) -> bool {
+        matches!(self, Query::Get { stale: true, .. } | Query::Range { stale: true, .. })
+    }
+
+    /// The memory of its keys, in bytes.
+    #[inline]
+    pub fn content_len(&self) -> usize {
+        match self {
+            Query::Get { keys, .. } => keys.encoded.len(),
+            Query::Range { read: RangeRead { from, to, .. }, .. }
+            | Query::Events(EventsRead { from, to, .. }) => {
+                from.len() + to.as_ref().map_or(0, Vec::len)
+            }
+            Query::LeaseKeys { from, .. } => from.as_ref().map_or(0, Vec::len),
+            Query::WaitLock { name, .. } | Query::Locks { from: name, .. } => name.len(),
+            Query::ScanNext { .. }
+            | Query::Leases { .. }
+            | Query::Users
+            | Query::WhoAmI
+            | Query::WhoIs { .. }
+            | Query::Backup { .. } => 0,
+        }
+    }
+
+    /// Checks the lengths of its fields.
+    #[inline]
+    pub fn validate(&self) -> Result<(), RejectedReason> {
+        match self {
+            Query::Get { keys, .. } => keys.validate(),
+            Query::Range { read: RangeRead { from, to, .. }, .. }
+            | Query::Events(EventsRead { from, to, .. }) => validate_range(from, to.as_deref()),
+            Query::LeaseKeys { from, .. } => validate_range(b"", from.as_deref()),
+            Query::WaitLock { name, .. } | Query::Locks { from: name, .. } => {
+                if name.len() <= KEY_LEN_MAX { Ok(()) } else { Err(RejectedReason::KeyTooLong) }
+            }
+            Query::ScanNext { .. }
+            | Query::Leases { .. }
+            | Query::Users
+            | Query::WhoAmI
+            | Query::WhoIs { .. }
+            | Query::Backup { .. } => Ok(()),
+        }
+    }
+}
+
+/// The keys of a `Get`. They stay encoded, so that a get of one short key needs no allocation.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Keys {
+    count: usize,
+    encoded: SmallVec<[u8; 64]>,
+}
+
+impl Keys {
+    /// The keys, in the order of the request.
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = self.encoded.as_slice();
+        std::iter::from_fn(move || {
+            let (len, after) = rest.split_first_chunk()?;
+            let key;
+            (key, rest) = after.split_at(u32::from_le_bytes(*len) as usize);
+            Some(key)
+        })
+    }
+
+    /// The key, if there is exactly one.
+    #[inline]
+    pub fn single(&self) -> Option<&[u8]> {
+        (self.count == 1).then(|| &self.encoded[size_of::<u32>()..])
+    }
+
+    fn validate(&self) -> Result<(), RejectedReason> {
+        if let Some(key) = self.single() {
+            return validate_key(key);
+        }
+        if self.count > KEYS_MAX || self.iter().map(<[u8]>::len).sum::<usize>() > KEYS_LEN_MAX {
+            return Err(RejectedReason::TooLarge);
+        }
+        self.iter().try_for_each(validate_key)
+    }
+}
+
+impl<K: AsRef<[u8]>> FromIterator<K> for Keys {
+    fn from_iter<I: IntoIterator<Item = K>>(keys: I) -> Keys {
+        let mut all = Keys::default();
+        for key in keys {
+            let len = u32::try_from(key.as_ref().len()).expect("no key comes near 4 GiB");
+            all.encoded.extend_from_slice(&len.to_le_bytes());
+            all.encoded.extend_from_slice(key.as_ref());
+            all.count += 1;
+        }
+        all
+    }
+}
+
+impl Field<'_> for Keys {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str = "count 2, then that many bytes";
+
+    #[inline(always)]
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Keys, DecodeError> {
+        let count = u16::read(reader, what)?.into();
+        let encoded = reader
+            .passed(|reader| (0..count).try_for_each(|_| <&[u8]>::read(reader, what).map(drop)))?;
+        Ok(Keys { count, encoded: SmallVec::from_slice(encoded) })
+    }
+
+    fn write(keys: &Keys, out: &mut Vec<u8>) {
+        u16::write(&u16::try_from(keys.count).expect("the client has checked their number"), out);
+        out.extend_from_slice(&keys.encoded);
+    }
+}

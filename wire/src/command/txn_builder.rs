@@ -1,0 +1,137 @@
+//! Builds the most common transaction: all writes take effect if all checks hold.
+
+use std::collections::BTreeSet;
+
+use raft::{Index, TERM_AND_INDEX_LIMIT};
+
+use crate::codec::Field;
+use crate::limits::KEYS_MAX;
+use crate::{Compare, Condition, Op, OwnedOp, RejectedReason, Step, Write};
+
+/// Collects the checks and writes of a [`Txn`](crate::Txn) without an `otherwise` list. It copies
+/// keys and values, so they need not outlive it.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct TxnBuilder {
+    checks: EncodedList,
+    writes: EncodedList,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+struct EncodedList {
+    count: u16,
+    bytes: Vec<u8>,
+}
+
+impl TxnBuilder {
+    /// Adds a check.
+    pub fn check(&mut self, key: &[u8], condition: Condition<'_>) {
+        // A higher index cannot be decoded. No log reaches this one either, so the check means the
+        // same.
+        let highest = Index(TERM_AND_INDEX_LIMIT - 1);
+        let condition = match condition {
+            Condition::UnchangedSince(index) => Condition::UnchangedSince(index.min(highest)),
+            Condition::AbsentSince(index) => Condition::AbsentSince(index.min(highest)),
+            Condition::Locked(token) => Condition::Locked(token.min(highest)),
+            other => other,
+        };
+        self.checks.push(&Compare::Key { key, condition });
+    }
+
+    /// Adds a write.
+    pub fn write(&mut self, key: &[u8], write: Write<'_>) {
+        self.writes.push(&Step::Write { key, write });
+    }
+
+    /// The number of checks so far.
+    pub fn check_count(&self) -> usize {
+        self.checks.count.into()
+    }
+
+    /// The length that `TRANSACTION_LEN_MAX` limits, in bytes.
+    pub fn encoded_len(&self) -> usize {
+        3 * size_of::<u16>() + self.checks.bytes.len() + self.writes.bytes.len()
+    }
+
+    /// The operation. It is invalid with more than `KEYS_MAX` checks or writes, or if a key is
+    /// written twice.
+    pub fn build(&self) -> OwnedOp {
+        if usize::from(self.checks.count.max(self.writes.count)) > KEYS_MAX {
+            return OwnedOp::invalid(RejectedReason::TooLarge);
+        }
+        let mut encoded = Vec::with_capacity(self.encoded_len());
+        for list in [&self.checks, &self.writes, &EncodedList::default()] {
+            u16::write(&list.count, &mut encoded);
+            encoded.extend_from_slice(&list.bytes);
+        }
+        let (op, mut written) = (Op::Txn { encoded: &encoded }, BTreeSet::new());
+        if op.keys().into_iter().all(|key| written.insert(key)) {
+            op.into()
+        } else {
+            OwnedOp::invalid(RejectedReason::KeyWrittenTwice)
+        }
+    }
+}
+
+impl EncodedList {
+    fn push<'a, T: Field<'a>>(&mut self, item: &T) {
+        self.count = self.count.saturating_add(1); // `build` refuses that many
+        T::write(item, &mut self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Txn;
+    use crate::limits::{KEY_LEN_MAX, TRANSACTION_LEN_MAX, VALUE_LEN_MAX};
+
+    #[test]
+    fn a_transaction_is_read_as_it_was_written() {
+        let (mut builder, mut txn) = (TxnBuilder::default(), Txn::default());
+        for condition in Condition::kinds() {
+            builder.check(b"k", condition);
+            txn.compares.push(Compare::Key { key: b"k", condition });
+        }
+        let keys = Vec::from_iter(0..=u8::MAX);
+        for (key, write) in keys.chunks(1).zip(Write::kinds()) {
+            builder.write(key, write);
+            txn.then.push(Step::Write { key, write });
+        }
+        let built = builder.build();
+        let Some(Op::Txn { encoded }) = built.borrow() else { panic!("{built:?}") };
+        assert_eq!((Txn::decode(encoded), encoded.len()), (Ok(txn), builder.encoded_len()));
+        for len in 0..encoded.len() {
+            assert!(Txn::decode(&encoded[..len]).is_err(), "{len}");
+        }
+    }
+
+    #[test]
+    fn a_check_may_name_any_index() {
+        let mut builder = TxnBuilder::default();
+        builder.check(b"k", Condition::UnchangedSince(Index(u64::MAX)));
+        builder.check(b"k", Condition::Locked(Index(TERM_AND_INDEX_LIMIT)));
+        assert_eq!(builder.build().validate(), Ok(()));
+    }
+
+    #[test]
+    fn a_transaction_is_valid_up_to_its_limits_and_writes_no_key_twice() {
+        let verdict = |keys: &[&[u8]], value: &[u8]| {
+            let mut builder = TxnBuilder::default();
+            keys.iter().for_each(|key| builder.write(key, Write::put(value)));
+            builder.build().validate()
+        };
+        assert_eq!(verdict(&[], b""), Ok(()));
+        assert_eq!(verdict(&[b"a", b"a"], b"1"), Err(RejectedReason::KeyWrittenTwice));
+        assert_eq!(verdict(&[b""], b""), Err(RejectedReason::KeyEmpty));
+        assert_eq!(verdict(&[&vec![0; KEY_LEN_MAX]], &vec![0; VALUE_LEN_MAX]), Ok(()));
+        let half = vec![0; TRANSACTION_LEN_MAX / 2];
+        assert_eq!(verdict(&[b"a", b"b"], &half[20..]), Ok(()));
+        assert_eq!(verdict(&[b"a", b"b"], &half), Err(RejectedReason::TooLarge));
+        let keys: Vec<String> = (0..=u16::MAX).map(|key| key.to_string()).collect();
+        let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
+        assert_eq!(verdict(&keys[..KEYS_MAX], b""), Ok(()));
+        for too_many in [&keys[..=KEYS_MAX], &keys] {
+            assert_eq!(verdict(too_many, b""), Err(RejectedReason::TooLarge));
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The writes of one key, and the conditions on one key. Both are used alone and in transactions.
+//!
+//! CONTRIBUTING.md says how to add a write.
+
+use raft::Index;
+
+use crate::codec::{Field, one_of_each};
+use crate::limits::VALUE_LEN_MAX;
+use crate::{LEVEL_MIN, LeaseId, NewLease, RejectedReason};
+
+encoded! {
+    /// What to do to a key.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Write<'a> {
+        /// Sets the value and the lease.
+        Put {
+            /// The key is deleted when this lease ends. In a transaction, all keys with a lease of
+            /// their own share one, which has the position of the transaction as its id.
+            lease: Option<NewLease>,
+            /// The new value.
+            value: &'a [u8],
+        } = 1,
+        /// Appends to the value. A missing key counts as empty.
+        Append {
+            /// The bytes to add.
+            value: &'a [u8],
+        } = 2,
+        /// Removes the key.
+        Delete = 3,
+        /// Adds to a number in decimal text with an optional sign. A missing key counts as 0.
+        Incr {
+            /// The number to add.
+            amount: i64,
+        } = 4,
+        /// A put that can keep the value or the lease. The key must exist.
+        Update {
+            /// The new value. `None`: as it is.
+            value: Option<&'a [u8]>,
+            /// The new lease, or that it has none. `None`: as it is.
+            lease: Option<Option<LeaseId>>,
+        } = 5,
+        /// Writes the present value again, so that the key gets a new version. It exists to test a
+        /// cluster of two versions.
+        Touch = 250 when "next-level",
+    }
+
+    /// What a write or a transaction expects of a key.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Condition<'a> {
+        /// It does not exist.
+        Absent = 0,
+        /// It has this value.
+        Value(&'a [u8]) = 1,
+        /// It has this version.
+        Version(u64) = 2,
+        /// It exists.
+        Present = 3,
+        /// It exists, and was last written at this log index or before.
+        UnchangedSince(Index) = 4,
+        /// The key is the name of a lock, which the claim with this token holds.
+        Locked(Index) = 5,
+        /// It does not exist, and the history has no delete of it after this log index.
+        AbsentSince(Index) = 6,
+    }
+}
+
+/// What roles, limits and logs need to know of a [`Write`].
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Traits<'a> {
+    /// Its name in logs, which is also that of its command and its method.
+    pub name: &'static str,
+    /// The level from which a cluster may use it.
+    pub level: u16,
+    /// Whether its effect depends on the old value or lease. Only then is the key looked up first.
+    pub reads_old: bool,
+    /// Whether it always removes its key. Such a write is accepted when memory is full.
+    pub deletes: bool,
+    /// The lease that it gives to its key.
+    pub lease: Option<NewLease>,
+    /// Its argument of bytes.
+    pub value: Option<&'a [u8]>,
+    /// Its numeric argument, with a name for logs.
+    pub number: Option<(&'static str, i64)>,
+}
+
+impl<'a> Write<'a> {
+    /// A put without a lease.
+    pub const fn put(value: &'a [u8]) -> Write<'a> {
+        Write::Put { lease: None, value }
+    }
+
+    /// Describes the write, so that most code need not know its variants.
+    #[inline]
+    pub fn traits(&self) -> Traits<'a> {
+        let at_level = |level, name| Traits { name, level, ..Traits::default() };
+        match *self {
+            Write::Put { lease, value } => {
+                Traits { lease, value: Some(value), ..at_level(LEVEL_MIN, "put") }
+            }
+            Write::Append { value } => {
+                Traits { reads_old: true, value: Some(value), ..at_level(LEVEL_MIN, "append") }
+            }
+            Write::Delete => Traits { deletes: true, ..at_level(LEVEL_MIN, "delete") },
+            Write::Incr { amount } => Traits {
+                reads_old: true,
+                number: Some(("amount", amount)),
+                ..at_level(LEVEL_MIN, "incr")
+            },
+            Write::Update { value, lease } => {
+                let lease = lease.flatten().map(NewLease::from);
+                Traits { reads_old: true, lease, value, ..at_level(LEVEL_MIN, "put") }
+            }
+            #[cfg(feature = "next-level")]
+            Write::Touch => Traits { reads_old: true, ..at_level(crate::LEVEL_MAX, "touch") },
+        }
+    }
+
+    /// Its name in logs. A put without a lease is called `cas` if it has a condition.
+    pub fn name(&self, only_if: Option<Condition<'_>>) -> &'static str {
+        match (self, only_if) {
+            (Write::Put { lease: None, .. }, Some(_)) => "cas",
+            _ => self.traits().name,
+        }
+    }
+
+    /// Every variant, with empty arguments, for code that must cover them all.
+    pub fn kinds() -> Vec<Write<'a>> {
+        one_of_each()
+    }
+
+    /// Checks the limits of its key, lease and values.
+    #[inline]
+    pub(crate) fn validate(&self, key: &[u8]) -> Result<(), RejectedReason> {
+        self.traits().lease.map_or(Ok(()), |lease| lease.validate())?;
+        crate::validate_key(key)?;
+        validate_values(self)
+    }
+}
+
+impl<'a> Condition<'a> {
+    /// Every variant, with empty arguments, for code that must cover them all.
+    pub fn kinds() -> Vec<Condition<'a>> {
+        one_of_each()
+    }
+}
+
+pub(crate) fn validate_values<'a, T: Field<'a>>(fields: &T) -> Result<(), RejectedReason> {
+    if T::longest_bytes(fields) > VALUE_LEN_MAX {
+        Err(RejectedReason::ValueTooLong)
+    } else {
+        Ok(())
+    }
+}
