@@ -112,7 +112,11 @@ judge_etcdctl() {
         says 3.6.5 etcdctl endpoint status
         says http://127.0.0.1:2379 etcdctl member list
     }
-    try_defrag() { etcdctl defrag --cluster; }
+    try_defrag() {
+        etcdctl defrag
+        # See the guide for the `:authority` that version 3.4 makes of a member's URL.
+        says 'version: 3.4' etcdctl version || etcdctl defrag --cluster
+    }
     try_snapshot() {
         etcdctl --endpoints 127.0.0.1:2379 snapshot save saved.db
         kvnode restore --backup saved.db --data-dir restored --new-cluster n1=127.0.0.9:7217
