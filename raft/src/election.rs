@@ -221,6 +221,12 @@ impl Raft {
         }
     }
 
+    /// The ticks that the election timer has counted, and those at which it runs out. A leader has
+    /// no such timer.
+    pub fn election_timer(&self) -> Option<(u64, u64)> {
+        self.role.timer().map(|timer| (timer.ticks.into(), self.stretched(timer)))
+    }
+
     /// The ticks after which a timer runs out, given the measured timeout.
     fn stretched(&self, timer: &Timer) -> u64 {
         let ticks = u64::from(timer.timeout_ticks);
