@@ -110,10 +110,7 @@ impl Requests {
         if head[0] == 0 {
             return Ok(Some(message));
         }
-        // A few bytes may cause milliseconds of work, so other connections go first.
-        let _turn = self.gzip_turn.lock().await;
-        tokio::task::yield_now().await;
-        decompress(&message, self.len_max).map(Some)
+        decompress(&message, self.len_max, &self.gzip_turn).await.map(Some)
     }
 
     /// The text of the next object, or at the end whatever else there is.
@@ -132,7 +129,10 @@ impl Requests {
     }
 }
 
-fn decompress(gzip: &[u8], len_max: usize) -> Result<Bytes> {
+async fn decompress(gzip: &[u8], len_max: usize, turn: &Mutex<()>) -> Result<Bytes> {
+    // A few bytes may cause milliseconds of work, so other connections go first.
+    let _turn = turn.lock().await;
+    tokio::task::yield_now().await;
     let mut plain = Vec::new();
     MultiGzDecoder::new(gzip)
         .take(len_max as u64 + 1)
@@ -190,8 +190,18 @@ fn check_txn_items(txn: &[u8]) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Error, TXN_ITEMS_MAX, check_txn_items};
+    use super::{Arc, Error, Mutex, TXN_ITEMS_MAX, check_txn_items, decompress};
     use crate::messages::{Compare, RequestOp, TxnRequest};
+
+    #[tokio::test]
+    async fn many_compressed_requests_of_one_connection_let_another_go_first() {
+        let call =
+            |turn: Arc<Mutex<()>>| tokio::spawn(async move { decompress(b"", 1, &turn).await });
+        let busy = Arc::new(Mutex::new(()));
+        let earlier = [(); 20].map(|()| call(busy.clone()));
+        let _is_no_gzip = call(Arc::default()).await.unwrap();
+        assert!(earlier.iter().filter(|call| call.is_finished()).count() < 5);
+    }
 
     #[test]
     fn nested_items_are_counted_without_decoding_them() {

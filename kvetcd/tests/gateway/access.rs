@@ -5,8 +5,9 @@ use std::io::Read as _;
 use serde_json::json;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, programs};
+use tonic::Code;
 
-use crate::client::Client;
+use crate::client::{Client, Streams};
 use crate::server::{Server, start};
 
 const DENIED: &str = "7 etcdserver: permission denied";
@@ -209,4 +210,14 @@ fn a_silent_connection_and_half_a_request_time_out() {
         if error.ends_with("request timed out") { Ok(()) } else { Err(error) }
     });
     assert_eq!(silent.read(&mut [0]).unwrap(), 0);
+}
+
+#[tokio::test]
+async fn after_a_wrong_token_a_connection_gets_few_guesses_at_a_time() {
+    let (mut cluster, gateway) = start("");
+    run(&cluster, USERS);
+    let streams = Streams::open(&gateway).await;
+    assert_eq!(streams.first_of(1, "KV/Range", Some("wrong")).await, Code::Unauthenticated);
+    cluster.pause(0);
+    assert_eq!(streams.first_of(6, "KV/Range", Some("wrong")).await, Code::ResourceExhausted);
 }

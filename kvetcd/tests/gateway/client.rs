@@ -12,6 +12,7 @@ use kvetcd::messages::Json;
 use prost::Message;
 use serde_json::{Value, json};
 use tests::wait::WAIT_MAX;
+use tonic::{Code, Status};
 
 pub(crate) type Reply = Result<Value, String>;
 
@@ -142,12 +143,42 @@ impl Client {
             .body(Full::new(Bytes::from(body)));
         let (head, body) = sender.send_request(request.unwrap()).await.unwrap().into_parts();
         let body = body.collect().await.unwrap();
-        let status =
-            tonic::Status::from_header_map(body.trailers().unwrap_or(&head.headers)).unwrap();
+        let status = Status::from_header_map(body.trailers().unwrap_or(&head.headers)).unwrap();
         match status.code() as i32 {
             0 => Ok(body.to_bytes()),
             code => Err(format!("{code} {}", status.message())),
         }
+    }
+}
+
+/// A connection of HTTP/2, for many calls at once.
+pub(crate) struct Streams(pub(crate) h2::client::SendRequest<Bytes>);
+
+impl Streams {
+    pub(crate) async fn open(client: &Client) -> Streams {
+        let tcp = tokio::net::TcpStream::connect(&client.address).await.unwrap();
+        let (sender, connection) = h2::client::handshake(tcp).await.unwrap();
+        tokio::spawn(connection);
+        Streams(sender)
+    }
+
+    /// Makes so many calls with an empty request, and returns the code of the first to end.
+    pub(crate) async fn first_of(&self, count: usize, method: &str, token: Option<&str>) -> Code {
+        let call = async || {
+            let head = hyper::Request::post(format!("http://h/etcdserverpb.{method}"));
+            let head = token.into_iter().fold(head, |head, token| head.header("token", token));
+            let head = head.header("content-type", "application/grpc").body(()).unwrap();
+            let mut sender = self.0.clone().ready().await.unwrap();
+            let (response, mut request) = sender.send_request(head, false).unwrap();
+            let _may_be_refused = request.send_data(frame(false, b"").into(), true);
+            let (head, mut body) = response.await.unwrap().into_parts();
+            if let Some(status) = Status::from_header_map(&head.headers) {
+                return status.code();
+            }
+            while let Some(Ok(_)) = body.data().await {}
+            Status::from_header_map(&body.trailers().await.unwrap().unwrap()).unwrap().code()
+        };
+        futures_util::future::select_all((0..count).map(|_| Box::pin(call()))).await.0
     }
 }
 

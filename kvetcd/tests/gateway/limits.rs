@@ -4,7 +4,9 @@ use std::io::{Read as _, Write as _};
 
 use serde_json::json;
 use tests::{Cluster, unique};
+use tonic::Code;
 
+use crate::client::Streams;
 use crate::server::{Server, all_keys, fill, start};
 
 #[test]
@@ -80,4 +82,21 @@ fn an_abandoned_write_counts_while_it_is_retried() {
     drop(call);
     gateway.wait_for_metric("connections", 1);
     assert!(is_counted());
+}
+
+#[tokio::test]
+async fn a_connection_is_told_its_limit_of_calls() {
+    let (_cluster, gateway) = start("");
+    let streams = Streams::open(&gateway).await;
+    assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);
+    assert_eq!(streams.0.current_max_send_streams(), 10_000);
+}
+
+#[tokio::test]
+async fn a_fourth_snapshot_is_refused_without_asking_the_cluster() {
+    let (mut cluster, gateway) = start("");
+    let streams = Streams::open(&gateway).await;
+    gateway.put("k", "").unwrap(); // until it has found its cluster, all calls wait
+    cluster.pause(0);
+    assert_eq!(streams.first_of(4, "Maintenance/Snapshot", None).await, Code::ResourceExhausted);
 }
