@@ -80,6 +80,13 @@ pub(crate) enum Command {
                             chaos sim --seed 42 --nodes 5 --trace | less\n  chaos sim --seeds \
                             1..1000 --profile storm --shrink")]
     Sim(SimArgs),
+    /// Watch Raft at work, step by step: an election, Figure 8, a snapshot and more.
+    ///
+    /// A story runs real nodes in the simulator, and becomes one page with a player and captions.
+    /// It needs neither root nor a cluster.
+    #[command(after_help = "Examples:\n  chaos story\n  chaos story figure-8\n  chaos story \
+                            retry --broken")]
+    Story(crate::story::StoryArgs),
     #[command(flatten)]
     Manual(crate::manual::Command),
 }
@@ -104,7 +111,7 @@ pub(crate) struct SimArgs {
     /// Print every event of that seed, with its virtual time
     #[arg(long, requires = "seed", conflicts_with = "seeds")]
     pub(crate) trace: bool,
-    /// Write report.html and the records of that seed into this directory
+    /// Write report.html, with a player, and the records of that seed into this directory
     #[arg(long, value_name = "DIR", requires = "seed", conflicts_with = "seeds")]
     pub(crate) out: Option<PathBuf>,
     /// Nodes of a cluster: 3, 5 or 7

@@ -15,6 +15,7 @@ mod manual; // `chaos up`, `inject`, `heal` and the like
 mod report; // report.html, and the table of faults
 mod run; // `chaos run`
 mod sim; // `chaos sim`
+mod story; // `chaos story`
 mod system; // other systems than kvraft
 
 use std::io::Write;
@@ -48,6 +49,7 @@ pub fn main() -> ExitCode {
         Command::Report { run } => check::report(&run),
         Command::Scenarios { name } => run::scenarios(name.as_deref()),
         Command::Sim(args) => sim::sim(&args),
+        Command::Story(args) => story::story(args),
         Command::Manual(command) => manual::run(command),
     };
     outcome.unwrap_or_else(|failure| complain(&failure)).into()

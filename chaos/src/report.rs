@@ -1,5 +1,5 @@
-//! `report.html`: one page without scripts or outside resources. Its size does not depend on the
-//! number of operations.
+//! `report.html`: one page without outside resources. Its size is bounded, however many operations
+//! there were. Only the page of a simulation has a script, which is its player.
 
 pub(crate) mod html; // templates, and what they have in common
 mod impact; // what clients saw during each fault
@@ -67,6 +67,7 @@ pub(crate) fn write(
         "p99": quantile(99),
         "gap": timeline.longest_gap(false, 0, u64::MAX).map(duration),
         "impacts": impacts,
+        "player": records.recording.as_ref().map(html::player),
         "fault_lanes": lanes(faults.collect()),
         "leaders": records.leaders.iter().map(leader).collect::<Vec<_>>(),
         "errors": plots::errors(&timeline),

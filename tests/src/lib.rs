@@ -13,6 +13,7 @@
 //! assert_eq!(cluster.kvcli(["get", "city"]).expect_code(0).stdout, b"Turin");
 //! ```
 
+pub mod browser; // Chromium, remote-controlled
 pub mod cli; // a finished command, and assertions about it
 pub mod client; // a Clerk with the outcomes that the tests distinguish
 pub mod cluster; // clusters of real nodes

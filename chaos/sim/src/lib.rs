@@ -18,6 +18,7 @@ mod network; // links, cuts and delays
 mod plan; // all settings of a run, drawn from its seed
 mod report; // the results of a run
 mod run; // runs a plan
+mod story; // short scripts with captions, which show how Raft works
 mod world; // the clock and the events
 
 pub use clients::bank::{Account, Change, accounts, transaction, transfer, wrong_total};
@@ -38,6 +39,8 @@ pub use plan::{ClockPlan, DiskPlan, MinorityState, Plan, Ticks};
 pub use report::Report;
 pub use report::failure::{Failure, FailureKind};
 pub use report::reached::{RARE_PATHS, Reached};
+pub use report::recording::Recording;
 pub use report::trace::Keep;
 pub use run::{Run, explain, repeat, run, run_twice};
+pub use story::{Played, STORIES, Story};
 pub use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};

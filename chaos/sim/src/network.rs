@@ -42,6 +42,7 @@ pub(crate) struct Packet {
     pub(crate) number: u64,
     /// A copy of a message that has arrived before.
     pub(crate) is_old: bool,
+    pub(crate) sent_us: u64,
     pub(crate) frame: Rc<[u8]>,
 }
 
@@ -227,6 +228,12 @@ impl Network {
 
     pub(crate) fn is_open_both_ways(&self, a: usize, b: usize) -> bool {
         self.is_open(a, b) && self.is_open(b, a)
+    }
+
+    /// The links that are cut, each from one node to another.
+    pub(crate) fn cut_links(&self) -> impl Iterator<Item = (usize, usize)> {
+        let cut = (0..self.cuts.len()).filter(|link| self.cuts[*link] > 0);
+        cut.map(|link| (link / self.node_count, link % self.node_count))
     }
 
     pub(crate) fn cut(&mut self, links: &[(usize, usize)]) {
@@ -466,9 +473,7 @@ impl Network {
 /// The links that are cut.
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cut = (0..self.cuts.len()).filter(|link| self.cuts[*link] > 0);
-        for (number, link) in cut.enumerate() {
-            let (from, to) = (link / self.node_count, link % self.node_count);
+        for (number, (from, to)) in self.cut_links().enumerate() {
             write!(f, "{}n{} -> n{}", if number == 0 { "" } else { ", " }, from + 1, to + 1)?;
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 pub(crate) mod failure; // a violated rule, as a value
 pub(crate) mod reached; // counts rare paths
+pub(crate) mod recording; // what the player shows
 pub(crate) mod trace; // the events as text, and their digest
 pub(crate) mod words; // frames as short text
 

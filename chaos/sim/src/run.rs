@@ -8,6 +8,7 @@ use crate::machine::view::NodeView;
 use crate::plan::Plan;
 use crate::report::Report;
 use crate::report::failure::{self, Broken, Failure, FailureKind};
+use crate::report::recording::{self, Recording};
 use crate::report::trace::Keep;
 use crate::world::World;
 
@@ -120,6 +121,16 @@ impl Run {
     /// Records events from now on, until they are taken. This does not affect the run.
     pub fn keep_events(&mut self, keep: Keep) {
         self.world.trace.keep(keep);
+    }
+
+    /// Records the run for the player from now on. This does not affect the run.
+    pub fn record(&mut self) {
+        self.world.recording = Some(Box::default());
+    }
+
+    /// Ends the recording, and returns it.
+    pub fn take_recording(&mut self) -> Recording {
+        recording::finish(&mut self.world)
     }
 
     /// Removes and returns the recorded events, the newest last.

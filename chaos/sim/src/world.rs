@@ -30,6 +30,7 @@ use crate::network::addresses::{Address, Addresses};
 use crate::network::{Network, Traffic, links, peers};
 use crate::plan::{Plan, stream};
 use crate::report::Report;
+use crate::report::recording::{self, Recording};
 use crate::report::trace::Trace;
 
 /// Whether a script loses this frame from one node to another.
@@ -56,6 +57,8 @@ pub(crate) struct World {
     pub(crate) hostile: Option<Hostile>,
     pub(crate) checker: Checker,
     pub(crate) trace: Trace,
+    /// Only if somebody wants to watch the run.
+    pub(crate) recording: Option<Box<Recording>>,
     pub(crate) report: Report,
     pub(crate) triggers: Triggers,
     /// No new faults begin.
@@ -105,6 +108,7 @@ impl World {
             hostile: None,
             checker: Checker::default(),
             trace: Trace::new(plan.node_count),
+            recording: None,
             report,
             triggers: Triggers::default(),
             calm: false,
@@ -146,11 +150,13 @@ impl World {
 
     /// Handles events until virtual time `end_us`, or until `done`.
     pub(crate) fn until(&mut self, end_us: u64, mut done: impl FnMut(&World) -> bool) -> bool {
+        recording::look(self);
         while let Some(at_us) = self.events.next_us().filter(|at_us| *at_us < end_us) {
             let Some((sequence, event)) = self.events.pop() else { break };
             self.now_us = at_us;
             self.trace.fact(at_us ^ sequence.rotate_left(32));
             self.handle(event);
+            recording::look(self);
             if done(self) {
                 return true;
             }

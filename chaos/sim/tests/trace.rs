@@ -54,3 +54,13 @@ fn only_the_requested_number_of_last_events_is_kept() {
     assert_eq!(run.take_events().len(), 10);
     assert_eq!(run.take_events().len(), 0);
 }
+
+#[test]
+fn recording_a_run_for_the_player_does_not_change_it() {
+    for seed in 1..=3 {
+        let plan = sim::Plan::draw(seed, 3, sim::Profile::default());
+        let mut recorded = sim::Run::new(&plan);
+        recorded.record();
+        assert_eq!(recorded.finish(), sim::Run::new(&plan).finish());
+    }
+}

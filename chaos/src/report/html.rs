@@ -9,9 +9,17 @@ use crate::exit::{Exit, Failure};
 /// A whole page. Values are escaped unless the template marks them as safe.
 pub(crate) fn render(template: &str, values: &serde_json::Value) -> Result<String, Failure> {
     // The extension turns escaping on.
-    let body = Environment::new().render_named_str("page.html", template, Serde(values));
-    let body = body.map_err(|error| Exit::Internal.with_message(error))?;
-    Ok(include_str!("head.html").to_owned() + &body)
+    let template = include_str!("head.html").to_owned() + template;
+    let page = Environment::new().render_named_str("page.html", &template, Serde(values));
+    page.map_err(|error| Exit::Internal.with_message(error))
+}
+
+/// The markup that plays a `sim::Recording`. Only a page with the value `player` may run scripts.
+pub(crate) fn player(recording: &serde_json::Value) -> String {
+    // Without a `<`, no text can end the script.
+    let json = recording.to_string().replace('<', "\\u003c");
+    let (markup, script) = (include_str!("player.html"), include_str!("player.js"));
+    format!("{markup}<script>\nconst recording = {json};\n{script}</script>\n")
 }
 
 /// An interval on a horizontal axis, in percent of its width.

@@ -17,6 +17,8 @@ pub(crate) struct Records {
     /// In the order of their beginnings.
     pub(crate) faults: Vec<FaultSpan>,
     pub(crate) leaders: Vec<Leadership>,
+    /// Of a simulation, for the player.
+    pub(crate) recording: Option<serde_json::Value>,
 }
 
 /// The part of `run.json` that the page shows.
@@ -117,6 +119,7 @@ impl Records {
             conclusion: read_values(&dir.join("result.json"))?.pop(),
             faults,
             leaders: read_values(&dir.join("leaders.jsonl"))?,
+            recording: read_values(&dir.join("recording.json"))?.pop(),
         })
     }
 }

@@ -37,6 +37,7 @@ pub(super) fn write(
 ) -> Result<(), Failure> {
     let plan = recipe.plan(seed);
     let (mut run, mut leaders, mut faults) = (Run::new(&plan), Vec::new(), Vec::new());
+    run.record();
     let reasons = loop {
         match run.advance(SAMPLE_US) {
             Ok(None) => {}
@@ -68,6 +69,7 @@ pub(super) fn write(
         .map_err(cannot)?;
     files.lines("faults.jsonl", &faults).map_err(cannot)?;
     files.lines("leaders.jsonl", &leaders).map_err(cannot)?;
+    files.lines("recording.json", &[run.take_recording()]).map_err(cannot)?;
     let verdict = (exit == Exit::Violation).then(|| checker::check(&history, &Limits::default()));
     let page = dir.join(report::FILE);
     let table = report::write(&Records::read(dir)?, history.ops(), verdict.as_ref(), &page)?;

@@ -22,7 +22,7 @@ use crate::clients::workload::{RequestGenerator, range};
 use crate::clients::{caches, connections};
 use crate::faults::recovery;
 use crate::report::trace::{Seconds, record};
-use crate::report::words::{ShowOp, ShowQuery};
+use crate::report::words::ShowCall;
 use crate::world::World;
 use crate::world::event::{Due, Event};
 
@@ -96,19 +96,8 @@ pub(crate) struct Call {
 /// The call as on the command line.
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "c{} ", self.clerk)?;
-        match &self.request {
-            Request::Read(query) => ShowQuery(query).fmt(f)?,
-            Request::Status { address } => write!(f, "status of {address}")?,
-            Request::ChangeMembers(change) => write!(f, "{change:?}")?,
-            Request::TransferLeader { to: Some(to) } => write!(f, "transfer-leader {to}")?,
-            Request::TransferLeader { to: None } => f.write_str("transfer-leader")?,
-            Request::PinLevel { level: Some(level) } => write!(f, "pin-level {level}")?,
-            Request::PinLevel { level: None } => f.write_str("pin-level none")?,
-            write if let Some(op) = write.op() => ShowOp(&op).fmt(f)?,
-            other => write!(f, "{other:?}")?,
-        }
-        write!(f, ", called at {} s", Seconds(self.called_us))
+        let (call, at) = (ShowCall(&self.request), Seconds(self.called_us));
+        write!(f, "c{} {call}, called at {at} s", self.clerk)
     }
 }
 

@@ -19,6 +19,7 @@ use crate::cluster::NOBODY;
 use crate::machine::environment::Source;
 use crate::machine::process;
 use crate::network::addresses::Address;
+use crate::report::recording;
 use crate::report::trace::record;
 use crate::report::words::{ShowReply, ShowRequest};
 use crate::world::World;
@@ -179,6 +180,7 @@ pub(crate) fn answer(world: &mut World, client: ClientId, request_id: u64, reply
     let Some(connection) = world.clerks.connections.get(client.0) else { return };
     let (node, clerk) = (connection.node, connection.clerk);
     record!(world, "n{} -> c{clerk} {}", node + 1, ShowReply(reply));
+    recording::reply(world, node, clerk, reply);
     let mut bytes = Vec::new();
     wire::encode_reply(request_id, reply, &mut bytes);
     send_down(world, client.0, bytes);
@@ -335,6 +337,7 @@ fn read(
             let (request_id, request) =
                 wire::decode_request(frame).expect("what a clerk asks is known");
             record!(world, "c{clerk} -> n{} {}", node + 1, ShowRequest(&request));
+            recording::request(world, clerk, node, &request);
             history::note_request(world, &request);
             let id = world.hosts[node].identity.node;
             world.checker.asked(id, ClientId(number), request_id, &request);

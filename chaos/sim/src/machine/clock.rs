@@ -12,12 +12,15 @@ pub(crate) struct Clock {
     rate_permille: u64,
     started_us: u64,
     ticks: Ticks,
+    /// A story lets another node stand first: the last tick of an election timeout is lost.
+    pub(crate) is_held: bool,
 }
 
 impl Clock {
     pub(crate) fn new(rate_permille: u64) -> Clock {
         let origin = Instant::now();
-        Clock { origin, rate_permille, started_us: 0, ticks: Ticks::new(Duration::MAX, origin) }
+        let ticks = Ticks::new(Duration::MAX, origin);
+        Clock { origin, rate_permille, started_us: 0, ticks, is_held: false }
     }
 
     /// Resets the clock at the start of a process.

@@ -48,6 +48,8 @@ struct Watch {
     snapshots: Vec<Snapshot>,
     /// Batches for the checker, which compares the logs of the nodes.
     written: Vec<Written>,
+    /// Encoded entries for the recording, once it has asked for them.
+    entries: Option<Vec<(Index, Vec<u8>)>>,
     /// Some entries that would have survived a power cut before may not survive one now.
     holds_less: bool,
     /// The process has ended: the next start shows which pending batches have survived.
@@ -182,6 +184,11 @@ impl WatchedDisk {
         out.append(&mut self.watch.borrow_mut().written);
     }
 
+    /// The entries written since the last call.
+    pub(crate) fn take_entries(&self) -> Vec<(Index, Vec<u8>)> {
+        self.watch.borrow_mut().entries.replace(Vec::new()).unwrap_or_default()
+    }
+
     /// Whether, since the last call, an entry may have been lost that would have survived a power
     /// cut before.
     pub(crate) fn take_holds_less(&self) -> bool {
@@ -302,7 +309,11 @@ impl Watch {
             (header.batch_len, header.is_base, header.hard_state, header.first_index);
         let segment = segment_number(path);
         let prev_term = self.log.term_at(first_index.prev()).unwrap_or_default();
-        let entries = header.entries(bytes);
+        if let Some(kept) = &mut self.entries {
+            kept.extend((first_index.0..).map(Index).zip(header.entries(bytes).map(Vec::from)));
+        }
+        let summary = |entry| (Term(u64_at(entry, 0)), digest(entry));
+        let entries: Vec<(Term, u64)> = header.entries(bytes).map(summary).collect();
         let last_index = Index(first_index.prev().0 + entries.len() as u64);
         let replaced = match is_base {
             true => {
@@ -466,14 +477,13 @@ impl Header {
         })
     }
 
-    fn entries(&self, batch: &[u8]) -> Vec<(Term, u64)> {
+    fn entries<'a>(&self, batch: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         let mut rest = &batch[HEADER_LEN..];
-        let mut entry = || {
+        (0..self.entry_count).map(move |_| {
             let (entry, behind) = rest.split_at(ENTRY_HEADER_LEN + (u32_at(rest, 20) & 0xff_ffff));
             rest = behind;
-            (Term(u64_at(entry, 0)), digest(entry))
-        };
-        (0..self.entry_count).map(|_| entry()).collect()
+            entry
+        })
     }
 }
 

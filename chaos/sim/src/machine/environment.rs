@@ -94,10 +94,13 @@ impl Environment for Simulated<'_, '_> {
 
     fn take_ticks(&mut self) -> u32 {
         if matches!(self.kind, TurnKind::AfterSync) {
-            0
-        } else {
-            self.clock.take_ticks(self.now_us)
+            return 0;
         }
+        let ticks = self.clock.take_ticks(self.now_us);
+        let runs_out = |(counted, timeout)| timeout <= counted + u64::from(ticks);
+        let is_held =
+            self.clock.is_held && self.process.raft().election_timer().is_some_and(runs_out);
+        if is_held { 0 } else { ticks }
     }
 
     fn read_peers(&mut self) {

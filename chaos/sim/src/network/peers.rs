@@ -12,8 +12,9 @@ use crate::machine::outgoing::Sent;
 use crate::machine::process;
 use crate::network::{Arrived, Packet, Posted};
 use crate::plan::network::LinkQuality;
+use crate::report::recording;
 use crate::report::trace::record;
-use crate::report::words::{ShowFrame, on_its_way};
+use crate::report::words::{ShowFrame, decoded};
 use crate::world::World;
 use crate::world::event::Event;
 
@@ -65,7 +66,8 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
         let delays = if sent.arrives_once { [delays[0], None] } else { delays };
         if is_lost {
             world.report.effects[Effect::LostMessage] += 1;
-            record!(world, "n{} -> n{} lost: {}", node + 1, to + 1, on_its_way(&sent.frame));
+            let text = || decoded(&sent.frame, |frame| ShowFrame(frame).to_string());
+            record!(world, "n{} -> n{} lost: {}", node + 1, to + 1, text());
         }
         world.report.effects[Effect::DuplicatedMessage] += u64::from(delays[1].is_some());
         let connection = world.network.connection(node, to, sent.purpose);
@@ -81,8 +83,12 @@ pub(crate) fn carry(world: &mut World, node: usize, part: Sent) {
             purpose: sent.purpose,
             number,
             is_old: false,
+            sent_us: world.now_us,
             frame: sent.frame,
         };
+        if is_lost {
+            recording::packet(world, &packet, true);
+        }
         if !sent.arrives_once {
             world.network.keep(&packet);
         }
@@ -178,17 +184,21 @@ pub(crate) fn deliver(world: &mut World, packet: Packet) {
         Arrived::Read => {
             world.report.effects[Effect::ReplayedMessage] += u64::from(packet.is_old);
             world.trace.bytes(&packet.frame);
-            read_frame(world, from, to, &packet.frame);
+            return read_frame(world, &packet);
         }
     }
+    recording::packet(world, &packet, true);
 }
 
-fn read_frame(world: &mut World, from: usize, to: usize, frame: &[u8]) {
+fn read_frame(world: &mut World, packet: &Packet) {
+    let Packet { from, to, .. } = *packet;
     let mut received = std::mem::replace(&mut world.received, FrameBuffer::new(0));
-    received.push(frame);
+    received.push(&packet.frame);
     let frame = received.next().expect("a good frame").expect("a whole frame");
     let frame = wire::peer::decode_peer(frame).expect("what a node sent");
-    if !(world.loses)(from, to, &frame) {
+    let is_lost = (world.loses)(from, to, &frame);
+    recording::packet(world, packet, is_lost);
+    if !is_lost {
         record!(world, "n{} -> n{} {}", from + 1, to + 1, ShowFrame(&frame));
         let from = world.hosts[from].identity.node;
         let now_us = world.hosts[to].clock.micros(world.now_us);
@@ -212,6 +222,6 @@ pub(crate) fn cuts_healed(world: &mut World) {
 /// The messages that waited for the end of a cut arrive, in order.
 pub(crate) fn resume_link(world: &mut World, from: usize, to: usize) {
     for packet in world.network.take_stalled(from, to) {
-        deliver(world, packet);
+        deliver(world, Packet { sent_us: world.now_us, ..packet });
     }
 }

@@ -75,7 +75,7 @@ pub(crate) fn broken(kind: FailureKind, rule: &str, detail: String) -> ! {
 /// Checks a safety rule: `must!(leader == id, "election safety", "{term} has two leaders")`.
 macro_rules! must {
     ($holds:expr, $rule:expr, $($detail:tt)+) => {
-        if !$holds {
+        if !$holds && !$crate::report::failure::is_tolerated($rule) {
             $crate::report::failure::broken(
                 $crate::report::failure::FailureKind::Safety, $rule, format!($($detail)+)
             );
@@ -88,6 +88,25 @@ thread_local! {
     static CATCHING: Cell<bool> = const { Cell::new(false) };
     /// The source location of the last panic of this thread.
     static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
+    /// Only within [`tolerate`]: the rules that were violated so far.
+    static TOLERATED: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+/// Runs `work` past the violations of safety rules, to show what follows from them. Returns those
+/// rules, too.
+pub(crate) fn tolerate<T>(work: impl FnOnce() -> T) -> (Result<T, Broken>, Vec<String>) {
+    TOLERATED.set(Some(Vec::new()));
+    (catch(work), TOLERATED.take().unwrap_or_default())
+}
+
+pub(crate) fn is_tolerated(rule: &str) -> bool {
+    TOLERATED.with_borrow_mut(|rules| {
+        let Some(rules) = rules else { return false };
+        if rules.iter().all(|known| known != rule) {
+            rules.push(rule.into());
+        }
+        true
+    })
 }
 
 /// Runs `work` and catches panics, without a message on the terminal. Other threads keep the
@@ -148,6 +167,15 @@ mod tests {
         let late = catch(|| broken(FailureKind::Liveness, "converges", "it did not".into()))
             .expect_err("it says so");
         assert_eq!((late.kind, late.rule.as_str()), (FailureKind::Liveness, "converges"));
+    }
+
+    #[test]
+    fn a_violation_is_tolerated_only_on_request_and_is_still_reported() {
+        let violate = || must!(false, "a rule", "");
+        let (done, rules) = tolerate(|| (violate(), violate()));
+        assert!(done.is_ok() && rules == ["a rule"]);
+        assert!(tolerate(|| panic!("a bug")).0.is_err());
+        assert!(catch(violate).is_err());
     }
 
     #[test]

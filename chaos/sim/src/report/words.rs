@@ -10,7 +10,7 @@ use wire::command::{Command, Op};
 use wire::frame::FrameBuffer;
 use wire::limits::FRAME_BODY_LEN_MAX;
 use wire::peer::PeerFrame;
-use wire::{At, Compare, Condition, Step, Txn};
+use wire::{At, Compare, Condition, MemberChange, Step, Txn};
 
 use crate::checks::ledger::{Identity, Value};
 use crate::clients::contents::shorten;
@@ -18,18 +18,12 @@ use crate::clients::contents::shorten;
 /// The maximum number of bytes of a key or value that are shown.
 const SHOWN_MAX: usize = 64;
 
-/// A frame between nodes.
-pub(crate) fn on_its_way(mut bytes: &[u8]) -> String {
+/// Looks at a frame between nodes that is still encoded.
+pub(crate) fn decoded<T>(bytes: &[u8], look: impl FnOnce(&PeerFrame<'_>) -> T) -> T {
     let mut received = FrameBuffer::new(FRAME_BODY_LEN_MAX);
-    while !bytes.is_empty() {
-        let space = received.space();
-        let (next, rest) = bytes.split_at(space.len().min(bytes.len()));
-        space[..next.len()].copy_from_slice(next);
-        received.filled(next.len());
-        bytes = rest;
-    }
+    received.push(bytes);
     let frame = received.next().expect("a good frame").expect("a whole frame");
-    ShowFrame(&wire::peer::decode_peer(frame).expect("what a node sent")).to_string()
+    look(&wire::peer::decode_peer(frame).expect("what a node sent"))
 }
 
 /// A message between nodes.
@@ -89,10 +83,38 @@ impl fmt::Display for ShowRequest<'_> {
             Request::Read(query) => ShowQuery(query).fmt(f),
             Request::Status => f.write_str("status"),
             Request::Members => f.write_str("members"),
-            Request::ChangeMembers { change, .. } => write!(f, "{change:?}"),
+            Request::ChangeMembers { change, .. } => show_change(change, f),
             Request::PinLevel { level } => write!(f, "pin level {level:?}"),
             Request::TransferLeader { to } => write!(f, "transfer leadership to {to:?}"),
         }
+    }
+}
+
+/// What a clerk is asked to do.
+pub(crate) struct ShowCall<'a>(pub(crate) &'a clerk::Request);
+
+impl fmt::Display for ShowCall<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use clerk::Request;
+        match self.0 {
+            Request::Read(query) => ShowQuery(query).fmt(f),
+            Request::Status { address } => write!(f, "status of {address}"),
+            Request::ChangeMembers(change) => show_change(change, f),
+            Request::TransferLeader { to: Some(to) } => write!(f, "transfer-leader {to}"),
+            Request::TransferLeader { to: None } => f.write_str("transfer-leader"),
+            Request::PinLevel { level: Some(level) } => write!(f, "pin-level {level}"),
+            Request::PinLevel { level: None } => f.write_str("pin-level none"),
+            write if let Some(op) = write.op() => ShowOp(&op).fmt(f),
+            other => write!(f, "{other:?}"),
+        }
+    }
+}
+
+fn show_change(change: &MemberChange, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match change {
+        MemberChange::Add { name, .. } => write!(f, "member add {name}"),
+        MemberChange::Remove { name, .. } => write!(f, "member remove {name}"),
+        other => write!(f, "{other:?}"),
     }
 }
 

@@ -1,0 +1,246 @@
+//! What the player shows of a run: the states of the nodes, messages, cut links and calls. All of
+//! it is read from outside the nodes. Times are virtual microseconds, and nodes count from 0.
+
+mod labels; // a few words for each entry, message and outcome
+
+use std::collections::BTreeMap;
+
+use raft::{Raft, RoleName};
+use serde::Serialize;
+use wire::{Reply, Request};
+
+use crate::machine::process;
+use crate::network::{Packet, peers};
+use crate::report::words::{ShowCall, ShowFrame, ShowReply, ShowRequest, decoded, shown};
+use crate::world::World;
+
+/// States and messages in a recording. Each takes some 150 bytes of the page.
+const EVENTS_MAX: usize = 30_000;
+/// A process that is away for longer counts as paused. Most syncs are shorter.
+const PAUSE_US_MIN: u64 = 20_000;
+/// The key whose value is shown at each node. All stories are about it.
+pub(crate) const KEY: &[u8] = b"x";
+
+/// A run, as the player reads it.
+#[derive(Default, Serialize)]
+pub struct Recording {
+    pub(crate) from_us: u64,
+    to_us: u64,
+    /// The number of events before `from_us` that did not fit.
+    left_out: usize,
+    /// By node, each new state with its time.
+    nodes: Vec<Vec<(u64, State)>>,
+    /// All links that are cut from each time on.
+    cuts: Vec<(u64, Vec<(usize, usize)>)>,
+    /// A label and a description, by `i7/t3`. If node 0 writes another entry with that id, which
+    /// Raft rules out, that is `i7/t3 at 0`.
+    entries: BTreeMap<String, (String, String)>,
+    flights: Vec<Flight>,
+    calls: Vec<Call>,
+    /// The captions of a story.
+    pub(crate) steps: Vec<Step>,
+    /// By node, the ticks that its election timer had counted at the last look.
+    #[serde(skip)]
+    counted: BTreeMap<usize, u64>,
+}
+
+/// A node that is down keeps its last state, unless its disk is lost.
+#[derive(Clone, Default, PartialEq, Serialize)]
+struct State {
+    role: &'static str,
+    term: u64,
+    vote: Option<usize>,
+    voters: usize,
+    commit: u64,
+    /// The entries up to this index are only in a snapshot.
+    base: u64,
+    /// For each term in the log: its last index, and the term.
+    log: Vec<(u64, u64)>,
+    /// When the election timer was set, and when it runs out.
+    timer: Option<(u64, u64)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    paused: bool,
+}
+
+/// A message. Its ends have names such as `n1` and `c2`.
+#[derive(Serialize)]
+struct Flight {
+    ends: [String; 2],
+    us: [u64; 2],
+    /// Empty for routine messages, such as heartbeats.
+    label: String,
+    text: String,
+    lost: bool,
+}
+
+#[derive(Serialize)]
+struct Call {
+    client: u64,
+    text: String,
+    called_us: u64,
+    returned_us: Option<u64>,
+    /// `ok`, `failed` or `unknown`, and what the client is told.
+    outcome: Option<(&'static str, String)>,
+}
+
+/// A caption, which describes the run up to this time.
+#[derive(Serialize)]
+pub(crate) struct Step {
+    pub(crate) at_us: u64,
+    pub(crate) source: &'static str,
+    pub(crate) text: String,
+    /// The index that it is about.
+    pub(crate) focus: Option<u64>,
+    /// The last answer to a client was wrong.
+    pub(crate) is_wrong: bool,
+}
+
+/// Notes what has changed since the last call.
+pub(crate) fn look(world: &mut World) {
+    let Some(mut recording) = world.recording.take() else { return };
+    recording.nodes.resize(world.hosts.len(), Vec::new());
+    for (node, host) in world.hosts.iter().enumerate() {
+        for (index, bytes) in host.disk.take_entries() {
+            let (id, words) = labels::entry(index, &bytes);
+            if *recording.entries.entry(id.clone()).or_insert(words.clone()) != words {
+                recording.entries.insert(format!("{id} at {node}"), words);
+            }
+        }
+        let before = recording.nodes[node].last().map(|(_, state)| state.clone());
+        let counted = recording.counted.entry(node).or_default();
+        let now = state(world, node, before.unwrap_or_default(), counted);
+        note(&mut recording.nodes[node], world.now_us, now);
+    }
+    note(&mut recording.cuts, world.now_us, world.network.cut_links().collect());
+    world.recording = Some(recording);
+}
+
+fn note<T: PartialEq>(series: &mut Vec<(u64, T)>, now_us: u64, now: T) {
+    if series.last().is_none_or(|(_, last)| *last != now) {
+        series.pop_if(|(at_us, _)| *at_us == now_us);
+        series.push((now_us, now));
+    }
+}
+
+fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State {
+    let host = &world.hosts[node];
+    let Some(running) = &host.process else {
+        let kept = if host.is_lost { State::default() } else { before };
+        return State { role: "down", timer: None, paused: false, value: None, ..kept };
+    };
+    let (raft, tick_us) = (running.raft(), world.plan.ticks.tick_us);
+    let timer = raft.election_timer().map(|(ticks, timeout)| {
+        let is_running = std::mem::replace(counted, ticks) <= ticks;
+        let (set_us, us) = (world.now_us.saturating_sub(ticks * tick_us), timeout * tick_us);
+        let same = before.timer.filter(|(set_us, end_us)| is_running && end_us - set_us == us);
+        same.unwrap_or((set_us, set_us + us))
+    });
+    let (base, last, mut log) = (raft.log().base().index.0, raft.log().last(), before.log);
+    if (before.base, log.last()) != (base, Some(&(last.index.0, last.term.0))) {
+        log.clear();
+        for entry in raft.log().from(raft.log().first_index()) {
+            log.pop_if(|(_, term)| *term == entry.term.0);
+            log.push((entry.index.0, entry.term.0));
+        }
+    }
+    State {
+        role: role(raft),
+        term: raft.term().0,
+        vote: raft.voted_for().and_then(|id| peers::place_of(world, node, id)),
+        voters: raft.membership().voters.len(),
+        commit: raft.commit_index().0,
+        base,
+        log,
+        timer,
+        value: running.state().get(KEY).map(|record| shown(&record.value).into()),
+        paused: world.now_us + PAUSE_US_MIN < host.paused_until_us
+            || before.paused && process::is_paused(world, node),
+    }
+}
+
+fn role(raft: &Raft) -> &'static str {
+    match raft.role() {
+        RoleName::Leader => "leader",
+        RoleName::Candidate => "candidate",
+        RoleName::PreCandidate => "pre-candidate",
+        RoleName::Follower if raft.membership().voters.contains(&raft.id()) => "follower",
+        RoleName::Follower => "non-voter",
+    }
+}
+
+/// A message between nodes arrives, or is lost.
+pub(crate) fn packet(world: &mut World, packet: &Packet, is_lost: bool) {
+    let Some(recording) = &mut world.recording else { return };
+    recording.flights.extend(decoded(&packet.frame, |frame| {
+        Some(Flight {
+            ends: [packet.from, packet.to].map(|node| format!("n{}", node + 1)),
+            us: [packet.sent_us, world.now_us],
+            label: labels::frame(frame)?,
+            text: ShowFrame(frame).to_string(),
+            lost: is_lost || world.hosts[packet.to].process.is_none(),
+        })
+    }));
+}
+
+/// Clients send streams of bytes, so only the node's end of a flight is seen. It is drawn with the
+/// shortest delay that it can have had.
+fn client_delay_us(world: &World) -> u64 {
+    world.conditions.as_ref().map_or(50, |conditions| conditions.way_us.start)
+}
+
+/// A node reads a request.
+pub(crate) fn request(world: &mut World, clerk: u64, node: usize, request: &Request<'_>) {
+    let us = [world.now_us.saturating_sub(client_delay_us(world)), world.now_us];
+    let Some(recording) = &mut world.recording else { return };
+    let (ends, text) = ([format!("c{clerk}"), format!("n{}", node + 1)], ShowRequest(request));
+    let text = labels::short(text.to_string());
+    recording.flights.push(Flight { ends, us, label: labels::verb(&text), text, lost: false });
+}
+
+/// A node sends a reply.
+pub(crate) fn reply(world: &mut World, node: usize, clerk: u64, reply: &Reply) {
+    let us = [world.now_us, world.now_us + client_delay_us(world)];
+    let Some(recording) = &mut world.recording else { return };
+    recording.flights.push(Flight {
+        ends: [format!("n{}", node + 1), format!("c{clerk}")],
+        us,
+        label: "reply".into(),
+        text: labels::short(ShowReply(reply).to_string()),
+        lost: !world.calm && world.clerks.is_cut(clerk, node),
+    });
+}
+
+/// Ends the recording. Of a long one only the end is kept, because that is where a run fails.
+pub(crate) fn finish(world: &mut World) -> Recording {
+    look(world);
+    let mut recording = *world.recording.take().unwrap_or_default();
+    let Recording { from_us, left_out, nodes, cuts, flights, .. } = &mut recording;
+    flights.sort_by_key(|flight| flight.us[0]);
+    let mut times = Vec::from_iter(flights.iter().map(|flight| flight.us[0]));
+    times.extend(nodes.iter().flatten().map(|(at_us, _)| at_us));
+    times.sort_unstable();
+    if EVENTS_MAX < times.len() {
+        *left_out = times.len() - EVENTS_MAX;
+        *from_us = times[*left_out];
+    }
+    let from_us = *from_us;
+    flights.retain(|flight| from_us <= flight.us[0]);
+    nodes.iter_mut().for_each(|states| begin_at(states, from_us));
+    begin_at(cuts, from_us);
+    let calls = world.clerks.calls.iter().filter(|call| from_us <= call.called_us);
+    let calls = calls.map(|call| Call {
+        client: call.clerk,
+        text: labels::short(ShowCall(&call.request).to_string()),
+        called_us: call.called_us,
+        returned_us: call.returned_us,
+        outcome: call.outcome.as_ref().map(labels::outcome),
+    });
+    Recording { to_us: world.now_us, calls: calls.collect(), ..recording }
+}
+
+/// Drops what was outdated at this time.
+fn begin_at<T>(series: &mut Vec<(u64, T)>, from_us: u64) {
+    series.drain(..series.partition_point(|(at_us, _)| *at_us <= from_us).saturating_sub(1));
+}

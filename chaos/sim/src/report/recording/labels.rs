@@ -1,0 +1,112 @@
+//! A few words for each entry, message and outcome, for readers who know only the Raft paper.
+
+use clerk::{Answer, ClerkError};
+use raft::{AppendOutcome, ENTRY_HEADER_LEN, EntryHeader, EntryKind, Index, Message};
+use wire::command::{Command, Op, decode_membership};
+use wire::{MemberRole, PeerFrame, Write};
+
+use crate::cluster::Outcome;
+use crate::report::words::{Named, ShowOp, shown};
+
+/// The bytes of a description.
+const TEXT_LEN_MAX: usize = 120;
+
+pub(super) fn short(mut text: String) -> String {
+    if TEXT_LEN_MAX < text.len() {
+        text.replace_range(text.floor_char_boundary(TEXT_LEN_MAX).., "…");
+    }
+    text
+}
+
+pub(super) fn verb(text: &str) -> String {
+    text.chars().take_while(char::is_ascii_alphabetic).collect()
+}
+
+/// The id of an encoded entry, with a label that fits into its box and a description.
+pub(super) fn entry(index: Index, bytes: &[u8]) -> (String, (String, String)) {
+    let header = EntryHeader::decode(bytes).expect("a node writes entries");
+    let payload = &bytes[ENTRY_HEADER_LEN..];
+    let (label, text) = match (header.kind, Command::decode(payload)) {
+        (EntryKind::NoOp, _) => ("no-op".into(), "the empty entry of a new leader".into()),
+        (EntryKind::Membership, _) => {
+            let members = decode_membership(payload).unwrap_or_default();
+            let all = members.iter().map(|member| format!("{}: {:?}", member.name, member.role));
+            let label = match members.iter().find(|member| member.role != MemberRole::Voter) {
+                Some(new) => format!("add {}", new.name),
+                None => format!("{} voters", members.len()),
+            };
+            (label, Vec::from_iter(all).join(", "))
+        }
+        (_, Ok(Command::Write { call, op } | Command::WriteBy { call, op, .. })) => {
+            let text = format!("{}, {}", ShowOp(&op), Named((call.session, call.seq)));
+            (assignment(&op).unwrap_or_else(|| verb(&text)), text)
+        }
+        (_, Ok(Command::Announce(_))) => ("boot".into(), "a member has started".into()),
+        _ => ("upkeep".into(), "housekeeping of the leader".into()),
+    };
+    (header.meta(index).id().to_string(), (label, short(text)))
+}
+
+/// `x=A` or `x+=B`. Of a long value only the name is shown.
+fn assignment(op: &Op<'_>) -> Option<String> {
+    let Op::Key { key, only_if: None, write } = op else { return None };
+    let sign = if matches!(write, Write::Put { .. }) { "=" } else { "+=" };
+    let value = shown(write.traits().value?);
+    Some(format!("{}{sign}{}", shown(key), value.split([':', ';']).next()?))
+}
+
+/// Empty for a routine message. `None`: it is no part of Raft, and is not shown.
+pub(super) fn frame(frame: &PeerFrame<'_>) -> Option<String> {
+    let message = match frame {
+        PeerFrame::Raft { message, .. } => message,
+        PeerFrame::SnapshotFetch { .. } => return Some("send it".into()),
+        PeerFrame::SnapshotChunk { .. } => return Some("snapshot".into()),
+        PeerFrame::Forward { .. } => return Some("forward".into()),
+        PeerFrame::ForwardReply { .. } => return Some("reply".into()),
+        _ => return None,
+    };
+    Some(match message {
+        Message::PreVote { .. } => "pre-vote?".into(),
+        Message::RequestVote { .. } => "vote?".into(),
+        Message::PreVoteReply { vote_granted, .. }
+        | Message::RequestVoteReply { vote_granted, .. } => {
+            if *vote_granted { "yes" } else { "no" }.into()
+        }
+        Message::Append { prev_log_index, entries, .. } => match &entries[..] {
+            [] => format!("have {}?", prev_log_index.0),
+            [one] => format!("append {}", one.index.0),
+            [first, .., last] => format!("append {}–{}", first.index.0, last.index.0),
+        },
+        Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } => {
+            format!("ok {}", match_index.0)
+        }
+        Message::AppendReply { .. } => "no".into(),
+        Message::InstallSnapshot { .. } => "snapshot?".into(),
+        Message::Heartbeat { read_tag: Some(_), .. } => "still leader?".into(),
+        Message::HeartbeatReply { read_tag: Some(_), term, .. } => format!("term {}", term.0),
+        Message::Heartbeat { .. } | Message::HeartbeatReply { .. } => String::new(),
+        Message::ReadIndex { .. } => "read index?".into(),
+        Message::ReadIndexReply { index, .. } => format!("read at {}", index.0),
+        Message::TimeoutNow { .. } => "take over".into(),
+    })
+}
+
+/// The class of an outcome, and what the client is told.
+pub(super) fn outcome(outcome: &Outcome) -> (&'static str, String) {
+    let told = match outcome {
+        Ok(Answer::Written(written)) => {
+            let name = written.outcome.name().replace('_', " ");
+            format!("{name}, at index {}", written.position.0)
+        }
+        Ok(Answer::Records { records, .. }) if records.is_empty() => "no such key".into(),
+        Ok(Answer::Records { records, .. }) => {
+            let pairs = records.iter().map(|it| [shown(&it.key), shown(&it.value)].join(" = "));
+            Vec::from_iter(pairs).join(", ")
+        }
+        Ok(Answer::Range { page, .. }) => format!("keys found: {}", page.records.len()),
+        Ok(_) => "done".into(),
+        Err(ClerkError::Unknown { .. }) => return ("unknown", "outcome unknown".into()),
+        Err(error) => return ("failed", short(error.to_string())),
+    };
+    ("ok", short(told))
+}

@@ -1,0 +1,153 @@
+//! Stories of clients: retries and reads.
+
+use clerk::{Query, Request};
+use raft::RoleName::{Follower, Leader};
+use wire::Op;
+
+use super::Story;
+use super::stage::{C1, C2, LONG_MS, N1, N2, N3, Stage, Unmet, get};
+use crate::report::recording::KEY;
+
+pub(super) const RETRY: Story = Story {
+    name: "retry",
+    title: "A retried append counts once",
+    section: "8",
+    flaw: Some("the client retries under a new number"),
+    node_count: 3,
+    script: retry,
+};
+
+fn retry(s: &mut Stage) -> Result<(), Unmet> {
+    s.form(N1)?;
+    s.begin()?;
+    let (append, index) = (Request::from(Op::append(KEY, b"B")), s.last(N1).next());
+    let timeout_ms = if s.is_broken { 300 } else { LONG_MS };
+    let mut call = s.ask(C1, append.clone(), timeout_ms);
+    s.focus = Some(index);
+    s.say(
+        "§8",
+        "The key x has the value A, and client c1 wants to append B to it. A client numbers its \
+         writes within its session: this is call 2.",
+    );
+    s.until(|s| s.last(N1) == index)?;
+    s.reach_only(C1, &[]);
+    s.until_current(&[N1])?;
+    s.say(
+        "§5.3",
+        "n1 replicates the append as entry {i}, commits it and applies it, so x is AB. But its \
+         reply does not get through.",
+    );
+    s.until_current(&[N2, N3])?;
+    s.crash(N1);
+    s.elect(N2)?;
+    s.until_current(&[N2, N3])?;
+    s.say(
+        "§8",
+        "n1 fails, and n2 takes over. The client cannot tell whether its request or only the reply \
+         was lost. The nodes can: when they applied entry {i}, they kept the result under the \
+         client's session and number.",
+    );
+    s.reach_only(C1, &[N2, N3]);
+    if s.is_broken {
+        call = s.ask(C1, append, LONG_MS);
+    }
+    s.until_done(call)?;
+    s.until_current(&[N2, N3])?;
+    if s.is_broken {
+        s.say(
+            "§8",
+            "Here the assumption breaks: the client gives up, and repeats the append under a new \
+             number, as a retry loop in a script would. To the nodes that is another write, so \
+             they apply it.",
+        );
+        s.read(C1, "ABB")?;
+        s.say(
+            "§8",
+            "The client meant to append B once, and reads ABB. All logs agree, and Raft did \
+             nothing wrong: only the client can say that two requests are the same.",
+        )
+        .is_wrong = true;
+    } else {
+        s.say(
+            "§8",
+            "The client sends the append again, still as call 2. The state machine knows that \
+             number, so it changes nothing, and the client gets the kept result of index {i}.",
+        );
+        s.read(C1, "AB")?;
+        s.say("§8", "A read returns AB. The append was sent twice, and has taken effect once.");
+    }
+    Ok(())
+}
+
+pub(super) const STALE_LEADER: Story = Story {
+    name: "stale-leader",
+    title: "A deposed leader cannot serve a read",
+    section: "8",
+    flaw: Some("the read skips the majority"),
+    node_count: 3,
+    script: stale_leader,
+};
+
+fn stale_leader(s: &mut Stage) -> Result<(), Unmet> {
+    s.form(N1)?;
+    s.begin()?;
+    s.pause(N1, 10 * LONG_MS);
+    s.partition(&[N1]);
+    s.reach_only(C2, &[N1]);
+    s.say(
+        "§8",
+        "The key x has the value A. The leader n1 stalls, as a virtual machine sometimes does, and \
+         is cut off from the other nodes.",
+    );
+    s.elect(N2)?;
+    let writer = s.client_of(N2);
+    s.write(writer, "B")?;
+    s.until_current(&[N2, N3])?;
+    s.say(
+        "§5.2, §5.3",
+        "The others elect n2, which commits x=B and tells the client. From now on every read must \
+         return B.",
+    );
+    s.wake(N1);
+    let request = if s.is_broken { Request::Read(Query::get_stale(KEY)) } else { get() };
+    let call = s.ask(C2, request, LONG_MS);
+    s.say(
+        "§8",
+        "n1 wakes up. As far as it knows, it still leads and x is still A. Client c2 can reach it, \
+         and asks for x.",
+    );
+    if s.is_broken {
+        s.until_read(call, "A")?;
+        s.expect(s.is(N1, Leader, 1))?;
+        s.say(
+            "§8",
+            "Here the assumption breaks: the client trusts “the leader”, and has told it not to \
+             ask a majority (--stale). It gets A at once, although B was acknowledged before the \
+             read began.",
+        )
+        .is_wrong = true;
+        return Ok(());
+    }
+    s.run_for_ms(8);
+    s.until_at(N1, raft::Raft::is_leader)?;
+    s.say(
+        "§8",
+        "n1 does not answer from its own copy. It first sends a round of heartbeats: if a majority \
+         still answers in term 1, no newer leader can have committed anything.",
+    );
+    s.until(|s| s.is(N1, Follower, 1))?;
+    s.expect(s.outcome(call).is_none())?;
+    s.say(
+        "dissertation §6.2",
+        "No answer comes, so the read stays unanswered. After an election timeout without a \
+         majority, n1 steps down.",
+    );
+    s.reach_only(C2, &[N1, N2, N3]);
+    s.until_read(call, "B")?;
+    s.say(
+        "§8",
+        "The client tries the other nodes. n3 confirms that n2 leads, and the client gets B. It \
+         had to wait, but it never saw the old value.",
+    );
+    Ok(())
+}

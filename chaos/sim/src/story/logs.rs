@@ -1,0 +1,296 @@
+//! Stories of logs: repair, commitment, snapshots and members.
+
+use clerk::Request;
+use node::limits::APPEND_BYTES_MAX;
+use raft::RoleName::{Follower, Leader};
+use raft::{Message, Term};
+use wire::{MemberChange, PeerFrame};
+
+use super::Story;
+use super::stage::{C1, C2, LONG_MS, N1, N2, N3, N4, N5, Stage, Unmet, put};
+use crate::clients::contents::word;
+use crate::clients::operator;
+
+/// A client gives up before there is another leader, so it does not repeat its write.
+const IMPATIENT_MS: u64 = 200;
+
+pub(super) const LOG_REPAIR: Story = Story {
+    name: "log-repair",
+    title: "The log of a cut-off leader is repaired",
+    section: "5.3",
+    flaw: None,
+    node_count: 3,
+    script: log_repair,
+};
+
+fn log_repair(s: &mut Stage) -> Result<(), Unmet> {
+    s.form(N1)?;
+    s.begin()?;
+    s.partition(&[N1]);
+    s.say(
+        "§5.3",
+        "All three logs agree. Then the leader n1 is cut off from its followers, but not from its \
+         clients.",
+    );
+    let index = s.last(N1).next();
+    s.focus = Some(index);
+    let calls = ["B", "C", "D"].map(|value| s.ask(C1, put(value), IMPATIENT_MS));
+    s.until(|s| s.last(N1).0 == index.0 + 2)?;
+    s.say(
+        "§5.3",
+        "n1 has not noticed yet, and appends three writes. They reach no other node, so it cannot \
+         commit them, and the client gets no answer.",
+    );
+    s.elect(N2)?;
+    let writer = s.client_of(N2);
+    s.write(writer, "E")?;
+    s.expect(calls.iter().all(|call| matches!(s.outcome(*call), Some(Err(_)))))?;
+    s.say(
+        "§5.3",
+        "n1 steps down for lack of a majority. The other two elect n2, and commit entries of term \
+         2 at the same indexes. From index {i} on, the logs conflict.",
+    );
+    s.hand_over(N3)?;
+    s.until_current(&[N2, N3])?;
+    s.say(
+        "§5.3",
+        "An operator moves the leadership on to n3. A new leader does not know where the log of n1 \
+         parts from its own, so it begins by assuming that they agree.",
+    );
+    s.heal();
+    let next_index = |raft: &raft::Raft| raft.progress().next().map(|(_, n1)| n1.next_index());
+    s.until_at(N3, |raft| next_index(raft) == Some(index))?;
+    s.expect(s.is(N1, Follower, 3))?;
+    s.say(
+        "§5.3",
+        "The cut heals. Each AppendEntries names the index and term of the entry before it. n1 has \
+         another term there, and refuses. So n3 goes back to the last entry that they share, and \
+         sends everything after it.",
+    );
+    s.until_current(&[N1])?;
+    s.say(
+        "§5.3",
+        "n1 deletes its conflicting entries, and takes those of the leader. B, C and D are gone, \
+         and that breaks no promise: the client was never told that they were done.",
+    );
+    Ok(())
+}
+
+pub(super) const FIGURE_8: Story = Story {
+    name: "figure-8",
+    title: "Figure 8: on a majority, but not committed",
+    section: "5.4.2",
+    flaw: None,
+    node_count: 5,
+    script: figure_8,
+};
+
+fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
+    s.form(N2)?;
+    s.hand_over(N1)?;
+    s.begin()?;
+    let index = s.last(N1).next();
+    let has = |s: &Stage, node, term| s.raft(node).log().term_at(index) == Some(Term(term));
+    s.focus = Some(index);
+    s.say(
+        "§5.4.2",
+        "Is an entry safe once a majority has it? Not always. Watch index {i}, which is index 2 in \
+         the paper's figure; n1 to n5 are its S1 to S5. n1 leads in term 2.",
+    );
+    // Entries of terms 3 and 4 never arrive, and that of term 2 never at n4.
+    s.lose(|_, to, frame| {
+        matches!(frame, PeerFrame::Raft { message: Message::Append { entries, .. }, .. }
+            if entries.iter().any(|entry| matches!((entry.term.0, to), (3 | 4, _) | (2, N4))))
+    });
+    s.partition(&[N1, N2]);
+    let call = s.ask(C1, put(word("B", APPEND_BYTES_MAX)), IMPATIENT_MS);
+    s.until(|s| has(s, N2, 2))?;
+    s.say(
+        "Figure 8 (a)",
+        "n1 appends x=B at index {i}, in term 2. The entry reaches only n2. (The value has 1 MiB, \
+         so it always travels in a message of its own. That will matter.)",
+    );
+    s.crash(N1);
+    s.heal();
+    s.elect(N5)?;
+    s.expect(has(s, N5, 3))?;
+    s.say(
+        "Figure 8 (b)",
+        "n1 fails. n5 wins term 3 with the votes of n3 and n4, which never saw x=B. Like every new \
+         leader it appends an empty entry, so n5 now has a rival entry at index {i}, of term 3. \
+         Its messages are lost.",
+    );
+    s.crash(N5);
+    s.start(N1);
+    s.elect(N1)?;
+    s.expect(s.is(N1, Leader, 4))?;
+    s.say(
+        "Figure 8 (c)",
+        "n5 fails, with that entry on its disk. n1 restarts, wins term 4, and goes on replicating \
+         its log. Every message with its new entries of term 4 is lost, but x=B travels alone.",
+    );
+    s.until_at(N1, |raft| {
+        raft.progress().filter(|(_, it)| it.match_index() == index).count() == 2
+    })?;
+    s.expect(has(s, N3, 2) && s.raft(N1).commit_index() < index)?;
+    s.say(
+        "Figure 8 (c), §5.4.2",
+        "x=B is now on three of five nodes, and n1 knows it. Yet n1 does not commit it, because \
+         the entry is of term 2, and a leader counts copies only for entries of its own term, 4. \
+         The danger is n5: its log ends in term 3, which beats the term 2 of n2, n3 and n4 in an \
+         election.",
+    );
+    s.crash(N1);
+    s.start(N5);
+    s.elect(N5)?;
+    s.expect(s.is(N5, Leader, 5) && has(s, N2, 2) && has(s, N3, 2))?;
+    s.say(
+        "Figure 8 (d), §5.4.1",
+        "And so it happens: n1 fails, and n5 returns and wins term 5. Even n2 and n3 vote for it, \
+         although they have x=B and n5 does not. A voter compares only the last entries of the two \
+         logs, and the higher term wins.",
+    );
+    s.lose(|_, _, _| false);
+    s.until_current(&[N2, N3, N4, N5])?;
+    s.expect(has(s, N2, 3) && matches!(s.outcome(call), Some(Err(_))))?;
+    s.say(
+        "Figure 8 (d)",
+        "n5 overwrites index {i} with its own entry. x=B was on a majority, and is gone. Had n1 \
+         committed it, a write that clients could rely on would now be lost. As it is, no node \
+         applied it, and its client was only told “unknown”.",
+    );
+    s.start(N1);
+    s.run_for_ms(150);
+    s.until_current(&[N1, N2, N3, N4, N5])?;
+    s.say(
+        "Figure 8 (e)",
+        "What would have made x=B safe? An entry of term 4 after it, on a majority. Those logs \
+         would have ended in term 4, so they would have refused n5 their votes. That is how n5 has \
+         just committed its old entry of term 3: together with one of term 5.",
+    );
+    Ok(())
+}
+
+pub(super) const SNAPSHOT: Story = Story {
+    name: "snapshot",
+    title: "A follower that lags gets a snapshot",
+    section: "7",
+    flaw: None,
+    node_count: 3,
+    script: snapshot,
+};
+
+fn snapshot(s: &mut Stage) -> Result<(), Unmet> {
+    s.world.plan.max_log_bytes = node::MaxLogBytes::Above(260);
+    s.form(N1)?;
+    s.begin()?;
+    let needed = s.last(N3).next();
+    s.focus = Some(needed);
+    s.crash(N3);
+    s.say(
+        "§7",
+        "n3 goes down. The next entry that it will need is {i}. In this story the nodes keep only \
+         a few entries in their logs.",
+    );
+    s.run_for_ms(400);
+    s.write(C1, "B")?;
+    s.until_current(&[N1, N2])?;
+    s.expect(s.raft(N1).log().first_index() <= needed)?;
+    s.say(
+        "§5.3",
+        "n1 and n2 are a majority, so writes go on. If n3 came back now, the leader would simply \
+         send it that entry.",
+    );
+    let is_compacted =
+        |s: &Stage| (N1..=N2).all(|node| needed.next() < s.raft(node).log().first_index());
+    for value in 'C'..='Z' {
+        if !is_compacted(s) {
+            s.write(C1, &value.to_string())?;
+            s.until_current(&[N1, N2])?;
+        }
+    }
+    s.expect(is_compacted(s))?;
+    s.say(
+        "§7",
+        "A log cannot grow for ever. Each node, on its own, saves its applied state as a snapshot, \
+         and drops the older entries that it covers. Entry {i} no longer exists anywhere.",
+    );
+    s.start(N3);
+    s.until_at(N3, |raft| needed < raft.log().first_index())?;
+    s.say(
+        "§7, Figure 13",
+        "n3 returns. The leader cannot send entry {i}, so it offers its snapshot \
+         (InstallSnapshot). n3 fetches it, and replaces its state and its log. Its x jumps ahead \
+         without passing through the values in between.",
+    );
+    s.write(C1, "Z")?;
+    s.until_current(&[N1, N2, N3])?;
+    s.say(
+        "§7",
+        "A snapshot records the index and term of its last entry, so AppendEntries can go on from \
+         there. n3 is an ordinary follower again.",
+    );
+    Ok(())
+}
+
+pub(super) const MEMBERS: Story = Story {
+    name: "members",
+    title: "One member joins, and another leaves",
+    section: "6",
+    flaw: None,
+    node_count: 4,
+    script: members,
+};
+
+fn members(s: &mut Stage) -> Result<(), Unmet> {
+    let voters = |s: &Stage| s.raft(N1).membership().voters.len();
+    s.form(N1)?;
+    s.remove_and_add_member(N4, 500);
+    s.until(|s| voters(s) == 3)?;
+    operator::lose(&mut s.world, N4);
+    s.begin()?;
+    s.say(
+        "§6, dissertation §4.1",
+        "Three nodes vote, and the empty machine n4 is to replace n3. The paper changes members by \
+         joint consensus. kvraft uses the simpler way of the dissertation: it adds or removes one \
+         voter at a time.",
+    );
+    s.until(|s| s.raft(N1).membership().members().count() == 4)?;
+    s.focus = Some(s.last(N1));
+    s.until_current(&[N1, N2, N3])?;
+    s.say(
+        "§6",
+        "The list of members is itself an entry of the log. Entry {i} adds n4, but without a vote: \
+         its log is empty, and counting it now could stall the cluster.",
+    );
+    s.until(|s| s.is_up(N4) && s.focus <= Some(s.last(N4)))?;
+    s.expect(voters(s) == 3)?;
+    s.say("§6", "n4 starts, and the leader sends it the log. A majority is still two of three.");
+    s.until(|s| voters(s) == 4)?;
+    s.focus = Some(s.raft(N1).membership_index());
+    s.say(
+        "dissertation §4.1",
+        "n4 has caught up, so entry {i} makes it a voter. A node uses a new list as soon as it has \
+         it, and for a moment they disagree. That is safe: any two of the old three and any three \
+         of the new four share a node, so there cannot be two leaders.",
+    );
+    s.until_current(&[N1, N2, N3, N4])?;
+    let remove = MemberChange::Remove { name: "n3".into(), force: false };
+    let call = s.ask(C2, Request::ChangeMembers(remove), LONG_MS);
+    s.until_done(call)?;
+    s.focus = Some(s.raft(N1).membership_index());
+    s.say(
+        "dissertation §4.1",
+        "The next change may begin only when the last is committed. Entry {i} removes n3, and a \
+         majority is two of three again.",
+    );
+    s.crash(N3);
+    s.crash(N2);
+    s.write(C1, "B")?;
+    s.say(
+        "§6",
+        "n3 can be switched off. Even if n2 fails as well, n1 and n4 are a majority, and commit a \
+         write.",
+    );
+    Ok(())
+}

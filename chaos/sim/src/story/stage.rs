@@ -1,0 +1,205 @@
+//! A scripted cluster whose network is slow enough to watch, and its captions.
+
+use std::ops::{Deref, DerefMut};
+use std::panic::Location;
+
+use clerk::{Answer, Query, Request};
+use raft::{Index, Raft, RoleName};
+use wire::Op;
+
+use crate::clients::clerks;
+use crate::cluster::{CallId, ClerkId, Cluster, Conditions, Limits};
+use crate::report::recording::{KEY, Step};
+use crate::world::event::Event;
+
+pub(super) const N1: usize = 0;
+pub(super) const N2: usize = 1;
+pub(super) const N3: usize = 2;
+pub(super) const N4: usize = 3;
+pub(super) const N5: usize = 4;
+pub(super) const C1: ClerkId = ClerkId(1);
+pub(super) const C2: ClerkId = ClerkId(2);
+
+/// The delay of every message.
+const WAY_US: u64 = 15_000;
+/// Longer than anything in a story takes.
+pub(super) const LONG_MS: u64 = 4_000;
+
+/// What a script has waited for in vain.
+pub(super) struct Unmet(pub(super) String);
+
+pub(super) struct Stage {
+    cluster: Cluster,
+    pub(super) is_broken: bool,
+    /// The index that the captions are about. They call it `{i}`.
+    pub(super) focus: Option<Index>,
+}
+
+impl Deref for Stage {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Stage {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+}
+
+pub(super) fn put(value: impl AsRef<[u8]>) -> Request {
+    Op::put(KEY, value.as_ref()).into()
+}
+
+pub(super) fn get() -> Request {
+    Request::Read(Query::get(KEY))
+}
+
+impl Stage {
+    pub(super) fn new(seed: u64, node_count: usize, is_broken: bool) -> Stage {
+        let conditions = Conditions { way_us: WAY_US..WAY_US + 1, ..Conditions::reliable() };
+        let mut cluster = Cluster::stopped(seed, node_count, conditions, Limits::default());
+        cluster.world.recording = Some(Box::default());
+        Stage { cluster, is_broken, focus: None }
+    }
+
+    /// Forms the cluster under this leader, and adds two clients.
+    pub(super) fn form(&mut self, leader: usize) -> Result<(), Unmet> {
+        let nodes = Vec::from_iter(0..self.size());
+        nodes.iter().for_each(|node| self.start(*node));
+        self.elect(leader)?;
+        self.run_for_ms(1_500);
+        for _ in [C1, C2] {
+            clerks::add_clerk_of(&mut self.world, nodes.clone());
+        }
+        Ok(())
+    }
+
+    /// Sets `x` to `A`. What happens after that is shown.
+    pub(super) fn begin(&mut self) -> Result<(), Unmet> {
+        self.write(C1, "A")?;
+        self.read(C2, "A")?;
+        self.run_for_ms(200);
+        let now_us = self.world.now_us;
+        self.world.recording.as_mut().expect("it is recorded").from_us = now_us;
+        Ok(())
+    }
+
+    /// Ends a step. `source` is a section of the paper or of the dissertation.
+    pub(super) fn say(&mut self, source: &'static str, text: &str) -> &mut Step {
+        // Messages that were just sent get out of their node.
+        self.run_for_us(WAY_US / 2);
+        let (at_us, focus) = (self.world.now_us - 1, self.focus.map(|index| index.0));
+        let text = text.replace("{i}", &focus.unwrap_or(0).to_string());
+        let steps = &mut self.world.recording.as_mut().expect("it is recorded").steps;
+        steps.push_mut(Step { at_us, source, text, focus, is_wrong: false })
+    }
+
+    #[track_caller]
+    pub(super) fn expect(&self, holds: bool) -> Result<(), Unmet> {
+        let place = Location::caller();
+        holds.then_some(()).ok_or_else(|| Unmet(format!("{place} is untrue:\n{}", self.describe())))
+    }
+
+    #[track_caller]
+    pub(super) fn until(&mut self, holds: impl Fn(&Stage) -> bool) -> Result<(), Unmet> {
+        let end_ms = self.now_ms() + LONG_MS;
+        while !holds(self) && self.now_ms() < end_ms {
+            self.run_for_ms(1);
+        }
+        self.expect(holds(self))
+    }
+
+    /// Waits until a node has acted on its input: its work may be left for its next tick.
+    #[track_caller]
+    pub(super) fn until_at(
+        &mut self,
+        node: usize,
+        holds: impl Fn(&Raft) -> bool,
+    ) -> Result<(), Unmet> {
+        self.until(|s| holds(s.raft(node)) && !s.raft(node).has_ready())
+    }
+
+    /// Waits until these nodes have applied the whole log of the leader.
+    #[track_caller]
+    pub(super) fn until_current(&mut self, nodes: &[usize]) -> Result<(), Unmet> {
+        self.until(|s| {
+            let last = s.leader().map(|leader| s.last(leader));
+            nodes.iter().all(|node| Some(s.raft(*node).applied_index()) == last)
+        })
+    }
+
+    pub(super) fn raft(&self, node: usize) -> &Raft {
+        self.node(node).expect("it is up").raft()
+    }
+
+    pub(super) fn last(&self, node: usize) -> Index {
+        self.raft(node).log().last_index()
+    }
+
+    pub(super) fn is(&self, node: usize, role: RoleName, term: u64) -> bool {
+        (self.raft(node).role(), self.raft(node).term().0) == (role, term)
+    }
+
+    /// Lets only the election timers of these nodes run out.
+    pub(super) fn favour(&mut self, nodes: &[usize]) {
+        for (node, host) in self.world.hosts.iter_mut().enumerate() {
+            host.clock.is_held = !nodes.contains(&node);
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn elect(&mut self, node: usize) -> Result<(), Unmet> {
+        self.favour(&[node]);
+        self.until_at(node, Raft::is_leader)?;
+        self.favour(&[]);
+        Ok(())
+    }
+
+    #[track_caller]
+    pub(super) fn hand_over(&mut self, node: usize) -> Result<(), Unmet> {
+        let to = Some(format!("n{}", node + 1));
+        let call = self.ask(C2, Request::TransferLeader { to }, LONG_MS);
+        self.until_done(call)
+    }
+
+    /// Ends the pause of a node that was cut off, so what was sent to it meanwhile is lost.
+    pub(super) fn wake(&mut self, node: usize) {
+        let host = &mut self.world.hosts[node];
+        host.paused_until_us = 0;
+        host.inbox.retain(|event| !matches!(event, Event::Deliver { .. }));
+        let incarnation = host.incarnation;
+        self.world.after(0, Event::Wake { node, incarnation });
+    }
+
+    #[track_caller]
+    pub(super) fn until_done(&mut self, call: CallId) -> Result<(), Unmet> {
+        self.until(|s| matches!(s.outcome(call), Some(Ok(_))))
+    }
+
+    #[track_caller]
+    pub(super) fn until_read(&mut self, call: CallId, value: &str) -> Result<(), Unmet> {
+        self.until_done(call)?;
+        self.expect(matches!(self.outcome(call),
+            Some(Ok(Answer::Records { records, .. })) if records[0].value == value.as_bytes()))
+    }
+
+    #[track_caller]
+    pub(super) fn write(&mut self, clerk: ClerkId, value: &str) -> Result<(), Unmet> {
+        let call = self.ask(clerk, put(value), LONG_MS);
+        self.until_done(call)
+    }
+
+    #[track_caller]
+    pub(super) fn read(&mut self, clerk: ClerkId, value: &str) -> Result<(), Unmet> {
+        let call = self.ask(clerk, get(), LONG_MS);
+        self.until_read(call, value)
+    }
+
+    /// A new client, which knows only this node. The first two would spend a step on finding it.
+    pub(super) fn client_of(&mut self, node: usize) -> ClerkId {
+        ClerkId(clerks::add_clerk_of(&mut self.world, vec![node]))
+    }
+}

@@ -1,0 +1,88 @@
+//! A real browser, for the tests of pages.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Stdio};
+
+use serde_json::{Value, json};
+
+use crate::wait::WAIT_MAX;
+use crate::{process, programs, wait_for};
+
+/// Chromium with one tab. It speaks the DevTools protocol on descriptors 3 and 4.
+pub struct Browser {
+    process: Child,
+    replies: BufReader<ChildStdout>,
+    session: Value,
+}
+
+impl Browser {
+    /// It keeps its profile in `dir`.
+    pub fn open(url: &str, dir: &Path) -> Browser {
+        let mut shell = programs::command("sh");
+        shell.args(["-c", "exec chromium --headless --no-sandbox --disable-gpu --remote-debugging-pipe --user-data-dir=\"$0\" 3<&0 4>&1 > /dev/null 2>&1"]);
+        shell.arg(dir.join("profile")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = process::spawn(shell).expect("it starts");
+        let replies = BufReader::new(process.stdout.take().expect("a pipe"));
+        let mut browser = Browser { process, replies, session: "".into() };
+        let mut tab = browser.call("Target.createTarget", json!({ "url": url }));
+        tab["flatten"] = true.into();
+        browser.session = browser.call("Target.attachToTarget", tab)["sessionId"].take();
+        browser
+    }
+
+    fn call(&mut self, method: &str, params: Value) -> Value {
+        let call =
+            json!({ "id": 1, "sessionId": self.session, "method": method, "params": params });
+        write!(self.process.stdin.as_ref().expect("a pipe"), "{call}\0").expect("it reads");
+        let mut messages = (&mut self.replies).split(0).map(|bytes| {
+            serde_json::from_slice::<Value>(&bytes.expect("a message")).expect("JSON")
+        });
+        messages.find(|message| message["id"] == 1).expect("a reply")["result"].take()
+    }
+
+    pub fn evaluate(&mut self, script: &str) -> Value {
+        self.call("Runtime.evaluate", json!({ "expression": script }))["result"]["value"].take()
+    }
+
+    /// Waits until the page shows all of these, and returns its text.
+    pub fn shows(&mut self, parts: &[&str]) -> String {
+        let page = wait_for(&format!("the page shows {parts:?}"), WAIT_MAX, || {
+            let page =
+                self.evaluate("document.body.innerText").as_str().unwrap_or_default().to_owned();
+            if parts.iter().all(|part| page.contains(part)) { Ok(page) } else { Err(page) }
+        });
+        assert!(!page.contains("Error in this page"), "{page}");
+        assert_eq!(self.evaluate("document.querySelectorAll('main :is(img, script)').length"), 0);
+        page
+    }
+
+    /// Clicks the link or button with this text, as soon as there is one.
+    pub fn click(&mut self, label: &str) -> &mut Browser {
+        let script = format!(
+            "[...document.querySelectorAll('a, button')].find(it => it.checkVisibility() && it.textContent === {}).click(); true",
+            json!(label)
+        );
+        wait_for(&format!("{label} is clicked"), WAIT_MAX, || {
+            self.evaluate(&script).as_bool().ok_or_else(|| self.shows(&[]))
+        });
+        self
+    }
+
+    /// Presses a key, such as `ArrowLeft`.
+    pub fn press(&mut self, key: &str) -> &mut Browser {
+        self.call("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": key }));
+        self
+    }
+
+    pub fn enter(&mut self, id: &str, text: &str) -> &mut Browser {
+        self.evaluate(&format!("document.getElementById('{id}').value = {}", json!(text)));
+        self
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        let _ = self.process.wait(); // this closes its input, which ends it
+    }
+}
