@@ -16,6 +16,7 @@ mod demo_dir; // the directory of the demo
 mod failover; // kills the leader under load
 mod gateway; // a gateway for etcd's clients
 mod interrupts; // signals
+mod page; // the address of the status page
 mod shell; // commands for the nodes
 mod tour; // the first commands
 
@@ -95,7 +96,8 @@ fn run_steps(
     gateway.iter().try_for_each(Gateway::show)?;
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         let (endpoints, kvcli) = (demo.cluster.endpoints(), demo.kvcli_as_typed());
-        let page = demo.cluster.nodes[0].http_addr.as_ref().expect("the nodes serve HTTP");
+        let nodes = demo.cluster.nodes.iter().filter_map(|node| node.http_addr.clone());
+        let page = page::serve(nodes.collect()).context("cannot serve the status page")?;
         say(&format!("\nIn a browser, the cluster as it changes:\n  http://{page}/"))?;
         say(&format!(
             "\nIn a second terminal:\n  export KVCLI_ENDPOINTS={endpoints}\n  {kvcli} get \

@@ -368,11 +368,19 @@ impl TerminalSession {
     }
 }
 
+fn get_page(address: &str) -> String {
+    let mut stream = std::net::TcpStream::connect(address).unwrap();
+    write!(stream, "GET / HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
+    std::io::read_to_string(stream).unwrap()
+}
+
 #[test]
 fn on_a_terminal_the_shell_kills_restarts_and_runs_commands() {
     let place = Place::new();
     let mut typist = TerminalSession::sit_down(&place);
     typist.sees("0 lost, 0 doubled");
+    typist.sees("http://");
+    let page = typist.sees("/").replace('/', "");
     typist.sees("In a second terminal:\n  export KVCLI_ENDPOINTS=127.0.0.1:");
     typist.sees("kvcli> ");
 
@@ -402,6 +410,11 @@ fn on_a_terminal_the_shell_kills_restarts_and_runs_commands() {
 
     typist.types("\\kill leader\n");
     typist.sees("without a majority");
+    tests::wait::wait_until("the page's address leads to the last node", WAIT_MAX, || {
+        let response = get_page(&page);
+        let node = response.split("http://").nth(1).and_then(|url| url.split('/').next());
+        node.is_some_and(|node| get_page(node).contains("<title>kvraft"))
+    });
     typist.types(&format!("\\restart {dead}\n"));
     typist.sees(&format!("restarted {dead}: it has caught up"));
     typist.types(&format!("\\pause {dead}\n"));

@@ -329,7 +329,10 @@ fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
         String::from_utf8(page.join().expect("it runs").expect_code(0).stdout).expect("text");
     for text in [
         ">Serving, with problems<",
-        &format!("{name} does not answer."),
+        &format!("{name} is down."),
+        ">down</td>",
+        "<td title=\"Term\">",
+        "<td title=\"Commit index\">",
         &format!("member replace {name} "),
         "different election timeouts",
     ] {
