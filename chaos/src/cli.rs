@@ -54,7 +54,7 @@ pub(crate) enum Command {
         /// Print the file of this one, as a start for your own.
         name: Option<PathBuf>,
     },
-    /// Repeat the faults of a run as they happened: at the same times, on the same nodes.
+    /// Repeat the faults of a run as they happened: at the same times, on the same roles.
     ///
     /// Another node may lead this time. To aim at the same roles instead, repeat `chaos run` with
     /// the same seed.

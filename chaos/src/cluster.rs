@@ -33,7 +33,7 @@ use fastrand::Rng;
 use text::words::quote;
 
 use self::conditions::{Connectivity, Slowdown};
-use self::health::{HEALTHY, Health, Monitor, Runner};
+use self::health::{HEALTHY, Health, Job, Monitor, Runner};
 use self::lock::Lock;
 use self::node::Node;
 use self::record::Record;
@@ -53,6 +53,8 @@ const LEADER_WAIT: Duration = Duration::from_secs(5);
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// The name of the file with our process id.
 pub(crate) const PID: &str = "pid";
+/// This file exists once the command `setup` has succeeded for the present data.
+const SETUP_DONE: &str = "setup-done";
 /// The polling interval for events without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The polling interval if each poll starts processes.
@@ -272,6 +274,24 @@ impl Cluster {
         Driver::new(endpoints, options).map_err(cannot_ask)
     }
 
+    /// Waits until all nodes are ready after the start. If they are new, runs the command `setup`.
+    pub(crate) fn set_up(&mut self, limit: Duration) -> Result<(), Failure> {
+        self.wait_healthy(limit)?;
+        let done = self.options.dir.join(SETUP_DONE);
+        if let Some(Runner { deployment, processes }) = self.runner()
+            && let Some(setup) = &deployment.system.setup
+            && !done.exists()
+        {
+            Job::start(processes, &self.network.hosts()[0].network, deployment.command(setup, 0))
+                .map_err(|error| format!("cannot start: {error}"))
+                .and_then(|job| job.finish(Instant::now() + node::PREPARE_TIMEOUT))
+                .map_err(|why| Exit::Io.with_message(format!("the command `setup` {why}")))?;
+            std::fs::write(done, "")?;
+            self.wait_healthy(limit)?;
+        }
+        Ok(())
+    }
+
     /// Waits until all nodes are ready. An error quotes a node that ended by itself.
     pub(crate) fn wait_healthy(&mut self, limit: Duration) -> Result<Health, Failure> {
         self.await_for(limit, |cluster| {
@@ -375,6 +395,7 @@ impl Cluster {
     fn init(&mut self) -> Result<(), Failure> {
         for at in 0..self.nodes.len() {
             if !self.nodes[at].data_dir.exists() {
+                let _ = std::fs::remove_file(self.options.dir.join(SETUP_DONE)); // if there is one
                 self.init_node(at)?;
             }
         }
@@ -391,10 +412,12 @@ impl Cluster {
 
     /// The number of the node that leads; waits a little for one.
     fn leader(&mut self) -> Result<usize, Failure> {
+        let why = match self.runner() {
+            Some(_) => "there is no leader: the command `leader` succeeds for no node",
+            None => "there is no leader",
+        };
         self.await_for(LEADER_WAIT, |cluster| {
-            Ok(cluster
-                .leader_now()
-                .ok_or_else(|| Exit::Inconclusive.with_message("there is no leader")))
+            Ok(cluster.leader_now().ok_or_else(|| Exit::Inconclusive.with_message(why)))
         })
     }
 

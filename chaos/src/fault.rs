@@ -337,11 +337,9 @@ impl Fault {
     pub(crate) fn deposes(&self) -> bool {
         use ProcessFault::{CrashLoop, Kill, Pause, Restart};
         match self {
-            // The leader may be in the larger half, or no follower.
+            // After a fault of all nodes, the same one may lead again.
             Fault::Process(Kill | Restart | CrashLoop | Pause, who)
-            | Fault::Partition(Shape::Isolate(who)) => {
-                matches!(who, Target::Leader | Target::All)
-            }
+            | Fault::Partition(Shape::Isolate(who)) => *who == Target::Leader,
             Fault::Transfer(None) => true,
             _ => false,
         }
@@ -520,7 +518,7 @@ mod tests {
     fn only_faults_that_always_hit_the_leader_depose_it() {
         for line in [
             "kill leader",
-            "restart all",
+            "restart leader",
             "crash-loop leader",
             "pause leader",
             "partition leader",
@@ -530,6 +528,7 @@ mod tests {
         }
         for line in [
             "kill minority",
+            "pause all",
             "pause n1",
             "partition halves",
             "partition clients leader",

@@ -22,7 +22,7 @@ use crate::run::artifacts::cannot_write;
 /// Its name in the directory of a run.
 pub(crate) const FILE: &str = "report.html";
 
-/// Writes the page. Returns the table of faults as text.
+/// Writes the page. Returns the table of faults and the totals as text.
 pub(crate) fn write(
     records: &Records,
     ops: &[Op],
@@ -50,22 +50,25 @@ pub(crate) fn write(
     let leader = |seen: &Leadership| Bar {
         number: seen.leader.bytes().last().map_or(0, |digit| usize::from(digit % 5)),
         label: seen.leader.clone(),
-        title: format!("{} leads in term {}", seen.leader, seen.term),
-        ..timeline.bar(seen.at_ns(), seen.until_ms.saturating_mul(1_000_000))
+        title: seen.to_string(),
+        ..timeline.bar(seen.at_ns(), seen.until_ns())
     };
     let (all, latencies) = (&timeline.calls, timeline::latencies(&timeline.calls));
     let quantile = |percent| timeline::percentile(&latencies, percent).map(duration);
     let cannot_draw = |error| Exit::Internal.with_message(format!("cannot draw a plot: {error}"));
+    let [ok, failed, unknown] = [End::Ok, End::Failed, End::Unknown].map(|end| end.count(all));
+    let gap = timeline.longest_gap(false, 0, u64::MAX).map(duration);
     let page = json!({
         "run": records.run,
         "conclusion": conclusion,
         "proof": proof,
-        "ok": End::Ok.count(all),
-        "failed": End::Failed.count(all),
-        "unknown": End::Unknown.count(all),
+        "coverage": records.coverage,
+        "ok": ok,
+        "failed": failed,
+        "unknown": unknown,
         "median": quantile(50),
         "p99": quantile(99),
-        "gap": timeline.longest_gap(false, 0, u64::MAX).map(duration),
+        "gap": gap,
         "impacts": impacts,
         "player": records.recording.as_ref().map(html::player),
         "fault_lanes": lanes(faults.collect()),
@@ -76,5 +79,20 @@ pub(crate) fn write(
     });
     let page = html::render(include_str!("report/report.html"), &page)?;
     std::fs::write(path, page).map_err(|error| cannot_write(path, &error))?;
-    Ok(impact::table(&impacts))
+    let mut text = impact::table(&impacts);
+    if records.run.scenario.is_some() {
+        if !impacts.is_empty() {
+            text += "Each row includes up to 5 s of recovery after its fault.\n";
+        }
+        let ok = count(ok, "request");
+        text +=
+            &format!("\n{ok} succeeded, {failed} failed, and {unknown} had an unknown outcome.\n");
+        text.extend(gap.map(|gap| format!("The longest time without a write was {gap}.\n")));
+    }
+    Ok(text)
+}
+
+/// `1 node`, `3 nodes`
+pub(crate) fn count(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -1,7 +1,7 @@
 //! `chaos run`: real nodes, real clients, faults by plan, and a verdict.
 //!
-//! Clients make calls while faults are injected. Then all faults are healed, the nodes must
-//! converge, every key is read on every node, and the history of the clients is checked. A run that
+//! Clients make calls while faults are injected. Then all faults are healed, all nodes are killed
+//! and restarted, every key is read again, and the history of the clients is checked. A run that
 //! has not tested anything is inconclusive, never passed.
 
 mod applied; // the nodes' traces of applied writes
@@ -22,11 +22,13 @@ pub(crate) mod perform; // one call
 mod plan; // the schedule of faults
 mod program; // the client program of a system file
 mod scenario; // the settings of a run
+mod service; // whether requests succeeded during faults
 mod verdict; // the result of a run
 mod watches; // whether watches kept etcd's guarantees
 mod workload; // the calls of the clients
 
 use std::io::{self, IsTerminal as _, Write};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -49,9 +51,13 @@ use self::verdict::{Outcome, PlanOutcomes, Result as RunResult};
 use self::workload::Workload;
 use crate::cluster::{Cluster, Options};
 use crate::exit::{Exit, Failure};
+use crate::fault::Fault;
 use crate::host::programs;
 use crate::interrupt::Interrupt;
-use crate::report::{self, records::Records};
+use crate::report::{
+    self,
+    records::{Coverage, Records},
+};
 use crate::system::SystemArgs;
 
 /// How long nodes may take to form a cluster, and to converge after the last fault.
@@ -130,9 +136,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let mut artifacts = Artifacts::create(&args.out, seed).map_err(cannot)?;
     writeln!(
         out,
-        "{} nodes, {} clients, {:?} of workload {}: {}",
-        scenario.nodes,
-        scenario.clients,
+        "{}, {}, {:?} of workload {}: {}",
+        report::count(scenario.nodes, "node"),
+        report::count(scenario.clients, "client"),
         scenario.time,
         scenario.workload.name(),
         artifacts.dir().display()
@@ -176,7 +182,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let skews_clocks =
         system.is_none() && steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
     let mut cluster = Cluster::start_system(options, system, skews_clocks)?;
-    if let Err(failure) = cluster.wait_healthy(CONVERGE_MAX) {
+    if let Err(failure) = cluster.set_up(CONVERGE_MAX) {
         return Err(bugs(cluster.nodes())
             .first()
             .map_or(failure, |bug| Exit::Violation.with_message(bug)));
@@ -198,6 +204,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         outcomes,
         start,
         happened: Vec::new(),
+        held: Vec::new(),
+        coverage: Coverage::default(),
         active: Vec::new(),
         workload: scenario.workload,
         ops: Vec::new(),
@@ -243,32 +251,42 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let mut found = Findings::default();
     found.late(faulty)?;
     let is_healthy = found.late(healed)?.is_some();
+    // Counted now, because the final restart brings another leader.
+    let leader_count = observer.count();
+    let mut coverage = std::mem::take(&mut execution.coverage);
     match scenario.workload {
         Workload::Registry => {
             artifacts.lines("registry.jsonl", &events).map_err(cannot)?;
-            writeln!(execution.out, "{}", leases::judge(&events, &mut found))?;
+            coverage.add(true, leases::judge(&events, &mut found));
         }
         Workload::Locks => {
             artifacts.lines("locks.jsonl", &events).map_err(cannot)?;
-            writeln!(execution.out, "{}", locks::judge(&events, &mut found))?;
+            coverage.add(true, locks::judge(&events, &mut found));
         }
         Workload::Kubernetes => {
             let mut judge = options.judge();
-            writeln!(execution.out, "{}", judge.finish(&mut found))?;
+            coverage.add(true, judge.finish(&mut found));
             if !found.0.is_empty() {
                 artifacts.lines("watches.jsonl", &judge.evidence()).map_err(cannot)?;
             }
         }
         _ => {}
     }
-    if is_healthy && options.programs.is_none() {
-        found.late(finish::wait_for_leases(&endpoints, CONVERGE_MAX))?;
-        let write = finish::kill_after_a_write(&mut execution.cluster, &endpoints, start)?;
-        execution.keep(vec![write], &mut artifacts)?;
+    let earlier = found.0.len();
+    if is_healthy {
+        let writes = if let Some(programs) = &options.programs {
+            programs.write_one("last", &execution.ops, CONVERGE_MAX, &mut found)
+        } else {
+            found.late(finish::wait_for_leases(&endpoints, CONVERGE_MAX))?;
+            vec![finish::write_one("last", &endpoints, start, &mut found)?]
+        };
+        execution.keep(writes, &mut artifacts)?;
     }
+    let is_healthy = is_healthy
+        && found.late(finish::restart_all(&mut execution.cluster, CONVERGE_MAX))?.is_some();
     let last_calls = if let Some(programs) = &options.programs {
         let mut calls = programs.read_all(&execution.ops, CONVERGE_MAX, &mut found);
-        calls.extend(programs.write_one(&execution.ops, CONVERGE_MAX, &mut found));
+        calls.extend(programs.write_one("final", &execution.ops, CONVERGE_MAX, &mut found));
         found.0.extend(programs.problem().map(|why| (Exit::Inconclusive, why)));
         calls
     } else {
@@ -281,10 +299,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
             &mut found,
         )?
     };
+    let is_complete = is_healthy
+        && last_calls.iter().any(|op| !op.call.is_read())
+        && found.0[earlier..].iter().all(|(exit, _)| *exit == Exit::Violation);
+    finish::cover(is_complete, options.programs.is_none(), &mut coverage);
     execution.keep(last_calls, &mut artifacts)?;
     artifacts.flush()?;
-    let leaders = observer.stop();
-    artifacts.lines("leaders.jsonl", &leaders).map_err(cannot)?;
+    artifacts.lines("leaders.jsonl", &observer.stop()).map_err(cannot)?;
     execution.cluster.stop()?;
     found.wrong(bugs(execution.cluster.nodes()));
 
@@ -303,9 +324,14 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     found
         .0
         .extend(verdict::too_few(scenario.workload, &history).map(|why| (Exit::Inconclusive, why)));
+    let (held, are_scheduled) = (&execution.held, scenario.faults.is_empty());
+    let silence =
+        service::judge(history.ops(), start, held, &periods, are_scheduled, &mut coverage);
+    found.0.extend(silence.map(|why| (Exit::Inconclusive, why)));
     let gap = Gap::longest(history.ops(), start, &periods);
     let plan = PlanOutcomes { steps: &execution.steps, outcomes: &execution.outcomes, gap };
-    let result = RunResult::of(&scenario, seed, &history, &plan, leaders.len(), settled, found);
+    let result = RunResult::of(&scenario, seed, &history, &plan, leader_count, settled, found)
+        .covering(&scenario, coverage);
     artifacts.json("result.json", &result).map_err(cannot)?;
     if result.exit() == Exit::Passed {
         // After a passed run the traces hold nothing new. After others they may help to find the
@@ -394,8 +420,11 @@ struct Execution {
     steps: Vec<Step>,
     /// One for each step.
     outcomes: Vec<Outcome>,
-    /// The faults that were injected, with their real times and the names of their targets.
+    /// The faults that were injected, with their real times, and names for random targets.
     happened: Vec<Step>,
+    /// Each lasting fault, its second in the output, and when it was fully in force.
+    held: Vec<(Fault, f64, Range<Instant>)>,
+    coverage: Coverage,
     active: Vec<ActiveStep>,
     workload: Workload,
     ops: Vec<Op>,
@@ -434,7 +463,10 @@ impl Execution {
         let began = Instant::now();
         let mut due = self.steps.clone().into_iter().enumerate().peekable();
         let mut live = Live::new(io::stderr(), io::stderr().is_terminal());
-        while began.elapsed() < scenario.time {
+        // A fault that began late still gets its time, or the system could not serve during it.
+        while began.elapsed() < scenario.time
+            || self.active.iter().any(|it| it.end <= scenario.time)
+        {
             if interrupt.came() {
                 live.clear();
                 return Err(Exit::Interrupted.with_message(
@@ -448,7 +480,7 @@ impl Execution {
                 step.at <= began.elapsed() && !comes_too_early(step, &self.active)
             }) {
                 live.clear();
-                self.inject(number, &step, began)?;
+                self.inject(number, &step, began, observer)?;
             }
             let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
             self.keep(ops, artifacts)?;
@@ -458,8 +490,15 @@ impl Execution {
         Ok(())
     }
 
-    fn inject(&mut self, number: usize, step: &Step, began: Instant) -> Result<(), Failure> {
+    fn inject(
+        &mut self,
+        number: usize,
+        step: &Step,
+        began: Instant,
+        observer: &Observer,
+    ) -> Result<(), Failure> {
         let at = self.start.elapsed().as_secs_f64();
+        let leader = observer.last().map(|seen| seen.leader);
         let injected = match self.cluster.inject(&step.fault, None) {
             Ok(injected) => injected,
             // A partition may have left no leader as a target, and the two random nodes of
@@ -471,12 +510,18 @@ impl Execution {
             }
             Err(failure) => return Err(failure),
         };
-        self.happened.push(Step {
-            at: injected.begun - began,
-            hold: step.hold,
-            fault: injected.exact,
-        });
         let at = (injected.begun - self.start).as_secs_f64();
+        if let Some(change) = step.change_of_roles(leader.as_deref()) {
+            writeln!(self.out, "{at:7.1} s  warning: `{}` hits other roles: {change}", step.fault)?;
+            let what = format!("`{}` at {at:.1} s on the same roles: {change}", step.fault);
+            self.coverage.add(false, what);
+        }
+        // A replay resolves roles again, because another node may lead by then.
+        let has_role =
+            step.fault.without_roles() != step.fault || step.fault == Fault::Transfer(None);
+        let (fault, leader) =
+            if has_role { (step.fault.clone(), None) } else { (injected.exact, leader) };
+        self.happened.push(Step { at: injected.begun - began, hold: step.hold, fault, leader });
         let cut = injected.cut.map_or(String::new(), |cut| format!(": {cut}"));
         writeln!(
             self.out,
@@ -489,6 +534,7 @@ impl Execution {
             Some(effect) => writeln!(self.out, "           {effect}")?,
             None => {
                 let (until, end) = (Instant::now() + step.hold, step.at + step.hold);
+                self.held.push((step.fault.clone(), at, until - step.hold..until));
                 self.active.push(ActiveStep { until, id: injected.id, step: number, end });
             }
         }
@@ -508,6 +554,7 @@ impl Execution {
     }
 
     fn heal_all(&mut self) -> Result<(), Failure> {
+        self.held.iter_mut().for_each(|(.., span)| span.end = span.end.min(Instant::now()));
         for healed in self.cluster.heal_all()? {
             if let Some(running) = self.active.iter().find(|running| running.id == healed.id) {
                 self.outcomes[running.step] = Outcome::Did(healed.effect);
@@ -583,9 +630,7 @@ impl<W: Write> Live<W> {
         }
         let rate = (done - self.done) as f64 / self.last.elapsed().as_secs_f64();
         (self.last, self.done, self.shown) = (Instant::now(), done, true);
-        let leader = observer
-            .last()
-            .map_or("no leader yet".into(), |seen| format!("{} leads t{}", seen.leader, seen.term));
+        let leader = observer.last().map_or("no leader yet".into(), |seen| seen.to_string());
         let faults: Vec<String> = cluster
             .faults()
             .into_iter()
@@ -615,7 +660,6 @@ mod tests {
     use std::fs::File;
 
     use super::*;
-    use crate::fault::Fault;
 
     #[test]
     fn a_step_planned_after_the_end_of_a_fault_waits_for_that_end() {
@@ -624,6 +668,7 @@ mod tests {
             at: 3 * second,
             hold: second,
             fault: Fault::parse(&["kill", "leader"]).expect("a fault"),
+            leader: None,
         };
         // Begun late, it ends late.
         let running =

@@ -8,6 +8,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use sim::names;
 
@@ -55,10 +56,12 @@ pub(crate) struct System {
     /// Runs once for a node with a new, empty data directory.
     pub(crate) prepare: Option<Script>,
     /// The processes of a node.
-    #[serde(deserialize_with = "not_empty")]
+    #[serde(deserialize_with = "one_or_more")]
     start: Vec<Script>,
     /// Succeeds if the node is ready.
     pub(crate) probe: Script,
+    /// Runs once for a new cluster, when all nodes are ready.
+    pub(crate) setup: Option<Script>,
     /// Succeeds if the node claims to lead, and may print its term.
     pub(crate) leader: Option<Script>,
     pub(crate) client: Script,
@@ -86,13 +89,15 @@ impl TryFrom<String> for Script {
     }
 }
 
-fn not_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Script>, D::Error> {
-    let scripts = Vec::deserialize(from)?;
-    if scripts.is_empty() {
-        Err(serde::de::Error::custom("a node needs at least one command"))
-    } else {
-        Ok(scripts)
+fn one_or_more<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Script>, D::Error> {
+    let values = match toml::Value::deserialize(from)? {
+        toml::Value::Array(values) => values,
+        value => vec![value],
+    };
+    if values.is_empty() {
+        return Err(D::Error::custom("a node needs at least one command"));
     }
+    values.into_iter().map(|value| Script::deserialize(value).map_err(D::Error::custom)).collect()
 }
 
 impl SystemArgs {

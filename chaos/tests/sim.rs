@@ -61,10 +61,10 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
     };
     assert!(lines[4].starts_with("longest key "), "{out}");
     let words: Vec<&str> = lines[5].split_whitespace().collect();
-    let ["checked", "again", "without", "positions:", checked, "keys,", ..] = words[..] else {
+    let ["keys", "checked", "again", "without", "positions:", checked, ..] = words[..] else {
         panic!("{out}")
     };
-    assert_ne!(checked, "0");
+    assert_ne!(checked, "0,");
     let words: Vec<&str> = lines[6].split_whitespace().collect();
     let ["simulated", seconds, "s", "in", wall, "s:", ratio, "x,", ..] = words[..] else {
         panic!("{out}")

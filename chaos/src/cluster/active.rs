@@ -90,14 +90,14 @@ impl Cluster {
         if let Some(runner) = self.runner() {
             runner.deployment.system.check(fault)?;
         }
-        let mut exact = self.pin(fault)?;
+        let exact = self.pin(fault)?;
         let begun = Instant::now();
         self.last_id += 1;
         let id = self.last_id;
         // A deadline beyond the range of the clock means never.
         let until = lasts.and_then(|time| begun.checked_add(time));
         let mut done = Effect::default();
-        let (hosts, affected) = match &exact.clone() {
+        let (hosts, affected) = match &exact {
             Fault::Process(fault, target)
                 if self.resolve(target)?.iter().any(|at| *at >= self.nodes.len()) =>
             {
@@ -138,7 +138,6 @@ impl Cluster {
             Fault::Transfer(to) => {
                 let (leader, is_new) = self.transfer(to.as_ref())?;
                 done.transferred = is_new.into();
-                exact = Fault::Transfer(Some(Target::Named(self.names(&[leader]))));
                 (vec![leader], Affected::Down { nodes: Vec::new() })
             }
         };

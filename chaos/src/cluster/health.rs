@@ -37,6 +37,7 @@ pub(crate) struct Health {
 pub(crate) struct NodeHealth {
     pub(crate) role: Option<String>,
     pub(crate) term: Option<u64>,
+    pub(crate) commit_index: Option<u64>,
     pub(crate) applied_index: Option<u64>,
 }
 
@@ -101,6 +102,7 @@ impl Health {
             NodeHealth {
                 role: row.map(|row| row.role().to_string()),
                 term: status.map(|status| status.term.0),
+                commit_index: status.map(|status| status.commit_index.0),
                 applied_index: status.map(|status| status.applied_index.0),
             }
         };
@@ -128,12 +130,14 @@ impl Health {
                 (_, Ok(_)) => "ready",
                 (_, Err(_)) => "not ready",
             };
-            nodes.push(NodeHealth { role: Some(role.into()), term, applied_index: None });
-        }
-        if deployment.system.leader.is_some() && leader.is_none() {
-            problem.get_or_insert("; the command `leader` succeeds for none".into());
+            let (role, term) = (Some(role.into()), term.filter(|term| *term > 0));
+            nodes.push(NodeHealth { role, term, commit_index: None, applied_index: None });
         }
         let verdict = if problem.is_none() { HEALTHY } else { "degraded" };
+        // Only a remark: nothing waits for an optional command.
+        if deployment.system.leader.is_some() && leader.is_none() {
+            problem.get_or_insert("; the command `leader` succeeds for none of them".into());
+        }
         let (ready, problem) = (probes.iter().flatten().count(), problem.unwrap_or_default());
         let headline = format!("{verdict}: {ready}/{} nodes are ready{problem}", nodes.len());
         Health { verdict, headline, leader: leader.map(|leader| leader.0), nodes }
@@ -196,21 +200,15 @@ impl Job {
             let _ = file.rewind().and_then(|()| file.take(OUTPUT_LEN_MAX).read_to_end(&mut bytes));
             String::from_utf8_lossy(&bytes).trim().to_owned()
         };
-        loop {
+        let how = loop {
             match self.group.0.try_wait().map_err(|error| error.to_string())? {
                 Some(status) if status.success() => return Ok(read(&self.stdout)),
-                Some(status) => {
-                    let why = format!(
-                        "ended with {}: {}",
-                        launcher::describe_exit(status),
-                        read(&self.stderr)
-                    );
-                    return Err(why.trim_end_matches(": ").into());
-                }
-                None if Instant::now() > deadline => return Err("did not end in time".into()),
+                Some(status) => break format!("ended with {}", launcher::describe_exit(status)),
+                None if Instant::now() > deadline => break "did not end in time".into(),
                 // sleeps because the system has no wait for a child with a deadline
                 None => std::thread::sleep(POLL_INTERVAL),
             }
-        }
+        };
+        Err(format!("{how}: {}", read(&self.stderr)).trim_end_matches(": ").into())
     }
 }

@@ -24,8 +24,8 @@ use crate::system::Deployment;
 const CLIENT_PORT: u16 = 7117;
 const PEER_PORT: u16 = 7217;
 const HTTP_PORT: u16 = 7317;
-/// The time limit of the command `prepare`.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time limit of the commands `prepare` and `setup`.
+pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node asked to end gets before it is killed.
 const END_WAIT: Duration = Duration::from_secs(5);
 /// How long the kernel may take to stop or to resume a process.

@@ -22,7 +22,7 @@ pub(crate) enum Command {
     /// Start a cluster of real nodes, each on its own host, and leave it running.
     ///
     /// Hosts are network namespaces: the network of this machine is not changed, and nothing is
-    /// left when the cluster ends, in whatever way. Waits until all nodes follow one leader. Nodes
+    /// left when the cluster ends, in whatever way. Waits until all nodes are ready. Nodes
     /// that already have data in DIR continue with it.
     #[command(after_help = "Example:\n  chaos up -n 5\n  chaos exec -- kvcli put greeting \
                             hello\n  chaos inject pause leader --for 5s\n  chaos down")]

@@ -107,7 +107,7 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
         epoch: Instant::now(),
     };
     let mut cluster = Cluster::start_system(options, args.system.load()?, false)?;
-    cluster.wait_healthy(args.wait)?;
+    cluster.set_up(args.wait)?;
     let backend = super::show::backend(cluster.network().backend());
     let listener = listen(&args.dir).map_err(cannot("listen to commands"))?;
     let page = page
@@ -226,6 +226,7 @@ impl Supervisor {
                 "peer_addr": node.peer_addr, "http_addr": node.http_addr,
                 "log": node.log_file, "data": node.data_dir,
                 "role": health.role, "term": health.term, "applied_index": health.applied_index,
+                "commit_index": health.commit_index,
             }));
         }
         let clients: Vec<_> =

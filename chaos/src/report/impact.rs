@@ -25,12 +25,12 @@ pub(super) struct Impact {
     write_gap: String,
     write_gap_ns: u64,
     read_gap: String,
-    /// The leader before the fault, and those after it.
+    /// The leader before the fault, and those after it. `-` is a time without one.
     leaders: Vec<String>,
 }
 
 pub(super) fn of(timeline: &Timeline, records: &Records) -> Vec<Impact> {
-    let Records { faults, leaders, .. } = records;
+    let faults = &records.faults;
     let time = |ns: Option<u64>| ns.map_or("-".into(), duration);
     let impact = |fault: &FaultSpan| {
         let next = faults.get(faults.partition_point(|other| other.from_ns <= fault.to_ns));
@@ -39,8 +39,6 @@ pub(super) fn of(timeline: &Timeline, records: &Records) -> Vec<Impact> {
             fault.to_ns.saturating_add(RECOVERY_NS).min(next.map_or(u64::MAX, |next| next.from_ns));
         let (calls, write_gap) =
             (timeline.between(from_ns, to_ns), timeline.longest_gap(false, from_ns, to_ns));
-        let before = leaders.partition_point(|seen| seen.at_ns() <= from_ns).saturating_sub(1);
-        let leaders = leaders[before..].iter().take_while(|seen| seen.at_ns() < to_ns);
         Impact {
             name: fault.name.clone(),
             detail: fault.detail.clone(),
@@ -57,10 +55,26 @@ pub(super) fn of(timeline: &Timeline, records: &Records) -> Vec<Impact> {
             write_gap: time(write_gap),
             write_gap_ns: write_gap.unwrap_or(0),
             read_gap: time(timeline.longest_gap(true, from_ns, to_ns)),
-            leaders: leaders.map(|seen| seen.leader.clone()).collect(),
+            leaders: leaders(records, from_ns, to_ns.min(timeline.len_ns)),
         }
     };
     faults.iter().map(impact).collect()
+}
+
+fn leaders(records: &Records, from_ns: u64, to_ns: u64) -> Vec<String> {
+    // Leaders are polled, real ones less often, so a shorter gap in the records means nothing.
+    let poll_ns = if records.run.scenario.is_some() { 1_000_000_000 } else { 10_000_000 };
+    let all = &records.leaders;
+    let before = all.partition_point(|seen| seen.at_ns() <= from_ns).saturating_sub(1);
+    let (mut names, mut known_ns) = (Vec::new(), from_ns);
+    for seen in all[before..].iter().take_while(|seen| seen.at_ns() < to_ns) {
+        names.extend((seen.at_ns().saturating_sub(known_ns) > poll_ns).then_some("-"));
+        names.extend((from_ns.saturating_sub(seen.until_ns()) <= poll_ns).then_some(&*seen.leader));
+        known_ns = seen.until_ns();
+    }
+    names.extend((names.is_empty() || to_ns.saturating_sub(known_ns) > poll_ns).then_some("-"));
+    names.dedup();
+    names.into_iter().map(String::from).collect()
 }
 
 /// The table for a terminal; empty if there were no faults.
@@ -116,5 +130,17 @@ mod tests {
         let seen: Vec<_> =
             impacts.iter().map(|it| (&*it.write_gap, it.failed, it.unknown)).collect();
         assert_eq!(seen, [("10.0 ms", 0, 0), ("395 ms", 1, 1), ("-", 0, 0)]);
+    }
+
+    #[test]
+    fn no_leader_is_named_for_a_time_without_one() {
+        let mut records = Records::default();
+        for (leader, term, s) in [("n1", 1, 0), ("n1", 1, 3), ("n2", 2, 7), ("n2", 2, 9)] {
+            crate::report::Leadership::note(&mut records.leaders, leader.into(), term, s * 1000);
+        }
+        let shown = [(1, 2), (2, 5), (4, 6), (4, 8), (2, 8), (10, 11)].map(|(from, to)| {
+            leaders(&records, from * 1_000_000_000, to * 1_000_000_000).join(" ")
+        });
+        assert_eq!(shown, ["n1", "n1 -", "-", "- n2", "n1 - n2", "-"]);
     }
 }

@@ -14,6 +14,7 @@ use crate::fault::effect::Effect;
 pub(crate) struct Records {
     pub(crate) run: Description,
     pub(crate) conclusion: Option<Conclusion>,
+    pub(crate) coverage: Coverage,
     /// In the order of their beginnings.
     pub(crate) faults: Vec<FaultSpan>,
     pub(crate) leaders: Vec<Leadership>,
@@ -36,6 +37,22 @@ pub(crate) struct Description {
 pub(crate) struct Conclusion {
     pub(crate) verdict: String,
     pub(crate) reasons: Vec<String>,
+}
+
+/// What a run has checked, whatever it found, and what it has not. The terminal, the page and
+/// `result.json` show the same lines.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Coverage {
+    pub(crate) checked: Vec<String>,
+    pub(crate) not_checked: Vec<String>,
+}
+
+impl Coverage {
+    pub(crate) fn add(&mut self, is_checked: bool, what: impl fmt::Display) {
+        let list = if is_checked { &mut self.checked } else { &mut self.not_checked };
+        list.push(what.to_string());
+    }
 }
 
 /// A fault, on the clock of the history.
@@ -62,20 +79,43 @@ impl fmt::Display for FaultSpan {
 pub(crate) struct Leadership {
     at_ms: u64,
     #[serde(default)]
-    pub(super) until_ms: u64,
+    pub(crate) until_ms: u64,
     pub(crate) leader: String,
+    /// 0: the system has no terms.
     pub(crate) term: u64,
+    /// There was a time without a leader since `until_ms`.
+    #[serde(skip)]
+    pub(crate) is_over: bool,
+}
+
+impl fmt::Display for Leadership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} leads", self.leader)?;
+        if self.term == 0 { Ok(()) } else { write!(f, " in term {}", self.term) }
+    }
 }
 
 impl Leadership {
     /// Adds to `all` that this node leads now.
     pub(crate) fn note(all: &mut Vec<Leadership>, leader: String, term: u64, now_ms: u64) {
         match all.last_mut() {
-            Some(last) if last.term == term && last.leader == leader => last.until_ms = now_ms,
+            Some(last) if last.term == term && last.leader == leader && !last.is_over => {
+                last.until_ms = now_ms
+            }
             // A former leader that is cut off may still claim to lead.
             Some(last) if last.term > term => {}
-            _ => all.push(Leadership { at_ms: now_ms, until_ms: now_ms, leader, term }),
+            _ => all.push(Leadership {
+                at_ms: now_ms,
+                until_ms: now_ms,
+                leader,
+                term,
+                is_over: false,
+            }),
         }
+    }
+
+    pub(super) fn until_ns(&self) -> u64 {
+        self.until_ms.saturating_mul(1_000_000)
     }
 
     pub(super) fn at_ns(&self) -> u64 {
@@ -117,6 +157,7 @@ impl Records {
         Ok(Records {
             run: read_values(&dir.join("run.json"))?.pop().unwrap_or_default(),
             conclusion: read_values(&dir.join("result.json"))?.pop(),
+            coverage: read_values(&dir.join("result.json"))?.pop().unwrap_or_default(),
             faults,
             leaders: read_values(&dir.join("leaders.jsonl"))?,
             recording: read_values(&dir.join("recording.json"))?.pop(),

@@ -12,6 +12,7 @@ use super::perform::{now_ns, perform, scan};
 use crate::cluster::Cluster;
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
+use crate::report::records::Coverage;
 
 /// The timeout of a call when all faults are healed.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,25 +41,46 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
     }
 }
 
-/// Makes one more write, and kills all nodes as soon as it is acknowledged: they must still hold
-/// every acknowledged write. The final reads check that.
-pub(crate) fn kill_after_a_write(
-    cluster: &mut Cluster,
+/// Writes the new key `name`, as the client of that name.
+pub(crate) fn write_one(
+    name: &str,
     endpoints: &[String],
     start: Instant,
+    found: &mut Findings,
 ) -> Result<Op, Failure> {
-    let call = Call::Put { key: b"last".into(), value: b"acknowledged".into() };
+    let call = Call::Put { key: name.into(), value: b"acknowledged".into() };
     let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
-    let mut op = Op::new("last", call.clone(), now_ns(start));
-    let ended = perform(&clerk, &call, TIMEOUT);
-    let returned = now_ns(start);
-    cluster.inject(&Fault::parse(&["restart", "all"]).expect("our own words"), None)?;
-    ended.close(&mut op, returned);
+    let mut op = Op::new(name, call.clone(), now_ns(start));
+    perform(&clerk, &call, super::CONVERGE_MAX).close(&mut op, now_ns(start));
+    if !matches!(op.outcome, Outcome::Ok(_)) {
+        found.0.push((Exit::Late, "all faults are healed, but no write succeeds".into()));
+    }
     Ok(op)
 }
 
+/// Kills all nodes at once, and waits until they are back. The final reads then show whether they
+/// still hold every acknowledged write.
+pub(crate) fn restart_all(cluster: &mut Cluster, limit: Duration) -> Result<(), Failure> {
+    cluster.turn()?;
+    cluster.check_running()?;
+    cluster.inject(&Fault::parse(&["restart", "all"]).expect("our own words"), None)?;
+    cluster.wait_healthy(limit).map(drop).map_err(|failure| {
+        failure.exit.with_message(format!("after the final restart of all nodes: {failure}"))
+    })
+}
+
+/// Lists the final checks. `is_complete`: all their steps could be taken.
+pub(crate) fn cover(is_complete: bool, is_kvraft: bool, coverage: &mut Coverage) {
+    let why = if is_complete { "" } else { ": the final checks could not be completed" };
+    let survive = "whether acknowledged writes survive";
+    coverage.add(is_complete, format!("{survive} a kill and restart of all nodes{why}"));
+    coverage.add(false, format!("{survive} a power failure: a kill does not lose unsynced data"));
+    let why = if is_kvraft { why } else { ": chaos can only compare kvraft's nodes" };
+    coverage.add(why.is_empty(), format!("whether all nodes end with the same data{why}"));
+}
+
 /// Waits until the nodes have converged. Then reads every key, for the history, and the state of
-/// every node.
+/// every node, and writes a new key.
 pub(crate) fn finish(
     cluster: &mut Cluster,
     ops: &[Op],
@@ -87,16 +109,17 @@ pub(crate) fn finish(
                     .zip(&state)
                     .find(|(a, b)| a != b)
                     .map(|(a, _)| String::from_utf8_lossy(&a.0).into_owned());
-                let place = key
-                    .map_or(format!("{} keys instead of {}", state.len(), truth.len()), |key| {
-                        format!("first at key {key}")
-                    });
+                let place = key.map_or(
+                    format!("its number of keys is {}, not {}", state.len(), truth.len()),
+                    |key| format!("first at key {key}"),
+                );
                 found.wrong([format!(
                     "{} has a different state than the leader: {place}",
                     node.name
                 )]);
             }
         }
+        reads.push(write_one("final", endpoints, start, found)?);
     }
     Ok(reads)
 }

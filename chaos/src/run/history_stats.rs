@@ -16,8 +16,8 @@ pub(crate) struct HistoryStats {
     pub(crate) ok: usize,
     pub(crate) fail: usize,
     pub(crate) unknown: usize,
-    /// Calls of unknown outcome that a node has applied.
-    pub(crate) unknown_applied: usize,
+    /// Calls of unknown outcome that a node has applied. `None`: the system tells no positions.
+    pub(crate) unknown_applied: Option<usize>,
     /// Transactions that have taken effect.
     pub(crate) committed: usize,
     /// Reads that were concurrent with a write of the same key, and scans that were concurrent with
@@ -25,17 +25,15 @@ pub(crate) struct HistoryStats {
     pub(crate) contended_reads: usize,
     /// Reads that a client answered from its own memory.
     pub(crate) from_memory: usize,
-    /// The longest time in which no call succeeded.
-    pub(crate) longest_gap_ms: u64,
 }
 
 impl HistoryStats {
     pub(crate) fn of(history: &History) -> HistoryStats {
         let mut stats = HistoryStats {
             contended_reads: contended_reads(history.ops()),
+            unknown_applied: history.ops().iter().any(|op| op.position.is_some()).then_some(0),
             ..HistoryStats::default()
         };
-        let mut ends: Vec<u64> = Vec::new();
         for op in history.ops() {
             match &op.outcome {
                 Outcome::Ok(answer) => {
@@ -45,18 +43,16 @@ impl HistoryStats {
                         (Call::Transaction { .. }, Answer::Done)
                     ));
                     stats.from_memory += usize::from(is_from_memory(op));
-                    ends.extend(op.return_ns);
                 }
                 Outcome::Fail => stats.fail += 1,
                 Outcome::Unknown => {
                     stats.unknown += 1;
-                    stats.unknown_applied += usize::from(op.position.is_some());
+                    stats.unknown_applied = stats
+                        .unknown_applied
+                        .map(|count| count + usize::from(op.position.is_some()));
                 }
             }
         }
-        ends.sort_unstable();
-        stats.longest_gap_ms =
-            ends.windows(2).map(|pair| (pair[1] - pair[0]) / 1_000_000).max().unwrap_or(0);
         stats
     }
 }
@@ -138,13 +134,5 @@ mod tests {
         let scan = Op::new(3, Call::Scan { from: None, to: None, limit: None }, 15)
             .ok(16, Answer::List(Vec::new()));
         assert_eq!(stats(&[put(10, 20), scan]).contended_reads, 1);
-    }
-
-    #[test]
-    fn the_longest_gap_is_between_two_successes() {
-        let ms = 1_000_000;
-        let failed = Op::new(1, Call::Get { key: b"k".into() }, 0).fail(40 * ms);
-        let stats = stats(&[get(b"k", 0, 10 * ms), failed, get(b"k", 0, 75 * ms)]);
-        assert_eq!((stats.ok, stats.fail, stats.longest_gap_ms), (2, 1, 65));
     }
 }

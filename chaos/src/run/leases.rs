@@ -26,8 +26,8 @@ impl fmt::Display for Tested {
         let Tested { renewals, changes, expired } = self;
         write!(
             f,
-            "registry: {renewals} renewals of leases, {expired} keys expired, {changes} changes \
-             told to watchers"
+            "whether keys expire with their leases (renewals: {renewals}, expired keys: \
+             {expired}, changes seen by watchers: {changes})"
         )
     }
 }

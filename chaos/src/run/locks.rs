@@ -28,8 +28,8 @@ impl fmt::Display for Tested {
         let Tested { held, renewals, refused } = self;
         write!(
             f,
-            "locks: held {held} times, {renewals} renewals, {refused} writes refused because the \
-             lock had ended"
+            "whether locks exclude other clients (acquired: {held}, renewals: {renewals}, \
+             refused writes of former holders: {refused})"
         )
     }
 }

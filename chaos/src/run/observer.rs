@@ -21,7 +21,8 @@ pub(crate) struct Observer {
 
 impl Observer {
     pub(crate) fn start(monitor: Monitor, start: Instant) -> std::io::Result<Observer> {
-        let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
+        let (stop, seen) =
+            (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::<Leadership>::new())));
         let (stops, sees) = (Arc::clone(&stop), Arc::clone(&seen));
         let thread = std::thread::Builder::new().name("observer".into()).spawn(move || {
             let interval =
@@ -29,12 +30,15 @@ impl Observer {
             while !stops.load(Ordering::Relaxed) {
                 if let Some((leader, term)) = monitor.leader() {
                     let now_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    Leadership::note(
-                        &mut sees.lock().expect("nobody panics with it"),
-                        leader,
-                        term,
-                        now_ms,
-                    );
+                    let mut seen = sees.lock().expect("nobody panics with it");
+                    // A slow poll is no evidence of a time without a leader.
+                    if let Some(last) = seen.last_mut().filter(|it| !it.is_over && it.term <= term)
+                    {
+                        last.until_ms = now_ms;
+                    }
+                    Leadership::note(&mut seen, leader, term, now_ms);
+                } else if let Some(last) = sees.lock().expect("nobody panics with it").last_mut() {
+                    last.is_over = true;
                 }
                 // sleeps because there is no notification when a leader is elected
                 std::thread::sleep(interval);
@@ -46,6 +50,12 @@ impl Observer {
     /// The last leader seen.
     pub(crate) fn last(&self) -> Option<Leadership> {
         self.seen.lock().expect("nobody panics with it").last().cloned()
+    }
+
+    /// The number of leaders so far. One that is seen again in the same term counts once.
+    pub(crate) fn count(&self) -> usize {
+        let seen = self.seen.lock().expect("nobody panics with it");
+        seen.chunk_by(|a, b| a.term == b.term && a.leader == b.leader).count()
     }
 
     /// All leaders seen, in order.

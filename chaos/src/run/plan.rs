@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::ser::SerializeStruct as _;
 use sim::names;
 
+use crate::fault::shape::Shape;
 use crate::fault::{Fault, ProcessFault};
 use crate::host::network::Backend;
 
@@ -17,9 +18,21 @@ pub(crate) struct Step {
     pub(crate) at: Duration,
     pub(crate) hold: Duration,
     pub(crate) fault: Fault,
+    /// In a replay: the node that led when this fault began in the original run.
+    pub(crate) leader: Option<String>,
 }
 
 impl Step {
+    /// Says so if the nodes that it names have other roles than in the original run.
+    pub(crate) fn change_of_roles(&self, leader: Option<&str>) -> Option<String> {
+        let (then, now) = (self.leader.as_deref()?, leader.unwrap_or("no node"));
+        let words = self.fault.to_string();
+        let place = |node| words.split(' ').position(|word| word.split(',').any(|it| it == node));
+        let is_ordered = matches!(self.fault, Fault::Partition(Shape::Ring(_) | Shape::Bridge(_)));
+        (place(then) != place(now) || (is_ordered && then != now))
+            .then(|| format!("{then} led in the original run, but {now} leads in this one"))
+    }
+
     /// Whether it makes a new cluster, which has other versions, and no locks or caches.
     pub(crate) fn recovers(&self) -> bool {
         matches!(self.fault, Fault::Process(ProcessFault::Recover, ..))
@@ -221,7 +234,7 @@ pub(crate) fn draw(names: &[String], nodes: usize, time: Duration, seed: u64) ->
             break;
         }
         let fault = rng.choice(faults).expect("only such kinds are drawn").clone();
-        steps.push(Step { at, hold, fault });
+        steps.push(Step { at, hold, fault, leader: None });
         // Sometimes the next begins before this has ended.
         let overlaps =
             !drawn.alone && deck.last().is_some_and(|(next, _)| !next.alone) && rng.u32(..3) == 0;
@@ -327,6 +340,23 @@ mod tests {
                     assert!(!kind.alone, "{pair:?}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_replay_warns_if_a_named_node_has_another_role() {
+        for (words, warns) in [
+            ("kill n1", true),
+            ("kill n2,n3", true),
+            ("kill n3", false),
+            ("kill n1,n2", false),
+            ("one-way n1 n2", true),
+            ("partition bridge n1,n2,n3", true),
+        ] {
+            let fault = Fault::parse(&Vec::from_iter(words.split(' '))).expect(words);
+            let step = Step { at: QUIET, hold: HOLD_MIN, fault, leader: Some("n1".into()) };
+            assert_eq!(step.change_of_roles(Some("n2")).is_some(), warns, "{words}");
+            assert_eq!(step.change_of_roles(Some("n1")), None);
         }
     }
 }

@@ -91,21 +91,27 @@ impl Programs {
 
     /// Writes a new key, at the nodes in turn, until that succeeds or `limit` has passed. The call
     /// is of a kind that has succeeded before, since a client need not know the others.
-    pub(crate) fn write_one(&self, ops: &[Op], limit: Duration, found: &mut Findings) -> Vec<Op> {
+    pub(crate) fn write_one(
+        &self,
+        name: &str,
+        ops: &[Op],
+        limit: Duration,
+        found: &mut Findings,
+    ) -> Vec<Op> {
         let Some(earlier) = ops.iter().find(|op| is_ok(op) && !op.call.is_read()) else {
             return Vec::new(); // the run is inconclusive
         };
         let (mut clients, deadline) = (self.client_per_node(), Instant::now() + limit);
         let (count, mut writes) = (clients.len(), Vec::new());
         loop {
-            let (key, value) = (format!("final-{}", writes.len()).into_bytes(), b"v".to_vec());
+            let (key, value) = (format!("{name}-{}", writes.len()).into_bytes(), b"v".to_vec());
             let call = match earlier.call {
                 Call::Append { .. } => Call::Append { key, value },
                 Call::Cas { .. } => Call::Cas { key, expect: None, value },
                 _ => Call::Put { key, value },
             };
             let client = &mut clients[writes.len() % count];
-            writes.push(client.perform("final", call));
+            writes.push(client.perform(name, call));
             if writes.last().is_some_and(is_ok) || client.process.is_none() {
                 return writes;
             } else if Instant::now() > deadline {

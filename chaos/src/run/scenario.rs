@@ -98,6 +98,7 @@ struct FileStep {
     #[serde(rename = "for")]
     hold: String,
     inject: String,
+    leader: Option<String>,
 }
 
 /// The number of client hosts: enough that a fault can cut off some clients and not the others.
@@ -197,6 +198,7 @@ impl Scenario {
             at: ms(step.at),
             hold: ms(step.hold),
             inject: step.fault.to_string(),
+            leader: step.leader.clone(),
         };
         // A fault may have begun late.
         let time = steps
@@ -349,7 +351,7 @@ fn read(path: &Path) -> Result<File, Failure> {
 fn step(step: &FileStep) -> Result<Step, Failure> {
     let words: Vec<&str> = step.inject.split_whitespace().collect();
     let fault = Fault::parse(&words).map_err(|error| Exit::Usage.with_message(error))?;
-    Ok(Step { at: time(&step.at)?, hold: time(&step.hold)?, fault })
+    Ok(Step { at: time(&step.at)?, hold: time(&step.hold)?, fault, leader: step.leader.clone() })
 }
 
 fn time(words: &str) -> Result<Duration, Failure> {

@@ -1,6 +1,6 @@
 //! The result of a run as text, as `result.json` and as an exit code.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Instant;
 
@@ -15,6 +15,7 @@ use super::scenario::Scenario;
 use super::workload::Workload;
 use crate::exit::Exit;
 use crate::fault::effect::Effect;
+use crate::report::{count, records::Coverage};
 
 /// The outcome of a step of the plan.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,9 +90,12 @@ pub(crate) struct Result {
     write_gap: Gap,
     /// Writes of unknown outcome that were settled by another client later.
     settled: u64,
-    leaders: usize,
+    /// Before the final restart. `None`: the system has never named one.
+    leaders: Option<usize>,
     faults: Vec<FaultLine>,
     checked_ms: u64,
+    #[serde(flatten)]
+    coverage: Coverage,
     /// Why the run has not passed.
     reasons: Vec<String>,
     #[serde(skip)]
@@ -143,13 +147,51 @@ impl Result {
             stats,
             write_gap: plan.gap,
             settled,
-            leaders,
+            leaders: (leaders > 0).then_some(leaders),
             faults: plan.lines(),
             checked_ms,
+            coverage: Coverage::default(),
             reasons: reasons.into_iter().map(|(_, why)| why).collect(),
             exit,
             judged,
         }
+    }
+
+    /// Completes the lists of what was checked and what was not.
+    pub(crate) fn covering(mut self, scenario: &Scenario, mut coverage: Coverage) -> Result {
+        let figures = [
+            (self.stats.contended_reads, "read", "concurrent with a write"),
+            (self.stats.from_memory, "read", "from the memory of clients"),
+            (self.stats.committed, "transaction", "that committed"),
+            (self.stats.unknown_applied.unwrap_or(0), "write", "applied without a reply"),
+            (usize::try_from(self.settled).unwrap_or(0), "unknown outcome", "settled later"),
+        ];
+        let figures = figures.iter().filter(|figure| figure.0 > 0);
+        let figures =
+            Vec::from_iter(figures.map(|(n, noun, rest)| format!("{} {rest}", count(*n, noun))));
+        let what = "whether the history is linearizable";
+        match self.judged {
+            Verdict::Unknown(_) => coverage.add(false, format!("{what}: the checker gave up")),
+            _ if figures.is_empty() => coverage.add(self.stats.ok > 0, what),
+            _ => coverage.add(true, format!("{what} ({})", figures.join(", "))),
+        }
+        match self.leaders {
+            None => coverage.add(false, "changes of the leader: the system never named a leader"),
+            Some(1) => coverage.add(false, "changes of the leader: none was seen during faults"),
+            Some(all) => coverage.add(true, format!("{} of the leader", count(all - 1, "change"))),
+        }
+        match scenario.max_gap {
+            Some(max) => coverage.add(true, format!("whether a majority writes within {max:?}")),
+            None => coverage.add(false, "how long writes may stop: --max-gap TIME sets a limit"),
+        }
+        let hit = self.faults.iter().filter(|line| line.had_effect > 0);
+        let kinds = BTreeSet::from_iter(hit.filter_map(|line| line.fault.split(' ').next()));
+        if !kinds.is_empty() {
+            coverage.add(false, format!("faults other than {}", Vec::from_iter(kinds).join(", ")));
+        }
+        coverage.add(false, format!("workloads other than {}", scenario.workload.name()));
+        self.coverage = coverage;
+        self
     }
 
     pub(crate) fn exit(&self) -> Exit {
@@ -180,7 +222,9 @@ pub(crate) fn too_few(workload: Workload, history: &History) -> Option<String> {
     let writes = ok.count() - reads;
     (reads.min(writes) < needed).then(|| {
         format!(
-            "only {reads} reads and {writes} writes succeeded: a verdict needs {needed} of each"
+            "only {} and {} succeeded, but a verdict needs {needed} of each",
+            count(reads, "read"),
+            count(writes, "write")
         )
     })
 }
@@ -195,7 +239,7 @@ fn vacuous(
 ) -> Vec<String> {
     let mut why = Vec::new();
     if stats.ok == 0 {
-        why.push("no call succeeded".to_owned());
+        why.push("no request succeeded".to_owned());
     }
     if stats.contended_reads == 0
         && !matches!(scenario.workload, Workload::Insert | Workload::Kubernetes)
@@ -203,7 +247,7 @@ fn vacuous(
         why.push("no read was concurrent with a write of its key".to_owned());
     }
     if scenario.has_leader && plan::deposes(plan.steps) && leaders < 2 {
-        why.push("faults affected leaders, but no other leader was seen".to_owned());
+        why.push("faults were aimed at the leader, but no new leader was seen".to_owned());
     }
     if scenario.workload == Workload::Bank && stats.committed == 0 {
         why.push("no transfer was committed".to_owned());
@@ -246,49 +290,11 @@ fn vacuous(
 
 impl fmt::Display for Result {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for line in &self.faults {
-            write!(
-                f,
-                "  {:<28} {:>3} x, {:>3} with effect: {}",
-                line.fault, line.injected, line.had_effect, line.effect
-            )?;
-            match line.not_possible + line.not_begun {
-                0 => writeln!(f)?,
-                impossible => writeln!(f, "; {impossible} were not possible")?,
+        let Coverage { checked, not_checked } = &self.coverage;
+        for (title, list) in [("Checked", checked), ("Not checked", not_checked)] {
+            if !list.is_empty() {
+                writeln!(f, "{title}:\n  {}\n", list.join("\n  "))?;
             }
-        }
-        let HistoryStats {
-            ok,
-            fail,
-            unknown,
-            unknown_applied,
-            committed,
-            contended_reads,
-            from_memory,
-            longest_gap_ms,
-        } = &self.stats;
-        writeln!(
-            f,
-            "{} operations: {ok} ok, {fail} failed, {unknown} unknown ({unknown_applied} of them \
-             applied)",
-            self.operations
-        )?;
-        writeln!(f, "{committed} transactions committed, {contended_reads} contended reads")?;
-        if *from_memory > 0 {
-            writeln!(f, "{from_memory} reads from the memory of clients")?;
-        }
-        writeln!(
-            f,
-            "{} leaders seen; longest time without success {longest_gap_ms} ms; checked in {} ms",
-            self.leaders, self.checked_ms
-        )?;
-        writeln!(
-            f,
-            "longest time with a majority and without a write {} ms",
-            self.write_gap.for_ms
-        )?;
-        if self.settled > 0 {
-            writeln!(f, "{} writes of unknown outcome were settled later", self.settled)?;
         }
         writeln!(f, "{}", self.verdict)?;
         for reason in &self.reasons {
@@ -339,7 +345,7 @@ mod tests {
 
     fn step(words: &str) -> Step {
         let fault = Fault::parse(&words.split(' ').collect::<Vec<_>>()).expect("a fault");
-        Step { at: Duration::from_secs(2), hold: Duration::from_millis(500), fault }
+        Step { at: Duration::from_secs(2), hold: Duration::from_millis(500), fault, leader: None }
     }
 
     fn judged(

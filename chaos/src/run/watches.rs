@@ -156,8 +156,8 @@ impl Judge {
         {
             found.0.push((Exit::Inconclusive, format!("there were {skipped} {SKIPPED}")));
         }
-        let counts = self.counts.iter().map(|(what, count)| format!("\n{count:9} {what}"));
-        format!("the check of watches saw{}", String::from_iter(counts))
+        let counts = self.counts.iter().map(|(what, count)| format!("{what}: {count}"));
+        format!("the guarantees of watches ({})", Vec::from_iter(counts).join(", "))
     }
 
     /// The records around the violation, or else the last ones.

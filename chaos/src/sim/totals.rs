@@ -196,7 +196,7 @@ impl Totals {
     /// The number of keys that were also checked without positions.
     pub(crate) fn alone(&self) -> String {
         format!(
-            "checked again without positions: {} keys, {} undecided",
+            "keys checked again without positions: {}, undecided: {}",
             self.keys_alone, self.keys_given_up
         )
     }

@@ -142,7 +142,7 @@ fn no_read_is_stale_while_the_leader_is_cut_off() {
     if lacks("no_read_is_stale_while_the_leader_is_cut_off") {
         return;
     }
-    expect_pass(unique::directory().path(), &["stale-reads", "--time=5s"]);
+    expect_pass(unique::directory().path(), &["stale-reads", "--time=9s"]);
 }
 
 #[test]

@@ -19,6 +19,28 @@ client = 'eval "$CLIENT"'
 env.CLIENT = 'true'
 "#;
 
+/// A store whose keys are files of n1, which the clients use directly. It needs its `setup`, and
+/// never has a leader. `START` runs at each start of a node, and `GUARD` before each request.
+const FILES: &str = r#"name = "files"
+port = 1
+start = 'cd "$CHAOS_DATA"; eval "$START"; echo $$ > pid; exec sleep 1000'
+probe = 'kill -0 $(cat "$CHAOS_DATA/pid")'
+setup = 'cd "$CHAOS_DATA"; test -e ../n3/pid; eval "$SETUP"; mkdir keys'
+leader = 'false'
+client = '''
+cd "$CHAOS_DATA/../n1/keys"
+field() { rest=${line#*\"$1\":}; eval "$1=\${rest%%[,\}]*}"; }
+while read -r line; do
+  field id; field op; field key; field value; outcome=ok result=null
+  if ! eval "$GUARD"; then outcome=fail
+  elif [ $op = '"put"' ]; then echo "$value" > "$key"
+  elif [ -e "$key" ]; then read -r result < "$key"; fi
+  printf '{"id":%s,"outcome":"%s","result":%s}\n' $id $outcome "$result"
+done
+'''
+env = { START = "", SETUP = "", GUARD = "" }
+"#;
+
 fn run(out: &Path, system: &Path, flags: &[&str]) -> CommandOutput {
     let mut command = chaos(&["run"]);
     command.args(flags).arg("--out").arg(out).arg("--system").arg(system);
@@ -78,7 +100,7 @@ fn the_gateway_keeps_the_guarantees_of_watches() {
         nodes = 3
         clients = 12
         rate = 300
-        fault = [{ at = "3s", for = "500ms", inject = "kill n1" }]"#;
+        fault = [{ at = "2s", for = "2s", inject = "kill n1" }]"#;
     fs::write(&file, scenario).expect("a file");
     let system = Path::new(env!("CARGO_MANIFEST_DIR")).join("systems/kvetcd.toml");
     let seconds = Cell::new(5);
@@ -99,6 +121,111 @@ fn redis_is_caught_losing_an_acknowledged_write() {
     }
     let page = page_of("redis.toml", &["lost-writes", "--rate=20", "--clients=3"], 1);
     assert!(page.contains("Lost write:") && page.contains("no such key</span></h2>"));
+}
+
+#[test]
+fn nats_is_caught_with_direct_reads() {
+    let name = "nats_is_caught_with_direct_reads";
+    if lacks(name) || host::lacks("nats", name) {
+        return;
+    }
+    let dir = unique::directory();
+    let file = scenario(dir.path(), "partition follower");
+    let flags = [&file, "--workload=register", "--set=READS=direct"];
+    assert!(page_of("nats.toml", &flags, 1).contains("id=\"wrong\">get "));
+}
+
+/// Writes a short scenario with one fault, and returns its path.
+fn scenario(dir: &Path, fault: &str) -> String {
+    let file = dir.join("scenario.toml");
+    let settings = "nodes = 3\nclients = 3\nrate = 60\ntime = '5s'\ntimeout = '250ms'";
+    let fault = format!("fault = [{{ at = '1s', for = '3s', inject = '{fault}' }}]");
+    fs::write(&file, format!("{settings}\n{fault}")).expect("a file");
+    file.display().to_string()
+}
+
+#[test]
+fn a_system_passes_only_if_it_serves_during_faults_and_survives_a_restart() {
+    if lacks("a_system_passes_only_if_it_serves_during_faults_and_survives_a_restart") {
+        return;
+    }
+    let attempt = |(setting, code, message): (&str, i32, &str)| {
+        let dir = unique::directory();
+        let (out, file) = (dir.path(), dir.path().join("files.toml"));
+        fs::write(&file, FILES).expect("a file");
+        let flags = [&scenario(out, "kill n2"), "--workload=insert", "--set", setting];
+        let ran = run(out, &file, &flags).expect_one_of(&[code, 4]);
+        let summary = String::from_utf8_lossy(&ran.stdout);
+        if ran.code != code || !summary.contains(message) {
+            return Err(format!("too little evidence\n{ran}"));
+        }
+        // The summary, the page and the record agree, and invent no figure.
+        let page = fs::read_to_string(out.join("latest/report.html")).expect("a page");
+        let (page, result) = (page.replace("&#x27;", "'"), result(out));
+        for list in ["checked", "not_checked"] {
+            for line in result[list].as_array().expect(list).iter().filter_map(|it| it.as_str()) {
+                assert!(summary.contains(line) && page.contains(line), "{line}");
+            }
+        }
+        let gap = page.split("without a write<dd>").nth(1).and_then(|it| it.split('<').next());
+        assert!(summary.contains(&format!("a write was {}.", gap.expect("a figure"))), "{ran}");
+        assert!(result["checked"].to_string().contains("restart of all nodes"));
+        assert!(result["unknown_applied"].is_null() && result["leaders"].is_null());
+        Ok(())
+    };
+    thread::scope(|scope| {
+        for case in [
+            ("START=", 0, "requests during the one fault"),
+            ("START=rm -f keys/*", 1, "lost write"),
+            ("GUARD=test -e ../../n2.pid", 4, "no request succeeded during `kill n2`"),
+        ] {
+            scope.spawn(move || with_evidence(|| attempt(case)));
+        }
+    });
+}
+
+#[test]
+fn setup_runs_at_each_start_until_it_has_succeeded_once() {
+    if lacks("setup_runs_at_each_start_until_it_has_succeeded_once") {
+        return;
+    }
+    let up = Up::nowhere();
+    fs::write(up.file("files.toml"), FILES).expect("a file");
+    let system = format!("--system={}", up.file("files.toml").display());
+    let start = |setting| up.chaos(&["up", &system, &with_us(), "--set", setting]);
+    let fails = "SETUP=echo no bucket >&2; false";
+    start(fails).expect_code(74).expect_output(&["the command `setup`", "no bucket"]);
+    start("SETUP=").expect_code(0);
+    assert!(up.file("n1/keys").exists());
+    up.chaos(&["down"]).expect_code(0);
+    start(fails).expect_code(0);
+}
+
+#[test]
+fn a_replay_aims_at_the_new_leader_and_warns_if_a_named_node_has_another_role() {
+    if lacks("a_replay_aims_at_the_new_leader_and_warns_if_a_named_node_has_another_role") {
+        return;
+    }
+    let dir = unique::directory();
+    let (out, file, plan) = (dir.path(), dir.path().join("idle.toml"), dir.path().join("plan"));
+    let faults = "fault = [{ at = '0s', for = '1s', inject = 'pause leader' },
+        { at = '3s', for = '1s', inject = 'pause n1' }]";
+    fs::write(&plan, faults).expect("a file");
+    let elect = |node: &str| {
+        fs::write(&file, format!("{IDLE}leader = 'test $CHAOS_NODE = {node}'")).expect("a file");
+    };
+    with_evidence(|| {
+        elect("n1");
+        run(out, &file, &[&plan.to_string_lossy(), "--nodes=2", "--clients=1", "--time=5s"])
+            .expect_code(4);
+        elect("n2");
+        let mut replay = chaos(&["replay", "latest", "--out=."]);
+        replay.current_dir(out);
+        let ran = CommandOutput::run(replay, b"").expect_code(4);
+        let text = String::from_utf8_lossy(&ran.stdout);
+        let has_both = text.contains("pause leader (n2)") && text.contains("warning: `pause n1`");
+        if has_both { Ok(()) } else { Err(format!("too little evidence\n{ran}")) }
+    });
 }
 
 #[test]
@@ -151,13 +278,15 @@ fn a_replay_hits_the_same_nodes_in_the_same_order() {
         let mut replay = chaos(&["replay", "latest", "--out=."]);
         replay.current_dir(out);
         CommandOutput::run(replay, b"").expect_code(4);
-        if first.0.len() < 2 || faults("targets").len() < first.0.len() {
+        if first.0.len() < 3 || faults("targets").len() < first.0.len() {
             return Err("there was no time for all faults".into());
         }
         assert_eq!((faults("targets"), faults("cut")), first);
         assert!(
-            faults("fault").iter().all(|fault| fault.contains(" n")),
-            "roles have become names"
+            faults("fault")
+                .iter()
+                .all(|fault| fault.contains(" n") || fault.contains("restart all")),
+            "random choices have become names"
         );
         Ok(())
     });

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use crate::succeeds;
 
 /// Each program that a probe needs, and its Debian package.
-const PACKAGES: [(&str, &str); 18] = [
+const PACKAGES: [(&str, &str); 19] = [
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("etcd", "etcd-server"),
@@ -16,6 +16,7 @@ const PACKAGES: [(&str, &str); 18] = [
     ("haproxy", "haproxy"),
     ("ip", "iproute2"),
     ("iptables", "iptables"),
+    ("nats-server", "nats-server"),
     ("nginx", "nginx-light"),
     ("node", "nodejs"),
     ("openssl", "openssl"),
@@ -65,6 +66,7 @@ fn probe(facility: &str) -> Option<&'static str> {
             "root, util-linux and mount namespaces",
             succeeds("unshare --mount mount -t tmpfs probe /mnt"),
         ),
+        "nats" => ("NATS, curl and python3", succeeds("nats-server -v; curl -V; python3 -V")),
         "netns" => {
             ("root, iproute2 and network namespaces", succeeds("unshare --net ip link set lo up"))
         }
