@@ -306,16 +306,7 @@ pub(crate) fn bench(
         Mode::Plain | Mode::Raw => {
             writeln!(out, "ops_per_s\t{}", report.ops_per_s)?;
             latencies.iter().try_for_each(|(name, us)| writeln!(out, "{name}_us\t{us}"))?;
-            writeln!(out, "longest_gap_ms\t{}\nerrors\t{}", report.longest_gap_ms, report.errors)?;
-            let others = [
-                ("changes_seen", report.changes_seen),
-                ("memory_percent", report.memory_percent),
-                ("memory_ns", report.memory_ns),
-            ];
-            others
-                .iter()
-                .filter_map(|(name, figure)| Some((name, (*figure)?)))
-                .try_for_each(|(name, figure)| writeln!(out, "{name}\t{figure}"))
+            writeln!(out, "longest_gap_ms\t{}\nerrors\t{}", report.longest_gap_ms, report.errors)
         }
         Mode::Table => {
             let (op, clients, in_flight) = (args.op.name(), args.clients, args.in_flight);
@@ -340,15 +331,6 @@ pub(crate) fn bench(
                 format!("{} ms", report.longest_gap_ms)
             )?;
             writeln!(out, "errors               {:>12}", report.errors)?;
-            if let Some(seen) = report.changes_seen {
-                writeln!(out, "changes seen         {seen:>12}")?;
-            }
-            if let Some(percent) = report.memory_percent {
-                writeln!(out, "reads from memory    {:>12}", format!("{percent} %"))?;
-            }
-            if let Some(ns) = report.memory_ns {
-                writeln!(out, "time of such a read  {:>12}", format!("{ns} ns"))?;
-            }
             writeln!(out, "\nThis program used {} % of one core.", report.cpu_percent)
         }
     }

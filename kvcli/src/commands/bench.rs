@@ -8,10 +8,8 @@
 //! that of encoding the frames, much less than that of the system calls.
 
 mod args; // its arguments
-mod caches; // clients that read the keys from memory meanwhile
 mod load; // the calls
 mod meter; // the figures
-mod watchers; // clients that watch the keys meanwhile
 
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::time::Duration;
@@ -24,10 +22,8 @@ use clerk::{Options, new_core};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 pub(crate) use self::args::{BenchArgs, BenchOp};
-use self::caches::{Caches, Reads};
-use self::load::{KEYS, Load};
+use self::load::Load;
 pub(crate) use self::meter::Report;
-use self::watchers::Watchers;
 
 /// Interval of checks that depend only on time: the phases, and calls to be repeated.
 const TICK_US: u64 = 2_000;
@@ -58,14 +54,6 @@ pub(crate) fn run(
     let mut transport =
         Transport::new(cores, options.tls.clone()).map_err(local("preparing the clients"))?;
     transport.watch(interrupt.as_raw_fd()).map_err(local("preparing the clients"))?;
-    let watchers = match args.watchers {
-        0 => None,
-        count => Some(Watchers::start(count, endpoints, options, namespace, KEYS)?),
-    };
-    let mut caches = match args.caches {
-        0 => None,
-        count => Some(Caches::start(count, endpoints, options, namespace, args.keys)?),
-    };
     let mut load = Load::new(args, namespace, timeout);
     let mut next_tick_us = 0;
     while !load.is_over() {
@@ -82,11 +70,7 @@ pub(crate) fn run(
             return Err(BenchError::Interrupted);
         }
     }
-    let changes_seen = watchers.map(Watchers::end).transpose()?;
-    let reads = caches.as_mut().map(Caches::end);
-    let (memory_percent, memory_ns) =
-        (reads.as_ref().map(Reads::memory_percent), reads.as_ref().and_then(Reads::memory_ns));
-    Ok(Report { changes_seen, memory_percent, memory_ns, ..load.into_report()? })
+    Ok(load.into_report()?)
 }
 
 /// Each client may have a connection to every node. If the limit cannot be raised, clients without

@@ -51,22 +51,6 @@ pub(crate) struct BenchArgs {
         value_parser = clap::value_parser!(u32).range(0..=86_400)
     )]
     pub warmup: u32,
-    /// Additional clients that watch all keys, on a separate thread.
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 0,
-        value_parser = clap::value_parser!(u32).range(0..=10_000)
-    )]
-    pub watchers: u32,
-    /// Additional clients that read keys through a cache, each on its own thread.
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 0,
-        value_parser = clap::value_parser!(u32).range(0..=1_000)
-    )]
-    pub caches: u32,
     /// For runs in which leaders are killed: retry failed calls and settle unknown ones. Only calls
     /// that cannot be settled are errors.
     #[arg(long)]

@@ -15,7 +15,7 @@ use super::meter::{Meter, Report};
 use super::{BenchArgs, BenchOp};
 
 /// The prefix of all keys.
-pub(super) const KEYS: &str = "bench/";
+const KEYS: &str = "bench/";
 /// Calls in flight of all clients while keys are prepared: enough for full batches, without a high
 /// load.
 const PREPARING_IN_FLIGHT_MAX: usize = 1024;
@@ -304,6 +304,6 @@ impl Load {
 }
 
 /// The name of a key.
-pub(super) fn name(key: u64) -> String {
+fn name(key: u64) -> String {
     format!("{KEYS}{key:010}")
 }

@@ -27,15 +27,6 @@ pub(crate) struct Report {
     /// Failed calls, and reads that found nothing, including those before and after the
     /// measurement.
     pub errors: u64,
-    /// Changes that all watchers together have seen, if there were any.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub changes_seen: Option<u64>,
-    /// The share of the reads through caches that came from memory, if there were caches.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub memory_percent: Option<u64>,
-    /// The median time of such a read.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub memory_ns: Option<u64>,
     #[serde(skip)]
     pub first_error: Option<String>,
     /// Processor time of the bench itself, in percent of one core.
@@ -112,9 +103,6 @@ impl Meter {
             max_us: self.latencies_us.max(),
             longest_gap_ms: self.longest_gap_us.div_ceil(1000),
             errors: self.errors,
-            changes_seen: None,
-            memory_percent: None,
-            memory_ns: None,
             first_error: self.first_error,
             cpu_percent: u64::try_from(self.cpu.as_micros())
                 .unwrap_or(u64::MAX)
