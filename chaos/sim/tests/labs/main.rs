@@ -4,6 +4,7 @@
 
 mod clients; // clients that do one call after the other
 mod counter; // M-R
+mod driver; // the steps that K and M-K share
 mod elections; // R-A
 mod kv; // K
 mod persistence; // R-C
