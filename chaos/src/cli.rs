@@ -36,9 +36,13 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  chaos check runs/latest\n  chaos check history.edn \
                             --report a.html")]
     Check(CheckArgs),
-    /// Run a test case of the teaching labs with real processes.
-    #[command(after_help = "Examples:\n  chaos lab list\n  chaos lab K-A4\n  chaos lab K-B8 \
-                            --short --seed 7")]
+    /// List or run the test cases of the teaching labs MIT 6.5840 (6.824) and TinyKV.
+    ///
+    /// A case for real nodes runs as a scenario of `chaos run`, with its report. For any other
+    /// case, the command that runs its test is printed. A name means that of the first course that
+    /// has it, unless it begins with one: 2024/, 2025/, 6.824/ or tinykv/.
+    #[command(after_help = "Examples:\n  chaos lab list tinykv/2B\n  chaos lab TestFigure83C\n  \
+                            chaos lab 4B --short --seed 7")]
     Lab(crate::lab::LabArgs),
     /// Inject faults into a cluster of real nodes while clients use it, and check their history.
     ///

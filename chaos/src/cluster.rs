@@ -1,7 +1,7 @@
 //! A cluster of real nodes on its own hosts, and the faults in it.
 //!
 //! ```text
-//! let mut cluster = Cluster::start(options)?;          // before this process has a second thread
+//! let mut cluster = Cluster::start(options, None, false)?; // before a second thread starts
 //! cluster.wait_healthy(limit)?;
 //! let id = cluster.inject(&Fault::parse(&["pause", "leader"])?, None)?;
 //! cluster.turn()?;                                     // every few milliseconds
@@ -83,7 +83,6 @@ pub(crate) struct Cluster {
 
 /// Nodes that have applied the same.
 pub(crate) struct Converged {
-    pub(crate) overview: Overview,
     /// The difference between their states; `None`: they are equal.
     pub(crate) differ: Option<String>,
 }
@@ -107,13 +106,10 @@ impl Cluster {
     /// be electing when this returns.
     ///
     /// It must be called while the process has one thread.
-    pub(crate) fn start(options: Options) -> Result<Cluster, Failure> {
-        Cluster::start_system(options, None, false)
-    }
-
-    /// Starts a cluster of any system; `None`: kvraft. With `adjustable_clocks`, clocks can jump
-    /// without a restart.
-    pub(crate) fn start_system(
+    ///
+    /// Without a `system` the nodes are kvraft's. With `adjustable_clocks`, clocks can jump without
+    /// a restart.
+    pub(crate) fn start(
         mut options: Options,
         system: Option<System>,
         adjustable_clocks: bool,
@@ -328,7 +324,7 @@ impl Cluster {
                          {digests}"
                     )
                 });
-                return Ok(Ok(Converged { differ, overview }));
+                return Ok(Ok(Converged { differ }));
             }
             Ok(Err(Exit::Late.with_message(format!(
                 "the nodes have not converged within {limit:?}: {}",

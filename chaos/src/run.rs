@@ -18,11 +18,12 @@ mod leases; // whether keys ended with their leases, and watchers saw it
 mod locks; // whether a lock had one holder at a time
 mod memory; // reads from the memory of clients
 mod observer; // records the leaders
-pub(crate) mod perform; // one call
+mod perform; // one call
 mod plan; // the schedule of faults
 mod program; // the client program of a system file
-mod scenario; // the settings of a run
+pub(crate) mod scenario; // the settings of a run
 mod service; // whether requests succeeded during faults
+mod sizes; // limits on logs and snapshots
 mod verdict; // the result of a run
 mod watches; // whether watches kept etcd's guarantees
 mod workload; // the calls of the clients
@@ -47,6 +48,7 @@ use self::plan::Step;
 use self::program::Programs;
 pub(crate) use self::scenario::scenarios;
 use self::scenario::{CLIENT_HOSTS_MAX, Scenario};
+use self::sizes::Sizes;
 use self::verdict::{Outcome, PlanOutcomes, Result as RunResult};
 use self::workload::Workload;
 use crate::cluster::{Cluster, Options};
@@ -181,7 +183,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     // Other systems are first checked, at the fault, for whether they can run with libfaketime.
     let skews_clocks =
         system.is_none() && steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
-    let mut cluster = Cluster::start_system(options, system, skews_clocks)?;
+    let mut cluster = Cluster::start(options, system, skews_clocks)?;
     if let Err(failure) = cluster.set_up(CONVERGE_MAX) {
         return Err(bugs(cluster.nodes())
             .first()
@@ -192,6 +194,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     }
     let endpoints: Vec<String> =
         cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
+    let sizes = Sizes::start(scenario.max_bytes, &endpoints)?;
     let observer = Observer::start(cluster.monitor().clone(), start)?;
     let options = client_options(&scenario, &cluster, endpoints.clone(), seed, start);
     let clients = Clients::start(&options)?;
@@ -208,6 +211,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         coverage: Coverage::default(),
         active: Vec::new(),
         workload: scenario.workload,
+        sizes,
         ops: Vec::new(),
         done: 0,
         out,
@@ -254,6 +258,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     // Counted now, because the final restart brings another leader.
     let leader_count = observer.count();
     let mut coverage = std::mem::take(&mut execution.coverage);
+    execution.sizes.judge(&mut found, &mut coverage);
     match scenario.workload {
         Workload::Registry => {
             artifacts.lines("registry.jsonl", &events).map_err(cannot)?;
@@ -401,6 +406,7 @@ fn client_options(
         judge: Arc::default(),
         endpoints,
         clients: scenario.clients,
+        keys: scenario.keys,
         rate: Some(scenario.rate).filter(|rate| *rate > 0),
         timeout: scenario.timeout,
         seed,
@@ -427,6 +433,7 @@ struct Execution {
     coverage: Coverage,
     active: Vec<ActiveStep>,
     workload: Workload,
+    sizes: Sizes,
     ops: Vec<Op>,
     /// The number of finished calls, for the live line.
     done: usize,
@@ -482,6 +489,7 @@ impl Execution {
                 live.clear();
                 self.inject(number, &step, began, observer)?;
             }
+            self.sizes.sample_if_due(&self.cluster);
             let ops = clients.take(TURN).map_err(|why| Exit::Io.with_message(why))?;
             self.keep(ops, artifacts)?;
             live.show(self.start.elapsed(), self.done, &self.cluster, observer);

@@ -1,150 +1,73 @@
-//! Checks the table of the teaching labs' cases (`tests/lab-cases.tsv`): every case must have its
-//! tests and runs, and these must exist.
+//! The teaching labs' cases (`tests/lab-cases.tsv`): checks that each is covered, and runs those
+//! for real nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::process::Command;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 
-use crate::{read, root, tidy};
+use crate::{cargo, read, shell, target_dir, tidy};
 
-/// A line of the table. A case has one line for each tier that tests it.
-struct Case {
-    id: String,
-    tier: String,
-    test: String,
-    note: String,
-}
+const TABLE: &str = "tests/lab-cases.tsv";
+const TIERS: [&str; 3] = ["unit", "simulation", "real"];
 
-/// The tiers in which a case can be tested. Other rows say `not applicable`, and their
-/// note says why.
-const TIERS: [&str; 5] = ["script", "unit", "simulation", "real", RUN];
-/// Tested on real processes by `cargo xtask labs ID`, not by a test.
-const RUN: &str = "run";
-
-pub(crate) fn list() -> Result<()> {
-    for case in table()? {
-        println!("{}\t{}\t{}\t{}", case.id, case.tier, case.test, case.note);
-    }
-    check()
-}
-
-/// Fails on a test or run that does not exist, a run that is not in the table, a missing or unknown
-/// id, and a row that must have a test and has none.
-pub(crate) fn check() -> Result<()> {
-    let tests = test_names()?;
-    let runs = runs()?;
-    let mut wrong = Vec::new();
-    let mut seen = BTreeMap::new();
-    for case in table()? {
-        let Case { id, tier, test, note } = &case;
-        if !seen.entry(id.clone()).or_insert_with(BTreeSet::new).insert(tier.clone()) {
-            wrong.push(format!("{id}: twice in the table as {tier}"));
-        }
-        match tier.as_str() {
-            "not applicable" if test == "-" && !note.is_empty() => {}
-            "not applicable" => wrong
-                .push(format!("{id}: {tier}, but test is not `-` or the note does not say why")),
-            known if !TIERS.contains(&known) => wrong.push(format!("{id}: no such tier: {tier}")),
-            RUN if !runs.contains(id) || *test != command(id) => {
-                wrong.push(format!("{id}: no such run: {test}"))
-            }
-            RUN => {}
-            // A script file, or a function marked `#[test]`.
-            _ if test.contains('/') && root().join(test).is_file() => {}
-            _ if !tests.contains(test.as_str()) => {
-                wrong.push(format!("{id}: no such test: {test}"))
-            }
-            _ => {}
-        }
-    }
-    for id in all_ids() {
-        if !seen.contains_key(&id) {
-            wrong.push(format!("{id}: missing from the table"));
-        }
-    }
-    for (id, tiers) in &seen {
-        if tiers.len() > 1 && tiers.iter().any(|tier| tier == "not applicable") {
-            wrong.push(format!("{id}: has a test, and has none"));
-        }
-    }
-    for id in simulated_ids() {
-        if seen.get(&id).is_some_and(|tiers| !tiers.contains("simulation")) {
-            wrong.push(format!("{id}: must be tested in simulation"));
-        }
-    }
-    for id in real_ids() {
-        if seen.get(&id).is_some_and(|tiers| !tiers.contains("real") && !tiers.contains(RUN)) {
-            wrong.push(format!("{id}: must be tested on real processes"));
-        }
-    }
-    for id in runs.iter().filter(|id| seen.get(*id).is_some_and(|tiers| !tiers.contains(RUN))) {
-        wrong.push(format!("{id}: `{}` runs it, and no row says so", command(id)));
-    }
-    let known: BTreeSet<String> = all_ids().collect();
-    wrong.extend(
-        runs.difference(&known)
-            .map(|id| format!("{id}: `{}` runs it, and there is no such case", command(id))),
-    );
-    wrong.extend(
-        seen.keys().filter(|id| !known.contains(*id)).map(|id| format!("{id}: no such case")),
-    );
-    if !wrong.is_empty() {
-        bail!("tests/lab-cases.tsv:\n{}", wrong.join("\n"));
-    }
-    let tested = seen
-        .values()
-        .filter(|tiers| tiers.iter().any(|tier| TIERS.contains(&tier.as_str())))
-        .count();
-    let simulated = seen.values().filter(|tiers| tiers.contains("simulation")).count();
-    let real = seen.values().filter(|tiers| tiers.contains("real") || tiers.contains(RUN)).count();
-    println!(
-        "labs: {} cases, {tested} of them tested, {simulated} in virtual time, {real} on \
-         real processes",
-        seen.len()
-    );
+/// The records stay only after a failure.
+pub(crate) fn run(seed: u64, names: &[String]) -> Result<()> {
+    shell::run(cargo().args(["build", "--release", "-p", "kvnode", "-p", "chaos", "--bins"]))?;
+    let out = target_dir().join(format!("labs-{seed}"));
+    let names = if names.is_empty() { real_ids().collect() } else { names.to_vec() };
+    let mut chaos = Command::new(target_dir().join("release/chaos"));
+    shell::run(chaos.args(["lab", &format!("--seed={seed}"), "--out"]).arg(&out).args(names))?;
+    let _ = std::fs::remove_dir_all(out); // there is none if no case was for real nodes
     Ok(())
 }
 
-fn table() -> Result<Vec<Case>> {
-    let mut cases = Vec::new();
-    for (number, line) in read("tests/lab-cases.tsv")?.lines().enumerate() {
-        let fields: Vec<&str> = line.split('\t').collect();
-        ensure!(
-            fields.len() == 4,
-            "tests/lab-cases.tsv:{}: {} fields, not id, tier, test, note",
-            number + 1,
-            fields.len()
-        );
-        let field = |index: usize| fields[index].trim().to_owned();
-        if field(0) != "id" {
-            cases.push(Case { id: field(0), tier: field(1), test: field(2), note: field(3) });
+pub(crate) fn list() -> Result<()> {
+    print!("{}", read(TABLE)?);
+    check()
+}
+
+pub(crate) fn check() -> Result<()> {
+    let wrong = findings(&read(TABLE)?, &test_names()?);
+    ensure!(wrong.is_empty(), "{TABLE}:\n{}", wrong.join("\n"));
+    let (all, left_out) = (all_ids().count(), left_out_ids().count());
+    let (tested, real) = (all - left_out, real_ids().count());
+    println!("labs: {all} cases, {tested} of them tested, {real} as scenarios for real nodes");
+    Ok(())
+}
+
+fn findings(table: &str, known_tests: &BTreeSet<String>) -> Vec<String> {
+    let (mut wrong, mut missing) = (Vec::new(), BTreeSet::from_iter(all_ids()));
+    for line in table.lines().skip(1) {
+        let [id, _, _, _, _, tests, scenario, note] = Vec::from_iter(line.split('\t'))[..] else {
+            wrong.push(format!("not the eight fields of the first line: {line}"));
+            continue;
+        };
+        let mut require = |holds: bool, otherwise: &str| {
+            wrong.extend((!holds).then(|| format!("{id}: {otherwise}")));
+        };
+        require(missing.remove(id), "no such case, or twice in the table");
+        for test in tests.split(' ').filter(|test| *test != "-") {
+            let (tier, name) = test.split_once(':').unwrap_or_default();
+            require(
+                TIERS.contains(&tier) && known_tests.contains(name),
+                &format!("no test {test}"),
+            );
+        }
+        let is_it = |other: String| other == id;
+        if simulated_ids().any(is_it) {
+            require(tests.contains("simulation:"), "must be tested in simulation");
+        }
+        if real_ids().any(is_it) {
+            require(scenario != "-", "must have a scenario for real nodes");
+        } else if left_out_ids().any(is_it) {
+            require(note != "-", "the note must say why it is left out");
+        } else {
+            require(tests != "-", "must have a test");
         }
     }
-    Ok(cases)
-}
-
-fn command(id: &str) -> String {
-    format!("cargo xtask labs {id}")
-}
-
-/// The cases of `chaos lab`, read from its source, because building it only for a list would take
-/// long.
-pub(crate) fn runs() -> Result<BTreeSet<String>> {
-    collect_runs(&read("chaos/src/lab.rs")?)
-}
-
-fn collect_runs(text: &str) -> Result<BTreeSet<String>> {
-    let lines = text
-        .lines()
-        .skip_while(|line| !line.starts_with("const CASES: "))
-        .skip(1)
-        .take_while(|line| *line != "];");
-    let runs: BTreeSet<String> = lines
-        .filter_map(|line| line.trim().strip_prefix("(\"")?.split_once('"'))
-        .map(|(id, _)| id.to_owned())
-        .collect();
-    ensure!(!runs.is_empty(), "chaos/src/lab.rs: no list of cases");
-    Ok(runs)
+    wrong.extend(missing.iter().map(|id| format!("{id}: missing from the table")));
+    wrong
 }
 
 /// Every function marked `#[test]` in the workspace's sources.
@@ -208,7 +131,12 @@ fn simulated_ids() -> impl Iterator<Item = String> {
     raft.into_iter().chain(clients).flat_map(|(family, count)| ids(family, 1..=count))
 }
 
-/// The cases that must run on real processes, as a test or with `cargo xtask labs`.
+/// The cases that do not apply to kvraft.
+fn left_out_ids() -> impl Iterator<Item = String> {
+    ids("K-X", 1..=2).chain(ids("T-", 66..=66)).chain(ids("T-N", 26..=32))
+}
+
+/// The cases that `chaos lab` must run on real nodes.
 fn real_ids() -> impl Iterator<Item = String> {
     [("K-A", 14), ("K-B", 9), ("M-R", 8), ("M-K", 22), ("M-L", 4)]
         .into_iter()
@@ -220,15 +148,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn case_ids_are_read_from_the_source() {
-        let text = "const OTHER: [(&str, u8); 1] = [\n    (\"X-1\", 1),\n];\nconst CASES: [(&str, \
-                    Driver); 2] = [\n    (\"K-A1\", appends(1)),\n    // why\n    (\"M-L4\", \
-                    lock(\"x\")),\n];\n    (\"K-A9\", 1),\n";
-        assert_eq!(
-            collect_runs(text).expect("a list").into_iter().collect::<Vec<_>>(),
-            ["K-A1", "M-L4"]
-        );
-        assert!(collect_runs("no list").is_err());
+    fn every_lab_case_is_covered_and_a_lost_test_or_scenario_is_noticed() {
+        let (table, tests) = (read(TABLE).expect("the table"), test_names().expect("the sources"));
+        assert_eq!(findings(&table, &tests), [""; 0]);
+        for (from, to, finding) in [
+            ("k_a1_one_client", "gone", "K-A1: no test simulation:gone"),
+            ("simulation:k_a1_one_client", "-", "K-A1: must be tested in simulation"),
+            ("workload='append' clients=1", "-", "K-A1: must have a scenario for real nodes"),
+            ("unit:t04_a_fresh_node_is_a_follower", "-", "T-4: must have a test"),
+            ("R-A2\t", "R-A1\t", "R-A2: missing from the table"),
+        ] {
+            let found = findings(&table.replacen(from, to, 1), &tests);
+            assert!(found.iter().any(|found| found == finding), "{found:?}");
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{bench, cargo, lab_runs, mutants, shell, simulate, target_dir};
+use crate::{bench, cargo, labs, mutants, shell, simulate, target_dir};
 
 /// The parts that are other jobs.
 const JOBS: [&str; 5] = ["simulate", "explore", "labs", "guard", "mutants"];
@@ -48,7 +48,7 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
     match part {
         "simulate" => simulate::run(false, seed, simulate::SECONDS),
         "explore" => crate::explore(None, &[]),
-        "labs" => lab_runs::run(seed, &[]),
+        "labs" => labs::run(seed, &[]),
         "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
         "mutants" => mutants::run(seed, None, &[]),
         load => {

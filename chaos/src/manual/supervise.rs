@@ -106,7 +106,7 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
         seed,
         epoch: Instant::now(),
     };
-    let mut cluster = Cluster::start_system(options, args.system.load()?, false)?;
+    let mut cluster = Cluster::start(options, args.system.load()?, false)?;
     cluster.set_up(args.wait)?;
     let backend = super::show::backend(cluster.network().backend());
     let listener = listen(&args.dir).map_err(cannot("listen to commands"))?;

@@ -37,6 +37,7 @@ pub(crate) struct ClientOptions {
     /// `HOST:PORT` of every node.
     pub(crate) endpoints: Vec<String>,
     pub(crate) clients: usize,
+    pub(crate) keys: usize,
     /// Calls per second, of all clients together; `None`: as many as are answered.
     pub(crate) rate: Option<u32>,
     /// The time limit of a call, including retries.
@@ -82,7 +83,8 @@ impl Clients {
         let mut threads = Vec::new();
         for number in 0..options.clients {
             let client = Client {
-                script: Script::new(options.workload, number, options.seed, Arc::clone(&rotation)),
+                script: Script::new(options.workload, number, options.seed, Arc::clone(&rotation))
+                    .with_keys(options.keys),
                 number,
                 incarnation: 0,
                 rng: Rng::with_seed(options.seed.wrapping_add(number as u64 * 7919)),

@@ -9,7 +9,8 @@ use sim::names;
 
 use super::args::RunArgs;
 use super::plan::{self, Step};
-use super::workload::Workload;
+use super::sizes::MaxBytes;
+use super::workload::{SLOTS, Workload};
 use crate::cluster::{best_backend, conditions};
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
@@ -56,6 +57,11 @@ pub(crate) struct Scenario {
     pub(crate) time: Duration,
     pub(crate) workload: Workload,
     pub(crate) clients: usize,
+    /// How many keys the clients use at a time.
+    pub(crate) keys: usize,
+    /// Whether the run can pass although no read was concurrent with a write.
+    pub(crate) sequential: bool,
+    pub(crate) max_bytes: MaxBytes,
     /// Calls per second, of all clients together; 0: as many as are answered.
     pub(crate) rate: u32,
     /// The timeout of every call.
@@ -82,6 +88,9 @@ struct File {
     time: Option<String>,
     workload: Option<Workload>,
     clients: Option<usize>,
+    keys: Option<usize>,
+    sequential: Option<bool>,
+    max_bytes: Option<MaxBytes>,
     rate: Option<u32>,
     timeout: Option<String>,
     max_gap: Option<String>,
@@ -168,6 +177,9 @@ impl Scenario {
             )?,
             workload,
             clients: args.clients.or(file.clients).unwrap_or(16),
+            keys: file.keys.unwrap_or(SLOTS),
+            sequential: file.sequential.unwrap_or(false),
+            max_bytes: file.max_bytes.unwrap_or_default(),
             rate: args.rate.or(file.rate).unwrap_or(2000),
             timeout: given(&file.timeout, timeout)?,
             max_gap: args.max_gap.map(Into::into).or(max_gap),
@@ -212,6 +224,9 @@ impl Scenario {
             time: Some(ms(time)),
             workload: Some(self.workload),
             clients: Some(self.clients),
+            keys: Some(self.keys),
+            sequential: Some(self.sequential),
+            max_bytes: Some(self.max_bytes),
             rate: Some(self.rate),
             timeout: Some(ms(self.timeout)),
             max_gap: self.max_gap.map(ms),
@@ -233,6 +248,9 @@ impl Scenario {
         if !self.node_args.is_empty() {
             return Err(Exit::Usage.with_message("node_args are for kvnode: use --set instead"));
         }
+        if self.max_bytes != MaxBytes::default() {
+            return Err(Exit::Usage.with_message("max_bytes works only with kvraft: leave it out"));
+        }
         self.faults.iter().try_for_each(|kind| system.check_kind(kind))?;
         self.fault.iter().try_for_each(|step| system.check(&step.fault))
     }
@@ -244,6 +262,9 @@ impl Scenario {
         }
         if !(1..=CLIENTS_MAX).contains(&self.clients) {
             return wrong(format!("{} clients: there may be 1 to {CLIENTS_MAX}", self.clients));
+        }
+        if !(1..=SLOTS).contains(&self.keys) {
+            return wrong(format!("{} keys: there may be 1 to {SLOTS}", self.keys));
         }
         if self.time < TIME_MIN {
             return wrong(format!(
@@ -470,6 +491,7 @@ mod tests {
         with_message("max_gap = \"5\"", &[], "max_gap: 5: not a duration such as");
         with_message("max_gap = \"5s\"", &["--max-gap", "0s"], "max_gap is 0ns: use 1ms to");
         with_message("", &["--max-gap", "-1s"], "invalid value '-1s' for '--max-gap");
+        with_message("keys = 9", &[], "9 keys: there may be 1 to 8");
         with_message("nodes = 0", &[], "0 nodes");
         with_message("", &["--clients", "0"], "0 clients");
         with_message("faults = [\"meteor\"]", &[], "no fault meteor: there are kill, ");

@@ -242,6 +242,7 @@ fn vacuous(
         why.push("no request succeeded".to_owned());
     }
     if stats.contended_reads == 0
+        && !scenario.sequential
         && !matches!(scenario.workload, Workload::Insert | Workload::Kubernetes)
     {
         why.push("no read was concurrent with a write of its key".to_owned());
@@ -334,6 +335,9 @@ mod tests {
             time: Duration::from_secs(60),
             workload,
             clients: 1,
+            keys: 1,
+            sequential: false,
+            max_bytes: Default::default(),
             rate: 0,
             timeout: workload.timeout(),
             max_gap: None,

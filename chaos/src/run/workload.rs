@@ -29,6 +29,8 @@ pub(crate) enum Workload {
     Insert,
     /// Compare-and-swap against what was last seen, and reads.
     Cas,
+    /// A lock made of one key, which clients take and release with compare-and-swap.
+    Mutex,
     /// Every operation, on short and long keys and values.
     Mixed,
     /// Transfers between accounts, each a transaction, and reads of all accounts at one moment.
@@ -63,6 +65,7 @@ impl Workload {
             | Workload::Register
             | Workload::Insert
             | Workload::Cas
+            | Workload::Mutex
             | Workload::Mixed
             | Workload::Bank
             | Workload::Registry
@@ -91,6 +94,7 @@ impl Workload {
             | Workload::Register
             | Workload::Insert
             | Workload::Cas
+            | Workload::Mutex
             | Workload::Registry
             | Workload::Locks
             | Workload::Large
@@ -101,7 +105,7 @@ impl Workload {
 }
 
 /// Fewer keys make every read contended; more make the history easier to judge.
-const SLOTS: usize = 8;
+pub(crate) const SLOTS: usize = 8;
 /// After this many appends a slot switches to a new key, so that values stay short.
 const APPENDS_PER_KEY: u64 = 200;
 
@@ -165,6 +169,7 @@ fn as_transaction(request: &Request) -> Option<Request> {
 pub(crate) struct Script {
     workload: Workload,
     client: usize,
+    slots: usize,
     rng: Rng,
     rotation: Arc<Rotation>,
     writes: u64,
@@ -187,7 +192,11 @@ impl Script {
         let rng = Rng::with_seed(seed ^ (client as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         // The first word computes a table, which must not look like a gap in the history.
         word("", 100);
-        Script { workload, client, rng, rotation, writes: 0, seen: BTreeMap::new() }
+        Script { workload, client, slots: SLOTS, rng, rotation, writes: 0, seen: BTreeMap::new() }
+    }
+
+    pub(crate) fn with_keys(self, keys: usize) -> Script {
+        Script { slots: keys, ..self }
     }
 
     pub(crate) fn next(&mut self) -> NextCall {
@@ -216,8 +225,7 @@ impl Script {
             // No value and no version occurs twice, so expecting a value is equivalent to expecting
             // its version.
             (request, Call::Cas { key: short, expect: Some(_), .. })
-                if self.is_mixed()
-                    && self.rng.bool()
+                if self.rng.bool()
                     && let Some(version) = self.seen.get(short).and_then(|seen| seen.version) =>
             {
                 let Some(Op::Key { key, write, .. }) = request.op() else {
@@ -281,7 +289,7 @@ impl Script {
     }
 
     fn call(&mut self) -> Call {
-        let slot = self.rng.usize(..SLOTS);
+        let slot = self.rng.usize(..self.slots);
         let is_write = self.rng.bool();
         match self.workload {
             Workload::Append | Workload::Session => {
@@ -308,10 +316,24 @@ impl Script {
                 let key = format!("x{slot}").into_bytes();
                 if is_write { self.cas(key, None) } else { Call::Get { key } }
             }
+            Workload::Mutex => self.mutex(is_write),
             Workload::Bank => Call::GetMany { keys: accounts().collect() },
             Workload::Cached => self.cached(slot),
             Workload::Mixed => self.anything(slot),
         }
+    }
+
+    /// Takes the lock only if it was free, and releases only its own. So two holders at once would
+    /// make a history that is not linearizable.
+    fn mutex(&mut self, is_write: bool) -> Call {
+        let (key, mine) = (b"mutex".to_vec(), format!("held-c{}w", self.client));
+        let expect = self.seen.get(&key).and_then(|seen| seen.value.clone());
+        let state = match expect.as_deref().unwrap_or(b"free-") {
+            seen if is_write && seen.starts_with(b"free-") => b"held-",
+            seen if is_write && seen.starts_with(mine.as_bytes()) => b"free-",
+            _ => return Call::Get { key },
+        };
+        Call::Cas { key, expect, value: [state.to_vec(), self.value()].concat() }
     }
 
     /// Few calls write, because each write ends the claims of all others. Most writes come from
@@ -555,6 +577,20 @@ mod tests {
             longest_key == KEY_LEN_MAX && longest_value > VALUE_LEN_MAX / 2,
             "{longest_key} {longest_value}"
         );
+    }
+
+    #[test]
+    fn a_mutex_is_taken_when_it_is_free_and_released_only_by_its_holder() {
+        for (seen, next) in
+            [("free-c2w2;", "held-c1w1;"), ("held-c1w5;", "free-c1w1;"), ("held-c11w5;", "")]
+        {
+            let mut script = Script::new(Workload::Mutex, 1, 7, Arc::default());
+            let read = script.mutex(false);
+            script.learn(&read, &Answer::Value(Some(seen.into())), &[]);
+            let value =
+                if let Call::Cas { value, .. } = script.mutex(true) { value } else { vec![] };
+            assert_eq!(value, next.as_bytes());
+        }
     }
 
     #[test]

@@ -1,84 +1,78 @@
-//! The teaching labs' cases on real processes, with packet loss, delays, partitions and restarts: a
-//! selection, with one round each. `cargo xtask labs` runs all of them at full length.
+//! `chaos lab`, and a case of each kind on real nodes, with one round. `cargo xtask labs` runs all
+//! cases at full length.
 
-use tests::{CommandOutput, host};
+use std::fs;
+use std::path::Path;
 
+use tests::{CommandOutput, host, unique};
+
+use crate::run::{result, with_evidence};
 use crate::up::{chaos, lacks};
 
-/// Runs one case, if this host can.
-fn lab(case: &str, name: &str) {
-    if lacks(name) {
+fn said(ran: &CommandOutput) -> String {
+    String::from_utf8_lossy(&ran.stdout).into_owned()
+}
+
+/// Returns the output of cases that pass.
+fn pass(out: &Path, names: &[&str]) -> String {
+    with_evidence(|| {
+        let mut command = chaos(&["lab", "--short", &format!("--seed={}", host::seed()), "--out"]);
+        command.arg(out).args(names);
+        let ran = CommandOutput::run(command, b"").expect_one_of(&[0, 4]);
+        if ran.code == 0 { Ok(said(&ran)) } else { Err(ran.to_string()) }
+    })
+}
+
+#[test]
+fn the_list_has_a_sentence_for_each_case() {
+    let list = said(&CommandOutput::run(chaos(&["lab", "list"]), b"").expect_code(0));
+    assert!(list.lines().all(|line| line.ends_with('.')) && list.contains("TestSpeed4B"), "{list}");
+    CommandOutput::run(chaos(&["lab", "list", "K-Z9"]), b"").expect_code(64);
+}
+
+#[test]
+fn a_case_that_runs_only_in_simulation_names_its_test() {
+    let said = said(&CommandOutput::run(chaos(&["lab", "TestFigure83C"]), b"").expect_code(0));
+    assert!(said.contains("--test labs r_c4_") && said.contains("Nothing was run"), "{said}");
+}
+
+#[test]
+fn each_of_several_cases_gets_a_verdict_and_a_report() {
+    if lacks("each_of_several_cases_gets_a_verdict_and_a_report") {
         return;
     }
-    let seed = format!("--seed={}", host::seed());
-    let ran = CommandOutput::run(chaos(&["lab", case, "--short", &seed]), b"").expect_code(0);
-    let said = String::from_utf8_lossy(&ran.stdout).into_owned();
-    host::report(said.lines().last().unwrap_or_default());
-    assert!(said.contains(&format!("{case} passed in ")), "{said}");
+    let dir = unique::directory();
+    let said = pass(dir.path(), &["TestManyClientsReliable", "TestSnapshotSize4C"]);
+    let reports = said.lines().filter_map(|line| line.split_once("passed on real nodes; report: "));
+    assert_eq!(reports.filter(|(_, page)| Path::new(page).is_file()).count(), 2, "{said}");
 }
 
 #[test]
-fn k_a6_one_partition_real() {
-    lab("K-A6", "k_a6_one_partition_real");
-}
-
-#[test]
-fn k_b9_everything_random_keys_seven_servers_real() {
-    lab("K-B9", "k_b9_everything_random_keys_seven_servers_real");
-}
-
-#[test]
-fn m_r3_leader_failure_real() {
-    lab("M-R3", "m_r3_leader_failure_real");
-}
-
-#[test]
-fn m_r4_leader_partition_real() {
-    lab("M-R4", "m_r4_leader_partition_real");
-}
-
-#[test]
-fn m_l4_ten_clients_lock_and_unlock_on_a_bad_network_real() {
-    lab("M-L4", "m_l4_ten_clients_lock_and_unlock_on_a_bad_network_real");
-}
-
-#[test]
-fn counters_survive_restarts_of_real_nodes() {
-    for case in ["M-R1", "M-R2", "M-R5", "M-R6", "M-R7", "M-R8"] {
-        lab(case, "counters_survive_restarts_of_real_nodes");
+fn every_call_finishes_after_partitions_restarts_and_lost_packets() {
+    if lacks("every_call_finishes_after_partitions_restarts_and_lost_packets") {
+        return;
+    }
+    for case in ["K-A6", "K-B9"] {
+        let dir = unique::directory();
+        let (said, result) = (pass(dir.path(), &[case]), result(dir.path()));
+        assert_eq!(result["ok"], result["operations"], "{said}");
     }
 }
 
 #[test]
-fn real_nodes_take_a_thousand_writes_in_sequence() {
-    for case in ["K-A2", "K-B3", "M-K2", "M-K16"] {
-        lab(case, "real_nodes_take_a_thousand_writes_in_sequence");
+fn a_log_or_snapshot_above_its_limit_is_a_violation() {
+    if lacks("a_log_or_snapshot_above_its_limit_is_a_violation") {
+        return;
     }
-}
-
-#[test]
-fn real_nodes_send_snapshots_and_keep_them_small() {
-    for case in ["K-B1", "K-B2", "M-K14", "M-K15"] {
-        lab(case, "real_nodes_send_snapshots_and_keep_them_small");
-    }
-}
-
-#[test]
-fn twenty_clients_outlive_restarts_from_real_snapshots() {
-    for case in ["K-B5", "M-K18"] {
-        lab(case, "twenty_clients_outlive_restarts_from_real_snapshots");
-    }
-}
-
-#[test]
-fn a_lock_of_conditional_puts_has_one_holder() {
-    for case in ["M-L1", "M-L2"] {
-        lab(case, "a_lock_of_conditional_puts_has_one_holder");
-    }
-}
-
-#[test]
-fn an_unknown_case_is_named() {
-    let ran = CommandOutput::run(chaos(&["lab", "K-Z9"]), b"").expect_code(64);
-    assert!(ran.stderr.contains("no case K-Z9: `chaos lab list` prints them"), "{ran}");
+    let dir = unique::directory();
+    let scenario = "nodes = 1\ntime = '5s'\nfaults = []\nworkload = 'register'\nrate = 300\n\
+                    node_args = ['--max-log-bytes', '1000']\nmax_bytes = { log = 9, snapshot = 8 }";
+    fs::write(dir.path().join("small.toml"), scenario).expect("a file");
+    with_evidence(|| {
+        let mut command = chaos(&["run", "small.toml"]);
+        command.current_dir(dir.path());
+        let ran = CommandOutput::run(command, b"");
+        let has_both = ["log is 9", "snapshot is 8"].iter().all(|end| said(&ran).contains(end));
+        (ran.code == 1 && has_both).then_some(()).ok_or(ran.to_string())
+    });
 }

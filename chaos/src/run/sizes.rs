@@ -1,0 +1,72 @@
+//! `max_bytes` of a scenario: limits on the log and the snapshot of every node, which are sampled
+//! while the clients run.
+
+use std::time::{Duration, Instant};
+
+use clerk::{Clerk, Options};
+use serde::{Deserialize, Serialize};
+
+use super::CONVERGE_MAX;
+use super::findings::Findings;
+use crate::cluster::Cluster;
+use crate::exit::{Exit, Failure};
+use crate::report::records::Coverage;
+
+const SAMPLE_EVERY: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MaxBytes {
+    log: Option<u64>,
+    snapshot: Option<u64>,
+    /// The cluster is given this budget for the history of keys, which is part of each snapshot.
+    history: Option<u64>,
+}
+
+/// The largest log and the largest snapshot so far, each with its node.
+#[derive(Default)]
+pub(crate) struct Sizes {
+    max: MaxBytes,
+    largest: [Option<(u64, String)>; 2],
+    sampled: Option<Instant>,
+}
+
+impl Sizes {
+    pub(crate) fn start(max: MaxBytes, endpoints: &[String]) -> Result<Sizes, Failure> {
+        if let Some(bytes) = max.history {
+            let op = wire::Op::History(wire::HistoryOp::SetBudget { bytes });
+            Clerk::new(endpoints, Options::default())
+                .and_then(|clerk| clerk.submit(op.into(), CONVERGE_MAX).wait())
+                .map_err(|why| Exit::Late.with_message(format!("max_bytes.history: {why}")))?;
+        }
+        Ok(Sizes { max, ..Sizes::default() })
+    }
+
+    pub(crate) fn sample_if_due(&mut self, cluster: &Cluster) {
+        let is_due = self.sampled.is_none_or(|last| SAMPLE_EVERY <= last.elapsed());
+        if !is_due || self.max.log.or(self.max.snapshot).is_none() {
+            return;
+        }
+        for row in cluster.overview().iter().flat_map(|overview| &overview.rows) {
+            let sizes = row.status().map(|status| [status.log_bytes, status.snapshot_bytes]);
+            for (largest, bytes) in self.largest.iter_mut().zip(sizes.into_iter().flatten()) {
+                *largest = largest.take().max(Some((bytes, row.name().to_string())));
+            }
+        }
+        self.sampled = Some(Instant::now());
+    }
+
+    pub(crate) fn judge(&self, found: &mut Findings, coverage: &mut Coverage) {
+        let limits = [("log", self.max.log), ("snapshot", self.max.snapshot)];
+        for ((what, max), largest) in limits.into_iter().zip(&self.largest) {
+            let (Some(max), Some((bytes, node))) = (max, largest) else { continue };
+            coverage.add(
+                true,
+                format!("whether {what}s stay within {max} bytes (the largest had {bytes})"),
+            );
+            found.wrong((max < *bytes).then(|| {
+                format!("{node} had a {what} of {bytes} bytes, but max_bytes.{what} is {max}")
+            }));
+        }
+    }
+}
