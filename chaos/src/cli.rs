@@ -60,8 +60,8 @@ pub(crate) enum Command {
     },
     /// Repeat the faults of a run as they happened: at the same times, on the same roles.
     ///
-    /// Another node may lead this time. To aim at the same roles instead, repeat `chaos run` with
-    /// the same seed.
+    /// A fault of the leader hits the node that leads this time. If a fault names a node that has
+    /// another role now, the replay warns.
     Replay(crate::run::ReplayArgs),
     /// Write report.html of a run again, and print its table of faults.
     Report {
