@@ -271,8 +271,13 @@ impl Progress {
     /// acknowledged, so probe before sending a snapshot. It may also have less, after a restart on
     /// a disk that has lost data, so probe even if there is nothing to send.
     pub(crate) fn unreachable(&mut self, base: Index) {
-        if !self.needs_snapshot() {
-            self.send_from(self.match_index.max(base).next(), base);
+        match self.state {
+            // It may have acknowledged nothing to this leader yet, and still have most of the log.
+            ReplicationState::Probe(_) => self.send_from(self.next_index, base),
+            ReplicationState::Replicate(_) => {
+                self.send_from(self.match_index.max(base).next(), base);
+            }
+            ReplicationState::Snapshot(_) => {}
         }
     }
 
@@ -541,6 +546,17 @@ mod tests {
         );
         progress.accepted(Index(8), Index(7));
         assert_eq!((progress.is_replicating(), progress.next_index()), (true, Index(9)));
+    }
+
+    #[test]
+    fn a_follower_that_was_down_during_the_election_is_not_sent_the_whole_log() {
+        let mut progress = Progress::new(Index(900), 0);
+        progress.sent(Index(900), 10);
+        progress.unreachable(NO_BASE);
+        assert_eq!(
+            (progress.next_index(), progress.sending(Index(900), MAX)),
+            (Index(900), NextMessage::Entries)
+        );
     }
 
     #[test]
