@@ -38,12 +38,17 @@ pub(super) fn find(name: &str) -> Result<(Vec<Case>, Vec<String>), String> {
         let is_it = |case: &Case| case.names().iter().any(|name| name.eq_ignore_ascii_case(full));
         Vec::from_iter(all().into_iter().filter(is_it))
     };
-    let mut meanings = std::iter::once(name.to_owned())
-        .chain(COURSES.map(|course| format!("{course}/{name}")))
+    let plain = name.trim_start_matches("lab").replacen("project", "tinykv/", 1);
+    let mut meanings = std::iter::once(plain.clone())
+        .chain(COURSES.map(|course| format!("{course}/{plain}")))
         .map(|full| (named(&full), full))
         .filter(|(cases, _)| !cases.is_empty());
     let (found, _) = meanings.next().ok_or_else(|| {
-        format!("no case {name}: the nearest names are {}. `chaos lab list` has all", nearest(name))
+        format!(
+            "no case {name}: the nearest names are {}. `chaos lab list` has all. The labs on \
+             sharding and distributed transactions are left out",
+            nearest(name)
+        )
     })?;
     let others = meanings.filter(|(cases, _)| cases[0].id != found[0].id);
     let others = others.map(|(_, full)| full).collect();

@@ -3,11 +3,10 @@
 
 const { from_us, to_us, nodes, cuts, entries, flights, calls } = recording;
 const isStory = recording.steps.length > 0;
-const steps = isStory ? recording.steps : milestones();
 const COLUMNS = 8, LINES = 6, RADIUS = 36;
 const HUES = [20, 212, 145, 290, 36, 345, 182, 250, 85];
-// Positions per millisecond of play: a message of a story is in flight for half a second.
-const PACE = 30;
+// Positions per millisecond of play: a message of a story is in flight for 0.4 s.
+const PACE = 36;
 
 const byId = id => document.getElementById(id);
 const hue = term => `--hue:${HUES[term % HUES.length]}`;
@@ -69,6 +68,7 @@ function milestones() {
   say(to_us, 'The run ends.');
   return [...said.values()].sort((a, b) => a.at_us - b.at_us);
 }
+const steps = isStory ? recording.steps : milestones();
 
 // Time. A simulation's messages take microseconds, so short gaps between events are stretched.
 
@@ -154,10 +154,11 @@ function drawLog(state, node, indexes, x) {
       text(33, 15, 'label', clip(label, 8)), text(33, 30, '', `term ${term}`));
   };
   const width = x(Math.min(state.base, last)) + 66 - x(first);
+  const voters = votersChange && state.voters.length;
   const facts = [state.value && `x = ${clip(state.value, 6)}`, `commit ${state.commit}`];
   return group(0, 22 + 44 * node, { class: state.role },
     text(0, 15, 'name left', `n${node + 1}`),
-    text(28, 15, 'left', votersChange && state.voters ? `sees ${state.voters} voters` : state.role),
+    text(28, 15, 'left', voters ? `sees ${voters} voters` : state.role),
     text(0, 31, 'dim left', facts.filter(fact => fact).join(', ')),
     first <= state.base && [
       svg('rect', { x: x(first), width, height: 36, rx: 4, class: 'snapshot' }),
@@ -173,7 +174,7 @@ function drawLog(state, node, indexes, x) {
 
 // A story begins at the end of the logs. Later the view follows the newest leader.
 const firstIndex = isStory ? Math.max(...nodes.map(states => lastIndex(states[0][1]))) : 1;
-const votersChange = isStory && new Set(nodes[0].map(([, state]) => state.voters)).size > 1;
+const votersChange = isStory && new Set(nodes[0].map(([, it]) => it.voters.length)).size > 1;
 
 function drawLogs(states, focus) {
   const leader = states.filter(it => it.role === 'leader').sort((a, b) => b.term - a.term)[0];
@@ -182,18 +183,18 @@ function drawLogs(states, focus) {
   const first = Math.max(firstIndex, end - COLUMNS + 1), x = index => 126 + 74 * (index - first);
   const indexes = Array.from({ length: COLUMNS }, (_, column) => first + column);
   const height = 38 + 44 * states.length;
-  const copies = index => states.filter((it, node) => index <= it.base ||
-    termAt(it, index) === termAt(leader, index) &&
-    entryAt(it, node, index) === entryAt(leader, states.indexOf(leader), index)).length;
+  const copies = index => states.filter((it, node) => leader.voters.includes(node) &&
+    (index <= it.base || termAt(it, index) === termAt(leader, index) &&
+      entryAt(it, node, index) === entryAt(leader, states.indexOf(leader), index))).length;
   fill(byId('logs'), { viewBox: `0 0 730 ${height}` }, [
     indexes.includes(focus) &&
       svg('rect', { x: x(focus) - 4, width: 74, height, rx: 6, class: 'focus' }),
     text(0, 14, 'dim left', 'index'), indexes.map(index => text(x(index) + 33, 14, '', index)),
     states.map((state, node) => drawLog(state, node, indexes, x)),
     leader && [
-      text(0, height - 6, 'dim left', 'leader’s entry is on'),
+      text(0, height - 6, 'dim left', `voters that match n${states.indexOf(leader) + 1}`),
       indexes.filter(index => termAt(leader, index) !== undefined).map(index =>
-        text(x(index) + 33, height - 6, '', `${copies(index)} of ${states.length}`)),
+        text(x(index) + 33, height - 6, '', `${copies(index)} of ${leader.voters.length}`)),
     ],
   ]);
 }
@@ -220,7 +221,8 @@ function draw() {
   const number = isStory ? stops.findIndex(stop => position <= stop) : search(stops, position);
   const step = steps[number], isWrong = step.is_wrong && position === stops[number];
   byId('source').textContent =
-    `Step ${number + 1} of ${steps.length}` + (isStory ? ` · Raft ${step.source}` : '');
+    `Step ${number + 1} of ${steps.length}` + (isStory ? ` · Raft ${step.source}` : '') +
+    (isStory && position < stops[number] ? ' · still under way…' : '');
   if (byId('caption').textContent !== step.text) byId('caption').textContent = step.text;
   byId('caption').className = isWrong ? 'wrong' : '';
   byId('clock').textContent = `${((isStory ? us - from_us : us) / 1000).toFixed(1)} ms`;
@@ -260,7 +262,7 @@ function playTo(to) {
     [last, restMs] = [now, restMs - ms];
     if (restMs <= 0) {
       // Waiting for a timeout is dull, and a caption needs time to be read.
-      const hurry = labelled.some(it => isInFlight(it) && !it.lost) ? 1 : 4;
+      const hurry = labelled.some(it => isInFlight(it) && !it.lost) ? 1 : 10;
       position = Math.min(position + ms * PACE * hurry, stop);
       if (isStory && position === stop) restMs = 30 * byId('caption').textContent.length;
     }

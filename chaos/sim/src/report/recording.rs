@@ -50,7 +50,8 @@ struct State {
     role: &'static str,
     term: u64,
     vote: Option<usize>,
-    voters: usize,
+    /// `None`: a voter whose machine is lost.
+    voters: Vec<Option<usize>>,
     commit: u64,
     /// The entries up to this index are only in a snapshot.
     base: u64,
@@ -145,11 +146,12 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
             log.push((entry.index.0, entry.term.0));
         }
     }
+    let place = |id| peers::place_of(world, node, id);
     State {
         role: role(raft),
         term: raft.term().0,
-        vote: raft.voted_for().and_then(|id| peers::place_of(world, node, id)),
-        voters: raft.membership().voters.len(),
+        vote: raft.voted_for().and_then(place),
+        voters: raft.membership().voters.iter().copied().map(place).collect(),
         commit: raft.commit_index().0,
         base,
         log,
@@ -206,7 +208,7 @@ pub(crate) fn reply(world: &mut World, node: usize, clerk: u64, reply: &Reply) {
     recording.flights.push(Flight {
         ends: [format!("n{}", node + 1), format!("c{clerk}")],
         us,
-        label: "reply".into(),
+        label: if matches!(reply, Reply::NotLeader { .. }) { "not leader" } else { "reply" }.into(),
         text: labels::short(ShowReply(reply).to_string()),
         lost: !world.calm && world.clerks.is_cut(clerk, node),
     });

@@ -85,7 +85,9 @@ impl fmt::Display for ShowRequest<'_> {
             Request::Members => f.write_str("members"),
             Request::ChangeMembers { change, .. } => show_change(change, f),
             Request::PinLevel { level } => write!(f, "pin level {level:?}"),
-            Request::TransferLeader { to } => write!(f, "transfer leadership to {to:?}"),
+            Request::TransferLeader { to } => {
+                write!(f, "transfer-leader {}", to.as_deref().unwrap_or_default())
+            }
         }
     }
 }
@@ -149,6 +151,8 @@ impl fmt::Display for ShowReply<'_> {
             Reply::Forming { missing } => write!(f, "forming, without {missing:?}"),
             Reply::Unavailable { message } => write!(f, "unavailable: {message}"),
             Reply::Members { leader, .. } => write!(f, "members, leader {leader:?}"),
+            Reply::Changed { position } => write!(f, "changed at {position}"),
+            Reply::Transferred { leader } => write!(f, "{leader} leads now"),
             Reply::Status(_) => f.write_str("status"),
             other => write!(f, "{other:?}"),
         }
@@ -256,7 +260,9 @@ pub(crate) struct Named(pub(crate) Identity);
 
 impl fmt::Display for Named {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "call {} of session {:08x}", self.0.1, self.0.0.0 >> 96)
+        let (wire::SessionId(session), seq) = self.0;
+        // The sessions of one clerk share their upper bits.
+        write!(f, "call {seq} of session {:08x}", (session ^ (session >> 96)) & 0xffff_ffff)
     }
 }
 

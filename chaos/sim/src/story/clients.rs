@@ -57,8 +57,8 @@ fn retry(s: &mut Stage) -> Result<(), Unmet> {
         s.say(
             "§8",
             "Here the assumption breaks: the client gives up, and repeats the append under a new \
-             number, as a retry loop in a script would. To the nodes that is another write, so \
-             they apply it.",
+             session and number, as a retry loop in a script would. To the nodes that is another \
+             write, so they apply it.",
         );
         s.read(C1, "ABB")?;
         s.say(
@@ -139,8 +139,8 @@ fn stale_leader(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(s.outcome(call).is_none())?;
     s.say(
         "dissertation §6.2",
-        "No answer comes, so the read stays unanswered. After an election timeout without a \
-         majority, n1 steps down.",
+        "No answer comes, so n1 gives out no value. After an election timeout without a majority \
+         it steps down, and tells the client that it does not lead.",
     );
     s.reach_only(C2, &[N1, N2, N3]);
     s.until_read(call, "B")?;

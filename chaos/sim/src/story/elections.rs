@@ -22,7 +22,7 @@ fn election(s: &mut Stage) -> Result<(), Unmet> {
     s.say(
         "§5.2",
         "n1 leads in term 1. The ring around each follower is its election timer. Every heartbeat \
-         of the leader, a small dot, sets it to a new random time between 300 and 600 ms.",
+         of the leader sets it to a new random time between 300 and 600 ms.",
     );
     s.run_for_ms(150);
     s.crash(N1);
@@ -30,7 +30,8 @@ fn election(s: &mut Stage) -> Result<(), Unmet> {
     s.run_for_ms(200);
     s.say(
         "§5.2",
-        "n1 loses power. Nobody is told: the heartbeats just stop, and the timers run down.",
+        "n1 loses power. Nobody is told: the heartbeats (the small dots) just stop, and the timers \
+         run down.",
     );
     s.until(|s| (N2..=N5).any(|node| !s.is(node, Follower, 1)))?;
     s.expect((N3..=N5).all(|node| s.is(node, Follower, 1)))?;
@@ -56,8 +57,9 @@ fn election(s: &mut Stage) -> Result<(), Unmet> {
     s.focus = Some(s.last(N2));
     s.say(
         "§5.2, §8",
-        "Three votes of five make n2 the leader. It appends an empty entry of its own term at \
-         index {i}, and sends it out. The entry is drawn dashed, because it is not committed yet.",
+        "Three votes of five suffice, so n2 is the leader. It appends an empty entry of its own \
+         term at index {i}, and sends it out. The entry is drawn dashed, because it is not \
+         committed yet.",
     );
     s.until_current(&[N2, N3, N4, N5])?;
     s.say(
@@ -72,7 +74,7 @@ fn election(s: &mut Stage) -> Result<(), Unmet> {
     s.say(
         "§5.1",
         "n1 restarts as a follower. The first message of n2 tells it of term 2, and it gets the \
-         entries that it has missed. (The entry “boot” is how kvraft notes that a member has \
+         entries that it has missed. (The entry “started” is how kvraft notes that a member has \
          started.)",
     );
     Ok(())
@@ -201,12 +203,19 @@ fn saved_vote(s: &mut Stage) -> Result<(), Unmet> {
             "Figure 2",
             "n2 restarts, and reads from its disk that it has voted for n1 in term 2.",
         );
+        s.favour(&[N3]);
+        s.until(|s| s.is(N3, Follower, 2))?;
+        s.say(
+            "§5.2",
+            "n3 times out, and asks whether it could win term 2. n2 refuses, because it is in that \
+             term already and has given its vote away.",
+        );
         s.elect(N3)?;
         s.expect(s.is(N3, Leader, 3))?;
         s.say(
             "§5.2",
-            "n3 tries for term 2, and n2 refuses. So n3 has to stand for term 3, which it wins. \
-             Two nodes think that they lead, but their terms say which is out of date.",
+            "So n3 has to stand for term 3, which it wins. Two nodes think that they lead, but \
+             their terms say which is out of date.",
         );
     }
     let writer = s.client_of(N3);
@@ -220,19 +229,24 @@ fn saved_vote(s: &mut Stage) -> Result<(), Unmet> {
     s.partition(&[N3]);
     s.favour(&[N2]);
     s.until_at(N2, |raft| raft.role() == PreCandidate)?;
+    s.until(|s| !s.leads(N3))?;
     s.say(
         "§5.2",
-        "The network changes again: now n3 is cut off. n2 times out, and n1 is about to wake up.",
+        "The network changes again: now n3 is cut off, and steps down for lack of a majority. n2 \
+         times out, and n1 is about to wake up.",
     );
     s.wake(N1);
     let reader = s.client_of(N1);
     if s.is_broken {
         s.read(reader, "A")?;
+        s.focus = Some(s.last(N3));
+        s.expect(s.raft(N1).commit_index() == s.last(N3))?;
         s.say(
             "§8",
             "A client reads at n1, which duly asks a majority whether it still leads. n2 sees a \
              leader of its own term and agrees. So the client gets A, although B was acknowledged \
-             before. One forgotten vote was enough.",
+             before. The logs have diverged, too: two different entries of term 2 are committed at \
+             index {i}.",
         )
         .is_wrong = true;
     } else {

@@ -108,7 +108,8 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.say(
         "Figure 8 (a)",
         "n1 appends x=B at index {i}, in term 2. The entry reaches only n2. (The value has 1 MiB, \
-         so it always travels in a message of its own. That will matter.)",
+         so it always travels in a message of its own. A small one would later share a message \
+         with newer entries, and the figure could not happen.)",
     );
     s.crash(N1);
     s.heal();
@@ -127,7 +128,8 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.say(
         "Figure 8 (c)",
         "n5 fails, with that entry on its disk. n1 restarts, wins term 4, and goes on replicating \
-         its log. Every message with its new entries of term 4 is lost, but x=B travels alone.",
+         its log. Every message with its new entries of term 4 is lost. But n3 also lacks x=B, and \
+         that message will arrive.",
     );
     s.until_at(N1, |raft| {
         raft.progress().filter(|(_, it)| it.match_index() == index).count() == 2
@@ -137,8 +139,8 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
         "Figure 8 (c), §5.4.2",
         "x=B is now on three of five nodes, and n1 knows it. Yet n1 does not commit it, because \
          the entry is of term 2, and a leader counts copies only for entries of its own term, 4. \
-         The danger is n5: its log ends in term 3, which beats the term 2 of n2, n3 and n4 in an \
-         election.",
+         The danger is n5: its last entry is of term 3, while the logs of n2, n3 and n4 end in \
+         term 2, so they would still vote for it.",
     );
     s.crash(N1);
     s.start(N5);
@@ -155,18 +157,19 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(has(s, N2, 3) && matches!(s.outcome(call), Some(Err(_))))?;
     s.say(
         "Figure 8 (d)",
-        "n5 overwrites index {i} with its own entry. x=B was on a majority, and is gone. Had n1 \
-         committed it, a write that clients could rely on would now be lost. As it is, no node \
-         applied it, and its client was only told “unknown”.",
+        "n5 overwrites index {i} with its own entry. x=B was on a majority, and is gone from every \
+         running node. Had n1 committed it, a write that clients could rely on would now be lost. \
+         As it is, no node applied it, and its client was only told “unknown”.",
     );
     s.start(N1);
     s.run_for_ms(150);
     s.until_current(&[N1, N2, N3, N4, N5])?;
     s.say(
-        "Figure 8 (e)",
-        "What would have made x=B safe? An entry of term 4 after it, on a majority. Those logs \
-         would have ended in term 4, so they would have refused n5 their votes. That is how n5 has \
-         just committed its old entry of term 3: together with one of term 5.",
+        "§5.4.2",
+        "n1 returns, and loses x=B as well. The paper's other ending, (e), did not happen here: \
+         had an entry of term 4 reached a majority, they would have refused n5 their votes, and \
+         x=B would have been safe. That is how n5 has just committed its old entry of term 3: \
+         together with one of term 5.",
     );
     Ok(())
 }
@@ -213,7 +216,8 @@ fn snapshot(s: &mut Stage) -> Result<(), Unmet> {
     s.say(
         "§7",
         "A log cannot grow for ever. Each node, on its own, saves its applied state as a snapshot, \
-         and drops the older entries that it covers. Entry {i} no longer exists anywhere.",
+         and drops all but the newest of the entries that it covers. Entry {i} no longer exists \
+         anywhere.",
     );
     s.start(N3);
     s.until_at(N3, |raft| needed < raft.log().first_index())?;

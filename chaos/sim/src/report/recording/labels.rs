@@ -41,7 +41,7 @@ pub(super) fn entry(index: Index, bytes: &[u8]) -> (String, (String, String)) {
             let text = format!("{}, {}", ShowOp(&op), Named((call.session, call.seq)));
             (assignment(&op).unwrap_or_else(|| verb(&text)), text)
         }
-        (_, Ok(Command::Announce(_))) => ("boot".into(), "a member has started".into()),
+        (_, Ok(Command::Announce(_))) => ("started".into(), "a member has started".into()),
         _ => ("upkeep".into(), "housekeeping of the leader".into()),
     };
     (header.meta(index).id().to_string(), (label, short(text)))
