@@ -329,7 +329,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     found
         .0
         .extend(verdict::too_few(scenario.workload, &history).map(|why| (Exit::Inconclusive, why)));
-    let (held, are_scheduled) = (&execution.held, scenario.faults.is_empty());
+    let (held, are_scheduled) = (&execution.held, !scenario.drawn);
     let silence =
         service::judge(history.ops(), start, held, &periods, are_scheduled, &mut coverage);
     found.0.extend(silence.map(|why| (Exit::Inconclusive, why)));

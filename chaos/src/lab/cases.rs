@@ -39,6 +39,7 @@ pub(super) fn find(name: &str) -> Result<(Vec<Case>, Vec<String>), String> {
         Vec::from_iter(all().into_iter().filter(is_it))
     };
     let plain = name.trim_start_matches("lab").replacen("project", "tinykv/", 1);
+    let plain = plain.trim_start_matches("6.5840/").to_owned();
     let mut meanings = std::iter::once(plain.clone())
         .chain(COURSES.map(|course| format!("{course}/{plain}")))
         .map(|full| (named(&full), full))

@@ -65,7 +65,7 @@ function milestones() {
   }));
   cuts.slice(1).forEach(([us, links]) =>
     say(us, links.length ? 'The links in red are cut.' : 'All links work again.'));
-  say(to_us, 'The run ends.');
+  say(to_us, `The run ends. ${clip(document.querySelector('header pre')?.textContent ?? '', 300)}`);
   return [...said.values()].sort((a, b) => a.at_us - b.at_us);
 }
 const steps = isStory ? recording.steps : milestones();

@@ -39,8 +39,9 @@ pub(super) struct Timeline {
 
 impl Timeline {
     pub(super) fn new(ops: &[Op], records: &Records) -> Timeline {
-        let (is_run, checks) =
-            (records.run.scenario.is_some(), ["first", "last", "final"].map(Into::into));
+        let checks = ["first", "last", "final"].map(Into::into);
+        // `chaos check` may get the history of a run without its other records.
+        let is_run = records.run.scenario.is_some() || ops.iter().any(|op| op.client == checks[2]);
         let sample = |op: &Op| {
             let (at_ns, is_read) = (op.return_ns.unwrap_or(op.call_ns), op.call.is_read());
             let end = match op.outcome {

@@ -58,15 +58,19 @@ impl Programs {
         Program { common: self.clone(), node, last_id: 0, process: None }
     }
 
-    /// Reads every key of the history once more, at the nodes in turn. Gives up on a key after
-    /// `limit`.
+    /// Reads every key of the history once more, at the nodes in turn, and the newest at all of
+    /// them. Gives up on a key after `limit`.
     pub(crate) fn read_all(&self, ops: &[Op], limit: Duration, found: &mut Findings) -> Vec<Op> {
         let mut clients = self.client_per_node();
         let count = clients.len();
         let keys: BTreeSet<&[u8]> =
             ops.iter().filter(|op| is_ok(op)).flat_map(|op| op.call.keys()).collect();
         let mut reads = Vec::new();
-        for (number, key) in keys.into_iter().enumerate() {
+        // The newest writes are the ones that a node is most likely to have lost.
+        let writes = ops.iter().rev().filter(|op| is_ok(op) && !op.call.is_read());
+        let newest: BTreeSet<&[u8]> = writes.take(10).flat_map(|op| op.call.keys()).collect();
+        let times = |key| std::iter::repeat_n(key, if newest.contains(key) { count } else { 1 });
+        for (number, key) in keys.into_iter().flat_map(times).enumerate() {
             let (client, deadline) = (&mut clients[number % count], Instant::now() + limit);
             loop {
                 reads.push(client.perform("final", Call::Get { key: key.into() }));

@@ -74,6 +74,8 @@ pub(crate) struct Scenario {
     pub(crate) faults: Vec<String>,
     /// Faults at given times instead of drawn ones.
     pub(crate) fault: Vec<Step>,
+    /// The faults were drawn, perhaps in the run that this one replays. Then not each must count.
+    pub(crate) drawn: bool,
     /// More arguments for every `kvnode run`.
     pub(crate) node_args: Vec<String>,
 }
@@ -97,6 +99,7 @@ struct File {
     faults: Option<Vec<String>>,
     #[serde(default)]
     fault: Vec<FileStep>,
+    drawn: Option<bool>,
     node_args: Option<Vec<String>>,
 }
 
@@ -183,6 +186,7 @@ impl Scenario {
             rate: args.rate.or(file.rate).unwrap_or(2000),
             timeout: given(&file.timeout, timeout)?,
             max_gap: args.max_gap.map(Into::into).or(max_gap),
+            drawn: file.drawn.unwrap_or(!faults.is_empty()),
             faults,
             fault: steps,
             node_args: file.node_args.unwrap_or_default(),
@@ -231,6 +235,7 @@ impl Scenario {
             timeout: Some(ms(self.timeout)),
             max_gap: self.max_gap.map(ms),
             faults: Some(Vec::new()),
+            drawn: self.drawn.then_some(true),
             fault: steps.iter().map(step).collect(),
             node_args: Some(self.node_args.clone()),
         };

@@ -1,10 +1,12 @@
 //! Whether the system served requests during the faults that left a majority. A system that gives
 //! no answer gives no wrong answer, so a run in which it was silent has not tested it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use checker::{Op, Outcome};
+use sim::names;
 
 use super::memory::is_from_memory;
 use crate::cluster::conditions;
@@ -15,12 +17,23 @@ use crate::report::records::Coverage;
 const FAILOVER: Duration = Duration::from_secs(3);
 /// Faults that are planned to begin or end together leave a majority for a moment in between.
 const WINDOW_MIN: Duration = Duration::from_millis(100);
+/// Drawn faults of these kinds take a node away, and a system must get over each kind.
+const LOSSES: [&str; 3] = [names::KILL, names::PAUSE, names::PARTITION];
+
+/// Faults of which the system must have served during one, if they have lasted long enough.
+#[derive(Default)]
+struct Group {
+    silent: Vec<String>,
+    lasted: Duration,
+    is_long: bool,
+    is_served: bool,
+}
 
 /// Adds the faults to `coverage`, and returns the reason if the run is inconclusive. `held` has the
 /// time in which each fault was fully in force, and `periods` the times with a majority.
 ///
-/// Of drawn faults one must have been tested, since a long run will meet some slow election. Faults
-/// that a scenario schedules must also be tested one by one, if they leave time for a failover.
+/// Faults that a scenario schedules are judged one by one. Drawn ones are judged kind by kind,
+/// since a long run will meet some slow election.
 pub(super) fn judge(
     ops: &[Op],
     start: Instant,
@@ -30,37 +43,47 @@ pub(super) fn judge(
     coverage: &mut Coverage,
 ) -> Option<String> {
     let at = |ns| start + Duration::from_nanos(ns);
-    let mut successes: Vec<(Instant, Instant, bool)> = ops
-        .iter()
-        .filter(|op| matches!(op.outcome, Outcome::Ok(_)) && !is_from_memory(op))
-        .filter_map(|op| Some((at(op.call_ns), at(op.return_ns?), op.call.is_read())))
-        .collect();
-    successes.sort_unstable();
-    let place = |moment| successes.partition_point(|(call, ..)| *call < moment);
-    let (mut served, mut silent, mut is_outage) = (0, Vec::new(), false);
+    let mut ops = Vec::from_iter(ops.iter().filter(|op| !is_from_memory(op)));
+    ops.sort_unstable_by_key(|op| op.call_ns);
+    let place = |moment| ops.partition_point(|op| at(op.call_ns) < moment);
+    let (mut served, mut all, mut groups) = (0, 0, BTreeMap::<_, Group>::new());
     for (fault, at_s, span) in held {
         let windows = periods
             .iter()
             .map(|period| period.start.max(span.start)..period.end.min(span.end))
             .filter(|window| window.start + WINDOW_MIN <= window.end);
         let Some(longest) = windows.clone().map(|it| it.end - it.start).max() else { continue };
-        // A request that overlaps an end of the window may have been served outside it.
-        let mut inside = windows.flat_map(|Range { start, end }| {
-            successes[place(start)..place(end)].iter().filter(move |(_, reply, _)| *reply < end)
-        });
-        let name = format!("`{fault}` at {at_s:.1} s");
-        if inside.clone().next().is_none() {
-            coverage.add(false, format!("requests during {name}, because none succeeded"));
-            is_outage |= are_scheduled && conditions::extend(FAILOVER, fault.slowdown()) <= longest;
-            silent.push(name);
-        } else {
-            served += 1;
-            if inside.all(|(.., is_read)| *is_read) {
-                coverage.add(false, format!("writes during {name}, because only reads succeeded"));
+        // For writes and for reads.
+        let (mut has_succeeded, mut has_failed) = ([false; 2], [false; 2]);
+        for Range { start, end } in windows {
+            // At first a system may not have noticed the fault, and later the fault is over.
+            let second_half = start + (end - start) / 2..end;
+            for op in &ops[place(start)..place(end)] {
+                let (kind, is_ok) = (op.call.is_read(), matches!(op.outcome, Outcome::Ok(_)));
+                has_failed[usize::from(kind)] |= !is_ok;
+                has_succeeded[usize::from(kind)] |=
+                    is_ok && op.return_ns.is_some_and(|ns| second_half.contains(&at(ns)));
             }
         }
+        let missing = match (has_succeeded, has_failed) {
+            ([false, false], _) => Some("request"),
+            ([false, _], [true, _]) => Some("write"),
+            ([_, false], [_, true]) => Some("read"),
+            _ => None,
+        };
+        all += 1;
+        let group = groups.entry((fault.kind(), are_scheduled.then_some(all))).or_default();
+        group.lasted += longest;
+        group.is_long |= (are_scheduled || LOSSES.contains(&fault.kind()))
+            && conditions::extend(FAILOVER, fault.slowdown()) <= group.lasted;
+        let Some(what) = missing else {
+            (served, group.is_served) = (served + 1, true);
+            continue;
+        };
+        let name = format!("`{fault}` at {at_s:.1} s");
+        coverage.add(false, format!("{what}s during {name}: none succeeded in its second half"));
+        group.silent.push(format!("no {what} succeeded in the second half of {name}"));
     }
-    let all = served + silent.len();
     match (served, all) {
         (0, 0) => coverage.add(false, "requests during faults: no lasting fault left a majority"),
         (0, _) => {}
@@ -70,13 +93,12 @@ pub(super) fn judge(
             format!("requests during {served} of the {all} faults that left a majority"),
         ),
     }
-    (is_outage || (served == 0 && !silent.is_empty())).then(|| {
-        format!(
-            "no request succeeded during {}, although a majority was up and connected. If the \
-             system only needs more time to fail over, use longer faults or a shorter timeout",
-            silent.join(" or ")
-        )
-    })
+    let outage = groups.values().find(|it| !it.is_served && (it.is_long || served == 0))?;
+    Some(format!(
+        "{}, although a majority was up and connected. If the system only needs more time to fail \
+         over, use longer faults or a shorter timeout",
+        outage.silent.join(", and ")
+    ))
 }
 
 #[cfg(test)]
@@ -85,45 +107,62 @@ mod tests {
 
     use super::*;
 
-    /// Whether a run with these kills and successful reads can pass, and what it has not checked.
-    /// Times are in seconds, and there is no majority from 50 to 60.
-    fn judged(kills: &[(u64, u64)], reads: &[(u64, u64)], are_scheduled: bool) -> (bool, String) {
-        const S: u64 = 1_000_000_000;
+    const S: u64 = 1_000_000_000;
+
+    fn read(from: u64, to: u64) -> Op {
+        Op::new(1, Call::Get { key: b"k".into() }, from * S).ok(to * S, Answer::Value(None))
+    }
+
+    /// Whether a run with these faults and requests can pass, and what it has not checked. Times
+    /// are in seconds, and there is no majority from 50 to 60.
+    fn judged(faults: &[(&str, u64, u64)], ops: &[Op], are_scheduled: bool) -> (bool, String) {
         let (start, s) = (Instant::now(), Duration::from_secs);
         let span = |(from, to)| start + s(from)..start + s(to);
-        let held = Vec::from_iter(kills.iter().map(|&(from, to)| {
-            let fault = Fault::parse(&["kill", "n1"]).expect("a fault");
-            (fault, from as f64, span((from, to)))
-        }));
-        let ops = Vec::from_iter(reads.iter().map(|(from, to)| {
-            Op::new(1, Call::Get { key: b"k".into() }, from * S).ok(to * S, Answer::Value(None))
+        let held = Vec::from_iter(faults.iter().map(|&(kind, from, to)| {
+            (Fault::parse(&[kind, "n1"]).expect("a fault"), from as f64, span((from, to)))
         }));
         let (periods, mut coverage) = ([(0, 50), (60, 99)].map(span), Coverage::default());
-        let reason = judge(&ops, start, &held, &periods, are_scheduled, &mut coverage);
+        let reason = judge(ops, start, &held, &periods, are_scheduled, &mut coverage);
         (reason.is_none(), coverage.not_checked.join("; "))
     }
 
     #[test]
-    fn only_a_request_that_begins_and_ends_during_a_fault_tests_it() {
-        assert!(!judged(&[(10, 12)], &[(1, 2), (9, 11), (11, 13)], false).0);
-        let only_reads = "writes during `kill n1` at 10.0 s, because only reads succeeded";
-        assert_eq!(judged(&[(10, 12)], &[(11, 11)], false), (true, only_reads.into()));
+    fn only_a_request_within_a_fault_that_ends_in_its_second_half_tests_it() {
+        let kill = [("kill", 10, 14)];
+        assert!(!judged(&kill, &[read(1, 2), read(9, 13), read(10, 11), read(13, 15)], false).0);
+        assert_eq!(judged(&kill, &[read(10, 13)], false), (true, String::new()));
+    }
+
+    #[test]
+    fn a_system_that_refuses_all_writes_or_all_reads_does_not_serve() {
+        let write = || Op::new(1, Call::Put { key: b"k".into(), value: b"v".into() }, 13 * S);
+        for (ops, what) in [
+            ([read(13, 13), write().fail(13 * S)], "writes"),
+            ([read(13, 13).fail(13 * S), write().ok(13 * S, Answer::Done)], "reads"),
+        ] {
+            let (passes, not_checked) = judged(&[("kill", 10, 14)], &ops, false);
+            assert!(!passes && not_checked.starts_with(what), "{not_checked}");
+        }
     }
 
     #[test]
     fn a_fault_that_leaves_no_majority_needs_no_service() {
-        let (passes, not_checked) = judged(&[(50, 60)], &[], true);
+        let (passes, not_checked) = judged(&[("kill", 50, 60)], &[], true);
         assert!(passes && not_checked.contains("no lasting fault left a majority"));
     }
 
     #[test]
-    fn one_silent_fault_is_listed_and_decides_only_if_it_is_scheduled_and_long() {
-        for (end, are_scheduled, expected) in
-            [(24, true, false), (22, true, true), (24, false, true)]
-        {
-            let (passes, not_checked) = judged(&[(10, 14), (20, end)], &[(11, 12)], are_scheduled);
+    fn a_long_silent_fault_is_excused_only_by_another_drawn_one_of_its_kind() {
+        for (served, end, are_scheduled, expected) in [
+            ("kill", 24, true, false),
+            ("kill", 22, true, true),
+            ("kill", 24, false, true),
+            ("reset", 24, false, false),
+        ] {
+            let faults = [(served, 10, 14), ("kill", 20, end)];
+            let (passes, not_checked) = judged(&faults, &[read(12, 13)], are_scheduled);
             assert_eq!(passes, expected);
-            assert!(not_checked.ends_with("at 20.0 s, because none succeeded"));
+            assert!(not_checked.contains("at 20.0 s: none succeeded"));
         }
     }
 }

@@ -60,10 +60,11 @@ impl Sizes {
         let limits = [("log", self.max.log), ("snapshot", self.max.snapshot)];
         for ((what, max), largest) in limits.into_iter().zip(&self.largest) {
             let (Some(max), Some((bytes, node))) = (max, largest) else { continue };
-            coverage.add(
-                true,
-                format!("whether {what}s stay within {max} bytes (the largest had {bytes})"),
-            );
+            let line = match max {
+                0 => format!("whether the nodes do without a {what}"),
+                _ => format!("whether {what}s stay within {max} bytes (the largest had {bytes})"),
+            };
+            coverage.add(true, line);
             found.wrong((max < *bytes).then(|| {
                 format!("{node} had a {what} of {bytes} bytes, but max_bytes.{what} is {max}")
             }));

@@ -273,7 +273,7 @@ fn vacuous(
             .filter(|name| !had_kind(name))
             .map(|name| format!("no {name} had any effect")),
     );
-    if scenario.faults.is_empty() {
+    if !scenario.drawn {
         for (Step { at, fault, .. }, outcome) in
             plan.each().filter(|(_, outcome)| !had_effect(outcome))
         {
@@ -336,6 +336,7 @@ mod tests {
             workload,
             clients: 1,
             keys: 1,
+            drawn: !faults.is_empty(),
             sequential: false,
             max_bytes: Default::default(),
             rate: 0,

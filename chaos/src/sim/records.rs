@@ -12,7 +12,7 @@ use super::recipe::Recipe;
 use crate::exit::{Exit, Failure};
 use crate::report::{
     self,
-    records::{Conclusion, Leadership, Records},
+    records::{Coverage, Leadership, Records},
 };
 use crate::run::artifacts::{Artifacts, cannot_write};
 
@@ -64,9 +64,19 @@ pub(super) fn write(
     files.flush()?;
     let about = json!({"title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed)});
     files.json("run.json", &about).map_err(cannot)?;
-    files
-        .json("result.json", &Conclusion { verdict: exit.verdict().into(), reasons })
-        .map_err(cannot)?;
+    let mut coverage = Coverage::default();
+    coverage.add(true, "Raft's invariants and every reply, at each step until the run ended");
+    let end = "whether the nodes converge after the faults, and the whole history is linearizable";
+    coverage.checked.extend((exit == Exit::Passed).then(|| end.into()));
+    coverage
+        .not_checked
+        .extend((exit != Exit::Passed).then(|| "anything after the failure".into()));
+    coverage.add(false, "real sockets, signals and file systems, which are simulated here");
+    let result = json!({
+        "verdict": exit.verdict(), "reasons": reasons,
+        "checked": coverage.checked, "not_checked": coverage.not_checked,
+    });
+    files.json("result.json", &result).map_err(cannot)?;
     files.lines("faults.jsonl", &faults).map_err(cannot)?;
     files.lines("leaders.jsonl", &leaders).map_err(cannot)?;
     files.lines("recording.json", &[run.take_recording()]).map_err(cannot)?;

@@ -138,8 +138,8 @@ fn nats_is_caught_with_direct_reads() {
 /// Writes a short scenario with one fault, and returns its path.
 fn scenario(dir: &Path, fault: &str) -> String {
     let file = dir.join("scenario.toml");
-    let settings = "nodes = 3\nclients = 3\nrate = 60\ntime = '5s'\ntimeout = '250ms'";
-    let fault = format!("fault = [{{ at = '1s', for = '3s', inject = '{fault}' }}]");
+    let settings = "nodes = 3\nclients = 3\nrate = 60\ntime = '9s'\ntimeout = '250ms'";
+    let fault = format!("fault = [{{ at = '4s', for = '4s', inject = '{fault}' }}]");
     fs::write(&file, format!("{settings}\n{fault}")).expect("a file");
     file.display().to_string()
 }
@@ -177,7 +177,11 @@ fn a_system_passes_only_if_it_serves_during_faults_and_survives_a_restart() {
         for case in [
             ("START=", 0, "requests during the one fault"),
             ("START=rm -f keys/*", 1, "lost write"),
-            ("GUARD=test -e ../../n2.pid", 4, "no request succeeded during `kill n2`"),
+            (
+                "GUARD=test -e ../../n2.pid",
+                4,
+                "no request succeeded in the second half of `kill n2`",
+            ),
         ] {
             scope.spawn(move || with_evidence(|| attempt(case)));
         }
