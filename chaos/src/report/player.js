@@ -129,6 +129,13 @@ function drawNode({ role, term, vote, timer, paused }, node, us) {
     text(0, 20, '', `term ${term}`), text(0, node ? RADIUS + 20 : -RADIUS - 12, 'dim', note));
 }
 
+// Of the messages on one link only the first keeps its label. Labels are drawn above dots.
+function uncrowded(flying) {
+  const first = ends => flying.find(it => it.label && `${it.ends}` === `${ends}`);
+  return flying.map(it => it === first(it.ends) ? it : { ...it, label: '' })
+    .sort((a, b) => !b.label - !a.label);
+}
+
 function drawFlight({ ends, span: [sent, arrives], label, text: words, lost }) {
   const share = (position - sent) / (arrives - sent) * (lost ? 0.8 : 1);
   const [x, y, angle] = along(ends, share, label ? 9 : 4);
@@ -233,7 +240,7 @@ function draw() {
     calls.length > 0 && group(...placeOf('c'), {},
       svg('rect', { x: -34, y: -14, width: 68, height: 28, rx: 6, class: 'clients' }),
       text(0, 4, '', 'clients')),
-    flights.filter(isInFlight).sort((a, b) => !b.label - !a.label).slice(-200).map(drawFlight),
+    uncrowded(flights.filter(isInFlight).slice(-200)).map(drawFlight),
     states.map((state, node) => drawNode(state, node, us)),
   ]);
   drawLogs(states, (isStory || position === stops[number]) && step.focus);
