@@ -112,7 +112,9 @@ impl Totals {
             has_any,
             has_any,
             has(FaultKind::Transfers),
-            has(FaultKind::Replacements) || has(FaultKind::Removals),
+            // With damaged disks they are so rare that a good range may have none.
+            profile != Profile::Damage
+                && (has(FaultKind::Replacements) || has(FaultKind::Removals)),
         ];
         let counts = self
             .counts()
@@ -263,6 +265,7 @@ mod tests {
         );
         assert_eq!(totals.missing(Profile::Network), [&["operations"][..], &changes].concat());
         assert_eq!(totals.missing(Profile::Calm), ["operations"]);
+        assert!(!totals.missing(Profile::Damage).contains(&"member changes"));
         // The first leader does not count as a change.
         let mut report = Report {
             calls: 1,
