@@ -116,8 +116,8 @@ fn split_vote(s: &mut Stage) -> Result<(), Unmet> {
     s.until(|s| votes(s) == [Some(NodeId(2)), Some(NodeId(5))])?;
     s.say(
         "§5.2",
-        "Votes go to whoever asks first. n3 is closer to n2 and votes for it, while n4 votes for \
-         n5.",
+        "A node votes for the first candidate that asks. n3 is closer to n2 and votes for it, \
+         while n4 votes for n5.",
     );
     s.run_for_ms(14);
     s.say(
