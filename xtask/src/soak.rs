@@ -10,7 +10,8 @@ use crate::{bench, cargo, labs, mutants, shell, simulate, target_dir};
 /// The parts that are other jobs.
 const JOBS: [&str; 5] = ["simulate", "explore", "labs", "guard", "mutants"];
 /// The parts of the program `soak`, which puts real nodes under load on a real disk.
-const LOADS: [&str; 7] = ["small", "large", "dumps", "idle", "bursts", "kills", "floods"];
+const LOADS: [&str; 9] =
+    ["small", "large", "dumps", "idle", "bursts", "kills", "floods", "one-node", "three-nodes"];
 
 pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     let parts = chosen(parts.iter().map(String::as_str).collect())?;
@@ -36,7 +37,7 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
     let is_load = |part: &str| LOADS.contains(&part.split_once('=').map_or(part, |(name, _)| name));
     if let Some(unknown) = names.iter().find(|part| !JOBS.contains(part) && !is_load(part)) {
         bail!(
-            "no part {unknown}: there are {}; and, with an optional =N for seconds or rounds, {}",
+            "no part {unknown}: there are {}; and, with an optional =N for seconds, rounds or GiB, {}",
             JOBS.join(", "),
             LOADS.join(", ")
         );

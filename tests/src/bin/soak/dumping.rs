@@ -1,5 +1,5 @@
 //! One writer always writes the same number to the first and then to the last of 100,000 keys.
-//! Every dump must show one point in time, and must not delay other writers for long.
+//! Every dump must show one point in time, and no request of the other writers may fail.
 
 use tests::dumps::Dumps;
 

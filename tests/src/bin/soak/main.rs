@@ -7,6 +7,7 @@ mod floods; // handshakes that never end
 mod heavy; // small writes from many clients, or large ones
 mod idle; // 4,000 connections that say nothing for long
 mod kills; // SIGKILL while snapshots are taken
+mod volume; // gibibytes through overwrites, a restart, a refill and a backup
 
 use std::num::NonZeroU64;
 use std::process::{ExitCode, Stdio};
@@ -17,7 +18,7 @@ use tests::Cluster;
 #[derive(Parser)]
 struct Args {
     part: Part,
-    /// Seconds or rounds
+    /// Seconds, rounds or GiB
     length: Option<NonZeroU64>,
 }
 
@@ -30,6 +31,8 @@ enum Part {
     Bursts,
     Kills,
     Floods,
+    OneNode,
+    ThreeNodes,
 }
 
 fn main() -> ExitCode {
@@ -47,7 +50,7 @@ fn main() -> ExitCode {
         }
     };
     let seconds = |default| length.map_or(default, NonZeroU64::get);
-    let rounds = seconds;
+    let (rounds, gib) = (seconds, seconds);
     let passed = match part {
         Part::Small => heavy::run(64, 256, seconds(300)),
         Part::Large => heavy::run(16, 1 << 20, seconds(60)),
@@ -56,6 +59,8 @@ fn main() -> ExitCode {
         Part::Bursts => bursts::run(rounds(4)),
         Part::Kills => kills::run(rounds(100)),
         Part::Floods => floods::run(rounds(5)),
+        Part::OneNode => volume::run(1, gib(8)),
+        Part::ThreeNodes => volume::run(3, gib(2)),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
