@@ -20,7 +20,7 @@ use crate::run::artifacts::HISTORY;
 pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
     if !dir.join("run.json").is_file() {
         return Err(Exit::Usage.with_message(format!(
-            "{} has no run.json: for a history alone, use `chaos check FILE --report PAGE`",
+            "{} has no run.json: for a recording alone, use `chaos check FILE --report PAGE`",
             dir.display()
         )));
     }
@@ -66,7 +66,7 @@ pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
     let exit = match &verdict {
         // A history without any answer is linearizable, but proves nothing.
         Verdict::Linearizable if !answered => {
-            writeln!(out, "inconclusive: {count} operations, and none of them is ok")?;
+            writeln!(out, "inconclusive: {count} operations, but none of them succeeded")?;
             Exit::Inconclusive
         }
         Verdict::Linearizable => {

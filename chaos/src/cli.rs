@@ -11,12 +11,12 @@ use sim::{FaultKind, Omissions, Profile};
 
 use crate::sim::seeds::Seeds;
 
-/// Injects faults into kvraft, real or simulated, or into another system, and checks the history of
-/// its clients.
+/// Injects faults into kvraft, real or simulated, or into another system, and checks every answer
+/// that its clients get.
 ///
 /// Exit codes: 0 passed, 1 violation, 2 the checker gave up, 3 the cluster did not recover in time,
-/// 4 inconclusive (the run has tested nothing), 5 not supported by this host, 64 wrong command
-/// line, 70 internal error, 74 a file failed, 130 interrupted.
+/// 4 inconclusive (the run tested too little), 5 not supported by this host, 64 wrong command line,
+/// 70 internal error, 74 I/O error, 130 interrupted.
 #[derive(Parser)]
 #[command(name = "chaos", version, max_term_width = 100)]
 pub(crate) struct Cli {
@@ -26,59 +26,58 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Check whether a history is linearizable.
+    /// Check whether a recording of requests and answers is linearizable.
     ///
-    /// A history is one JSON object per line: {client, op, key, value, call_ns, return_ns, outcome,
-    /// result, position, ...}. It may come from any system; `position` and `version` may be absent.
-    /// A transaction is {op: "txn", checks: [{key, value}, ...], writes: [{op, key, value}, ...],
-    /// ...}; if it wrote nothing, `failed_check` is the number of the check that did not hold,
-    /// from 0. Jepsen's EDN histories of registers are read, too.
+    /// A recording has one JSON object per line: {client, op, key, value, call_ns, return_ns,
+    /// outcome, result, position, ...}. It may come from any system, so `position` and `version`
+    /// are optional. A transaction is {op: "txn", checks: [{key, value}, ...], writes: [{op, key,
+    /// value}, ...], ...}; if it wrote nothing, `failed_check` says which check failed, counted
+    /// from 0. Jepsen's EDN histories of registers work, too.
     #[command(after_help = "Examples:\n  chaos check runs/latest\n  chaos check history.edn \
                             --report a.html")]
     Check(CheckArgs),
     /// List or run the test cases of the teaching labs MIT 6.5840 (6.824) and TinyKV.
     ///
-    /// A case for real nodes runs as a scenario of `chaos run`, with its report. For any other
-    /// case, the command that runs its test is printed. A name means that of the first course that
-    /// has it, unless it begins with one: 2024/, 2025/, 6.824/ or tinykv/.
+    /// A case for real nodes runs as a scenario of `chaos run`, and writes a report. For any other
+    /// case, chaos prints the command that runs its test. If several courses use a name, chaos
+    /// takes the first of 2024/, 2025/, 6.824/ and tinykv/. Add that prefix to choose another.
     #[command(after_help = "Examples:\n  chaos lab list tinykv/2B\n  chaos lab TestFigure83C\n  \
                             chaos lab 4B --short --seed 7")]
     Lab(crate::lab::LabArgs),
-    /// Inject faults into a cluster of real nodes while clients use it, and check their history.
+    /// Inject faults into a cluster of real nodes while clients use it, and check every answer.
     ///
-    /// The seed determines the plan: the faults, their times, and the calls of the clients. The
-    /// records are in the directory of the run: report.html, run.json, plan.jsonl, faults.jsonl,
-    /// leaders.jsonl, history.jsonl, result.json, and the log of every node. If the run has not
-    /// passed, the apply traces of the nodes are kept, too: n1.applied.jsonl and so on.
+    /// The seed determines the faults, their times, and the clients' requests. Each run gets a
+    /// directory with report.html, the recording (history.jsonl), run.json, plan.jsonl,
+    /// faults.jsonl, leaders.jsonl, result.json, and the log of every node. A run that does not
+    /// pass also keeps the list of writes that each node applied: n1.applied.jsonl and so on.
     #[command(after_help = "Examples:\n  chaos run\n  chaos run --time 20s --nodes 3 --faults \
                             pause,partition --workload mixed --seed 7")]
     Run(crate::run::RunArgs),
     /// List the built-in scenarios of `chaos run`, and what each would expose.
     Scenarios {
-        /// Print the file of this one, as a start for your own.
+        /// Print this scenario's file, as a starting point for your own.
         name: Option<PathBuf>,
     },
     /// Repeat the faults of a run as they happened: at the same times, on the same roles.
     ///
-    /// A fault of the leader hits the node that leads this time. If a fault names a node that has
-    /// another role now, the replay warns.
+    /// A fault that was aimed at the leader hits the node that leads this time. If a fault names a
+    /// node whose role is different now, the replay prints a warning.
     Replay(crate::run::ReplayArgs),
-    /// Write report.html of a run again, and print its table of faults.
+    /// Regenerate a run's report.html, and print its table of faults.
     Report {
         /// The directory of the run.
         run: PathBuf,
     },
-    /// Simulate whole clusters, each from a seed. Without options: new seeds for half a minute.
+    /// Simulate whole clusters under random faults. By default, try new seeds for 30 seconds.
     ///
-    /// Every seed has its own mix of faults. A range of seeds prints its progress and a summary. It
-    /// ends at the first failing seed, with the last events, the violated rule, and the command
-    /// that repeats the run. A single seed prints a column per node and a line per simulated
-    /// second.
+    /// Every seed has its own mix of faults, and always gives the same run. With a range of seeds,
+    /// chaos stops at the first that fails, and prints the last events, the violated rule, and the
+    /// command that repeats the run. With a single seed, it prints the state of each node once per
+    /// simulated second.
     ///
-    /// Exit codes: 0 passed, 1 a safety rule was violated, 2 the checker gave up on a history, and
-    /// no other rule was violated, 3 something did not happen in time, 4 inconclusive (the range
-    /// never had a crash, a lost write, a leader change, an install, ...), 64 wrong command line,
-    /// 130 interrupted.
+    /// Exit codes: 0 passed, 1 a safety rule was violated, 2 the checker gave up and nothing else
+    /// failed, 3 the cluster missed a deadline, 4 inconclusive (an expected event, such as a crash
+    /// or a leader change, occurred in no seed), 64 wrong command line, 130 interrupted.
     #[command(after_help = "Examples:\n  chaos sim\n  chaos sim --seeds 1..1000\n  chaos sim \
                             --seeds 1.. --for 10m --nodes 5\n  chaos sim --seed 42 --nodes 5\n  \
                             chaos sim --seed 42 --nodes 5 --trace | less\n  chaos sim --seeds \
@@ -86,7 +85,7 @@ pub(crate) enum Command {
     Sim(SimArgs),
     /// Watch Raft at work, step by step: an election, Figure 8, a snapshot and more.
     ///
-    /// A story runs real nodes in the simulator, and becomes one page with a player and captions.
+    /// A story runs real nodes in the simulator, and writes a web page with a player and captions.
     /// It needs neither root nor a cluster.
     #[command(after_help = "Examples:\n  chaos story\n  chaos story figure-8\n  chaos story \
                             retry --broken")]
@@ -97,7 +96,7 @@ pub(crate) enum Command {
 
 #[derive(Args)]
 pub(crate) struct CheckArgs {
-    /// The history, or the directory of a run; `-` is standard input.
+    /// The file with the recording, the directory of a run, or `-` for standard input.
     pub(crate) history: PathBuf,
     /// Write a page with plots and, for a violation, its proof.
     #[arg(long, value_name = "FILE")]
@@ -106,23 +105,23 @@ pub(crate) struct CheckArgs {
 
 #[derive(Args)]
 pub(crate) struct SimArgs {
-    /// The seeds to run, first and last, such as 1..1000 or, for a time, 1.. [default: new ones]
+    /// The range of seeds to run, such as 1..1000, or 1.. until --for ends [default: new seeds]
     #[arg(long, value_name = "A..B", conflicts_with = "seed")]
     pub(crate) seeds: Option<Seeds>,
-    /// One seed
+    /// Run only this seed
     #[arg(long, value_name = "N")]
     pub(crate) seed: Option<u64>,
     /// Print every event of that seed, with its virtual time
     #[arg(long, requires = "seed", conflicts_with = "seeds")]
     pub(crate) trace: bool,
-    /// Write report.html, with a player, and the records of that seed into this directory
+    /// Write the seed's recording and report.html, with a player, into this directory
     #[arg(long, value_name = "DIR", requires = "seed", conflicts_with = "seeds")]
     pub(crate) out: Option<PathBuf>,
-    /// Nodes of a cluster: 3, 5 or 7
+    /// Number of nodes: 3, 5 or 7
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = node_count)]
     pub(crate) nodes: usize,
-    /// Begin no further seed after this time, such as 90s or 10m [default: 30s, if the seeds have
-    /// no last one]
+    /// Start no more seeds after this time, such as 90s or 10m [default: 30s, if the range has no
+    /// end]
     #[arg(
         long = "for",
         value_name = "TIME",
@@ -130,18 +129,19 @@ pub(crate) struct SimArgs {
         conflicts_with = "seed"
     )]
     pub(crate) time: Option<Duration>,
-    /// What the seeds may draw: default, calm, network, disk, crash, snapshots, clients, sizes,
-    /// bank, registry, caches, storm, damage, large, hostile, slow-disks, far-nodes or bursts
+    /// Which faults and workloads to emphasise: default, calm, network, disk, crash, snapshots,
+    /// clients, sizes, bank, registry, caches, storm, damage, large, hostile, slow-disks, far-nodes
+    /// or bursts
     #[arg(long, value_name = "NAME", default_value_t)]
     pub(crate) profile: Profile,
     /// If a seed fails, search for a smaller run that violates the same rule, and print its command
     #[arg(long)]
     pub(crate) shrink: bool,
-    /// Cause a failure on purpose, to see what it looks like: n1 always starts with the disk of its
-    /// previous start
+    /// Cause a failure on purpose, to see what one looks like: n1 restarts from an old copy of its
+    /// disk
     #[arg(long)]
     pub(crate) sabotage: bool,
-    /// Seeds that run at the same time [default: one per core]
+    /// How many seeds to run in parallel [default: one per core]
     #[arg(long, value_name = "COUNT", conflicts_with = "seed")]
     pub(crate) jobs: Option<NonZeroUsize>,
     #[command(flatten)]
@@ -150,9 +150,9 @@ pub(crate) struct SimArgs {
 
 /// What `--shrink` prints, to run the smaller plan again.
 #[derive(Args)]
-#[command(next_help_heading = "Part of a run, as --shrink prints it")]
+#[command(next_help_heading = "Run only part of a seed (--shrink prints these options)")]
 pub(crate) struct OmissionArgs {
-    /// Without these kinds of faults
+    /// Leave out these kinds of faults
     #[arg(
         long,
         value_name = "KIND,...",
@@ -162,16 +162,16 @@ pub(crate) struct OmissionArgs {
         conflicts_with = "seeds"
     )]
     pub(crate) without: Vec<FaultKind>,
-    /// Only these of the planned faults, counted from 0; or `none`
+    /// Inject only the planned faults with these numbers, counted from 0, or `none`
     #[arg(long, value_name = "N,...", requires = "seed", conflicts_with = "seeds")]
     pub(crate) faults: Option<Numbers>,
     /// The maximum number of clients
     #[arg(long, value_name = "COUNT", requires = "seed", conflicts_with = "seeds")]
     pub(crate) clerks: Option<usize>,
-    /// No faults of clients and their connections
+    /// Inject no faults into clients and their connections
     #[arg(long, requires = "seed", conflicts_with = "seeds")]
     pub(crate) calm_clerks: bool,
-    /// Faults end at this virtual time, such as 2500ms
+    /// Stop the faults at this simulated time, such as 2500ms
     #[arg(
         long,
         value_name = "TIME",
@@ -217,12 +217,12 @@ fn fault_kind(text: &str) -> Result<FaultKind, String> {
     FaultKind::ALL
         .into_iter()
         .find(|kind| kind.name() == text)
-        .ok_or_else(|| format!("there are {}", names()))
+        .ok_or_else(|| format!("choose from {}", names()))
 }
 
 fn node_count(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()
         .filter(|count| [3, 5, 7].contains(count))
-        .ok_or_else(|| "a cluster here has 3, 5 or 7 nodes".into())
+        .ok_or_else(|| "a simulated cluster has 3, 5 or 7 nodes".into())
 }

@@ -133,7 +133,7 @@ impl Cluster {
             lock::take(&options.dir, LOCK_WAIT).map_err(io("take the lock"))?.ok_or_else(in_use)?;
         if !pending_steps(&options.dir).map_err(io("read the undo journal"))?.is_empty() {
             return Err(Exit::Usage.with_message(format!(
-                "a cluster in {shown} was killed: first `chaos clean --dir {shown}`"
+                "the cluster in {shown} was killed: run `chaos clean --dir {shown}` first"
             )));
         }
         // First of all: `chaos clean` removes a cluster's files only from a directory whose journal

@@ -157,7 +157,7 @@ impl ExternalCluster {
     fn inject(&mut self, fault: &Fault) -> Result<Vec<String>, Failure> {
         let only_ours = || {
             Err(Exit::Unsupported.with_message(format!(
-                "{fault}: chaos does that only to clusters that it started (`chaos up`)"
+                "{fault}: this fault needs a cluster that `chaos up` has started"
             )))
         };
         match fault {
@@ -302,7 +302,7 @@ impl ExternalCluster {
                 _ => {
                     let (a, b) = (&from.name, &to.name);
                     return Err(Exit::Unsupported.with_message(format!(
-                        "neither {a} nor {b} is on this host: run chaos on one of theirs"
+                        "neither {a} nor {b} is on this host: run chaos where one of them runs"
                     )));
                 }
             };
@@ -512,7 +512,7 @@ mod tests {
         let failure = node.inject(&["restart", "n1"]).outcome.err().unwrap();
         assert!(
             failure.exit == Exit::Usage
-                && failure.to_string().contains("no host n1: there are turin-a"),
+                && failure.to_string().contains("unknown host n1: choose from turin-a"),
             "{failure}"
         );
     }

@@ -134,12 +134,12 @@ impl Fault {
     pub(crate) fn parse<W: AsRef<str>>(words: &[W]) -> Result<Fault, ParseFaultError> {
         let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
         let Some((&name, rest)) = words.split_first() else {
-            return Err(ParseFaultError("no fault is given, for example `kill leader`".into()));
+            return Err(ParseFaultError("name a fault, for example `kill leader`".into()));
         };
         let Some((_, usage)) = ALL.iter().find(|(known, _)| *known == name) else {
             let known: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
             return Err(ParseFaultError(format!(
-                "no fault {name}: there are {}",
+                "unknown fault {name}: choose from {}",
                 known.join(", ")
             )));
         };
@@ -251,7 +251,7 @@ impl Fault {
     fn check_in(&self, topology: &Topology<'_>, random: &mut Rng) -> Result<(), String> {
         let needs = |count: usize| {
             if topology.nodes.len() < count {
-                Err(format!("it needs {count} nodes"))
+                Err(format!("it needs at least {count} nodes"))
             } else {
                 Ok(())
             }
@@ -271,7 +271,7 @@ impl Fault {
                     if *fault == ProcessFault::Recover
                         && (found.len() != 1 || topology.nodes.len() < 3) =>
                 {
-                    Err("one node must be left, of three or more".into())
+                    Err("name exactly one survivor, in a cluster of three or more nodes".into())
                 }
                 _ => Ok(()),
             },
@@ -285,7 +285,7 @@ impl Fault {
             }
             Fault::Transfer(Some(who)) => match resolve(who)?.as_slice() {
                 [node] if !is_client(node) => Ok(()),
-                _ => Err("leadership is transferred to one node".into()),
+                _ => Err("name exactly one node as the new leader".into()),
             },
             Fault::Transfer(None) | Fault::Partition(Shape::Halves) => needs(2),
             Fault::Partition(Shape::Bridge(order)) => {
@@ -359,7 +359,7 @@ fn part(text: &str) -> Result<f64, String> {
     if percent > 0.0 && percent <= 100.0 {
         Ok(percent / 100.0)
     } else {
-        Err(format!("{text} is not above 0% and up to 100%"))
+        Err(format!("{text} must be above 0% and at most 100%"))
     }
 }
 
@@ -370,7 +370,7 @@ fn time(text: &str) -> Result<Duration, String> {
     if !time.is_zero() && time <= TIME_MAX {
         Ok(time)
     } else {
-        Err(format!("{text} is not above 0 and up to 1h"))
+        Err(format!("{text} must be above 0 and at most 1h"))
     }
 }
 
@@ -593,19 +593,19 @@ mod tests {
             let error = parse(line).unwrap_err().to_string();
             assert!(error.contains(word), "{line}: {error}");
         };
-        with_message("explode n1", "no fault explode: there are kill, ");
+        with_message("explode n1", "unknown fault explode: choose from kill, ");
         with_message("kill", "kill: the target is missing; usage: kill WHO");
         with_message("kill n1 n2", "unexpected n2");
         with_message("loss n1", "n1 is not a percentage");
-        with_message("loss 0%", "not above 0%");
-        with_message("loss 101%", "not above 0%");
+        with_message("loss 0%", "must be above 0%");
+        with_message("loss 101%", "must be above 0%");
         with_message("delay 50", "is not a duration");
         for line in ["delay 0ms", "jitter 0s n1", "delay 3601s", "delay 10000000000000000000s n1"] {
-            with_message(line, "not above 0 and up to 1h");
+            with_message(line, "above 0 and at most 1h");
         }
         assert_eq!(parse("delay 1h").unwrap().to_string(), "delay 1h all");
         for skew in ["1h", "+0s", "x0", "x1", "xNaN", "x1e9", "+900y"] {
-            with_message(&format!("clock-skew n1 {skew}"), "is neither");
+            with_message(&format!("clock-skew n1 {skew}"), "must be a jump");
         }
         with_message("rate 0", "0 bytes");
         with_message("one-way n1", "two targets");

@@ -20,13 +20,13 @@ pub(crate) struct LabArgs {
     /// Parts (4B), tests (TestFigure83C), ids (K-A4) or `all`. After `list`, they are only listed
     #[arg(value_name = "NAME", default_value = "list")]
     names: Vec<String>,
-    /// One round of load and faults instead of three
+    /// Run one round of load and faults instead of three
     #[arg(long)]
     short: bool,
-    /// Determines the calls and the partitions [default: a random one, which is printed]
+    /// The seed for requests and partitions [default: a random one, which is printed]
     #[arg(long)]
     seed: Option<u64>,
-    /// The directory for the records of runs
+    /// Where to create the directories of the runs
     #[arg(long, default_value = "runs")]
     out: PathBuf,
 }
@@ -82,7 +82,7 @@ fn run_all(cases: &[Case], args: &LabArgs) -> Result<Exit, Failure> {
     let ran = verdicts.len();
     verdicts.retain(|exit| *exit != Exit::Passed);
     match ran {
-        0 => writeln!(out, "Nothing was run. Tests run with cargo, in the sources of kvraft.")?,
+        0 => writeln!(out, "Nothing was run. Run these tests with cargo, in kvraft's sources.")?,
         _ => writeln!(out, "{} of {ran} passed on real nodes", ran - verdicts.len())?,
     }
     // The worst verdict has the lowest code.

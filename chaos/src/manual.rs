@@ -143,7 +143,7 @@ fn heal(args: &HealArgs) -> Result<Exit, Failure> {
         if args.json { writeln!(out, "{line}")? } else { writeln!(out, "{}", show::healed(line))? }
     }
     if healed.is_empty() && !args.json {
-        writeln!(out, "no fault was in force")?;
+        writeln!(out, "no fault was active")?;
     }
     Ok(Exit::Passed)
 }

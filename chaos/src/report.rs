@@ -33,7 +33,7 @@ pub(crate) fn write(
     let impacts = impact::of(&timeline, records);
     let mut conclusion = records.conclusion.clone().unwrap_or_else(|| Conclusion {
         verdict: Exit::Inconclusive.verdict().into(),
-        reasons: vec!["The run did not reach its end. `chaos check` judges its history.".into()],
+        reasons: vec!["The run did not finish. `chaos check` can check its recording.".into()],
     });
     let mut proof = None;
     if let Some(Verdict::Violation(violation)) = verdict {

@@ -320,7 +320,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         let asked = (op.client.clone(), op.call_ns);
         if let Err(error) = history.push(op) {
             found.wrong([format!(
-                "client {}, called at {:.3} s: {error}",
+                "client {}, request at {:.3} s: {error}",
                 asked.0,
                 asked.1 as f64 / 1e9
             )]);
@@ -477,8 +477,8 @@ impl Execution {
             if interrupt.came() {
                 live.clear();
                 return Err(Exit::Interrupted.with_message(
-                    "interrupted; all faults are healed, and history.jsonl has the calls until \
-                     then",
+                    "interrupted; all faults are healed, and history.jsonl has the recording so \
+                     far",
                 ));
             }
             self.cluster.turn()?;
@@ -645,7 +645,7 @@ impl<W: Write> Live<W> {
             .map(|fault| format!("{} ({})", fault.fault, fault.targets.join(",")))
             .collect();
         self.write(&format!(
-            "{:7.1} s  {rate:6.0} calls/s  {leader}  {}",
+            "{:7.1} s  {rate:6.0} requests/s  {leader}  {}",
             at.as_secs_f64(),
             faults.join("; ")
         ));

@@ -13,7 +13,7 @@ use crate::run::artifacts::cannot_write;
 
 #[derive(clap::Args)]
 pub(crate) struct StoryArgs {
-    /// Without one, the stories are listed
+    /// The story to write [default: list the stories]
     #[arg(value_parser = PossibleValuesParser::new(STORIES.map(|story| story.name)))]
     name: Option<String>,
     /// Break an assumption of Raft, and show the wrong answer that follows
@@ -32,7 +32,7 @@ pub(crate) fn story(StoryArgs { name, broken, out }: StoryArgs) -> Result<Exit, 
     if broken && story.flaw.is_none() {
         let others = STORIES.iter().filter(|story| story.flaw.is_some()).map(|story| story.name);
         let others = Vec::from_iter(others).join(", ");
-        return Err(Exit::Usage.with_message(format!("{name} has no --broken. These do: {others}")));
+        return Err(Exit::Usage.with_message(format!("{name} has no --broken. Try {others}")));
     }
     let Played { recording, violated } = story.play(broken).map_err(|why| {
         Exit::Internal.with_message(format!("{name} did not happen as it is told: {why}"))

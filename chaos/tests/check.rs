@@ -77,7 +77,7 @@ fn a_history_in_which_nothing_was_answered_is_inconclusive_and_exits_4() {
     let unknown =
         r#"{"client":2,"op":"get","key":"x","call_ns":50,"return_ns":null,"outcome":"unknown"}"#;
     let output = check(&format!("{refused}\n{unknown}\n"));
-    let says = "inconclusive: 2 operations, and none of them is ok\n";
+    let says = "inconclusive: 2 operations, but none of them succeeded\n";
     assert_eq!((output.status.code(), text(&output.stdout)), (Some(4), says.into()));
 }
 

@@ -61,12 +61,13 @@ fn a_range_prints_its_seeds_first_and_ends_with_a_summary() {
     };
     assert!(lines[4].starts_with("longest key "), "{out}");
     let words: Vec<&str> = lines[5].split_whitespace().collect();
-    let ["keys", "checked", "again", "without", "positions:", checked, ..] = words[..] else {
+    let ["keys", "checked", "again", "without", "log", "positions:", checked, ..] = words[..]
+    else {
         panic!("{out}")
     };
     assert_ne!(checked, "0,");
     let words: Vec<&str> = lines[6].split_whitespace().collect();
-    let ["simulated", seconds, "s", "in", wall, "s:", ratio, "x,", ..] = words[..] else {
+    let ["simulated", seconds, "s", "in", wall, "s:", ratio, "x", ..] = words[..] else {
         panic!("{out}")
     };
     let number = |text: &str| text.parse::<f64>().expect("a number");
@@ -111,7 +112,7 @@ fn one_seed_shows_a_line_per_second_with_a_column_per_node() {
     let last = rows[rows.len() - 1];
     let nodes = last.split("  ").filter(|cell| cell.contains(" t")).count();
     assert_eq!((nodes, last.matches("L t").count()), (5, 1), "all are up and one leads: {last}");
-    assert_eq!(lines[lines.len() - 1], "seed=7 passed, two equal runs");
+    assert_eq!(lines[lines.len() - 1], "seed=7 passed, and a second run was identical");
     let again = run(&["--seed", "7", "--nodes", "5"]).1;
     assert_eq!(timeless(&out), timeless(&again));
 }
@@ -151,7 +152,7 @@ fn a_range_into_a_closed_pipe_ends_silently_with_141() {
 fn ctrl_c_ends_a_range_with_130_and_the_summary_so_far() {
     let (mut child, mut out) = start(&["--seeds", "1..1000000", "--profile", "calm"]);
     let mut text = String::new();
-    while !text.contains("to 100: operations ") {
+    while !text.contains("to seed 100: operations ") {
         assert!(out.read_line(&mut text).expect("text") > 0, "it ended: {text}");
     }
     kill(Pid::from_raw(child.id().try_into().expect("a pid")), Signal::SIGINT).expect("it runs");
@@ -218,23 +219,23 @@ fn the_time_limit_ends_a_range_without_a_last_seed() {
 fn bad_input_is_named_and_exits_64() {
     for (args, said) in [
         (&["--seeds", "5..3"][..], "5..3 is empty: the smaller seed comes first"),
-        (&["--seeds", ""], "a range looks like 1..1000"),
-        (&["--seeds", "17"], "a range looks like 1..1000"),
+        (&["--seeds", ""], "such as 1..1000"),
+        (&["--seeds", "17"], "such as 1..1000"),
         (&["--seeds", "a..b"], "\"a\" is not a seed"),
         (&["--seeds", "1..2", "--seed", "1"], "cannot be used with"),
         (&["--seed", "one"], "invalid value 'one' for '--seed <N>'"),
         (&["--seed", "-1"], "unexpected argument '-1'"),
-        (&["--nodes", "4"], "a cluster here has 3, 5 or 7 nodes"),
-        (&["--nodes", "many"], "a cluster here has 3, 5 or 7 nodes"),
+        (&["--nodes", "4"], "a simulated cluster has 3, 5 or 7 nodes"),
+        (&["--nodes", "many"], "a simulated cluster has 3, 5 or 7 nodes"),
         (&["--trace"], "--seed <N>"),
         (&["--seeds", "1..2", "--trace"], "cannot be used with"),
         (&["--seeds", "1..2", "--end", "4s"], "cannot be used with"),
         (
             &["--profile", "stormy"],
-            "there is no profile stormy; there are default, calm, network, disk, crash, \
+            "unknown profile stormy: choose from default, calm, network, disk, crash, \
              snapshots, clients, sizes, bank, registry, caches, storm, damage, large",
         ),
-        (&["--seed", "1", "--without", "rain"], "there are kill, power-cut, "),
+        (&["--seed", "1", "--without", "rain"], "choose from kill, power-cut, "),
         (&["--seed", "1", "--faults", "1,two"], "\"two\" is not the number of a fault"),
         (&["--clerks", "1"], "--seed <N>"),
         (&["--jobs", "0"], "invalid value '0' for '--jobs <COUNT>'"),
@@ -347,7 +348,7 @@ fn options_reduce_a_run_to_a_part() {
 fn a_fault_is_left_out_by_its_name() {
     let (_, out, _) = run(&["--seed", "7", "--without", "partition,kill"]);
     let out = timeless(&out);
-    assert!(out.ends_with("two equal runs") && !out.contains("partition"), "{out}");
+    assert!(out.ends_with("and a second run was identical") && !out.contains("partition"), "{out}");
 }
 
 #[test]

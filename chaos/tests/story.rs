@@ -30,7 +30,7 @@ fn every_story_happens_as_it_is_told_and_only_a_broken_one_has_a_wrong_answer() 
             chaos(dir.path(), &format!("story {name} --out page{option}"), 0);
             let page = std::fs::read_to_string(dir.path().join("page")).unwrap();
             assert_eq!(page.contains(r#""is_wrong":true"#), !option.is_empty(), "{name}");
-            let has_two_leaders = page.contains("one leader per term");
+            let has_two_leaders = page.contains("at most one leader");
             assert_eq!(has_two_leaders, (name, option) == ("saved-vote", " --broken"));
             assert!(["src=", "href=", "url("].iter().all(|outside| !page.contains(outside)));
         }

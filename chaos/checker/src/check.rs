@@ -76,7 +76,7 @@ pub fn check(history: &History, limits: &Limits) -> Verdict {
             (Some(violation), Some(_)) => Verdict::Violation(violation),
             (Some(mut violation), None) => {
                 violation.sentences.push(
-                    "An order exists for the results alone, but not together with the reported \
+                    "The results alone could be linearizable, but they contradict the reported \
                      versions."
                         .into(),
                 );
@@ -96,7 +96,7 @@ fn misplaced(mut violation: Box<Violation>, by_time: bool) -> Box<Violation> {
         violation.anomaly = Anomaly::WrongPosition;
     }
     violation.sentences.push(
-        "An order exists for the results alone, but not together with the reported positions."
+        "The results alone could be linearizable, but they contradict the reported positions."
             .into(),
     );
     violation

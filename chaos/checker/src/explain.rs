@@ -181,7 +181,7 @@ fn name(
                 why.push(Explanation::Of(
                     culprit,
                     format!(
-                        "found {}, which no call until then can have written",
+                        "found {}, which no request can have written by then",
                         show_value(value)
                     ),
                 ));
@@ -212,7 +212,7 @@ fn name(
                 ops.push(rival.id);
                 why.push(Explanation::Of(
                     culprit,
-                    format!("found {} and put another value in its place", show_value(value)),
+                    format!("found {} and replaced it", show_value(value)),
                 ));
                 why.push(Explanation::Of(rival.id, "did the same".into()));
                 break 'name Anomaly::LostWrite;
@@ -266,7 +266,7 @@ fn name(
         else {
             why.push(Explanation::Of(
                 culprit,
-                "is not possible at any moment between its call and its return".into(),
+                "cannot have taken effect between its request and its answer".into(),
             ));
             if key.is_none() {
                 // Scans that each show a write which another one misses, and these writes.
@@ -284,7 +284,7 @@ fn name(
         };
         ops.push(write.id);
         why.push(Explanation::Before(write.id, culprit));
-        why.push(Explanation::Of(culprit, "has a result as if that had not happened".into()));
+        why.push(Explanation::Of(culprit, "was answered as if that had not happened".into()));
         if is_seen(prepared, write) { Anomaly::StaleRead } else { Anomaly::LostWrite }
     };
     let anomaly = end.does.wrong_condition().unwrap_or(anomaly);
@@ -297,7 +297,7 @@ fn name(
         }
         ops.push(event.id);
     }
-    why.push(Explanation::Text("No order within the intervals gives all of these results".into()));
+    why.push(Explanation::Text("No order that fits their times gives all of these results".into()));
     Violation::new(prepared.history, anomaly, key.map(|key| prepared.keys[key]), &ops, &why)
 }
 

@@ -278,13 +278,13 @@ const TIME_NS_MAX: u64 = 1 << 63;
 /// Why an operation cannot be part of a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OpError {
-    #[error("it returns before it is called")]
+    #[error("return_ns is less than call_ns")]
     ReturnBeforeCall,
     #[error("its times are above 2^63 ns")]
     TooLate,
-    #[error("it is ok and has no return_ns")]
+    #[error("an ok operation needs return_ns")]
     NoReturn,
-    #[error("such a call cannot have this result")]
+    #[error("this op cannot have such a result")]
     WrongAnswer,
     #[error("its result is out of order, outside from and to, or longer than limit")]
     WrongScan,

@@ -90,13 +90,13 @@ impl Anomaly {
     #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {
-            Anomaly::StaleRead => "a read does not show a write that had completed before",
-            Anomaly::LostWrite => "a write had completed, and no later read shows it",
+            Anomaly::StaleRead => "a read missed a write that had already completed",
+            Anomaly::LostWrite => "a write was acknowledged, but no later read shows it",
             Anomaly::Duplicate => "one write took effect twice",
-            Anomaly::Fork => "two reads show two different histories",
+            Anomaly::Fork => "two answers disagree on the order of writes",
             Anomaly::NonMonotonicRead => "a later read shows an older state than an earlier one",
             Anomaly::PhantomValue => "a read shows a value that had not been written by then",
-            Anomaly::ReorderedWrites => "writes took effect in another order than they were made",
+            Anomaly::ReorderedWrites => "writes took effect in the wrong order",
             Anomaly::WrongPosition => {
                 "the results contradict the order of the positions that the store reported"
             }
@@ -106,19 +106,15 @@ impl Anomaly {
             Anomaly::WrongCas { swapped: false } => {
                 "a cas failed although the key held what it expected"
             }
-            Anomaly::TornRead => "a read shows several keys as they never were at one moment",
+            Anomaly::TornRead => "a read shows a combination of values that never existed",
             Anomaly::WrongCheck { held: true } => {
                 "a transaction was committed although a check did not hold"
             }
-            Anomaly::WrongCheck { held: false } => {
-                "a transaction says that a check did not hold, and it did"
-            }
+            Anomaly::WrongCheck { held: false } => "a transaction failed a check that held",
             Anomaly::WrongDelete { existed: true } => {
-                "a delete says that it removed a key, and there was none"
+                "a delete claimed to remove a key that did not exist"
             }
-            Anomaly::WrongDelete { existed: false } => {
-                "a delete says that there was no such key, and there was one"
-            }
+            Anomaly::WrongDelete { existed: false } => "a delete did not find a key that existed",
         }
     }
 }
@@ -223,7 +219,7 @@ impl Violation {
             .collect();
         sentences.extend(why.iter().map(|why| match why {
             Explanation::Before(first, second) => {
-                format!("{} had returned before {} was called.", label(first), label(second))
+                format!("{} was answered before {} was sent.", label(first), label(second))
             }
             Explanation::Of(op, what) => format!("{} {what}.", label(op)),
             Explanation::Text(what) => format!("{what}."),
@@ -423,7 +419,7 @@ fn summary(op: &Op, about: &Subject<'_>) -> String {
             Some(key) => {
                 let value =
                     items.iter().find(|(found, _)| found == key).map(|(_, value)| &value[..]);
-                format!(" -> {} keys, {}: {}", items.len(), show(key), about.show_value(value))
+                format!(" -> a list of {}, {}: {}", items.len(), show(key), about.show_value(value))
             }
             None if items.len() <= LISTED_MAX => {
                 let items: Vec<String> = items
@@ -432,7 +428,7 @@ fn summary(op: &Op, about: &Subject<'_>) -> String {
                     .collect();
                 format!(" -> {{{}}}", items.join(", "))
             }
-            None => format!(" -> {} keys", items.len()),
+            None => format!(" -> a list of {}", items.len()),
         },
         Outcome::Ok(Answer::CheckFailed(check)) => format!(" -> check {} did not hold", check + 1),
     };
@@ -448,7 +444,7 @@ impl fmt::Display for Op {
 
 fn describe(op: &Op, about: &Subject<'_>) -> String {
     let mut text = format!("client {}, {}", op.client, ms(op.call_ns));
-    text += &op.return_ns.map_or(" on".into(), |end| format!(" to {} ms", ms(end)));
+    text += &op.return_ns.map_or(" ms onwards".into(), |end| format!(" to {} ms", ms(end)));
     if let Some(node) = &op.node {
         text += &format!(", node {node}");
     }
@@ -481,7 +477,7 @@ fn draw(history: &History, ops: &[usize], about: &Subject<'_>) -> String {
     let width = columns.len() * STEP + 1;
     let first = ops.iter().map(op).map(|op| op.call_ns).min().unwrap_or(0);
     let mut drawing =
-        format!("  {:10} {} ms, then in order of time, not to scale\n", "", ms(first));
+        format!("  {:10} from {} ms, in order of time but not to scale\n", "", ms(first));
     for (id, label) in ops.iter().zip('A'..) {
         let op = op(id);
         let from = columns[&op.call_ns];

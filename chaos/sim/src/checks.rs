@@ -91,8 +91,8 @@ impl Checker {
         let applied_before = before.as_ref().map_or(Index(0), |before| before.applied_index);
         must!(
             applied_before <= at.index,
-            "applied entries stay applied",
-            "{id} has applied {at} after {applied_before}"
+            "a node must not undo applied entries",
+            "{id} went back from {applied_before} to {at}"
         );
         if applied_before < at.index && !node.state().is_partial() {
             self.reaches(id, at, digest);
@@ -137,8 +137,8 @@ impl Checker {
         let leader = known.unwrap_or(id);
         must!(
             leader == id,
-            "one leader per term (election safety, Raft 5.2)",
-            "{leader} and {id} lead {term}"
+            "a term must have at most one leader (Raft 5.2)",
+            "{leader} and {id} both lead {term}"
         );
         if known.is_none() {
             self.leaders.insert(term, id);
@@ -154,8 +154,8 @@ impl Checker {
         }
         let (term, known) = *self.states[position].get_or_insert((at.term, digest));
         let is_same = (term, known) == (at.term, digest);
-        let rule = "one state per index (state machine safety, Raft 5.4.3)";
-        must!(is_same, rule, "{id} has {digest:x} at {at}, another node {known:x} of {term}");
+        let rule = "nodes must have the same state at an index (state machine safety, Raft 5.4.3)";
+        must!(is_same, rule, "{id} has digest {digest:x} at {at}, others {known:x} in {term}");
     }
 
     /// A node has restarted: the state that it had applied in memory is gone, its promises still

@@ -47,7 +47,7 @@ pub fn explain(plan: &Plan, failure: Failure) -> Failure {
         }
         other => {
             let then = other.map_or_else(|other| other.to_string(), |_| "nothing".into());
-            let detail = format!("first: {failure}\nthen: {then}");
+            let detail = format!("first run: {failure}\nsecond run: {then}");
             Failure {
                 kind: FailureKind::Safety,
                 rule: SAME_SEED_SAME_RUN.into(),
@@ -72,7 +72,8 @@ pub fn repeat(plan: &Plan, report: &Report) -> Result<(), Failure> {
         Ok(again) => format!("{again:?}"),
         Err(failure) => failure.to_string(),
     };
-    let (rule, detail) = (SAME_SEED_SAME_RUN.into(), format!("first: {report:?}\nthen: {then}"));
+    let (rule, detail) =
+        (SAME_SEED_SAME_RUN.into(), format!("first run: {report:?}\nsecond run: {then}"));
     Err(Failure {
         seed: plan.seed,
         kind: FailureKind::Safety,
@@ -83,7 +84,7 @@ pub fn repeat(plan: &Plan, report: &Report) -> Result<(), Failure> {
     })
 }
 
-const SAME_SEED_SAME_RUN: &str = "the same seed gives the same run";
+const SAME_SEED_SAME_RUN: &str = "the same seed must give the same run";
 
 impl Run {
     /// A run at virtual time 0.
@@ -208,7 +209,7 @@ impl Run {
                 } else if self.world.now_us == deadline_us {
                     failure::broken(
                         FailureKind::Liveness,
-                        "a majority without faults serves",
+                        "a majority without faults must serve requests",
                         recovery::liveness_report(&self.world),
                     );
                 }
@@ -222,7 +223,7 @@ impl Run {
                 if self.world.now_us == deadline_us {
                     failure::broken(
                         FailureKind::Liveness,
-                        "a cluster without faults converges",
+                        "a cluster without faults must converge",
                         recovery::liveness_report(&self.world),
                     );
                 }

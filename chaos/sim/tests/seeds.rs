@@ -326,7 +326,7 @@ fn a_client_with_too_slow_a_clock_reads_old_values_from_memory() {
     };
     // 15 was the first seed that showed it
     let failure = (15..200).find_map(is_old).expect("it is noticed");
-    assert!(failure.contains("a cache is never out of date"), "{failure}");
+    assert!(failure.contains("a cache must never be stale"), "{failure}");
 }
 
 /// Runs a plan with only these faults.

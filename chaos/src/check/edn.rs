@@ -91,7 +91,7 @@ impl Reader {
             let op = Op::new(process.as_str(), self.call(event)?, self.now_ns);
             let earlier = self.pending.insert(process, op);
             return earlier
-                .map_or(Ok(()), |op| Err(format!("process {} has a call open", op.client)));
+                .map_or(Ok(()), |op| Err(format!("process {} has an open :invoke", op.client)));
         }
         let op = self
             .pending

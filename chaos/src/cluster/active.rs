@@ -300,15 +300,14 @@ impl Cluster {
         active.until = None;
         self.active.push(active);
         failure.exit.with_message(format!(
-            "{failure}; undoing it failed, too, so it stays in force as fault {id}: {second}"
+            "{failure}; undoing it failed, too, so it stays active as fault {id}: {second}"
         ))
     }
 
     /// Undoes one fault. If that fails, the fault stays active.
     pub(crate) fn heal(&mut self, id: u64) -> Result<Healed, Failure> {
         let at = self.active.iter().position(|active| active.id == id);
-        let at =
-            at.ok_or_else(|| Exit::Usage.with_message(format!("no fault {id} is in force")))?;
+        let at = at.ok_or_else(|| Exit::Usage.with_message(format!("fault {id} is not active")))?;
         // Removed from the list first, so that the policies of its links are computed from the
         // remaining faults.
         let mut active = self.active.remove(at);

@@ -82,7 +82,7 @@ impl Cluster {
                         .write(true)
                         .open(&file)
                         .and_then(|file| file.set_len(offset))
-                        .map_err(cannot("cut a file"))?;
+                        .map_err(cannot("truncate a file"))?;
                 }
                 effect.bytes_lost += bytes;
                 effect.down_ms += self.start_after(at)?;
@@ -162,7 +162,7 @@ impl Cluster {
     /// A node that runs.
     pub(super) fn running(&self) -> Result<usize, Failure> {
         let running = self.nodes.iter().position(|node| node.state() == ProcessState::Running);
-        running.ok_or_else(|| Exit::Inconclusive.with_message("no node runs"))
+        running.ok_or_else(|| Exit::Inconclusive.with_message("no node is running"))
     }
 
     /// Deletes the directory of a node that is down, and makes one for the new member that this
@@ -206,23 +206,23 @@ impl Cluster {
         let dir = self.nodes[damage.node].data_dir.clone();
         match &damage.how {
             DamageKind::Journalled(step, undo) => {
-                undo.files().map_err(cannot("put its files back"))?;
+                undo.files().map_err(cannot("restore its files"))?;
                 self.journal.end(*step).map_err(cannot("write the undo journal for it"))?;
             }
             DamageKind::Forgotten => self.replace(damage.node, &mut Effect::default())?,
             DamageKind::Removed => self.add_again(damage.node)?,
             DamageKind::Aside(aside) => {
-                if is_mounted(&dir).map_err(cannot("look at its disk"))? {
+                if is_mounted(&dir).map_err(cannot("inspect its disk"))? {
                     umount2(&dir, MntFlags::MNT_DETACH)
                         .map_err(|errno| cannot("unmount its disk")(errno.into()))?;
                 }
                 let undo = Undo::MoveBack { from: aside.clone(), to: dir };
-                undo.files().map_err(cannot("put its files back"))?;
+                undo.files().map_err(cannot("restore its files"))?;
             }
             // An earlier attempt may have stopped after any of these steps.
             DamageKind::SmallDisk(aside) => {
                 let after = dir.with_file_name(format!("{name}.after"));
-                if is_mounted(&dir).map_err(cannot("look at its disk"))? {
+                if is_mounted(&dir).map_err(cannot("inspect its disk"))? {
                     gone(std::fs::remove_file(dir.join(FILLER)))
                         .map_err(cannot("free its disk"))?;
                     copy(&dir, &after).map_err(cannot("copy its directory"))?;
@@ -249,7 +249,7 @@ impl Cluster {
             }
             if Instant::now() > deadline {
                 return Err(Exit::Late.with_message(format!(
-                    "it neither answers nor exits: {}",
+                    "a node neither answers nor exits: {}",
                     self.nodes[at].describe_state()
                 )));
             }
@@ -293,7 +293,7 @@ fn nothing_at(path: PathBuf) -> io::Result<PathBuf> {
     if path.symlink_metadata().is_ok() {
         return Err(io::Error::new(
             io::ErrorKind::AlreadyExists,
-            format!("{} exists already", path.display()),
+            format!("{} already exists", path.display()),
         ));
     }
     Ok(path)

@@ -204,7 +204,7 @@ impl Job {
             match self.group.0.try_wait().map_err(|error| error.to_string())? {
                 Some(status) if status.success() => return Ok(read(&self.stdout)),
                 Some(status) => break format!("ended with {}", launcher::describe_exit(status)),
-                None if Instant::now() > deadline => break "did not end in time".into(),
+                None if Instant::now() > deadline => break "timed out".into(),
                 // sleeps because the system has no wait for a child with a deadline
                 None => std::thread::sleep(POLL_INTERVAL),
             }

@@ -308,7 +308,7 @@ impl Node {
         while self.is_stopped() != stopped {
             if Instant::now() > deadline {
                 return Err(Exit::Io.with_message(format!(
-                    "{} does not {}",
+                    "{} did not {} after the signal",
                     self.name,
                     if stopped { "stop" } else { "continue" }
                 )));

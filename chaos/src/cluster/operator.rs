@@ -24,7 +24,7 @@ impl Cluster {
             None => None,
             Some([at]) if *at < self.nodes.len() => Some(self.nodes[*at].name.clone()),
             Some(_) => {
-                return Err(Exit::Usage.with_message("leadership is transferred to one node"));
+                return Err(Exit::Usage.with_message("name exactly one node as the new leader"));
             }
         };
         let before = self.leader()?;

@@ -161,7 +161,7 @@ fn pid_in(file: &Path) -> Result<i32, String> {
     if begun(pid).is_some() {
         Ok(pid)
     } else {
-        Err(format!("process {pid} of {shown} does not run"))
+        Err(format!("process {pid} of {shown} is not running"))
     }
 }
 
@@ -170,7 +170,7 @@ fn unit_pid(unit: &str) -> Result<i32, String> {
         Command::new("systemctl").args(["show", "--property=MainPID", "--value", unit]).output();
     let output = output.map_err(|error| format!("systemctl: {error}"))?;
     match String::from_utf8_lossy(&output.stdout).trim().parse() {
-        Ok(0) | Err(_) => Err(format!("unit {unit} does not run")),
+        Ok(0) | Err(_) => Err(format!("unit {unit} is not running")),
         Ok(pid) => Ok(pid),
     }
 }

@@ -31,7 +31,7 @@ impl FromStr for Skew {
             _ => None,
         };
         skew.ok_or(format!(
-            "{text} is neither a jump from -10y to +10y nor another rate from x0.01 to x100"
+            "{text} must be a jump from -10y to +10y, or a rate from x0.01 to x100 except x1"
         ))
     }
 }

@@ -82,7 +82,7 @@ impl Target {
                     let known: Vec<&str> =
                         nodes.iter().chain(topology.clients).map(String::as_str).collect();
                     return Err(format!(
-                        "no host {unknown}: there are {}; or {WORDS}",
+                        "unknown host {unknown}: choose from {}; or {WORDS}",
                         known.join(", ")
                     ));
                 }
@@ -167,12 +167,10 @@ mod tests {
     #[test]
     fn a_target_that_does_not_exist_is_an_error() {
         assert_eq!(resolve("leader", None).unwrap_err(), "there is no leader");
-        assert!(resolve("n9", None).unwrap_err().contains("no host n9: there are n1, "));
-        assert!(
-            resolve("leadr", None)
-                .unwrap_err()
-                .contains("no host leadr: there are n1, n2, n3, n4, n5, c1; or leader, follower, ")
-        );
+        assert!(resolve("n9", None).unwrap_err().contains("unknown host n9: choose from n1, "));
+        assert!(resolve("leadr", None).unwrap_err().contains(
+            "unknown host leadr: choose from n1, n2, n3, n4, n5, c1; or leader, follower, "
+        ));
         assert!(
             resolve("n0", None).is_err()
                 && resolve("n", None).is_err()

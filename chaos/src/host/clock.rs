@@ -74,7 +74,7 @@ pub(crate) fn check_reachable(pid: i32) -> io::Result<()> {
         _ => return Ok(()),
     };
     let name = fs::read_link(program)?;
-    Err(io::Error::other(format!("{} is {why}, so libfaketime cannot reach it", name.display())))
+    Err(io::Error::other(format!("{} is {why}, so libfaketime cannot work", name.display())))
 }
 
 /// A killed process leaves the files of libfaketime in /dev/shm. So the run gets a /dev/shm of its

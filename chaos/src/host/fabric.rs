@@ -30,7 +30,7 @@ impl Fabric {
             .name("fabric".into())
             .spawn(move || Switch::new(tuns).work(&watched));
         switch.map_err(|error| {
-            Exit::Unsupported.with_message(format!("no thread for the network: {error}"))
+            Exit::Unsupported.with_message(format!("cannot start the network: {error}"))
         })?;
         Ok(Fabric { links })
     }

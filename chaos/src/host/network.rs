@@ -25,10 +25,10 @@ const INTERFACE: &str = "kv0";
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Backend {
-    /// `chaos` switches every packet (TUN devices): supports all faults.
+    /// chaos forwards every packet itself, through TUN devices. Supports all faults.
     Tun,
-    /// The kernel switches (a bridge), iptables drops and refuses: no delay, jitter, duplication,
-    /// reordering, rate.
+    /// A kernel bridge with iptables rules. Does not support delay, jitter, duplicate, reorder and
+    /// rate.
     Iptables,
 }
 

@@ -16,18 +16,17 @@ const WHILE_UP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Commands of this part.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Show what this host supports, and which faults are not possible. Exits 5 if no cluster can
-    /// be started.
+    /// Show which faults this machine supports. Exits 5 if it cannot start a cluster at all.
     Doctor(DoctorArgs),
     /// Start a cluster of real nodes, each on its own host, and leave it running.
     ///
-    /// Hosts are network namespaces: the network of this machine is not changed, and nothing is
-    /// left when the cluster ends, in whatever way. Waits until all nodes are ready. Nodes
-    /// that already have data in DIR continue with it.
+    /// Each host is a network namespace, so this machine's network is not changed, and no process
+    /// is left behind however the cluster ends. The command waits until all nodes are ready. Nodes
+    /// that already have data in DIR keep it.
     #[command(after_help = "Example:\n  chaos up -n 5\n  chaos exec -- kvcli put greeting \
                             hello\n  chaos inject pause leader --for 5s\n  chaos down")]
     Up(UpArgs),
-    /// Run a command on a client's host, with KVCLI_ENDPOINTS set. Exits as the command does.
+    /// Run a command on a client's host, with KVCLI_ENDPOINTS set, and return its exit code.
     Exec(ExecArgs),
     /// Run your shell on a client's host, with KVCLI_ENDPOINTS set.
     Shell(ShellArgs),
@@ -38,13 +37,13 @@ pub(crate) enum Command {
     /// is no target at the moment, 5 if this host does not support the fault.
     #[command(after_help = inject_help())]
     Inject(InjectArgs),
-    /// Undo faults: all of them, or one by its number. Prints what each has done.
+    /// Undo all faults, or one by its number, and print the effect that each had.
     Heal(HealArgs),
-    /// Nodes, their roles and terms, and the faults in force.
+    /// Show the nodes with their roles and terms, and the active faults.
     Status(StatusArgs),
     /// Heal everything and stop the cluster. Data and logs stay in DIR.
     Down(DirArgs),
-    /// Clean up after a killed `chaos`: processes, and files that a fault had moved or changed.
+    /// Clean up after chaos was killed: stop leftover processes, and restore the files it changed.
     Clean(CleanArgs),
     /// Commands that `chaos` uses to start itself.
     #[command(hide = true, subcommand)]
@@ -60,7 +59,7 @@ pub(crate) struct DirArgs {
 
 #[derive(Args)]
 pub(crate) struct DoctorArgs {
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     pub(crate) json: bool,
     /// The kvnode program [default: the one in the directory of chaos, or in PATH]
@@ -87,16 +86,16 @@ pub(crate) struct UpArgs {
     /// Where to serve the status page [default: a free port of 127.0.0.1]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) page: Option<SocketAddr>,
-    /// How faults of links are made [default: the best method that this host supports]
+    /// How to inject network faults [default: the best method that this host supports]
     #[arg(long, value_enum)]
     pub(crate) net: Option<Backend>,
-    /// Determines random targets and packets [default: a random one]
+    /// The seed for choosing random targets and packets [default: random]
     #[arg(long)]
     pub(crate) seed: Option<u64>,
-    /// The maximum time until all nodes follow one leader.
+    /// How long to wait for all nodes to follow one leader.
     #[arg(long, default_value = "60s", value_parser = bounded_duration)]
     pub(crate) wait: Duration,
-    /// Stop the cluster when this process has ended.
+    /// Stop the cluster when the process with this id exits.
     #[arg(long, value_name = "PID", env = "CHAOS_WITH")]
     pub(crate) with: Option<u32>,
     /// More arguments for `kvnode run`.
@@ -108,7 +107,7 @@ pub(crate) struct UpArgs {
 pub(crate) struct ExecArgs {
     #[command(flatten)]
     pub(crate) dir: DirArgs,
-    /// The host: c1, c2, or that of a node.
+    /// The host to run on: a client's (c1, c2, ...) or a node's (n1, n2, ...).
     #[arg(long = "as", value_name = "HOST", default_value = "c1")]
     pub(crate) host: String,
     /// If the command is killed, start it again when the fault is healed.
@@ -123,7 +122,7 @@ pub(crate) struct ExecArgs {
 pub(crate) struct ShellArgs {
     #[command(flatten)]
     pub(crate) dir: DirArgs,
-    /// The host: c1, c2, or that of a node.
+    /// The host to run on: a client's (c1, c2, ...) or a node's (n1, n2, ...).
     #[arg(long = "as", value_name = "HOST", default_value = "c1")]
     pub(crate) host: String,
 }
@@ -132,17 +131,17 @@ pub(crate) struct ShellArgs {
 pub(crate) struct InjectArgs {
     #[command(flatten)]
     pub(crate) dir: DirArgs,
-    /// The fault.
+    /// The fault and its target, such as `pause leader`.
     #[arg(required = true, value_name = "FAULT")]
     pub(crate) words: Vec<String>,
-    /// Heal it after this time.
+    /// Heal the fault after this time.
     #[arg(long = "for", value_name = "TIME", value_parser = bounded_duration)]
     pub(crate) lasts: Option<Duration>,
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Inject the fault into nodes of this file, which run on this host and were not started by
-    /// chaos. See docs/testing/chaos.md.
+    /// Inject the fault into an existing cluster that this file describes, instead of one that
+    /// chaos started. See docs/testing/chaos.md.
     #[arg(long, value_name = "FILE")]
     pub(crate) nodes: Option<PathBuf>,
     /// With --nodes: allow chaos to stop processes and to change the firewall of this host.
@@ -154,7 +153,7 @@ pub(crate) struct InjectArgs {
 pub(crate) struct HealArgs {
     #[command(flatten)]
     pub(crate) dir: DirArgs,
-    /// The number of the fault; without it, all.
+    /// The number of the fault, as `chaos status` shows it [default: all faults]
     pub(crate) id: Option<u64>,
     /// Print JSON, one line per fault.
     #[arg(long)]
@@ -174,7 +173,7 @@ pub(crate) struct StatusArgs {
 pub(crate) struct CleanArgs {
     #[command(flatten)]
     pub(crate) dir: DirArgs,
-    /// Also end a cluster that is still up.
+    /// Also kill a cluster that is still running.
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -193,7 +192,7 @@ fn count(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()
         .filter(|count| (1..=HOSTS_MAX).contains(count))
-        .ok_or_else(|| format!("a number from 1 to {HOSTS_MAX}"))
+        .ok_or_else(|| format!("expected a number from 1 to {HOSTS_MAX}"))
 }
 
 /// Parses a duration in a running cluster. It is bounded, so that adding it to a clock cannot
@@ -203,7 +202,7 @@ fn bounded_duration(text: &str) -> Result<Duration, String> {
     if !time.is_zero() && time <= WHILE_UP_MAX {
         Ok(time)
     } else {
-        Err("a time above 0 and up to 365d".to_owned())
+        Err("expected a time above 0 and at most 365d".to_owned())
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
         if let Undo::EndMarked(mark) = undo {
             let count = end_marked(mark, deadline)?;
             if count > 0 {
-                writeln!(out, "ended {count} processes")?;
+                writeln!(out, "processes killed: {count}")?;
             }
         }
     }
@@ -72,7 +72,7 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
         if !failures.is_empty() && !undo.is_external() {
             continue;
         }
-        match undo.files().map_err(cannot("put files back")).and_then(|()| external::undo(undo)) {
+        match undo.files().map_err(cannot("restore files")).and_then(|()| external::undo(undo)) {
             Ok(done) => effect = effect.with(&done),
             // It can be tried again, and does not prevent the other steps.
             Err(failure) => {
@@ -171,7 +171,7 @@ fn end_marked(mark: &str, deadline: Instant) -> Result<usize, Failure> {
             return Ok(seen.len());
         }
         if Instant::now() > deadline {
-            return Err(Exit::Io.with_message(format!("these processes do not end: {marked:?}")));
+            return Err(Exit::Io.with_message(format!("these processes did not exit: {marked:?}")));
         }
         for pid in marked {
             seen.insert(pid);

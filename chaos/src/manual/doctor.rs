@@ -71,7 +71,7 @@ pub(super) fn doctor(args: &DoctorArgs) -> Result<Exit, Failure> {
             continue;
         }
         let Finding { name, works, found, lost } = finding;
-        let lost = if *works { String::new() } else { format!("; lost: {lost}") };
+        let lost = if *works { String::new() } else { format!("; needed for {lost}") };
         writeln!(out, "{name:<18}  {:<3}  {found}{lost}", if *works { "yes" } else { "no" })?;
     }
     let has = |name: &str| findings.iter().any(|finding| finding.name == name && finding.works);
@@ -163,7 +163,7 @@ fn namespaces() -> Result<String, String> {
 fn processes() -> Result<String, String> {
     enter()?;
     Processes::begin("probe").map_err(text)?;
-    Ok("a pid namespace, which ends all processes with us".to_owned())
+    Ok("a pid namespace, so that no process outlives chaos".to_owned())
 }
 
 fn tun() -> Result<String, String> {

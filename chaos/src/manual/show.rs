@@ -81,7 +81,7 @@ pub(super) fn external(line: &Value) -> String {
     };
     match (&line["effect"], &line["over"]) {
         (Value::Null, Value::Null) => {
-            format!("in force: {}{whom}; `chaos heal` undoes it", word(&line["fault"]))
+            format!("active: {}{whom}; `chaos heal` undoes it", word(&line["fault"]))
         }
         (Value::Null, done) => {
             format!("done: {}{whom}: {}", word(&line["fault"]), whole_effect(done))
@@ -174,7 +174,7 @@ mod tests {
             line[more] = effect;
             external(&line)
         };
-        assert_eq!(shown("x", Value::Null), "in force: restart n1 (n1); `chaos heal` undoes it");
+        assert_eq!(shown("x", Value::Null), "active: restart n1 (n1); `chaos heal` undoes it");
         assert_eq!(shown("effect", json!({"killed": 1})), "healed: restart n1 (n1): killed 1");
         assert_eq!(shown("over", json!({"killed": 1})), "done: restart n1 (n1): killed 1");
     }

@@ -245,7 +245,7 @@ impl Supervisor {
         let network = self.cluster.network();
         let found = network.find(name).ok_or_else(|| {
             let known: Vec<&str> = network.hosts().iter().map(|host| host.name.as_str()).collect();
-            Exit::Usage.with_message(format!("no host {name}: there are {}", known.join(", ")))
+            Exit::Usage.with_message(format!("unknown host {name}: try {}", known.join(", ")))
         })?;
         let http: Vec<_> =
             self.cluster.nodes().iter().filter_map(|node| node.http_addr.as_deref()).collect();

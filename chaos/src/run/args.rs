@@ -9,45 +9,45 @@ use crate::system::SystemArgs;
 
 #[derive(Args, Default)]
 pub(crate) struct RunArgs {
-    /// A name that `chaos scenarios` lists, or a file; options override it [default: the default
-    /// scenario]
+    /// A scenario that `chaos scenarios` lists, or a scenario file. Options override its settings
+    /// [default: random faults]
     pub(crate) scenario: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) system: SystemArgs,
-    /// Nodes of the cluster [default: 5]
+    /// Number of nodes [default: 5]
     #[arg(long)]
     pub(crate) nodes: Option<usize>,
-    /// How long faults happen [default: 60s]
+    /// How long to run the workload and inject faults [default: 60s]
     #[arg(long)]
     pub(crate) time: Option<humantime::Duration>,
     /// Kinds of faults to draw from, or `all` [default:
     /// kill,restart,crash-loop,pause,partition,one-way,loss,reset]
     #[arg(long, value_delimiter = ',')]
     pub(crate) faults: Option<Vec<String>>,
-    /// The operations of the clients [default: mixed; with --system, register]
+    /// What the clients do [default: mixed; with --system, register]
     #[arg(long)]
     pub(crate) workload: Option<Workload>,
     /// Number of clients [default: 16]
     #[arg(long)]
     pub(crate) clients: Option<usize>,
-    /// Calls per second of all clients together; 0: no limit [default: 2000]
+    /// Requests per second of all clients together, or 0 for no limit [default: 2000]
     #[arg(long)]
     pub(crate) rate: Option<u32>,
     /// Fail the run if no write succeeds for this long although a majority is up and connected
     /// [default: no limit]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     pub(crate) max_gap: Option<humantime::Duration>,
-    /// Determines the plan [default: a random one, which is printed]
+    /// The seed for faults and requests [default: a random one, which is printed]
     #[arg(long)]
     pub(crate) seed: Option<u64>,
-    /// The directory for the records of runs.
+    /// Where to create the run's directory.
     #[arg(long, default_value = "runs")]
     pub(crate) out: PathBuf,
     /// The kvnode program [default: the one in the directory of chaos, or in PATH]
     #[arg(long)]
     pub(crate) kvnode: Option<PathBuf>,
-    /// Another version of kvnode: each node switches between the two at every restart, and the
-    /// level is pinned
+    /// Test upgrades and downgrades: each node switches between --kvnode and this program at every
+    /// restart, while the cluster's level is pinned
     #[arg(long, value_name = "KVNODE", conflicts_with = "system")]
     pub(crate) other_kvnode: Option<PathBuf>,
 }
@@ -56,7 +56,7 @@ pub(crate) struct RunArgs {
 pub(crate) struct ReplayArgs {
     /// The directory of the run.
     pub(crate) run: PathBuf,
-    /// The directory for the records of runs.
+    /// Where to create the run's directory.
     #[arg(long, default_value = "runs")]
     pub(crate) out: PathBuf,
     /// The kvnode program [default: the one of that run]

@@ -139,14 +139,14 @@ impl fmt::Display for Event {
                     LockStep::Write { is_refused: false } => "write",
                     LockStep::Write { is_refused: true } => "refused write",
                     LockStep::Release { .. } => "release",
-                    LockStep::GiveUp => "vain wait",
+                    LockStep::GiveUp => "unsuccessful wait",
                 }
             }
         };
         let s = |ns: u64| ns as f64 / 1e9;
         write!(f, "{what} of client {} (", self.client)?;
         if let Some(call_ns) = self.call_ns {
-            write!(f, "called at {:.6} s, ", s(call_ns))?;
+            write!(f, "sent at {:.6} s, ", s(call_ns))?;
         }
         write!(f, "answered at {:.6} s", s(self.return_ns))?;
         self.position.map_or(Ok(()), |position| write!(f, ", position {position}"))?;
@@ -194,7 +194,7 @@ pub(crate) fn real_time_violation(events: &[Event]) -> Option<String> {
             newest = newest.into_iter().chain([before]).max_by_key(|event| event.position);
         }
         let newest = newest.filter(|newest| newest.position > event.position)?;
-        Some(format!("{event} is older than what was known when it was called: {newest}"))
+        Some(format!("{event} is stale: it was sent after {newest}"))
     })
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(
         };
         if began.elapsed() > limit {
             return Err(Exit::Late.with_message(format!(
-                "lease {} has not ended within {limit:?}, although it is not renewed",
+                "lease {} did not expire within {limit:?}, although nobody renewed it",
                 last.lease
             )));
         }

@@ -43,8 +43,8 @@ impl Gap {
         scenario.max_gap.filter(|max| *max <= length).map(|max| {
             format!(
                 "no write succeeded for {length:?}, from {:.1} s on, although a majority was up \
-                 and connected: --max-gap is {max:?}, and requests time out after {:?}. If none \
-                 failed, --rate may be too low for that limit",
+                 and connected: --max-gap is {max:?}, and requests time out after {:?}. If no \
+                 request failed, --rate may be too low for that limit",
                 at.as_secs_f64(),
                 scenario.timeout
             )

@@ -152,7 +152,7 @@ impl<'e> Judge<'e> {
         tested.changes = log.values().map(|(_, changes)| changes.len()).sum();
         updates().find_map(|(event, since, changes)| {
             let to = event.position.filter(|to| since < *to);
-            let Some(to) = to else { return Some(format!("{event} comes after position {since}")) };
+            let Some(to) = to else { return Some(format!("{event} did not advance past {since}")) };
             let mut told = changes.iter();
             let missing = log.range(since + 1..=to).find(|(_, (_, expected))| {
                 !expected.iter().all(|change| told.next() == Some(change))
@@ -163,7 +163,7 @@ impl<'e> Judge<'e> {
                      {expected:?}"
                 ));
             }
-            told.next().map(|change| format!("{event}, after {since}, also has {change:?}"))
+            told.next().map(|change| format!("{event}, after {since}, has an extra {change:?}"))
         })
     }
 
@@ -238,8 +238,7 @@ impl<'e> Judge<'e> {
                                 is_gone(&change.key, at, change.position, event);
                             }
                             _ => wrong.push(format!(
-                                "{event}: no client has seen the version that has ended: \
-                                 {change:?}"
+                                "{event} removes a version that no client has seen: {change:?}"
                             )),
                         }
                     }
@@ -251,7 +250,7 @@ impl<'e> Judge<'e> {
             let (first, misses) = gone.get(&(key, write))?;
             (*first <= last).then(|| {
                 format!(
-                    "{key}, written at {write}, is there at {last} ({sees}), but was gone at \
+                    "{key}, written at {write}, exists at {last} ({sees}), but was already gone at \
                      {first} ({misses})"
                 )
             })
@@ -413,17 +412,14 @@ mod tests {
                     events[5].what =
                         EventKind::Changes { since: 7, changes: vec![state(9, None); 2] }
                 },
-                "also has",
+                "has an extra",
             ),
             (
                 |events| events[5].what = EventKind::Changes { since: 9, changes: vec![] },
-                "comes after position 9",
+                "did not advance past 9",
             ),
-            (|events| events[7].position = Some(9), "is there at 9"),
-            (
-                |events| events[6].position = Some(8),
-                "is older than what was known when it was called",
-            ),
+            (|events| events[7].position = Some(9), "exists at 9"),
+            (|events| events[6].position = Some(8), "is stale: it was sent after"),
             (
                 |events| {
                     events[7].what =
@@ -433,7 +429,7 @@ mod tests {
             ),
             (
                 |events| events[7].what = EventKind::Read { key: None, found: vec![] },
-                "is there at 8 (watch of client 3",
+                "exists at 8 (watch of client 3",
             ),
         ];
         for (number, (change, with_message)) in cases.into_iter().enumerate() {

@@ -378,7 +378,7 @@ mod tests {
         assert_eq!(wrong(&events), [""; 0], "its claim had ended");
         events.push(step(5, 31_500, 0, 31, renew(32_500)));
         assert!(
-            wrong(&events)[0].starts_with("lock/0, token 31: vain wait of client 5"),
+            wrong(&events)[0].starts_with("lock/0, token 31: unsuccessful wait of client 5"),
             "{:?}",
             wrong(&events)
         );
@@ -387,7 +387,7 @@ mod tests {
     #[test]
     fn an_answer_from_the_past_is_wrong() {
         let all = with([(8, step(3, 500, 9, 9, claim(true, false, 1_500)))]);
-        assert!(all.contains("is older than what was known when it was called"), "{all}");
+        assert!(all.contains("is stale: it was sent after"), "{all}");
     }
 
     #[test]

@@ -135,7 +135,7 @@ impl Programs {
     pub(crate) fn problem(&self) -> Option<String> {
         let errors = self.errors.lock().expect("nobody panics with it");
         Some(format!(
-            "the client program {}. Calls that are unknown for such a reason: {}. See {}",
+            "the client program {}. Requests left unknown by such errors: {}. See {}",
             errors.first()?,
             errors.len(),
             self.log().display()

@@ -263,13 +263,13 @@ impl Scenario {
     fn check(&self) -> Result<(), Failure> {
         let wrong = |what: String| Err(Exit::Usage.with_message(what));
         if !(1..=NODES_MAX).contains(&self.nodes) {
-            return wrong(format!("{} nodes: there may be 1 to {NODES_MAX}", self.nodes));
+            return wrong(format!("{} nodes: choose 1 to {NODES_MAX}", self.nodes));
         }
         if !(1..=CLIENTS_MAX).contains(&self.clients) {
-            return wrong(format!("{} clients: there may be 1 to {CLIENTS_MAX}", self.clients));
+            return wrong(format!("{} clients: choose 1 to {CLIENTS_MAX}", self.clients));
         }
         if !(1..=SLOTS).contains(&self.keys) {
-            return wrong(format!("{} keys: there may be 1 to {SLOTS}", self.keys));
+            return wrong(format!("{} keys: choose 1 to {SLOTS}", self.keys));
         }
         if self.time < TIME_MIN {
             return wrong(format!(
@@ -287,7 +287,7 @@ impl Scenario {
         if let Some(long) =
             [self.time, self.timeout].into_iter().chain(holds).find(|time| *time > TIME_MAX)
         {
-            return wrong(format!("{long:?} is too long: a run may take {TIME_MAX:?}"));
+            return wrong(format!("{long:?} is too long: the limit is {TIME_MAX:?}"));
         }
         if !self.faults.is_empty() && !self.fault.is_empty() {
             return wrong("`faults` and [[fault]] cannot be used together".into());
@@ -295,17 +295,14 @@ impl Scenario {
         if let Some(unknown) = self.faults.iter().find(|name| plan::kind(name).is_none()) {
             let known: Vec<&str> = plan::KINDS.iter().map(|kind| kind.name).collect();
             return wrong(format!(
-                "no fault {unknown}: there are {}, or {}",
+                "unknown fault {unknown}: choose from {}, or {}",
                 known.join(", "),
                 plan::ALL
             ));
         }
         let fits = |name: &&String| plan::kind(name).is_some_and(|kind| kind.fits(self.nodes));
         if let Some(impossible) = self.faults.iter().find(|name| !fits(name)) {
-            return wrong(format!(
-                "{impossible}: it has no target in a cluster of {} nodes",
-                self.nodes
-            ));
+            return wrong(format!("{impossible}: it has no target in a cluster of {}", self.nodes));
         }
         let time_min = plan::time_min(self.faults.len());
         if self.time < time_min {
@@ -480,12 +477,12 @@ mod tests {
         with_message(
             "nodes = 1",
             &["--faults", "pause,one-way"],
-            "one-way: it has no target in a cluster of 1 nodes",
+            "one-way: it has no target in a cluster of 1",
         );
         with_message(
             "[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n6\"\n",
             &[],
-            "`kill n6`: no host n6",
+            "`kill n6`: unknown host n6",
         );
         let all = plan::KINDS.map(|kind| kind.name).join(",");
         with_message(
@@ -496,10 +493,10 @@ mod tests {
         with_message("max_gap = \"5\"", &[], "max_gap: 5: not a duration such as");
         with_message("max_gap = \"5s\"", &["--max-gap", "0s"], "max_gap is 0ns: use 1ms to");
         with_message("", &["--max-gap", "-1s"], "invalid value '-1s' for '--max-gap");
-        with_message("keys = 9", &[], "9 keys: there may be 1 to 8");
+        with_message("keys = 9", &[], "9 keys: choose 1 to 8");
         with_message("nodes = 0", &[], "0 nodes");
         with_message("", &["--clients", "0"], "0 clients");
-        with_message("faults = [\"meteor\"]", &[], "no fault meteor: there are kill, ");
+        with_message("faults = [\"meteor\"]", &[], "unknown fault meteor: choose from kill, ");
         with_message("workload = \"dance\"", &[], "dance");
         with_message(
             "[[fault]]\nat = \"99s\"\nfor = \"2s\"\ninject = \"kill n1\"\n",
@@ -509,7 +506,7 @@ mod tests {
         with_message(
             "[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kil n1\"\n",
             &[],
-            "no fault kil",
+            "unknown fault kil",
         );
         with_message(
             "faults = [\"kill\"]\n[[fault]]\nat = \"9s\"\nfor = \"2s\"\ninject = \"kill n1\"\n",

@@ -61,7 +61,7 @@ impl Sizes {
         for ((what, max), largest) in limits.into_iter().zip(&self.largest) {
             let (Some(max), Some((bytes, node))) = (max, largest) else { continue };
             let line = match max {
-                0 => format!("whether the nodes do without a {what}"),
+                0 => format!("whether the nodes keep no {what}"),
                 _ => format!("whether {what}s stay within {max} bytes (the largest had {bytes})"),
             };
             coverage.add(true, line);

@@ -161,7 +161,7 @@ impl Result {
     pub(crate) fn covering(mut self, scenario: &Scenario, mut coverage: Coverage) -> Result {
         let figures = [
             (self.stats.contended_reads, "read", "concurrent with a write"),
-            (self.stats.from_memory, "read", "from the memory of clients"),
+            (self.stats.from_memory, "read", "from client caches"),
             (self.stats.committed, "transaction", "that committed"),
             (self.stats.unknown_applied.unwrap_or(0), "write", "applied without a reply"),
             (usize::try_from(self.settled).unwrap_or(0), "unknown outcome", "settled later"),
@@ -169,15 +169,15 @@ impl Result {
         let figures = figures.iter().filter(|figure| figure.0 > 0);
         let figures =
             Vec::from_iter(figures.map(|(n, noun, rest)| format!("{} {rest}", count(*n, noun))));
-        let what = "whether the history is linearizable";
+        let what = "whether the recording is linearizable";
         match self.judged {
             Verdict::Unknown(_) => coverage.add(false, format!("{what}: the checker gave up")),
             _ if figures.is_empty() => coverage.add(self.stats.ok > 0, what),
             _ => coverage.add(true, format!("{what} ({})", figures.join(", "))),
         }
         match self.leaders {
-            None => coverage.add(false, "changes of the leader: the system never named a leader"),
-            Some(1) => coverage.add(false, "changes of the leader: none was seen during faults"),
+            None => coverage.add(false, "leader changes: the system never named a leader"),
+            Some(1) => coverage.add(false, "leader changes: none was seen during faults"),
             Some(all) => coverage.add(true, format!("{} of the leader", count(all - 1, "change"))),
         }
         match scenario.max_gap {
@@ -209,7 +209,7 @@ fn wrong_total(history: &History) -> Option<String> {
             return None;
         };
         let why = sim::wrong_total(items.iter().map(|(_, value)| &value[..]))?;
-        Some(format!("client {}, called at {:.3} s: {why}", op.client, op.call_ns as f64 / 1e9))
+        Some(format!("client {}, request at {:.3} s: {why}", op.client, op.call_ns as f64 / 1e9))
     })
 }
 
@@ -254,7 +254,7 @@ fn vacuous(
         why.push("no transfer was committed".to_owned());
     }
     if scenario.workload == Workload::Cached && stats.from_memory == 0 {
-        why.push("no read came from the memory of a client".to_owned());
+        why.push("no read was served from a client's cache".to_owned());
     }
     if scenario.workload == Workload::Session && settled == 0 {
         why.push("no write of unknown outcome was settled later".to_owned());

@@ -21,11 +21,11 @@ use super::perform::request_for;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Workload {
-    /// Appends to a few keys and reads of them: a read shows the whole order.
+    /// Appends and reads on a few keys, so that each read shows the order of all appends.
     Append,
     /// Puts and reads.
     Register,
-    /// Puts of new keys, which are read only at the end: no acknowledged one may be missing.
+    /// Puts of new keys, which are read at the end to find lost writes.
     Insert,
     /// Compare-and-swap against what was last seen, and reads.
     Cas,
@@ -36,16 +36,16 @@ pub(crate) enum Workload {
     /// Transfers between accounts, each a transaction, and reads of all accounts at one moment.
     /// Their sum must never change.
     Bank,
-    /// Services whose keys end with their leases, and clients that watch them; also puts and reads
-    /// of other keys.
+    /// Services whose keys expire with their leases, and clients that watch them; also puts and
+    /// reads of other keys.
     Registry,
-    /// Clients that take locks in turns and write under them, also after they have lost them; also
-    /// puts and reads of other keys.
+    /// Clients that compete for locks, and try to write even after losing them; also puts and reads
+    /// of other keys.
     Locks,
-    /// Clients that read a few keys from their memory, and write them now and then; others do so
+    /// Clients that read a few keys through a cache and sometimes write them, beside clients
     /// without a cache.
     Cached,
-    /// Appends; one whose outcome is unknown is settled later, by another client, at another node.
+    /// Appends. If an outcome is unknown, another client later settles it at another node.
     Session,
     /// Puts of 1 MiB and a few reads, all sent to followers.
     Large,

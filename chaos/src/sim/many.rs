@@ -65,7 +65,8 @@ pub(crate) fn run(
         if let Some((seed, is_repeated, result)) = result {
             range.take(seed, is_repeated, result);
             if range.failure.is_none() && status.is_due(range.totals.seeds) {
-                printed = writeln!(out, "to {seed}: {}", range.totals).and_then(|()| out.flush());
+                printed =
+                    writeln!(out, "up to seed {seed}: {}", range.totals).and_then(|()| out.flush());
             }
         }
         range.interrupted |= interrupt.came();
@@ -109,7 +110,7 @@ pub(crate) fn run(
     if range.undecided > 0 {
         writeln!(
             out,
-            "undecided: {} of {} histories; no other failure in {done}",
+            "undecided: the checker gave up on {} of {} seeds; no other failure in {done}",
             range.undecided, range.totals.seeds
         )?;
         return Ok(Exit::Unknown);

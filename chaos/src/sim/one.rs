@@ -71,7 +71,7 @@ pub(crate) fn run(
         Ok((report, exit)) => {
             summary(&report, exit == Exit::Passed, &began, out)?;
             if exit == Exit::Passed {
-                writeln!(out, "seed={seed} passed, two equal runs")?;
+                writeln!(out, "seed={seed} passed, and a second run was identical")?;
             }
             Ok(exit)
         }

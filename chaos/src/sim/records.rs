@@ -66,7 +66,7 @@ pub(super) fn write(
     files.json("run.json", &about).map_err(cannot)?;
     let mut coverage = Coverage::default();
     coverage.add(true, "Raft's invariants and every reply, at each step until the run ended");
-    let end = "whether the nodes converge after the faults, and the whole history is linearizable";
+    let end = "whether the nodes converge after the faults, and the recording is linearizable";
     coverage.checked.extend((exit == Exit::Passed).then(|| end.into()));
     coverage
         .not_checked

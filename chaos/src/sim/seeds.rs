@@ -20,9 +20,8 @@ impl FromStr for Seeds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Seeds, String> {
-        let (first, last) = text
-            .split_once("..")
-            .ok_or("a range looks like 1..1000: the first seed, two dots, the last")?;
+        let (first, last) =
+            text.split_once("..").ok_or("expected a range of seeds, such as 1..1000")?;
         let number = |text: &str| match text.parse::<u64>() {
             Ok(number) => Ok(number),
             Err(_) if text.is_empty() => Err("the first seed is missing".to_owned()),
@@ -63,8 +62,8 @@ mod tests {
     #[test]
     fn an_invalid_range_is_refused_with_a_reason() {
         for (text, why) in [
-            ("5", "looks like 1..1000"),
-            ("", "looks like 1..1000"),
+            ("5", "such as 1..1000"),
+            ("", "such as 1..1000"),
             ("..5", "first seed is missing"),
             ("9..1", "the smaller seed comes first"),
             ("a..9", "\"a\" is not a seed"),

@@ -35,8 +35,8 @@ pub(crate) fn find(
     let stopped = if interrupted { ", interrupted" } else { "" };
     writeln!(
         out,
-        "{} plans tried{stopped}: {faults} of {faults_before} faults and {clerks} of \
-         {clerks_before} clients are enough",
+        "{} plans tried{stopped}: it still fails with {faults} of {faults_before} faults and \
+         {clerks} of {clerks_before} clients",
         shrunk.tried
     )?;
     for (number, planned) in
@@ -46,7 +46,7 @@ pub(crate) fn find(
     }
     writeln!(
         out,
-        "it fails with: {}: {}",
+        "violated rule: {}: {}",
         shrunk.failure.rule,
         shrunk.failure.detail.lines().next().unwrap_or_default()
     )?;

@@ -152,7 +152,7 @@ impl Totals {
         let simulated = (self.simulated_us + self.repeated_us) as f64 / 1e6;
         let (wall, cpu) = (spent.wall.as_secs_f64(), spent.cpu.as_secs_f64());
         format!(
-            "simulated {simulated:.0} s in {wall:.1} s: {:.0} x, per core {:.0} x; {:.0} \
+            "simulated {simulated:.0} s in {wall:.1} s: {:.0} x real time, {:.0} x per core; {:.0} \
              committed operations per core-second",
             simulated / wall.max(1e-6),
             simulated / cpu.max(1e-6),
@@ -165,8 +165,8 @@ impl Totals {
         let seconds = (self.simulated_us as f64 / 1e6).max(1e-6);
         let faults: u64 = FAULTS.iter().map(|effect| self.effects[*effect]).sum();
         format!(
-            "{:.1} operations and {:.1} faults per simulated second; a majority served at most \
-             {:.1} s after the end of its faults",
+            "{:.1} operations and {:.1} faults per simulated second; a majority resumed serving \
+             within {:.1} s after its faults stopped",
             self.operations as f64 / seconds,
             faults as f64 / seconds,
             self.core_us_max as f64 / 1e6
@@ -189,16 +189,16 @@ impl Totals {
         } = self;
         format!(
             "longest key {longest_key} bytes, longest value {longest_value} bytes; {scans} scans \
-             of {pages} pages; {followed} updates of followers; {cached_reads} reads from memory, \
-             {buffered_writes} writes in memory; {transactions} transactions, {checks_failed} \
-             more refused by a check"
+             with {pages} pages; {followed} updates of followed ranges; {cached_reads} cached \
+             reads, {buffered_writes} buffered writes; {transactions} transactions committed, \
+             {checks_failed} refused by a check"
         )
     }
 
     /// The number of keys that were also checked without positions.
     pub(crate) fn alone(&self) -> String {
         format!(
-            "keys checked again without positions: {}, undecided: {}",
+            "keys checked again without log positions: {}, undecided: {}",
             self.keys_alone, self.keys_given_up
         )
     }

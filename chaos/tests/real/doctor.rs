@@ -57,7 +57,7 @@ fn a_host_that_cannot_run_a_cluster_is_reported_as_unsupported() {
     let ran = CommandOutput::run(chaos(&["doctor", &kvnode]), b"").expect_code(5);
     let text = String::from_utf8(ran.stdout).expect("text");
     let line = text.lines().find(|line| line.starts_with("kvnode")).expect("a line");
-    assert!(line.contains(" no ") && line.contains("lost: everything"), "{line}");
+    assert!(line.contains(" no ") && line.contains("needed for everything"), "{line}");
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn faults_without_consent_or_on_other_hosts_are_refused() {
     foreign
         .chaos(&["inject", "delay", "5ms", "n1"])
         .expect_code(5)
-        .expect_output(&["only to clusters that it started"]);
+        .expect_output(&["needs a cluster that `chaos up`"]);
     foreign
         .chaos(&["inject", "pause", "n2"])
         .expect_code(64)

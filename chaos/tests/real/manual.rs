@@ -58,7 +58,7 @@ fn commands_run_on_client_hosts_and_keep_their_exit_codes() {
     up.chaos(&["exec", "--", "sh", "-c", "kill -9 $$"]).expect_code(128 + 9);
     up.chaos(&["exec", "--as", "c3", "--", "true"])
         .expect_code(64)
-        .expect_output(&["no host c3", "c1, c2"]);
+        .expect_output(&["unknown host c3", "c1, c2"]);
     up.chaos(&["exec", "--", "/no/such/program"]).expect_code(64);
     let mut shell = up.command(&["shell", "--as", "c2"]);
     shell.env("SHELL", "/bin/sh");
@@ -73,13 +73,15 @@ fn invalid_commands_are_refused_and_inject_no_fault() {
         return;
     }
     let up = Up::start(3);
-    up.chaos(&["inject", "explode", "n1"]).expect_code(64).expect_output(&["no fault explode"]);
-    up.chaos(&["inject", "kill", "n9"]).expect_code(64).expect_output(&["no host n9"]);
+    up.chaos(&["inject", "explode", "n1"])
+        .expect_code(64)
+        .expect_output(&["unknown fault explode"]);
+    up.chaos(&["inject", "kill", "n9"]).expect_code(64).expect_output(&["unknown host n9"]);
     up.chaos(&["inject", "wipe", "c1"]).expect_code(64).expect_output(&["runs no node"]);
     up.chaos(&["inject", "kill", "c1"]).expect_code(4).expect_output(&["nothing runs on c1"]);
     // of three, each has two neighbours
     up.chaos(&["inject", "partition", "ring"]).expect_code(64).expect_output(&["affects no link"]);
-    up.chaos(&["heal", "7"]).expect_code(64).expect_output(&["no fault 7"]);
+    up.chaos(&["heal", "7"]).expect_code(64).expect_output(&["fault 7 is not active"]);
     assert_eq!(up.status()["faults"], serde_json::json!([]));
     assert!(up.record().is_empty());
     // A node that has a fault cannot get another one.

@@ -486,10 +486,10 @@ fn invalid_scenarios_are_refused_before_anything_starts() {
     for (flags, says) in [
         (&[scenario][..], "unknown field `node`"),
         (&["no/such.toml"], "cannot read no/such.toml"),
-        (&["--faults=meteor"], "no fault meteor: there are kill, "),
+        (&["--faults=meteor"], "unknown fault meteor: choose from kill, "),
         (&["--time=1s"], "too short"),
         (&["--nodes=0"], "0 nodes"),
-        (&["--nodes=1", "--faults=one-way"], "one-way: it has no target in a cluster of 1 nodes"),
+        (&["--nodes=1", "--faults=one-way"], "one-way: it has no target in a cluster of 1"),
         (&["--time=10000000000000000000s"], "is too long"),
         (&["--workload=dance"], "dance"),
     ] {

@@ -535,7 +535,7 @@ fn a_value_that_a_read_shows_twice_is_a_duplicate_also_after_a_put() {
     );
     let (anomaly, why) = says("p;x;");
     assert!(
-        anomaly == PhantomValue && why.contains("shows bytes that no call wrote."),
+        anomaly == PhantomValue && why.contains("shows bytes that no client wrote."),
         "{anomaly}: {why}"
     );
     let (anomaly, why) = says("p;");
@@ -680,14 +680,14 @@ fn the_text_of_a_violation() {
     assert_eq!(
         violation.to_string(),
         "\
-stale read on key \"k1\": a read does not show a write that had completed before
+stale read on key \"k1\": a read missed a write that had already completed
   A (#1): client reader, 1.500000 to 4.000000 ms, position 4: get \"k1\" -> \".1.2\".
   B (#2): client 2, 2.500000 to 3.000000 ms, position 4: append \"k1\" \".2\" -> done.
   C (#3): client 3, 3.500000 to 4.500000 ms, node n2, position 4: get \"k1\" -> \".1\".
-  B had returned before C was called.
+  B was answered before C was sent.
   C does not show \".2\".
   A does.
-             1.500000 ms, then in order of time, not to scale
+             from 1.500000 ms, in order of time but not to scale
   A reader   |---------------|          get \"k1\" -> \".1.2\"
   B 2            |---|                  append \"k1\" \".2\" -> done
   C 3                    |-------|      get \"k1\" -> \".1\"

@@ -126,23 +126,23 @@ fn an_invalid_line_is_reported_with_its_number_and_a_reason() {
         (with(r#""op":"get","key":"k","return_ns":6,"outcome":"ok""#), "a get must have `result`"),
         (
             with(r#""op":"get","key":"k","return_ns":4,"outcome":"fail""#),
-            "it returns before it is called",
+            "return_ns is less than call_ns",
         ),
         (
             with(r#""op":"put","key":"k","value":"v","outcome":"ok""#),
-            "it is ok and has no return_ns",
+            "an ok operation needs return_ns",
         ),
         (
             with(r#""op":"cas","key":"k","expect":"o","value":"v","return_ns":6,"outcome":"ok""#),
-            "such a call cannot have this result",
+            "this op cannot have such a result",
         ),
         (
             with(r#""op":"put","key":"k","value":"v","return_ns":6,"outcome":"ok","result":true"#),
-            "such a call cannot have this result",
+            "this op cannot have such a result",
         ),
         (
             with(r#""op":"get","key":"k","return_ns":6,"outcome":"ok","result":[]"#),
-            "such a call cannot have this result",
+            "this op cannot have such a result",
         ),
         (
             with(r#""op":"txn","writes":[{"op":"put","key":"a"}],"outcome":"unknown""#),
@@ -156,7 +156,7 @@ fn an_invalid_line_is_reported_with_its_number_and_a_reason() {
         ),
         (
             with(r#""op":"txn","return_ns":6,"outcome":"ok","failed_check":0"#),
-            "such a call cannot have this result",
+            "this op cannot have such a result",
         ),
         (
             with(

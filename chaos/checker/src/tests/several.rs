@@ -168,7 +168,7 @@ fn the_text_of_a_torn_read() {
     assert_eq!(
         violations(&torn)[0].to_string(),
         "\
-torn read: a read shows several keys as they never were at one moment
+torn read: a read shows a combination of values that never existed
   A (#1): client 1, 1.000000 to 5.000000 ms, position 2: txn if \"a\" is \"10 x\" and \"b\" is \"0 \
          x\": put \"a\" \"7 y\", put \"b\" \"3 y\" -> done.
   B (#2): client 2, 2.000000 to 3.000000 ms, position 2: get \"a\", \"b\" -> {\"a\": \"10 x\", \
@@ -176,7 +176,7 @@ torn read: a read shows several keys as they never were at one moment
   A found \"10 x\" under \"a\" and replaced it.
   B shows \"3 y\" under \"b\", which was written at the same moment, and still the old state of \
          \"a\".
-             1.000000 ms, then in order of time, not to scale
+             from 1.000000 ms, in order of time but not to scale
   A 1        |-----------|      txn if \"a\" is \"10 x\" and \"b\" is \"0 x\": put \"a\" \"7 y\", \
          put \"b\" \"3 y\" -> done
   B 2            |---|          get \"a\", \"b\" -> {\"a\": \"10 x\", \"b\": \"3 y\"}

@@ -171,7 +171,7 @@ impl Case<'_, '_> {
             return Err(self.violation(
                 Anomaly::PhantomValue,
                 &[id],
-                &[Explanation::Of(id, "shows bytes that no call appended".into())],
+                &[Explanation::Of(id, "shows bytes that no client appended".into())],
             ));
         };
         let mut seen = vec![false; self.events.len()];
@@ -215,7 +215,7 @@ impl Case<'_, '_> {
         let [one, other] = [one, other].map(|read| self.events[read].id);
         let mut ops = vec![one, other];
         let mut why = vec![Explanation::Text(format!(
-            "Appends that both show in the same order, from the first: {common}"
+            "Both reads agree on the order of appends up to number {common}"
         ))];
         for (read, order) in [one, other].into_iter().zip(&orders) {
             if let Some((append, _)) = order.get(common) {
@@ -282,7 +282,7 @@ impl Case<'_, '_> {
             (false, true) => {
                 why.push(Explanation::Of(
                     last.id,
-                    format!("shows {} before any call appended it", self.word(ahead)),
+                    format!("shows {} before any client appended it", self.word(ahead)),
                 ));
                 Anomaly::PhantomValue
             }
@@ -292,7 +292,7 @@ impl Case<'_, '_> {
                 why.push(Explanation::Of(last.id, format!("shows {}", self.word(append))));
                 why.push(Explanation::Of(
                     first.id,
-                    format!("no longer does: it shows {}", show_value(Some(found(first)))),
+                    format!("no longer shows that, but {}", show_value(Some(found(first)))),
                 ));
                 Anomaly::NonMonotonicRead
             }

@@ -156,7 +156,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
             return Err(self.violation(
                 Anomaly::PhantomValue,
                 &[id],
-                &[Explanation::Of(id, "shows bytes that no call wrote".into())],
+                &[Explanation::Of(id, "shows bytes that no client wrote".into())],
             ));
         };
         let mut shown: Vec<usize> = Vec::with_capacity(cut.len());
@@ -183,7 +183,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
                     Explanation::Before(id, write),
                     Explanation::Of(
                         id,
-                        format!("shows {} before any call wrote it", self.word(index)),
+                        format!("shows {} before any client wrote it", self.word(index)),
                     ),
                 ];
                 return Err(self.violation(Anomaly::PhantomValue, &[id, write], &why));
@@ -215,7 +215,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
         let reads = [one, other].map(|read| self.events[read].id);
         let mut ops = reads.to_vec();
         let mut why = vec![Explanation::Text(format!(
-            "Writes that both show in the same order, from the first: {common}"
+            "Both reads agree on the order of writes up to number {common}"
         ))];
         for (read, order) in reads.into_iter().zip(&orders) {
             if let Some(write) = order.get(common) {
@@ -268,7 +268,7 @@ impl<'a, 'h> Mixed<'a, 'h> {
                 Explanation::Of(id(other), format!("shows {}", self.word(write))),
                 Explanation::Of(
                     op,
-                    format!("no longer does: it shows {}", show_value(Some(self.found(read)))),
+                    format!("no longer shows that, but {}", show_value(Some(self.found(read)))),
                 ),
             ];
             return Some((Anomaly::NonMonotonicRead, vec![op, id(other), id(write)], why));

@@ -150,7 +150,7 @@ impl<'h> Case<'_, 'h> {
             ops.extend([id(old.write), id(old.first_over), id(new.last_called)]);
             why.push(Explanation::Before(id(old.first_over), id(new.last_called)));
             let (old, new) = (show_value(self.found(old.write)), show_value(self.found(new.write)));
-            why.push(Explanation::Text(format!("So {old} was there before {new}")));
+            why.push(Explanation::Text(format!("So {old} was written before {new}")));
         }
         why.push(Explanation::Before(id(new.first_over), id(read)));
         let anomaly = if new.first_over != new.write {
@@ -192,7 +192,7 @@ impl<'h> Case<'_, 'h> {
         let like = if by.is_none() { self.prepared.most_like(self.key, found) } else { None };
         let mut why = vec![match by {
             Some(_) => Explanation::Of(id, "read the value of a put that was refused".into()),
-            None => Explanation::Of(id, "read a value that no call wrote".into()),
+            None => Explanation::Of(id, "read a value that no client wrote".into()),
         }];
         why.extend(like.map(|like| Explanation::Of(like, "wrote the most similar value".into())));
         let ops: Vec<usize> = [id].into_iter().chain(by).chain(like).collect();

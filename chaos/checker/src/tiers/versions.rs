@@ -215,7 +215,7 @@ pub(crate) fn contradiction(
             let why = Explanation::Of(
                 event.id,
                 format!(
-                    "says version {claimed}; no more than {most} writes can have happened by then"
+                    "reports version {claimed}, but at most {most} writes can have happened by then"
                 ),
             );
             return violation(Anomaly::Duplicate, &ops, &[why]);
@@ -230,7 +230,7 @@ pub(crate) fn contradiction(
             let why = Explanation::Of(
                 event.id,
                 format!(
-                    "says version {claimed}; no fewer than {least} writes had happened when it did"
+                    "reports version {claimed}, but at least {least} writes had happened by then"
                 ),
             );
             return violation(Anomaly::LostWrite, &ops, &[why]);
@@ -245,7 +245,7 @@ pub(crate) fn contradiction(
     if let Some(pair) = ranked.windows(2).find(|pair| pair[0].0 == pair[1].0 && !pair[0].0.1) {
         let [one, other] = [pair[0].1, pair[1].1].map(|index| events[index].id);
         let why = Explanation::Text(format!(
-            "Both made version {}, and no version occurs twice",
+            "Both created version {}, but versions are unique",
             pair[0].0.0
         ));
         return violation(Anomaly::Fork, &[one, other], &[why]);
@@ -253,7 +253,7 @@ pub(crate) fn contradiction(
     let (behind, ahead) = order::contradiction(events, ranked)?;
     let [behind, ahead] = [behind, ahead].map(|index| &events[index]);
     let says = |event: &Event<'_>| {
-        Explanation::Of(event.id, format!("says version {}", event.version.unwrap_or_default()))
+        Explanation::Of(event.id, format!("reports version {}", event.version.unwrap_or_default()))
     };
     let why = [Explanation::Before(behind.id, ahead.id), says(behind), says(ahead)];
     violation(order::name(behind, ahead), &[ahead.id, behind.id], &why)

@@ -77,7 +77,7 @@ impl<'h> Replay<'_, 'h> {
         let place = (1..self.order.len()).find(shares)?;
         let [one, other] = [self.event(place - 1), self.event(place)];
         let why = [Explanation::Text(format!(
-            "Both took effect at position {}: there are two logs",
+            "Both took effect at position {}, so logs differ",
             self.order[place].0.0
         ))];
         Some((
@@ -93,7 +93,7 @@ impl<'h> Replay<'_, 'h> {
         let why = [
             Explanation::Before(behind.id, ahead.id),
             Explanation::Of(behind.id, format!("took effect at position {late}")),
-            Explanation::Of(ahead.id, format!("only at {early}")),
+            Explanation::Of(ahead.id, format!("took effect earlier, at {early}")),
         ];
         Some((
             self.violation(
@@ -273,7 +273,7 @@ impl<'h> Replay<'_, 'h> {
             (value, _) => show_value(value),
         };
         let mut why =
-            vec![Explanation::Text(format!("In order of the positions, {was} was there"))];
+            vec![Explanation::Text(format!("By the reported positions, the key held {was}"))];
         let leaves = |does: &Action<'_>| match (does, found) {
             (Action::Put { value, .. } | Action::Cas { value, .. }, Some(Some(found))) => {
                 *value == found
@@ -289,7 +289,7 @@ impl<'h> Replay<'_, 'h> {
             .find(|other| other.id != event.id && other.does.on(key).any(leaves));
         let anomaly = match (found, source) {
             (Some(Some(found)), None) => {
-                why.push(Explanation::Of(event.id, "found a value that no call wrote".into()));
+                why.push(Explanation::Of(event.id, "found a value that no client wrote".into()));
                 if let Some(like) = self.prepared.most_like(key, found) {
                     ops.push(like);
                     why.push(Explanation::Of(like, "wrote the most similar value".into()));
@@ -300,7 +300,7 @@ impl<'h> Replay<'_, 'h> {
                 ops.extend(source.map(|source| source.id));
                 why.push(Explanation::Of(
                     event.id,
-                    "has a result as if another value had been there".into(),
+                    "was answered as if the key held another value".into(),
                 ));
                 match source {
                     Some(source) if source.position > event.position => Anomaly::WrongPosition,
@@ -326,11 +326,11 @@ impl<'h> Replay<'_, 'h> {
         let (least, most) = (*can.start(), *can.end());
         let known = if least == most {
             format!(
-                "says version {claimed}; after the writes before it the key was at version {most}"
+                "reports version {claimed}, but the earlier writes left the key at version {most}"
             )
         } else {
             format!(
-                "says version {claimed}; after the writes before it the key was at a version from \
+                "reports version {claimed}, but the earlier writes left the key at a version from \
                  {least} to {most}"
             )
         };

@@ -87,7 +87,7 @@ pub(crate) fn judge(world: &mut World) {
         let name = &host.identity.name;
         must!(
             applied <= Some(Index(1)),
-            "a refused node applies nothing",
+            "a refused node must not apply entries",
             "{name} has applied {applied:?}"
         );
     }
@@ -99,7 +99,7 @@ pub(crate) fn judge(world: &mut World) {
     };
     must!(
         digests.len() == 1,
-        "replicas end in one state",
+        "all nodes must end in the same state",
         "their digests are {}",
         states().join(" and ")
     );
@@ -117,7 +117,7 @@ fn last_calls(world: &mut World) {
     if !world.until(world.now_us + LAST_CALLS_US, recovery::last_write_is_done) {
         broken(
             FailureKind::Liveness,
-            "a cluster without faults serves",
+            "a cluster without faults must serve requests",
             recovery::liveness_report(world),
         );
     }
@@ -132,7 +132,7 @@ fn last_calls(world: &mut World) {
     if !world.until(world.now_us + wait_us, |world| world.clerks.followers_are_current()) {
         broken(
             FailureKind::Liveness,
-            "followers learn of every change",
+            "clients that follow a range must learn of every change",
             recovery::liveness_report(world),
         );
     }
@@ -165,7 +165,7 @@ fn scan_at(world: &mut World, mut nodes: Vec<usize>) {
                 Some(Err(ClerkError::ScanLost { .. })) if world.now_us < end_us => nodes.push(node),
                 outcome => broken(
                     FailureKind::Liveness,
-                    "a cluster without faults serves",
+                    "a cluster without faults must serve requests",
                     format!("{call}: {}", ended(outcome.as_ref())),
                 ),
             }
@@ -182,16 +182,16 @@ fn compare_states(world: &World) {
             (node.state().session_count(), world.plan.workload.bounds.sessions_max);
         must!(
             count <= sessions_max as u64,
-            "sessions are bounded",
-            "{} has {count}, and the limit is {sessions_max}",
+            "the number of sessions must stay within its limit",
+            "{} has {count} sessions, but the limit is {sessions_max}",
             host.identity.name
         );
         let (level, known) = (node.state().level(), &ledger.levels);
         must!(
             (level.level, level.pinned) == (known.level, known.pinned)
                 && level.level <= host.program,
-            "all nodes are at the level of the cluster",
-            "{} has {level:?}, and a program for {}; the cluster is at {}, pinned at {:?}",
+            "all nodes must be at the level of the cluster",
+            "{} is at {level:?} and supports level {}, but the cluster is at {}, pinned at {:?}",
             host.identity.name,
             host.program,
             known.level,
@@ -202,8 +202,8 @@ fn compare_states(world: &World) {
             let name = &host.identity.name;
             must!(
                 held.as_ref() == known,
-                "replicas hold the applied writes",
-                "{name} has for key {}: {}",
+                "every node must hold the applied writes",
+                "{name} has the wrong value for key {}: {}",
                 shown(key),
                 instead(held.as_ref(), known)
             );
@@ -222,14 +222,14 @@ pub(crate) fn judge_outcomes(world: &World) {
             .collect();
         must!(
             effects.len() <= 1,
-            "a call takes effect once",
+            "a write must take effect at most once",
             "{call} took effect at {}",
             list(&effects)
         );
         if let Some(Err(ClerkError::NotDone { endpoints })) = &call.outcome {
             must!(
                 effects.is_empty(),
-                "a call that ended as not done has no effect",
+                "a write that was reported as not done must have no effect",
                 "{call} took effect at {}: {}",
                 list(&effects),
                 tried(endpoints)
@@ -241,7 +241,7 @@ pub(crate) fn judge_outcomes(world: &World) {
                 let (fence, late) = (Named(fence), Named(*late));
                 must!(
                     false,
-                    "no write of a load takes effect after its fence",
+                    "a write of a bulk load must not take effect after its fence",
                     "{fence} took effect at {fenced_at}, and then {late} at {at}"
                 );
             }

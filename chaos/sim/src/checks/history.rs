@@ -119,7 +119,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 bank::accounts().eq(keys.iter()).then(|| bank::wrong_total(values())).flatten();
             must!(
                 wrong.is_none(),
-                "transfers keep the total",
+                "transfers must keep the total",
                 "{call}, at {position}: {}",
                 wrong.unwrap_or_default()
             );
@@ -130,7 +130,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             check_write(call, &done.written(), done.reads.as_deref(), may_be_cut, ledger);
             must!(
                 done.reads.is_some() || may_be_cut,
-                "the history keeps what fits its budget",
+                "key history must keep what fits its budget",
                 "{call}: its reads are gone"
             );
         }
@@ -149,7 +149,11 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             let keys = records
                 .map(|record| record.key)
                 .filter(|key| past::is_within(key, b"", page.rest.as_deref()));
-            must!(keys.eq(page.keys.iter().cloned()), "a lease lists its keys", "{call}: {page:?}");
+            must!(
+                keys.eq(page.keys.iter().cloned()),
+                "a lease must list its keys",
+                "{call}: {page:?}"
+            );
         }
         Err(ClerkError::Denied { .. })
             if matches!(call.request.op(), Some(wire::Op::History(_))) => {}
@@ -159,7 +163,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         }
         Ok(Answer::Changed { .. }) => must!(
             !is_impossible(&call.request),
-            "an impossible change of the members is refused",
+            "an impossible membership change must be refused",
             "{call}"
         ),
         Err(ClerkError::Declined { .. }) => {
@@ -174,13 +178,13 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             let is_early = *oldest == Index(0) || ledger.renumbered_at.contains(oldest);
             must!(
                 is_early || may_be_cut,
-                "the history keeps what fits its budget",
-                "{call}: it begins at {oldest}"
+                "key history must keep what fits its budget",
+                "{call}: the history only begins at {oldest}"
             );
             must!(
                 is_early || !is_quiet || *oldest <= ledger.quiet_lost_until,
-                "a quiet prefix keeps its history",
-                "{call}: it begins at {oldest}"
+                "a quiet prefix must keep its history",
+                "{call}: the history only begins at {oldest}"
             );
         }
         // Another leader's clock is far behind.
@@ -189,7 +193,7 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
                 && let At::WallMs(_) = read.at => {}
         Ok(Answer::Claim(state)) => {
             let Request::Read(Query::WaitLock { name, token, .. }) = &call.request else {
-                panic!("it answers who waits for a lock: {:?}", call.request)
+                panic!("the state of a lock is no answer to {:?}", call.request)
             };
             let holds = ledger.leases().and_then(|leases| leases.holds(name, *token));
             // Once it holds the lock, it does so until it ends.
@@ -200,8 +204,8 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
             };
             must!(
                 is_true,
-                "a lock has the holder that is named",
-                "{call}: {state:?}, and it is {holds:?}"
+                "a reply must name the true holder of a lock",
+                "{call} was told {state:?}, but in the model, holding the lock is {holds:?}"
             );
         }
         Ok(answer @ (Answer::Leases { .. } | Answer::Locks { .. } | Answer::Backup { .. })) => {
@@ -234,28 +238,28 @@ pub(crate) fn note_outcome(world: &mut World, place: usize) {
         Err(ClerkError::Rejected { reason: RejectedReason::ValueTooLong }) => {
             report.too_long += 1;
             let Some(wire::Op::Key { key, write, .. }) = call.request.op() else {
-                panic!("it was not too long when it was sent: {call}")
+                panic!("refused as too long, but it does not write one key: {call}")
             };
             let longest = ledger.longest(key);
             must!(
                 VALUE_LEN_MAX < longest + write.traits().value.map_or(0, <[u8]>::len),
-                "only values that would be too long are refused as too long",
-                "{call}: {longest} bytes were there"
+                "a value within the limit must not be refused as too long",
+                "{call}: the key never held more than {longest} bytes"
             );
         }
         Err(ClerkError::Rejected { reason: RejectedReason::TooLarge }) => {
             let Request::Read(Query::Get { keys, .. }) = &call.request else {
-                panic!("it was not too large when it was sent: {call}")
+                panic!("refused as too large, but it is not a get: {call}")
             };
             let longest: usize = keys.iter().map(|key| ledger.longest(key)).sum();
             must!(
                 VALUES_LEN_MAX < longest,
-                "only values that are too large together are refused",
+                "a read within the limit must not be refused as too large",
                 "{call}: at most {longest} bytes"
             );
         }
         Err(error) => {
-            panic!("nothing that is asked here should end so: {error}")
+            panic!("a request failed with an unexpected error: {error}")
         }
     }
 }
@@ -285,8 +289,8 @@ pub(crate) fn check_timed_out(world: &World, lease: LeaseId) {
         let passed_us = world.now_us - call.called_us;
         must!(
             ttl_ms * 1_000_000 <= passed_us * fastest_permille,
-            "a lease never ends early",
-            "lease {lease} of {ttl_ms} ms has ended {passed_us} us after {call}"
+            "a lease must not expire early",
+            "lease {lease} has a TTL of {ttl_ms} ms, but expired {passed_us} us after {call}"
         );
     }
 }
@@ -315,7 +319,7 @@ fn check_forgotten(world: &World, place: usize) {
     let is_fenced = || world.clerks.calls.iter().filter_map(|other| other.fence).any(is_of);
     must!(
         is_forgotten || is_fenced(),
-        "a call can be settled until its session is evicted",
+        "a session must know its outcomes until it is evicted",
         "{call}: {}",
         tried(endpoints)
     );
@@ -346,9 +350,9 @@ fn check_write(
     let is_own = identity.is_some_and(|identity| call.identities.contains(&identity));
     must!(
         is_own,
-        "a reply belongs to its call",
+        "a reply must belong to its request",
         "{call} was answered with the result of the entry at {at}, {}",
-        identity.map_or("which is no write".into(), |identity| Named(identity).to_string())
+        identity.map_or("which is not a write".into(), |identity| Named(identity).to_string())
     );
     let Some(op) = call.request.op() else {
         panic!("a read was answered as a write: {:?}", call.request)
@@ -374,13 +378,13 @@ fn check_write(
             let expected = allowed.find(|one| one.has_outcome(outcome));
             must!(
                 expected.is_some(),
-                "a reply reports what happened",
+                "a reply must report what happened",
                 "{call}: {outcome:?} at {at} instead of {possible:?}"
             );
             // Whichever attempt was answered, the reply has the reads of the one that ran.
             must!(
                 expected.zip(reads).is_none_or(|(expected, reads)| expected.has_reads(reads)),
-                "a transaction returns its first reads, or says that they are gone",
+                "a retried transaction must return its first reads, or report them as gone",
                 "{call}: {reads:?} instead of {expected:?}"
             );
             expected.is_some_and(|expected| expected.changes_keys)
@@ -389,10 +393,10 @@ fn check_write(
     let effect = identity.and_then(|identity| ledger.possible_effect(&identity));
     must!(
         effect.is_some() == changed,
-        "a reply reports what happened",
-        "{call}: {}, and it took effect {}",
+        "a reply must report what happened",
+        "{call} was answered with {}, but took effect {}",
         ShowWritten(written),
-        effect.map_or("never".into(), |at| format!("at {at}"))
+        effect.map_or("nowhere".into(), |at| format!("at {at}"))
     );
 }
 
@@ -531,7 +535,7 @@ fn read<'a>(query: &Query, answer: &'a Answer) -> Option<(RecordedCall, &'a [Key
 /// successful one becomes a put with a checked version; a failed one becomes a compare-and-swap
 /// that expects a value which no client writes.
 fn asked(request: &Request, swapped: bool, ledger: Option<&Ledger>) -> RecordedCall {
-    let op = request.op().unwrap_or_else(|| panic!("no valid write: {request:?}"));
+    let op = request.op().unwrap_or_else(|| panic!("not a valid write: {request:?}"));
     let wire::Op::Key { key, only_if, write } = op else {
         return transaction_asked(&op.txn().expect("it writes keys"), None, ledger);
     };

@@ -70,20 +70,20 @@ impl Ledger {
         if let Some((known, known_digest)) = self.entries.get(place) {
             must!(
                 known == entry,
-                "state machine safety (Raft 5.4.3)",
-                "{id} applied another entry at {index} than others"
+                "nodes must apply the same entries (state machine safety, Raft 5.4.3)",
+                "{id} applied a different entry at {index} than other nodes"
             );
             must!(
                 *known_digest == digest,
-                "the same entries lead to the same state",
-                "{id} has another state at {index} than others"
+                "the same entries must lead to the same state",
+                "{id} has a different state at {index} than other nodes"
             );
             return;
         }
         must!(
             place == self.entries.len(),
-            "entries are applied in order",
-            "{index} is applied before an earlier entry"
+            "entries must be applied in order",
+            "{index} was applied before an earlier entry"
         );
         self.entries.push((entry.to_vec(), digest));
         let before = self.leases().cloned().unwrap_or_default();
@@ -91,8 +91,8 @@ impl Ledger {
         let earlier_ms = std::mem::replace(&mut self.time_ms, time_ms);
         must!(
             earlier_ms <= time_ms,
-            "cluster time never goes back",
-            "{id} at {index}: {time_ms} after {earlier_ms} ms"
+            "cluster time must not go back",
+            "on {id}, it fell from {earlier_ms} to {time_ms} ms at {index}"
         );
         let mut ended = leases.pass(time_ms);
         self.timed_out.extend(before.timed_out(&leases, time_ms));
@@ -108,8 +108,8 @@ impl Ledger {
             .find(|key| found(state, key).as_ref() != self.value(key));
         must!(
             lost.is_none() && shows(state, &leases),
-            "keys and leases end at the first entry whose time has come",
-            "{id} at {index}, at {time_ms} ms: {:?} instead of {:?}, or {:?}",
+            "keys and leases must expire with the first entry that reaches their deadline",
+            "{id} at {index} ({time_ms} ms) has the leases {:?}, expected {:?}; wrong key: {:?}",
             state.leases(),
             leases.list(time_ms),
             lost.map(|key| shown(key))
@@ -176,8 +176,8 @@ impl Ledger {
             let earlier = ledger.effects.insert(identity, index);
             must!(
                 earlier.is_none(),
-                "a call takes effect once",
-                "{} by {}, at {index} and before",
+                "a write must take effect at most once",
+                "{} by {} took effect again at {index}",
                 ShowOp(op),
                 Named(identity)
             );
@@ -186,7 +186,7 @@ impl Ledger {
             let is_same = |key: &Vec<u8>| found(state, key).as_ref() == self.value(key);
             must!(
                 self.keys().all(is_same) && shows(state, leases),
-                "nobody writes what a client has claimed for its cache",
+                "a key must not be written while a cache has a claim on it",
                 "{} by {}, at {index}",
                 ShowOp(op),
                 Named(identity)
@@ -258,7 +258,7 @@ impl Ledger {
         if let Some((key, is_now)) = changed.first_key_value() {
             must!(
                 !possible.is_empty(),
-                "a command has its specified effect",
+                "a command must have the effect that the model predicts",
                 "{} at {index} found {} under {}, and left {}",
                 ShowOp(op),
                 held(self.value(key)),

@@ -57,20 +57,20 @@ impl Levels {
     /// The level after the entry at `index`.
     pub(crate) fn is_now(&mut self, index: Index, now: &ClusterLevel) {
         let (level, raised) = (self.level, now.level);
-        must!(level <= raised, "the level never falls", "{raised} at {index}, {level} before");
+        must!(level <= raised, "the level must not fall", "from {level} to {raised} at {index}");
         if level < raised {
             self.raised_count += u64::from(raised > wire::LEVEL_MAX);
             let pinned = self.pinned;
             must!(
                 pinned.is_none_or(|pinned| raised <= pinned),
-                "a pinned level does not rise",
-                "{raised} at {index}, pinned at {pinned:?}"
+                "a pinned level must not rise",
+                "it rose to {raised} at {index}, although it is pinned at {pinned:?}"
             );
             let (is_supported, announced) = (self.is_supported(raised), &self.announced);
             must!(
                 is_supported,
-                "the level rises only if all members support the next one",
-                "{raised} at {index}: {announced:?}"
+                "the level must not rise until all members support it",
+                "it rose to {raised} at {index}, but the members announced {announced:?}"
             );
         }
         (self.level, self.pinned) = (raised, now.pinned);

@@ -47,7 +47,7 @@ fn compare<T: PartialEq + std::fmt::Debug>(call: &Call, found: &[T], known: &[T]
     let agrees = if is_last { found == known } else { known.starts_with(found) };
     must!(
         agrees,
-        "a list shows the state at its position",
+        "a list must show the state at its position",
         "{call}: {found:?} instead of {known:?}"
     );
 }

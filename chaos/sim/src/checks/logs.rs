@@ -57,12 +57,11 @@ impl Logs {
             for (index, (term, digest)) in (first_index.0..).map(Index).zip(entries) {
                 let (at, entry) = (EntryId { index, term }, Entry { digest, prev_term });
                 let known = self.learn(at, entry);
-                let rule =
-                    "one entry per index and term, and one log before it (log matching, Raft 5.3)";
+                let rule = "logs that share an entry must agree up to it (log matching, Raft 5.3)";
                 must!(
                     known == entry,
                     rule,
-                    "{id} has written {at} as {entry:x?}, another node as {known:x?}"
+                    "{id} wrote {at} as {entry:x?}, but another node as {known:x?}"
                 );
                 prev_term = term;
             }
@@ -108,7 +107,7 @@ impl Logs {
             let before = self.known(at);
             must!(
                 before.is_some(),
-                "committed entries are on a disk",
+                "a committed entry must be on a disk",
                 "{id} has committed {at}, which is on no disk"
             );
             at = EntryId {
@@ -120,11 +119,11 @@ impl Logs {
         for index in (from.max(log.base().index.prev()).0 + 1..=to.0).map(Index) {
             let Some(term) = log.term_at(index) else { continue };
             let known = self.committed.get(position(index)).map_or(term, |(known, _)| *known);
-            let rule = "committed entries stay committed (leader completeness, Raft 5.4)";
+            let rule = "a committed entry must not be replaced (leader completeness, Raft 5.4)";
             must!(
                 known == term,
                 rule,
-                "{id} has committed {index} of {term}, another node of {known}"
+                "{id} committed {index} with {term}, but another node with {known}"
             );
             if position(index) == self.committed.len() {
                 self.committed.push((term, raft.term()));
@@ -179,12 +178,12 @@ impl Logs {
     /// Checks that a log which ends with `last` holds the committed entry at `index`, by following
     /// the entries backwards.
     fn must_hold(&self, leader: NodeId, leads: Term, last: EntryId, index: Index) {
-        let rule = "a leader has all committed entries (leader completeness, Raft 5.4)";
+        let rule = "a leader must have all committed entries (leader completeness, Raft 5.4)";
         let committed = EntryId { index, term: self.committed[position(index)].0 };
         must!(
             index <= last.index,
             rule,
-            "{leader} leads {leads} with a log to {last}; {committed} is committed"
+            "{leader} leads {leads} and its log ends at {last}, but {committed} is committed"
         );
         let mut at = last;
         while index < at.index && !self.is_committed(at) {
@@ -202,7 +201,7 @@ impl Logs {
         must!(
             self.is_committed(at),
             rule,
-            "{leader} leads {leads} with {at} in its log; {committed} is committed"
+            "{leader} leads {leads} with {at} in its log, but {committed} is committed"
         );
     }
 

@@ -9,10 +9,10 @@ use crate::clients::clerks::Call;
 use crate::report::failure::must;
 use crate::report::words::{instead, shown};
 
-const RULE: &str = "a read shows the state at its position";
+const RULE: &str = "a read must show the state at its position";
 
 pub(crate) fn check_get(call: &Call, position: Index, found: &[KeyRecord], ledger: &Ledger) {
-    let Some(Query::Get { keys, .. }) = call.request.query() else { panic!("keys answer {call}") };
+    let Some(Query::Get { keys, .. }) = call.request.query() else { panic!("keys for {call}") };
     let known: Vec<_> = keys.iter().filter_map(|key| ledger.record_at(key, position)).collect();
     check_records(call, position, found, &known);
 }
@@ -20,7 +20,7 @@ pub(crate) fn check_get(call: &Call, position: Index, found: &[KeyRecord], ledge
 /// `all` has the records and the count of all pages.
 pub(crate) fn check_range(call: &Call, all: &RangePage, ledger: &Ledger) {
     let Some(Query::Range { read, .. }) = call.request.query() else {
-        panic!("a range answers {call}")
+        panic!("a range for {call}")
     };
     let position =
         if let At::Position(position) = read.at { Index(position) } else { all.position };
@@ -53,7 +53,7 @@ fn check_time(call: &Call, read: &RangeRead, wall_ms: u64, page: &RangePage, led
         .find(|at| if *at <= page.position { is_later(at) } else { *at <= known_until });
     must!(
         wrong.is_none(),
-        "a read at a time shows the state at that time",
+        "a read of the past must show the state at that time",
         "{call} was answered at {}, despite the change at {}",
         page.position,
         wrong.unwrap_or_default()
@@ -102,7 +102,9 @@ pub(crate) fn first_difference<'a>(
                     item(known)
                 ));
             }
-            None => return Some(format!("item {place} is {}, and there are no more", item(found))),
+            None => {
+                return Some(format!("item {place} is {}, beyond the expected end", item(found)));
+            }
         }
     }
     known.next().map(|known| format!("{} is missing at the end", item(known)))

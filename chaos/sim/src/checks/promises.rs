@@ -45,18 +45,18 @@ pub(crate) fn leads(message: &Message) -> Option<(Term, Index)> {
 pub(crate) fn is_kept(id: NodeId, to: NodeId, message: &Message, disk: &WatchedDisk) {
     if let Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } = message {
         let durable = disk.durable_index();
-        let rule = "acknowledged entries are on the disk";
+        let rule = "a node must sync entries before it acknowledges them";
         must!(
             *match_index <= durable,
             rule,
-            "{id} acknowledges {match_index} to {to}, but after a power cut now it would have \
-             only {durable}"
+            "{id} acknowledged {match_index} to {to}, but a power cut now would leave it with only \
+             {durable}"
         );
     }
     let Some(Vote { term: of, candidate }) = Vote::of(id, to, message) else { return };
     let HardState { term, voted_for } = disk.hard_state();
     let is_kept = of < term || (of, Some(candidate)) == (term, voted_for);
-    let rule = "a vote is on the disk before it is sent";
+    let rule = "a node must sync its vote before it sends it";
     must!(
         is_kept,
         rule,
@@ -65,7 +65,7 @@ pub(crate) fn is_kept(id: NodeId, to: NodeId, message: &Message, disk: &WatchedD
     );
 }
 
-const TOLD_IS_ON_A_MAJORITY: &str = "acknowledged writes are on a majority of disks";
+const TOLD_IS_ON_A_MAJORITY: &str = "an acknowledged write must be on a majority of disks";
 
 impl Checker {
     /// Checks that an acknowledged entry would be on enough disks after a power cut now. `holds`:
@@ -85,8 +85,8 @@ impl Checker {
         must!(
             is_enough,
             TOLD_IS_ON_A_MAJORITY,
-            "{entry} is acknowledged; a power cut now, by {id}, would leave it on {holders} of \
-             {voters}"
+            "{id} acknowledged {entry}, but a power cut now would leave it on only {holders} of \
+             {voters} disks"
         );
     }
 
@@ -96,8 +96,8 @@ impl Checker {
         let vote = *self.votes.entry((from, term)).or_insert(candidate);
         must!(
             vote == candidate,
-            "one vote per term (Raft 5.2)",
-            "{from} votes for {candidate} in {term}, and has voted for {vote}"
+            "a node must vote at most once per term (Raft 5.2)",
+            "{from} voted for both {vote} and {candidate} in {term}"
         );
     }
 
@@ -163,11 +163,11 @@ impl Checker {
             Reply::Range(page) => page.position,
             _ => return,
         };
-        let rule = "a read sees what was acknowledged before it began";
+        let rule = "a read must see what was acknowledged before it began";
         must!(
             floor <= position,
             rule,
-            "{id} has answered a read with its state at {position}; {floor} had been acknowledged"
+            "{id} answered a read from its state at {position}, but {floor} was acknowledged"
         );
     }
 }

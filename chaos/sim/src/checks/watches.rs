@@ -16,13 +16,13 @@ type Known = (Index, Option<KeyRecord>, Option<KeyRecord>);
 
 /// `call` was told of these changes, and that there are no others up to the page's position.
 pub(crate) fn check(call: &Call, page: &EventsPage, ledger: &Ledger) {
-    let Request::Read(Query::Events(read)) = &call.request else { panic!("events answer {call}") };
+    let Request::Read(Query::Events(read)) = &call.request else { panic!("events for {call}") };
     let since = read.since.unwrap_or(page.oldest);
     let end = if page.cursor.is_some() { page.position.next() } else { page.position };
     let positions = page.events.iter().map(|event| event.position).chain([end]);
     must!(
         since <= page.position && positions.is_sorted(),
-        "a watch returns changes in the order of the log",
+        "a watch must return changes in log order",
         "{call}: {page:?}"
     );
     let changes_of = |key| {
@@ -38,14 +38,14 @@ pub(crate) fn check(call: &Call, page: &EventsPage, ledger: &Ledger) {
         let next = known.get_mut(event.key()).and_then(Iterator::next);
         must!(
             next.clone().is_some_and(|next| shows(event, next, read)),
-            "a watch returns every change once",
+            "a watch must return every change once",
             "{call}: {event:?} instead of {next:?}"
         );
     }
     let missing = known.into_values().flatten().find(|(at, ..)| *at <= page.position);
     must!(
         missing.is_none(),
-        "a watch returns every change once",
+        "a watch must return every change once",
         "{call}: {page:?} lacks {missing:?}"
     );
 }

@@ -87,7 +87,7 @@ pub fn wrong_total<'a>(values: impl Iterator<Item = &'a [u8]>) -> Option<String>
         (ACCOUNTS, Some(total)) => {
             Some(format!("the balances add up to {total} instead of {expected}"))
         }
-        (ACCOUNTS, None) => Some("a balance is no number".into()),
+        (ACCOUNTS, None) => Some("a balance is not a number".into()),
         (count, _) => Some(format!("{count} of {ACCOUNTS} accounts exist")),
     }
 }

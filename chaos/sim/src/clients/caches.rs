@@ -348,8 +348,8 @@ pub(crate) fn check_buffered(
         let before = world.clerks.ledger.value_at(key, position.prev()).map(|value| value.version);
         must!(
             before == *version,
-            "a buffered write changes what it has read",
-            "c{number} had read version {version:?} of {}, and replaced {before:?} at {position}",
+            "a buffered write must replace the version that its client read",
+            "c{number} read version {version:?} of {}, but replaced {before:?} at {position}",
             shown(key)
         );
     }
@@ -375,8 +375,8 @@ fn read_memory(world: &mut World, number: u64, key: &[u8]) -> Option<Option<KeyR
     let latest = world.clerks.ledger.value(key);
     must!(
         value.clone().map(value_of).as_ref() == latest,
-        "a cache is never out of date",
-        "c{number} reads {} under {}, and the log has {:?}",
+        "a cache must never be stale",
+        "c{number} read {} for key {}, but the log has {:?}",
         value.as_ref().map_or("nothing".into(), |value| format!("version {}", value.version)),
         shown(key),
         latest.map(|latest| latest.version)

@@ -97,7 +97,7 @@ pub(crate) struct Call {
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (call, at) = (ShowCall(&self.request), Seconds(self.called_us));
-        write!(f, "c{} {call}, called at {at} s", self.clerk)
+        write!(f, "c{} {call}, sent at {at} s", self.clerk)
     }
 }
 

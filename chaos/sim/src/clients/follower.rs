@@ -80,7 +80,7 @@ impl Follower {
                 self.check(position, ledger);
             }
             Ok(None) | Err(ClerkError::NotDone { .. }) => return false,
-            Err(error) => panic!("a follower can always go on: {error}"),
+            Err(error) => panic!("a client cannot follow its range: {error}"),
         }
         true
     }
@@ -102,7 +102,7 @@ impl Follower {
         let range = ShowQuery(&query);
         must!(
             self.reached <= position,
-            "a follower never goes back",
+            "a client that follows a range must not go back",
             "{range}: at {position} after {}",
             self.reached
         );
@@ -111,7 +111,7 @@ impl Follower {
         let differs = first_difference(view, expected(&self.range, position, ledger));
         must!(
             differs.is_none(),
-            "a follower's view is the state at its position",
+            "a client that follows a range must see the state at its position",
             "{range}, at {position}: {}",
             differs.unwrap_or_default()
         );

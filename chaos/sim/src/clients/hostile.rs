@@ -399,8 +399,8 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
             matches!(reply, Reply::Busy { reason: BusyReason::Waiting } | Reply::SessionExpired);
         must!(
             !is_refused || !world.plan.kinds.is_empty(),
-            "no user takes all of a resource",
-            "another is told: {}",
+            "one user must not exhaust a resource",
+            "another user was told: {}",
             ShowReply(reply)
         );
         if let (FIRST_CLIENT, Reply::Written(written)) = (client.0, reply)
@@ -432,7 +432,7 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
         && hostile.done.get(STEPS.len() - 1).is_some_and(|removed_at| *removed_at <= position);
     must!(
         position < enforced_at || !is_forbidden && !is_late_read,
-        "a user does only what its roles allow",
+        "a user must stay within its roles",
         "{shown}: {}",
         ShowReply(reply)
     );
@@ -453,7 +453,7 @@ pub(crate) fn check_hostile(world: &mut World, client: ClientId, id: u64, reply:
         .and_then(|id| ledger.author_at(ledger.granted_at(LeaseId::granted_at(id), position)?));
     must!(
         owner != Some(OTHERS),
-        "nobody uses the lease or the claim of another user",
+        "a user must not use the lease or lock of another",
         "{shown}, at {position}"
     );
 }

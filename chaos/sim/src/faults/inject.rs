@@ -123,7 +123,7 @@ pub(crate) fn fault(world: &mut World, index: usize) {
             world.report.cuts += u64::from(!links.is_empty());
             world.report.effects[Effect::LinkCut] += u64::from(!links.is_empty());
             world.network.cut(&links);
-            record!(world, "the network is cut: {}", world.network);
+            record!(world, "links cut: {}", world.network);
             world.after(*for_us, Event::Mend { links: links.into() });
         }
         Fault::Reset { from, to } => reset_all(world, pairs(world, *from, *to)),
@@ -333,7 +333,7 @@ pub(crate) fn may_lose_disk(world: &World, node: usize) -> bool {
 pub(crate) fn mend(world: &mut World, links: &Rc<[(usize, usize)]>) {
     if !world.calm {
         world.network.mend(links);
-        record!(world, "a cut is over, cut now: {}", world.network);
+        record!(world, "a partition heals; links still cut: {}", world.network);
         peers::cuts_healed(world);
     }
 }

@@ -138,8 +138,8 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     ledger.renumber(last.index);
     record!(
         world,
-        "n{} is the first member of a new cluster with all entries up to {kept}, as the old one \
-         had them up to {common}; it continues at {last}",
+        "n{} founds a new cluster with its entries up to {kept}, which match the old cluster's up \
+         to {common}; the log continues at {last}",
         best + 1
     );
     forget_calls(world, common);

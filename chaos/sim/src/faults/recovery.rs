@@ -56,7 +56,7 @@ fn check_gaps(world: &World) {
                 "no write succeeded from {since_ms} to {at_ms} ms; the limit is {max_ms} ms\n{}",
                 end::describe(world)
             );
-            broken(FailureKind::Liveness, "with a healthy majority writes go on", detail);
+            broken(FailureKind::Liveness, "a healthy majority must keep writing", detail);
         }
         since_us = at_us;
     }
@@ -77,7 +77,7 @@ fn check_each_write(world: &World) {
                 format!("{call}: {}\n{}", ended(call.outcome.as_ref()), end::describe(world));
             broken(
                 FailureKind::Liveness,
-                "with a healthy majority every write is done in time",
+                "a healthy majority must finish every write in time",
                 detail,
             );
         }
@@ -101,7 +101,7 @@ pub(crate) fn calm_core(world: &mut World) {
     };
     record!(
         world,
-        "the faults are over for {}",
+        "faults stop on {}",
         world.core.iter().map(|node| format!("n{}", node + 1)).collect::<Vec<_>>().join(", ")
     );
     world.network.heal();
@@ -262,15 +262,15 @@ pub(crate) fn liveness_report(world: &World) -> String {
     let rest = (0..world.hosts.len()).filter(|node| !world.core.contains(node));
     let rest: Vec<String> =
         rest.map(|node| format!("{} is {}", name(&node), world.plan.rest[node])).collect();
-    let rest = if rest.is_empty() { "nobody is left out".to_owned() } else { rest.join(", ") };
+    let rest = if rest.is_empty() { "no node has a fault".to_owned() } else { rest.join(", ") };
     let last_write = world
         .last_write
         .map_or("none yet".into(), |call| ended(world.clerks.calls[call].outcome.as_ref()));
     let faults = world.report.effects[Effect::PowerLost] + world.report.effects[Effect::Killed];
     format!(
-        "{} of {} nodes ({}) are up and connected, their disks are sound and none has been wiped, \
-         and clients reach them; {rest}; {faults} crashes before that are over, so nothing \
-         excuses this (last write: {last_write}):\n{}",
+        "{} of {} nodes ({}) are up, connected and reachable by clients, with intact disks; \
+         {rest}. The earlier crashes ({faults}) are over, so no fault explains the delay (last \
+         write: {last_write}):\n{}",
         core.len(),
         world.hosts.len(),
         core.join(", "),

@@ -22,7 +22,7 @@ impl Display for Target {
         match self {
             Target::Node(node) => write!(f, "n{}", node + 1),
             Target::Leader => f.write_str("the leader"),
-            Target::BehindLeader(places) => write!(f, "the node {places} after the leader"),
+            Target::BehindLeader(places) => write!(f, "follower {places}"),
             Target::All => f.write_str("all nodes"),
         }
     }
@@ -32,7 +32,7 @@ impl Display for Moment {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Moment::Now => Ok(()),
-            Moment::AtStep(steps) => write!(f, " {steps} disk operations later"),
+            Moment::AtStep(steps) => write!(f, " after {steps} more disk operations"),
             Moment::InSync(_) => f.write_str(" during its next sync"),
         }
     }
@@ -41,25 +41,27 @@ impl Display for Moment {
 impl Display for Cut {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Cut::Isolate(target) => write!(f, "{target} cut off from the others"),
-            Cut::Outbound(target) => write!(f, "no message from {target} arrives"),
-            Cut::Inbound(target) => write!(f, "no message to {target} arrives"),
+            Cut::Isolate(target) => write!(f, "isolate {target} from the other nodes"),
+            Cut::Outbound(target) => write!(f, "drop all messages from {target}"),
+            Cut::Inbound(target) => write!(f, "drop all messages to {target}"),
             Cut::Pair { from, to, both_ways: true } => {
-                write!(f, "no message between {from} and {to} arrives")
+                write!(f, "drop all messages between {from} and {to}")
             }
             Cut::Pair { from, to, both_ways: false } => {
-                write!(f, "no message from {from} to {to} arrives")
+                write!(f, "drop all messages from {from} to {to}")
             }
-            Cut::Halves { order, first, leader_first } => {
+            Cut::Halves { first, leader_first: true, .. } => {
+                write!(f, "isolate the leader in a group of {first}")
+            }
+            Cut::Halves { order, first, leader_first: false } => {
                 let (one, other) = order.split_at((*first).min(order.len()));
-                write!(f, "{} cut off from {}", nodes(one), nodes(other))?;
-                f.write_str(if *leader_first { ", the leader in place of the first" } else { "" })
+                write!(f, "isolate {} from {}", nodes(one), nodes(other))
             }
             Cut::Bridge { order } => {
-                write!(f, "two halves of {}, connected only by the first", nodes(order))
+                write!(f, "split the cluster into halves that only n{} connects", order[0] + 1)
             }
             Cut::MajoritiesRing { order } => {
-                write!(f, "each of {} hears a different majority", nodes(order))
+                write!(f, "let each of {} reach a different majority", nodes(order))
             }
         }
     }
@@ -104,14 +106,19 @@ impl Display for Fault {
             Fault::CrashLoop { target, steps, down_us } => {
                 write!(
                     f,
-                    "power cut at {target}, and {} more during its starts, down for {} each",
+                    "power cut at {target}, and {} more while it restarts, down for {} each",
                     steps.len(),
                     Ms(*down_us)
                 )
             }
             Fault::Pause { target, for_us } => write!(f, "pause {target} for {}", Ms(*for_us)),
             Fault::LateTicks { target, late_us, for_us } => {
-                write!(f, "{target} handles ticks up to {} late for {}", Ms(*late_us), Ms(*for_us))
+                write!(
+                    f,
+                    "delay the timers of {target} by up to {} for {}",
+                    Ms(*late_us),
+                    Ms(*for_us)
+                )
             }
             Fault::Cut { cut, for_us } => write!(f, "{cut} for {}", Ms(*for_us)),
             Fault::Reset { from, to } => write!(f, "reset the connections from {from} to {to}"),
@@ -119,30 +126,30 @@ impl Display for Fault {
                 write!(f, "{target} refuses connections for {}", Ms(*for_us))
             }
             Fault::DegradedLink { from, to, for_us, quality: _ } => {
-                write!(f, "a degraded link from {from} to {to} for {}", Ms(*for_us))
+                write!(f, "degrade the link from {from} to {to} for {}", Ms(*for_us))
             }
             Fault::Replay { from, to, count, pick: _ } => {
-                write!(f, "{count} old messages from {from} to {to} are delivered again")
+                write!(f, "deliver old messages from {from} to {to} again (up to {count})")
             }
             Fault::SlowSyncs { target, sync_us, count } => {
-                write!(f, "{count} syncs of {target} take {} each", Ms(*sync_us))
+                write!(f, "slow down the next {count} fsyncs of {target} to {} each", Ms(*sync_us))
             }
             Fault::SyncError { target, after_syncs, down_us, power_cut_us: _ } => {
                 write!(
                     f,
-                    "a sync of {target} fails after {after_syncs} others, down for {}",
+                    "fail an fsync of {target} after {after_syncs} more, down for {}",
                     Ms(*down_us)
                 )
             }
             Fault::WriteError { target, after_writes, down_us } => {
                 write!(
                     f,
-                    "a write of {target} fails after {after_writes} others, down for {}",
+                    "fail a disk write of {target} after {after_writes} more, down for {}",
                     Ms(*down_us)
                 )
             }
             Fault::FullDisk { target, free, for_us } => {
-                write!(f, "{free} bytes left on the disk of {target} for {}", Ms(*for_us))
+                write!(f, "leave {free} bytes free on the disk of {target} for {}", Ms(*for_us))
             }
             Fault::Damage { target, rot, down_us: None, .. } => {
                 write!(f, "damage a file of {target} ({rot:?})")
@@ -158,37 +165,24 @@ impl Display for Fault {
             Fault::Stop { target, down_us } => {
                 write!(f, "stop {target}, down for {}", Ms(*down_us))
             }
-            Fault::LoseMachine { node, down_us } => write!(
-                f,
-                "the machine of n{} is lost, and replaced {} later",
-                node + 1,
-                Ms(*down_us)
-            ),
+            Fault::LoseMachine { node, down_us } => {
+                write!(f, "destroy n{}, and replace it {} later", node + 1, Ms(*down_us))
+            }
             Fault::RemoveMember { node, away_us } => {
-                write!(
-                    f,
-                    "remove n{} from the members, and add it again after {}",
-                    node + 1,
-                    Ms(*away_us)
-                )
+                write!(f, "remove member n{}, and add it back after {}", node + 1, Ms(*away_us))
             }
             Fault::FoundAgain { for_us } => {
-                write!(f, "n1 is wiped, and runs as a cluster of its own for {}", Ms(*for_us))
+                write!(f, "wipe n1, and run it as a separate cluster for {}", Ms(*for_us))
             }
             Fault::LoseMajority { order, down_us, come_back } => {
                 let lost = nodes(&order[..=order.len() / 2]);
-                let later = if *come_back { ", and they come back" } else { "" };
-                write!(
-                    f,
-                    "{lost} are lost for good, and {} later a new cluster is made of the \
-                     others{later}",
-                    Ms(*down_us)
-                )
+                let later = if *come_back { "; the lost nodes then return" } else { "" };
+                write!(f, "lose {lost}, and recover from the rest after {}{later}", Ms(*down_us))
             }
             Fault::Install { order, level, every_us, down_us: _ } => {
                 write!(
                     f,
-                    "{} get a program for level {level}, one every {}",
+                    "install a version for level {level} on {}, one node every {}",
                     nodes(order),
                     Ms(*every_us)
                 )
@@ -196,14 +190,14 @@ impl Display for Fault {
             Fault::PinLevel { level: Some(level) } => {
                 write!(f, "pin the level of the cluster at {level}")
             }
-            Fault::PinLevel { level: None } => f.write_str("release the level of the cluster"),
+            Fault::PinLevel { level: None } => f.write_str("unpin the level of the cluster"),
             Fault::Move { nodes: moved, exchange, down_us: _ } => {
                 let to = if *exchange && moved.len() > 1 {
-                    "the addresses of each other"
+                    "swapped addresses"
                 } else {
-                    "new addresses"
+                    "a new address"
                 };
-                write!(f, "{} come back on {to}", nodes(moved))
+                write!(f, "restart {} with {to}", nodes(moved))
             }
         }
     }

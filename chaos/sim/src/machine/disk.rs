@@ -379,9 +379,9 @@ impl Watch {
                 };
                 must!(
                     false,
-                    "durable data is found after a restart",
-                    "{node} has found {last} and {}, but had synced {} and {}, and written \
-                     {newest}",
+                    "synced data must survive a restart",
+                    "{node} restarted with its log ending at {last} and {}, but had synced up to \
+                     {} and {} (and written up to {newest})",
                     vote(recovered.hard_state),
                     self.log.last(),
                     vote(self.hard_state)
@@ -404,8 +404,9 @@ impl Watch {
             let is_same = known == Some(meta.term) || meta.index <= self.log.base.index;
             must!(
                 is_same,
-                "durable data is found after a restart",
-                "{node} has found {}, there was {known:?}",
+                "synced data must survive a restart",
+                "{node} restarted with entry {}, but the term that it had written there is \
+                 {known:?}",
                 meta.id()
             );
         }
@@ -414,8 +415,8 @@ impl Watch {
         let durable = self.snapshot_index();
         must!(
             durable <= snapshot_index,
-            "durable data is found after a restart",
-            "{node} has found a snapshot of {snapshot_index}, not {durable}"
+            "synced data must survive a restart",
+            "{node} restarted with a snapshot at {snapshot_index}, but had synced one at {durable}"
         );
         self.snapshots.retain(|snapshot| snapshot.index <= snapshot_index);
         (self.crashed, self.holds_less) = (false, true);

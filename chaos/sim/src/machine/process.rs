@@ -117,7 +117,7 @@ fn recovery_failed(world: &mut World, node: usize, error: &NodeError) {
         (Cause::Full, _) if host.is_full => (Effect::RecoveryDiskFull, Death::Process, 300_000),
         _ => broken(
             FailureKind::Safety,
-            "a node restarts with its disk",
+            "a node must be able to restart",
             format!("n{}: {error}", node + 1),
         ),
     };
@@ -171,7 +171,7 @@ pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option
         format!(
             "n{} is down{}",
             node + 1,
-            if death == Death::Power { ", and its machine" } else { "" }
+            if death == Death::Power { " with its machine" } else { "" }
         ),
     );
     if death == Death::Process {
@@ -527,7 +527,7 @@ fn sync_begins(world: &mut World, node: usize) {
     }
     // The process handles no event until the sync has returned and the messages that waited for it
     // are sent.
-    record!(world, "n{} waits {took_us} us until it has synced", node + 1);
+    record!(world, "n{} waits {took_us} us for an fsync", node + 1);
     let host = &mut world.hosts[node];
     host.paused_until_us = host.paused_until_us.max(world.now_us + took_us + 1);
     let for_us = host.paused_until_us - world.now_us;
@@ -596,7 +596,7 @@ fn die_of(world: &mut World, node: usize, error: &NodeError) {
         _ if host.damage.is_some() && error.needs_restart() => (Death::Process, 100 * TURN_US),
         _ => broken(
             FailureKind::Safety,
-            "a node stops only when its disk fails",
+            "a node must not stop unless its disk fails",
             format!("n{}: {error}", node + 1),
         ),
     };

@@ -20,7 +20,7 @@ pub(crate) fn install(world: &mut World, node: usize, level: u16, down_us: u64) 
     if host.program == level || world.calm && !is_needed {
         return;
     }
-    record!(world, "n{} gets a program for level {level}", node + 1);
+    record!(world, "n{} gets a version for level {level}", node + 1);
     world.hosts[node].program = level;
     world.report.effects[Effect::ProgramChanged] += 1;
     process::kill(world, node, Death::Process, Some(down_us));
@@ -33,7 +33,7 @@ pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
     let may_be = pinned.is_none_or(|pinned| program < pinned);
     must!(
         may_be,
-        "a program that supports the pinned level runs",
+        "a version that supports the pinned level must start",
         "n{}, pinned at {pinned:?}: {error}",
         node + 1
     );
@@ -46,7 +46,7 @@ pub(crate) fn refused_as_too_old(world: &mut World, node: usize, message: &str) 
     let (program, level) = (world.hosts[node].program, world.clerks.ledger.levels.level);
     must!(
         program < level,
-        "a program that supports the level is accepted",
+        "a version that supports the cluster's level must be accepted",
         "n{}, the cluster is at level {level}: {message}",
         node + 1
     );

@@ -24,7 +24,7 @@ impl NodeView {
     /// The width of the text, as long as numbers have at most six digits.
     pub const WIDTH: usize = 30;
     /// The legend of the text.
-    pub const LEGEND: &str = "role term commit/applied +entries in the log, snapshot; - is down";
+    pub const LEGEND: &str = "role, term, committed/applied, +log entries, snapshot; - is down";
 
     pub(crate) fn of(node: &Process) -> NodeView {
         let raft = node.raft();

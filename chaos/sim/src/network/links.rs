@@ -202,8 +202,8 @@ pub(crate) fn greets(world: &mut World, dial: Dial, to_incarnation: u64) {
         let (from, machine) = (from + 1, machine + 1);
         must!(
             !is_accepted,
-            "a node accepts only greetings that are meant for it",
-            "n{machine} accepts that of n{from} for {to_id}"
+            "a node must refuse a handshake that is meant for another",
+            "n{machine} accepted the handshake of n{from} for {to_id}"
         );
         world.report.effects[Effect::WrongMachine] += 1;
     }
@@ -258,7 +258,7 @@ fn greet_other_cluster(world: &mut World, from: (usize, &PeerHello), to: (usize,
             let after = complaint(world, peer);
             must!(
                 hello.origin.is_none() || after.is_empty() || after == before,
-                "a node believes only its own cluster",
+                "a node must ignore refusals from another cluster",
                 "n{} believes n{}: {message}",
                 peer + 1,
                 node + 1
@@ -270,7 +270,7 @@ fn greet_other_cluster(world: &mut World, from: (usize, &PeerHello), to: (usize,
         [from, to].iter().any(|(node, hello)| {
             hello.origin.is_none() || world.hosts[*node].process.is_none()
         }),
-        "nodes of different clusters refuse each other",
+        "nodes of different clusters must refuse each other",
         "n{} accepts n{}",
         to.0 + 1,
         from.0 + 1
@@ -325,7 +325,7 @@ pub(crate) fn check_refused(world: &World, node: usize, peer: usize, message: &s
     let may_be = host.wiped || !checker.members().contains(host.identity.node);
     must!(
         may_be,
-        "members with their disks are accepted",
+        "a member with its own disk must be accepted",
         "n{} refuses n{}: {message}",
         node + 1,
         peer + 1

@@ -213,7 +213,7 @@ pub struct UnknownProfile(pub String);
 impl fmt::Display for UnknownProfile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<&str> = Profile::ALL.iter().map(|profile| profile.name()).collect();
-        write!(f, "there is no profile {}; there are {}", self.0, names.join(", "))
+        write!(f, "unknown profile {}: choose from {}", self.0, names.join(", "))
     }
 }
 

@@ -142,11 +142,7 @@ fn why(panic: Box<dyn Any + Send>) -> Broken {
         .cloned()
         .or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).into()));
     let rule = format!("assertion at {}", PLACE.take());
-    Broken {
-        kind: FailureKind::Safety,
-        rule,
-        detail: said.unwrap_or_else(|| "it says nothing".into()),
-    }
+    Broken { kind: FailureKind::Safety, rule, detail: said.unwrap_or_else(|| "no message".into()) }
 }
 
 #[cfg(test)]

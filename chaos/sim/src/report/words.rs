@@ -78,7 +78,7 @@ impl fmt::Display for ShowRequest<'_> {
                     | Command::EndCaches { .. }
                     | Command::AddAdmin { .. },
                 )
-                | Err(_) => f.write_str("what no client writes"),
+                | Err(_) => f.write_str("an internal command"),
             },
             Request::Read(query) => ShowQuery(query).fmt(f),
             Request::Status => f.write_str("status"),
@@ -279,7 +279,7 @@ impl fmt::Display for ShowWritten<'_> {
 /// How a call ended.
 pub(crate) fn ended(outcome: Option<&Result<Answer, ClerkError>>) -> String {
     match outcome {
-        None => "has not ended".into(),
+        None => "is still pending".into(),
         Some(Ok(Answer::Written(written))) => ShowWritten(written).to_string(),
         Some(Ok(_)) => "was answered".into(),
         Some(Err(error)) => error.to_string(),
