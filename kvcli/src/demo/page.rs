@@ -7,24 +7,32 @@ use std::time::Duration;
 /// A paused node accepts connections, so only a timeout tells it from a running one.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 const REQUEST_LEN_MAX: u64 = 64 << 10;
+/// Connections that are served at once, by a thread each. A browser opens up to six in advance.
+const CONNECTIONS_MAX: usize = 8;
+/// A silent connection is closed after this time, which frees its thread.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves until the process ends. `nodes` are the nodes' addresses for HTTP.
 pub(super) fn serve(nodes: Vec<String>) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let address = listener.local_addr();
-    std::thread::spawn(move || {
-        // A thread each, because browsers open connections in advance.
-        for browser in listener.incoming().flatten() {
-            let nodes = nodes.clone();
-            std::thread::spawn(move || redirect(&browser, &nodes));
-        }
-    });
-    address
+    for _ in 0..CONNECTIONS_MAX {
+        let (listener, nodes) = (listener.try_clone()?, nodes.clone());
+        std::thread::spawn(move || {
+            for browser in listener.incoming().flatten() {
+                let _ = redirect(&browser, &nodes); // an error ends only this connection
+            }
+        });
+    }
+    listener.local_addr()
 }
 
 fn redirect(mut browser: &TcpStream, nodes: &[String]) -> io::Result<()> {
-    let lines = BufReader::new(browser.take(REQUEST_LEN_MAX)).lines().map_while(Result::ok);
-    lines.take_while(|line| !line.is_empty()).for_each(drop);
+    browser.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    for line in BufReader::new(browser.take(REQUEST_LEN_MAX)).split(b'\n') {
+        if line?.trim_ascii().is_empty() {
+            break;
+        }
+    }
     let response = match nodes.iter().find(|node| probe(node).is_ok()) {
         Some(node) => format!("307 Temporary Redirect\r\nLocation: http://{node}/\r\n\r\n"),
         None => "503 Service Unavailable\r\nRefresh: 1\r\n\r\nAll nodes are down or paused.".into(),
@@ -37,4 +45,26 @@ fn probe(node: &str) -> io::Result<()> {
     stream.set_read_timeout(Some(NODE_TIMEOUT))?;
     stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n")?;
     stream.read_to_end(&mut Vec::new()).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_connections_are_closed_and_make_room_for_a_request() {
+        let address = serve(Vec::new()).unwrap();
+        let connect = || {
+            let stream = TcpStream::connect(address).unwrap();
+            stream.set_read_timeout(Some(30 * REQUEST_TIMEOUT)).unwrap();
+            stream
+        };
+        let silent: Vec<_> = (0..CONNECTIONS_MAX).map(|_| connect()).collect();
+        let mut browser = connect();
+        browser.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+        assert!(io::read_to_string(browser).unwrap().starts_with("HTTP/1.0 503"));
+        for stream in silent {
+            assert_eq!(io::read_to_string(stream).unwrap(), "");
+        }
+    }
 }
