@@ -153,6 +153,25 @@ pub(crate) fn rate(lines: u64, time: Duration) -> String {
     )
 }
 
+/// A list of members, users, leases or locks: `documents` in JSON, and `rows` otherwise.
+pub(crate) fn list<const N: usize>(
+    out: &mut impl Write,
+    mode: Mode,
+    documents: &[impl Serialize],
+    columns: [&str; N],
+    mut rows: impl Iterator<Item = [String; N]>,
+) -> io::Result<()> {
+    match mode {
+        Mode::Json => document(out, &documents),
+        Mode::Jsonl => documents.iter().try_for_each(|item| document(out, item)),
+        Mode::Plain | Mode::Raw => rows.try_for_each(|cells| writeln!(out, "{}", cells.join("\t"))),
+        Mode::Table => {
+            let rows: Vec<_> = std::iter::once(columns.map(String::from)).chain(rows).collect();
+            write!(out, "{}", text::table(&rows))
+        }
+    }
+}
+
 /// Prints keys and values page by page.
 pub(crate) struct Items {
     mode: Mode,

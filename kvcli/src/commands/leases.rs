@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clerk::{Answer, ClerkError, KeepAlive, Query, Request, since_boot};
 use serde::Serialize;
-use text::table;
 use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
 
 use crate::calls;
@@ -151,31 +150,20 @@ fn keys(lease: LeaseId, settings: &Settings) -> Result<(), Failure> {
 fn list(settings: &Settings) -> Result<(), Failure> {
     let leases = clerk(settings)?.leases().map_err(plainly)?;
     let shown: Vec<Listed> = leases.iter().map(Listed::new).collect();
-    say(|out| match settings.mode {
-        Mode::Json => document(out, &shown),
-        Mode::Jsonl => shown.iter().try_for_each(|lease| document(out, lease)),
-        mode => {
-            let time = |ms: u64| one_word(Duration::from_millis(ms));
-            let rows = shown.iter().map(|lease| {
-                let [user, host, since] = lease.holder.cells();
-                [
-                    lease.lease.to_string(),
-                    time(lease.ttl_ms),
-                    time(lease.remaining_ms),
-                    lease.keys.to_string(),
-                    user,
-                    host,
-                    since,
-                ]
-            });
-            if mode == Mode::Table {
-                let rows: Vec<[String; 7]> =
-                    std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
-                return write!(out, "{}", table(&rows));
-            }
-            rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
-        }
-    })
+    let time = |ms: u64| one_word(Duration::from_millis(ms));
+    let rows = shown.iter().map(|lease| {
+        let [user, host, since] = lease.holder.cells();
+        [
+            lease.lease.to_string(),
+            time(lease.ttl_ms),
+            time(lease.remaining_ms),
+            lease.keys.to_string(),
+            user,
+            host,
+            since,
+        ]
+    });
+    say(|out| output::list(out, settings.mode, &shown, COLUMNS, rows))
 }
 
 #[derive(Serialize)]

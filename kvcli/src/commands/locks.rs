@@ -9,7 +9,6 @@ use clerk::{ClerkError, Driver, KeepAlive, LockClaim};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde::Serialize;
-use text::table;
 
 use crate::calls::interrupts::{Interrupts, ending_signals};
 use crate::cli::settings::{Settings, clerk};
@@ -259,38 +258,27 @@ fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Fa
         .iter_mut()
         .for_each(|claim| drop(claim.item.name.drain(..settings.namespace.prefix().len())));
     let shown: Vec<Listed<'_>> = claims.iter().map(Listed::new).collect();
-    say(|out| match settings.mode {
-        Mode::Json => document(out, &shown),
-        Mode::Jsonl => shown.iter().try_for_each(|claim| document(out, claim)),
-        mode => {
-            let rows = claims.iter().map(|claim| {
-                let state = match (claim.cache, claim.held) {
-                    (true, _) => "cached",
-                    (_, true) => "held",
-                    (_, false) => "waiting",
-                };
-                let kind = if claim.shared { "shared" } else { "exclusive" };
-                let [user, host, since] = holder::Holder::of(claim).cells();
-                [
-                    escape(&claim.name),
-                    claim.token.0.to_string(),
-                    state.into(),
-                    kind.into(),
-                    left(claim),
-                    claim.lease.lease.to_string(),
-                    user,
-                    host,
-                    since,
-                ]
-            });
-            if mode == Mode::Table {
-                let rows: Vec<[String; 9]> =
-                    std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
-                return write!(out, "{}", table(&rows));
-            }
-            rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
-        }
-    })
+    let rows = claims.iter().map(|claim| {
+        let state = match (claim.cache, claim.held) {
+            (true, _) => "cached",
+            (_, true) => "held",
+            (_, false) => "waiting",
+        };
+        let kind = if claim.shared { "shared" } else { "exclusive" };
+        let [user, host, since] = holder::Holder::of(claim).cells();
+        [
+            escape(&claim.name),
+            claim.token.0.to_string(),
+            state.into(),
+            kind.into(),
+            left(claim),
+            claim.lease.lease.to_string(),
+            user,
+            host,
+            since,
+        ]
+    });
+    say(|out| output::list(out, settings.mode, &shown, COLUMNS, rows))
 }
 
 #[derive(Serialize)]

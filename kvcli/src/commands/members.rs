@@ -6,8 +6,8 @@ use address::Address;
 use clerk::overview::Row;
 use clerk::{Answer, MemberChange, MemberRole, Overview, Request, Verdict};
 use serde::Serialize;
+use text::Service;
 use text::words::quote;
-use text::{Service, table};
 use wire::NodeStatus;
 
 use crate::calls;
@@ -15,7 +15,7 @@ use crate::cli::settings::{Settings, clerk};
 use crate::cli::{MemberCommand, Mode};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
-use crate::output::{document, say};
+use crate::output::{self, document, say};
 
 const COLUMNS: [&str; 6] =
     ["MEMBER", "ROLE", "PEER ADDRESS", "CLIENT ADDRESS", "NODE", "CONDITION"];
@@ -156,30 +156,19 @@ fn list(settings: &Settings) -> Result<(), Failure> {
     if members.is_empty() {
         return Err(calls::unreachable(settings, &overview));
     }
-    say(|out| match settings.mode {
-        Mode::Json => document(out, &members),
-        Mode::Jsonl => members.iter().try_for_each(|member| document(out, member)),
-        mode => {
-            let rows = members.iter().map(|member| {
-                let condition = member.problem.clone().unwrap_or_else(|| "ready".to_owned());
-                let cells = [
-                    &member.name,
-                    member.role,
-                    &member.peer_addr,
-                    &member.client_addr,
-                    &member.node.to_string(),
-                    &condition,
-                ];
-                cells.map(|cell| escape(cell.as_bytes()))
-            });
-            if mode == Mode::Table {
-                let rows: Vec<[String; 6]> =
-                    std::iter::once(COLUMNS.map(String::from)).chain(rows).collect();
-                return write!(out, "{}", table(&rows));
-            }
-            rows.into_iter().try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
-        }
-    })
+    let rows = members.iter().map(|member| {
+        let condition = member.problem.clone().unwrap_or_else(|| "ready".to_owned());
+        let cells = [
+            &member.name,
+            member.role,
+            &member.peer_addr,
+            &member.client_addr,
+            &member.node.to_string(),
+            &condition,
+        ];
+        cells.map(|cell| escape(cell.as_bytes()))
+    });
+    say(|out| output::list(out, settings.mode, &members, COLUMNS, rows))
 }
 
 /// The command that makes a machine the new member, or one of the first, with the settings of

@@ -12,8 +12,8 @@ use clerk::{AccessToken, Answer, ClerkError, Query, Request, WriteOutcome};
 use data_encoding::HEXLOWER;
 use serde::Serialize;
 use tempfile::NamedTempFile;
+use text::text_or_base64;
 use text::words::quote;
-use text::{table, text_or_base64};
 use wire::limits::NAME_LEN_MAX;
 use wire::{Grant, Op, Role, User, UserError, UserOp};
 
@@ -23,7 +23,7 @@ use crate::cli::settings::{Settings, clerk};
 use crate::commands::prefixes;
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
-use crate::output::{document, say, warn};
+use crate::output::{self, document, say, warn};
 
 #[derive(Args, Debug)]
 pub(crate) struct UserArgs {
@@ -352,28 +352,16 @@ fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
 
 fn show(users: &[User], settings: &Settings) -> Result<(), Failure> {
     let shown: Vec<Listed<'_>> = users.iter().map(Listed::new).collect();
-    say(|out| match settings.mode {
-        Mode::Json => document(out, &shown),
-        Mode::Jsonl => shown.iter().try_for_each(|user| document(out, user)),
-        mode => {
-            let row = |user: &User| {
-                let roles: Vec<String> = user.grants.iter().map(described).collect();
-                let tokens = match user.tokens.len() {
-                    0 => "no".to_owned(),
-                    1 => "yes".to_owned(),
-                    count => count.to_string(),
-                };
-                [escape(user.name.as_bytes()), tokens, roles.join(", ")]
-            };
-            if mode == Mode::Table {
-                let rows: Vec<[String; 3]> = std::iter::once(COLUMNS.map(String::from))
-                    .chain(users.iter().map(row))
-                    .collect();
-                return write!(out, "{}", table(&rows));
-            }
-            users.iter().map(row).try_for_each(|cells| writeln!(out, "{}", cells.join("\t")))
-        }
-    })
+    let row = |user: &User| {
+        let roles: Vec<String> = user.grants.iter().map(described).collect();
+        let tokens = match user.tokens.len() {
+            0 => "no".to_owned(),
+            1 => "yes".to_owned(),
+            count => count.to_string(),
+        };
+        [escape(user.name.as_bytes()), tokens, roles.join(", ")]
+    };
+    say(|out| output::list(out, settings.mode, &shown, COLUMNS, users.iter().map(row)))
 }
 
 /// As on the command line: `write app/`, `admin --all`.
