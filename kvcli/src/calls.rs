@@ -18,8 +18,17 @@ use crate::output::escape::escape;
 /// Time after which a waiting user gets a message.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Runs one call. `finish` returns the command that settles it, if its outcome is unknown.
+/// Runs a call that needs no command to settle it, such as a read.
 pub(crate) fn run(
+    clerk: &mut Driver,
+    request: Request,
+    settings: &Settings,
+) -> Result<Answer, Failure> {
+    run_write(clerk, request, settings, |_| String::new())
+}
+
+/// Runs one call. `finish` returns the command that settles it, if its outcome is unknown.
+pub(crate) fn run_write(
     clerk: &mut Driver,
     request: Request,
     settings: &Settings,
@@ -32,7 +41,7 @@ pub(crate) fn run(
         hint: hint(&error),
         error,
     };
-    clerk.watch_descriptor(interrupts.descriptor()).map_err(wrap)?;
+    clerk.watch_descriptor(&interrupts).map_err(wrap)?;
     let began = Instant::now();
     let call = match settings.resume {
         Some(token) => clerk.submit_resumed(token, request, settings.timeout),
@@ -61,7 +70,7 @@ pub(crate) fn run(
             eprintln!("{}", waiting(clerk, call, settings));
         }
     };
-    clerk.unwatch_descriptor(interrupts.descriptor()).map_err(wrap)?;
+    clerk.unwatch_descriptor(&interrupts).map_err(wrap)?;
     outcome.map_err(|error| match interrupted {
         true => Failure::Interrupted {
             signal: interrupts.last(),
@@ -90,7 +99,7 @@ pub(crate) fn settle(
     }
     let finish = |token: &ResumeToken| finish_line(settings, token, &format!("{name} {arguments}"));
     let mut clerk = clerk(settings)?;
-    match run(&mut clerk, request, settings, finish)? {
+    match run_write(&mut clerk, request, settings, finish)? {
         Answer::Written(written) => Ok(written),
         _ => unreachable!("a write is answered by what it did"),
     }

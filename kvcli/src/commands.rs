@@ -239,7 +239,7 @@ fn status(settings: &Settings) -> Result<(), Failure> {
 fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
     let began = Instant::now();
     let mut clerk = clerk(settings)?;
-    calls::run(&mut clerk, Request::Read(Query::position(false)), settings, |_| String::new())?;
+    calls::run(&mut clerk, Request::Read(Query::position(false)), settings)?;
     let interrupts = Interrupts::catch()?;
     loop {
         let overview = clerk.health().map_err(plainly)?;

@@ -47,11 +47,6 @@ impl Interrupts {
         }
     }
 
-    /// Readable after Ctrl-C.
-    pub(crate) fn descriptor(&self) -> &SignalFd {
-        &self.descriptor
-    }
-
     /// Runs `work` while Ctrl-C ends the process as usual, for work that cannot be interrupted
     /// otherwise.
     pub(crate) fn let_through<T>(&self, work: impl FnOnce() -> T) -> T {
@@ -101,6 +96,7 @@ impl Interrupts {
     }
 }
 
+/// The descriptor is readable after Ctrl-C.
 impl AsFd for Interrupts {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.descriptor.as_fd()

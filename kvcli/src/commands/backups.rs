@@ -144,18 +144,16 @@ fn fetch(
     mut out: impl FnMut(&[u8], &Interrupts) -> Result<(), Failure>,
 ) -> Result<Summary, Failure> {
     let mut clerk = clerk(settings)?;
-    let first = calls::run(&mut clerk, Request::Read(Query::Backup { part: 0 }), settings, |_| {
-        String::new()
-    })?;
+    let first = calls::run(&mut clerk, Request::Read(Query::Backup { part: 0 }), settings)?;
     let (interrupts, mut progress, mut done) = (Interrupts::catch()?, Progress::begin(), 0);
-    clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
     let summary = encode(&mut clerk, first, settings, &interrupts, |bytes, total| {
         done += bytes.len() as u64;
         progress.show_bytes("saving", done, Some(total));
         out(bytes, &interrupts)
     });
     progress.clear();
-    clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
     summary
 }
 

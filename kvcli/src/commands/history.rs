@@ -88,7 +88,7 @@ pub(crate) fn limits(
 /// Doing such a change twice does no harm, so the same `command` settles an unknown outcome.
 fn change(op: HistoryOp, command: &str, settings: &Settings) -> Result<Written, Failure> {
     let again = |_: &_| command_line(settings, command);
-    match calls::run(&mut *clerk(settings)?, Op::History(op).into(), settings, again)? {
+    match calls::run_write(&mut *clerk(settings)?, Op::History(op).into(), settings, again)? {
         Answer::Written(written) => Ok(written),
         _ => unreachable!("the core answers what was asked"),
     }

@@ -73,7 +73,6 @@ fn keep(lease: LeaseId, every: Duration, settings: &Settings) -> Result<(), Fail
         &mut clerk,
         Request::Read(Query::Leases { after: lease.0.get() - 1 }),
         settings,
-        |_| String::new(),
     )?
     else {
         unreachable!("a request for leases is answered by leases")

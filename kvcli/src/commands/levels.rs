@@ -25,7 +25,7 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
     let mut clerk = clerk(settings)?;
     if let ClusterCommand::PinLevel { level } = command {
         let level = if let Pin::At(level) = level { Some(*level) } else { None };
-        match calls::run(&mut clerk, Request::PinLevel { level }, settings, |_| String::new())? {
+        match calls::run(&mut clerk, Request::PinLevel { level }, settings)? {
             Answer::Changed { .. } => {}
             _ => unreachable!("the core answers what was asked"),
         }

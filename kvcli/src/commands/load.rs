@@ -45,7 +45,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         return dry_run::run(&reader, args, settings);
     }
     let mut clerk = clerk(settings)?;
-    clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
     clerk.watch_descriptor(&*reader.bell).map_err(plainly)?;
     clerk.hold_session();
     let fence = settings.resume.map(|token| Fence { token, first: None });
@@ -68,7 +68,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         output::warn(settings.mode, &format!("{} keys had a lease: {warning}", load.expiring));
     }
     load.clerk.unwatch_descriptor(&*load.reader.bell).map_err(plainly)?;
-    load.clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    load.clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
     let left = load.clerk.leave_session(load.outcomes.next_digest());
     let unsettled = load.fence.map(|fence| fence.token).or(left);
     let mut outcomes = load.outcomes;

@@ -49,10 +49,10 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     );
     clerk.keep_alive(&mut lock, Duration::MAX).map_err(plainly)?;
     let signals = Interrupts::of(&caught_signals())?;
-    clerk.watch_descriptor(signals.descriptor()).map_err(plainly)?;
+    clerk.watch_descriptor(&signals).map_err(plainly)?;
     let result = Holder { clerk: &mut clerk, lock, args, settings, signals: &signals, parent }
         .run(&name, until);
-    clerk.unwatch_descriptor(signals.descriptor()).map_err(plainly)?;
+    clerk.unwatch_descriptor(&signals).map_err(plainly)?;
     result
 }
 

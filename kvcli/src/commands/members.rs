@@ -60,9 +60,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
         MemberChange::Promote { .. } | MemberChange::Remove { .. } => None,
     };
     let mut clerk = clerk(settings)?;
-    let position = match calls::run(&mut clerk, Request::ChangeMembers(change), settings, |_| {
-        String::new()
-    })? {
+    let position = match calls::run(&mut clerk, Request::ChangeMembers(change), settings)? {
         Answer::Changed { position } => position.0,
         _ => unreachable!("the core answers what was asked"),
     };
@@ -90,9 +88,7 @@ pub(crate) fn run(command: MemberCommand, settings: &Settings) -> Result<(), Fai
 
 pub(crate) fn transfer(to: Option<String>, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    let leader = match calls::run(&mut clerk, Request::TransferLeader { to }, settings, |_| {
-        String::new()
-    })? {
+    let leader = match calls::run(&mut clerk, Request::TransferLeader { to }, settings)? {
         Answer::Transferred { leader } => leader,
         _ => unreachable!("the core answers what was asked"),
     };

@@ -94,7 +94,7 @@ pub(crate) fn stream(
 ) -> Result<Streamed, Failure> {
     let tells_age = matches!(query, Query::Range { stale: true, view: true, .. });
     let mut clerk = clerk(settings)?;
-    let first = calls::run(&mut clerk, Request::Read(query), settings, |_| String::new());
+    let first = calls::run(&mut clerk, Request::Read(query), settings);
     let Answer::Range { page, next } = first.map_err(reads::explain)? else {
         unreachable!("the core answers what was asked")
     };
@@ -103,11 +103,11 @@ pub(crate) fn stream(
         output::age(&mut io::stderr(), settings.mode, position, page.age_ms)?;
     }
     let interrupts = Interrupts::catch()?;
-    clerk.watch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    clerk.watch_descriptor(&interrupts).map_err(plainly)?;
     let count = Scan::new(&mut clerk, page, next)
         .map_err(plainly)
         .and_then(|scan| print(scan, settings, &interrupts, write));
-    clerk.unwatch_descriptor(interrupts.descriptor()).map_err(plainly)?;
+    clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;
     Ok(Streamed { position, count: count? })
 }
 

@@ -239,7 +239,7 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
         format!("kvcli user remove {} --revoke-leases", quote(name.as_bytes()))
     };
     leases.iter().try_for_each(|held| {
-        calls::run(
+        calls::run_write(
             &mut clerk,
             Op::Lease(wire::LeaseOp::Revoke { lease: held.lease }).into(),
             settings,
@@ -251,7 +251,7 @@ fn remove_with_leases(name: &str, settings: &Settings) -> Result<(), Failure> {
 
 fn whoami(settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
-    match calls::run(&mut clerk, Request::Read(Query::WhoAmI), settings, |_| String::new())? {
+    match calls::run(&mut clerk, Request::Read(Query::WhoAmI), settings)? {
         Answer::Caller { user: Some(user), .. } if settings.mode == Mode::Json => {
             say(|out| document(out, &Listed::new(&user)))
         }
@@ -315,7 +315,8 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
     let again = |_: &clerk::ResumeToken| {
         format!("kvcli user {command} {} ... (the same again)", quote(name.as_bytes()))
     };
-    let Answer::Written(written) = calls::run(&mut clerk, Op::User(op).into(), settings, again)?
+    let Answer::Written(written) =
+        calls::run_write(&mut clerk, Op::User(op).into(), settings, again)?
     else {
         unreachable!("a write is answered by what it did")
     };
@@ -342,8 +343,7 @@ fn make(op: UserOp<'_>, command: &str, settings: &Settings) -> Result<u64, Failu
 
 fn users(settings: &Settings) -> Result<Vec<User>, Failure> {
     let mut clerk = clerk(settings)?;
-    let Answer::Users(users) =
-        calls::run(&mut clerk, Request::Read(Query::Users), settings, |_| String::new())?
+    let Answer::Users(users) = calls::run(&mut clerk, Request::Read(Query::Users), settings)?
     else {
         return Err(plainly(ClerkError::NotDone { endpoints: Vec::new() }));
     };

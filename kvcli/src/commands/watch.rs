@@ -35,9 +35,7 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     // The timeout is for this request. After that a watch goes on even if no node answers.
     let no_keys = Request::Read(Query::position(false));
-    let Answer::Records { position, .. } =
-        calls::run(&mut clerk, no_keys, settings, |_| String::new())?
-    else {
+    let Answer::Records { position, .. } = calls::run(&mut clerk, no_keys, settings)? else {
         unreachable!("the core answers what was asked")
     };
     let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;

@@ -16,7 +16,7 @@ use crate::output::{self, Items, document, json, say};
 
 /// Makes a call that no resume token settles.
 pub(crate) fn ask(request: Request, settings: &Settings) -> Result<Answer, Failure> {
-    calls::run(&mut *clerk(settings)?, request, settings, |_| String::new()).map_err(explain)
+    calls::run(&mut *clerk(settings)?, request, settings).map_err(explain)
 }
 
 /// Adds the advice for a position that is gone, and removes that for resuming.

@@ -249,7 +249,7 @@ fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
 fn cluster_id(settings: &Settings) -> Result<String, Failure> {
     let mut clerk = clerk(settings)?;
     let no_keys = Request::Read(Query::position(false));
-    crate::calls::run(&mut clerk, no_keys, settings, |_| String::new())?;
+    crate::calls::run(&mut clerk, no_keys, settings)?;
     Ok(clerk.cluster_id().expect("a node has answered").to_string())
 }
 

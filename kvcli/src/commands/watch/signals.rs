@@ -35,12 +35,12 @@ impl Signals {
 
     /// Lets waits of the clerk end, too.
     pub(super) fn attach(&self, clerk: &mut Driver) -> Result<(), ClerkError> {
-        clerk.watch_descriptor(self.interrupts.descriptor())?;
+        clerk.watch_descriptor(&self.interrupts)?;
         if self.has_reader { clerk.watch_descriptor(&io::stdout()) } else { Ok(()) }
     }
 
     pub(super) fn detach(&self, clerk: &mut Driver) -> Result<(), ClerkError> {
-        clerk.unwatch_descriptor(self.interrupts.descriptor())?;
+        clerk.unwatch_descriptor(&self.interrupts)?;
         if self.has_reader { clerk.unwatch_descriptor(&io::stdout()) } else { Ok(()) }
     }
 
