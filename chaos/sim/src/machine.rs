@@ -92,8 +92,6 @@ pub(crate) struct Host {
     pub(crate) refused: bool,
     /// Inputs since the last call of `drive`.
     pub(crate) inputs: u64,
-    /// Its save waits for disk space, and this has been counted.
-    pub(crate) waits_for_room: bool,
     /// The disk as it was at the last start; see `Plan::sabotage`.
     pub(crate) backup: Option<FakeDisk>,
     /// The newest snapshot that has been counted.
@@ -160,7 +158,6 @@ impl Host {
             first_incarnation_on_disk: 0,
             refused: false,
             inputs: 0,
-            waits_for_room: false,
             backup: None,
             newest_snapshot: None,
         }

@@ -15,7 +15,6 @@ use crate::faults::effects::Effects;
 pub struct Report {
     /// Requests of the hostile user that were done, denied, and refused as busy.
     pub hostile: [u64; 3],
-    pub seed: u64,
     /// Virtual time, microseconds.
     pub simulated_us: u64,
     /// Calls that have ended, with any outcome.
@@ -82,12 +81,6 @@ pub struct Report {
     pub clerk_cuts: u64,
     /// Processes killed.
     pub kills: u64,
-    /// Sectors that power cuts have reverted: they were written and not synced.
-    pub lost_writes: u64,
-    /// Times the network was cut.
-    pub cuts: u64,
-    /// Processes paused.
-    pub pauses: u64,
     /// Terms that had a leader.
     pub leader_changes: u64,
     /// Snapshots that nodes have taken or received.
@@ -100,8 +93,6 @@ pub struct Report {
     pub late_wipes: u64,
     /// Disks that were full for a while.
     pub full_disks: u64,
-    /// Saves that waited for disk space.
-    pub waiting_saves: u64,
     /// Syncs that took longer than an election timeout.
     pub slow_syncs: u64,
     /// Receipts for parts of long frames.

@@ -167,8 +167,7 @@ impl Run {
 
     /// The counters so far.
     pub fn report(&self) -> Report {
-        let lost_writes = self.world.hosts.iter().map(|host| host.disk.lost_sectors()).sum();
-        Report { lost_writes, trace_digest: self.world.trace.digest, ..self.world.report.clone() }
+        Report { trace_digest: self.world.trace.digest, ..self.world.report.clone() }
     }
 
     pub fn now_us(&self) -> u64 {

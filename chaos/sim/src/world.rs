@@ -91,7 +91,6 @@ impl World {
         };
         let members: Vec<InitialMember> = (0..plan.node_count).zip(1..).map(member).collect();
         let hosts = (0..plan.node_count).map(|node| Host::new(&plan, &members, node)).collect();
-        let report = Report { seed: plan.seed, ..Report::default() };
         let mut world = World {
             rng,
             now_us: 0,
@@ -109,7 +108,7 @@ impl World {
             checker: Checker::default(),
             trace: Trace::new(plan.node_count),
             recording: None,
-            report,
+            report: Report::default(),
             triggers: Triggers::default(),
             calm: false,
             waking: None,

@@ -50,7 +50,7 @@ const OFTEN_REACHED: [&str; 19] = [
 ];
 
 /// The events that a range of this length may miss by chance. All others happen many times.
-const RARE: [&str; 4] = ["early_wipes", "late_wipes", "waiting_saves", "overtaken_saves"];
+const RARE: [&str; 3] = ["early_wipes", "late_wipes", "overtaken_saves"];
 
 type Count = fn(&Report) -> u64;
 
@@ -88,8 +88,8 @@ fn run_range(node_count: usize, seeds: u64) {
         ("clerk_cuts", |r| r.clerk_cuts),
         ("keys_alone", |r| r.keys_alone),
         ("kills", |r| r.kills),
-        ("cuts", |r| r.cuts),
-        ("pauses", |r| r.pauses),
+        ("cuts", |r| r.effects[Effect::LinkCut]),
+        ("pauses", |r| r.effects[Effect::Paused]),
         ("leader_changes", |r| r.leader_changes.saturating_sub(1)),
         ("snapshots", |r| r.snapshots),
         ("installs", |r| r.installs),

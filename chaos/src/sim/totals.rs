@@ -34,12 +34,8 @@ const MUST_HAPPEN: [Effect; 3] =
 pub(crate) struct Totals {
     pub(crate) seeds: u64,
     operations: u64,
-    crashes: u64,
-    lost_writes: u64,
     leader_changes: u64,
     installs: u64,
-    leader_transfers: u64,
-    member_changes: u64,
     committed: u64,
     transactions: u64,
     checks_failed: u64,
@@ -67,13 +63,8 @@ impl Totals {
     pub(crate) fn add(&mut self, report: &Report) {
         self.seeds += 1;
         self.operations += report.calls;
-        self.crashes += report.effects[Effect::Killed] + report.effects[Effect::PowerLost];
-        self.lost_writes += report.effects[Effect::LostSector];
         self.leader_changes += report.leader_changes.saturating_sub(1);
         self.installs += report.installs;
-        self.leader_transfers += report.effects[Effect::LeaderTransferred];
-        self.member_changes +=
-            report.effects[Effect::MemberReplaced] + report.effects[Effect::MemberAdded];
         self.committed += report.acknowledged;
         self.transactions += report.committed;
         self.checks_failed += report.checks_failed;
@@ -136,14 +127,15 @@ impl Totals {
     }
 
     fn counts(&self) -> [(&'static str, u64); 7] {
+        let effects = &self.effects;
         [
             ("operations", self.operations),
-            ("crashes", self.crashes),
-            ("lost writes", self.lost_writes),
+            ("crashes", effects[Effect::Killed] + effects[Effect::PowerLost]),
+            ("lost writes", effects[Effect::LostSector]),
             ("leader changes", self.leader_changes),
             ("installs", self.installs),
-            ("leader transfers", self.leader_transfers),
-            ("member changes", self.member_changes),
+            ("leader transfers", effects[Effect::LeaderTransferred]),
+            ("member changes", effects[Effect::MemberReplaced] + effects[Effect::MemberAdded]),
         ]
     }
 

@@ -108,7 +108,6 @@ pub(crate) fn fault(world: &mut World, index: usize) {
                 .filter(|node| world.hosts[*node].process.is_some())
                 .collect::<Vec<_>>()
             {
-                world.report.pauses += 1;
                 world.report.effects[Effect::Paused] += 1;
                 process::pause(world, node, world.now_us + for_us);
             }
@@ -120,7 +119,6 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         }
         Fault::Cut { cut, for_us } => {
             let links = cut.links(world.hosts.len(), leader(world));
-            world.report.cuts += u64::from(!links.is_empty());
             world.report.effects[Effect::LinkCut] += u64::from(!links.is_empty());
             world.network.cut(&links);
             record!(world, "links cut: {}", world.network);

@@ -40,8 +40,6 @@ pub(crate) struct Simulated<'a, 'k> {
     pub(crate) outgoing: Outgoing<'a>,
     pub(crate) checker: &'a mut Checker,
     pub(crate) report: &'a mut Report,
-    /// Whether a save waited for disk space at the last check.
-    pub(crate) waits_for_room: &'a mut bool,
     /// How often conflicting entries were removed from the log.
     pub(crate) truncations: u64,
     /// The node has had an input since the last check.
@@ -72,8 +70,6 @@ impl Simulated<'_, '_> {
     fn check(&mut self) {
         self.is_unchecked = false;
         self.truncations += u64::from(self.checker.look(self.process, self.disk));
-        let waited = std::mem::replace(self.waits_for_room, self.process.store().waits_for_room());
-        self.report.waiting_saves += u64::from(!waited && *self.waits_for_room);
     }
 }
 

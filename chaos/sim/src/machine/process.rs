@@ -43,7 +43,7 @@ pub(crate) fn start(world: &mut World, node: usize) {
     }
     host.clock.start(now_us, ticks.tick_us);
     (host.paused_until_us, host.planned_death, host.tick_postponed) = (0, None, false);
-    (host.syncing, host.overtaken, host.inputs, host.waits_for_room) = (false, false, 0, false);
+    (host.syncing, host.overtaken, host.inputs) = (false, false, 0);
     (host.after_sync, host.turn_at_us) = (None, None);
     host.disk.hold_syncs(host.disk_plan.takes_time());
     if let Some(steps) = host.crash_loop.0.pop_front() {
@@ -365,8 +365,7 @@ pub(crate) fn turn_due(world: &mut World, node: usize, incarnation: u64) {
 fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let now_us = world.now_us;
     let host = &mut world.hosts[node];
-    let Host { identity, is_former, process, disk, clock, waits_for_room, planned_death, .. } =
-        host;
+    let Host { identity, is_former, process, disk, clock, planned_death, .. } = host;
     let Some(running) = process else { return };
     if let Some((steps, down_us)) = world
         .triggers
@@ -411,7 +410,6 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         outgoing,
         checker,
         report: &mut world.report,
-        waits_for_room,
         truncations: 0,
         is_unchecked: has_input,
     };
