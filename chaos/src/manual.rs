@@ -17,7 +17,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub(crate) use self::args::Command;
 use self::args::{DirArgs, HealArgs, InjectArgs, Internal, StatusArgs};
@@ -55,13 +55,7 @@ fn inject(args: &InjectArgs) -> Result<Exit, Failure> {
     let lasts_ms = args.lasts.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let reply = Connection::to(&args.dir.dir)?
         .ask(&Request::Inject { words: args.words.clone(), lasts_ms })?;
-    let mut out = std::io::stdout().lock();
-    if args.json {
-        writeln!(out, "{reply}")?
-    } else {
-        writeln!(out, "{}", show::injected(&reply))?
-    }
-    Ok(Exit::Passed)
+    print(args.json, &reply, show::injected)
 }
 
 /// Injects a fault into nodes that were not started by chaos. There is no supervisor, so with
@@ -91,9 +85,9 @@ fn inject_external(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exi
     let mut line = json!({"fault": fault.to_string(), "targets": injected.targets});
     if let Some(over) = injected.over {
         line["over"] = json!(over);
-        return print_external(args.json, &line);
+        return print(args.json, &line, show::external);
     }
-    let Some(lasts) = args.lasts else { return print_external(args.json, &line) };
+    let Some(lasts) = args.lasts else { return print(args.json, &line, show::external) };
     let end = begun.at + lasts;
     while Instant::now() < end && !interrupt.came() {
         // sleeps because the passing of time is what was asked for
@@ -102,7 +96,7 @@ fn inject_external(args: &InjectArgs, nodes: &Path, fault: &Fault) -> Result<Exi
         );
     }
     line["effect"] = json!(external::heal(dir, Some(&begun.steps))?);
-    print_external(args.json, &line)
+    print(args.json, &line, show::external)
 }
 
 fn lock_external(dir: &Path) -> Result<lock::Lock, Failure> {
@@ -114,13 +108,8 @@ fn lock_external(dir: &Path) -> Result<lock::Lock, Failure> {
     lock::take(dir, Duration::ZERO).map_err(cannot)?.ok_or_else(in_use)
 }
 
-fn print_external(as_json: bool, line: &serde_json::Value) -> Result<Exit, Failure> {
-    let mut out = std::io::stdout().lock();
-    if as_json {
-        writeln!(out, "{line}")?
-    } else {
-        writeln!(out, "{}", show::external(line))?
-    }
+fn print(as_json: bool, line: &Value, as_text: fn(&Value) -> String) -> Result<Exit, Failure> {
+    writeln!(std::io::stdout(), "{}", if as_json { line.to_string() } else { as_text(line) })?;
     Ok(Exit::Passed)
 }
 
@@ -131,16 +120,14 @@ fn heal(args: &HealArgs) -> Result<Exit, Failure> {
     if is_external && args.id.is_none() {
         let _lock = lock_external(&args.dir.dir)?;
         let effect = external::heal(&args.dir.dir, None)?;
-        return print_external(
-            args.json,
-            &json!({"fault": "everything", "targets": [], "effect": effect}),
-        );
+        let line = json!({"fault": "everything", "targets": [], "effect": effect});
+        return print(args.json, &line, show::external);
     }
     let reply = Connection::to(&args.dir.dir)?.ask(&Request::Heal { id: args.id })?;
     let mut out = std::io::stdout().lock();
     let healed = reply.as_array().map(Vec::as_slice).unwrap_or_default();
     for line in healed {
-        if args.json { writeln!(out, "{line}")? } else { writeln!(out, "{}", show::healed(line))? }
+        print(args.json, line, show::healed)?;
     }
     if healed.is_empty() && !args.json {
         writeln!(out, "no fault was active")?;

@@ -343,7 +343,6 @@ impl Cluster {
     /// The active faults, the oldest first.
     pub(crate) fn faults(&self) -> Vec<FaultStatus> {
         let now = Instant::now();
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let describe = |active: &ActiveFault| FaultStatus {
             id: active.id,
             fault: active.fault.to_string(),
@@ -369,7 +368,6 @@ impl Cluster {
     }
 
     fn effect_until_now(&mut self, active: &ActiveFault) -> Result<Effect, Failure> {
-        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let down = |nodes: &[Node], at: usize| {
             nodes[at].down_since().map_or(0, |since| ms(since.elapsed()))
         };
@@ -591,7 +589,7 @@ impl Cluster {
     pub(super) fn start_after(&mut self, at: usize) -> Result<u64, Failure> {
         let Some(since) = self.nodes[at].down_since() else { return Ok(0) };
         self.start_node(at)?;
-        Ok(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX).max(1))
+        Ok(ms(since.elapsed()).max(1))
     }
 
     fn break_links(&mut self, mut links: Vec<Link>, policy: Policy) -> Result<Affected, Failure> {
@@ -702,8 +700,7 @@ impl Cluster {
                     let stood = self.nodes[at].is_stopped();
                     self.nodes[at].resume()?;
                     if stood {
-                        done.stopped_ms +=
-                            u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+                        done.stopped_ms += ms(since.elapsed()).max(1);
                     }
                     nodes.remove(0);
                 }
@@ -774,6 +771,10 @@ fn policy(fault: LinkFault) -> Policy {
         LinkFault::Duplicate(duplicate) => Policy { duplicate, ..good },
         LinkFault::Rate(rate) => Policy { rate: Some(rate), ..good },
     }
+}
+
+fn ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn unsupported(error: std::io::Error) -> Failure {

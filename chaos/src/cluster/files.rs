@@ -43,10 +43,7 @@ impl Cluster {
     ) -> Result<(), Failure> {
         let dir = self.nodes[at].data_dir.clone();
         let name = self.nodes[at].name.clone();
-        let cannot = |what: &'static str| {
-            let name = name.clone();
-            move |error: io::Error| Exit::Io.with_message(format!("{name}: cannot {what}: {error}"))
-        };
+        let cannot = |what| failure_of(&name, what);
         match fault {
             ProcessFault::Truncate(_) | ProcessFault::Flip => {
                 let (file, content) =
@@ -175,10 +172,7 @@ impl Cluster {
         effect: &mut Effect,
     ) -> Result<(), Failure> {
         let (name, dir) = (self.nodes[at].name.clone(), self.nodes[at].data_dir.clone());
-        let cannot = |what: &'static str| {
-            let name = name.clone();
-            move |error: io::Error| Exit::Io.with_message(format!("{name}: cannot {what}: {error}"))
-        };
+        let cannot = |what| failure_of(&name, what);
         let late =
             |error| Exit::Late.with_message(format!("{name} cannot become a new member: {error}"));
         self.await_for(REPLACE_WAIT, |cluster| {
@@ -198,10 +192,7 @@ impl Cluster {
     /// Undoes the damage. The node is down afterwards.
     pub(super) fn put_back(&mut self, damage: &Damage) -> Result<(), Failure> {
         let name = self.nodes[damage.node].name.clone();
-        let cannot = |what: &'static str| {
-            let name = name.clone();
-            move |error: io::Error| Exit::Io.with_message(format!("{name}: cannot {what}: {error}"))
-        };
+        let cannot = |what| failure_of(&name, what);
         self.nodes[damage.node].kill()?;
         let dir = self.nodes[damage.node].data_dir.clone();
         match &damage.how {
@@ -276,6 +267,10 @@ impl Cluster {
         }
         Ok(false)
     }
+}
+
+fn failure_of(node: &str, what: &str) -> impl Fn(io::Error) -> Failure {
+    move |error| Exit::Io.with_message(format!("{node}: cannot {what}: {error}"))
 }
 
 /// Whether something is mounted there; `false` if the directory does not exist.
