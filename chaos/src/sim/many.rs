@@ -52,13 +52,7 @@ pub(crate) fn run(
         let is_repeated = (seed - seeds.first).is_multiple_of(TWICE_EVERY);
         (seed, is_repeated, if is_repeated { sim::run_twice(&plan) } else { sim::run(&plan) })
     };
-    let mut range = Range {
-        totals: Totals::default(),
-        undecided: 0,
-        interrupted: false,
-        last: None,
-        failure: None,
-    };
+    let mut range = Range::default();
     let mut status = Status { for_people: std::io::stdout().is_terminal(), last: Instant::now() };
     let mut printed = Ok(());
     pool::in_order(jobs, seeds.iter().take_while(in_time), work, |result| {
@@ -120,6 +114,7 @@ pub(crate) fn run(
 }
 
 /// The results so far.
+#[derive(Default)]
 struct Range {
     totals: Totals,
     undecided: u64,

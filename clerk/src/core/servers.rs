@@ -23,7 +23,7 @@ const SILENT_TIMEOUTS_MAX: u64 = 8;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct ServerId(usize);
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Server {
     pub(super) address: String,
     /// The node that last greeted us there.
@@ -70,8 +70,9 @@ impl Server {
 }
 
 /// A connection to a server.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) enum Link {
+    #[default]
     Down,
     Dialling {
         connection: ConnectionId,
@@ -138,7 +139,7 @@ impl Link {
     }
 }
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Servers {
     list: Vec<Server>,
     connections: BTreeMap<ConnectionId, ServerId>,
@@ -155,15 +156,7 @@ pub(super) struct Servers {
 impl Servers {
     pub(super) fn new(seeds: Vec<String>) -> Servers {
         let count_max = seeds.len() + 2 * MEMBERS_MAX;
-        let mut servers = Servers {
-            list: Vec::new(),
-            connections: BTreeMap::new(),
-            count_max,
-            next_connection: 1,
-            leader: None,
-            members: Vec::new(),
-            watched: None,
-        };
+        let mut servers = Servers { count_max, next_connection: 1, ..Servers::default() };
         for address in seeds {
             servers.add(&address);
         }
@@ -234,26 +227,7 @@ impl Servers {
         if address.is_empty() {
             return None;
         }
-        let server = Server {
-            address: address.into(),
-            node: None,
-            is_given: false,
-            is_alias: false,
-            unlisted: 0,
-            dialled_us: 0,
-            asked_us: None,
-            link: Link::Down,
-            overdue: Link::Down,
-            latency: Latency::default(),
-            wrote_us: None,
-            token: None,
-            unformed: None,
-            welcome: None,
-            failed: None,
-            failed_connections: 0,
-            failed_requests: 0,
-            avoided_until_us: None,
-        };
+        let server = Server { address: address.into(), ..Server::default() };
         if self.list.len() < self.count_max {
             self.list.push(server);
             return Some(ServerId(self.list.len() - 1));

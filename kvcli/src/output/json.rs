@@ -206,7 +206,7 @@ impl<'a> Pair<'a> {
 }
 
 /// An event of a watch. Without a key, the state begins or ends.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(crate) struct Event<'a> {
     event: &'static str,
     #[serde(flatten)]
@@ -222,14 +222,7 @@ pub(crate) struct Event<'a> {
 
 impl<'a> Event<'a> {
     pub(crate) fn new(event: &'static str, position: raft::Index) -> Event<'a> {
-        Event {
-            event,
-            pair: None,
-            version: None,
-            position: position.0,
-            age_ms: None,
-            time_ms: None,
-        }
+        Event { event, position: position.0, ..Event::default() }
     }
 
     pub(crate) fn dated(self, age_ms: Option<u64>, time_ms: Option<u64>) -> Event<'a> {

@@ -14,6 +14,7 @@ use crate::tiers::place::Next;
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation};
 
 /// The effect of an event on the version of its key.
+#[derive(Default)]
 struct Effect {
     /// The key did not exist before it.
     from_nothing: bool,
@@ -26,13 +27,7 @@ struct Effect {
 }
 
 fn effect(does: &Action<'_>) -> Effect {
-    let none = Effect {
-        from_nothing: false,
-        writes: false,
-        may_write: false,
-        to_nothing: false,
-        exists: false,
-    };
+    let none = Effect::default();
     match does {
         Action::Put { .. } | Action::Append { .. } => Effect { writes: true, exists: true, ..none },
         Action::Cas { expect, swapped: Some(true), .. } => {
