@@ -1,5 +1,6 @@
 //! Builds a node and the crate `bench`, which is not in the workspace.
 
+use std::env;
 use std::process::Command;
 
 use anyhow::Result;
@@ -9,11 +10,10 @@ use crate::{cargo, install, shell, target_dir};
 /// Builds what the arguments need, and returns the command that measures.
 pub(crate) fn build(args: &[String]) -> Result<Command> {
     let has = |option| args.iter().any(|arg| arg.split('=').next() == Some(option));
-    if has("--install") {
-        shell::install(missing_package())?;
-    }
     shell::run(bench_cargo("build").arg("--release"))?;
     let mut bench = Command::new(target_dir().join("bench/release/bench"));
+    // `tests/judges/install.sh` unpacks etcd here.
+    let mut path = vec![target_dir().join("compat/etcd/usr/bin")];
     if !["--programs", "--help", "-h"].into_iter().any(has) {
         // The packages decide the features of dependencies. With those of `simulate` or `install`,
         // their builds are reused.
@@ -25,13 +25,13 @@ pub(crate) fn build(args: &[String]) -> Result<Command> {
         shell::run(
             cargo()
                 .args(["build", "--profile", profile, "--bin", "kvnode"])
-                .args(has("--failover").then_some("--bin=kvcli"))
                 .args((!has("--guard")).then_some("--bin=kvetcd"))
                 .args(packages),
         )?;
-        bench.arg("--programs").arg(target_dir().join(profile));
+        path.push(target_dir().join(profile));
     }
-    bench.args(args.iter().filter(|arg| **arg != "--install"));
+    path.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
+    bench.args(args).env("PATH", env::join_paths(path)?);
     // a backtrace for each failed call would slow down the generator
     bench.env("RUST_LIB_BACKTRACE", "0");
     Ok(bench)

@@ -4,65 +4,79 @@
 use std::path::Path;
 
 use anyhow::Result;
+use plotters::coord::Shift;
 use plotters::prelude::*;
 
+use crate::cluster::Store;
+use crate::point::Operation;
+use crate::table::{Curve, Row, whole};
+
 const GREY: RGBColor = RGBColor(125, 133, 144);
-const CURVES: [(&str, RGBColor); 2] =
-    [("puts", RGBColor(219, 109, 40)), ("gets", RGBColor(47, 129, 247))];
+const COLOURS: [(Store, RGBColor); 4] = [
+    (Store::Kvraft, RGBColor(31, 111, 235)),
+    (Store::Kvetcd, RGBColor(64, 190, 200)),
+    (Store::Etcd, RGBColor(222, 150, 20)),
+    (Store::Redis, RGBColor(205, 70, 110)),
+];
 
-pub(crate) struct Chart {
-    pub(crate) title: &'static str,
-    /// A place on the axis, with puts and gets per second.
-    pub(crate) points: Vec<(u32, [f64; 2])>,
-}
-
-/// Draws four charts with the same vertical axis.
-pub(crate) fn draw(charts: &[Chart], path: &Path) -> Result<()> {
-    let rates = charts
-        .iter()
-        .flat_map(|chart| &chart.points)
-        .flat_map(|(_, rates)| rates.map(|rate| rate.max(1.0)));
-    let (low, high) =
-        rates.fold((f64::MAX, 1.0), |(low, high), rate| (rate.min(low), rate.max(high)));
-    let font = || ("sans-serif", 17).into_font().color(&GREY);
-    let picture = SVGBackend::new(path, (880, 620)).into_drawing_area();
-    for (Chart { title, points }, area) in charts.iter().zip(picture.split_evenly((2, 2))) {
-        let places: Vec<f64> = points.iter().map(|(x, _)| f64::from(*x)).collect();
-        let x_axis = (places[0]..places[places.len() - 1]).log_scale().with_key_points(places);
-        let mut builder = ChartBuilder::on(&area);
-        builder.margin(12).margin_right(28).x_label_area_size(46).y_label_area_size(68);
-        let mut chart = builder.build_cartesian_2d(x_axis, (low / 2.0..high * 2.0).log_scale())?;
-        let format = |value: &f64| label(value.round() as u32);
-        let mut mesh = chart.configure_mesh();
-        mesh.x_desc(*title)
-            .y_desc("calls per second")
-            .x_label_formatter(&format)
-            .y_label_formatter(&format)
-            .label_style(font());
-        mesh.axis_style(GREY)
-            .bold_line_style(GREY.mix(0.35))
-            .light_line_style(GREY.mix(0.1))
-            .draw()?;
-        for (at, (name, colour)) in CURVES.into_iter().enumerate() {
-            let (curve, style) = (
-                points.iter().map(|(x, rates)| (f64::from(*x), rates[at].max(1.0))),
-                colour.filled().stroke_width(2),
-            );
-            let drawn = chart.draw_series(LineSeries::new(curve, style).point_size(3))?;
-            drawn.label(name).legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
-        }
-        chart
-            .configure_series_labels()
-            .position(SeriesLabelPosition::LowerLeft)
-            .label_font(font())
-            .draw()?;
+/// Draws the rows that have a place: puts on the left, gets on the right.
+pub(crate) fn draw(rows: &[Row], path: &Path) -> Result<()> {
+    let picture = SVGBackend::new(path, (880, 1000)).into_drawing_area();
+    let (legend, panels) = picture.split_vertically(40);
+    let mut x = 170;
+    for (store, colour) in COLOURS {
+        legend.draw(&PathElement::new([(x, 20), (x + 24, 20)], colour.stroke_width(3)))?;
+        legend.draw_text(store.name(), &font(), (x + 30, 14))?;
+        x += 80 + 7 * store.name().len() as i32;
+    }
+    let curves = [Curve::Clients, Curve::Values, Curve::Keys, Curve::Nodes];
+    for (curve, areas) in curves.into_iter().zip(panels.split_evenly((4, 2)).chunks(2)) {
+        panel(&areas[0], rows, curve, Operation::Put, "puts per second")?;
+        panel(&areas[1], rows, curve, Operation::Get, "gets per second")?;
     }
     Ok(picture.present()?)
 }
 
-/// `256`, `10 k`, `64 Ki`.
-pub(crate) fn label(number: u32) -> String {
-    let units = [(1_000_000, "M"), (1_000, "k"), (1 << 20, "Mi"), (1 << 10, "Ki")];
-    let unit = units.into_iter().find(|(size, _)| number >= *size && number.is_multiple_of(*size));
-    unit.map_or(number.to_string(), |(size, name)| format!("{} {name}", number / size))
+fn panel(
+    area: &DrawingArea<SVGBackend<'_>, Shift>,
+    rows: &[Row],
+    curve: Curve,
+    operation: Operation,
+    title: &str,
+) -> Result<()> {
+    let rows = Vec::from_iter(rows.iter().filter_map(|row| {
+        let (.., x) = row.place.filter(|place| (place.0, place.1) == (curve, operation))?;
+        Some((f64::from(x), row))
+    }));
+    let [(first, _), .., (last, _)] = rows[..] else { return Ok(()) };
+    let points =
+        |store| rows.iter().filter_map(move |(x, row)| Some((*x, row.median(store)?.max(1.0))));
+    let powers =
+        COLOURS.iter().flat_map(|(store, _)| points(*store)).map(|(_, y)| y.log10() as i32);
+    let (low, high) = (powers.clone().min().unwrap_or(0), powers.max().unwrap_or(0) + 1);
+    let lines = Vec::from_iter((low..=high).map(|power| 10_f64.powi(power)));
+    let x_axis = (first..last).log_scale().with_key_points(rows.iter().map(|(x, _)| *x).collect());
+    let y_axis = (lines[0]..lines[lines.len() - 1]).log_scale().with_key_points(lines);
+    let mut builder = ChartBuilder::on(area);
+    builder.margin(12).margin_right(36).x_label_area_size(44).y_label_area_size(88);
+    let mut chart = builder.build_cartesian_2d(x_axis, y_axis)?;
+    chart
+        .configure_mesh()
+        .x_desc(curve.to_string())
+        .y_desc(title)
+        .x_label_formatter(&|x| curve.label(x.round() as u32))
+        .y_label_formatter(&|y| whole(y.round() as u64))
+        .label_style(font())
+        .axis_style(GREY)
+        .bold_line_style(GREY.mix(0.35))
+        .draw()?;
+    for (store, colour) in COLOURS {
+        let style = colour.filled().stroke_width(2);
+        chart.draw_series(LineSeries::new(points(store), style).point_size(3))?;
+    }
+    Ok(())
+}
+
+fn font() -> TextStyle<'static> {
+    ("sans-serif", 17).into_font().color(&GREY)
 }

@@ -1,33 +1,224 @@
 //! A running store of any kind. Dropping it kills its processes and removes its data.
 
-use anyhow::Result;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
-use crate::etcd::{self, Etcd};
-use crate::gateway::Gateway;
-use crate::kvraft::Kvraft;
+use anyhow::{Context, Result};
+use launcher::Node;
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+
 use crate::load::{Figures, Plan};
-use crate::point::{Operation, Point};
-use crate::redis::Redis;
+use crate::options::Options;
+use crate::point::Point;
+use crate::process::{WAIT_MAX, output, proc_mib, wait_for, wait_in_steps};
+use crate::{etcd, kvraft, redis};
 
-pub(crate) enum Cluster {
-    Kvraft(Kvraft),
-    Gateway(Gateway),
-    Etcd(Etcd),
-    Redis(Redis),
+/// The resolution of the times of restarts and failovers.
+const ATTEMPT_EVERY: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Store {
+    Kvraft,
+    Kvetcd,
+    Etcd,
+    Redis,
+}
+
+impl Store {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Store::Kvraft => "kvraft",
+            Store::Kvetcd => "kvraft through kvetcd",
+            Store::Etcd => "etcd",
+            Store::Redis => "Redis",
+        }
+    }
+}
+
+pub(crate) struct Cluster {
+    pub(crate) store: Store,
+    pub(crate) nodes: Vec<Node>,
+    gateway: Option<Node>,
+    _dir: TempDir,
 }
 
 impl Cluster {
-    /// Redis has no single command that checks and writes several keys, unless it runs a script.
-    pub(crate) fn supports(&self, operation: Operation) -> bool {
-        !matches!((self, operation), (Cluster::Redis(_), Operation::Transaction))
+    pub(crate) fn start(
+        options: &Options,
+        store: Store,
+        count: usize,
+        configure: impl Fn(&mut Node),
+    ) -> Result<Cluster> {
+        let dir = TempDir::with_prefix("bench-")?;
+        let server = if store == Store::Kvetcd { Store::Kvraft } else { store };
+        let mut members =
+            launcher::Cluster::on_free_ports(&options.program(server)?, dir.path(), count)?;
+        members.nodes.iter_mut().for_each(configure);
+        match store {
+            Store::Kvraft | Store::Kvetcd => members.init_all()?,
+            Store::Etcd => etcd::configure(&mut members.nodes),
+            Store::Redis => redis::configure(&mut members.nodes)?,
+        }
+        let mut gateway = None;
+        if store == Store::Kvetcd {
+            // This port is known to differ from all others, and nothing here needs HTTP.
+            let address = members.nodes[0].http_addr.take().context("no port")?;
+            let args =
+                ["--listen", &address, "--endpoints", &members.endpoints()].map(String::from);
+            let program = options.program(store)?;
+            let mut node = Node::new(&program, dir.path(), "gateway", address, String::new());
+            node.run_args = args.into();
+            node.start(plain_command(&node), launcher::spawn)?;
+            gateway = Some(node);
+        }
+        let mut cluster = Cluster { store, nodes: members.nodes, gateway, _dir: dir };
+        (0..count).try_for_each(|number| cluster.start_node(number))?;
+        Ok(cluster)
+    }
+
+    fn start_node(&mut self, number: usize) -> Result<()> {
+        let node = &mut self.nodes[number];
+        let command = match self.store {
+            Store::Kvraft | Store::Kvetcd => node.run_command(),
+            Store::Etcd | Store::Redis => plain_command(node),
+        };
+        Ok(node.start(command, launcher::spawn)?)
     }
 
     pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
-        match self {
-            Cluster::Kvraft(kvraft) => kvraft.run(point, plan).await,
-            Cluster::Gateway(gateway) => etcd::run_at(gateway.ready().await?, point, plan).await,
-            Cluster::Etcd(etcd) => etcd.run(point, plan).await,
-            Cluster::Redis(redis) => redis.run(point, plan).await,
+        let address = self.address(self.leader().await?);
+        match self.store {
+            Store::Kvraft => kvraft::run(address, point, plan).await,
+            Store::Kvetcd | Store::Etcd => etcd::run(address, point, plan).await,
+            Store::Redis => redis::run(address, point, plan).await,
         }
     }
+
+    /// Where the clients of a node connect.
+    fn address(&self, number: usize) -> &str {
+        &self.gateway.as_ref().unwrap_or(&self.nodes[number]).client_addr
+    }
+
+    /// Waits for a leader, and for all other nodes, because it would be faster without one of them.
+    pub(crate) async fn leader(&self) -> Result<usize> {
+        wait_for(async || {
+            let mut leader = None;
+            for (number, node) in self.nodes.iter().enumerate() {
+                let leads = match self.store {
+                    Store::Kvraft | Store::Kvetcd => kvraft::leads(&node.client_addr),
+                    Store::Etcd => etcd::leads(&node.client_addr).await,
+                    Store::Redis => redis::leads(&node.client_addr),
+                };
+                if leads.with_context(|| format!("{} is not ready", node.name))? {
+                    leader = Some(number);
+                }
+            }
+            if let Some(gateway) = &self.gateway {
+                etcd::get(&gateway.client_addr).await.context("the gateway is not ready")?;
+            }
+            leader.context("no leader")
+        })
+        .await
+    }
+
+    async fn wait_for_read(&self, number: usize) -> Result<()> {
+        let Node { name, client_addr, .. } = &self.nodes[number];
+        let get = async || match self.store {
+            Store::Kvraft | Store::Kvetcd => kvraft::get(client_addr),
+            Store::Etcd => etcd::get(client_addr).await,
+            Store::Redis => redis::get(client_addr),
+        };
+        wait_in_steps(ATTEMPT_EVERY, get).await.with_context(|| format!("{name} does not serve"))
+    }
+
+    /// Kills a follower. Returns the time from its next start until it has answered a get.
+    pub(crate) async fn restart_follower(&mut self) -> Result<Duration> {
+        self.restart((self.leader().await? + 1) % self.nodes.len()).await
+    }
+
+    async fn restart(&mut self, number: usize) -> Result<Duration> {
+        self.nodes[number].kill()?;
+        let started = Instant::now();
+        self.start_node(number)?;
+        self.wait_for_read(number).await?;
+        Ok(started.elapsed())
+    }
+
+    /// Returns the time from `signal` to the leader until a put succeeds, and restarts that node.
+    /// No put waits for an earlier one, because then we would measure our own timeout.
+    pub(crate) async fn fail_over(&mut self, signal: Signal) -> Result<Duration> {
+        let leader = self.leader().await?;
+        let address = self.address((leader + 1) % self.nodes.len());
+        let (mut puts, failed) = (JoinSet::new(), Instant::now());
+        self.nodes[leader].signal(signal)?;
+        // Until the signal has taken effect, the old leader could still commit a put.
+        let has_effect = WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT;
+        waitid(Id::Pid(pid(&self.nodes[leader])?), has_effect)?;
+        let mut ticks = tokio::time::interval(ATTEMPT_EVERY);
+        let gap = loop {
+            anyhow::ensure!(failed.elapsed() < WAIT_MAX, "no put has succeeded");
+            tokio::select! {
+                Some(put) = puts.join_next() => if let Ok(()) = put? {
+                    break failed.elapsed();
+                },
+                _ = ticks.tick() => {
+                    let address = address.to_owned();
+                    match self.store {
+                        Store::Kvraft => puts.spawn_blocking(move || kvraft::put(&address)),
+                        _ => puts.spawn_local(async move { etcd::put(&address).await }),
+                    };
+                }
+            }
+        };
+        drop(puts);
+        self.restart(leader).await?;
+        Ok(gap)
+    }
+
+    /// A field of `/proc/PID/status`: the largest of any node, plus that of the gateway.
+    pub(crate) fn memory_mib(&self, field: &str) -> Result<f64> {
+        let of = |node: &Node| proc_mib(&format!("{}/status", pid(node)?), field);
+        Ok(self.largest(of)? + self.gateway.as_ref().map_or(Ok(0.0), of)?)
+    }
+
+    pub(crate) fn disk_mib(&self) -> Result<f64> {
+        self.largest(|node| {
+            let line = output(Command::new("du").arg("-sk").arg(&node.data_dir))?;
+            Ok(line.split('\t').next().unwrap_or_default().parse::<f64>()? / 1024.0)
+        })
+    }
+
+    fn largest(&self, of: impl Fn(&Node) -> Result<f64>) -> Result<f64> {
+        self.nodes.iter().try_fold(0.0, |max, node| Ok(of(node)?.max(max)))
+    }
+
+    pub(crate) fn show_logs(&self) {
+        for node in self.nodes.iter().chain(&self.gateway) {
+            eprintln!("the log of {}:{}", node.name, node.log_end(5));
+        }
+    }
+}
+
+impl Drop for Cluster {
+    /// Each node has a process group, which includes strace and the children that Redis forks.
+    fn drop(&mut self) {
+        for group in self.nodes.iter().flat_map(pid) {
+            let _ = killpg(group, Signal::SIGKILL);
+        }
+    }
+}
+
+fn pid(node: &Node) -> Result<Pid> {
+    Ok(Pid::from_raw(node.pid().context("a node is down")?.try_into()?))
+}
+
+/// The command of a node whose program is not `kvnode`: all its arguments are in `run_args`.
+fn plain_command(node: &Node) -> Command {
+    let mut command = launcher::command("env");
+    command.args(&node.wrapper).arg(&node.kvnode).args(&node.run_args);
+    command
 }

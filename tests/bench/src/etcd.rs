@@ -1,19 +1,20 @@
-//! A cluster of etcd, and its protocol: gRPC. The messages are those of etcd's `rpc.proto`, with
-//! only the fields that we use.
+//! The settings of etcd, and its protocol: gRPC. The messages are those of etcd's `rpc.proto`,
+//! with only the fields that we use.
 
 use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use launcher::Node;
 use prost::Message;
-use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 use crate::load::{Call, Figures, Load, Plan};
 use crate::point::{Operation, Point};
-use crate::process::{Process, free_addresses, wait_for};
 
+pub(crate) const HOW_TO_INSTALL: &str = "put etcd 3.5 or newer into PATH, or on Debian run \
+    `tests/judges/install.sh target/compat etcd`";
 /// A byte that says "not compressed", and the length of the message.
 const GRPC_HEADER_LEN: usize = 5;
 /// Large enough that flow control never delays a reply.
@@ -23,67 +24,29 @@ const QUOTA_BYTES: u64 = 8 << 30;
 
 type Channel = h2::client::SendRequest<Bytes>;
 
-pub(crate) struct Etcd {
-    addresses: Vec<String>,
-    processes: Vec<Process>,
-    _dir: TempDir,
+pub(crate) fn configure(nodes: &mut [Node]) {
+    let members = nodes.iter().map(|node| format!("{}=http://{}", node.name, node.peer_addr));
+    let members = Vec::from_iter(members).join(",");
+    for Node { name, client_addr: client, peer_addr: peer, data_dir, run_args, .. } in nodes {
+        let args = format!(
+            "--name {name} --initial-cluster {members}
+            --quota-backend-bytes {QUOTA_BYTES} --log-level error
+            --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer}
+            --listen-client-urls http://{client} --advertise-client-urls http://{client}"
+        );
+        run_args.extend(args.split_whitespace().map(String::from));
+        run_args.push(format!("--data-dir={}", data_dir.display()));
+    }
 }
 
-impl Etcd {
-    pub(crate) fn start() -> Result<Etcd> {
-        let (dir, mut addresses) = (TempDir::with_prefix("bench-etcd-")?, free_addresses(6)?);
-        let peers = addresses.split_off(3);
-        let members = peers
-            .iter()
-            .enumerate()
-            .map(|(at, peer)| format!("n{at}=http://{peer}"))
-            .collect::<Vec<_>>()
-            .join(",");
-        let mut processes = Vec::new();
-        for (at, (client, peer)) in addresses.iter().zip(&peers).enumerate() {
-            let args = format!(
-                "--name n{at} --initial-cluster {members} --quota-backend-bytes {QUOTA_BYTES} --logger zap --log-level error
-                --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer}
-                --listen-client-urls http://{client} --advertise-client-urls http://{client}"
-            );
-            processes.push(Process::start("etcd", &args, &dir.path().join(format!("n{at}")))?);
-        }
-        Ok(Etcd { addresses, processes, _dir: dir })
-    }
-
-    pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
-        let leader = wait_for(async || self.leader().await).await.context("etcd is not ready")?;
-        run_at(leader, point, plan).await
-    }
-
-    /// The process of the leader, and the address of a follower.
-    pub(crate) async fn take_leader(&mut self) -> Result<(Process, String)> {
-        let leader = wait_for(async || self.leader().await).await.context("etcd is not ready")?;
-        let at = self.addresses.iter().take_while(|address| *address != leader).count();
-        self.addresses.remove(at);
-        Ok((self.processes.remove(at), self.addresses[0].clone()))
-    }
-
-    /// The most resident memory that any member has had.
-    pub(crate) fn resident_mib_max(&self) -> Result<u64> {
-        self.processes.iter().try_fold(0, |max, one| Ok(one.resident_mib_max()?.max(max)))
-    }
-
-    async fn leader(&self) -> Result<&str> {
-        let mut leader = None;
-        for address in &self.addresses {
-            let status: StatusResponse =
-                request(&connect(address).await?, "Maintenance/Status", ()).await?;
-            if status.header.member_id == status.leader {
-                leader = Some(address.as_str());
-            }
-        }
-        leader.context("no leader")
-    }
+pub(crate) async fn leads(address: &str) -> Result<bool> {
+    let status: StatusResponse =
+        request(&connect(address).await?, "Maintenance/Status", ()).await?;
+    Ok(status.header.member_id == status.leader)
 }
 
 /// Measures any server of etcd's API.
-pub(crate) async fn run_at(address: &str, point: Point, plan: Plan) -> Result<Figures> {
+pub(crate) async fn run(address: &str, point: Point, plan: Plan) -> Result<Figures> {
     let mut channels = Vec::new();
     for _ in 0..point.connections {
         channels.extend(std::iter::repeat_n(connect(address).await?, point.depth));
@@ -91,11 +54,16 @@ pub(crate) async fn run_at(address: &str, point: Point, plan: Plan) -> Result<Fi
     Load::run(point, plan, channels, client).await
 }
 
-pub(crate) async fn put(channel: &Channel) -> Result<()> {
-    request(channel, "KV/Put", PutRequest { key: b"key".into(), value: b"value".into() }).await
+pub(crate) async fn put(address: &str) -> Result<()> {
+    let put = PutRequest { key: b"key".into(), value: b"value".into() };
+    request(&connect(address).await?, "KV/Put", put).await
 }
 
-pub(crate) async fn connect(address: &str) -> Result<Channel> {
+pub(crate) async fn get(address: &str) -> Result<()> {
+    request(&connect(address).await?, "KV/Range", RangeRequest { key: b"key".into() }).await
+}
+
+async fn connect(address: &str) -> Result<Channel> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let (channel, connection) = h2::client::Builder::new()

@@ -5,12 +5,11 @@
 //! Ticks are long and snapshots are off. A run without these calls is subtracted. Replication,
 //! snapshots and the kernel's work are not counted.
 
-use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::kvraft::Kvraft;
+use crate::cluster::{Cluster, Store};
 use crate::load::Plan;
 use crate::options::Options;
 use crate::point::{Operation, Point};
@@ -26,11 +25,11 @@ const CHANGE_PERCENT_MAX: f64 = 5.0;
 pub(crate) async fn run(options: &Options) -> Result<()> {
     launcher::find_in_path("valgrind").context("not run: install package valgrind")?;
     let platform = format!("rustc {} {}", version("rustc".as_ref())?, std::env::consts::ARCH);
-    let baseline = instructions(&options.programs, Operation::Get, 0).await?;
+    let baseline = instructions(options, Operation::Get, 0).await?;
     let mut counted = format!("{platform}\n");
     for (name, operation) in [("put", Operation::Put), ("get", Operation::Get)] {
-        let per_call = (instructions(&options.programs, operation, CALLS).await? - baseline)
-            / f64::from(CALLS);
+        let per_call =
+            (instructions(options, operation, CALLS).await? - baseline) / f64::from(CALLS);
         counted += &format!("{name} {per_call:.0}\n");
     }
     print!("instructions per call, {counted}");
@@ -60,10 +59,10 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
 }
 
 /// All instructions of a node that starts, gets its keys, answers `calls`, and stops.
-async fn instructions(programs: &Path, operation: Operation, calls: u32) -> Result<f64> {
+async fn instructions(options: &Options, operation: Operation, calls: u32) -> Result<f64> {
     let profile = tempfile::NamedTempFile::new()?;
     let out = format!("--callgrind-out-file={}", profile.path().display());
-    let mut cluster = Kvraft::start(programs, 1, |node| {
+    let mut cluster = Cluster::start(options, Store::Kvraft, 1, |node| {
         node.wrapper = ["valgrind", "--tool=callgrind", "--vgdb=no", &out].map(String::from).into();
         node.run_args =
             ["--tick=1s", "--heartbeat-ticks=1", "--election-ticks=2", "--max-log-bytes=-1"]
@@ -74,7 +73,7 @@ async fn instructions(programs: &Path, operation: Operation, calls: u32) -> Resu
     let puts = Point::new(Operation::Put, 1, 32);
     cluster.run(puts, Plan::Calls(0..puts.keys)).await?;
     cluster.run(Point { operation, ..puts }, Plan::Calls(0..calls)).await?;
-    let node = &mut cluster.launcher.nodes[0];
+    let node = &mut cluster.nodes[0];
     node.terminate()?;
     node.wait_until(Instant::now() + WAIT_MAX)?;
     number_after("summary:", &std::fs::read_to_string(profile.path())?)

@@ -1,5 +1,5 @@
-//! The calls of one run, and their figures. The loop is closed: a client makes its next call when
-//! one is answered.
+//! The calls of one measurement, and their figures. The loop is closed: a client makes its next
+//! call when one is answered.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -48,6 +48,12 @@ pub(crate) struct Figures {
     pub(crate) errors: u64,
 }
 
+impl Figures {
+    pub(crate) fn latency_ms(&self, quantile: f64) -> f64 {
+        self.latency_us.value_at_quantile(quantile) as f64 / 1e3
+    }
+}
+
 /// What the clients of a run share.
 pub(crate) struct Load {
     pub(crate) point: Point,
@@ -78,11 +84,12 @@ impl Load {
         } else {
             Duration::ZERO
         };
+        let random_bytes = (0..point.value_len + VALUE_OFFSETS).map(|_| fastrand::u8(..)).collect();
         let start = Instant::now() + length / 4;
         let load = Rc::new(Load {
             point,
             plan: RefCell::new(plan),
-            random_bytes: (0..point.value_len + VALUE_OFFSETS).map(|_| fastrand::u8(..)).collect(),
+            random_bytes,
             window: start..start + length,
             latency_us: RefCell::new(Histogram::new_with_max(600_000_000, 3)?),
             last_answer: Cell::new(start),
@@ -155,20 +162,4 @@ pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
     values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
-}
-
-/// The median ratio of calls per second within a round. Slow changes of the machine's speed cancel
-/// out.
-pub(crate) fn ratio(runs: &[Figures], others: &[Figures]) -> f64 {
-    median(runs.iter().zip(others).map(|(run, other)| run.per_second / other.per_second))
-}
-
-/// `calls/s (p50, p99, max)` as medians of the runs, and the sum of their errors.
-pub(crate) fn summary(runs: &[Figures]) -> String {
-    let per_second = median(runs.iter().map(|run| run.per_second));
-    let [p50, p99, max] = [0.5, 0.99, 1.0]
-        .map(|at| median(runs.iter().map(|run| run.latency_us.value_at_quantile(at) as f64 / 1e3)));
-    let errors: u64 = runs.iter().map(|run| run.errors).sum();
-    let errors = if errors == 0 { String::new() } else { format!(", {errors} errors") };
-    format!("{per_second:.0}/s ({p50:.2}, {p99:.2}, {max:.1}){errors}")
 }

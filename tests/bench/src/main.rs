@@ -1,27 +1,24 @@
 //! `cargo xtask bench`: starts clusters on this machine and measures them. One thread generates the
 //! load for every store.
 //!
-//! It never retries a call: a failed one is counted and shown. To measure a cluster that already
-//! runs, use `kvcli bench`.
+//! docs/performance.md explains the method. To measure a cluster that already runs, use
+//! `kvcli bench`.
 
 mod chart; // curves as SVG
 mod cluster; // a running store of any kind
-mod comparison; // the table of all stores
-mod etcd; // its processes and its protocol
-mod failover; // how long clients wait for another leader
-mod gateway; // kvraft behind kvetcd
-mod growth; // more clients, bytes, keys and nodes; overload
+mod etcd; // its settings and its protocol
 mod guard; // instructions per call
-mod kvraft; // its processes and its protocol
-mod load; // the calls of one run, and their figures
+mod kvraft; // its protocol
+mod load; // the calls of one measurement, and their figures
 mod options; // the command line
+mod parts; // what a run measures
 mod pipeline; // calls in flight on many connections
-mod point; // what is measured
-mod probe; // the speed of disk and loopback
-mod process; // a server of another store
-mod redis; // its processes and its protocol
-mod report; // what is printed, and written to docs/performance.md
-mod slow_turns; // what slow calls have waited for
+mod point; // an operation, its size, and the calls in flight
+mod probe; // the machine, and the speed of its disk and loopback
+mod process; // asking other programs, and waiting for them
+mod redis; // its settings and its protocol
+mod report; // what is printed, and written to the documentation
+mod table; // figures as Markdown, and where kvraft loses
 
 use anyhow::{Result, bail};
 use clap::Parser;
@@ -34,17 +31,7 @@ async fn main() -> Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
     let tasks = tokio::task::LocalSet::new();
     let job = tasks.run_until(async {
-        if options.guard {
-            guard::run(&options).await
-        } else if options.failover {
-            failover::run(&options).await
-        } else if options.gateway {
-            gateway::run(&options).await
-        } else if options.growth {
-            growth::run(&options).await
-        } else {
-            comparison::run(&options).await
-        }
+        if options.guard { guard::run(&options).await } else { parts::run(&options).await }
     });
     tokio::select! {
         done = job => done,

@@ -1,13 +1,28 @@
-//! The speed of disk and loopback without any store. It shows whether two tables can be compared.
+//! The machine, and the speed of its disk and loopback without any store.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
 use crate::load::median;
+use crate::process::{output, proc_field, proc_mib};
+
+pub(crate) fn machine() -> Result<String> {
+    let file_system = output(Command::new("df").arg("--output=fstype").arg(std::env::temp_dir()))?;
+    let kernel = output(Command::new("uname").arg("-sr"))?;
+    Ok(format!(
+        "{} cores ({}), {:.0} GiB, {}, data on {}",
+        std::thread::available_parallelism()?,
+        proc_field("cpuinfo", "model name").unwrap_or(std::env::consts::ARCH.into()),
+        proc_mib("meminfo", "MemTotal")? / 1024.0,
+        kernel.split('-').next().unwrap_or_default(),
+        file_system.lines().last().unwrap_or_default()
+    ))
+}
 
 pub(crate) fn measure() -> Result<String> {
     let file = tempfile::tempfile()?;
@@ -37,8 +52,8 @@ fn median_us(mut step: impl FnMut() -> io::Result<()>) -> Result<f64> {
     Ok(median(times.into_iter()))
 }
 
-/// Waits until the machine writes almost nothing, at most 3 s. The snapshot of one store must not
-/// slow down the run of the next.
+/// Waits until the machine writes almost nothing, at most 3 s. The writes of one measurement must
+/// not slow down the next.
 pub(crate) async fn wait_for_idle_disk() {
     let pages_dirtied = || {
         let counters = std::fs::read_to_string("/proc/vmstat").unwrap_or_default();

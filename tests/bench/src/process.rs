@@ -1,66 +1,37 @@
-//! A server of another store, and what the starts of all servers need.
+//! Asking other programs, and waiting for them.
 
-use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Long enough for a node under valgrind on a busy machine.
-pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Long enough for a node under valgrind, or for a restart with much data, on a busy machine.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// Dropping it kills the process.
-pub(crate) struct Process(Child);
-
-impl Process {
-    /// Runs it in `dir`, which is created and gets its log. `args` are separated by white space.
-    pub(crate) fn start(program: &str, args: &str, dir: &Path) -> Result<Process> {
-        std::fs::create_dir(dir)?;
-        let log = File::create(dir.join("log"))?;
-        let mut command = Command::new(program);
-        command.args(args.split_whitespace()).current_dir(dir).stdout(log.try_clone()?).stderr(log);
-        Ok(Process(launcher::spawn(command)?))
-    }
-
-    pub(crate) fn resident_mib_max(&self) -> Result<u64> {
-        resident_mib_max(self.0.id())
-    }
-}
-
-/// The most resident memory that a process has had.
-pub(crate) fn resident_mib_max(pid: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kib = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-    Ok(kib.context("a server has ended")?.parse::<u64>()? >> 10)
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
+/// What a command prints, even if it fails: `du` does when a node deletes a file meanwhile.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
 /// The first number with dots in the output of `program --version`.
 pub(crate) fn version(program: &Path) -> Result<String> {
-    let output = Command::new(program)
-        .arg("--version")
-        .output()
-        .with_context(|| format!("cannot run {}", program.display()))?;
-    let text = String::from_utf8(output.stdout)?;
-    Ok(text
-        .split([' ', '=', '\n'])
-        .find(|word| word.contains('.'))
-        .context("no version")?
-        .to_owned())
+    let text = output(Command::new(program).arg("--version"))?;
+    let word = text.split([' ', '=', '\n']).find(|word| word.contains('.'));
+    Ok(word.context("no version")?.to_owned())
 }
 
-pub(crate) fn free_addresses(count: usize) -> Result<Vec<String>> {
-    Ok(launcher::free_addresses([127, 0, 0, 1].into(), count)?
-        .iter()
-        .map(ToString::to_string)
-        .collect())
+/// The value in a line `name: value` of a file in `/proc`.
+pub(crate) fn proc_field(file: &str, name: &str) -> Result<String> {
+    let text = std::fs::read_to_string(format!("/proc/{file}"))?;
+    let field = text.lines().find_map(|line| line.strip_prefix(name)?.split_once(':'));
+    Ok(field.with_context(|| format!("/proc/{file} has no {name}"))?.1.trim().to_owned())
+}
+
+pub(crate) fn proc_mib(file: &str, name: &str) -> Result<f64> {
+    Ok(proc_field(file, name)?.trim_end_matches(" kB").parse::<f64>()? / 1024.0)
 }
 
 /// Repeats `attempt` until it succeeds.

@@ -1,63 +1,80 @@
-//! A primary of Redis with two replicas, and its protocol. All three sync every write, but the
-//! primary does not wait for the replicas.
+//! The settings of Redis, and its protocol. All nodes sync every write, but the primary does not
+//! wait for its replicas.
 
 use std::io::Write;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use tempfile::TempDir;
+use launcher::Node;
 use wire::FrameBuffer;
 
 use crate::load::{Call, Figures, Plan};
 use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
-use crate::process::{Process, free_addresses, wait_for};
 
-pub(crate) struct Redis {
-    primary: String,
-    _processes: Vec<Process>,
-    _dir: TempDir,
+/// Only a script can check and write several keys in one round trip.
+const TRANSACTION: &[u8] = b"if redis.call('EXISTS', KEYS[1], KEYS[2]) == 2 then \
+    return redis.call('MSET', KEYS[1], ARGV[1], KEYS[2], ARGV[1]) end";
+
+pub(crate) fn configure(nodes: &mut [Node]) -> Result<()> {
+    let primary = nodes[0].client_addr.clone();
+    for Node { client_addr, data_dir, log_file, run_args, .. } in nodes {
+        let (host, port) = client_addr.split_once(':').context("no port")?;
+        let mut config = format!(
+            "bind {host}\nport {port}\ndir {data_dir:?}\nlogfile {log_file:?}\nsave \"\"\n\
+             appendonly yes\nappendfsync always\nrepl-diskless-sync-delay 0\n"
+        );
+        if *client_addr != primary {
+            config += &format!("replicaof {}\n", primary.replace(':', " "));
+        }
+        let file = data_dir.with_extension("conf");
+        std::fs::create_dir(data_dir)?;
+        std::fs::write(&file, config)?;
+        run_args.push(file.display().to_string());
+    }
+    Ok(())
 }
 
-impl Redis {
-    pub(crate) fn start() -> Result<Redis> {
-        let (dir, addresses) = (TempDir::with_prefix("bench-redis-")?, free_addresses(3)?);
-        let primary = addresses[0].clone();
-        let mut processes = Vec::new();
-        for address in &addresses {
-            let (host, port) = address.split_once(':').context("no port")?;
-            let mut config = format!(
-                "bind {host}\nport {port}\nsave \"\"\nappendonly yes\nappendfsync \
-                 always\nrepl-diskless-sync-delay 0\n"
-            );
-            if *address != primary {
-                config += &format!("replicaof {}\n", primary.replace(':', " "));
-            }
-            std::fs::write(dir.path().join(format!("{port}.conf")), config)?;
-            processes.push(Process::start(
-                "redis-server",
-                &format!("../{port}.conf"),
-                &dir.path().join(port),
-            )?);
-        }
-        Ok(Redis { primary, _processes: processes, _dir: dir })
+/// Fails while a replica copies the data of the primary, or a node rewrites its log. A primary
+/// waits here until its replicas have all writes.
+pub(crate) fn leads(address: &str) -> Result<bool> {
+    let mut connection = Connection::open(address)?;
+    let info = call(&mut connection, &[b"INFO"])?;
+    for busy in ["master_link_status:down", "aof_rewrite_in_progress:1", "aof_rewrite_scheduled:1"]
+    {
+        ensure!(!info.contains(busy), "{busy}");
     }
-
-    pub(crate) async fn run(&self, point: Point, plan: Plan) -> Result<Figures> {
-        wait_for(async || self.check_replicas()).await.context("Redis is not ready")?;
-        let mut connections = Vec::new();
-        for _ in 0..point.connections {
-            connections.push((Connection::open(&self.primary)?, Resp { replies: 0 }));
-        }
-        pipeline::run(point, plan, connections).await
+    let is_primary = info.contains("role:master");
+    if is_primary {
+        let replicas = info.matches("state=online").count().to_string();
+        call(&mut connection, &[b"SET", b"key", b"value"])?;
+        call(&mut connection, &[b"WAIT", replicas.as_bytes(), b"60000"])?;
     }
+    Ok(is_primary)
+}
 
-    fn check_replicas(&self) -> Result<()> {
-        let mut connection = Connection::open(&self.primary)?;
-        encode_command(&[b"WAIT", b"2", b"1000"], &mut connection.output);
+/// Needs a key that was loaded, because a replica answers even if it has no data.
+pub(crate) fn get(address: &str) -> Result<()> {
+    call(&mut Connection::open(address)?, &[b"GET", b"key/00000000"]).map(drop)
+}
+
+/// Returns the encoded reply.
+fn call(connection: &mut Connection, words: &[&[u8]]) -> Result<String> {
+    encode_command(words, &mut connection.output);
+    loop {
         connection.exchange()?;
-        ensure!(connection.input.pending() == b":2\r\n", "a replica is missing");
-        Ok(())
+        let reply = String::from_utf8_lossy(connection.input.pending()).into_owned();
+        if let Some((_, outcome)) = (Resp { replies: 0 }).decode(&mut connection.input)? {
+            return outcome.map(|()| reply);
+        }
     }
+}
+
+pub(crate) async fn run(address: &str, point: Point, plan: Plan) -> Result<Figures> {
+    let mut connections = Vec::new();
+    for _ in 0..point.connections {
+        connections.push((Connection::open(address)?, Resp { replies: 0 }));
+    }
+    pipeline::run(point, plan, connections).await
 }
 
 /// Replies have no ids; they come in the order of the requests.
@@ -70,7 +87,10 @@ impl Protocol for Resp {
         match operation {
             Operation::Put => encode_command(&[b"SET", &call.key(0), call.value], out),
             Operation::Get => encode_command(&[b"GET", &call.key(0)], out),
-            Operation::Transaction => unreachable!("not measured with Redis"),
+            Operation::Transaction => encode_command(
+                &[b"EVAL", TRANSACTION, b"2", &call.key(0), &call.key(1), call.value],
+                out,
+            ),
         }
     }
 
@@ -84,8 +104,11 @@ impl Protocol for Resp {
         if input.pending_len() < len {
             return Ok(None);
         }
-        let outcome =
-            if line == "+OK" || value_len.is_some() { Ok(()) } else { Err(anyhow!("{line}")) };
+        let outcome = if line.starts_with(['+', ':']) || value_len.is_some() {
+            Ok(())
+        } else {
+            Err(anyhow!("{line}"))
+        };
         input.consume(len);
         self.replies += 1;
         Ok(Some((self.replies, outcome)))

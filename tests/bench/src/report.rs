@@ -1,60 +1,178 @@
-//! What a job prints, between two probes of the machine. It is Markdown, and can replace a marked
-//! part of docs/performance.md.
+//! The results of a run, and where they come from. With `--write` they replace the text between
+//! `<!-- begin NAME -->` and `<!-- end NAME -->` in the documentation.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Error, Result, ensure};
+use clap::ValueEnum;
 
-use crate::probe;
+use crate::cluster::Store::{self, Etcd, Kvetcd, Kvraft, Redis};
+use crate::options::Options;
+use crate::process::{output, version};
+use crate::table::{Row, Section, losses, table};
+use crate::{chart, etcd, probe};
 
-pub(crate) struct Report(String);
+const PAGE: &str = "docs/performance.md";
+const CHART: &str = "docs/growth.svg";
+const CHART_LINK: &str =
+    "![Puts and gets per second by clients, value size, keys and nodes](growth.svg)";
 
-impl Report {
-    pub(crate) fn begin(rounds: u32, seconds: f64) -> Result<Report> {
-        let date = String::from_utf8(Command::new("date").arg("+%F").output()?.stdout)?;
-        let commit = Command::new("git")
-            .args(["rev-parse", "--short", "HEAD"])
-            .current_dir(in_repository("."))
-            .output();
-        let commit = commit
-            .ok()
-            .filter(|git| git.status.success())
-            .map_or(Ok("unknown".to_owned()), |git| String::from_utf8(git.stdout))?;
-        let (commit, date) = (commit.trim(), date.trim());
-        let cores = std::thread::available_parallelism()?;
-        let mut report = Report(String::new());
-        report.line(&format!(
-            "Commit {commit}, {date}, {cores} cores, {rounds} x {seconds} s. In brackets: p50, \
-             p99 and maximum in ms."
-        ));
-        report.line(&format!("The machine before: {}.\n", probe::measure()?));
+pub(crate) struct Report<'a> {
+    options: &'a Options,
+    /// Command, commit, date, versions and machine.
+    origin: String,
+    began: Instant,
+    rows: Vec<Row>,
+    /// A list in Markdown.
+    notes: String,
+    failures: usize,
+    has_ended: bool,
+}
+
+impl Report<'_> {
+    /// Fails now if a program or a marker is missing, and not in the middle of the run.
+    pub(crate) fn begin(options: &Options) -> Result<Report<'_>> {
+        let args: String = std::env::args().skip(1).map(|arg| format!(" {arg}")).collect();
+        let origin = format!(
+            "Measured by `cargo xtask bench{args}` at commit {} on {},\nwith {}.\n\
+             All nodes and clients shared one machine:\n{}.\n",
+            commit(options)?,
+            output(Command::new("date").arg("+%F"))?,
+            versions(options)?,
+            probe::machine()?
+        );
+        eprintln!("{origin}");
+        let notes = format!("- Before the run: {}.\n", probe::measure()?);
+        let (began, rows) = (Instant::now(), Vec::new());
+        let report = Report { options, origin, began, rows, notes, failures: 0, has_ended: false };
+        report.save()?;
         Ok(report)
     }
 
-    pub(crate) fn line(&mut self, line: &str) {
-        println!("{line}");
-        self.0.extend([line, "\n"]);
+    pub(crate) fn record(&mut self, store: Store, mut row: Row, value: f64) {
+        self.progress(store, &format!("{}: {}", row.name, row.unit.show(value)));
+        if let Some(known) = self.rows.iter_mut().find(|known| known.name == row.name) {
+            known.samples.push((store, value));
+        } else {
+            row.samples.push((store, value));
+            self.rows.push(row);
+            self.rows.sort_by_key(|row| (row.section, row.place));
+        }
     }
 
-    /// `part`: the name in the marker comments. `None`: nothing is written.
-    pub(crate) async fn end(mut self, part: Option<&str>) -> Result<()> {
-        probe::wait_for_idle_disk().await;
-        self.line(&format!("\nThe machine afterwards: {}.", probe::measure()?));
-        let Some(part) = part else { return Ok(()) };
-        let path = in_repository("docs/performance.md");
-        let (text, begin, end) = (
-            std::fs::read_to_string(&path)?,
-            format!("<!-- begin {part} -->"),
-            format!("<!-- end {part} -->"),
-        );
-        let (before, rest) = text
-            .split_once(&begin)
-            .with_context(|| format!("{} has no {begin}", path.display()))?;
-        let (_, after) =
-            rest.split_once(&end).with_context(|| format!("{} has no {end}", path.display()))?;
-        Ok(std::fs::write(path, format!("{before}{begin}\n\n{}\n{end}{after}", self.0))?)
+    /// Something that a reader of the figures must know.
+    pub(crate) fn note(&mut self, store: Store, text: &str) {
+        self.progress(store, text);
+        self.notes += &format!("- {}: {text}.\n", store.name());
     }
+
+    pub(crate) fn failed(&mut self, store: Store, section: Section, error: &Error) {
+        self.failures += 1;
+        self.note(store, &format!("a trial for the table {} failed: {error:#}", marker(section)));
+    }
+
+    fn progress(&self, store: Store, text: &str) {
+        eprintln!("{:4} s  {}: {text}", self.began.elapsed().as_secs(), store.name());
+    }
+
+    pub(crate) fn end(mut self) -> Result<()> {
+        let minutes = self.began.elapsed().as_secs().div_ceil(60);
+        self.notes += &format!("- After {minutes} min, at its end: {}.\n", probe::measure()?);
+        self.has_ended = true;
+        for (_, text) in self.sections().iter().filter(|(_, text)| !text.is_empty()) {
+            println!("{text}");
+        }
+        self.save()?;
+        ensure!(self.failures == 0, "{} trials failed; the others are shown above", self.failures);
+        Ok(())
+    }
+
+    /// Replaces every section, also with nothing, so that figures of two runs are never mixed.
+    pub(crate) fn save(&self) -> Result<()> {
+        if !self.options.write {
+            return Ok(());
+        }
+        let stores = &self.options.stores;
+        let summary = table(self.rows.iter().filter(|row| row.in_readme), stores, Row::cell);
+        replace("README.md", "figures", &format!("{summary}\n{}", self.caption()))?;
+        for (name, text) in self.sections() {
+            replace(PAGE, &name, &text)?;
+        }
+        replace(PAGE, "chart", &format!("{CHART_LINK}\n"))?;
+        chart::draw(&self.rows, &in_repository(CHART))
+    }
+
+    fn caption(&self) -> String {
+        self.origin.clone() + if self.has_ended { "" } else { "**This run did not finish.**\n" }
+    }
+
+    fn sections(&self) -> Vec<(String, String)> {
+        let stores = &self.options.stores;
+        let mut sections = vec![("run".into(), format!("{}\n{}", self.caption(), self.notes))];
+        for &section in Section::value_variants() {
+            let rows = self.rows.iter().filter(|row| row.section == section);
+            sections.push((marker(section), table(rows, stores, Row::cell_with_range)));
+        }
+        let lost = [(Kvraft, Etcd), (Kvetcd, Etcd), (Kvraft, Redis)]
+            .into_iter()
+            .filter(|(ours, theirs)| stores.contains(ours) && stores.contains(theirs))
+            .map(|(ours, theirs)| losses(&self.rows, ours, theirs));
+        sections.push(("losses".into(), Vec::from_iter(lost).join("\n")));
+        sections
+    }
+}
+
+fn marker(section: Section) -> String {
+    section.to_possible_value().expect("none is skipped").get_name().to_owned()
+}
+
+/// Changes to the documentation do not count: they change no figure, and each run makes some.
+fn commit(options: &Options) -> Result<String> {
+    let git = |args: &str| {
+        let mut git = Command::new("git");
+        output(git.args(args.split(' ')).current_dir(in_repository("."))).unwrap_or_default()
+    };
+    let commit = git("rev-parse --short HEAD");
+    let changes = git("status --porcelain --untracked-files=no -- :!docs :!*.md");
+    let is_known = !commit.is_empty() && changes.is_empty();
+    ensure!(is_known || !options.write, "--write needs code that is committed to git\n{changes}");
+    Ok(if commit.is_empty() {
+        "(unknown)".to_owned()
+    } else if options.programs.is_some() {
+        commit + " (the programs may be of another)"
+    } else if is_known {
+        commit
+    } else {
+        commit + " (with uncommitted changes)"
+    })
+}
+
+fn versions(options: &Options) -> Result<String> {
+    let mut versions = Vec::new();
+    for &store in &options.stores {
+        let version = version(&options.program(store)?)?;
+        let numbers: Vec<u32> = version.split('.').flat_map(str::parse).collect();
+        let is_old = store == Etcd && numbers < vec![3, 5];
+        ensure!(!is_old, "etcd {version} is too old: {}", etcd::HOW_TO_INSTALL);
+        let name = if store == Kvetcd { "kvetcd" } else { store.name() };
+        versions.push(format!("{name} {version}"));
+    }
+    Ok(versions.join(", "))
+}
+
+fn replace(file: &str, name: &str, new: &str) -> Result<()> {
+    let (begin, end) = (format!("<!-- begin {name} -->"), format!("<!-- end {name} -->"));
+    let path = in_repository(file);
+    let text = std::fs::read_to_string(&path)?;
+    let (before, rest) =
+        text.split_once(&begin).with_context(|| format!("{file} has no {begin}"))?;
+    let (_, after) = rest.split_once(&end).with_context(|| format!("{file} has no {end}"))?;
+    // If a store has filled the disk, the earlier figures must stay.
+    let draft = path.with_extension("new");
+    std::fs::write(&draft, format!("{before}{begin}\n\n{new}\n{end}{after}"))?;
+    Ok(std::fs::rename(draft, path)?)
 }
 
 /// A path in the checkout from which this program was built.
