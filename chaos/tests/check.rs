@@ -153,16 +153,13 @@ fn a_browser_shows_the_wrong_answer_and_takes_no_value_for_markup() {
         .replace("\"x\"", "\"<script>\"")
         .replace(":2,", r#":"\"><img src=b>","#);
     std::fs::write(dir.path().join("history.jsonl"), history).expect("a file");
-    let run = |program: &str, args: &str| {
-        let mut command = Command::new(program);
-        command.args(args.split(' ')).current_dir(&dir);
-        tests::CommandOutput::run(command, b"")
-    };
-    run(env!("CARGO_BIN_EXE_chaos"), "check . --report page.html").expect_code(1);
+    let mut check = Command::new(env!("CARGO_BIN_EXE_chaos"));
+    check.args(["check", ".", "--report", "page.html"]).current_dir(&dir);
+    tests::CommandOutput::run(check, b"").expect_code(1);
     let page = std::fs::read_to_string(dir.path().join("page.html")).expect("a page");
     assert!(["<img", "<script", "<link", "url("].iter().all(|markup| !page.contains(markup)));
-    let args = "--headless --no-sandbox --disable-gpu --user-data-dir=profile --dump-dom page.html";
-    let dom = text(&run("chromium", args).expect_code(0).stdout);
+    let browser = tests::browser::chromium(dir.path(), "--dump-dom page.html");
+    let dom = text(&tests::CommandOutput::run(browser, b"").expect_code(0).stdout);
     assert!(dom.contains(r#"id="wrong">get "&lt;script&gt;" -&gt; "&lt;img src=a&gt;"<"#), "{dom}");
     assert_eq!((dom.matches("class=\"wrong\"").count(), dom.matches("<svg").count()), (1, 2));
 }

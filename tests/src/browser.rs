@@ -2,12 +2,22 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 
 use serde_json::{Value, json};
 
 use crate::wait::WAIT_MAX;
 use crate::{process, programs, wait_for};
+
+/// Runs a headless Chromium in `dir`, where it keeps its files. A shell reads `args`.
+pub fn chromium(dir: &Path, args: &str) -> Command {
+    let flags = "--headless --no-sandbox --disable-gpu --disable-dev-shm-usage";
+    let mut shell = programs::command("sh");
+    shell.args(["-c", &format!("exec chromium {flags} --user-data-dir=profile {args}")]);
+    // Chromium puts a socket into TMPDIR, and aborts if its path has more than 107 bytes.
+    shell.current_dir(dir).env("TMPDIR", "/proc/self/cwd");
+    shell
+}
 
 /// Chromium with one tab. It speaks the DevTools protocol on descriptors 3 and 4.
 pub struct Browser {
@@ -19,9 +29,8 @@ pub struct Browser {
 impl Browser {
     /// It keeps its profile in `dir`.
     pub fn open(url: &str, dir: &Path) -> Browser {
-        let mut shell = programs::command("sh");
-        shell.args(["-c", "exec chromium --headless --no-sandbox --disable-gpu --remote-debugging-pipe --user-data-dir=\"$0\" 3<&0 4>&1 > /dev/null 2>&1"]);
-        shell.arg(dir.join("profile")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut shell = chromium(dir, "--remote-debugging-pipe 3<&0 4>&1 > /dev/null 2>&1");
+        shell.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = process::spawn(shell).expect("it starts");
         let replies = BufReader::new(process.stdout.take().expect("a pipe"));
         let mut browser = Browser { process, replies, session: "".into() };

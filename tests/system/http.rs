@@ -302,17 +302,9 @@ fn the_status_page_follows_the_cluster_while_its_leader_is_killed() {
     cluster.wait_healthy();
     let ((leader, follower), term) = (cluster.leader_and_follower(), cluster.status().term());
     let profile = tempfile::tempdir().expect("a directory");
-    let mut browser = programs::command("chromium");
-    browser.args([
-        "--headless",
-        "--no-sandbox",
-        "--disable-gpu",
-        "--dump-dom",
-        "--virtual-time-budget=300000",
-    ]);
-    browser
-        .arg(format!("--user-data-dir={}", profile.path().display()))
-        .arg(format!("http://{}/", cluster.http_addr(leader)));
+    let args =
+        format!("--dump-dom --virtual-time-budget=300000 http://{}/", cluster.http_addr(leader));
+    let browser = tests::browser::chromium(profile.path(), &args);
     let page = std::thread::spawn(move || CommandOutput::run(browser, b""));
     wait_for("the page asks for metrics", WAIT_MAX, || {
         let (_, metrics) = get(&cluster, follower, "/metrics");

@@ -1,5 +1,6 @@
 //! The examples of the README: the demo, a single node, the unit file.
 
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -92,12 +93,18 @@ fn status_of_a_healthy_cluster_ends_with_0_and_of_a_degraded_one_with_1() {
     assert_eq!(status["verdict"], "degraded", "{status:#}");
 }
 
+/// The path of a socket has at most 107 bytes, so the directory of a test may be too deep for it.
+fn notify_socket() -> (UnixDatagram, tempfile::TempPath) {
+    let bound = tempfile::Builder::new().make_in("/tmp", |path| UnixDatagram::bind(path));
+    let (socket, path) = bound.expect("a socket").into_parts();
+    socket.set_read_timeout(Some(tests::wait::WAIT_MAX)).expect("a timeout");
+    (socket, path)
+}
+
 #[test]
 fn a_service_manager_is_notified_when_the_node_listens() {
     let mut cluster = Cluster::prepare(1);
-    let path = cluster.path().join("notify");
-    let socket = std::os::unix::net::UnixDatagram::bind(&path).expect("a socket");
-    socket.set_read_timeout(Some(tests::wait::WAIT_MAX)).expect("a timeout");
+    let (socket, path) = notify_socket();
     let mut command = cluster.run_command(0);
     command
         .env("NOTIFY_SOCKET", &path)
@@ -123,9 +130,7 @@ fn a_service_manager_waits_for_a_node_that_loads_its_data_for_long() {
         return;
     }
     let cluster = Cluster::prepare(1);
-    let path = cluster.path().join("notify");
-    let socket = std::os::unix::net::UnixDatagram::bind(&path).expect("a socket");
-    socket.set_read_timeout(Some(tests::wait::WAIT_MAX)).expect("a timeout");
+    let (socket, path) = notify_socket();
     let run = cluster.run_command(0);
     let mut command = programs::command("strace");
     command

@@ -47,8 +47,8 @@ pub(crate) const BUILD_AS_TESTS: [&str; 3] = ["build", "--workspace", "--test=ex
 pub(crate) fn temp_dir(name: &str) -> Result<PathBuf> {
     let parent = host::memory_dir().unwrap_or_else(|| {
         println!(
-            "/dev/shm is noexec or has less than 2 GiB free, so nodes use the disk: if it stalls \
-             for seconds, tests can fail"
+            "/dev/shm is missing, not writable, noexec or has less than 2 GiB free, so nodes use \
+             the disk: if it stalls for seconds, tests can fail"
         );
         target_dir().join("tmp")
     });
