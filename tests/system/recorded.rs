@@ -1,15 +1,22 @@
-//! A node, a dump and a resume token that earlier versions have written: see
+//! A node, its dumps, its backup and a resume token that earlier versions have written: see
 //! `tests/compat/README.md`.
 
 use std::path::Path;
 
-use clerk::{Purpose, ResumeToken};
+use clerk::{Clerk, Options, Purpose, ResumeToken};
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, CommandOutput};
-use wire::{CallId, Op, Reply, Request, SessionId};
+use tests::{Cluster, CommandOutput, programs};
+use wire::{
+    CallId, Compare, Condition, LockOp, NewLease, Op, Operand, Relation, Reply, Request, SessionId,
+    Step, Txn, Write,
+};
 
+use crate::backups::restore;
 use crate::members::{join, wait_for_voters};
+
+const VERSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compat");
+const README: &str = "tests/compat/README.md";
 
 /// Where the header of a segment has its length. A recorded segment ends with the last byte that is
 /// not zero.
@@ -48,43 +55,47 @@ fn with_zeros(path: &Path, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Runs a node through everything that its log can hold, and copies its files.
-fn record(dir: &Path) {
-    let mut cluster = Cluster::prepare(1);
-    let usual = std::mem::replace(
-        &mut cluster.run_args,
-        ["--max-log-entries", "10"].map(String::from).into(),
-    );
-    cluster.start_all();
-    cluster.wait_healthy();
-    cluster.kvcli(["user", "add", "app"]).expect_code(0);
-    cluster.kvcli(["user", "grant", "app", "write", "app/"]).expect_code(0);
-    for key in ["a", "b", "c"] {
-        for value in ["1", "2", "3", "4"] {
-            cluster.kvcli(["put", key, value]).expect_code(0);
-        }
-    }
-    wait_until("there is a snapshot", WAIT_MAX, || {
-        cluster.status().number("n1", "snapshot_index") > Some(0)
-    });
-    assert!(cluster.terminate(0).success());
-    cluster.run_args = usual; // no further snapshot, so that the log keeps what follows
-    cluster.start_node(0);
-    cluster.wait_healthy();
-    cluster.kvcli(["append", "a", " and\nmore"]).expect_code(0);
-    cluster.kvcli(["cas", "b", "5", "--expect", "4"]).expect_code(0);
-    cluster.kvcli(["delete", "c"]).expect_code(0);
-    cluster.kvcli(["put", "--ttl", "9y", "leased", "1"]).expect_code(0);
-    cluster.kvcli(["lease", "grant", "9y"]).expect_code(0);
-    cluster.kvcli(["user", "revoke", "app", "write", "app/"]).expect_code(0);
-    cluster.kvcli(["cluster", "pin-level", &wire::LEVEL_MAX.to_string()]).expect_code(0);
-    join(&mut cluster, &["add"], "n2");
-    wait_for_voters(&cluster, &["n1", "n2"]);
-    cluster.kvcli(["member", "remove", "n2"]).expect_code(0);
-    wait_for_voters(&cluster, &["n1"]);
-    cluster.terminate(1);
-    cluster.nodes.truncate(1);
+/// Runs `kvcli` with these words. It must succeed.
+fn run(cluster: &Cluster, words: &str) -> String {
+    String::from_utf8(cluster.kvcli(words.split(' ')).expect_code(0).stdout).expect("a text")
+}
 
+fn act_as_admin(cluster: &mut Cluster, version: &Path) {
+    cluster.kvcli_args = vec![format!("--token-file={}/root.token", version.display())];
+}
+
+/// Makes keys, leases, a lock and a user, all named after `name`.
+fn write_all_kinds(cluster: &Cluster, version: &Path, name: &str) {
+    let commands = "user add @; user grant @ write @/; user grant @ read all/; \
+        user revoke @ read all/; put @/a 1; append @/a \nmore; put @/b replaced; \
+        cas @/b 2 --expect replaced; incr @/c; delete @/c; put @/d 1; \
+        put --ttl 9y @/leased 1; lease grant 9y; cluster history 8MiB --age 1d";
+    for words in commands.replace('@', name).split("; ") {
+        run(cluster, words);
+    }
+    let [a, d, e] = ["a", "d", "e"].map(|key| format!("{name}/{key}").into_bytes());
+    let (relation, operand) = (Relation::Greater, Operand::Writes(9));
+    let inner = Txn {
+        compares: vec![Compare::Range { from: &a, to: Some(&d), relation, operand }],
+        then: vec![Step::Write { key: &a, write: Write::Delete }],
+        otherwise: vec![Step::DeleteRange { from: &d, to: Some(&e) }],
+    };
+    let txn = Txn {
+        compares: vec![Compare::Key { key: &a, condition: Condition::Present }],
+        then: vec![Step::Nested(inner), Step::Read(Default::default())],
+        otherwise: Vec::new(),
+    };
+    let token = clerk::read_token(&version.join("root.token")).ok();
+    let options = Options { token, ..Options::default() };
+    let clerk = Clerk::new([cluster.endpoints()], options).expect("an endpoint");
+    clerk.txn(&txn).expect("it is done");
+    let lease = NewLease::Ttl { ttl_ms: 1 << 32 };
+    let claim = Op::Lock(LockOp::Claim { name: &a, shared: false, lease });
+    clerk.submit(claim.into(), WAIT_MAX).wait().expect("it is free");
+}
+
+/// Runs `incr visits 3`, and returns its resume token.
+fn increment(cluster: &Cluster) -> ResumeToken {
     let (mut raw, welcome) = Raw::client(&cluster.nodes[0].client_addr);
     let call = CallId {
         session: SessionId(7),
@@ -96,7 +107,7 @@ fn record(dir: &Path) {
     wire::encode_write(&call, &Op::incr(b"visits", 3), &mut command);
     raw.request(1, &Request::Write { command: &command });
     assert!(matches!(raw.reply(), (1, Reply::Written(_))));
-    let token = ResumeToken {
+    ResumeToken {
         origin: None,
         purpose: Purpose::Write,
         cluster_id: welcome.cluster_id,
@@ -104,16 +115,48 @@ fn record(dir: &Path) {
         birth_index: call.birth_index,
         seq: call.seq,
         op_digest: ResumeToken::digest_of(&Op::incr(b"visits", 3).into()).expect("it is a write"),
-    };
-    let dump = cluster.kvcli(["dump"]).expect_code(0).stdout;
-    assert!(cluster.terminate(0).success());
-    if dir.join("n1").exists() {
-        std::fs::remove_dir_all(dir.join("n1")).expect("it can be removed");
     }
+}
+
+/// Fills both the snapshot and the log of a node, and copies its files.
+fn record(dir: &Path) {
+    assert!(!dir.join("n1").exists(), "this version is already recorded: see {README}");
+    std::fs::create_dir_all(dir).expect("a directory");
+    let save = |name, bytes: &[u8]| std::fs::write(dir.join(name), bytes).expect("it is writable");
+    let mut cluster = Cluster::prepare(1);
+    let usual = std::mem::replace(&mut cluster.run_args, vec!["--max-log-entries=10".into()]);
+    cluster.start_all();
+    cluster.wait_healthy();
+    save("token", increment(&cluster).to_string().as_bytes());
+    run(&cluster, "user add root");
+    save("root.token", run(&cluster, "user token root").as_bytes());
+    act_as_admin(&mut cluster, dir);
+    run(&cluster, "user grant root admin --all");
+    write_all_kinds(&cluster, dir, "snapshot");
+    let written = cluster.status().number("n1", "applied_index");
+    wait_until("a snapshot has all that", WAIT_MAX, || {
+        run(&cluster, "put filler 1");
+        cluster.status().number("n1", "snapshot_index") > written
+    });
+    assert!(cluster.terminate(0).success());
+    cluster.run_args = usual; // no further snapshot, so that the log keeps what follows
+    cluster.start_node(0);
+    cluster.wait_healthy();
+    write_all_kinds(&cluster, dir, "log");
+    run(&cluster, &format!("cluster pin-level {}", wire::LEVEL_MAX));
+    join(&mut cluster, &["add"], "n2");
+    wait_for_voters(&cluster, &["n1", "n2"]);
+    run(&cluster, "member remove n2");
+    wait_for_voters(&cluster, &["n1"]);
+    cluster.terminate(1);
+    cluster.nodes.truncate(1);
+
+    save("dump", run(&cluster, "dump").as_bytes());
+    save("dump.jsonl", run(&cluster, "dump -o jsonl").as_bytes());
+    save("backup", &cluster.kvcli(["backup", "-"]).expect_code(0).stdout);
+    assert!(cluster.terminate(0).success());
     copy(&cluster.nodes[0].data_dir, &dir.join("n1"), &without_zeros);
     std::fs::remove_file(dir.join("n1/lock")).expect("it can be removed");
-    std::fs::write(dir.join("dump"), dump).expect("it can be written");
-    std::fs::write(dir.join("token"), token.to_string()).expect("it can be written");
 }
 
 /// A node with a copy of the recorded directory. It does not run yet.
@@ -133,59 +176,66 @@ fn dump_files(cluster: &Cluster) -> String {
     String::from_utf8(printed).expect("a text")
 }
 
+/// Starts the node, and checks that it has the keys, leases and users of this version.
+fn start_and_compare(cluster: &mut Cluster, version: &Path, dump: &str) {
+    act_as_admin(cluster, version);
+    cluster.start_node(0);
+    cluster.wait_healthy();
+    assert_eq!(run(cluster, "dump"), dump);
+    assert!(!run(cluster, "lease list").is_empty());
+    assert!(["snapshot/", "log/"].iter().all(|prefix| run(cluster, "user list").contains(prefix)));
+}
+
 #[test]
 fn data_of_every_version_is_read() {
-    let versions = Path::new(env!("CARGO_MANIFEST_DIR")).join("compat");
-    let this_version = versions.join(env!("CARGO_PKG_VERSION"));
+    let this_version = Path::new(VERSIONS).join(env!("CARGO_PKG_VERSION"));
     if std::env::var_os("RECORD_FORMATS").is_some() {
         record(&this_version);
     }
-    assert!(this_version.exists(), "this version is not recorded yet: see tests/compat/README.md");
-    for version in std::fs::read_dir(&versions)
-        .expect("a directory")
-        .map(|entry| entry.expect("an entry").path())
-    {
-        if !version.is_dir() {
-            continue;
-        }
+    assert!(this_version.exists(), "this version is not recorded yet: see {README}");
+    let entries = std::fs::read_dir(VERSIONS).expect("a directory").flatten();
+    for version in entries.map(|entry| entry.path()).filter(|path| path.is_dir()) {
+        let dump = std::fs::read_to_string(version.join("dump")).expect("a dump");
         let mut cluster = recorded_node(&version);
         let printed = dump_files(&cluster);
-        let kinds = [
-            " put ",
-            " append ",
-            " cas ",
-            " delete ",
-            " incr ",
-            " announce ",
-            " level ",
-            " members ",
-            " no-op",
-            " session ",
-            " lease of ",
-            " grant a lease ",
-            " user app write prefix=app/",
-            " user app: revoke ",
-            "snapshot/",
-        ];
-        for kind in kinds {
-            assert!(printed.contains(kind), "no{kind}in {}:\n{printed}", version.display());
+        let kinds = " put , append , cas , delete , incr , announce , level , members , no-op, \
+            session , lease of , grant a lease , user snapshot write , user log: revoke ,.snap";
+        for kind in kinds.split(',') {
+            assert!(printed.contains(kind), "no {kind:?} in {}:\n{printed}", version.display());
         }
         assert!(!printed.contains("unreadable"), "{printed}");
 
-        cluster.start_node(0);
-        cluster.wait_healthy();
-        let dump = std::fs::read(version.join("dump")).expect("a dump");
-        let token = std::fs::read_to_string(version.join("token")).expect("a token");
+        start_and_compare(&mut cluster, &version, &dump);
+        assert_eq!(run(&cluster, "lock --list").lines().count(), 2);
+        assert!(run(&cluster, "history snapshot/b").contains("replaced"));
         // The node still knows that this call has run.
-        assert_eq!(
-            cluster.kvcli(["--resume", &token, "incr", "visits", "3"]).expect_code(0).stdout,
-            b"3\n"
-        );
-        assert_eq!(cluster.kvcli(["dump"]).expect_code(0).stdout, dump);
-        for key in ["a", "b", "visits"] {
-            cluster.kvcli(["delete", key]).expect_code(0);
+        let token = std::fs::read_to_string(version.join("token")).expect("a token");
+        assert_eq!(run(&cluster, &format!("--resume {token} incr visits 3")), "3\n");
+
+        for file in ["dump", "dump.jsonl", "backup"] {
+            let empty = Cluster::start(1);
+            empty.kvcli([Path::new("load"), &version.join(file)]).expect_code(0);
+            assert_eq!(run(&empty, "dump"), dump, "{file}");
         }
-        cluster.kvcli_reading(&dump, ["load"]).expect_code(0);
-        assert_eq!(cluster.kvcli(["dump"]).expect_code(0).stdout, dump);
+
+        cluster.kill(0);
+        let node = &cluster.nodes[0];
+        std::fs::remove_dir_all(&node.data_dir).expect("its directory");
+        let member = format!("n1={}", node.peer_addr);
+        restore(&version.join("backup"), &node.data_dir, &member).expect_code(0);
+        start_and_compare(&mut cluster, &version, &dump);
     }
+}
+
+#[test]
+fn the_files_of_released_versions_are_unchanged() {
+    let mut check = programs::command("sha256sum");
+    check.args(["--check", "--strict", "--quiet", "SHA256SUMS"]).current_dir(VERSIONS);
+    let checked = CommandOutput::run(check, b"");
+    assert_eq!(checked.code, 0, "a released version was changed: see {README}\n{checked}");
+    // The date in its heading marks a version as released.
+    let version = env!("CARGO_PKG_VERSION");
+    let is_released = include_str!("../../CHANGELOG.md").contains(&format!("## {version} - "));
+    let sums = std::fs::read_to_string(format!("{VERSIONS}/SHA256SUMS")).expect("it exists");
+    assert!(!is_released || sums.contains(&format!(" {version}/")), "no checksums: see {README}");
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use wire::limits::FRAME_BODY_LEN_MAX;
-use wire::{Command, FRAME_HEADER_LEN, Frame, FrameBuffer, Kind, PeerFrame, Request};
+use wire::{Command, FRAME_HEADER_LEN, Frame, FrameBuffer, Kind, Op, PeerFrame, Reply, Request};
 
 use crate::{checks, strategies};
 
@@ -21,7 +21,7 @@ fn with_frame<T>(bytes: &[u8], read: impl FnOnce(Frame<'_>) -> T) -> T {
     read(buffer.next().expect("a good checksum").expect("a whole frame"))
 }
 
-/// `Request Write Put`: the kind of a frame, and the variants in it.
+/// `Request Write Key Put`: the kind of a frame, and the variants in it.
 fn name(frame: Frame<'_>) -> String {
     let variant = |value: &dyn Debug| {
         format!("{value:?}")
@@ -35,14 +35,28 @@ fn name(frame: Frame<'_>) -> String {
         Kind::Hello => variant(&wire::decode_hello(frame).expect(is_decoded)),
         Kind::Request => match wire::decode_request(frame).expect(is_decoded).1 {
             Request::Write { command } => match Command::decode(command) {
-                Ok(Command::Write { op, .. }) => format!("Write {}", variant(&op)),
+                Ok(Command::Write { op, .. }) => {
+                    let inner = match op {
+                        Op::Key { write, .. } => variant(&write),
+                        Op::Lease(op) => variant(&op),
+                        Op::Lock(op) => variant(&op),
+                        Op::User(op) => variant(&op),
+                        Op::History(op) => variant(&op),
+                        Op::Txn { .. } => String::new(),
+                    };
+                    format!("Write {} {inner}", variant(&op))
+                }
                 Ok(command) => format!("Write {}", variant(&command)),
                 Err(_) => "Write Membership".to_owned(),
             },
             Request::ChangeMembers { change, .. } => format!("ChangeMembers {}", variant(&change)),
+            Request::Read(query) => format!("Read {}", variant(&query)),
             request => variant(&request),
         },
-        Kind::Reply => variant(&wire::decode_reply(frame).expect(is_decoded).1),
+        Kind::Reply => match wire::decode_reply(frame).expect(is_decoded).1 {
+            Reply::Written(written) => format!("Written {}", variant(&written.outcome)),
+            reply => variant(&reply),
+        },
         Kind::Raft => match wire::decode_peer(frame).expect(is_decoded) {
             PeerFrame::Raft { message, .. } => variant(&message),
             other => panic!("{other:?}"),
@@ -54,9 +68,10 @@ fn name(frame: Frame<'_>) -> String {
 
 /// One frame for each name, always the same.
 fn record(file: &Path) {
+    assert!(!file.exists(), "this version is already recorded: see tests/compat/README.md");
     let (mut runner, frames) = (TestRunner::deterministic(), strategies::frame());
     let mut recorded = BTreeMap::new();
-    for _ in 0..10_000 {
+    for _ in 0..100_000 {
         let bytes = frames.new_tree(&mut runner).expect("nothing is filtered").current();
         if bytes.len() <= RECORDED_LEN_MAX {
             recorded.entry(with_frame(&bytes, name)).or_insert(bytes);

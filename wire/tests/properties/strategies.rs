@@ -15,12 +15,12 @@ use wire::limits::{
 };
 use wire::{
     AccessToken, Announce, At, BusyReason, CallId, ChangeKind, ClaimState, ClusterLevel, Command,
-    Condition, EventsPage, EventsRead, Grant, Hello, KeyEvent, KeyLease, KeyRecord, LeaseId,
-    LeaseOp, LeaseStatus, LockClaim, LockOp, Member, MemberAddress, MemberChange, MemberRole,
-    MemberStatus, NewLease, NodeStatus, Op, OwnedOp, PeerFrame, PeerHello, Purpose, Query,
-    RangePage, RangeRead, Refused, RefusedReason, RejectedReason, Reply, Request, Role, RoleName,
-    SessionId, TokenHash, TxnBuilder, User, UserError, UserOp, Welcome, Write, WriteError,
-    WriteOutcome, Written,
+    Condition, EventsPage, EventsRead, Grant, Hello, HistoryOp, HistoryRoom, KeyEvent, KeyLease,
+    KeyRecord, LeaseId, LeaseKeys, LeaseOp, LeaseStatus, LockClaim, LockOp, Member, MemberAddress,
+    MemberChange, MemberRole, MemberStatus, NewLease, NodeStatus, Op, OwnedOp, PeerFrame,
+    PeerHello, Purpose, Query, RangePage, RangeRead, Refused, RefusedReason, RejectedReason, Reply,
+    Request, Role, RoleName, SessionId, TokenHash, TxnBuilder, User, UserError, UserOp, Welcome,
+    Write, WriteError, WriteOutcome, Written,
 };
 
 const LIMIT: u64 = raft::TERM_AND_INDEX_LIMIT;
@@ -229,6 +229,20 @@ fn query() -> impl Strategy<Value = Query> {
         range,
         any::<u64>().prop_map(|scan| Query::ScanNext { scan }),
         events_read().prop_map(Query::Events),
+        (any::<u64>(), bytes(), index(), lease_id()).prop_flat_map(
+            |(number, key, index, lease)| {
+                select(vec![
+                    Query::Leases { after: number },
+                    Query::WaitLock { name: key.clone(), token: index, wait_ms: 500, unused: true },
+                    Query::Locks { from: key.clone(), after: index },
+                    Query::Users,
+                    Query::WhoAmI,
+                    Query::Backup { part: number },
+                    Query::LeaseKeys { lease, from: Some(key) },
+                    Query::WhoIs { token: TokenHash([7; 32]) },
+                ])
+            }
+        ),
     ]
 }
 
@@ -355,11 +369,17 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
     let records = (index(), any::<Option<u64>>(), vec(record(), 0..4))
         .prop_map(|(position, age_ms, records)| Reply::Records { position, age_ms, records });
     let numbers = any::<(u64, [Option<u64>; 2])>();
-    let page = (index(), index(), numbers, option::of(bytes()), vec(record(), 0..4)).prop_map(
-        |(position, revision, (count, [age_ms, scan]), rest, records)| {
-            Reply::Range(RangePage { position, revision, age_ms, count, rest, scan, records })
-        },
-    );
+    let page = (index(), index(), numbers, option::of(bytes()), vec(record(), 0..4))
+        .prop_map(|(position, revision, (count, [age_ms, scan]), rest, records)| RangePage {
+            position,
+            revision,
+            age_ms,
+            count,
+            rest,
+            scan,
+            records,
+        })
+        .boxed();
     let busy = select(vec![
         BusyReason::Uncommitted,
         BusyReason::Waiting,
@@ -400,7 +420,17 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         Just(Reply::LeadershipLost),
         Just(Reply::SessionExpired),
         records,
-        page,
+        page.clone().prop_map(Reply::Range),
+        (written(), option::of(vec(page, 0..3)))
+            .prop_map(|(written, reads)| Reply::Transacted { written, reads }),
+        (index(), option::of(lease_status()), option::of(bytes()), vec(bytes(), 0..4)).prop_map(
+            |(revision, status, rest, keys)| Reply::LeaseKeys(LeaseKeys {
+                revision,
+                status,
+                rest,
+                keys
+            })
+        ),
         events_page().prop_map(Reply::Events),
         index().prop_map(|oldest| Reply::PositionGone { everywhere: false, oldest }),
         (option::of(user()), any::<bool>())
@@ -567,11 +597,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
 pub(crate) enum OwnedCommand {
     Write { call: CallId, op: u8, key: Vec<u8>, expect: (u8, Vec<u8>, u64), value: Vec<u8> },
     Transaction(CallId, OwnedOp),
-    Announce(Announce),
-    SetLevel(ClusterLevel),
-    Expire,
-    EndCaches(Vec<Index>),
-    AddAdmin(TokenHash),
+    Other(Command<'static>),
     User(CallId, String, u8, Role, Vec<u8>),
 }
 
@@ -581,10 +607,7 @@ impl OwnedCommand {
             OwnedCommand::Transaction(call, transaction) => {
                 Command::Write { call: *call, op: transaction.borrow().expect("it is valid") }
             }
-            OwnedCommand::Announce(announce) => Command::Announce(announce.clone()),
-            OwnedCommand::SetLevel(level) => Command::SetLevel(level.clone()),
-            OwnedCommand::Expire => Command::Expire,
-            OwnedCommand::AddAdmin(token) => Command::AddAdmin { token: *token },
+            OwnedCommand::Other(command) => command.clone(),
             OwnedCommand::User(call, name, which, role, prefix) => {
                 let op = match which {
                     0 => UserOp::Add { name },
@@ -604,7 +627,6 @@ impl OwnedCommand {
                 };
                 Command::Write { call: *call, op: Op::User(op) }
             }
-            OwnedCommand::EndCaches(tokens) => Command::EndCaches { tokens: tokens.clone() },
             OwnedCommand::Write { call, op, key, expect, value } => {
                 let expect = match expect {
                     (0, ..) => Condition::Absent,
@@ -639,6 +661,11 @@ impl OwnedCommand {
                         shared: call.seq.is_multiple_of(2),
                         ttl_ms: call.seq,
                     }),
+                    11 => {
+                        Op::History(HistoryOp::Compact { position: call.seq, keep_changes: true })
+                    }
+                    12 => Op::History(HistoryOp::SetBudget { bytes: call.seq }),
+                    13 => Op::History(HistoryOp::SetAge { age_ms: call.seq }),
                     _ => Op::incr(key, call.seq.cast_signed()),
                 };
                 Command::Write { call: *call, op }
@@ -655,9 +682,10 @@ fn new_lease(number: u64) -> NewLease {
 }
 
 fn lease_op(number: u64) -> LeaseOp {
-    match (new_lease(number), number % 4) {
+    match (new_lease(number), number % 3) {
         (NewLease::Ttl { ttl_ms }, _) => LeaseOp::Grant { ttl_ms },
         (NewLease::Existing { lease }, 0) => LeaseOp::Keep { lease },
+        (NewLease::Existing { lease }, 1) => LeaseOp::GrantAs { lease, ttl_ms: 500 },
         (NewLease::Existing { lease }, _) => LeaseOp::Revoke { lease },
     }
 }
@@ -703,7 +731,7 @@ pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
             },
         )
     };
-    let write = (call(), 0_u8..12, bytes(), (0_u8..3, bytes(), any::<u64>()), bytes()).prop_map(
+    let write = (call(), 0_u8..15, bytes(), (0_u8..3, bytes(), any::<u64>()), bytes()).prop_map(
         |(call, op, key, expect, value)| OwnedCommand::Write { call, op, key, expect, value },
     );
     let announce = (
@@ -716,7 +744,7 @@ pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
         option::of(start()),
     )
         .prop_map(|(node, disk_id, client_addr, peer_addr, level, start, refused_start)| {
-            OwnedCommand::Announce(Announce {
+            Command::Announce(Announce {
                 node,
                 disk_id,
                 client_addr,
@@ -729,19 +757,21 @@ pub(crate) fn command() -> impl Strategy<Value = OwnedCommand> {
     let user = (call(), text(NAME_LEN_MAX), 0_u8..8, role(), bytes()).prop_map(
         |(call, name, which, role, prefix)| OwnedCommand::User(call, name, which, role, prefix),
     );
-    let admin = any::<[u8; 32]>().prop_map(|hash| OwnedCommand::AddAdmin(TokenHash(hash)));
+    let other = prop_oneof![
+        announce,
+        any::<[u8; 32]>().prop_map(|hash| Command::AddAdmin { token: TokenHash(hash) }),
+        level().prop_map(Command::SetLevel),
+        Just(Command::Expire),
+        vec(index(), 0..4).prop_map(|tokens| Command::EndCaches { tokens }),
+        any::<[u32; 3]>().prop_map(|[memory_bytes, disk_bytes, free_space_bytes]| {
+            Command::TrimHistory {
+                room: HistoryRoom { memory_bytes, disk_bytes, free_space_bytes },
+            }
+        }),
+    ];
     let transaction = (call(), transaction())
         .prop_map(|(call, transaction)| OwnedCommand::Transaction(call, transaction));
-    prop_oneof![
-        4 => write,
-        2 => transaction,
-        1 => user,
-        1 => admin,
-        1 => announce,
-        1 => level().prop_map(OwnedCommand::SetLevel),
-        1 => Just(OwnedCommand::Expire),
-        1 => vec(index(), 0..4).prop_map(OwnedCommand::EndCaches)
-    ]
+    prop_oneof![4 => write, 2 => transaction, 1 => user, 5 => other.prop_map(OwnedCommand::Other)]
 }
 
 fn member_role() -> impl Strategy<Value = MemberRole> {
