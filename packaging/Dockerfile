@@ -9,6 +9,7 @@ RUN cargo xtask dist /dist && tar --extract --file /dist/kvraft-*-linux.tar.gz -
 
 FROM scratch
 COPY --from=build /dist/bin/kvnode /dist/bin/kvcli /dist/bin/kvetcd /usr/bin/
+COPY --from=build /dist/share/doc/kvraft/copyright /dist/share/doc/kvraft/LICENSE* /usr/share/doc/kvraft/
 COPY --from=build --chown=10001:10001 /dist/data /data
 USER 10001:10001
 VOLUME /data

@@ -51,7 +51,7 @@ impl Machine {
             if ran.stdout.starts_with(b"running") { Ok(()) } else { Err(ran.to_string()) }
         });
         let programs = programs.display();
-        machine.run(&format!("{programs}/xtask dist --programs {programs} /srv"));
+        machine.run(&format!("{programs}/xtask dist --quick --programs {programs} /srv"));
         // After each installation, dpkg would read all manual pages of this system.
         machine.run("rm -f /var/lib/man-db/auto-update");
         machine

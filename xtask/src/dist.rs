@@ -1,48 +1,36 @@
 //! Packs the programs: a `.deb`, and a tarball with the same files for other systems. `dpkg-deb` is
 //! on every Debian machine and needs only a directory with the files, which the tarball needs, too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::install::{PACKAGES, PROGRAMS, copy_programs};
 use crate::{cargo, read, root, shell, target_dir};
 
-const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The permissions of packed files must not depend on the umask of the user who packs them.
+const MODES: &str = "u=rwX,go=rX";
 
-pub(crate) fn run(programs: Option<PathBuf>, to: Option<PathBuf>) -> Result<()> {
+pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -> Result<()> {
     let to = to.unwrap_or_else(|| target_dir().join("dist"));
-    let files = to.join("files");
+    let files = to.join("kvraft-files");
     if files.exists() {
         std::fs::remove_dir_all(&files)
             .with_context(|| format!("cannot remove {}", files.display()))?;
     }
-    // Those of a test are packed as they are, which takes less than a second.
-    let is_test = programs.is_some();
-    let programs = programs.map_or_else(build, Ok)?;
-    collect(&programs, &files.join("usr"))?;
-    if !is_test {
-        write(
-            &files.join("usr/share/doc/kvraft/LICENSES-LIBRARIES"),
-            licences()?.as_bytes(),
-            0o644,
-        )?;
-        let name = format!("kvraft-{VERSION}-{}-linux", std::env::consts::ARCH);
-        let tarball = to.join(format!("{name}.tar.gz"));
-        let mut tar = Command::new("tar");
-        tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file"])
-            .arg(&tarball);
-        shell::run(
-            tar.arg("--directory")
-                .arg(&files)
-                .arg(format!("--transform=s/^usr/{name}/"))
-                .arg("usr"),
-        )?;
+    collect(&programs.map_or_else(build, Ok)?, &files.join("usr"))?;
+    if quick {
+        pack_deb(&files, &to, "-Znone")?;
+    } else {
+        collect_licences(&files.join("usr/share/doc/kvraft"))?;
+        let (tarball, deb) = (pack_tarball(&files, &to)?, pack_deb(&files, &to, "-Zxz")?);
+        let sums = std::fs::File::create(to.join("SHA256SUMS"))?;
+        shell::run(Command::new("sha256sum").arg(tarball).args(deb).current_dir(&to).stdout(sums))?;
     }
-    pack_deb(&files, &to, if is_test { "-Znone" } else { "-Zxz" })?;
     std::fs::remove_dir_all(&files)?;
     println!("the packages are in {}", to.display());
     Ok(())
@@ -53,8 +41,7 @@ pub(crate) fn run(programs: Option<PathBuf>, to: Option<PathBuf>) -> Result<()> 
 fn build() -> Result<PathBuf> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = cargo();
-    build.args(["build", "--profile", "dist", "--target", &target, "--package", "kvraft-pages"]);
-    build.args(PROGRAMS.iter().flat_map(|program| ["--package", program]));
+    build.args(["build", "--locked", "--profile", "dist", "--target", &target]).args(PACKAGES);
     shell::run(build.env("RUSTFLAGS", "-C target-feature=+crt-static"))?;
     Ok(target_dir().join(target).join("dist"))
 }
@@ -66,11 +53,8 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
             std::fs::read(from).with_context(|| format!("cannot read {}", from.display()))?;
         write(&usr.join(to), &bytes, mode)
     };
-    for program in PROGRAMS {
-        copy(&programs.join(program), &format!("bin/{program}"), 0o755)?;
-    }
+    copy_programs(programs, usr)?;
     copy(&root().join("packaging/systemd/backup"), "lib/kvraft/backup", 0o755)?;
-    shell::run(Command::new(programs.join("pages")).arg(usr.join("share")))?;
     for (from, to) in [
         ("packaging/systemd/kvnode@.service", "lib/systemd/system/kvnode@.service"),
         ("packaging/systemd/kvetcd.service", "lib/systemd/system/kvetcd.service"),
@@ -84,32 +68,41 @@ fn collect(programs: &Path, usr: &Path) -> Result<()> {
         ("packaging/monitoring/alerts.yml", "share/kvraft/monitoring/alerts.yml"),
         ("packaging/monitoring/dashboard.json", "share/kvraft/monitoring/dashboard.json"),
         ("packaging/debian/copyright", "share/doc/kvraft/copyright"),
-        ("LICENSE-APACHE", "share/doc/kvraft/LICENSE-APACHE"),
-        ("LICENSE-MIT", "share/doc/kvraft/LICENSE-MIT"),
-        ("README.md", "share/doc/kvraft/README.md"),
-        ("ARCHITECTURE.md", "share/doc/kvraft/ARCHITECTURE.md"),
-        ("CHANGELOG.md", "share/doc/kvraft/CHANGELOG.md"),
-        ("CONTRIBUTING.md", "share/doc/kvraft/CONTRIBUTING.md"),
     ] {
         copy(&root().join(from), to, 0o644)?;
     }
     for file in crate::workspace::files()? {
         if let Some(name) = file.strip_prefix("chaos/systems/") {
             copy(&root().join(&file), &format!("share/kvraft/systems/{name}"), 0o644)?;
+        } else if file.starts_with("docs/")
+            || file.starts_with("LICENSE-")
+            || (file.ends_with(".md") && !file.contains('/'))
+        {
+            copy(&root().join(&file), &format!("share/doc/kvraft/{file}"), 0o644)?;
         }
-    }
-    for page in crate::workspace::files()?.iter().filter(|path| path.starts_with("docs/")) {
-        copy(&root().join(page), &format!("share/doc/kvraft/{page}"), 0o644)?;
     }
     Ok(())
 }
 
-fn pack_deb(files: &Path, to: &Path, compression: &str) -> Result<()> {
+/// Returns the name of the file.
+fn pack_tarball(files: &Path, to: &Path) -> Result<String> {
+    let name = format!("kvraft-{VERSION}-{}-linux", std::env::consts::ARCH);
+    let (tarball, mut tar) = (format!("{name}.tar.gz"), Command::new("tar"));
+    tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--mode", MODES]);
+    tar.arg("--file").arg(to.join(&tarball)).arg("--directory").arg(files);
+    shell::run(tar.arg(format!("--transform=s/^usr/{name}/")).arg("usr"))?;
+    Ok(tarball)
+}
+
+/// Returns the name of the file, if this machine can make it.
+fn pack_deb(files: &Path, to: &Path, compression: &str) -> Result<Option<String>> {
+    let Some(architecture) = shell::output("dpkg", &["--print-architecture"]) else {
+        println!("the .deb is left out: it needs dpkg, which Debian and its relatives have");
+        return Ok(None);
+    };
     // Where zsh looks for the completions of packages on Debian.
     let zsh = files.join("usr/share/zsh");
     std::fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions"))?;
-    let architecture = shell::output("dpkg", &["--print-architecture"])
-        .context("there is no dpkg here: only Debian and its relatives can make a .deb")?;
     let architecture = architecture.trim();
     let size = shell::output("du", &["--summarize", "--block-size=1K", &files.to_string_lossy()])
         .context("cannot run du")?;
@@ -129,13 +122,12 @@ fn pack_deb(files: &Path, to: &Path, compression: &str) -> Result<()> {
             0o755,
         )?;
     }
-    let deb = to.join(format!("kvraft_{VERSION}_{architecture}.deb"));
-    shell::run(
-        Command::new("dpkg-deb")
-            .args(["--root-owner-group", compression, "--build"])
-            .arg(files)
-            .arg(deb),
-    )
+    shell::run(Command::new("chmod").args(["--recursive", MODES]).arg(files))?;
+    let (deb, mut dpkg) =
+        (format!("kvraft_{VERSION}_{architecture}.deb"), Command::new("dpkg-deb"));
+    dpkg.args(["--root-owner-group", compression, "--build"]).arg(files).arg(to.join(&deb));
+    shell::run(&mut dpkg)?;
+    Ok(Some(deb))
 }
 
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
@@ -147,64 +139,81 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
     write().with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// The licences of all libraries in the programs, each text once, with the names of those that it
-/// is for.
+/// Static programs contain crates, Rust's standard library and the C library.
+fn collect_licences(doc: &Path) -> Result<()> {
+    let rust = shell::output("rustc", &["--print=sysroot"]).context("cannot run rustc")?;
+    let rust = format!("{}/share/doc/rust/COPYRIGHT-library.html", rust.trim());
+    for (from, name) in [
+        (rust.as_str(), "LICENSES-RUST.html"),
+        ("/usr/share/doc/libc6/copyright", "LICENSES-GLIBC"),
+        ("/usr/share/common-licenses/LGPL-2.1", "LICENSES-GLIBC-LGPL"),
+    ] {
+        if let Err(error) = std::fs::copy(from, doc.join(name)) {
+            println!("{name} is left out, so do not publish these packages: {from}: {error}");
+        }
+    }
+    write(&doc.join("LICENSES-LIBRARIES"), licences_of_crates()?.as_bytes(), 0o644)
+}
+
+/// A list of the crates in the programs, with licence and repository. Then each text of a licence
+/// once, with the names of the crates that it is for.
 ///
 /// Not cargo-about: every machine and image that packs would first have to build that program, and
 /// its configuration and template would replace this one function.
-fn licences() -> Result<String> {
+fn licences_of_crates() -> Result<String> {
     let mut tree = cargo();
-    tree.args([
-        "tree",
-        "--edges",
-        "normal,no-proc-macro",
-        "--prefix",
-        "none",
-        "--format",
-        "{p}|{l}",
-    ]);
-    tree.args(PROGRAMS.iter().flat_map(|program| ["--package", program]));
-    let output = tree.output().context("cannot run cargo tree")?;
-    let home = std::env::var_os("CARGO_HOME")
-        .map(PathBuf::from)
-        .or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")));
-    let sources: Vec<PathBuf> =
-        std::fs::read_dir(home.context("HOME is not set")?.join("registry/src"))?
-            .map(|entry| Ok(entry?.path()))
-            .collect::<Result<_>>()?;
-    let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for line in String::from_utf8_lossy(&output.stdout).lines() {
-        // Empty between the trees of two programs. Our own packages have a path in brackets.
-        let Some((package, names)) =
-            line.split_once('|').filter(|(package, _)| !package.contains(" ("))
-        else {
-            continue;
-        };
-        let names = names.trim_end_matches(" (*)");
-        let directory = package.replace(" v", "-");
-        let files = sources
-            .iter()
-            .filter_map(|source| std::fs::read_dir(source.join(&directory)).ok())
-            .flatten()
-            .flatten();
-        let is_licence = |name: &str| {
-            ["LICEN", "COPYING", "COPYRIGHT", "NOTICE"]
-                .iter()
-                .any(|word| name.to_uppercase().starts_with(word))
-        };
-        let files = files.filter(|file| {
-            file.path().is_file() && is_licence(&file.file_name().to_string_lossy())
-        });
-        for text in files.map(|file| std::fs::read_to_string(file.path())) {
-            texts.entry(text?).or_default().push(format!("{package} ({names})"));
+    tree.args(["tree", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}: {l} {r}"]);
+    let tree = tree.args(PROGRAMS.map(|program| format!("--package={program}"))).output()?;
+    ensure!(tree.status.success(), "cargo tree: {}", String::from_utf8_lossy(&tree.stderr));
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).context("no HOME")?;
+    let registries = Vec::from_iter(std::fs::read_dir(home.join("registry/src"))?.flatten());
+    let (mut all, mut texts) = (String::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let tree = String::from_utf8(tree.stdout)?.replace(" (*)", "");
+    // Our own crates have their path in brackets.
+    for line in BTreeSet::from_iter(tree.lines().filter(|line| !line.contains(" (/"))) {
+        let Some((package, _)) = line.split_once(": ") else { continue };
+        all += &format!("{line}\n");
+        let mut dirs = registries.iter().map(|dir| dir.path().join(package.replace(" v", "-")));
+        let dir =
+            dirs.find(|dir| dir.exists()).with_context(|| format!("no source of {package}"))?;
+        // Subfolders have the licences of bundled code, such as the C sources of mimalloc.
+        let names = r".*/\(licen\|copying\|copyright\|notice\)[^/]*";
+        let found =
+            shell::output("find", &[&dir.to_string_lossy(), "-type", "f", "-iregex", names]);
+        for file in found.context("cannot run find")?.lines() {
+            texts.entry(std::fs::read_to_string(file)?).or_default().insert(package);
         }
     }
-    ensure!(!texts.is_empty(), "no licences of libraries in {sources:?}");
-    let mut all = String::new();
-    for (text, mut packages) in texts {
-        packages.sort_unstable();
-        packages.dedup();
-        all += &format!("{}\n\n{text}\n\n{}\n\n", packages.join(", "), "=".repeat(80));
+    for (text, packages) in texts {
+        all +=
+            &format!("\n{}\n{}\n\n{text}\n", "=".repeat(80), Vec::from_iter(packages).join(", "));
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packages_have_checksums_licences_and_no_debug_information() {
+        if host::lacks("dpkg", "packages_have_checksums_licences_and_no_debug_information") {
+            return;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let sh = |script| shell::run(Command::new("sh").args(["-ec", script]).current_dir(&dir));
+        let make_programs = r#"echo 'int main() {}' | cc -g -x c -o kvnode -
+            grep -q debug_info kvnode; ln kvnode kvcli; ln kvnode kvetcd; ln kvnode chaos
+            printf '#!/bin/sh\nmkdir -p "$1/zsh/site-functions"' > pages; chmod +x pages"#;
+        sh(make_programs).unwrap();
+        run(Some(dir.path().into()), false, Some(dir.path().into())).unwrap();
+        let check = "sha256sum *.tar.gz *.deb | cmp - SHA256SUMS; tar xf *.tar.gz; dpkg -x *.deb .
+            for prefix in usr kvraft-*-linux; do
+                $prefix/bin/kvnode
+                if grep debug_info $prefix/bin/*; then exit 1; fi
+                grep -q 'Microsoft Corporation' $prefix/share/doc/kvraft/LICENSES-LIBRARIES
+            done";
+        sh(check).unwrap();
+    }
 }

@@ -1,12 +1,13 @@
 //! Builds the programs and copies them to their places.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
 use crate::shell;
 
+pub(crate) const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
 pub(crate) const PACKAGES: &[&str] =
     &["-p", "kvnode", "-p", "kvcli", "-p", "kvetcd", "-p", "chaos", "-p", "kvraft-pages"];
 
@@ -15,20 +16,9 @@ pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     // As in packages: these take a few minutes longer to build than `--release`, and write about a
     // tenth more per second.
     shell::run(crate::cargo().args(["build", "--profile", "dist"]).args(PACKAGES))?;
-    let built = crate::target_dir().join("dist");
-    let bin = prefix.join("bin");
-    std::fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
-    for program in ["kvnode", "kvcli", "kvetcd", "chaos"] {
-        // A running program cannot be written to, but it can be replaced.
-        let (new, place) = (bin.join(format!(".{program}.new")), bin.join(program));
-        std::fs::copy(built.join(program), &new)
-            .with_context(|| format!("cannot write {}", new.display()))?;
-        std::fs::rename(&new, &place)
-            .with_context(|| format!("cannot replace {}", place.display()))?;
-        println!("installed {}", place.display());
-    }
-    let share = prefix.join("share");
-    shell::run(Command::new(built.join("pages")).arg(&share))?;
+    copy_programs(&crate::target_dir().join("dist"), &prefix)?;
+    let (bin, share) = (prefix.join("bin"), prefix.join("share"));
+    println!("installed {} in {}", PROGRAMS.join(", "), bin.display());
     println!(
         "installed their manual pages, and completions for bash, zsh and fish, under {}",
         share.display()
@@ -44,6 +34,22 @@ pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
         println!("{} is not in your PATH: export PATH={}:$PATH", bin.display(), bin.display());
     }
     Ok(())
+}
+
+/// Copies the programs to `prefix`, and writes their manual pages and completions. The copies have
+/// no debug information, but keep their symbols, so that a backtrace names functions.
+pub(crate) fn copy_programs(built: &Path, prefix: &Path) -> Result<()> {
+    let bin = prefix.join("bin");
+    std::fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
+    for program in PROGRAMS {
+        // A running program cannot be written to, but it can be replaced.
+        let (new, place) = (bin.join(format!(".{program}.new")), bin.join(program));
+        let mut strip = Command::new("strip");
+        shell::run(strip.arg("--strip-debug").arg(built.join(program)).arg("-o").arg(&new))?;
+        std::fs::rename(&new, &place)
+            .with_context(|| format!("cannot replace {}", place.display()))?;
+    }
+    shell::run(Command::new(built.join("pages")).arg(prefix.join("share")))
 }
 
 /// The system's directory if it is writable, otherwise the user's own.
