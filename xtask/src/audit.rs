@@ -1,0 +1,54 @@
+//! Checks the dependencies against `deny.toml`, with cargo-deny. A finding fails the job. A check
+//! that this machine cannot make is reported as not run.
+
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::{root, shell, target_dir};
+
+pub(crate) fn run(install: bool) -> Result<()> {
+    let dir = target_dir().join("audit");
+    let programs = ["cargo-deny".to_owned(), format!("{}/bin/cargo-deny", dir.display())];
+    let find = || programs.iter().find(|program| shell::output(program, &["--version"]).is_some());
+    if install && find().is_none() {
+        // Prebuilt, because compiling it takes minutes.
+        let args = "create --quiet --yes --channel conda-forge cargo-deny=0.19 --prefix".split(' ');
+        if let Err(error) = shell::run(Command::new("micromamba").args(args).arg(&dir)) {
+            println!("{error:#}");
+        }
+    }
+    let summary = match find() {
+        Some(program) => check(|args| {
+            shell::run(Command::new(program).args(args.split(' ')).current_dir(root()))
+        })?,
+        None => {
+            "licences and advisories: not run: cargo-deny is missing \
+             (cargo install --locked cargo-deny)"
+        }
+    };
+    println!("{summary}");
+    Ok(())
+}
+
+fn check(deny: impl Fn(&str) -> Result<()>) -> Result<&'static str> {
+    deny("check licenses sources")?;
+    // A step of its own, because a failed download has the same exit code as a finding.
+    if deny("fetch db").is_err() {
+        return Ok("licences: passed\nadvisories: not run: their database cannot be fetched");
+    }
+    deny("check --disable-fetch advisories")?;
+    Ok("licences: passed\nadvisories: passed")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_finding_fails_and_an_unreachable_database_is_reported_as_not_run() {
+        let failing = |step| {
+            super::check(|args| if args.contains(step) { anyhow::bail!("no") } else { Ok(()) })
+        };
+        assert!(failing("licenses").is_err() && failing("advisories").is_err());
+        assert!(failing("fetch db").unwrap().contains("advisories: not run"));
+    }
+}
