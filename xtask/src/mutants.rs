@@ -470,7 +470,7 @@ impl Sandbox {
         // These tests build the programs that they start, and a failure of that build must not
         // count as a catch.
         let started: &[&str] = match program.last().map(String::as_str) {
-            Some("system") => &["--bin=kvnode", "--bin=kvcli"],
+            Some("system" | "gateway") => &["--bin=kvnode", "--bin=kvcli"],
             Some("real") => &["--bin=kvnode", "--bin=kvcli", "--bin=kvetcd", "--bin=chaos"],
             _ => &[],
         };
