@@ -126,7 +126,7 @@ impl fmt::Display for Reason {
                 f.write_str("busy: another change of the members is not finished")
             }
             Reason::Busy(BusyReason::Unwanted) => {
-                f.write_str("busy: writers are waiting for this cache's claim to end")
+                f.write_str("busy: a write is waiting for a cache to release its keys")
             }
             Reason::Busy(BusyReason::Log) => {
                 f.write_str("busy: its log waits to be compacted, or for a member to catch up")

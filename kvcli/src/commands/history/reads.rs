@@ -26,7 +26,8 @@ pub(crate) fn explain(mut failure: Failure) -> Failure {
     }
     if let Failure::Clerk { error: ClerkError::PositionGone { oldest }, hint, .. } = &mut failure {
         *hint = Some(format!(
-            "the oldest position that can be read is {}; for older values: kvcli load BACKUP",
+            "the oldest position that can be read is {}; for older values: kvcli load BACKUP \
+             --prefix PREFIX --dry-run",
             oldest.0
         ));
     }
