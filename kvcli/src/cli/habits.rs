@@ -20,7 +20,7 @@ const HABITS: &[(&str, &str, &str)] = &[
     ("revert", "--at", "revert KEY --to POSITION"),
     ("scan", "--prefix", "scan PREFIX"),
     ("watch", "--prefix", "watch PREFIX"),
-    ("watch", "--rev", "watch PREFIX --since POSITION"),
+    ("watch", "--rev", "watch PREFIX --since REVISION-1"),
     ("lease", "keep-alive", "lease keep ID --every TIME"),
     ("lease", "timetolive", "lease list"),
     ("", "compaction", "compact POSITION"),
