@@ -135,7 +135,7 @@ const JUDGES: [Judge; 13] = [
     },
     Judge {
         name: "patroni",
-        title: "Patroni fails a PostgreSQL over",
+        title: "Patroni performs a PostgreSQL failover",
         checks: 3,
         is_quick: false,
         packages: &["patroni", "python3-etcd", "postgresql"],
@@ -195,8 +195,12 @@ pub(crate) fn run(options: Options) -> Result<()> {
     println!("\n{table}");
     ensure!(failed.is_empty(), "failed, see above: cargo xtask compat {}", failed.join(" "));
     if judges.len() == JUDGES.len() {
+        // It names the commit, also for programs from elsewhere.
+        let built = shell::output(&programs.join("kvcli").to_string_lossy(), &["-V"]);
         write_page(&format!(
-            "{table}\n| excluded from | reason | tests |\n|---|---|---|\n{exceptions}"
+            "`cargo xtask compat` wrote these tables for the programs of {}.\n\n{table}\n\
+             | excluded from | reason | tests |\n|---|---|---|\n{exceptions}",
+            built.context("kvcli does not tell its version")?.trim()
         ))?;
     }
     Ok(())
