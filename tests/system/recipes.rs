@@ -93,3 +93,9 @@ fn a_lock_for_a_program() {
             .starts_with("working with token ")
     );
 }
+
+#[test]
+fn a_cron_job_on_only_one_host() {
+    let text = run("A cron job on only one host", "true");
+    assert_eq!(text, "writing the report\nskipped with code 1\n");
+}
