@@ -125,7 +125,7 @@ impl Leases {
             }
             LeaseOp::Revoke { lease } => {
                 self.known.get_mut(&lease).expect("it is alive").end_ms = 0;
-                return self.pass(time_ms);
+                return self.pass(time_ms.max(1)); // a deadline of 0 has not passed at 0
             }
         }
         Vec::new()
@@ -232,5 +232,18 @@ impl Leases {
                 .count() as u64,
         };
         self.known.iter().map(status).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_can_be_revoked_in_the_first_millisecond_of_a_cluster() {
+        let (mut leases, lease) = (Leases::default(), LeaseId::granted_at(Index(6)));
+        leases.grant(lease, 300, 0, false);
+        leases.change(LeaseOp::Revoke { lease }, lease, 0);
+        assert_eq!(leases.list(0), []);
     }
 }
