@@ -212,7 +212,7 @@ impl Replica {
     /// leases end with entries.
     pub(crate) fn end_leases(&mut self, state: &State) {
         let (leases, now_ms) = (&state.keyspace.leases, self.clock.now_ms());
-        let is_due = leases.next_end_ms().is_some_and(|end_ms| end_ms < now_ms);
+        let is_due = leases.has_ended(now_ms);
         // If all nodes fail, the time of leases goes on from the last entry.
         let idle_ms = now_ms.saturating_sub(self.clock.last_entry_ms);
         let is_old = leases.count() > 0 && idle_ms >= limits::LEASE_CLOCK_MS;

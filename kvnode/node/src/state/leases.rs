@@ -53,6 +53,11 @@ pub(crate) enum Ended {
     Lease(LeaseId),
 }
 
+/// A revoked lease has the deadline 0, which counts as past even while cluster time is still 0.
+fn is_past(end_ms: u64, time_ms: u64) -> bool {
+    end_ms < time_ms.max(1)
+}
+
 impl Leases {
     /// The lease for a key that is written at `index`: grants it, or finds it. `None`: it does not
     /// exist, or has ended.
@@ -117,7 +122,7 @@ impl Leases {
     /// Whether the lease exists and has not ended. One that has ended may still have keys, which
     /// the next entries delete.
     pub(crate) fn is_alive(&self, id: LeaseId, time_ms: u64) -> bool {
-        self.table.get(&id).is_some_and(|lease| time_ms <= lease.end_ms)
+        self.table.get(&id).is_some_and(|lease| !is_past(lease.end_ms, time_ms))
     }
 
     fn set_end(&mut self, index: Index, id: LeaseId, end_ms: impl FnOnce(&Lease) -> u64) -> bool {
@@ -132,14 +137,14 @@ impl Leases {
 
     /// The next key or lease to delete at this time. Keys are deleted before their lease.
     pub(crate) fn next_ended(&self, time_ms: u64) -> Option<Ended> {
-        let (_, id) = self.by_end.first().filter(|(end_ms, _)| *end_ms < time_ms)?;
+        let (_, id) = self.by_end.first().filter(|(end_ms, _)| is_past(*end_ms, time_ms))?;
         let first_key = self.keys.range((*id, Box::default())..).next().filter(|(of, _)| of == id);
         Some(first_key.map_or(Ended::Lease(*id), |(_, key)| Ended::Key(*id, key.clone())))
     }
 
-    /// The next lease ends after this cluster time.
-    pub(crate) fn next_end_ms(&self) -> Option<u64> {
-        self.by_end.first().map(|(end_ms, _)| *end_ms)
+    /// Whether a lease has ended by this cluster time, and is still to be deleted.
+    pub(crate) fn has_ended(&self, time_ms: u64) -> bool {
+        self.by_end.first().is_some_and(|(end_ms, _)| is_past(*end_ms, time_ms))
     }
 
     /// The keys of the lease from this one on.
@@ -440,13 +445,16 @@ mod tests {
 
     #[test]
     fn a_revoked_lease_goes_with_its_keys_at_once() {
-        let mut log = Log::default();
-        let (lease, other) = (log.grant(0, 100), log.grant(0, 100));
-        for (key, lease) in [("a", lease), ("b", other), ("c", lease)] {
-            log.put(0, key, lease.into());
+        for time_ms in [0, 1] {
+            let mut log = Log::default();
+            let (lease, other) = (log.grant(0, 100), log.grant(0, 100));
+            for (key, lease) in [("a", lease), ("b", other), ("c", lease)] {
+                log.put(0, key, lease.into());
+            }
+            let revoke = Op::Lease(LeaseOp::Revoke { lease });
+            assert_eq!(log.apply(time_ms, &revoke), WriteOutcome::Done);
+            assert_eq!((log.keys(time_ms), log.keyspace.leases.count()), ("b".into(), 1));
         }
-        assert_eq!(log.apply(1, &Op::Lease(LeaseOp::Revoke { lease })), WriteOutcome::Done);
-        assert_eq!((log.keys(1), log.keyspace.leases.count()), ("b".into(), 1));
     }
 
     #[test]
@@ -462,14 +470,11 @@ mod tests {
             WriteError::LeaseNotFound.into()
         );
         assert_eq!(log.keyspace.key_count(), ENDED_PER_ENTRY_MAX as u64);
-        assert!(
-            log.keyspace.leases.next_end_ms().is_some_and(|end_ms| end_ms <= 100),
-            "the next entry is due"
-        );
+        assert!(log.keyspace.leases.has_ended(101), "the next entry is due");
         assert_eq!(log.keys(101), "");
         assert_eq!(log.keyspace.leases.count(), 1);
         log.keys(101);
-        assert_eq!(log.keyspace.leases.next_end_ms(), None);
+        assert!(!log.keyspace.leases.has_ended(u64::MAX));
     }
 
     #[test]

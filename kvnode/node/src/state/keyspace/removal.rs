@@ -29,7 +29,7 @@ impl Keyspace {
     /// and the lease. The next entries delete the leases above the limit.
     pub(crate) fn end_leases(&mut self, index: Index, time_ms: u64) {
         (self.now, self.deleted) = (Moment { position: index, time_ms }, 0);
-        if self.leases.next_end_ms().is_some_and(|end_ms| end_ms < time_ms) {
+        if self.leases.has_ended(time_ms) {
             self.removals
                 .push_back(Removal::EndedLeases { steps_left: ENDED_PER_ENTRY_MAX, begun: None });
             self.remove_some();
