@@ -132,6 +132,12 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         .transpose()?;
     let other_kvnode = args.other_kvnode.as_deref().map(programs::given).transpose()?;
     let are_mixed = other_kvnode.is_some();
+    // Other systems are first checked, at the fault, for whether they can run with libfaketime.
+    let skews_clocks =
+        system.is_none() && steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
+    if skews_clocks {
+        scenario::check_clocks(args)?;
+    }
     let mut out = io::stdout();
     writeln!(out, "seed={seed}")?;
     let cannot = |error: io::Error| artifacts::cannot_write(&args.out, &error);
@@ -180,9 +186,6 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
         seed,
         epoch: start,
     };
-    // Other systems are first checked, at the fault, for whether they can run with libfaketime.
-    let skews_clocks =
-        system.is_none() && steps.iter().any(|step| step.fault.kind() == sim::names::CLOCK_SKEW);
     let mut cluster = Cluster::start(options, system, skews_clocks)?;
     if let Err(failure) = cluster.set_up(CONVERGE_MAX) {
         return Err(bugs(cluster.nodes())

@@ -498,7 +498,7 @@ impl Cluster {
                         .processes
                         .pids()
                         .into_iter()
-                        .try_for_each(clock::check_reachable)
+                        .try_for_each(clock::check_process)
                         .map_err(unsupported)?;
                     nodes.push(*at);
                     self.set_clock(*at, *skew, done)?;

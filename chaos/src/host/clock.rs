@@ -57,23 +57,36 @@ pub(crate) fn library() -> io::Result<PathBuf> {
         .ok_or_else(|| io::Error::other("libfaketime is missing: install the package libfaketime"))
 }
 
-/// Fails if libfaketime is known not to work for the program of this process.
-pub(crate) fn check_reachable(pid: i32) -> io::Result<()> {
+/// Fails if libfaketime is known not to work for this process.
+pub(crate) fn check_process(pid: i32) -> io::Result<()> {
+    let program = PathBuf::from(format!("/proc/{pid}/exe"));
+    let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
+    if maps.contains("/libjemalloc") {
+        // The two call each other at the start, and the program hangs.
+        return refuse(&program, "linked with jemalloc");
+    }
+    check_program(&program)
+}
+
+/// Fails if the file of a program shows that libfaketime does not work for it.
+pub(crate) fn check_program(program: &Path) -> io::Result<()> {
     /// The type and the owner of the ELF note with the id of a Go build.
     const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
-    let (mut head, program) = (Vec::new(), format!("/proc/{pid}/exe"));
-    let Ok(file) = File::open(&program) else { return Ok(()) }; // it has ended
+    let Ok(file) = File::open(program) else { return Ok(()) }; // its process may have ended
+    let mut head = Vec::new();
     file.take(8192).read_to_end(&mut head)?;
     let has = |bytes: &[u8]| head.windows(bytes.len()).any(|window| window == bytes);
-    let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
-    let why = match (has(GO_NOTE), has(b"/ld")) {
-        (true, _) => "written in Go",
-        (_, false) => "linked statically",
-        // The two call each other at the start, and the program hangs.
-        _ if maps.contains("/libjemalloc") => "linked with jemalloc",
-        _ => return Ok(()),
-    };
-    let name = fs::read_link(program)?;
+    if has(GO_NOTE) {
+        refuse(program, "written in Go")
+    } else if head.starts_with(b"\x7fELF") && !has(b"/ld") {
+        refuse(program, "linked statically")
+    } else {
+        Ok(())
+    }
+}
+
+fn refuse(program: &Path, why: &str) -> io::Result<()> {
+    let name = fs::read_link(program).unwrap_or(program.into());
     Err(io::Error::other(format!("{} is {why}, so libfaketime cannot work", name.display())))
 }
 

@@ -148,7 +148,7 @@ impl Scenario {
         }
         let named = args.faults.clone().or(file.faults).unwrap_or(drawn);
         let mut faults = plan::named(named.clone(), nodes, best_backend());
-        faults.retain(|kind| named.contains(kind) || is_in_all(kind, system));
+        faults.retain(|kind| named.contains(kind) || is_in_all(kind, args, system));
         if matches!(workload, Workload::Registry | Workload::Locks | Workload::Cached) {
             if named.iter().any(|name| name == "recover") || steps.iter().any(Step::recovers) {
                 let why = "it ends locks and caches, and renumbers keys";
@@ -331,12 +331,26 @@ impl Scenario {
 
 /// Whether `all` includes this kind: its tool must be installed, and be known to work for the
 /// system.
-fn is_in_all(kind: &str, system: Option<&System>) -> bool {
+fn is_in_all(kind: &str, args: &RunArgs, system: Option<&System>) -> bool {
     match kind {
         names::SLOW_DISK => programs::tool("strace").is_some(),
-        names::CLOCK_SKEW => system.is_none() && clock::library().is_ok(),
+        names::CLOCK_SKEW => system.is_none() && check_clocks(args).is_ok(),
         _ => system.is_none_or(|system| system.check_kind(kind).is_ok()),
     }
+}
+
+/// Fails if the nodes of kvraft cannot be given a wrong clock, as with the packaged `kvnode`.
+pub(super) fn check_clocks(args: &RunArgs) -> Result<(), Failure> {
+    let kvnode = programs::given_or_ours(args.kvnode.as_deref(), "kvnode")?;
+    for program in args.other_kvnode.iter().chain([&kvnode]) {
+        clock::check_program(program).map_err(|why| {
+            Exit::Unsupported.with_message(format!(
+                "clock-skew: {why}. Build a kvnode with `cargo build --release -p kvnode`, and \
+                 name it with --kvnode"
+            ))
+        })?;
+    }
+    clock::library().map(drop).map_err(|why| Exit::Unsupported.with_message(why))
 }
 
 /// `chaos scenarios`: lists the built-in scenarios, or prints the file of one.
@@ -427,6 +441,21 @@ mod tests {
             (scenario.faults, scenario.workload, scenario.rate),
             (vec!["pause".to_owned()], Workload::Mixed, 2000)
         );
+    }
+
+    #[test]
+    fn all_faults_leave_out_wrong_clocks_if_kvnode_is_linked_statically() {
+        let skews = |head: &str| {
+            let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+            let kvnode =
+                tempfile::Builder::new().permissions(executable).tempfile().expect("a file");
+            std::fs::write(&kvnode, head).expect("a file");
+            let kvnode = format!("--kvnode={}", kvnode.path().display());
+            let all = scenario("", &["--faults=all", "--time=1h", &kvnode]).expect("good");
+            all.faults.iter().any(|kind| kind == names::CLOCK_SKEW)
+        };
+        assert!(!skews("\x7fELF"));
+        assert_eq!(skews("\x7fELF /lib/ld-linux.so"), clock::library().is_ok());
     }
 
     #[test]
