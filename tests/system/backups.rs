@@ -10,17 +10,19 @@ use wire::{CallId, Op, Reply, Request, SessionId};
 
 use crate::members::{join, wait_for_voters};
 
-pub(crate) fn restore(file: &Path, dir: &Path, member: &str) -> CommandOutput {
+fn restore(file: &Path, dir: &Path, member: &str) -> CommandOutput {
+    restore_with(file, dir, member, &[])
+}
+
+/// For a backup in the repository, which this machine's clock may date in the future.
+pub(crate) fn restore_recorded(file: &Path, dir: &Path, member: &str) -> CommandOutput {
+    restore_with(file, dir, member, &["--position=1000000000"])
+}
+
+fn restore_with(file: &Path, dir: &Path, member: &str, options: &[&str]) -> CommandOutput {
     let [file, dir] = [file, dir].map(|path| path.display().to_string());
-    CommandOutput::kvnode([
-        "restore",
-        "--backup",
-        &file,
-        "--data-dir",
-        &dir,
-        "--new-cluster",
-        member,
-    ])
+    let args = ["restore", "--backup", &file, "--data-dir", &dir, "--new-cluster", member];
+    CommandOutput::kvnode([&args, options].concat())
 }
 
 fn backup(cluster: &Cluster, name: &str) -> PathBuf {

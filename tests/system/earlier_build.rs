@@ -2,7 +2,7 @@
 
 use tests::{Cluster, CommandOutput};
 
-use crate::backups::restore;
+use crate::backups::restore_recorded;
 use crate::data_directory::contents;
 
 fn fixture(name: &str) -> String {
@@ -55,9 +55,12 @@ fn its_backup_is_restored_with_users_and_leases() {
     let mut cluster = Cluster::prepare(1);
     let node = &cluster.nodes[0];
     std::fs::remove_dir_all(&node.data_dir).expect("its directory");
-    let restored =
-        restore(fixture("backup").as_ref(), &node.data_dir, &format!("n1={}", node.peer_addr))
-            .expect_code(0);
+    let restored = restore_recorded(
+        fixture("backup").as_ref(),
+        &node.data_dir,
+        &format!("n1={}", node.peer_addr),
+    )
+    .expect_code(0);
     assert!(format!("{restored}").contains("7 keys, 2 users and 3 leases"), "{restored}");
     cluster.start_node(0);
     let run = |user: &str, args: &[&str]| {

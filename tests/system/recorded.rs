@@ -12,7 +12,7 @@ use wire::{
     Step, Txn, Write,
 };
 
-use crate::backups::restore;
+use crate::backups::restore_recorded;
 use crate::members::{join, wait_for_voters};
 
 const VERSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compat");
@@ -222,7 +222,7 @@ fn data_of_every_version_is_read() {
         let node = &cluster.nodes[0];
         std::fs::remove_dir_all(&node.data_dir).expect("its directory");
         let member = format!("n1={}", node.peer_addr);
-        restore(&version.join("backup"), &node.data_dir, &member).expect_code(0);
+        restore_recorded(&version.join("backup"), &node.data_dir, &member).expect_code(0);
         start_and_compare(&mut cluster, &version, &dump);
     }
 }
