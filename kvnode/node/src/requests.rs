@@ -267,6 +267,8 @@ fn memory_of(request: &Request<'_>) -> (Resource, usize) {
         Request::Read(query) if query.is_stale() => (Resource::LocalReads, query.content_len()),
         Request::Read(Query::Backup { .. } | Query::ScanNext { .. }) => (Resource::LocalReads, 0),
         Request::Write { command } if is_renewal(command) => (Resource::Renewals, 0),
+        // The reply to a renewal lacks the TTL, so the gateway reads that with each one.
+        Request::Read(Query::LeaseKeys { from: None, .. }) => (Resource::Renewals, 0),
         _ => (Resource::Requests, request.content_len()),
     }
 }
@@ -279,4 +281,17 @@ fn is_renewal(command: &[u8]) -> bool {
             Command::decode(command),
             Ok(Command::Write { op: Op::Lease(LeaseOp::Keep { .. }), .. })
         )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_of_a_ttl_does_not_compete_with_uploads_for_memory() {
+        let lease = wire::LeaseId::granted_at(raft::Index(3));
+        let resource = |from| memory_of(&Request::Read(Query::LeaseKeys { lease, from })).0;
+        assert_eq!(resource(None), Resource::Renewals);
+        assert_eq!(resource(Some(Vec::new())), Resource::Requests);
+    }
 }

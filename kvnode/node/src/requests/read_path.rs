@@ -303,6 +303,7 @@ impl Node {
                 64 + keys_len + self.values_len(keys).min(VALUES_LEN_MAX)
             }
             Query::WaitLock { .. } | Query::WhoAmI | Query::WhoIs { .. } => 64,
+            Query::LeaseKeys { from: None, .. } => 64 + size_of::<LeaseStatus>(),
             Query::Backup { .. } => limits::PAGE_BYTES_MAX,
             Query::Range { .. }
             | Query::ScanNext { .. }

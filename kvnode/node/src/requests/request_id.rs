@@ -38,7 +38,7 @@ impl RequestId {
         &self.hold.account
     }
 
-    /// Whether it renews a lease.
+    /// Whether it renews a lease, or reads its TTL.
     pub(crate) fn is_renewal(&self) -> bool {
         self.hold.resource == Resource::Renewals
     }
