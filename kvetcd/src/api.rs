@@ -12,12 +12,45 @@ pub(crate) mod watch; // streams of changes
 use std::num::NonZeroU64;
 
 use clerk::{KeyRecord, LeaseId, RangeRead};
+use futures_util::{StreamExt as _, stream};
 
 use crate::errors::{Error, Result};
+use crate::gateway::RETRY_PAUSE;
+use crate::limits::BACKLOG_REQUEST_BYTES;
 use crate::messages::KeyValue;
+use crate::shares::Share;
+use crate::users::Caller;
 
 /// The messages of a call in one direction. An error is the last.
-pub(crate) type Messages<T> = futures_util::stream::BoxStream<'static, Result<T>>;
+pub(crate) type Messages<T> = stream::BoxStream<'static, Result<T>>;
+
+/// Reads requests while earlier ones are served, as far as the stream's share of memory reaches.
+/// A Go client that cannot send on a watch stream does not read from it either.
+fn read_ahead<Q: prost::Message + 'static>(
+    caller: &Caller,
+    mut requests: Messages<Q>,
+) -> Messages<(Q, Share)> {
+    let (backlog, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let connection = caller.memory.backlog.child(caller.peer.id);
+    tokio::spawn(async move {
+        let memory = connection.child(tokio::task::id());
+        let read = async {
+            while let Some(request) = requests.next().await {
+                // Two reads at the cluster may have copies of its keys.
+                let bytes = BACKLOG_REQUEST_BYTES + 3 * request.as_ref().map_or(0, Q::encoded_len);
+                let _ = backlog.send(request.map(|request| (request, memory.charge(bytes))));
+                while memory.room() == 0 && memory.held() > 0 {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = read => {}
+            () = backlog.closed() => {}
+        }
+    });
+    stream::poll_fn(move |context| received.poll_recv(context)).boxed()
+}
 
 /// An empty end means one key, and the byte 0 means no end.
 fn keys_of(key: &[u8], range_end: &[u8]) -> Result<RangeRead> {

@@ -20,6 +20,13 @@ pub(crate) const NEW_CONNECTIONS_MAX: usize = 4_096;
 pub(crate) const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// Calls in progress on one connection. A Go client makes all its calls on one.
 pub(crate) const STREAMS_MAX: u32 = 10_000;
+/// What a client may send on one call of HTTP/2 before the gateway reads it, in bytes. It is the
+/// protocol's default, which clients use anyway until they hear of another.
+pub(crate) const STREAM_WINDOW_LEN: u32 = 65_535;
+/// The same for a connection. `h2` counts each unread short frame with up to 256 bytes, and closes
+/// the connection when these reach half of this window. That leaves room for two streams whose
+/// windows are full of cancels or renewals, of about 10 bytes each.
+pub(crate) const CONNECTION_WINDOW_LEN: u32 = 2 * 2 * (STREAM_WINDOW_LEN / 10) * 256;
 /// Longest head of a request, in bytes.
 pub(crate) const HEAD_LEN_MAX: u32 = 32 << 10;
 /// HTTP/1 is closed after this time without a request.
@@ -31,6 +38,8 @@ pub(crate) const PROBE_AFTER_S: u32 = 60;
 pub(crate) const CALL_BYTES: usize = 16 << 10;
 /// A message of this length is covered by `CALL_BYTES`, and so never waits for memory.
 pub(crate) const SHORT_LEN_MAX: usize = 4 << 10;
+/// What a request of a stream counts with until it is served, besides its content, in bytes.
+pub(crate) const BACKLOG_REQUEST_BYTES: usize = 4 << 10;
 /// A long response is encoded in chunks of about this length, as its client reads them.
 pub(crate) const CHUNK_LEN: usize = 64 << 10;
 /// Memory of a response outside `--max-buffer-bytes`. etcd sends 2 GiB at most, which take more

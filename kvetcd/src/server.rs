@@ -27,8 +27,8 @@ use tokio::time::{Duration, sleep, timeout};
 use self::certificates::Certificates;
 use crate::gateway::{Gateway, RETRY_PAUSE, Replaced};
 use crate::limits::{
-    CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, NEW_CONNECTIONS_MAX, OPEN_BYTES_MAX,
-    PROBE_AFTER_S, STREAMS_MAX,
+    CONNECTION_WINDOW_LEN, CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX,
+    NEW_CONNECTIONS_MAX, OPEN_BYTES_MAX, PROBE_AFTER_S, STREAM_WINDOW_LEN, STREAMS_MAX,
 };
 use crate::options::Options;
 use crate::shares::{Account, Share};
@@ -130,6 +130,8 @@ fn http() -> auto::Builder<TokioExecutor> {
         .keep_alive_interval(Duration::from_secs(PROBE_AFTER_S.into()))
         .max_header_list_size(HEAD_LEN_MAX)
         .max_concurrent_streams(STREAMS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_LEN)
+        .initial_connection_window_size(CONNECTION_WINDOW_LEN)
         // A client may cancel many calls at once. By default 20 end its connection.
         .max_pending_accept_reset_streams(1024);
     http

@@ -60,6 +60,7 @@ pub(crate) struct User {
 pub(crate) struct Memory {
     pub(crate) calls: Arc<Account>,
     pub(crate) watchers: Arc<Account>,
+    pub(crate) backlog: Arc<Account>,
     replies: Arc<Account>,
     pub(crate) events: Arc<Account>,
 }
@@ -201,9 +202,9 @@ impl User {
     ) -> Arc<User> {
         // By token, so that what a revoked one still holds does not count for its successor.
         let token = settings.token.as_ref().map(|token| &token.0);
-        let [calls, watchers, replies, events] =
+        let [calls, watchers, backlog, replies, events] =
             std::array::from_fn(|purpose| all_memory.child((token, purpose)));
-        let memory = Memory { calls, watchers, replies, events };
+        let memory = Memory { calls, watchers, backlog, replies, events };
         let (feeds, counts, is_revoked) = Default::default();
         Arc::new(User {
             gateway: gateway.clone(),

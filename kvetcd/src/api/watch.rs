@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::{Code, Status};
 
-use super::{Messages, keys_of};
+use super::{Messages, keys_of, read_ahead};
 use crate::buffers::Buffered;
 use crate::errors::{Error, Result};
 use crate::feed::{Events, Topic, Watcher, patiently};
@@ -72,16 +72,17 @@ impl Stream {
     /// Ends when there is no watcher, and no request can come. Patroni notices no other cancel.
     async fn run(
         &mut self,
-        mut requests: Messages<WatchRequest>,
+        requests: Messages<WatchRequest>,
         mut woken: mpsc::UnboundedReceiver<Weak<Watcher>>,
     ) -> Result<()> {
+        let mut requests = read_ahead(&self.caller, requests);
         let (interval, mut is_open) = (self.caller.gateway.options.progress_interval, true);
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while is_open || !self.watches.is_empty() {
             tokio::select! {
                 request = requests.next(), if is_open => match request {
-                    Some(request) => self.serve(request?).await?,
+                    Some(request) => self.serve(request?.0).await?,
                     None => is_open = false,
                 },
                 Some(watcher) = woken.recv() => if let Some(watcher) = watcher.upgrade() {

@@ -100,6 +100,12 @@ impl Client {
         tests::wait_until(&format!("{name} is {value}"), WAIT_MAX, || self.metric(name) == value);
     }
 
+    /// Waits until the gateway holds so many requests of streams that it has not served.
+    pub(crate) fn wait_for_backlog(&self, count: u64) {
+        let is_read = || self.metric("buffer_bytes") >= count * 4096;
+        tests::wait_until("the requests are read", WAIT_MAX, is_read);
+    }
+
     pub(crate) fn grpc<Q: Message + Json, R: Message + Json>(
         &self,
         method: &str,

@@ -6,7 +6,7 @@ use serde_json::json;
 use tests::{Cluster, unique};
 use tonic::Code;
 
-use crate::client::Streams;
+use crate::client::{Streams, frame};
 use crate::server::{Server, all_keys, fill, start};
 
 #[test]
@@ -99,4 +99,27 @@ async fn a_fourth_snapshot_is_refused_without_asking_the_cluster() {
     gateway.put("k", "").unwrap(); // until it has found its cluster, all calls wait
     cluster.pause(0);
     assert_eq!(streams.first_of(4, "Maintenance/Snapshot", None).await, Code::ResourceExhausted);
+}
+
+#[tokio::test]
+async fn a_burst_of_tiny_requests_keeps_its_connection_and_waits_when_its_memory_is_full() {
+    let (mut cluster, gateway) = start("--max-buffer-bytes 128MiB");
+    gateway.put("k", "").unwrap();
+    cluster.pause(0);
+    let mut sender = Streams::open(&gateway).await.0.ready().await.unwrap();
+    let head = hyper::Request::post("http://h/etcdserverpb.Watch/Watch");
+    let head = head.header("content-type", "application/grpc").body(()).unwrap();
+    let (response, mut requests) = sender.send_request(head, false).unwrap();
+    let (create, cancel) = (b"\x0a\x03\x0a\x01k", b"\x12\x02\x08\x00");
+    requests.send_data(frame(false, create).into(), false).unwrap();
+    for left in (0..20_000).rev() {
+        requests.send_data(frame(false, cancel).into(), left == 0).unwrap();
+    }
+    let client = gateway.clone();
+    tokio::task::spawn_blocking(move || client.wait_for_backlog(4_000)).await.unwrap();
+    assert!(gateway.metric("buffer_bytes") < 17 << 20);
+    cluster.resume(0);
+    let mut body = response.await.unwrap().into_body();
+    while body.data().await.transpose().unwrap().is_some() {}
+    assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
 }
