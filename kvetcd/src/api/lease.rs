@@ -1,15 +1,18 @@
 //! Leases. Their times are whole seconds.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 
 use clerk::{LeaseId, Op};
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use wire::LeaseOp;
 use wire::limits::TTL_MS_MAX;
 
-use super::{Messages, etcd_lease, native_lease};
+use super::{Messages, etcd_lease, native_lease, read_ahead};
 use crate::buffers::{Buffer, Buffered};
 use crate::errors::{Error, Result};
+use crate::locked;
 use crate::messages::{
     HeaderResponse, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -20,8 +23,9 @@ use crate::users::{Caller, User};
 const TTL_MIN: i64 = 2;
 /// etcd refuses a longer time, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
-/// Renewals of one stream in flight. A client renews all its leases on one.
-const RENEWALS_MAX: usize = 64;
+/// Renewals of one stream in flight. A client renews all its leases on one. The clerk can send
+/// this many at once, each with its read.
+const RENEWALS_MAX: usize = 1024;
 
 pub(crate) async fn grant(user: &User, request: LeaseGrantRequest) -> Result<LeaseResponse> {
     if request.ttl > TTL_MAX {
@@ -45,8 +49,25 @@ pub(crate) async fn revoke(user: &User, Lease { id }: Lease) -> Result<HeaderRes
     Ok(HeaderResponse { header: user.gateway.header(revision) })
 }
 
+/// A Go client repeats an unanswered request twice a second, which must not add to an overload.
+/// So one renewal answers all requests for its lease that have arrived before it begins.
 pub(crate) fn keep_alive(caller: Caller, requests: Messages<Lease>) -> Messages<LeaseResponse> {
-    requests.map_ok(move |lease| renew(caller.clone(), lease.id)).try_buffered(RENEWALS_MAX).boxed()
+    let waiting = Arc::new(Mutex::new(BTreeMap::<i64, usize>::new()));
+    let counts = waiting.clone();
+    let distinct = requests.try_filter(move |lease| {
+        let count = *locked(&counts).entry(lease.id).and_modify(|count| *count += 1).or_insert(1);
+        std::future::ready(count == 1)
+    });
+    let renewals = read_ahead(&caller, distinct.boxed()).map_ok(move |(Lease { id }, memory)| {
+        let (count, caller) = (locked(&waiting).remove(&id).unwrap_or(1), caller.clone());
+        // As a task, it counts for as long as the clerk has it, even if the client hangs up.
+        let renewal = tokio::spawn(async move { (renew(caller, id).await, memory) });
+        async move {
+            let (response, memory) = renewal.await.map_err(|_| Error::Stopped)?;
+            Ok((stream::repeat(response).take(count), memory))
+        }
+    });
+    renewals.try_buffered(RENEWALS_MAX).map_ok(|(responses, _)| responses).try_flatten().boxed()
 }
 
 /// A lease that has ended gets the time 0.

@@ -123,3 +123,19 @@ async fn a_burst_of_tiny_requests_keeps_its_connection_and_waits_when_its_memory
     while body.data().await.transpose().unwrap().is_some() {}
     assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
 }
+
+#[test]
+fn repeated_requests_for_a_lease_share_renewals_and_each_is_answered() {
+    let (mut cluster, gateway) = start("");
+    gateway.call("lease/grant", json!({"ID": 1, "TTL": 1000})).unwrap();
+    let before = gateway.put("k", "").unwrap();
+    cluster.pause(0);
+    let mut stream = gateway.open("lease/keepalive");
+    stream.send_text(&r#"{"ID":1}"#.repeat(5_000));
+    // More other leases than can be in flight. They show when all repetitions have been read.
+    stream.send_text(&String::from_iter((2..1_102).map(|id| json!({"ID": id}).to_string())));
+    gateway.wait_for_backlog(1_100);
+    cluster.resume(0);
+    assert_eq!((0..6_100).filter(|_| stream.next().unwrap()["TTL"] == 1000).count(), 5_000);
+    assert!(gateway.put("k", "").unwrap() - before < 5_000, "each has an entry of the log");
+}

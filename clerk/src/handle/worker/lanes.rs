@@ -18,6 +18,8 @@ use crate::transport::{Transport, micros};
 const CALLS_MAX: usize = 64;
 /// Lanes for each kind of short calls. Further calls queue.
 const LANES_MAX: usize = 8;
+/// Renewals get more, because a lease may expire while its renewal queues.
+const UPKEEP_LANES_MAX: usize = 32;
 /// The bits of a connection's id below the number of its lane.
 const CONNECTION_BITS: u32 = 40;
 
@@ -90,7 +92,8 @@ impl<T> Lanes<T> {
             return lane;
         }
         let (least_loaded, next) = (lanes().min_by_key(load).unwrap_or(0), self.kinds.len());
-        if kind != Kind::Waiting && lanes().count() >= LANES_MAX {
+        let lanes_max = if kind == Kind::Upkeep { UPKEEP_LANES_MAX } else { LANES_MAX };
+        if kind != Kind::Waiting && lanes().count() >= lanes_max {
             return least_loaded;
         }
         if next > 0 {
@@ -146,5 +149,16 @@ mod tests {
             lanes.submit(Kind::Plain, request, None, Duration::MAX, ());
         }
         assert!(lanes.calls.keys().map(|(lane, _)| *lane).eq([0, 1, 1, 2]));
+    }
+
+    #[test]
+    fn two_thousand_renewals_do_not_queue() {
+        let mut lanes = Lanes::new(vec!["n1:1".into()], Options::default()).unwrap();
+        let lease = LeaseId::granted_at(raft::Index(3));
+        for _ in 0..2_000 {
+            let renewal = Op::Lease(LeaseOp::Keep { lease }).into();
+            lanes.submit(Kind::Plain, renewal, None, Duration::MAX, ());
+        }
+        assert_eq!(lanes.transport.core(0).calls_in_flight(), CALLS_MAX);
     }
 }
