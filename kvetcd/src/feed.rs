@@ -99,6 +99,17 @@ impl Topic {
         EventsRead { from, to, since: Some(Index(since)), previous_values, ..Default::default() }
     }
 
+    /// The present position, if there is no event after `since`. Fails if such events are
+    /// compacted, even if a feed still has them.
+    pub(crate) async fn quiet_until(&self, user: &User, since: u64) -> Result<Option<u64>> {
+        let read = || user.clerk.events(EventsRead { keys_only: true, ..self.after(since) });
+        match patiently(|| async { Ok(read().await?) }).await {
+            Ok(page) => Ok((page.events.is_empty() && page.is_last()).then_some(page.position.0)),
+            Err(Error::FutureRevision) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Reads one page after `since`, or as many as its first revision needs. Returns the events,
     /// which are complete only up to the position that comes with them.
     pub(crate) async fn read(
@@ -200,13 +211,6 @@ impl Watcher {
                 Err(error) => buffer.recover(error).await?,
             }
         }
-    }
-
-    /// Fails if its next events are compacted. The feed may still have them.
-    pub(crate) async fn check_start(&self) -> Result<()> {
-        // Keys alone do, since only the error matters.
-        let read = EventsRead { keys_only: true, ..self.topic().after(self.since()) };
-        patiently(|| async { Ok(self.caller.clerk.events(read.clone()).await?) }).await.map(drop)
     }
 }
 

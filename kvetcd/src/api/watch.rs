@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use clerk::KeyEvent;
+use clerk::{KeyEvent, RangePage};
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
@@ -19,11 +20,12 @@ use crate::feed::{Events, Topic, Watcher, patiently};
 use crate::messages::{
     Event, EventKind, Filter, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse,
 };
+use crate::shares::Share;
 use crate::users::Caller;
 
 /// The id of a response that belongs to no single watcher.
 const NO_ID: i64 = -1;
-/// Watchers of one stream that ask the cluster at the same time, for a notification of progress.
+/// Watchers of one stream that ask the cluster at the same time.
 const CATCHING_UP_MAX: usize = 32;
 const STALLED: &str = "kvetcd: the client did not read its events: watch again after the last one";
 
@@ -47,6 +49,14 @@ struct Watch {
     progress_notify: bool,
     /// It has had no event in this interval.
     is_idle: bool,
+}
+
+/// What the cluster has said about the keys of a new watcher.
+struct Start {
+    topic: Topic,
+    now: RangePage,
+    /// See `Topic::quiet_until`. An error cancels the watcher once it is created.
+    quiet_until: Result<Option<u64>>,
 }
 
 pub(crate) fn watch(
@@ -75,19 +85,18 @@ impl Stream {
         requests: Messages<WatchRequest>,
         mut woken: mpsc::UnboundedReceiver<Weak<Watcher>>,
     ) -> Result<()> {
-        let mut requests = read_ahead(&self.caller, requests);
+        let mut requests = read_ahead(&self.caller, requests).ready_chunks(CATCHING_UP_MAX);
+        let mut due = Vec::new();
         let (interval, mut is_open) = (self.caller.gateway.options.progress_interval, true);
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while is_open || !self.watches.is_empty() {
             tokio::select! {
-                request = requests.next(), if is_open => match request {
-                    Some(request) => self.serve(request?.0).await?,
+                arrived = requests.next(), if is_open => match arrived {
+                    Some(arrived) => self.serve_all(arrived).await?,
                     None => is_open = false,
                 },
-                Some(watcher) = woken.recv() => if let Some(watcher) = watcher.upgrade() {
-                    self.deliver(watcher.id, watcher.step().await).await?;
-                },
+                _ = woken.recv_many(&mut due, CATCHING_UP_MAX) => self.step_all(&mut due).await?,
                 _ = ticks.tick() => self.notify_idle().await?,
             }
         }
@@ -110,10 +119,33 @@ impl Stream {
         let _ = self.responses.send(Err(error)).await;
     }
 
-    async fn serve(&mut self, request: WatchRequest) -> Result<()> {
-        if let Some(create) = request.create_request {
-            return self.create(create).await;
+    /// All that they have read is sent before the stream does anything else.
+    async fn step_all(&mut self, due: &mut Vec<Weak<Watcher>>) -> Result<()> {
+        let mut steps = FuturesUnordered::new();
+        for watcher in due.drain(..).filter_map(|watcher| watcher.upgrade()) {
+            steps.push(async move { (watcher.id, watcher.step().await) });
         }
+        while let Some((id, read)) = steps.next().await {
+            self.deliver(id, read).await?;
+        }
+        Ok(())
+    }
+
+    /// Answers in order. Consecutive requests for new watchers ask the cluster together.
+    async fn serve_all(&mut self, requests: Vec<Result<(WatchRequest, Share)>>) -> Result<()> {
+        let mut creates = Vec::new();
+        for request in requests {
+            if let Ok((WatchRequest { create_request: Some(create), .. }, memory)) = request {
+                creates.push((create, memory));
+            } else {
+                self.create_all(std::mem::take(&mut creates)).await?;
+                self.serve(request?.0).await?;
+            }
+        }
+        self.create_all(creates).await
+    }
+
+    async fn serve(&mut self, request: WatchRequest) -> Result<()> {
         if let Some(cancel) = request.cancel_request
             && self.watches.remove(&cancel.watch_id).is_some()
         {
@@ -130,8 +162,33 @@ impl Stream {
         Ok(())
     }
 
-    async fn create(&mut self, request: WatchCreateRequest) -> Result<()> {
-        let (watch, revision) = match self.new_watch(request).await {
+    async fn create_all(&mut self, requests: Vec<(WatchCreateRequest, Share)>) -> Result<()> {
+        let starts = join_all(requests.iter().map(|(request, _)| self.read_start(request))).await;
+        for ((request, _memory), start) in requests.into_iter().zip(starts) {
+            self.create(request, start).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_start(&self, request: &WatchCreateRequest) -> Result<Start> {
+        let keys = keys_of(request.key.as_slice().max(&[0]), &request.range_end)?;
+        if keys.to.as_ref() == Some(&keys.from) {
+            return Err(refused("watcher range is empty"));
+        }
+        let topic = Topic::new(keys.clone(), request.prev_kv);
+        let past = async {
+            match request.start_revision {
+                0 => Ok(None),
+                start => topic.quiet_until(&self.caller, start.max(1).cast_unsigned() - 1).await,
+            }
+        };
+        let (now, quiet_until) = tokio::join!(patiently(|| self.caller.probe(&keys)), past);
+        Ok(Start { topic, now: now?, quiet_until })
+    }
+
+    async fn create(&mut self, request: WatchCreateRequest, start: Result<Start>) -> Result<()> {
+        let created = start.and_then(|start| Ok((self.new_watch(request, &start)?, start)));
+        let (watch, start) = match created {
             Ok(created) => created,
             Err(error) => {
                 let refusal =
@@ -139,50 +196,41 @@ impl Stream {
                 return self.send(WatchResponse { created: true, ..refusal }).await;
             }
         };
-        let watcher = watch.watcher.clone();
+        let (watcher, revision) = (watch.watcher.clone(), start.now.revision.0);
         self.watches.insert(watcher.id, watch);
         self.send(WatchResponse { created: true, ..self.response(watcher.id, revision) }).await?;
         if watcher.since() < revision
-            && let Err(error) = watcher.check_start().await
+            && let Err(error) = start.quiet_until
         {
             self.cancel(watcher.id, error).await?;
         }
         Ok(())
     }
 
-    /// Also returns the present revision.
-    async fn new_watch(&mut self, request: WatchCreateRequest) -> Result<(Watch, u64)> {
-        let refuse = |why: &str| Err(Error::Other(Code::Unknown, format!("mvcc: {why}")));
-        let keys = keys_of(request.key.as_slice().max(&[0]), &request.range_end)?;
-        if keys.to.as_ref() == Some(&keys.from) {
-            return refuse("watcher range is empty");
-        }
+    fn new_watch(&mut self, request: WatchCreateRequest, start: &Start) -> Result<Watch> {
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
-            return refuse("duplicate watch ID provided on the WatchStream");
+            return Err(refused("duplicate watch ID provided on the WatchStream"));
         }
-        let now = patiently(|| self.caller.probe(&keys)).await?;
+        let Start { topic, now, quiet_until } = start;
         let start_revision = match request.start_revision {
             0 => now.revision.0 + 1,
             start => start.max(1).cast_unsigned(),
         };
-        // Nothing has changed between the revision and the position.
-        let known = if now.revision.0 < start_revision { now.position.0 } else { 0 };
+        let (known, present) = match *quiet_until {
+            // Nothing has changed between the revision and the position.
+            _ if now.revision.0 < start_revision => (now.position.0, now.position.0),
+            Ok(Some(position)) => (position, position),
+            _ => (0, now.position.0),
+        };
         let mut id = request.watch_id;
         if id == 0 {
             id = (self.next_id..).find(|id| !self.watches.contains_key(id)).unwrap_or_default();
             self.next_id = id + 1;
         }
         let since = known.max(start_revision - 1);
-        let topic = Topic::new(keys, request.prev_kv);
-        let watch = Watch {
-            watcher: Watcher::new(
-                &self.caller,
-                id,
-                topic,
-                since,
-                now.position.0,
-                self.due.clone(),
-            )?,
+        let due = self.due.clone();
+        Ok(Watch {
+            watcher: Watcher::new(&self.caller, id, topic.clone(), since, present, due)?,
             start_revision,
             sent: now.revision.0.min(start_revision - 1),
             wants_puts: !request.filters.contains(&(Filter::NoPut as i32)),
@@ -190,8 +238,7 @@ impl Stream {
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             is_idle: true,
-        };
-        Ok((watch, now.revision.0))
+        })
     }
 
     /// Sends what a watcher has read, or cancels it.
@@ -322,6 +369,10 @@ fn fragments(events: Vec<Event>, len_max: usize) -> Vec<Vec<Event>> {
         }
     }
     parts
+}
+
+fn refused(why: &str) -> Error {
+    Error::Other(Code::Unknown, format!("mvcc: {why}"))
 }
 
 fn stalled() -> Error {

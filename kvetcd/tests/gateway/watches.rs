@@ -162,3 +162,33 @@ fn an_event_that_is_too_long_for_one_of_many_feeds_arrives_in_its_place() {
         assert_eq!(stream.events()[0]["kv"]["mod_revision"], written);
     }
 }
+
+#[test]
+fn watchers_that_resume_together_are_created_in_order_and_get_what_they_have_missed() {
+    let (cluster, gateway) = start("");
+    let first = gateway.put("other", "").unwrap();
+    fill(&cluster, 40, 1);
+    let create = |id| json!({"key": format!("k{id:02}"), "start_revision": first});
+    let mut stream = gateway.open("watch");
+    for id in 0..80 {
+        stream.send(json!({"create_request": create(id)}));
+    }
+    stream.send(json!({"progress_request": {}}));
+    let (mut created, mut changed) = (0, Vec::new());
+    for _ in 0..80 + 40 {
+        let response = stream.next().unwrap();
+        let id = response["watch_id"].as_i64().unwrap_or(0);
+        if response["created"] == true {
+            assert_eq!(id, created);
+            created += 1;
+        } else {
+            assert!(id < created && response["events"][0]["kv"]["key"] == create(id)["key"]);
+            changed.push(id);
+        }
+    }
+    changed.sort_unstable();
+    assert_eq!(changed, Vec::from_iter(0..40));
+    assert_eq!(stream.next().unwrap()["watch_id"], -1);
+    let written = gateway.put("k79", "").unwrap();
+    assert_eq!(stream.events()[0]["kv"]["mod_revision"], written);
+}
