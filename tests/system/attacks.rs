@@ -129,7 +129,15 @@ fn attacks(cluster: &Cluster, member: usize, client_hello: &[u8]) -> [Attack; 20
         client("scan of all keys", None, Request::Read(all_keys)),
         write("write of a key", 1, Op::put(b"secret", b"of an outsider")),
         write("new user", 2, Op::User(UserOp::Add { name: "outsider" })),
-        client("new member", None, Request::ChangeMembers { tried_after: None, change: n4 }),
+        client(
+            "new member",
+            None,
+            Request::ChangeMembers {
+                tried_after: None,
+                change: n4,
+                known: Index(raft::TERM_AND_INDEX_LIMIT - 1),
+            },
+        ),
         to_peer("request to join as that member", join, Target::Answer),
         client("transfer of leadership", None, Request::TransferLeader { to: None }),
         http("scan over HTTP", "GET /kv/?prefix=", ""),

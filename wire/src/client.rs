@@ -46,6 +46,9 @@ encoded! {
             tried_after: Option<Index>,
             /// The change.
             change: MemberChange,
+            /// The highest log index that the client knows. If the members have changed since, the
+            /// reply is `PositionGone`, so a delayed copy cannot hit a later member of that name.
+            known: Index,
         } = 8,
         /// Hands leadership to another voter.
         TransferLeader {
@@ -186,7 +189,8 @@ encoded! {
             /// For people: why, and what to do.
             message: String as Explanation,
         } = 18,
-        /// This node no longer has the changes after the position in the request.
+        /// This node no longer has the changes after the position in the request. For
+        /// `ChangeMembers`: not done, repeat it with `oldest` as `known`.
         PositionGone {
             /// It has those after this one.
             oldest: Index,
@@ -521,7 +525,7 @@ mod tests {
     }
 
     fn change(tried_after: Option<Index>, change: MemberChange) -> Request<'static> {
-        Request::ChangeMembers { tried_after, change }
+        Request::ChangeMembers { tried_after, change, known: Index(10) }
     }
 
     #[test]
@@ -579,15 +583,15 @@ mod tests {
                     None,
                     MemberChange::Add { name: "n4".into(), peer_addr: "h:4".into(), learner: true },
                 ),
-                "08 00 01 0200 6e34 0300 683a34 01",
+                "08 00 01 0200 6e34 0300 683a34 01 0a00000000000000",
             ),
             (
                 change(Some(Index(9)), MemberChange::Promote { name: "n4".into(), force: false }),
-                "08 01 0900000000000000 02 0200 6e34 00",
+                "08 01 0900000000000000 02 0200 6e34 00 0a00000000000000",
             ),
             (
                 change(None, MemberChange::Remove { name: "n4".into(), force: true }),
-                "08 00 03 0200 6e34 01",
+                "08 00 03 0200 6e34 01 0a00000000000000",
             ),
             (
                 change(
@@ -599,7 +603,7 @@ mod tests {
                         force: false,
                     },
                 ),
-                "08 00 04 0200 6e33 0200 6e34 0300 683a34 00",
+                "08 00 04 0200 6e33 0200 6e34 0300 683a34 00 0a00000000000000",
             ),
             (Request::PinLevel { level: Some(2) }, "0a 01 0200"),
             (Request::TransferLeader { to: None }, "09 00"),

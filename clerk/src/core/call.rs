@@ -170,7 +170,8 @@ impl Call {
             Request::Status { .. } => wire::Request::Status,
             Request::ChangeMembers(change) => {
                 let before = *self.tried_after.get_or_insert(known);
-                wire::Request::ChangeMembers { tried_after: self.maybe().then_some(before), change }
+                let tried_after = self.maybe().then_some(before);
+                wire::Request::ChangeMembers { tried_after, change, known }
             }
             Request::TransferLeader { to } => wire::Request::TransferLeader { to },
             Request::PinLevel { level } => wire::Request::PinLevel { level },

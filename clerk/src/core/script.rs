@@ -30,6 +30,7 @@ pub(super) struct Seen {
 pub(super) enum RequestKind {
     Write { call: CallId, key: Vec<u8> },
     Read(Query),
+    ChangeMembers { known: raft::Index },
     Status,
     PinLevel,
 }
@@ -298,6 +299,9 @@ impl Script {
                         }
                     }
                     wire::Request::Read(query) => RequestKind::Read(query),
+                    wire::Request::ChangeMembers { known, .. } => {
+                        RequestKind::ChangeMembers { known }
+                    }
                     wire::Request::Status => RequestKind::Status,
                     wire::Request::PinLevel { .. } => RequestKind::PinLevel,
                     wire::Request::Members => {

@@ -139,6 +139,13 @@ impl Core {
             (Request::ChangeMembers(_) | Request::PinLevel { .. }, Reply::Changed { position }) => {
                 self.finish(number, Ok(Answer::Changed { position }))
             }
+            (Request::ChangeMembers(_), Reply::PositionGone { oldest, .. }) => {
+                self.sessions.learn(oldest);
+                call.reasons.insert(id, Reason::Busy(BusyReason::Changing));
+                if call.waits_for(request) {
+                    self.pause(number, 1);
+                }
+            }
             (Request::TransferLeader { .. }, Reply::Transferred { leader }) => {
                 self.servers.leader = None;
                 self.finish(number, Ok(Answer::Transferred { leader }));

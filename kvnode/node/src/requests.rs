@@ -138,8 +138,8 @@ impl Node {
             Request::Write { command } => self.write(id.clone(), command, None),
             Request::Read(query) => return self.start_read(id, query),
             Request::Status => Some(Reply::Status(Box::new(self.status()))),
-            Request::ChangeMembers { tried_after, change } => {
-                self.change_members(id.clone(), tried_after, change)
+            Request::ChangeMembers { tried_after, change, known } => {
+                self.change_members(id.clone(), tried_after, change, known)
             }
             Request::PinLevel { level } => self.pin_level(id.clone(), level),
             Request::TransferLeader { to } => self.transfer_leader(id.clone(), to.as_deref()),

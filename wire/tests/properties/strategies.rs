@@ -208,8 +208,10 @@ pub(crate) fn request() -> impl Strategy<Value = OwnedRequest> {
     let other = prop_oneof![
         8 => query().prop_map(Request::Read),
         1 => select(vec![Request::Status, Request::Members]),
-        1 => (option::of(index()), member_change())
-            .prop_map(|(tried_after, change)| Request::ChangeMembers { tried_after, change }),
+        1 => (option::of(index()), member_change(), index())
+            .prop_map(|(tried_after, change, known)| {
+                Request::ChangeMembers { tried_after, change, known }
+            }),
         1 => option::of(text(NAME_LEN_MAX)).prop_map(|to| Request::TransferLeader { to }),
         1 => any::<Option<u16>>().prop_map(|level| Request::PinLevel { level }),
     ];

@@ -279,6 +279,7 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                     8 => request(
                         Request::ChangeMembers {
                             tried_after: None,
+                            known: Index(raft::TERM_AND_INDEX_LIMIT - 1),
                             change: MemberChange::Remove { name: "n1".to_owned(), force: true },
                         },
                         true,

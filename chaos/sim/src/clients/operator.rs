@@ -20,8 +20,6 @@ use crate::world::event::{Death, Event};
 const TIMEOUT_US: u64 = 2_000_000;
 /// The time between two steps of a change.
 const STEP_US: u64 = 100_000;
-/// A request arrives within this time, or never.
-const LATE_US: u64 = 2_000_000;
 
 /// No machine has this name.
 const NOBODY: &str = "n0";
@@ -142,9 +140,8 @@ pub(crate) fn operate(world: &mut World) {
         }
         Step::Remove { call: Some(call), away_us } => match &world.clerks.calls[call].outcome {
             None => step,
-            Some(outcome) => {
-                // If it is still on its way, it must not remove the next member of this name.
-                delay_us = if outcome.is_ok() { 0 } else { LATE_US };
+            Some(_) => {
+                delay_us = 0;
                 Step::Remove { call: None, away_us }
             }
         },

@@ -322,3 +322,14 @@ fn a_cancelled_call_reports_what_is_known() {
     script.pump();
     assert!(matches!(script.outcome(call), Err(ClerkError::NotDone { .. })));
 }
+
+#[test]
+fn a_change_of_members_is_repeated_with_the_position_that_the_leader_names() {
+    let ((mut script, _), known) = (with_leader(), raft::Index(900));
+    let remove = wire::MemberChange::Remove { name: "n2".into(), force: false };
+    script.submit(Request::ChangeMembers(remove));
+    let seen = script.take();
+    script.reply(&seen, &Reply::PositionGone { oldest: known, everywhere: true });
+    script.pass(100 * MS);
+    assert_eq!(script.take().what, RequestKind::ChangeMembers { known });
+}

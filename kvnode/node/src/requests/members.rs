@@ -40,6 +40,7 @@ impl Node {
         request: RequestId,
         tried_after: Option<Index>,
         change: MemberChange,
+        known: Index,
     ) -> Option<Reply> {
         if self.is_forming() {
             return Some(self.cannot_serve());
@@ -52,6 +53,7 @@ impl Node {
             request,
             tried_after,
             change,
+            known,
             since_ticks,
         });
         None
@@ -72,7 +74,7 @@ impl Node {
     }
 
     fn make_change(&mut self, checked: &CheckedChange) -> Option<Reply> {
-        let CheckedChange { request, tried_after, change, since_ticks } = checked;
+        let CheckedChange { request, tried_after, change, known, since_ticks } = checked;
         let raft = &self.replica.raft;
         // The next membership is computed from the applied one, so that must be the newest.
         let applied = self.state.last_applied().index;
@@ -82,6 +84,10 @@ impl Node {
         let members = &self.state.members;
         if tried_after.is_some_and(|index| members.already_reflect(change, index)) {
             return Some(Reply::Changed { position: applied });
+        }
+        // This may be a late copy of a request that has succeeded, and names are used again.
+        if *known < raft.membership_index() {
+            return Some(Reply::PositionGone { oldest: applied, everywhere: true });
         }
         let planned = members.after(change, raft.log().last_index().next()).and_then(|planned| {
             self.check_reachable(change, &planned, *since_ticks).map(|()| planned)

@@ -23,6 +23,7 @@ pub(super) struct CheckedChange {
     pub(super) request: RequestId,
     pub(super) tried_after: Option<Index>,
     pub(super) change: MemberChange,
+    pub(super) known: Index,
     /// The leader's clock when the request came. Only members that were heard later count as
     /// reachable.
     pub(super) since_ticks: u64,

@@ -512,3 +512,27 @@ fn a_range_delete_waits_for_the_caches_within_it() {
         assert_eq!(world.write(USER, &txn.borrow().unwrap()).len(), replies);
     }
 }
+
+#[test]
+fn a_late_copy_of_a_removal_spares_the_next_member_of_that_name() {
+    let mut world = World::new();
+    let mut ask = |change: &wire::MemberChange, known| {
+        let change = change.clone();
+        let mut replies =
+            world.ask(ADMIN, Request::ChangeMembers { tried_after: None, change, known });
+        // The leader first waits for a few heartbeats.
+        replies.extend((0..30).flat_map(|_| world.ask(ADMIN, Request::Members)));
+        replies.into_iter().find_map(|(.., reply)| match reply {
+            Reply::Changed { position } => Some(position),
+            Reply::Members { .. } | Reply::PositionGone { .. } => None,
+            other => panic!("{other:?}"),
+        })
+    };
+    let add = wire::MemberChange::Add { name: "n2".into(), peer_addr: "h:2".into(), learner: true };
+    let remove = wire::MemberChange::Remove { name: "n2".into(), force: false };
+    let added = ask(&add, Index(u64::MAX)).expect("done");
+    let removed = ask(&remove, added).expect("done");
+    let added_again = ask(&add, removed).expect("done");
+    assert_eq!(ask(&remove, added), None);
+    assert!(ask(&remove, added_again).is_some());
+}
