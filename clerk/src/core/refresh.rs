@@ -9,6 +9,8 @@ use crate::reason::Reason;
 
 /// The interval at which each connected node is asked for the members.
 const REFRESH_US: u64 = 2_000_000;
+/// A read that takes this long may have waited for the slow disk of a follower.
+pub(super) const SLOW_READ_US: u64 = 20_000;
 /// The id of these requests. Those of calls count from 1.
 pub(super) const MEMBERS_REQUEST: RequestId = RequestId(u64::MAX);
 /// Failed sweeps of a call before it asks a load balancer for another node. They take about as long
@@ -22,7 +24,8 @@ pub(super) struct Refresh {
     while_idle: bool,
     /// Since the last refresh, some node has named a leader.
     is_informed: bool,
-    /// Only clients that write connect to the leader. The others stay spread over the nodes.
+    /// Only clients that write, or whose reads are slow, connect to the leader. The others stay
+    /// spread over the nodes.
     pub(super) needs_leader: bool,
 }
 

@@ -4,7 +4,7 @@ use wire::{BusyReason, Query, RejectedReason, Reply, WriteError, WriteOutcome};
 
 use super::call::{AttemptKind, Call, Phase};
 use super::latency::Latency;
-use super::refresh::MEMBERS_REQUEST;
+use super::refresh::{MEMBERS_REQUEST, SLOW_READ_US};
 use super::servers::ServerId;
 use super::sessions::CallSlot;
 use super::{Action, Answer, CallNumber, Core, Cursor, RequestId};
@@ -42,6 +42,7 @@ impl Core {
         // A bound call also waits for a node that is paused.
         if !call.request.is_bound() {
             record(&mut server.latency, self.now_us, took_us);
+            self.refresh.needs_leader |= SLOW_READ_US <= took_us && call.request.prefers_leader();
         }
         if attempt.kind == AttemptKind::News {
             return self.news_came(number, request, id, reply);

@@ -115,3 +115,18 @@ fn a_port_for_http_is_named_as_such() {
         script.outcome(call), Err(ClerkError::Refused { message, .. }) if message == HTTP_PORT
     ));
 }
+
+#[test]
+fn a_reader_connects_to_the_leader_only_if_its_follower_is_slow() {
+    for (took_us, is_slow) in [(MS, false), (70 * MS, true)] {
+        let mut script = Script::new(&["n1:1"]);
+        script.submit(get("k"));
+        let connection = script.accept("n1:1");
+        script.greet(connection, Some(3), 10);
+        let seen = script.take();
+        script.pass(took_us);
+        script.reply(&seen, &no_such_key(10));
+        refresh(&mut script, 3, [1, 2, 3]);
+        assert_eq!(script.dialled().contains(&"n3:1"), is_slow);
+    }
+}
