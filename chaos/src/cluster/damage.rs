@@ -17,11 +17,9 @@ pub(crate) enum DamageKind {
     /// Its data was moved to this path, and a small disk may be mounted in its place. The node has
     /// not been started since.
     Aside(PathBuf),
-    /// The node has accepted the damage, but its peers have found that it lacks acknowledged
-    /// entries: only a new member can take its place.
-    Forgotten,
-    /// The node was removed from the cluster.
-    Removed,
+    /// The node was removed, or its peers have found that it lacks acknowledged entries. Only a new
+    /// member can take its place.
+    Excluded,
     /// The node runs on a small disk in memory; its former data is at this path.
     SmallDisk(PathBuf),
 }

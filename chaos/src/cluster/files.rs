@@ -87,7 +87,7 @@ impl Cluster {
                     // accepted damage must not be undone, even if writing the journal fails
                     damages.pop();
                     if self.is_refused(at)? {
-                        damages.push(Damage { node: at, how: DamageKind::Forgotten });
+                        damages.push(Damage { node: at, how: DamageKind::Excluded });
                     }
                     self.journal.end(step).map_err(cannot("write the undo journal for it"))?;
                 }
@@ -143,17 +143,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives the place of a node that is down to a new member.
+    /// Makes a new member of a node that is down.
     pub(super) fn replace(&mut self, at: usize, effect: &mut Effect) -> Result<(), Failure> {
-        let (name, peer_addr) = (self.nodes[at].name.clone(), self.nodes[at].peer_addr.clone());
         let member = self.running()?;
-        // `force`: a node that was killed just now seems to be alive for some milliseconds.
-        self.rejoin(
-            at,
-            MemberChange::Replace { old: name.clone(), name, peer_addr, force: true },
-            member,
-            effect,
-        )
+        self.rejoin(at, member, effect)
     }
 
     /// A node that runs.
@@ -162,26 +155,36 @@ impl Cluster {
         running.ok_or_else(|| Exit::Inconclusive.with_message("no node is running"))
     }
 
-    /// Deletes the directory of a node that is down, and makes one for the new member that this
-    /// change announces. `member` runs, and invites it.
+    /// Deletes the directory of a node that is down, and makes one for a new member of its name.
+    /// `member` runs, and invites it.
     pub(super) fn rejoin(
         &mut self,
         at: usize,
-        change: MemberChange,
         member: usize,
         effect: &mut Effect,
     ) -> Result<(), Failure> {
         let (name, dir) = (self.nodes[at].name.clone(), self.nodes[at].data_dir.clone());
         let cannot = |what| failure_of(&name, what);
         let late =
-            |error| Exit::Late.with_message(format!("{name} cannot become a new member: {error}"));
+            |why| Exit::Late.with_message(format!("{name} cannot become a new member: {why}"));
+        let (new, addr) = (|| name.clone(), self.nodes[at].peer_addr.clone());
+        // Only the leader knows whether it is still a member, and declines the change that does not
+        // fit. `force`: a node that was killed just now seems to be alive for some milliseconds.
+        let changes = [
+            MemberChange::Replace { old: new(), name: new(), peer_addr: addr.clone(), force: true },
+            MemberChange::Add { name: new(), peer_addr: addr, learner: false },
+        ];
         self.await_for(REPLACE_WAIT, |cluster| {
-            match cluster.clerk_for(REPLACE_WAIT)?.change_members(change.clone()) {
-                Ok(_) => Ok(Ok(())),
-                // A voter that waits for a slow sync does not answer the leader in time.
-                Err(error @ ClerkError::Declined { .. }) => Ok(Err(late(error))),
-                Err(error) => Err(late(error)),
+            let mut refusals = Vec::new();
+            for change in changes.clone() {
+                match cluster.clerk_for(REPLACE_WAIT)?.change_members(change) {
+                    Ok(_) => return Ok(Ok(())),
+                    Err(ClerkError::Declined { message }) => refusals.push(message),
+                    Err(error) => return Err(late(error.to_string())),
+                }
             }
+            // A voter that waits for a slow sync does not answer the leader in time.
+            Ok(Err(late(refusals.join("; "))))
         })?;
         effect.bytes_lost += size_of(&dir).map_err(cannot("read its directory"))?;
         std::fs::remove_dir_all(&dir).map_err(cannot("delete its directory"))?;
@@ -200,8 +203,7 @@ impl Cluster {
                 undo.files().map_err(cannot("restore its files"))?;
                 self.journal.end(*step).map_err(cannot("write the undo journal for it"))?;
             }
-            DamageKind::Forgotten => self.replace(damage.node, &mut Effect::default())?,
-            DamageKind::Removed => self.add_again(damage.node)?,
+            DamageKind::Excluded => self.replace(damage.node, &mut Effect::default())?,
             DamageKind::Aside(aside) => {
                 if is_mounted(&dir).map_err(cannot("inspect its disk"))? {
                     umount2(&dir, MntFlags::MNT_DETACH)

@@ -8,7 +8,6 @@ use clerk::{ClerkError, MemberChange};
 use super::Cluster;
 use super::damage::{Damage, DamageKind};
 use crate::exit::{Exit, Failure};
-use crate::fault::effect::Effect;
 use crate::fault::target::Target;
 
 /// How long the cluster may take to make a change: longer than an election.
@@ -52,32 +51,10 @@ impl Cluster {
         let is_unchanged =
             matches!(removed, Err(ClerkError::Declined { .. } | ClerkError::NotDone { .. }));
         if !is_unchanged {
-            damages.push(Damage { node: at, how: DamageKind::Removed });
+            damages.push(Damage { node: at, how: DamageKind::Excluded });
         }
         let outcome = if is_unchanged { "was not removed" } else { "may have been removed" };
         removed.map(drop).map_err(|error| not_possible(&format!("{name} {outcome}"), &error))
-    }
-
-    /// Makes a new member of a node that is down and was removed.
-    pub(super) fn add_again(&mut self, at: usize) -> Result<(), Failure> {
-        let node = &self.nodes[at];
-        let overview = self.overview()?;
-        // It is still a member if a removal of unknown outcome has failed, and again one if an
-        // earlier attempt to add it stopped halfway.
-        if overview
-            .rows
-            .iter()
-            .any(|row| row.member.as_ref().is_some_and(|member| member.name == node.name))
-        {
-            return self.replace(at, &mut Effect::default());
-        }
-        let change = MemberChange::Add {
-            name: node.name.clone(),
-            peer_addr: node.peer_addr.clone(),
-            learner: false,
-        };
-        let member = self.running()?;
-        self.rejoin(at, change, member, &mut Effect::default())
     }
 
     /// Waits until all nodes have a vote.

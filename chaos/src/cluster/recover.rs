@@ -4,8 +4,6 @@
 //! If it was the leader, it has every acknowledged write. So a history may contain such a loss: it
 //! must stay linearizable.
 
-use clerk::MemberChange;
-
 use super::Cluster;
 use crate::exit::Failure;
 use crate::fault::effect::Effect;
@@ -27,13 +25,7 @@ impl Cluster {
         effect.down_ms += self.start_after(survivor)?;
         down.retain(|at| *at != survivor);
         for at in others {
-            let node = &self.nodes[at];
-            let change = MemberChange::Add {
-                name: node.name.clone(),
-                peer_addr: node.peer_addr.clone(),
-                learner: false,
-            };
-            self.rejoin(at, change, survivor, effect)?;
+            self.rejoin(at, survivor, effect)?;
             effect.down_ms += self.start_after(at)?;
             down.retain(|other| *other != at);
         }
