@@ -271,6 +271,8 @@ fn a_revert_makes_no_leased_key_permanent() {
     assert_eq!(text(&cluster, &format!("{revert} --ttl 1h")), "1\n");
     assert!(document(&cluster, "get ended")["remaining_ms"].is_u64());
     assert_eq!(text(&cluster, &revert), "0\n");
+    after(&cluster, &["put ended 2"]);
+    assert_eq!(text(&cluster, &format!("{revert} --ttl 10y")), "1\n", "only its TTL was lost");
 }
 
 #[test]

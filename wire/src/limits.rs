@@ -38,7 +38,7 @@ pub const HISTORY_BYTES_MAX: u64 = 1 << 30;
 /// Shortest time of a lease, in milliseconds. A renewal may take this long, even without a failure.
 pub const TTL_MS_MIN: u64 = 100;
 /// Longest time of a lease, in milliseconds: ten years. A key that must last longer needs no lease.
-pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
+pub const TTL_MS_MAX: u64 = 3653 * 24 * 3600 * 1000;
 /// Longest time of a cache without a renewal, in milliseconds. If its client is gone, writes of its
 /// keys wait for so long.
 pub const CACHE_TTL_MS_MAX: u64 = 60_000;

@@ -154,7 +154,8 @@ fn make_plan(
     while let Some(mut difference) = differences.next()? {
         let has_ended = drop_ended_lease(&mut difference, &mut leases, settings)?;
         let [present, earlier] = difference.values();
-        if has_ended && present == earlier {
+        let is_leased = difference.before.as_ref().is_some_and(|record| record.lease.is_some());
+        if has_ended && present == earlier && is_leased {
             continue;
         }
         if has_ended && args.ttl.is_none() {
