@@ -14,6 +14,8 @@ use crate::{cargo, read, root, shell, target_dir};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The permissions of packed files must not depend on the umask of the user who packs them.
 const MODES: &str = "u=rwX,go=rX";
+/// Options of `rustc`, which runs in the root of the workspace. The C file says why it is needed.
+const STATIC: &str = "-Ctarget-feature=+crt-static -Clink-arg=packaging/static-lookups.c";
 
 pub(crate) fn run(programs: Option<PathBuf>, quick: bool, to: Option<PathBuf>) -> Result<()> {
     let to = to.unwrap_or_else(|| target_dir().join("dist"));
@@ -42,7 +44,7 @@ fn build() -> Result<PathBuf> {
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut build = cargo();
     build.args(["build", "--locked", "--profile", "dist", "--target", &target]).args(PACKAGES);
-    shell::run(build.env("RUSTFLAGS", "-C target-feature=+crt-static"))?;
+    shell::run(build.env("RUSTFLAGS", STATIC))?;
     Ok(target_dir().join(target).join("dist"))
 }
 
@@ -195,6 +197,31 @@ fn licences_of_crates() -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn static_programs_load_no_modules_to_look_up_names() {
+        if host::lacks("static", "static_programs_load_no_modules_to_look_up_names") {
+            return;
+        }
+        let script = r#"rustc $STATIC -o "$0/program" - <<END
+            unsafe extern "C" { fn initgroups(user: *const u8, group: u32) -> i32; }
+            fn main() {
+                std::net::ToSocketAddrs::to_socket_addrs("localhost:1").unwrap();
+                std::env::home_dir().unwrap();
+                unsafe { initgroups(b"root\0".as_ptr(), 0) };
+            }
+END
+            cd "$0"
+            echo '__attribute__((constructor)) void crash() { __builtin_trap(); }' |
+                cc -shared -x c -o libnss_crash.so.2 -
+            printf '%s: crash files\n' hosts passwd group initgroups > nsswitch.conf
+            echo 127.0.0.1 localhost > hosts; cp /etc/passwd /etc/group .
+            mount --bind . /etc
+            env -i LD_LIBRARY_PATH=. ./program"#;
+        let (dir, mut sh) = (tempfile::tempdir().unwrap(), Command::new("unshare"));
+        sh.args(["--map-root-user", "--mount", "sh", "-ec", script]).arg(dir.path());
+        shell::run(sh.env("STATIC", STATIC).current_dir(root())).unwrap();
+    }
 
     #[test]
     fn packages_have_checksums_licences_and_no_debug_information() {

@@ -81,6 +81,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
         "redis" => ("Redis and python3", succeeds("redis-server -v; redis-cli -v; python3 -V")),
         "setuid" => ("root and util-linux", succeeds("setpriv --reuid=65534 --clear-groups true")),
+        "static" => ("user namespaces and a static glibc 2.34 or newer", succeeds(STATIC)),
         "systemd" => (
             "root, systemd, dpkg, iproute2, overlayfs and writable control groups",
             succeeds(SYSTEMD),
@@ -98,6 +99,10 @@ fn probe(facility: &str) -> Option<&'static str> {
     };
     (!works).then_some(need)
 }
+
+/// `closefrom` is new in glibc 2.34.
+const STATIC: &str = "unshare --map-root-user --mount true
+    echo 'int main() { closefrom(3); }' | cc -static -include unistd.h -x c -o /dev/null -";
 
 const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
 
