@@ -390,7 +390,9 @@ fn check_write(
             expected.is_some_and(|expected| expected.changes_keys)
         }
     };
-    let effect = identity.and_then(|identity| ledger.possible_effect(&identity));
+    // A renewal that moves no deadline looks the same whether it ran or not, so it fits any reply.
+    let effect_of = if changed { Ledger::possible_effect } else { Ledger::effect };
+    let effect = identity.and_then(|identity| effect_of(ledger, &identity));
     must!(
         effect.is_some() == changed,
         "a reply must report what happened",
