@@ -203,6 +203,8 @@ mod tests {
         if host::lacks("static", "static_programs_load_no_modules_to_look_up_names") {
             return;
         }
+        // This program has no crates, and `std` cannot look up a user's groups as `kvnode` does.
+        // So it calls C, with a string that ends in 0. Only the lookup matters, not the result.
         let script = r#"rustc $STATIC -o "$0/program" - <<END
             unsafe extern "C" { fn initgroups(user: *const u8, group: u32) -> i32; }
             fn main() {
