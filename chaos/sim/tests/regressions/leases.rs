@@ -1,7 +1,10 @@
 //! A lease counts the time in which it could have been renewed, and no other.
 
+use std::num::NonZeroU64;
+
+use clerk::Answer;
 use sim::{Cluster, Conditions, Limits};
-use wire::{NewLease, Op};
+use wire::{LeaseId, LeaseOp, NewLease, Op, PeerFrame, WriteError};
 
 const TTL_MS: u64 = 10_000;
 const OUTAGE_MS: u64 = 13_000;
@@ -78,4 +81,38 @@ fn a_lease_is_not_restarted_by_the_election_of_a_node_that_has_just_started() {
         }
         cluster.crash(leader);
     });
+}
+
+/// Others renew the lease all the time, so its deadline does not show the checks whether the retry
+/// ran. They must accept the refusal.
+#[test]
+fn a_refused_renewal_stays_refused_if_its_lease_is_granted_before_the_retry() {
+    let mut cluster = crate::cluster();
+    let (leader, clerk) = (cluster.one_leader(), cluster.clerk());
+    let lease = LeaseId(NonZeroU64::MAX);
+    let keep = Op::Lease(LeaseOp::Keep { lease });
+    cluster.done(clerk, Op::put(b"opens the session", b"").into());
+    // Nothing commits, so the next leader does not know the first result, and logs the retry.
+    cluster.lose(|_, _, frame| {
+        matches!(frame, PeerFrame::Raft { message: raft::Message::AppendReply { .. }, .. })
+    });
+    let renewal = cluster.ask(clerk, keep.into(), OUTAGE_MS);
+    cluster.run_for_ms(20);
+    cluster.write(leader, &Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: TTL_MS }));
+    cluster.run_for_ms(20);
+    cluster.crash(leader);
+    for _ in 0..2_000 {
+        if let Some(leader) = cluster.leader() {
+            cluster.write(leader, &keep);
+        }
+        cluster.run_for_ms(1);
+    }
+    crate::lose_nothing(&mut cluster);
+    cluster.run_for_ms(3_000);
+    match cluster.outcome(renewal) {
+        Some(Ok(Answer::Written(written))) => {
+            assert_eq!(written.outcome, WriteError::LeaseNotFound.into());
+        }
+        other => panic!("{other:?}"),
+    }
 }
