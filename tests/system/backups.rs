@@ -247,9 +247,9 @@ fn keys_with_a_prefix_are_loaded_from_a_backup_or_a_dump_with_their_remaining_ti
         cluster
             .kvcli_reading(&input, ["load", "--prefix", "app/"])
             .expect_code(0)
-            .expect_output(&["1 keys had a lease"]);
+            .expect_output(&["1 key had a lease"]);
         assert_eq!(
-            cluster.kvcli(["dump"]).expect_output(&["1 keys have a lease"]).stdout,
+            cluster.kvcli(["dump"]).expect_output(&["1 key had a lease"]).stdout,
             b"app/a\t1\napp/b\t3\n"
         );
     }

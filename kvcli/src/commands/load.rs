@@ -65,7 +65,8 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     progress.clear();
     if load.expiring > 0 {
         let warning = "each gets a new lease of its own, which its old holder does not renew";
-        output::warn(settings.mode, &format!("{} keys had a lease: {warning}", load.expiring));
+        let keys = output::key_count(load.expiring);
+        output::warn(settings.mode, &format!("{keys} had a lease: {warning}"));
     }
     load.clerk.unwatch_descriptor(&*load.reader.bell).map_err(plainly)?;
     load.clerk.unwatch_descriptor(&interrupts).map_err(plainly)?;

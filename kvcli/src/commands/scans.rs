@@ -62,7 +62,10 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
         let advice = if at.is_none() { ". To load them with it: kvcli dump -o jsonl" } else { "" };
         output::warn(
             settings.mode,
-            &format!("{leased} keys have a lease, which these lines omit{advice}"),
+            &format!(
+                "{} had a lease, which these lines omit{advice}",
+                output::key_count(leased as u64)
+            ),
         );
     }
     Ok(output::dumped(&mut io::stderr(), settings.mode, dumped.position, dumped.count)?)

@@ -268,9 +268,7 @@ fn exports_are_recognised_and_what_they_lose_is_named() {
                 7}, {\"key\": \"Yg==\"}], \"count\": 2}";
     let consul = "[\n\t{\"key\": \"c\", \"flags\": 4, \"value\": \"Mw==\"},\n\t{\"key\": \"d/\", \
                   \"flags\": 0, \"value\": null}\n]\n";
-    for (input, warning) in
-        [(etcd, "1 keys, such as a, have a lease"), (consul, "1 keys, such as c, have flags")]
-    {
+    for (input, warning) in [(etcd, "the key a has a lease"), (consul, "the key c has flags")] {
         let ran = run_reading(&[&node], input.as_bytes(), ["load"]).expect(0);
         assert!(ran.stderr.contains(warning), "{ran:?}");
     }

@@ -134,7 +134,10 @@ fn pairs(
         pairs.push(Pair { remaining_ms, ..Pair::new(key, value).map_err(|why| wrong(&why))? });
     }
     warnings.extend(losses.into_iter().filter_map(|(what, count, first)| {
-        Some(format!("{count} keys, such as {}, have {what}", first?))
+        Some(match count {
+            1 => format!("the key {} has {what}", first?),
+            _ => format!("{count} keys, such as {}, have {what}", first?),
+        })
     }));
     Ok(pairs)
 }
