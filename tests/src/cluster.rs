@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::cli::{CommandOutput, kvcli_command};
 use crate::status::Status;
 use crate::wait::{WAIT_MAX, let_pass, wait_for, wait_until};
-use crate::{programs, unique};
+use crate::{connections, programs, unique};
 
 /// A [`launcher::Cluster`] that panics on errors, with `kvcli` to query it. Dropping it kills the
 /// nodes; their files are kept if the test has failed.
@@ -76,6 +76,8 @@ impl Cluster {
 
     /// Nodes with these client and peer addresses.
     fn prepare_at(addresses: impl Iterator<Item = [String; 2]>) -> Cluster {
+        // All tests of a process share its open files, and the usual soft limit is only 1,024.
+        connections::allow_connections(0);
         let dir = unique::directory();
         let mut launcher = launcher::Cluster::new(&programs::kvnode(), dir.path(), addresses);
         // Small segments: the default would write 128 MiB per node before the first entry.

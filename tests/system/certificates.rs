@@ -186,6 +186,9 @@ fn a_certificate_that_cannot_be_used_is_explained_before_it_does_harm() {
 
 #[test]
 fn unauthenticated_connections_take_little_memory_and_are_closed() {
+    if host::lacks("files", "unauthenticated_connections_take_little_memory_and_are_closed") {
+        return;
+    }
     let mut secure = Secure::prepare(1);
     secure.cluster.serve_http();
     secure.start();

@@ -6,7 +6,6 @@ use std::net::{SocketAddrV4, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, socket};
 use raft::Index;
 use tests::client::{Client, Failed};
@@ -450,8 +449,6 @@ fn while_65536_requests_wait_others_get_busy_and_are_served_later() {
     if host::lacks("files", "while_65536_requests_wait_others_get_busy_and_are_served_later") {
         return;
     }
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
-    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("what is allowed");
     let (mut cluster, leader) = cluster_with_long_timeouts();
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let mut raws: Vec<Raw> =
@@ -565,6 +562,9 @@ fn with_descriptors(nodes: usize, descriptors: usize) -> Cluster {
 #[test]
 fn one_address_has_a_quarter_of_the_connections_until_it_greets() {
     const DESCRIPTORS: usize = 512; // half for clients, a quarter for nodes
+    if host::lacks("files", "one_address_has_a_quarter_of_the_connections_until_it_greets") {
+        return;
+    }
     let mut cluster = with_descriptors(1, DESCRIPTORS);
     cluster.start_all();
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
@@ -591,6 +591,9 @@ fn one_address_has_a_quarter_of_the_connections_until_it_greets() {
 #[test]
 fn with_few_descriptors_new_connections_replace_only_idle_clients() {
     const DESCRIPTORS: usize = 128;
+    if host::lacks("files", "with_few_descriptors_new_connections_replace_only_idle_clients") {
+        return;
+    }
     let mut cluster = with_descriptors(3, DESCRIPTORS);
     cluster.start_all_calm(CALM_TICKS);
     let leader = cluster.leader();
