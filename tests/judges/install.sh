@@ -27,7 +27,8 @@ install_python() {
     usr/bin/pip install --quiet 'etcd3gw==2.8.*' testtools oslotest
 }
 
-install_node() { npm install --silent --prefix . etcd3@1.1.2; }
+# By default, npm waits for many minutes if a firewall drops its packets.
+install_node() { timeout 90 npm install --loglevel error --fetch-retries 1 --prefix . etcd3@1.1.2; }
 
 # The tests are unchanged. The function that makes their clients gets another endpoint.
 install_go() {

@@ -1,6 +1,6 @@
 //! Runs etcd's clients and their tests against the gateway. The scripts are in `tests/judges`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,6 +11,8 @@ use crate::{cargo, read, root, shell, target_dir};
 
 const PAGE: &str = "docs/testing/etcd.md";
 const MARKS: [&str; 2] = ["<!-- begin judges -->", "<!-- end judges -->"];
+/// The download that may fail, because many build machines cannot reach npm's registry.
+const OPTIONAL_DOWNLOAD: &str = "node";
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -168,7 +170,8 @@ pub(crate) fn run(options: Options) -> Result<()> {
     };
     let (judges, dir) =
         (Vec::from_iter(JUDGES.iter().filter(is_chosen)), target_dir().join("compat"));
-    prepare(&judges, &dir, &options)?;
+    install_packages(&judges, &options)?;
+    let not_run = download(&judges, &dir, &options)?;
     if options.programs.is_none() {
         // With these arguments the build of the tests is reused.
         let programs = ["--bin=kvnode", "--bin=kvcli", "--bin=kvetcd"];
@@ -177,7 +180,11 @@ pub(crate) fn run(options: Options) -> Result<()> {
     let programs = options.programs.unwrap_or(target_dir().join("debug"));
     let mut table = "| judge | version | passed | excluded |\n|---|---|--:|--:|\n".to_owned();
     let (mut exceptions, mut failed) = (String::new(), Vec::new());
-    for Judge { name, title, checks, .. } in &judges {
+    for Judge { name, title, checks, download, .. } in &judges {
+        if let Some(reason) = download.and_then(|download| not_run.get(download)) {
+            table += &format!("| {title} | | `{name}`: not run: {reason} | |\n");
+            continue;
+        }
         let (mut verdict, mut command) = (Verdict::default(), script("run.sh"));
         command.arg(name).arg(&programs).arg(&dir);
         let has_ended_well = shell::run_reading(&mut command, &[], |line| verdict.add(line))?;
@@ -206,8 +213,8 @@ pub(crate) fn run(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Installs what the judges need, or checks that it is there.
-fn prepare(judges: &[&Judge], dir: &Path, options: &Options) -> Result<()> {
+/// Installs the Debian packages that the judges need, or checks that they are there.
+fn install_packages(judges: &[&Judge], options: &Options) -> Result<()> {
     let is_installed = |package| {
         let status = shell::output("dpkg-query", &["--show", "-f=${db:Status-Status}", package]);
         // Node from elsewhere has its own npm, and conflicts with Debian's.
@@ -217,16 +224,50 @@ fn prepare(judges: &[&Judge], dir: &Path, options: &Options) -> Result<()> {
     let packages =
         judges.iter().flat_map(|judge| judge.packages).chain(&["curl", "iproute2", "jq"]);
     let packages = Vec::from_iter(packages.copied().filter(|package| !is_installed(*package)));
-    let mut downloads = Vec::from_iter(judges.iter().filter_map(|judge| judge.download));
-    downloads.extend((!options.quick).then_some("etcd")); // 3.5, which then replaces Debian's
-    downloads.retain(|name| !dir.join(name).join("installed").exists());
-    let missing = [&packages[..], &downloads].concat().join(", ");
+    let missing = packages.join(", ");
     ensure!(options.install || missing.is_empty(), "not installed: {missing}. Add --install");
     shell::install(packages)?;
     if let Some(need) = host::unmet_need("netns") {
         anyhow::bail!("the judges need {need}");
     }
-    shell::run(script("install.sh").arg(dir).args(downloads))
+    Ok(())
+}
+
+/// Downloads what the judges need into `dir`, or checks that it is there. Returns the optional
+/// downloads that are missing, each with the reason.
+fn download(
+    judges: &[&Judge],
+    dir: &Path,
+    options: &Options,
+) -> Result<BTreeMap<&'static str, String>> {
+    let mut names = BTreeSet::from_iter(judges.iter().filter_map(|judge| judge.download));
+    if !options.quick {
+        names.insert("etcd"); // 3.5, which then replaces Debian's
+    }
+    names.retain(|name| !dir.join(name).join("installed").exists());
+    install_each(names, |name| {
+        ensure!(options.install, "the packages for {name} are not installed: add --install");
+        shell::run(script("install.sh").arg(dir).arg(name))
+            .with_context(|| format!("the packages for {name} cannot be downloaded"))
+    })
+}
+
+/// Calls `install` for each download. Only [`OPTIONAL_DOWNLOAD`] may fail, and is then returned
+/// with the reason.
+fn install_each(
+    names: impl IntoIterator<Item = &'static str>,
+    install: impl Fn(&str) -> Result<()>,
+) -> Result<BTreeMap<&'static str, String>> {
+    let mut missing = BTreeMap::new();
+    for name in names {
+        match install(name) {
+            Err(error) if name == OPTIONAL_DOWNLOAD => {
+                missing.insert(name, format!("it needs npm's registry, and {error}"));
+            }
+            result => result?,
+        }
+    }
+    Ok(missing)
 }
 
 fn script(name: &str) -> Command {
@@ -253,5 +294,18 @@ impl Verdict {
             }
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_download_from_npm_may_fail() {
+        let unreachable = |_: &str| anyhow::bail!("no route");
+        assert!(install_each(["node"], unreachable).unwrap()["node"].contains("no route"));
+        assert!(install_each(["node", "python"], unreachable).is_err());
+        assert!(install_each(["node", "python"], |_| Ok(())).unwrap().is_empty());
     }
 }
