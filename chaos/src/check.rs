@@ -8,7 +8,7 @@ use std::path::Path;
 
 use checker::{History, Limits, Outcome, Verdict};
 
-use crate::cli::CheckArgs;
+use crate::command_line::CheckArgs;
 use crate::exit::{Exit, Failure};
 use crate::report::{
     self,

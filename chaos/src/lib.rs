@@ -2,8 +2,8 @@
 //! result as text, a drawing and an exit code.
 
 mod check; // `chaos check`
-mod cli; // the command line
 mod cluster; // real nodes and their faults
+mod command_line; // commands and options
 mod exit; // exit codes
 mod external; // faults for nodes that chaos did not start
 mod fault; // the notation of faults
@@ -22,7 +22,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use cli::{Cli, Command};
+use command_line::{Cli, Command};
 use exit::{Exit, Failure};
 
 /// The command line, for its manual pages and completions.

@@ -13,7 +13,7 @@ mod totals; // the totals of a range
 use std::io;
 
 use self::recipe::Recipe;
-use crate::cli::SimArgs;
+use crate::command_line::SimArgs;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
 

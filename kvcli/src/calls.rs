@@ -11,7 +11,7 @@ use clerk::{
 };
 use interrupts::Interrupts;
 
-use crate::cli::settings::{Settings, clerk, finish_line};
+use crate::command_line::settings::{Settings, clerk, finish_line};
 use crate::failure::Failure;
 use crate::output::escape::escape;
 
@@ -147,7 +147,7 @@ mod tests {
     use clerk::Reason;
 
     use super::*;
-    use crate::cli::Mode;
+    use crate::command_line::Mode;
 
     #[test]
     fn if_the_only_endpoint_is_unreachable_a_hint_shows_how_to_list_more() {

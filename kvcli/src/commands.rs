@@ -32,8 +32,8 @@ use wire::{MemberRole, Op, WriteError};
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
-use crate::cli::settings::{Settings, clerk};
-use crate::cli::{ClusterCommand, Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
+use crate::command_line::settings::{Settings, clerk};
+use crate::command_line::{ClusterCommand, Command, DeleteArgs, Expected, LeaseArgs, Mode, Write};
 use crate::failure::{Failure, plainly};
 use crate::input::value::Source;
 use crate::output::escape::escape;

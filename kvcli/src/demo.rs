@@ -29,7 +29,7 @@ use self::demo_dir::{DemoDir, NotEmpty};
 use self::gateway::Gateway;
 use self::interrupts::{Interrupted, Interrupts};
 pub(crate) use self::shell::Controls;
-use crate::cli::DemoArgs;
+use crate::command_line::DemoArgs;
 
 const NODES: usize = 3;
 /// A small log, to spare the disk: segments have a quarter of this length, are filled with zeros in

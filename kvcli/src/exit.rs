@@ -7,8 +7,8 @@ use clerk::ClerkError;
 use wire::RejectedReason;
 
 use crate::calls::shared_clerk::SharedClerk;
-use crate::cli::settings::Settings;
-use crate::cli::{Cli, Command};
+use crate::command_line::settings::Settings;
+use crate::command_line::{Cli, Command};
 use crate::failure::Failure;
 use crate::output;
 

@@ -2,7 +2,7 @@
 //! `clerk`.
 
 mod calls; // progress messages and Ctrl-C during a call
-mod cli; // the command line
+mod command_line; // commands and options
 mod commands; // implements the commands
 mod demo; // three nodes to try, with a killed leader
 mod exit; // exit codes

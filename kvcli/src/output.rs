@@ -18,7 +18,7 @@ use terminal::Terminal;
 use wire::client::health::{Finding, OTHER_CLUSTER, Severity};
 use wire::{HistoryStatus, NodeStatus};
 
-use crate::cli::Mode;
+use crate::command_line::Mode;
 use crate::commands::bench::{BenchArgs, BenchOp, Report};
 use crate::failure::Failure;
 

@@ -5,13 +5,13 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use crate::calls::shared_clerk::SharedClerk;
-use crate::cli::settings::VARIABLES;
-use crate::cli::{self, Cli, Command, Mode, parse};
+use crate::command_line::settings::VARIABLES;
+use crate::command_line::{self, Cli, Command, Mode, parse};
 use crate::{commands, demo, exit, output, shell, supervisor};
 
 /// The command line, for manual pages and completions.
 pub fn definition() -> clap::Command {
-    cli::definition()
+    command_line::definition()
 }
 
 /// Runs `kvcli` with the arguments of this process.

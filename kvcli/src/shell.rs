@@ -19,8 +19,8 @@ use text::words;
 use self::completion::Completion;
 use self::prompt::Prompt;
 use crate::calls::shared_clerk::SharedClerk;
-use crate::cli::settings::Settings;
-use crate::cli::{self, Cli, Command, Global};
+use crate::command_line::settings::Settings;
+use crate::command_line::{self, Cli, Command, Global};
 use crate::commands;
 use crate::demo::Controls;
 use crate::exit::{self, report};
@@ -171,7 +171,7 @@ impl Shell<'_> {
             Ok(Line::Nothing) => return Step::Done(0),
             Ok(Line::Exit) => return Step::End,
             Ok(Line::Help) => {
-                let help = cli::definition().render_help();
+                let help = command_line::definition().render_help();
                 return Step::Done(report(
                     say(|out| writeln!(out, "{help}\n{HELP}{more_help}")).map(|()| 0),
                     json,
@@ -182,7 +182,7 @@ impl Shell<'_> {
         };
         let mut line = vec!["kvcli".into()];
         line.extend(words.iter().cloned());
-        let cli = match crate::cli::parse::parse(&line) {
+        let cli = match crate::command_line::parse::parse(&line) {
             Ok(cli) => cli,
             Err(error) => return Step::Done(exit::not_a_command(&error, &line, json)),
         };

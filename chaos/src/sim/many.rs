@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use sim::{FailureKind, Report};
 
-use crate::cli::SimArgs;
+use crate::command_line::SimArgs;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
 use crate::sim::failure::tell;

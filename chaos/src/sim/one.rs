@@ -6,7 +6,7 @@ use std::io::Write;
 
 use sim::{Keep, NodeView, Plan, Report, Run};
 
-use crate::cli::SimArgs;
+use crate::command_line::SimArgs;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
 use crate::sim::failure::tell;

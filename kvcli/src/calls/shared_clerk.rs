@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clerk::{Driver, Options};
 
-use crate::cli::settings::Settings;
-use crate::cli::tls_files::TlsFiles;
+use crate::command_line::settings::Settings;
+use crate::command_line::tls_files::TlsFiles;
 use crate::failure::{Failure, plainly};
 
 /// The clerk while no command uses it. All clones share it.

@@ -19,8 +19,8 @@ use wire::BackupPart;
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
-use crate::cli::Mode;
-use crate::cli::settings::{Settings, clerk};
+use crate::command_line::Mode;
+use crate::command_line::settings::{Settings, clerk};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{at_once, document, say};

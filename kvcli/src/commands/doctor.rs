@@ -13,8 +13,8 @@ use wire::{NodeStatus, RefusedReason};
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
-use crate::cli::Mode;
-use crate::cli::settings::{Settings, clerk};
+use crate::command_line::Mode;
+use crate::command_line::settings::{Settings, clerk};
 use crate::commands::members::{service, start_line};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;

@@ -13,8 +13,8 @@ use wire::{HistoryOp, HistoryStatus, Op, RejectedReason, WriteError, WriteOutcom
 
 use self::reads::Records;
 use crate::calls;
-use crate::cli::Mode;
-use crate::cli::settings::{Settings, clerk, command_line};
+use crate::command_line::Mode;
+use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::failure::{Failure, plainly};
 use crate::output::{self, document, json, say};
 

@@ -9,8 +9,8 @@ use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
 
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
-use crate::cli::settings::{Settings, clerk};
-use crate::cli::{LeaseCommand, Mode, one_word};
+use crate::command_line::settings::{Settings, clerk};
+use crate::command_line::{LeaseCommand, Mode, one_word};
 use crate::commands::history::reads::ask;
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;

@@ -6,8 +6,8 @@ use clerk::{Answer, Overview, Request};
 use serde::Serialize;
 
 use crate::calls;
-use crate::cli::settings::{Settings, clerk};
-use crate::cli::{ClusterCommand, Mode, Pin};
+use crate::command_line::settings::{Settings, clerk};
+use crate::command_line::{ClusterCommand, Mode, Pin};
 use crate::failure::{Failure, plainly};
 use crate::output::{document, say};
 

@@ -11,8 +11,8 @@ use nix::unistd::Pid;
 use serde::Serialize;
 
 use crate::calls::interrupts::{Interrupts, ending_signals};
-use crate::cli::settings::{Settings, clerk};
-use crate::cli::{LockArgs, Mode, one_word};
+use crate::command_line::settings::{Settings, clerk};
+use crate::command_line::{LockArgs, Mode, one_word};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{self, document, holder, json, say};

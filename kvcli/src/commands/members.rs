@@ -11,8 +11,8 @@ use text::words::quote;
 use wire::NodeStatus;
 
 use crate::calls;
-use crate::cli::settings::{Settings, clerk};
-use crate::cli::{MemberCommand, Mode};
+use crate::command_line::settings::{Settings, clerk};
+use crate::command_line::{MemberCommand, Mode};
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;
 use crate::output::{self, document, say};

@@ -8,8 +8,8 @@ use serde::Serialize;
 use text::words::quote;
 
 use crate::calls;
-use crate::cli::settings::Settings;
-use crate::cli::{DeleteArgs, Mode};
+use crate::command_line::settings::Settings;
+use crate::command_line::{DeleteArgs, Mode};
 use crate::commands::history;
 use crate::commands::scans::{self, Streamed};
 use crate::failure::Failure;

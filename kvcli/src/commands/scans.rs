@@ -11,8 +11,8 @@ use clerk::{Answer, At, ClerkError, KeyRecord, Query, Range, RangeRead, Request}
 use self::pages::Scan;
 use crate::calls;
 use crate::calls::interrupts::Interrupts;
-use crate::cli::settings::{Settings, clerk};
-use crate::cli::{Mode, RangeArgs, ScanArgs};
+use crate::command_line::settings::{Settings, clerk};
+use crate::command_line::{Mode, RangeArgs, ScanArgs};
 use crate::commands::history::reads;
 use crate::failure::{Failure, plainly};
 use crate::input::lines;

@@ -15,8 +15,8 @@ use text::words;
 use wire::{Condition, LeaseId, NewLease, TxnBuilder, Write, WriteError};
 
 use crate::calls::settle;
-use crate::cli::settings::Settings;
-use crate::cli::{parse_lease, parse_ttl};
+use crate::command_line::settings::Settings;
+use crate::command_line::{parse_lease, parse_ttl};
 use crate::failure::Failure;
 use crate::input::byte_order_mark;
 use crate::output::escape::escape;

@@ -18,8 +18,8 @@ use wire::limits::NAME_LEN_MAX;
 use wire::{Grant, Op, Role, User, UserError, UserOp};
 
 use crate::calls;
-use crate::cli::Mode;
-use crate::cli::settings::{Settings, clerk};
+use crate::command_line::Mode;
+use crate::command_line::settings::{Settings, clerk};
 use crate::commands::prefixes;
 use crate::failure::{Failure, plainly};
 use crate::output::escape::escape;

@@ -7,8 +7,8 @@ use clerk::{Overview, Verdict};
 
 use crate::calls::interrupts::Interrupts;
 use crate::calls::shared_clerk::ClerkGuard;
-use crate::cli::Mode;
-use crate::cli::settings::Settings;
+use crate::command_line::Mode;
+use crate::command_line::settings::Settings;
 use crate::failure::{Failure, plainly};
 use crate::output;
 use crate::output::escape::escape;

@@ -10,7 +10,7 @@ use anyhow::Context;
 use text::words::quote;
 use wire::limits::VALUE_LEN_MAX;
 
-use crate::cli::Write;
+use crate::command_line::Write;
 use crate::failure::Failure;
 use crate::output::escape::escape;
 
@@ -135,8 +135,10 @@ mod tests {
             ] {
                 let line =
                     format!("kvcli put {}", source.repeat(OsStr::new(key), value.as_bytes()));
-                let cli = crate::cli::parse::parse(&text::words::split(line.as_bytes()).unwrap())
-                    .unwrap_or_else(|error| panic!("{line}: {error}"));
+                let cli = crate::command_line::parse::parse(
+                    &text::words::split(line.as_bytes()).unwrap(),
+                )
+                .unwrap_or_else(|error| panic!("{line}: {error}"));
                 let write = cli.command.write().unwrap();
                 assert_eq!(
                     (write.key.as_os_str(), &Source::of(write)),

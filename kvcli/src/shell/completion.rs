@@ -11,7 +11,7 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use text::words;
 
-use crate::cli::{self, PLAIN};
+use crate::command_line::{self, PLAIN};
 
 /// Keys offered at once.
 const KEYS_MAX: usize = 100;
@@ -134,7 +134,7 @@ fn keys(
 
 /// The words that can follow these words and begin with `word`.
 fn expected(earlier: &[OsString], word: &str) -> Expected {
-    let definition = cli::definition();
+    let definition = command_line::definition();
     let commands = || definition.get_subcommands().map(|command| command.get_name().to_owned());
     if earlier.first().is_some_and(|word| word == "help") {
         return Expected::Word(commands().collect());

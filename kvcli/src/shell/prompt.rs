@@ -31,7 +31,7 @@ impl Prompt {
             .build();
         let mut editor = Editor::with_config(config)?;
         editor.set_helper(Some(completion));
-        let history = crate::cli::settings::state_dir().map(|dir| dir.join("history"));
+        let history = crate::command_line::settings::state_dir().map(|dir| dir.join("history"));
         if let Some(file) = &history {
             let _ = editor.load_history(file); // the file may not exist yet
         }

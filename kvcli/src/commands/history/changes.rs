@@ -13,8 +13,8 @@ use jiff::tz::TimeZone;
 use wire::Change;
 
 use super::reads::{self, ask};
-use crate::cli::Mode;
-use crate::cli::settings::Settings;
+use crate::command_line::Mode;
+use crate::command_line::settings::Settings;
 use crate::commands::stored_key;
 use crate::failure::Failure;
 use crate::output::escape::escape;

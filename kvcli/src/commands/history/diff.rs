@@ -12,8 +12,8 @@ use serde::Serialize;
 use text::text_or_base64;
 
 use super::reads::Records;
-use crate::cli::settings::Settings;
-use crate::cli::{Mode, parse_at};
+use crate::command_line::settings::Settings;
+use crate::command_line::{Mode, parse_at};
 use crate::failure::Failure;
 use crate::output::escape::escape;
 use crate::output::terminal::Terminal;

@@ -8,8 +8,8 @@ use clerk::{
 };
 
 use crate::calls;
-use crate::cli::Mode;
-use crate::cli::settings::{Settings, clerk};
+use crate::command_line::Mode;
+use crate::command_line::settings::{Settings, clerk};
 use crate::commands::{all_found, stored_key};
 use crate::failure::Failure;
 use crate::output::{self, Items, document, json, say};

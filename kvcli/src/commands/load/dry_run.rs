@@ -8,7 +8,7 @@ use wire::RejectedReason;
 use wire::limits::KEYS_MAX;
 
 use super::{LoadArgs, unreadable};
-use crate::cli::settings::Settings;
+use crate::command_line::settings::Settings;
 use crate::commands::history::diff::{Counts, Difference, Printer};
 use crate::commands::history::reads::ask;
 use crate::failure::Failure;

@@ -12,7 +12,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::event::Event;
 use super::signals::Signals;
-use crate::cli::settings::Settings;
+use crate::command_line::settings::Settings;
 use crate::failure::Failure;
 use crate::output;
 use crate::output::escape::escape;

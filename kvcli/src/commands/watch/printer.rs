@@ -7,7 +7,7 @@ use nix::unistd::write;
 
 use super::event::{Event, Key};
 use super::signals::Signals;
-use crate::cli::Mode;
+use crate::command_line::Mode;
 use crate::failure::Failure;
 use crate::output;
 use crate::output::escape::escape;

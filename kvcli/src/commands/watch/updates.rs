@@ -6,7 +6,7 @@ use clerk::{ClerkError, Driver, Update, WatchOptions, WatchState};
 use raft::Index;
 
 use super::signals::Signals;
-use crate::cli::settings::Settings;
+use crate::command_line::settings::Settings;
 use crate::failure::{Failure, plainly};
 use crate::output;
 use crate::output::escape::escape;

@@ -9,7 +9,7 @@ use text::Progress;
 use wire::TxnBuilder;
 
 use super::plan::{self, PlanFile, Step};
-use crate::cli::settings::Settings;
+use crate::command_line::settings::Settings;
 use crate::commands::history::reads::ask;
 use crate::failure::Failure;
 use crate::output;

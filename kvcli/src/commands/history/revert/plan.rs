@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use text::words::quote;
 use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
 
-use crate::cli::settings::{Settings, command_line, state_dir};
+use crate::command_line::settings::{Settings, command_line, state_dir};
 use crate::commands::history::diff::Difference;
 
 /// The first line, up to the id of the cluster.

@@ -12,14 +12,14 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use text::words::quote;
 
-use crate::cli::{self, Cli, PLAIN, habits};
+use crate::command_line::{self, Cli, PLAIN, habits};
 
 /// The first word is the name of the program.
 pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     let parsed = read(words);
     if let Ok(cli) = &parsed
         && let Some(option) =
-            cli.global.given().find(|option| !cli::uses(cli.command.name(), option))
+            cli.global.given().find(|option| !command_line::uses(cli.command.name(), option))
     {
         let name = cli.command.name();
         return Err(refuse(&format!(
@@ -52,7 +52,7 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
 
 /// Parses without these checks.
 fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
-    let mut definition = cli::definition();
+    let mut definition = command_line::definition();
     let mut matches = definition.try_get_matches_from_mut(words)?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))
 }
@@ -68,9 +68,10 @@ fn could_be_value(words: &[OsString], at: usize, count: usize) -> bool {
 /// The command's name, if the line has a KEY, a PREFIX or a FILE together with `--help`.
 fn command_with_operand(words: &[OsString]) -> Option<String> {
     let others = words.iter().filter(|word| *word != "-h" && *word != "--help");
-    let matches = cli::definition().ignore_errors(true).try_get_matches_from(others).ok()?;
+    let matches =
+        command_line::definition().ignore_errors(true).try_get_matches_from(others).ok()?;
     let (name, matches) = matches.subcommand()?;
-    let definition = cli::definition();
+    let definition = command_line::definition();
     let is_given = |operand: &clap::Arg| {
         matches.value_source(operand.get_id().as_str()) == Some(ValueSource::CommandLine)
     };
@@ -183,7 +184,7 @@ mod tests {
     fn options_that_a_command_does_not_support_are_refused_and_not_in_its_help() {
         let options =
             [("--endpoints", "a"), ("--timeout", "1s"), ("--output", "json"), ("--namespace", "n")];
-        for command in cli::definition()
+        for command in command_line::definition()
             .get_subcommands()
             .map(|command| command.get_name())
             .filter(|name| *name != "help")

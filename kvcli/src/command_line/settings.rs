@@ -10,8 +10,8 @@ use clerk::{DEFAULT_TIMEOUT, Namespace, Purpose, ResumeToken, parse_endpoints};
 use text::words::quote;
 
 use crate::calls::shared_clerk::{ClerkGuard, SharedClerk};
-use crate::cli::tls_files::TlsFiles;
-use crate::cli::{Command, Global, Mode, parse_timeout, uses};
+use crate::command_line::tls_files::TlsFiles;
+use crate::command_line::{Command, Global, Mode, parse_timeout, uses};
 use crate::failure::Failure;
 
 const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7117";
@@ -222,7 +222,7 @@ mod tests {
     fn settings(args: &[&str], env: &[(&str, &str)]) -> Result<Settings, Failure> {
         let words: Vec<OsString> =
             [&["kvcli"], args].concat().into_iter().map(OsString::from).collect();
-        let cli = crate::cli::parse::parse(&words).unwrap();
+        let cli = crate::command_line::parse::parse(&words).unwrap();
         let look_up = |name: &str| {
             env.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value))
         };

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ErrorKind};
 
-use crate::cli;
+use crate::command_line;
 
 /// A command of ours or none, a word that it does not know, and what to write instead.
 const HABITS: &[(&str, &str, &str)] = &[
@@ -45,7 +45,8 @@ pub(crate) fn hint(error: &clap::Error, words: &[OsString]) -> Option<String> {
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg)?.to_string(),
         _ => return None,
     };
-    let matches = cli::definition().ignore_errors(true).try_get_matches_from(words).ok()?;
+    let matches =
+        command_line::definition().ignore_errors(true).try_get_matches_from(words).ok()?;
     let command = matches.subcommand_name().unwrap_or_default();
     if command.is_empty() && NODE_COMMANDS.contains(&unknown.as_str()) {
         return Some(format!(
