@@ -29,8 +29,8 @@ use std::time::{Duration, Instant};
 
 use active::ActiveFault;
 use clerk::{Driver, Options as ClerkOptions, Overview, Verdict};
+use cli::words::quote;
 use fastrand::Rng;
-use text::words::quote;
 
 use self::conditions::{Connectivity, Slowdown};
 use self::health::{HEALTHY, Health, Job, Monitor, Runner};

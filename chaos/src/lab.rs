@@ -53,7 +53,7 @@ fn list(cases: &[Case]) -> Result<Exit, Failure> {
     };
     // A table per part, so that a few long names do not widen all lines.
     for part in cases.chunk_by(|a, b| a.part == b.part) {
-        write!(io::stdout(), "{}", text::table(&Vec::from_iter(part.iter().map(row))))?;
+        write!(io::stdout(), "{}", cli::table(&Vec::from_iter(part.iter().map(row))))?;
     }
     Ok(Exit::Passed)
 }

@@ -379,7 +379,7 @@ fn command_line(args: &RunArgs, seed: u64) -> String {
     ];
     let settings = args.system.set.iter().map(|setting| ("--set", Some(setting.clone())));
     words.extend(flags.into_iter().chain(settings).filter_map(|(flag, value)| {
-        Some(format!("{flag} {}", text::words::quote(value?.as_bytes())))
+        Some(format!("{flag} {}", cli::words::quote(value?.as_bytes())))
     }));
     words.join(" ")
 }

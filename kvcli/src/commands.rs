@@ -27,7 +27,7 @@ use clerk::overview::Row;
 use clerk::{
     Answer, ClerkError, Condition, Query, Reading, Request, Verdict, WriteOutcome, Written,
 };
-use text::words::quote;
+use cli::words::quote;
 use wire::{MemberRole, Op, WriteError};
 
 use crate::calls;

@@ -167,7 +167,7 @@ pub(crate) fn list<const N: usize>(
         Mode::Plain | Mode::Raw => rows.try_for_each(|cells| writeln!(out, "{}", cells.join("\t"))),
         Mode::Table => {
             let rows: Vec<_> = std::iter::once(columns.map(String::from)).chain(rows).collect();
-            write!(out, "{}", text::table(&rows))
+            write!(out, "{}", cli::table(&rows))
         }
     }
 }
@@ -450,7 +450,7 @@ fn table(
     }
     let rows: Vec<Vec<&String>> =
         rows.iter().map(|row| shown.iter().map(|(column, _)| &row[*column]).collect()).collect();
-    write!(out, "{}", text::table(&rows))
+    write!(out, "{}", cli::table(&rows))
 }
 
 fn cells(overview: &Overview) -> Vec<[String; COLUMNS.len()]> {

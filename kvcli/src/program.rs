@@ -27,7 +27,7 @@ pub fn main() -> ExitCode {
         Ok(cli) => {
             let global = cli.global.clone();
             let is_json = exit::is_json(global.output.as_deref());
-            for warning in text::unknown_variables("KVCLI_", &VARIABLES) {
+            for warning in cli::unknown_variables("KVCLI_", &VARIABLES) {
                 output::warn(if is_json { Mode::Json } else { Mode::Plain }, &warning);
             }
             exit::run(cli, &SharedClerk::default(), |command, settings| match command {

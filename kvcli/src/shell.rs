@@ -14,7 +14,7 @@ use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
 use anyhow::Context as _;
 use clerk::{Namespace, Options};
-use text::words;
+use cli::words;
 
 use self::completion::Completion;
 use self::prompt::Prompt;

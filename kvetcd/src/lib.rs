@@ -37,7 +37,7 @@ const CONFIG: u8 = 78;
 pub fn main() -> ExitCode {
     let flags = definition();
     let known: Vec<_> = flags.get_arguments().filter_map(|flag| flag.get_env()?.to_str()).collect();
-    text::unknown_variables("KVETCD_", &known).into_iter().for_each(log);
+    cli::unknown_variables("KVETCD_", &known).into_iter().for_each(log);
     let options = match options::Options::try_parse() {
         Ok(options) => options,
         Err(error) => {

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
-use text::words::quote;
+use cli::words::quote;
 
 /// Prints the command as a shell accepts it.
 pub(crate) fn echo(command: &Command) {

@@ -7,10 +7,10 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use cli::words::quote;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use text::words::quote;
 
 use super::args::CleanArgs;
 use super::control::{Connection, Request, SOCKET};

@@ -7,9 +7,9 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use cli::words::quote;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use text::words::quote;
 
 use crate::exit::{Exit, Failure};
 

@@ -28,7 +28,7 @@ pub(super) fn status(status: &Value) -> String {
                 .map(|field| word(&node[field]));
         rows.push([name, process, role, term, applied, pid, address]);
     }
-    let mut text = text::table(&rows);
+    let mut text = cli::table(&rows);
     let _ = writeln!(text, "{}", word(&status["headline"]));
     for fault in list(&status["faults"]) {
         let ends = fault["ends_in_ms"]

@@ -105,7 +105,7 @@ pub(super) fn table(impacts: &[Impact]) -> String {
             .map(String::clone),
         );
     }
-    text::table(&rows)
+    cli::table(&rows)
 }
 
 #[cfg(test)]

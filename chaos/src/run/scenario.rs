@@ -361,7 +361,7 @@ pub(crate) fn scenarios(name: Option<&Path>) -> Result<Exit, Failure> {
     };
     let text = match name {
         Some(name) => text_of(name)?,
-        None => text::table(&NAMED.iter().map(row).collect::<Vec<_>>()),
+        None => cli::table(&NAMED.iter().map(row).collect::<Vec<_>>()),
     };
     write!(std::io::stdout(), "{text}")?;
     Ok(Exit::Passed)

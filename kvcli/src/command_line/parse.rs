@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use clap::FromArgMatches as _;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use text::words::quote;
+use cli::words::quote;
 
 use crate::command_line::{self, Cli, PLAIN, habits};
 
@@ -88,7 +88,7 @@ fn no_value(name: &str) -> clap::Error {
 
 fn in_place_of_value(words: &[OsString], name: &str) -> clap::Error {
     let (shown, value) = (
-        text::words::join(words.iter().map(OsString::as_os_str)),
+        cli::words::join(words.iter().map(OsString::as_os_str)),
         quote(words.join(OsStr::new(" ")).as_bytes()),
     );
     refuse(&format!(
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     fn parse_line(line: &str) -> Result<Cli, clap::Error> {
-        parse(&text::words::split(format!("kvcli {line}").as_bytes()).unwrap())
+        parse(&cli::words::split(format!("kvcli {line}").as_bytes()).unwrap())
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use clerk::{DEFAULT_TIMEOUT, Namespace, Purpose, ResumeToken, parse_endpoints};
-use text::words::quote;
+use cli::words::quote;
 
 use crate::calls::shared_clerk::{ClerkGuard, SharedClerk};
 use crate::command_line::tls_files::TlsFiles;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clerk::{AccessToken, Options, Tls};
-use text::words::quote;
+use cli::words::quote;
 
 use crate::failure::Failure;
 

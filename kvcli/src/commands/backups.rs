@@ -12,9 +12,9 @@ use anyhow::Context as _;
 use backup::{Summary, Writer};
 use clap::{Args, Subcommand};
 use clerk::{Answer, Driver, Query, Request};
+use cli::Progress;
 use serde::Serialize;
 use tempfile::NamedTempFile;
-use text::Progress;
 use wire::BackupPart;
 
 use crate::calls;

@@ -13,8 +13,8 @@ use std::io;
 
 use anyhow::Context;
 use clerk::{Answer, CallNumber, ClerkError, Driver, Index, Request, ResumeToken};
+use cli::Progress;
 use nix::sys::signal::Signal;
-use text::Progress;
 use wire::limits::SESSION_WINDOW;
 
 pub(crate) use self::args::LoadArgs;

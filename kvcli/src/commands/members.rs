@@ -5,9 +5,9 @@ use std::io::Write;
 use address::Address;
 use clerk::overview::Row;
 use clerk::{Answer, MemberChange, MemberRole, Overview, Request, Verdict};
+use cli::Service;
+use cli::words::quote;
 use serde::Serialize;
-use text::Service;
-use text::words::quote;
 use wire::NodeStatus;
 
 use crate::calls;

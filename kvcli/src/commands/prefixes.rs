@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 
 use clerk::{OwnedOp, Query, RangeRead, WriteOutcome};
+use cli::words::quote;
 use serde::Serialize;
-use text::words::quote;
 
 use crate::calls;
 use crate::command_line::settings::Settings;

@@ -9,9 +9,9 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use clerk::{ClerkError, Namespace, WriteOutcome};
+use cli::words;
 use raft::Index;
 use serde::Deserialize;
-use text::words;
 use wire::{Condition, LeaseId, NewLease, TxnBuilder, Write, WriteError};
 
 use crate::calls::settle;

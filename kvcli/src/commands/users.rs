@@ -9,11 +9,11 @@ use anyhow::Context as _;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
 use clerk::{AccessToken, Answer, ClerkError, Query, Request, WriteOutcome};
+use cli::text_or_base64;
+use cli::words::quote;
 use data_encoding::HEXLOWER;
 use serde::Serialize;
 use tempfile::NamedTempFile;
-use text::text_or_base64;
-use text::words::quote;
 use wire::limits::NAME_LEN_MAX;
 use wire::{Grant, Op, Role, User, UserError, UserOp};
 

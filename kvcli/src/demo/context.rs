@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clerk::{Driver, Options};
+use cli::words;
 use launcher::{Cluster, ProcessState};
-use text::words;
 use wire::{NodeStatus, RoleName};
 
 use super::interrupts::{Interrupted, Interrupts};
@@ -203,7 +203,7 @@ impl DemoContext {
                 role(node.state(), status.as_ref()).to_owned(),
             ]);
         }
-        text::table(&rows)
+        cli::table(&rows)
     }
 
     /// The status of a node, if it answers.

@@ -3,8 +3,8 @@
 use std::ffi::OsStr;
 use std::process::Stdio;
 
+use cli::words;
 use launcher::spawn;
-use text::words;
 
 use super::context::{CheckFailed, DemoContext, say};
 

@@ -7,7 +7,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
 use anyhow::Context;
-use text::words::quote;
+use cli::words::quote;
 use wire::limits::VALUE_LEN_MAX;
 
 use crate::command_line::Write;
@@ -135,10 +135,9 @@ mod tests {
             ] {
                 let line =
                     format!("kvcli put {}", source.repeat(OsStr::new(key), value.as_bytes()));
-                let cli = crate::command_line::parse::parse(
-                    &text::words::split(line.as_bytes()).unwrap(),
-                )
-                .unwrap_or_else(|error| panic!("{line}: {error}"));
+                let cli =
+                    crate::command_line::parse::parse(&cli::words::split(line.as_bytes()).unwrap())
+                        .unwrap_or_else(|error| panic!("{line}: {error}"));
                 let write = cli.command.write().unwrap();
                 assert_eq!(
                     (write.key.as_os_str(), &Source::of(write)),

@@ -3,9 +3,9 @@
 
 use clerk::overview::role_name;
 use clerk::{Overview, Tried, WriteOutcome};
+use cli::text_or_base64;
 use data_encoding::BASE64_NOPAD;
 use serde::Serialize;
-use text::text_or_base64;
 use wire::{HistoryStatus, MemberRole, NodeStatus};
 
 /// The result of a write. Which fields exist depends on the command.

@@ -4,12 +4,12 @@ use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
 use clerk::{Clerk, KeyRecord, Namespace, Options, Range, parse_endpoints};
+use cli::words;
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
-use text::words;
 
 use crate::command_line::{self, PLAIN};
 

@@ -79,7 +79,7 @@ fn address(dir: &Path) -> io::Result<SocketAddr> {
 /// The command that founds a cluster in this directory, from any working directory.
 pub(crate) fn command(dir: &Path) -> String {
     let dir = std::path::absolute(dir).unwrap_or(dir.to_owned());
-    format!("kvnode found --data-dir {}", text::words::join([dir.as_os_str()]))
+    format!("kvnode found --data-dir {}", cli::words::join([dir.as_os_str()]))
 }
 
 /// Where a waiting node gets these requests.

@@ -4,12 +4,12 @@
 
 use std::path::Path;
 
+use cli::Service;
 use data::{
     Disk, Identity, IdentityError, InitError, InitialMember, LockError, LockGuard, RealDisk,
 };
 use node::first_entry;
 use raft::{DiskId, NodeId};
-use text::Service;
 use wire::{Invitation, Member};
 
 use crate::commands::first_admin;

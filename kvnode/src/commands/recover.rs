@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use address::Address;
+use cli::{Progress, Service};
 use data::{Identity, InitError, InitialMember, LockGuard, RealDisk, Recovered};
 use node::Survivor;
 use node::limits::Bounds;
 use raft::{ClusterId, DiskId, EntryId, Index, NodeId};
-use text::{Progress, Service};
 use wire::LEVEL_MAX;
 
 use crate::commands::first_position;

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use backup::Summary;
+use cli::Progress;
 use data::{Disk as _, LockGuard};
 use node::Survivor;
 use raft::NodeId;
-use text::Progress;
 
 use crate::commands::init::{RESTORING, create_disk, description, lock, open_disk};
 use crate::commands::recover::{found, next_steps, only_member};

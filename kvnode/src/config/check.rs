@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use address::Address;
 use clap::{ArgMatches, FromArgMatches as _};
+use cli::Service;
 use data::{Identity, IdentityError, RealDisk};
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
-use text::Service;
 
 use crate::commands::first_admin;
 use crate::commands::init::RESTORING;

@@ -483,7 +483,7 @@ pub(crate) fn unknown_variables() -> Vec<String> {
         let own = command.get_arguments().filter_map(|flag| flag.get_env()?.to_str());
         own.chain(command.get_subcommands().flat_map(known)).collect()
     }
-    text::unknown_variables("KVNODE_", &known(&Cli::command()))
+    cli::unknown_variables("KVNODE_", &known(&Cli::command()))
 }
 
 /// Ways to say one thing, which exclude each other. The way of the stronger source counts: flags,

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use text::Service;
+use cli::Service;
 
 use crate::commands::run::own_program;
 use crate::config::file::ConfigFile;

@@ -16,10 +16,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
+use cli::text_or_base64;
 use node::audit::{AuditRecord, Operation};
 use node::shares::Hold;
 use serde::Serialize;
-use text::text_or_base64;
 
 use crate::exit::{Exit, Failure, OrExit};
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use cli::Service;
 use node::Node;
-use text::Service;
 
 use super::limits::DESCRIPTORS_MIN;
 use crate::commands::run::own_program;

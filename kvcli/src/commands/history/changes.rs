@@ -186,7 +186,7 @@ impl Printer<'_> {
             let names = ["POSITION", "TIME", "AGE", "EVENT", "KEY", "VERSION", "VALUE"].into_iter();
             let names = names.filter(|name| self.is_prefix || *name != "KEY");
             self.table.insert(0, names.map(String::from).collect());
-            write!(self.out, "{}", text::table(&std::mem::take(&mut self.table)))?;
+            write!(self.out, "{}", cli::table(&std::mem::take(&mut self.table)))?;
         }
         self.out.flush()
     }

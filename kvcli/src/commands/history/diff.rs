@@ -8,8 +8,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use clap::Args;
 use clap::builder::styling::AnsiColor;
 use clerk::{At, Index, KeyRecord, RangeRead};
+use cli::text_or_base64;
 use serde::Serialize;
-use text::text_or_base64;
 
 use super::reads::Records;
 use crate::command_line::settings::Settings;

@@ -17,9 +17,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{ArgGroup, Args};
 use clerk::{At, ClerkError, Index, LeaseId, Query, RangeRead, Request};
+use cli::words::quote;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use text::words::quote;
 
 use self::apply::Outcome;
 use self::plan::{PlanFile, Step};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use text::words::quote;
+use cli::words::quote;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LoadArgs {

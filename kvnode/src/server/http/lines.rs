@@ -1,8 +1,8 @@
 //! Keys, changes, leases and locks as JSON, with the fields that `kvcli -o jsonl` prints.
 
+use cli::text_or_base64;
 use raft::Index;
 use serde::Serialize;
-use text::text_or_base64;
 use wire::{Change, ChangeKind, Holder, KeyEvent, KeyRecord, LeaseStatus, LockClaim, User};
 
 /// A JSON object that is being written. Its fields keep their order.

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::time::UNIX_EPOCH;
 
+use cli::Service;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use node::metrics::{CONTENT_TYPE, Metrics};
-use text::Service;
 use wire::Purpose;
 use wire::client::health::{Rule, SHARED_SETTINGS};
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use clerk::{Answer, ClerkError, KeyRecord, Op, Query, RejectedReason, Request, WriteOutcome};
+use cli::Progress;
 use serde::Serialize;
-use text::Progress;
 use wire::TxnBuilder;
 
 use super::plan::{self, PlanFile, Step};

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clerk::{KeyRecord, LeaseId, Namespace, NewLease};
+use cli::words::quote;
 use serde::{Deserialize, Serialize};
-use text::words::quote;
 use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
 
 use crate::command_line::settings::{Settings, command_line, state_dir};
